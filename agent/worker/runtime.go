@@ -35,6 +35,10 @@ type Runtime struct {
 	Stats        Stats
 	DiskStats    DiskStats
 	Data         ownership.Engine
+	// TemplateRoot returns the read-only root directory of a template that this host has.
+	TemplateRoot func(digest string) (string, error)
+	// Volatile lists the directories of a container's root that a boot empties.
+	Volatile []runtime.Dir
 }
 
 // SpecFunc returns the specification of a container, built from the local replica.
@@ -164,8 +168,11 @@ type Disks interface {
 	WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
 }
 
-// Images mounts disk images. The methods are those of runtime.Storage.
+// Images manages temporary disk images, which reserve no space. The methods are those of runtime.Storage.
 type Images interface {
+	Create(image string, limit runtime.Space) error
+	Resize(image string, limit runtime.Space, live bool) error
+	Remove(image string) error
 	Open(image string) (*os.File, error)
 	Mount(image, dir string, minor uint32, limit runtime.Space) error
 	Unmount(dir string) error

@@ -28,7 +28,7 @@ var (
 var remedies = map[error]string{
 	ErrNoRepository: "check the URL, and that a directory is mounted on every host",
 	ErrPassword:     "use the password that was shown when the repository was created",
-	ErrDenied:       "check the permissions, the S3 keys, or that root on every host can log in with ssh without a question",
+	ErrDenied:       "check its permissions, and the S3 keys or the SSH key and known hosts",
 	ErrFull:         "enlarge it or delete backups with 'vzcluster backup rm', and try again",
 	ErrUnreachable:  "check the server and the network, and try again",
 	ErrLocked:       "try again when it has ended; the lock of a host that failed expires after 30 minutes",
@@ -66,7 +66,7 @@ func (r Repository) explain(err error) error {
 		return fmt.Errorf("restic failed: %s", detail)
 	case remedy == "":
 		return fmt.Errorf("%w (%s)", f.cause, detail)
-	case f.cause == ErrPassword, f.cause == ErrNoRepository:
+	case f.cause == ErrPassword, f.cause == ErrNoRepository, f.cause == ErrFull: // "no space left" would suggest the host
 		return fmt.Errorf("%w; %s", f.cause, remedy)
 	default:
 		return fmt.Errorf("%w (%s); %s", f.cause, detail, remedy)

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// lockExpiry is the age at which restic ignores whether the owner of a lock still runs.
-const lockExpiry = 30 * time.Minute
+// LockExpiry is the age at which restic ignores whether the owner of a lock still runs.
+const LockExpiry = 30 * time.Minute
 
 // locked runs a command that locks the repository. It removes the locks of killed processes, and waits for the others.
 func (r Repository) locked(ctx context.Context, c call) error {
@@ -58,7 +58,7 @@ func (r Repository) Unlock(ctx context.Context) error {
 			continue
 		}
 		// restic tests for the owner by sending it SIGHUP, which would end another program that has its pid by now.
-		if lock.Hostname == host && time.Since(lock.Time) <= lockExpiry && r.isOtherProgram(lock.PID) {
+		if lock.Hostname == host && time.Since(lock.Time) <= LockExpiry && r.isOtherProgram(lock.PID) {
 			return nil
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"io"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,8 +34,10 @@ type Repository struct {
 
 	URL      string // see Location
 	Password string
-	// Credentials and region of an S3 bucket. SFTP uses the SSH keys and known hosts of the calling user.
-	AccessKey, SecretKey, Region string
+
+	AccessKey, SecretKey, Region string // of an S3 bucket
+	CACert                       string // PEM of the CA of an S3 server; empty: the host's CAs
+	SSHKey, KnownHosts           string // contents of these files for SFTP; empty: those of the calling user
 
 	Patience time.Duration // how long a request may fail or stall; 0: DefaultPatience
 	LockWait time.Duration // how long to wait for another operation's lock; 0: DefaultLockWait
@@ -239,18 +240,10 @@ func (r Repository) Dump(ctx context.Context, id, name string, w io.Writer) erro
 	return r.run(ctx, call{args: []string{"dump", "--no-lock", "--", id, "/" + name}, out: w})
 }
 
-var checkedPacks = regexp.MustCompile(`(\d+) / (\d+) packs`)
-
-// Verify reads and checks all data of the given snapshots, or of the whole repository if there are none. It reports
-// progress in pack files, and returns ErrDamaged if data is missing or wrong.
-func (r Repository) Verify(ctx context.Context, ids []string, progress Progress) error {
-	return r.reading(ctx, call{args: append([]string{"check", "--read-data", "--"}, ids...), line: func(line []byte) {
-		if m := checkedPacks.FindSubmatch(line); m != nil && progress != nil {
-			done, _ := strconv.ParseInt(string(m[1]), 10, 64) // digits
-			total, _ := strconv.ParseInt(string(m[2]), 10, 64)
-			progress(done, total)
-		}
-	}})
+// Verify checks that the repository has the data of every snapshot, and with readData also reads all of it. It returns
+// ErrDamaged if data is missing or wrong.
+func (r Repository) Verify(ctx context.Context, readData bool) error {
+	return r.reading(ctx, call{args: []string{"check", "--read-data=" + strconv.FormatBool(readData)}})
 }
 
 // Forget deletes snapshots. Their data stays until Prune.

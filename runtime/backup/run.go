@@ -39,8 +39,10 @@ func (c call) with(flag string) call {
 func (r Repository) run(ctx context.Context, c call) error {
 	running, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	cmd, err := r.command(running, c)
-	if err != nil {
+	var secrets memoryFiles
+	defer secrets.close()
+	cmd, err := r.command(running, c, &secrets)
+	if err = errors.Join(err, secrets.err); err != nil {
 		return err
 	}
 	w := newWatcher(c.args[0], cmp.Or(r.Patience, DefaultPatience), abort)
@@ -68,7 +70,7 @@ func (r Repository) run(ctx context.Context, c call) error {
 	return fmt.Errorf("failed to run restic %s: %w", c.args[0], err)
 }
 
-func (r Repository) command(ctx context.Context, c call) (*exec.Cmd, error) {
+func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles) (*exec.Cmd, error) {
 	location, err := Location(r.URL)
 	if err != nil {
 		return nil, err
@@ -82,9 +84,18 @@ func (r Repository) command(ctx context.Context, c call) (*exec.Cmd, error) {
 	switch scheme, _, _ := strings.Cut(location, ":"); scheme {
 	case "s3":
 		c = c.with("--option=s3.retries=1") // the retries of its S3 library would hide a failure from the watcher
+		if r.CACert != "" {
+			c = c.with("--cacert=" + secrets.add(r.CACert))
+		}
 	case "sftp":
-		seconds := max(1, int(patience.Seconds())/3)
-		c = c.with(fmt.Sprintf("--option=sftp.args=-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d", seconds))
+		options := fmt.Sprintf("-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d", max(1, int(patience.Seconds())/3))
+		if r.SSHKey != "" {
+			options += " -oIdentitiesOnly=yes -oIdentityFile=" + secrets.add(r.SSHKey)
+		}
+		if r.KnownHosts != "" {
+			options += " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oUserKnownHostsFile=" + secrets.add(r.KnownHosts)
+		}
+		c = c.with("--option=sftp.args=" + options)
 	}
 	cmd := exec.CommandContext(ctx, r.Program, c.args...)
 	cmd.Dir = cmp.Or(c.dir, "/")
@@ -96,6 +107,31 @@ func (r Repository) command(ctx context.Context, c call) (*exec.Cmd, error) {
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGINT) }, exitWait
 	return cmd, nil
+}
+
+// memoryFiles holds files that never reach a disk and end with this process.
+type memoryFiles struct {
+	open []*os.File
+	err  error
+}
+
+// add returns the path of a new file. The path names this process, because ssh closes the descriptors that it inherits.
+func (m *memoryFiles) add(text string) string {
+	fd, err := unix.MemfdCreate("secret", unix.MFD_CLOEXEC)
+	if err == nil {
+		f := os.NewFile(uintptr(fd), "secret")
+		m.open = append(m.open, f)
+		_, err = f.WriteString(strings.TrimSpace(text) + "\n") // ssh refuses a key without the final newline
+		err = errors.Join(err, f.Chmod(0o600))
+	}
+	m.err = errors.Join(m.err, err)
+	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
+}
+
+func (m *memoryFiles) close() {
+	for _, f := range m.open {
+		f.Close()
+	}
 }
 
 // inherited returns the variables of this process that restic gets. Others could redirect it to another repository.

@@ -100,7 +100,7 @@ func hasEscapeFixes(v version) bool {
 	return !v.less(version{1, 4, 0, 3})
 }
 
-// restic checks the version of restic. Versions before 0.19 cannot verify a single backup. Only backups need it.
+// restic checks the version of restic. Versions before 0.19 are untested, and have other exit codes. Only backups need it.
 func restic(f Facts) Finding {
 	const name, impact = "restic", "backups"
 	if b, is := broken(name, f.Restic, impact); is {

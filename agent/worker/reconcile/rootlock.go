@@ -29,7 +29,7 @@ func KeepDisks(ctx context.Context, rc *Reconciler, c *cluster.Container) (on co
 // keepsDisks reports whether a transition leaves the disk images where they are. task is the container's, or nil.
 func keepsDisks(do verb, task *cluster.Operation) bool {
 	if do == doTask {
-		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot)
+		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup)
 	}
 	return do == doStop || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
 }

@@ -197,6 +197,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
 			Fencer: r.Fencer, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
+			TemplateRoot: images.Path, Volatile: e.Volatile,
 		},
 		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
 	}
@@ -237,6 +238,7 @@ type hostRuntime struct {
 	Volumes   *rootfs.Volumes
 	Network   runtime.HostNetwork
 	Connector agent.Connector
+	Volatile  []runtime.Dir
 }
 
 // newHostRuntime connects the adapters of this host.
@@ -274,7 +276,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 	}
-	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics, Volatile: oci.Volatile()}
 	if injector != nil {
 		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
 		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}

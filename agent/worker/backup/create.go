@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/worker/capture"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	restic "github.com/vzcluster/vzcluster/runtime/backup"
+	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+)
+
+// captured is the tree of a backup that is not stored yet. It no longer depends on its container.
+type captured struct {
+	dir       string
+	manifest  manifest
+	view      *capture.View
+	inventory tree.Inventory
+	parent    string // the ID of the container's previous backup on the target, if any
+}
+
+func (c *captured) close() error {
+	err := unmountBelow(c.dir)
+	if c.view != nil {
+		err = errors.Join(err, c.view.Close())
+	}
+	return errors.Join(err, removeWorkDir(c.dir))
+}
+
+// findParent returns the ID of the newest backup of the same container, or "".
+func (rs *Repositories) findParent(ctx context.Context, t *cluster.BackupTarget, of cluster.Backup) (string, error) {
+	all, err := rs.List(ctx, t)
+	for _, b := range slices.Backward(all) {
+		if b.Cluster == of.Cluster && b.Container == of.Container && b.Created.Equal(of.Created) {
+			return b.ID, nil
+		}
+	}
+	return "", err
+}
+
+// capture takes the disks of a container, which may run. The target is nil for a backup file.
+func (rs *Repositories) capture(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec) (_ *captured, err error) {
+	c := &captured{manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
+	if t != nil {
+		if c.parent, err = rs.findParent(ctx, t, m.Backup); err != nil {
+			return nil, err
+		}
+	}
+	if c.dir, err = rs.newWorkDir(); err != nil {
+		return nil, err
+	}
+	request := capture.Request{Spec: spec, Dir: c.dir}
+	for _, v := range m.DataVolumes() {
+		request.Volumes = append(request.Volumes, v.Source)
+		c.manifest.Disks = append(c.manifest.Disks, disk{Volume: v.Name, Dir: path.Join(tree.Volumes, v.Source)})
+	}
+	capturer := &capture.Capturer{Disks: rs.Runtime.Disks, Images: rs.Runtime.Images, Freezer: rs.Runtime.Checkpointer}
+	if c.view, err = capturer.Take(ctx, request); err == nil {
+		err = rs.complete(ctx, c)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.close())
+	}
+	return c, nil
+}
+
+// complete adds the details, the template and the manifest to the disks.
+func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
+	m, files := &c.manifest, tree.Tree{Dir: c.dir}
+	if files.Template, err = rs.Runtime.TemplateRoot(m.Container.Digest); err != nil {
+		return err
+	}
+	var volatile []string
+	for _, d := range rs.Runtime.Volatile {
+		volatile = append(volatile, d.Path)
+	}
+	for _, d := range m.Disks {
+		files.Disks = append(files.Disks, d.Dir)
+	}
+	if c.inventory, err = files.Survey(ctx, volatile); err != nil {
+		return fmt.Errorf("failed to list the files: %w", err)
+	}
+	for i, d := range m.Disks {
+		m.Disks[i].Bytes, m.Disks[i].Files = c.inventory.Needs[d.Dir].Bytes, c.inventory.Needs[d.Dir].Files
+	}
+	if _, err := m.write(c.dir); err != nil {
+		return err
+	}
+	c.inventory.Paths = append([]string{manifestFile, templateFile}, c.inventory.Paths...)
+	c.inventory.Files += 2
+	return rs.mountTemplateArchive(m.Container.Digest, filepath.Join(c.dir, templateFile))
+}
+
+// mountTemplateArchive makes the archive of a template appear at a path. Unlike a copy or a hard link, a mount keeps its
+// inode number and ctime, so restic does not read it again for the next backup.
+func (rs *Repositories) mountTemplateArchive(digest, at string) error {
+	archive, _, err := rs.Templates.Archive(digest)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	f, ok := archive.(*os.File)
+	if !ok {
+		return fmt.Errorf("the archive of template %s is not a file", digest)
+	}
+	if err := os.WriteFile(at, nil, 0o600); err != nil {
+		return err
+	}
+	return os.NewSyscallError("mount", unix.Mount(f.Name(), at, "", unix.MS_BIND, ""))
+}
+
+// result returns the measurements that do not depend on where the backup goes.
+func (c *captured) result() cluster.BackupResult {
+	var files int64
+	for _, d := range c.manifest.Disks {
+		files += d.Files
+	}
+	return cluster.BackupResult{Bytes: c.inventory.Bytes, Files: files, PauseMS: c.view.Pause.Seconds() * 1000}
+}
+
+// upload stores a captured backup on a target, and returns its ID and the bytes that it added.
+func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress) (id string, added int64, err error) {
+	b, in := c.manifest.Backup, c.inventory
+	b.Bytes = in.Bytes
+	return rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Files: in.Files, Parent: c.parent}, progress)
+}

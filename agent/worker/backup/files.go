@@ -1,0 +1,224 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	restic "github.com/vzcluster/vzcluster/runtime/backup"
+	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/inside"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
+)
+
+// Files writes a file or directory to w as a tar archive, as the container saw it: from its layer, its template or a
+// volume. It follows a symbolic link in the last element only if the path ends in a slash. It omits sockets and devices.
+// It writes nothing if the path does not exist, and needs as much temporary space as the files take.
+func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, name string, w io.Writer) error {
+	if !path.IsAbs(name) || strings.ContainsRune(name, 0) {
+		return cluster.Refuse(cluster.ErrInvalid, "%q is not an absolute path, such as /etc/hosts", name)
+	}
+	x := excerpt{from: stored{rs, t, id}}
+	var err error
+	if x.manifest, err = x.from.manifest(ctx); err == nil {
+		err = x.from.template(ctx, x.manifest)
+	}
+	if err == nil {
+		x.template, err = rs.Runtime.TemplateRoot(x.manifest.Template.Digest)
+	}
+	if err != nil {
+		return err
+	}
+	// The symbolic links on the way decide which files are needed, and are known only once they are restored.
+	x.places = []string{path.Clean(name)}
+	for _, m := range x.manifest.Container.Mounts {
+		x.places = append(x.places, path.Clean("/"+m.Path))
+	}
+	const rounds = 12
+	for range rounds {
+		if done, err := x.try(ctx, name, w); done || err != nil {
+			return err
+		}
+	}
+	return cluster.Refuse(cluster.ErrInvalid, "%s leads through too many symbolic links; give the path that they lead to", name)
+}
+
+// excerpt is the part of a backup that shows one path of its container.
+type excerpt struct {
+	from     stored
+	manifest *manifest
+	template string
+	places   []string // the path and then each mount point, with the links resolved that are known so far
+	passed   []string // earlier values of places, which lead through those links
+}
+
+// try restores the excerpt and writes the archive, unless it finds a new symbolic link.
+func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool, err error) {
+	dir, err := x.from.newWorkDir()
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
+	files, root := tree.Tree{Dir: filepath.Join(dir, "tree"), Template: x.template}, filepath.Join(dir, "root")
+	if err := x.restore(ctx, files, filepath.Join(dir, "tree.img")); err != nil {
+		return false, err
+	}
+	places, err := x.mount(files, root, name)
+	if err != nil {
+		return false, err
+	}
+	if !slices.Equal(places, x.places) {
+		x.passed, x.places = append(x.passed, x.places...), places
+		return false, nil
+	}
+	return true, x.pack(ctx, root, name, w)
+}
+
+// diskOf returns the directory in the tree that has the files of a mount, or "" if the backup does not hold them.
+func (x *excerpt) diskOf(m cluster.Mount) string {
+	for _, d := range x.manifest.Disks[1:] {
+		if d.Volume == m.Volume {
+			return path.Join(d.Dir, tree.Data)
+		}
+	}
+	return ""
+}
+
+// within reports whether name is dir or below it, and returns the rest.
+func within(name, dir string) (rest string, ok bool) {
+	return strings.CutPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// selection returns the files below the path, and the entries on the way to it and to the mount points.
+func (x *excerpt) selection() (s restic.Selection) {
+	add := func(top, mountPoint string) {
+		if rest, ok := within(x.places[0], mountPoint); ok {
+			s.Trees = append(s.Trees, path.Join(top, rest))
+		} else if _, ok := within(mountPoint, x.places[0]); ok {
+			s.Trees = append(s.Trees, top)
+		}
+		for _, place := range slices.Concat(x.places, x.passed) {
+			if rest, ok := within(place, mountPoint); ok {
+				for at := path.Join(top, rest); len(at) >= len(top); at = path.Dir(at) {
+					s.Nodes = append(s.Nodes, at)
+				}
+			}
+		}
+	}
+	add(tree.Upper, "/")
+	for i, m := range x.manifest.Container.Mounts {
+		if top := x.diskOf(m); top != "" {
+			add(top, x.places[1+i])
+		}
+	}
+	s.Trees = append(s.Trees, tree.Details)
+	return s
+}
+
+// restore writes the selection into a new image.
+func (x *excerpt) restore(ctx context.Context, files tree.Tree, image string) error {
+	if err := x.from.mountNew(image, files.Dir, runtime.Space{}); err != nil {
+		return err
+	}
+	r, parts := x.from.repository(x.from.target), x.selection()
+	if err := r.Restore(ctx, x.from.id, files.Dir, parts, nil); err != nil {
+		return x.from.failedOn(x.from.target, err)
+	}
+	selected := func(name string) bool {
+		return slices.ContainsFunc(parts.Trees, func(top string) bool { _, ok := within(name, top); return ok })
+	}
+	linked, err := files.LinkTargets(selected)
+	if err == nil && len(linked) > 0 {
+		err = x.from.failedOn(x.from.target, r.Restore(ctx, x.from.id, files.Dir, restic.Selection{Nodes: linked}, nil))
+	}
+	for _, d := range x.manifest.Disks {
+		files.Disks = append(files.Disks, d.Dir)
+		top := path.Join(d.Dir, tree.Data)
+		if d.Volume == "" {
+			top = tree.Upper
+		}
+		err = errors.Join(err, os.MkdirAll(filepath.Join(files.Dir, top), 0o755))
+	}
+	if err != nil {
+		return err
+	}
+	return files.Repair(ctx, func(name string) bool { return selected(name) || slices.Contains(linked, name) })
+}
+
+// mount assembles the container's view on root, and returns where the path and the mount points lead in it.
+func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, err error) {
+	work := filepath.Join(files.Dir, tree.Layer, "work")
+	if err := errors.Join(os.Mkdir(root, 0o700), os.Mkdir(work, 0o700)); err != nil {
+		return nil, err
+	}
+	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`).Replace
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,index=off,redirect_dir=nofollow,metacopy=off",
+		escape(files.Template), escape(filepath.Join(files.Dir, tree.Upper)), escape(work))
+	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
+		return nil, os.NewSyscallError("mount", err)
+	}
+	if err := tree.Confine(root); err != nil {
+		return nil, err
+	}
+	view, err := inside.Open(root, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer view.Close()
+	mounts := x.manifest.Container.Mounts
+	places = make([]string, 1+len(mounts))
+	order := make([]int, len(mounts))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return len(mounts[a].Path) - len(mounts[b].Path) }) // outer ones first
+	for _, i := range order {
+		places[1+i] = view.Resolve(mounts[i].Path)
+		top, at := x.diskOf(mounts[i]), filepath.Join(root, places[1+i])
+		if top == "" {
+			continue
+		}
+		if err := os.MkdirAll(at, 0o755); err != nil {
+			return nil, err
+		}
+		if err := unix.Mount(filepath.Join(files.Dir, top), at, "", unix.MS_BIND, ""); err != nil {
+			return nil, os.NewSyscallError("mount", err)
+		}
+	}
+	if places[0] = view.Resolve(name); !strings.HasSuffix(name, "/") {
+		places[0] = path.Join(view.Resolve(path.Dir(name)), path.Base(name))
+	}
+	return places, nil
+}
+
+func (x *excerpt) pack(ctx context.Context, root, name string, w io.Writer) error {
+	for i, m := range x.manifest.Container.Mounts {
+		if _, ok := within(x.places[0], x.places[1+i]); ok && x.diskOf(m) == "" {
+			return cluster.Refuse(cluster.ErrNotFound, "backup %s does not hold %s, because %s is a directory of a host", x.from.id, name, m.Path)
+		}
+	}
+	at := filepath.Join(root, x.places[0])
+	if _, err := os.Lstat(at); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return cluster.Refuse(cluster.ErrNotFound, "backup %s has no file %s", x.from.id, name)
+	}
+	p := tree.Packer{To: tarfile.NewWriter(w), NoDevices: true}
+	dir, top := filepath.Split(at)
+	if at == root {
+		dir, top = root, "."
+	}
+	if err := p.Pack(ctx, dir, top); err != nil {
+		return err
+	}
+	return p.To.Close()
+}

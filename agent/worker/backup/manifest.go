@@ -1,0 +1,71 @@
+package backup
+
+import (
+	"encoding/json"
+	"os"
+	"path"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+)
+
+// The files of a backup, apart from those of package tree.
+const (
+	manifestFile = "manifest.json"
+	templateFile = "template.tar.zst"
+)
+
+// manifest is the content of manifestFile.
+type manifest struct {
+	cluster.Manifest
+	Disks []disk `json:"disks,omitempty"` // the layer comes first
+}
+
+// disk describes the layer or a volume.
+type disk struct {
+	Volume string `json:"volume,omitempty"` // its name; empty: the layer
+	Dir    string `json:"dir"`              // in the tree
+	// Bytes and Files are the most space and inodes that its restore needs.
+	Bytes int64 `json:"bytes"`
+	Files int64 `json:"files"`
+}
+
+var errDamagedManifest = cluster.Refuse(cluster.ErrInvalid, "the manifest of the backup is damaged; use another backup")
+
+func parseManifest(raw []byte) (*manifest, error) {
+	m := &manifest{}
+	if json.Unmarshal(raw, m) != nil {
+		return nil, errDamagedManifest
+	}
+	return m, nil
+}
+
+// check accepts the manifest of a container whose disks have distinct directories in the tree.
+func (m *manifest) check() error {
+	if err := m.Check(cluster.BackupOfContainer); err != nil {
+		return err
+	}
+	if len(m.Disks) == 0 || len(m.Disks) > 1+cluster.MaxMounts || m.Disks[0].Dir != tree.Layer || m.Disks[0].Volume != "" {
+		return errDamagedManifest
+	}
+	dirs, volumes := map[string]bool{}, map[string]bool{}
+	for i, d := range m.Disks {
+		const largest = 1 << 50
+		misplaced := i > 0 && (d.Dir != path.Clean(d.Dir) || path.Dir(d.Dir) != tree.Volumes)
+		if misplaced || dirs[d.Dir] || volumes[d.Volume] || min(d.Bytes, d.Files) < 0 || max(d.Bytes, d.Files) > largest {
+			return errDamagedManifest
+		}
+		dirs[d.Dir], volumes[d.Volume] = true, true
+	}
+	return nil
+}
+
+// write creates manifestFile in dir and returns its size.
+func (m *manifest) write(dir string) (int64, error) {
+	raw, err := json.MarshalIndent(m, "", "\t")
+	if err != nil {
+		return 0, err
+	}
+	return int64(len(raw)), os.WriteFile(filepath.Join(dir, manifestFile), raw, 0o600)
+}

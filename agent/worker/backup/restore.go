@@ -1,0 +1,262 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	restic "github.com/vzcluster/vzcluster/runtime/backup"
+	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+)
+
+// source is a backup that is being read, from a repository or from a file. Its methods are called in this order.
+type source interface {
+	// manifest returns the manifest, which it has checked.
+	manifest(ctx context.Context) (*manifest, error)
+	// template makes sure that this host has the template.
+	template(ctx context.Context, m *manifest) error
+	// extract writes the details and those disks that the tree has.
+	extract(ctx context.Context, to tree.Tree, progress restic.Progress) error
+}
+
+// stored is a backup in a repository.
+type stored struct {
+	*Repositories
+	target *cluster.BackupTarget
+	id     string
+}
+
+func (s stored) manifest(ctx context.Context) (*manifest, error) {
+	m, err := s.Repositories.manifest(ctx, s.target, s.id)
+	if err != nil {
+		return nil, err
+	}
+	return m, m.check()
+}
+
+func (s stored) template(ctx context.Context, m *manifest) error {
+	if s.Templates.Has(m.Template.Digest) {
+		return nil
+	}
+	in, out := io.Pipe()
+	dumped := make(chan struct{})
+	go func() {
+		defer close(dumped)
+		out.CloseWithError(s.failedOn(s.target, s.repository(s.target).Dump(ctx, s.id, templateFile, out)))
+	}()
+	err := s.addTemplate(ctx, m.Template, in)
+	in.Close()
+	<-dumped
+	return err
+}
+
+func (s stored) extract(ctx context.Context, to tree.Tree, progress restic.Progress) error {
+	parts := restic.Selection{Trees: append([]string{tree.Details}, to.Disks...)}
+	return s.failedOn(s.target, s.repository(s.target).Restore(ctx, s.id, to.Dir, parts, progress))
+}
+
+// addTemplate stores a template on this host. It checks the archive even if the host has the template, because knowing
+// the digest of another project's template must not give access to it.
+func (rs *Repositories) addTemplate(ctx context.Context, t *cluster.Template, archive io.Reader) error {
+	if !rs.Templates.Has(t.Digest) {
+		info, err := rs.Templates.Fetch(ctx, t.Digest, archive)
+		if err == nil && info.Size != t.Size {
+			return errDamagedManifest
+		}
+		return err
+	}
+	plain, err := decompress(archive)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	sum := sha256.New()
+	n, err := io.Copy(sum, io.LimitReader(plain, t.Size+1))
+	if err == nil && (n != t.Size || fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest) {
+		return errors.New("the template in the backup does not have the digest that the manifest names")
+	}
+	return err
+}
+
+// newDisk is a disk image that a restore fills.
+type newDisk struct {
+	disk
+	image string // while it is incomplete
+	final string // of a volume
+	limit runtime.Space
+}
+
+// room returns the size of the image while it is filled. Restored files can take more space than the original ones until
+// their holes are repaired, and a disk that was full has none to spare.
+func (d newDisk) room() runtime.Space {
+	const bytesPerInode, spare = 8192, 4 << 20
+	room, need := d.limit, d.Bytes
+	if room.Files == 0 {
+		need = max(need, d.Files*bytesPerInode)
+	}
+	if room.Bytes > 0 {
+		room.Bytes = max(room.Bytes, need+need/32+spare)
+	}
+	return room
+}
+
+// restore fills the layer of a container that has no data, and its volumes. These map the name of a volume in the backup
+// to the source of a new one; other volumes are skipped. After an error the container still has no layer.
+func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.Spec, volumes map[string]string, p *progress) (err error) {
+	m, err := from.manifest(ctx)
+	if err != nil {
+		return err
+	}
+	if m.Template.Digest != spec.Template {
+		return errors.New("the backup is not the one that the restore was started with")
+	}
+	p.begin("template")
+	if err := from.template(ctx, m); err != nil {
+		return err
+	}
+	disks, err := rs.planDisks(m, spec, volumes)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		for _, d := range disks {
+			err = errors.Join(err, rs.Runtime.Images.Remove(d.image))
+		}
+	}()
+	if err := rs.fill(ctx, from, m, disks, p); err != nil {
+		return err
+	}
+	for _, d := range disks {
+		if d.room() != d.limit {
+			err = errors.Join(err, rs.Runtime.Images.Resize(d.image, d.limit, false))
+		}
+	}
+	for _, d := range disks[1:] {
+		if err == nil {
+			err = errors.Join(os.Rename(d.image, d.final), syncDir(filepath.Dir(d.final)))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return rs.Runtime.Layers.ExchangeLayer(spec)
+}
+
+func syncDir(name string) error {
+	d, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// planDisks returns the disks to fill, the layer first.
+func (rs *Repositories) planDisks(m *manifest, spec runtime.Spec, volumes map[string]string) ([]newDisk, error) {
+	layer, err := rs.Runtime.Layers.NextImage(spec.ID)
+	if err != nil {
+		return nil, err
+	}
+	disks := []newDisk{{disk: m.Disks[0], image: layer, limit: spec.Limits.Disk}}
+	for _, d := range m.Disks[1:] {
+		for _, mount := range spec.Mounts {
+			if mount.Source == volumes[d.Volume] {
+				final := rs.Runtime.Disks.ImagePaths(spec.ID, []string{mount.Source})[1]
+				disks = append(disks, newDisk{disk: d, image: final + ".restoring", final: final, limit: runtime.Space{Bytes: mount.Size}})
+				break
+			}
+		}
+	}
+	if len(disks) != 1+len(volumes) {
+		return nil, errDamagedManifest
+	}
+	return disks, nil
+}
+
+// fill creates the images, writes the files into them, and unmounts them.
+func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disks []newDisk, p *progress) (err error) {
+	files := tree.Tree{}
+	if files.Template, err = rs.Runtime.TemplateRoot(m.Template.Digest); err != nil {
+		return err
+	}
+	if files.Dir, err = rs.newWorkDir(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, removeWorkDir(files.Dir)) }()
+	// What a backup writes outside of its disks ends up in this file system.
+	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0, "mode=700,size=1g,nr_inodes=1k"); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+	if err := tree.Confine(files.Dir); err != nil {
+		return err
+	}
+	var total int64
+	for _, d := range disks {
+		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.room()); err != nil {
+			return err
+		}
+		files.Disks, total = append(files.Disks, d.Dir), total+d.Bytes
+	}
+	report := p.begin("files")
+	report(0, total)
+	if err = from.extract(ctx, files, report); err == nil {
+		p.begin("finish")
+		err = files.Repair(ctx, nil)
+	}
+	for _, d := range disks {
+		err = d.check(filepath.Join(files.Dir, d.Dir), err)
+	}
+	return err
+}
+
+// mountNew creates an empty image and mounts it for untrusted files.
+func (rs *Repositories) mountNew(image, at string, size runtime.Space) error {
+	images := rs.Runtime.Images
+	err := errors.Join(os.MkdirAll(filepath.Dir(image), 0o700), os.MkdirAll(at, 0o700), images.Remove(image))
+	if err == nil {
+		err = images.Create(image, size)
+	}
+	if err == nil {
+		err = images.Mount(image, at, 0, runtime.Space{})
+	}
+	if err != nil {
+		return err
+	}
+	return tree.Confine(at)
+}
+
+// check writes a filled disk to its image and checks its limit. Given an earlier error, it looks for the cause instead.
+func (d newDisk) check(mountPoint string, failed error) error {
+	root, err := os.Open(mountPoint)
+	if err != nil {
+		return errors.Join(failed, err)
+	}
+	defer root.Close()
+	if failed == nil {
+		failed = os.NewSyscallError("syncfs", unix.Syncfs(int(root.Fd())))
+	}
+	var inside, host unix.Statfs_t
+	if err := errors.Join(unix.Fstatfs(int(root.Fd()), &inside), unix.Statfs(filepath.Dir(d.image), &host)); err != nil {
+		return errors.Join(failed, err)
+	}
+	const little = 4 << 20
+	used, name := int64(inside.Blocks-inside.Bfree)*inside.Bsize, "the container's disk"
+	if d.Volume != "" {
+		name = "volume " + d.Volume
+	}
+	switch {
+	case failed != nil && int64(host.Bavail)*host.Bsize < little: // the image then reports an I/O error
+		return fmt.Errorf("failed to write %s: %w", name, unix.ENOSPC)
+	case failed == nil && d.limit.Bytes > 0 && used > d.limit.Bytes+d.limit.Bytes/32+little,
+		runtime.IsDiskFull(failed) && (int64(inside.Bavail)*inside.Bsize < little || inside.Ffree == 0):
+		return fmt.Errorf("the files in the backup exceed the limit of %s", name)
+	}
+	return failed
+}

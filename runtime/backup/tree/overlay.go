@@ -1,0 +1,125 @@
+package tree
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// templateLink is a name of a template file that the container has changed through another of its hard links. The upper
+// directory does not have the name; the overlay finds the changed file in its index.
+type templateLink struct {
+	path string // in Upper
+	file *entry // in Index
+}
+
+// handleOffset is where the file handle begins in the overlay's reference to a template file (struct ovl_fb).
+const handleOffset = 21
+
+// templateLinks returns the names that only the overlay's index connects with their files.
+func (t Tree) templateLinks(ctx context.Context) (links []templateLink, err error) {
+	changed, err := t.indexedLinks()
+	if err != nil || len(changed) == 0 {
+		return nil, err
+	}
+	root, err := handle(t.Template)
+	if origin, _ := getXattr(t.path(Upper), overlayPrefix+"origin"); err != nil || !bytes.HasSuffix(origin, root) {
+		return nil, err // the template has other inode numbers now, so the next mount drops the index too
+	}
+	err = walk(ctx, t.Template, ".", nil, func(e *entry) error {
+		if e.kind() == unix.S_IFDIR || e.Nlink == 1 {
+			return nil
+		}
+		h, err := handle(e.path)
+		if file := changed[string(h)]; file != nil && !t.hides(e.name) {
+			links = append(links, templateLink{path.Join(Upper, e.name), file})
+		}
+		return err
+	})
+	return links, err
+}
+
+// indexedLinks returns the files in the index that have names outside of the upper directory, by the handle of the
+// template file that each replaces.
+func (t Tree) indexedLinks() (map[string]*entry, error) {
+	entries, err := os.ReadDir(t.path(Index))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	files := map[string]*entry{}
+	for _, d := range entries {
+		reference, err := hex.DecodeString(d.Name())
+		if err != nil || len(reference) <= handleOffset || d.IsDir() {
+			continue
+		}
+		e, err := lookup(t.Dir, path.Join(Index, d.Name()))
+		if err != nil {
+			return nil, err
+		}
+		// "U-1" says that the container sees all links of the file, except the one in the index.
+		if count, _ := getXattr(e.path, overlayPrefix+"nlink"); !e.isWhiteout() && string(count) != "U-1" {
+			files[string(reference[handleOffset:])] = e
+		}
+	}
+	return files, nil
+}
+
+func handle(file string) ([]byte, error) {
+	h, _, err := unix.NameToHandleAt(unix.AT_FDCWD, file, 0)
+	if err != nil {
+		return nil, pathError("name_to_handle_at", file, err)
+	}
+	return h.Bytes(), nil
+}
+
+// isWhiteout reports whether the entry marks a deleted file of the template.
+func (e *entry) isWhiteout() bool { return e.kind() == unix.S_IFCHR && e.Rdev == 0 }
+
+// hides reports whether the upper directory replaces or deletes a file of the template.
+func (t Tree) hides(file string) bool {
+	at := Upper
+	for part := range strings.SplitSeq(file, "/") {
+		at = path.Join(at, part)
+		e, err := lookup(t.Dir, at)
+		if err != nil {
+			return false
+		}
+		if opaque, _ := getXattr(e.path, opaqueXattr); e.kind() != unix.S_IFDIR || string(opaque) == "y" {
+			return true
+		}
+	}
+	return true
+}
+
+// copyUp creates a missing directory in Upper with the attributes that it has in the template, as the overlay would.
+func (t Tree) copyUp(dir string) error {
+	if _, err := lookup(t.Dir, dir); !errors.Is(err, fs.ErrNotExist) || !isBelow(dir, Upper) {
+		return err
+	}
+	template, err := os.OpenRoot(t.Template)
+	if err != nil {
+		return err
+	}
+	defer template.Close()
+	f, err := template.OpenFile(strings.TrimPrefix(dir, Upper+"/"), unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	original := entry{path: opened(f)}
+	if err := unix.Fstat(int(f.Fd()), &original.Stat_t); err != nil {
+		return pathError("stat", f.Name(), err)
+	}
+	a, err := original.attributes()
+	if err = errors.Join(err, t.copyUp(path.Dir(dir))); err != nil {
+		return err
+	}
+	return t.create(dir, func(at string) error { return errors.Join(os.Mkdir(at, 0o700), a.apply(at)) })
+}

@@ -1,0 +1,173 @@
+package tree
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Repair applies Details to a copy of a tree. It then removes what no container can have made: the overlay's index,
+// references to inode numbers, devices, and unknown files next to the container's. If only a part of the tree was
+// copied, selected reports which paths that part has; otherwise it is nil.
+func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error {
+	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	r := repairer{Tree: t, sparse: map[fileID]bool{}}
+	for in := json.NewDecoder(f); ; {
+		var d detail
+		if err := in.Decode(&d); err == io.EOF {
+			break
+		} else if err = errors.Join(err, ctx.Err()); err != nil {
+			return fmt.Errorf("failed to read %s: %w", Details, err)
+		}
+		if selected != nil && !selected(string(d.Path)) {
+			continue
+		}
+		if err := r.apply(d); err != nil && (selected == nil || !errors.Is(err, fs.ErrNotExist)) {
+			return err
+		}
+	}
+	for _, disk := range t.Disks {
+		if err := r.cleanDisk(ctx, disk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// LinkTargets returns the files that Repair needs, apart from the selected paths, to restore these.
+func (t Tree) LinkTargets(selected func(path string) bool) (targets []string, err error) {
+	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	for in := json.NewDecoder(f); in.More(); {
+		var d detail
+		if err := in.Decode(&d); err != nil {
+			return nil, fmt.Errorf("failed to read %s: %w", Details, err)
+		}
+		if to := string(d.LinkTo); to != "" && selected(string(d.Path)) && !selected(to) && !slices.Contains(targets, to) {
+			targets = append(targets, to)
+		}
+	}
+	return targets, nil
+}
+
+type repairer struct {
+	Tree
+	sparse map[fileID]bool // the files whose extents Details lists
+}
+
+func (t Tree) holds(file name) bool {
+	return slices.ContainsFunc(t.Disks, func(disk string) bool { return isBelow(string(file), disk) })
+}
+
+func (r *repairer) apply(d detail) error {
+	if !r.holds(d.Path) && isBelow(string(d.Path), Volumes) { // the copy leaves out that volume
+		return nil
+	}
+	if !r.holds(d.Path) || d.LinkTo != "" && !r.holds(d.LinkTo) {
+		return fmt.Errorf("%s names %.200q, which is not a file of the container", Details, d.Path)
+	}
+	file := string(d.Path)
+	if d.LinkTo != "" {
+		if _, err := lookup(r.Dir, string(d.LinkTo)); err != nil {
+			return err
+		}
+		if err := r.copyUp(path.Dir(file)); err != nil {
+			return err
+		}
+		return r.create(file, func(at string) error { return os.Link(r.path(string(d.LinkTo)), at) })
+	}
+	if d.Attributes != nil && d.Attributes.Mode&unix.S_IFMT == unix.S_IFSOCK {
+		if err := r.create(file, func(at string) error { return pathError("mknod", file, unix.Mknod(at, unix.S_IFSOCK, 0)) }); err != nil {
+			return err
+		}
+	}
+	e, err := lookup(r.Dir, file)
+	if err == nil && d.Extents != nil && e.kind() == unix.S_IFREG {
+		r.sparse[e.id()] = true
+		err = e.setExtents(d.Extents)
+	}
+	if err == nil && d.Attributes != nil {
+		err = d.Attributes.apply(e.path)
+	}
+	return err
+}
+
+// create removes a name and calls do to make it again. The directory keeps its times.
+func (t Tree) create(file string, do func(path string) error) error {
+	parent, err := lookup(t.Dir, path.Dir(file))
+	if err != nil {
+		return err
+	}
+	if err := os.Remove(t.path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return errors.Join(do(t.path(file)), setTimes(parent.path, parent.times()))
+}
+
+// cleanDisk checks the top directory of a disk, whose entries the host uses without caution, and cleans its files.
+func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
+	files, marks := path.Join(disk, Data), volumeMarks
+	if disk == Layer {
+		files, marks = Upper, nil
+	}
+	entries, err := os.ReadDir(r.path(disk))
+	for i := 0; err == nil && i < len(entries); i++ {
+		switch d, at := entries[i], path.Join(disk, entries[i].Name()); {
+		case at == files && d.IsDir():
+			err = walk(ctx, r.Dir, at, nil, r.clean)
+		case at == files:
+			err = fmt.Errorf("%s is not a directory", at)
+		case d.Name() == "lost+found" && d.IsDir(), slices.Contains(marks, d.Name()) && d.Type().IsRegular():
+		default:
+			err = os.RemoveAll(r.path(at))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return (&attributes{Mode: 0o755}).apply(r.path(disk))
+}
+
+func (r *repairer) clean(e *entry) error {
+	if kind := e.kind(); (kind == unix.S_IFBLK || kind == unix.S_IFCHR) && !e.isHarmlessDevice() {
+		return r.create(e.name, func(string) error { return nil }) // a start creates the devices that it is granted
+	}
+	err := removeXattrs(e.path, func(xattr string) bool { return !portable(xattr) })
+	if err != nil || e.kind() != unix.S_IFREG {
+		return err
+	}
+	if e.Size > 0 && !r.sparse[e.id()] { // restic turns zeros into holes
+		err = e.setExtents(dense(e.Size))
+	}
+	// An id beyond the container's range can stand for the host's root.
+	if privileged := uint32(unix.S_ISUID | unix.S_ISGID); e.Mode&privileged != 0 && max(e.Uid, e.Gid) >= runtime.UIDs {
+		err = errors.Join(err, pathError("chmod", e.name, unix.Chmod(e.path, e.Mode&0o7777&^privileged)))
+	}
+	return err
+}
+
+// isHarmlessDevice accepts whiteouts, and null, zero, full, random, urandom, tty, console and ptmx.
+func (e *entry) isHarmlessDevice() bool {
+	minors := map[uint32][]uint32{0: {0}, 1: {3, 5, 7, 8, 9}, 5: {0, 1, 2}}
+	return e.kind() == unix.S_IFCHR && slices.Contains(minors[unix.Major(e.Rdev)], unix.Minor(e.Rdev))
+}
+
+// opened returns a path to an open directory.
+func opened(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()) }

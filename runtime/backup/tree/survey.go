@@ -1,0 +1,143 @@
+package tree
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Inventory lists what a copy of a tree must contain. Its paths are relative to the tree.
+type Inventory struct {
+	Paths   []string // to copy with everything below them; Details is one of them
+	Emptied []string // directories among those that are copied without their contents
+	Files   int64    // the number of names of regular files
+	Bytes   int64    // the space that the files take
+	// Needs is the most space that a restore takes on each disk before Repair, by mount point.
+	Needs map[string]runtime.Space
+}
+
+// Survey writes Details into the tree, and lists what to copy. It reads the contents of no file. Volatile lists the
+// directories of the container's root that a boot empties.
+func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) {
+	f, err := os.OpenFile(t.path(Details), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return Inventory{}, err
+	}
+	defer f.Close()
+	out := bufio.NewWriter(f)
+	s := surveyor{
+		Tree: t, out: json.NewEncoder(out), first: map[fileID]string{},
+		found: Inventory{Paths: []string{Details}, Files: 1, Needs: map[string]runtime.Space{}},
+	}
+	for _, dir := range volatile {
+		s.found.Emptied = append(s.found.Emptied, path.Join(Upper, dir))
+	}
+	for _, s.disk = range t.Disks {
+		if s.disk == Layer {
+			err = s.layer(ctx)
+		} else {
+			err = s.volume(ctx)
+		}
+		if err != nil {
+			return Inventory{}, err
+		}
+	}
+	return s.found, errors.Join(out.Flush(), f.Close())
+}
+
+type surveyor struct {
+	Tree
+	disk  string
+	out   *json.Encoder
+	first map[fileID]string // the first name of each file that has several
+	found Inventory
+}
+
+func (s *surveyor) layer(ctx context.Context) error {
+	if err := s.add(ctx, Upper); err != nil {
+		return err
+	}
+	links, err := s.templateLinks(ctx)
+	for _, l := range links {
+		if err == nil && s.first[l.file.id()] == "" { // the container has deleted the names that it had changed
+			err = s.add(ctx, l.file.name)
+		}
+		if err == nil {
+			err = s.out.Encode(detail{Path: name(l.path), LinkTo: name(s.first[l.file.id()])})
+		}
+	}
+	return err
+}
+
+func (s *surveyor) volume(ctx context.Context) (err error) {
+	for _, part := range append([]string{Data}, volumeMarks...) {
+		err = errors.Join(err, s.add(ctx, path.Join(s.disk, part)))
+	}
+	return err
+}
+
+// add surveys a path, unless it is missing because the container has never run.
+func (s *surveyor) add(ctx context.Context, top string) error {
+	if _, err := lookup(s.Dir, top); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	s.found.Paths = append(s.found.Paths, top)
+	return walk(ctx, s.Dir, top, s.found.Emptied, s.visit)
+}
+
+func (s *surveyor) visit(e *entry) error {
+	regular, d := e.kind() == unix.S_IFREG, detail{Path: name(e.name)}
+	if regular {
+		s.found.Files++
+	}
+	if first := s.first[e.id()]; first != "" {
+		if regular {
+			return nil
+		}
+		s.need(e.Blocks * 512) // restic restores it as a file of its own
+		d.LinkTo = name(first)
+		return s.out.Encode(d)
+	}
+	if e.kind() != unix.S_IFDIR && e.Nlink > 1 || isBelow(e.name, Index) {
+		s.first[e.id()] = e.name
+	}
+	a, err := e.attributes()
+	if err != nil {
+		return err
+	}
+	if !a.survivesCopy() {
+		d.Attributes = a
+	}
+	var excess int64
+	// A file of one block needs no closer look, and most files are that small.
+	if small := e.Size > 0 && e.Size <= blockSize && e.Blocks*512 == blockSize; regular && !small {
+		extents, err := e.extents()
+		if err != nil {
+			return err
+		}
+		if !slices.Equal(extents, dense(e.Size)) {
+			d.Extents, excess = extents, overshoot(extents, e.Size)
+		}
+	}
+	s.found.Bytes += e.Blocks * 512
+	s.need(e.Blocks*512 + excess)
+	if d.Extents == nil && d.Attributes == nil {
+		return nil
+	}
+	return s.out.Encode(d)
+}
+
+// need counts one file on the current disk.
+func (s *surveyor) need(bytes int64) {
+	n := s.found.Needs[s.disk]
+	s.found.Needs[s.disk] = runtime.Space{Bytes: n.Bytes + bytes, Files: n.Files + 1}
+}

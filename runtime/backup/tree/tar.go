@@ -1,0 +1,160 @@
+package tree
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
+)
+
+const xattrRecord = "SCHILY.xattr."
+
+// tarTypes maps the types of files to those of entries. Tar has none for sockets.
+var tarTypes = map[uint32]byte{
+	unix.S_IFREG: tar.TypeReg, unix.S_IFDIR: tar.TypeDir, unix.S_IFLNK: tar.TypeSymlink,
+	unix.S_IFIFO: tar.TypeFifo, unix.S_IFCHR: tar.TypeChar, unix.S_IFBLK: tar.TypeBlock,
+}
+
+// Packer writes files to a tar archive, with their owners, times, hard links, holes and extended attributes.
+type Packer struct {
+	To        *tarfile.Writer
+	Emptied   []string          // directories that are written without their contents
+	NoDevices bool              // omit device files
+	Packed    func(bytes int64) // is called with the space that each file takes; may be nil
+
+	first map[fileID]string
+}
+
+// Pack writes a path below dir with everything in it. The entries are named relative to dir.
+func (p *Packer) Pack(ctx context.Context, dir, name string) error {
+	if p.first == nil {
+		p.first = map[fileID]string{}
+	}
+	return walk(ctx, dir, name, p.Emptied, p.pack)
+}
+
+func (p *Packer) pack(e *entry) error {
+	kind, supported := tarTypes[e.kind()]
+	if !supported || e.name == "." || p.NoDevices && (kind == tar.TypeChar || kind == tar.TypeBlock) {
+		return nil
+	}
+	a, err := e.attributes()
+	if err != nil {
+		return err
+	}
+	h := &tar.Header{
+		Name: e.name, Typeflag: kind, Mode: int64(e.Mode & 0o7777), Uid: int(e.Uid), Gid: int(e.Gid), Format: tar.FormatPAX,
+		AccessTime: time.Unix(e.Atim.Unix()), ModTime: time.Unix(e.Mtim.Unix()), PAXRecords: map[string]string{},
+		Devmajor: int64(unix.Major(e.Rdev)), Devminor: int64(unix.Minor(e.Rdev)),
+	}
+	if first := p.first[e.id()]; first != "" {
+		h.Typeflag, h.Linkname = tar.TypeLink, first
+		return p.To.WriteHeader(h)
+	}
+	if kind != tar.TypeDir && e.Nlink > 1 {
+		p.first[e.id()] = e.name
+	}
+	for xattr, value := range a.Xattrs {
+		if !unusualName(xattr) {
+			h.PAXRecords[xattrRecord+string(xattr)] = string(value)
+		}
+	}
+	if p.Packed != nil {
+		defer p.Packed(e.Blocks * 512)
+	}
+	switch kind {
+	case tar.TypeDir:
+		h.Name += "/"
+	case tar.TypeSymlink:
+		if h.Linkname, err = os.Readlink(e.path); err != nil {
+			return err
+		}
+	case tar.TypeReg:
+		f, err := os.OpenFile(e.path, unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		h.Size = e.Size
+		return p.To.WriteFile(h, f)
+	}
+	return p.To.WriteHeader(h)
+}
+
+// Unpacker writes the entries of an archive from a Packer into a tree whose disks are empty.
+type Unpacker struct {
+	Tree Tree
+
+	dirs []func() error // set the attributes of the directories
+}
+
+// Unpack writes the current entry of an archive. It refuses every name except Details and those on the disks.
+func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
+	file := strings.TrimSuffix(h.Name, "/")
+	if file != Details && !u.Tree.holds(name(file)) || h.Typeflag == tar.TypeLink && !u.Tree.holds(name(h.Linkname)) {
+		return fmt.Errorf("%.200q is not a file of the container", h.Name)
+	}
+	at := u.Tree.path(file)
+	if path.Dir(file) == Index {
+		if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
+			return err
+		}
+	}
+	a := &attributes{Mode: uint32(h.Mode & 0o7777), UID: uint32(h.Uid), GID: uint32(h.Gid), Xattrs: map[name][]byte{}}
+	for i, t := range []time.Time{h.AccessTime, h.ModTime} {
+		a.Times[i] = [2]int64{t.Unix(), int64(t.Nanosecond())}
+	}
+	for key, value := range h.PAXRecords {
+		if xattr, ok := strings.CutPrefix(key, xattrRecord); ok {
+			a.Xattrs[name(xattr)] = []byte(value)
+		}
+	}
+	for kind, flag := range tarTypes {
+		if flag == h.Typeflag {
+			a.Mode |= kind
+		}
+	}
+	var err error
+	switch h.Typeflag {
+	case tar.TypeLink:
+		return os.Link(u.Tree.path(h.Linkname), at)
+	case tar.TypeDir:
+		u.dirs = append(u.dirs, func() error { return a.apply(at) })
+		return os.Mkdir(at, 0o700)
+	case tar.TypeSymlink:
+		err = os.Symlink(h.Linkname, at)
+	case tar.TypeFifo, tar.TypeChar, tar.TypeBlock:
+		err = pathError("mknod", file, unix.Mknod(at, a.Mode, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))))
+	case tar.TypeReg:
+		var f *os.File
+		if f, err = os.OpenFile(at, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+			err = errors.Join(content.Extract(f), f.Close())
+		}
+	default:
+		err = fmt.Errorf("%.200q has the unknown type %q", h.Name, h.Typeflag)
+	}
+	if err != nil {
+		return err
+	}
+	return a.apply(at)
+}
+
+// Finish sets the attributes of the directories. That comes last, so that no entry inherits an ACL or changes a time.
+func (u *Unpacker) Finish() error {
+	for _, apply := range slices.Backward(u.dirs) {
+		if err := apply(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

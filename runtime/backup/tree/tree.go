@@ -1,0 +1,129 @@
+// Package tree makes a copy of a container's files exact. It works on a directory where the container's disks are
+// mounted: the layer on Layer, and each volume below Volumes.
+//
+// restic and tar lose some properties of files: the positions of holes, preallocated space, sockets, hard links between
+// special files, late dates and unusual attribute names. A copy of the layer also loses the overlay's index, which
+// holds the hard links of template files. Survey records all that in the file Details, which is copied along, and
+// Repair applies it to the copy.
+//
+// The one rule for callers: a copy is untrusted input, so write it only into mounts that Confine has changed, and use
+// it only after Repair.
+package tree
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Names in a tree.
+const (
+	Layer   = "layer"
+	Upper   = "layer/upper" // the files that the container has changed
+	Index   = "layer/work/index"
+	Volumes = "volumes"
+	Data    = "data" // in a volume: its files
+	Details = "details.jsonl"
+)
+
+// volumeMarks are the files next to Data that say whether a volume is still new.
+var volumeMarks = []string{"used", "seeding"}
+
+// Tree is a directory with the mounted disks of a container.
+type Tree struct {
+	Dir      string
+	Disks    []string // their mount points, relative to Dir
+	Template string   // the root directory of the container's template
+}
+
+func (t Tree) path(name string) string { return filepath.Join(t.Dir, name) }
+
+// Confine makes a mount safe for untrusted files: the kernel follows no symbolic link in it, opens no device and runs
+// no program. It also keeps access times unchanged.
+func Confine(mountPoint string) error {
+	const flags = unix.MS_NOSYMFOLLOW | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC | unix.MS_NOATIME
+	return pathError("remount", mountPoint, unix.Mount("", mountPoint, "", unix.MS_REMOUNT|unix.MS_BIND|flags, ""))
+}
+
+func pathError(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &fs.PathError{Op: op, Path: name, Err: err}
+}
+
+// name is a string of any bytes. JSON would replace those that are not UTF-8.
+type name string
+
+func (n name) MarshalText() ([]byte, error) {
+	quoted := strconv.Quote(string(n))
+	return []byte(quoted[1 : len(quoted)-1]), nil
+}
+
+func (n *name) UnmarshalText(text []byte) error {
+	s, err := strconv.Unquote(`"` + string(text) + `"`)
+	*n = name(s)
+	return err
+}
+
+// detail is a line of Details. It describes one name, relative to the tree.
+type detail struct {
+	Path       name        `json:"path"`
+	LinkTo     name        `json:"link_to,omitempty"`    // Path is another name of this file
+	Extents    []extent    `json:"extents,omitzero"`     // the rest of the file is holes; absent: it has none
+	Attributes *attributes `json:"attributes,omitempty"` // of a socket, or of a file whose attributes a copy changes
+}
+
+// entry is a name during a walk.
+type entry struct {
+	name string // relative to the top directory
+	path string
+	unix.Stat_t
+}
+
+func (e *entry) kind() uint32 { return e.Mode & unix.S_IFMT }
+
+type fileID struct{ device, inode uint64 }
+
+func (e *entry) id() fileID { return fileID{uint64(e.Dev), e.Ino} }
+
+func lookup(top, name string) (*entry, error) {
+	e := &entry{name: name, path: filepath.Join(top, name)}
+	return e, pathError("lstat", name, unix.Lstat(e.path, &e.Stat_t))
+}
+
+// maxName leaves room in PATH_MAX for the directory that a tree is restored into.
+const maxName = unix.PathMax - 256
+
+// walk calls visit for a name below top, and then for its entries if it is a directory that is not in emptied.
+func walk(ctx context.Context, top, name string, emptied []string, visit func(*entry) error) error {
+	if len(name) > maxName {
+		return fmt.Errorf("the path %.200q... is longer than %d bytes; shorten it", name, maxName)
+	}
+	e, err := lookup(top, name)
+	if err = errors.Join(ctx.Err(), err); err != nil {
+		return err
+	}
+	if err := visit(e); err != nil || e.kind() != unix.S_IFDIR || slices.Contains(emptied, name) {
+		return err
+	}
+	children, err := os.ReadDir(e.path)
+	for i := 0; err == nil && i < len(children); i++ {
+		err = walk(ctx, top, path.Join(name, children[i].Name()), emptied, visit)
+	}
+	return err
+}
+
+// isBelow reports whether name is a clean path inside dir.
+func isBelow(name, dir string) bool {
+	return name == path.Clean(name) && strings.HasPrefix(name, dir+"/")
+}

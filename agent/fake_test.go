@@ -306,6 +306,8 @@ func (e *fakeEngine) WaitExit(ctx context.Context, id int) (is runtime.ExitReaso
 	}
 }
 
+func (e *fakeEngine) NetworkFaults(int, []runtime.NIC) ([]string, error) { return nil, nil }
+
 func (e *fakeEngine) ExitReasonFromLog(int) (is runtime.ExitReason, err error) {
 	e.set(func(e *fakeEngine) { is = e.loggedExitReason })
 	return is, nil

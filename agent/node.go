@@ -61,6 +61,7 @@ type node struct {
 	migrator   *migrator.Service
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
+	networks   *monitor.NetworkWatcher
 	usage      *monitor.UsageTracker
 	sampler    *monitor.Sampler
 }
@@ -196,6 +197,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("standby checks", afterReplay(n.keeper.Watch))
 	a.spawn("limits", afterReplay(n.limits.Run))
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
+	a.spawn("network checks", afterReplay(n.networks.Run))
 	a.spawn("usage", n.usage.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

@@ -181,6 +181,9 @@ func (a *Agent) wireMonitor(n *node) {
 	n.softLimits = &monitor.SoftLimitWatcher{
 		Host: host, Store: n.store, Timing: timing, Limits: n.limits, Stats: rt.Stats, DiskStats: rt.DiskStats,
 	}
+	n.networks = &monitor.NetworkWatcher{
+		Host: host, Store: n.store, Timing: timing, Log: a.log, Inspector: rt.Inspector, Stats: rt.Stats,
+	}
 	n.usage = &monitor.UsageTracker{
 		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Stats: rt.Stats,
 		File: filepath.Join(a.cfg.DataDir, "usage"),

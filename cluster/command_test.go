@@ -101,6 +101,7 @@ func everyCommand() []Command {
 		DropProject{"acme"},
 		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []TimelineEvent{{Time: at(3), Type: TypeLimitHit, Count: 2}}},
 		ReportCondition{"h2", TypeHostDown, "why"},
+		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 	}
 }
 

@@ -97,6 +97,11 @@ type Container struct {
 	// DNSSerial is incremented when a host changes its address, because the cluster's name servers are the hosts.
 	DNSSerial uint64 `json:"dns_serial,omitempty"`
 
+	// NetworkFault names the addresses and routes that the running container has removed; empty: none.
+	NetworkFault string `json:"network_fault,omitempty"`
+	// UserData is the input of cloud-init at the first boot. It is a secret, which no response includes.
+	UserData string `json:"user_data,omitempty"`
+
 	UIDBase   uint32            `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string `json:"labels,omitempty"`
 	Operation string            `json:"operation,omitempty"` // the migration or task that locks it

@@ -101,6 +101,8 @@ var commandTypes = map[Kind]reflect.Type{
 	128: reflect.TypeFor[BeginRestore](),
 	129: reflect.TypeFor[FinishRestore](),
 	130: reflect.TypeFor[BeginClusterRestore](),
+
+	145: reflect.TypeFor[ReportNetworkFault](),
 }
 
 // ignored is an Ignorable command that this version does not know.

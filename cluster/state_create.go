@@ -107,6 +107,11 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	if err := ct.setDNS(ct.NameServers, ct.SearchDomains); err != nil {
 		return err
 	}
+	if ct.UserData != "" {
+		if err := CheckUserData(ct.UserData); err != nil {
+			return err
+		}
+	}
 	if err := s.chooseID(ct); err != nil {
 		return err
 	}

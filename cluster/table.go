@@ -282,6 +282,9 @@ func (t *table) addressOwner(a netip.Addr) string {
 func (s *State) putContainer(c *Container) {
 	old := s.containers.get(c.ID)
 	c.updateHA(old)
+	if c.State != Running && c.State != Migrating { // only a running container has a network
+		c.NetworkFault = ""
+	}
 	s.containers.replace(s.claim(old), s.claim(c))
 	s.written(c.Project)
 	s.recordChange(c.ID)

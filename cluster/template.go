@@ -13,4 +13,6 @@ type Template struct {
 	Prepared []string  `json:"prepared,omitempty"` // changes made to allow live migration, one sentence each
 	Hosts    []string  `json:"hosts"`              // hosts that have a copy
 	Created  time.Time `json:"created"`
+
+	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
 }

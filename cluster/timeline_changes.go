@@ -113,6 +113,10 @@ func containerEvents(old, c *Container) (events []TimelineEvent) {
 	current := func(h HA) bool { return h.Ready && !h.Lagging }
 	when(current(c.HA) && !current(old.HA), TypeStandbyReady, "its standby is up to date", "standby on "+c.HA.Standby)
 	when(c.Restarted > old.Restarted && !failedOver, TypeContainerRestarted, "was restarted without a request", c.Detail)
+	if c.NetworkFault != old.NetworkFault && c.State == Running {
+		when(c.NetworkFault != "", TypeNetworkLost, "lost part of its network configuration", c.NetworkFault)
+		when(c.NetworkFault == "", TypeNetworkRestored, "has its network configuration again", "")
+	}
 	if c.State != old.State {
 		when(c.State == Running && old.State != Migrating, TypeContainerStarted, "started", "")
 		when(c.State == Stopped && old.State != Pending, TypeContainerStopped, "stopped", c.Detail)

@@ -24,6 +24,9 @@ const (
 	TypeContainerRestored  EventType = "container.restored"
 	TypeContainerDestroyed EventType = "container.destroyed"
 
+	TypeNetworkLost     EventType = "network.lost" // a container removed an address or its default route
+	TypeNetworkRestored EventType = "network.restored"
+
 	TypeTaskDone   EventType = "task.done"
 	TypeTaskFailed EventType = "task.failed"
 
@@ -75,6 +78,7 @@ func EventTypes() []EventType {
 		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed, TypeContainerRestored,
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone, TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
+		TypeNetworkLost, TypeNetworkRestored,
 		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverDone, TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,

@@ -140,6 +140,8 @@ type Ports interface {
 	// Change adds, removes and updates the NICs of a running container with open ports to match nics (idempotent). It
 	// does not roll back after an error.
 	Change(id, pid int, nics []NIC) error
+	// Faults describes the addresses and default routes of nics that the network namespace of process pid lacks.
+	Faults(pid int, nics []NIC) ([]string, error)
 	// Shape changes both rates or neither, and returns the old ones. It does nothing if the container has no NIC.
 	Shape(id int, r Rates) (old Rates, err error)
 	// Unplug removes the NICs (idempotent). Their traffic counters remain until Forget.

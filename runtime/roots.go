@@ -16,7 +16,7 @@ type Roots interface {
 	// or a volume that does not exist. It fails if it cannot provide a required Spec.Identity.
 	Mount(ctx context.Context, spec Spec, template string) (string, error)
 	// Personalize writes hostname, hosts and resolv.conf to a mounted root, and at the first start the machine-id and
-	// the ssh host keys. It never follows a link out of the root.
+	// the ssh host keys. It also configures network managers and cloud-init. It never follows a link out of the root.
 	Personalize(spec Spec, root string) error
 	// Unmount unmounts the root and the layer, even if MountOnHost mounted them (idempotent).
 	Unmount(id int) error

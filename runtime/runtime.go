@@ -87,6 +87,8 @@ type Spec struct {
 	Mounted func(ctx context.Context, root string) error `json:"-"`
 	DNS     []string                                     // name servers
 	Search  []string                                     // DNS search domains
+
+	UserData string `json:"-"` // for cloud-init; a secret
 }
 
 // ResolvConf returns the content of the container's /etc/resolv.conf.

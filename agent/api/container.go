@@ -35,6 +35,9 @@ type Container struct {
 	NameServers   []string `json:"nameserver,omitempty"`   // empty for the cluster's
 	SearchDomains []string `json:"searchdomain,omitempty"` // empty for the cluster's
 
+	NetworkFault   string `json:"network_fault,omitempty"`    // addresses and routes that the running container has removed
+	UserDataDigest string `json:"user_data_digest,omitempty"` // sha256:HEX of its user data; "hidden" for viewers; empty: it has none
+
 	UIDBase   uint32                   `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string        `json:"labels,omitempty"`
 	Operation string                   `json:"operation,omitempty"` // ID of the operation that has locked the container
@@ -77,8 +80,12 @@ func NewContainer(c *cluster.Container) Container {
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
 		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
+		NetworkFault: c.NetworkFault, UserDataDigest: cluster.UserDataDigest(c.UserData),
 	}
 }
+
+// HiddenDigest replaces the UserDataDigest for a user who may not read the files of the container.
+const HiddenDigest = "hidden"
 
 // Waiting reports whether the container has no host yet because it is waiting for capacity.
 func (c *Container) Waiting() bool { return c.Host == "" }
@@ -118,11 +125,13 @@ type ContainerSummary struct {
 	Template  string                  `json:"template,omitempty"`
 	Ports     []cluster.PublishedPort `json:"publish,omitempty"`
 	Progress  *cluster.Progress       `json:"progress,omitempty"`
+
+	NetworkFault string `json:"network_fault,omitempty"` // as in Container
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Ports, c.Progress}
+	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Ports, c.Progress, c.NetworkFault}
 }
 
 // Container returns a container that has only the fields of the summary.
@@ -130,6 +139,7 @@ func (c ContainerSummary) Container() Container {
 	return Container{
 		ID: c.ID, Name: c.Name, Project: c.Project, Host: c.Host, State: c.State, Addresses: c.Addresses, Template: c.Template,
 		Limits: cluster.Limits{RAM: c.RAM, MilliCPU: int64(c.MilliCPU)}, Ports: c.Ports, Progress: c.Progress,
+		NetworkFault: c.NetworkFault,
 	}
 }
 
@@ -157,6 +167,8 @@ type CreateRequest struct {
 	NICs     []cluster.NIC           `json:"nic,omitempty"` // interfaces other than eth0, as in SetRequest.NICAdd
 	Publish  []cluster.PublishedPort `json:"publish,omitempty"`
 	Firewall *cluster.Firewall       `json:"firewall,omitempty"`
+
+	UserData string `json:"user_data,omitempty"` // text for cloud-init, which the template must have; no response includes it
 
 	OnBoot    cluster.OnBoot        `json:"onboot,omitempty"`
 	Restart   cluster.RestartPolicy `json:"restart,omitempty"` // empty: on-failure

@@ -17,13 +17,15 @@ type Template struct {
 	Prepared []string  `json:"prepared,omitempty"` // changes made to allow live migration, one sentence each
 	Hosts    []string  `json:"hosts"`              // hosts that have a copy
 	Created  time.Time `json:"created"`
+
+	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot, so its containers accept user data
 }
 
 // NewTemplate converts a stored template.
 func NewTemplate(t *cluster.Template) Template {
 	return Template{
 		Name: t.Name, Project: cluster.ProjectName(t.Project), Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
-		Hosts: t.Hosts, Created: t.Created,
+		Hosts: t.Hosts, Created: t.Created, CloudInit: t.CloudInit,
 	}
 }
 

@@ -111,6 +111,9 @@ func copyFields(to, from reflect.Value) {
 		to.Set(reflect.MakeSlice(to.Type(), 1, 1))
 		copyFields(to.Index(0), from.Index(0))
 	case to.Kind() == reflect.Struct:
+		if c, ok := from.Interface().(cluster.Container); ok {
+			to.FieldByName("UserDataDigest").SetString(cluster.UserDataDigest(c.UserData))
+		}
 		for _, f := range reflect.VisibleFields(to.Type()) {
 			if same := from.FieldByName(f.Name); same.IsValid() && !f.Anonymous {
 				copyFields(to.FieldByIndex(f.Index), same)

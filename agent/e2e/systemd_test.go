@@ -58,6 +58,7 @@ func TestSystemd(t *testing.T) {
 			t.Errorf("the %s has changed", what)
 		}
 	}
+	k.checkAdminTools("deb-a")
 	k.vz("set", "deb-a", "--timezone", "Asia/Tokyo")
 	if got := k.inside("deb-a", "date +%Z"); got != "JST" {
 		t.Errorf("its time zone is %s", got)
@@ -186,6 +187,7 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("newer", debian13, "--ram", "512M", "--cpus", "0")
 	k.waitForSystemd(c.Name)
+	k.checkAdminTools(c.Name)
 	k.inside(c.Name, "mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
 	for i := range 3 {

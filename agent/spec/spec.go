@@ -33,6 +33,7 @@ func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, er
 		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
+	spec.UserData = c.UserData
 	if b.Resolver {
 		spec.Search = []string{DNSDomain}
 		if own := overlayResolvers(s, c); own != nil {

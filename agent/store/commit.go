@@ -116,6 +116,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportPreflight:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ReportNetworkFault:
+		return &cluster.Container{}, c.Host == host
 	case cluster.ReportStandby:
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportCopy:

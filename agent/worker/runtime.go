@@ -65,6 +65,8 @@ type Inspector interface {
 	Status(id int) (runtime.Status, error)
 	// List returns the CTIDs that have a private layer or a cgroup on this host.
 	List() ([]int, error)
+	// NetworkFaults describes the addresses and default routes of nics that a running container lacks.
+	NetworkFaults(id int, nics []runtime.NIC) ([]string, error)
 	// WaitExit blocks until the container's init has exited and returns the reason, or the error of ctx.
 	WaitExit(ctx context.Context, id int) (runtime.ExitReason, error)
 	// ExitReasonFromLog returns the reason that init logged before it exited, if any.

@@ -22,6 +22,7 @@ type Inspector struct {
 	cgroups *sharedFreezer
 	roots   runtime.Roots
 	disks   Disks
+	network runtime.Ports
 }
 
 // Status returns the state of a container according to the kernel.
@@ -34,6 +35,18 @@ func (i *Inspector) Status(id int) (runtime.Status, error) {
 	st.Paused = i.cgroups.paused(id)
 	st.Frozen, err = i.cgroups.Frozen(id)
 	return st, err
+}
+
+// NetworkFaults describes the addresses and default routes of nics that a running container lacks.
+func (i *Inspector) NetworkFaults(id int, nics []runtime.NIC) ([]string, error) {
+	st, err := i.oci.Status(id)
+	if err != nil {
+		return nil, err
+	}
+	if !st.Running {
+		return nil, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	return i.network.Faults(st.PID, nics)
 }
 
 // List returns the CTIDs that have any data on this host.

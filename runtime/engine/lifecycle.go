@@ -76,10 +76,10 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err != nil {
 		return err
 	}
-	if err := l.roots.Personalize(s, root); err != nil {
+	if err := l.resetVolatile(s, root); err != nil {
 		return err
 	}
-	if err := l.resetVolatile(s, root); err != nil {
+	if err := l.roots.Personalize(s, root); err != nil { // after resetVolatile, because it writes to /run
 		return err
 	}
 	if s.Mounted != nil {

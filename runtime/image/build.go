@@ -30,14 +30,18 @@ import (
 // DefaultCacheDir is where Build caches archives.
 const DefaultCacheDir = "/var/cache/vzcluster/templates"
 
-// basePackages lists what a system container needs beyond a minimal Debian.
-var basePackages = []string{"systemd-sysv", "dbus", "iproute2", "procps", "openssh-server"}
+// basePackages lists what a system container needs beyond a minimal Debian, and what an administrator expects.
+var basePackages = []string{
+	"systemd-sysv", "dbus", "iproute2", "procps", "openssh-server",
+	"ca-certificates", "curl", "iputils-ping", "less", "nano", "python3", "sudo", "vim-tiny",
+}
 
 // distribution describes a template that is built from packages.
 type distribution struct {
 	title, suite string
 	sources      []string // sources.list lines; empty: mmdebstrap's defaults for Debian
 	keys         []byte   // keys that sign the sources; nil: Debian's
+	packages     []string // in addition to basePackages
 }
 
 // ubuntuKeys is Ubuntu's archive signing key since 2018, F6ECB3762474EDA9D21B7022871920D1991BC93C. Debian 12
@@ -54,10 +58,15 @@ func distributions() map[string]distribution {
 		}
 		return d
 	}
-	return map[string]distribution{
+	all := map[string]distribution{
 		"debian-12": {title: "Debian bookworm", suite: "bookworm"}, "debian-13": {title: "Debian trixie", suite: "trixie"},
 		"ubuntu-22.04": ubuntu("22.04", "jammy"), "ubuntu-24.04": ubuntu("24.04", "noble"),
 	}
+	for name, d := range maps.Clone(all) {
+		d.packages = []string{"cloud-init"}
+		all[name+"-cloud"] = d
+	}
+	return all
 }
 
 // Recipes returns the names that Build accepts.
@@ -125,7 +134,7 @@ func CheckBuild(name string, include []string) error {
 
 // bootstrap builds a distribution with its packages.
 func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions) (string, error) {
-	packages := append(slices.Clone(basePackages), o.Include...)
+	packages := slices.Concat(basePackages, d.packages, o.Include)
 	slices.Sort(packages)
 	packages = slices.Compact(packages)
 	path := cachePath(o.CacheDir, name, append(packages, d.suite, recipeVersion)...)
@@ -144,12 +153,8 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 	apt := readHostApt(ctx)
 	if near := d; d.sources == nil && apt.sources(d.suite) != nil {
 		near.sources = apt.sources(d.suite)
-		needed := packages
-		if strings.Contains(strings.Join(near.sources, " "), "https://") { // for apt in the container
-			needed = append(slices.Clone(packages), "ca-certificates")
-		}
 		fmt.Fprintf(o.Log, "%s: using the mirror %s\n", name, apt.mirror)
-		if err = install(ctx, name, path, near, needed, apt.env, o.Log); err == nil || ctx.Err() != nil {
+		if err = install(ctx, name, path, near, packages, apt.env, o.Log); err == nil || ctx.Err() != nil {
 			return path, err
 		}
 		fmt.Fprintf(o.Log, "%s: %v; trying mmdebstrap's default mirror\n", name, err) // a mirror may lack the suite

@@ -69,17 +69,11 @@ DefaultMemoryAccounting=no
 // idle is the shell script that runs as PID 1 in a template without an init. It only waits.
 const idle = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done"
 
-// bootFixes disables lines in old configuration files that make the boot wait for devices that a container lacks.
-var bootFixes = []struct {
-	files string // glob pattern
-	line  *regexp.Regexp
-	by    string
-	why   string
-}{
-	{"etc/inittab", regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`), "#$0", "a container has no terminals of its own"},
-	{"etc/network/interfaces", regexp.MustCompile(`(?m)^[ \t]*(auto|allow-hotplug)[ \t]+[ev].*$`), "#$0", "network interfaces are configured by the host"},
-	{"etc/sysconfig/network-scripts/ifcfg-[ev]*", regexp.MustCompile(`(\nONBOOT=no)?\s*\z`), "\nONBOOT=no\n", "network interfaces are configured by the host"},
-}
+// ping allows ICMP sockets, which Debian 13's ping uses instead of a capability. The kernel rejects the range that
+// distributions set, because it exceeds the group IDs of a container.
+const ping = `# Written by vzcluster: all users may use ping.
+net.ipv4.ping_group_range = 0 65535
+`
 
 // masked lists the units to mask, with the reason. Groups with always are masked even if they are not installed,
 // because systemd generates some of them.
@@ -130,9 +124,11 @@ func (p preparer) run(init []string) error {
 	if err := p.init(init); err != nil {
 		return err
 	}
-	steps := []func() error{p.mountPoints, p.devices, p.identity, p.fixBootFiles}
+	p.info.CloudInit = p.exists("sbin/init") && p.exists("etc/cloud/cloud.cfg") && !p.exists("etc/cloud/cloud-init.disabled") &&
+		(p.exists("usr/bin/cloud-init") || p.exists("usr/local/bin/cloud-init"))
+	steps := []func() error{p.mountPoints, p.devices, p.identity, p.gettys}
 	if p.info.Systemd {
-		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting)
+		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting, p.ping)
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -177,29 +173,25 @@ func (p preparer) oldInit() bool {
 	return err == nil && file.Mode().IsRegular() && p.info.Init[0] == "/sbin/init"
 }
 
-// fixBootFiles applies bootFixes.
-func (p preparer) fixBootFiles() error {
-	for _, m := range bootFixes {
-		names, err := fs.Glob(p.FS(), m.files)
-		if err != nil {
-			return err
-		}
-		for _, name := range names {
-			old, err := p.readText(name)
-			if err != nil {
-				continue // a dangling symlink, or not a small regular file
-			}
-			content := m.line.ReplaceAll(old, []byte(m.by))
-			if bytes.Equal(content, old) {
-				continue
-			}
-			if err := p.put(name, string(content)); err != nil {
-				return err
-			}
-			p.record("Entries in /%s were disabled: %s.", name, m.why)
-		}
+// gettys disables the gettys in /etc/inittab.
+func (p preparer) gettys() error {
+	old, err := p.readText("etc/inittab")
+	if err != nil {
+		return nil // missing, or not a small regular file
 	}
-	return nil
+	content := regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`).ReplaceAll(old, []byte("#$0"))
+	if bytes.Equal(content, old) {
+		return nil
+	}
+	p.record("Entries in /etc/inittab were disabled: a container has no terminals of its own.")
+	return p.put("etc/inittab", string(content))
+}
+
+// ping lets all users run ping.
+func (p preparer) ping() error {
+	const name = "etc/sysctl.d/60-vzcluster.conf"
+	p.record("/%s lets all users run ping.", name)
+	return p.put(name, ping)
 }
 
 // readText reads a small regular file.
@@ -306,11 +298,14 @@ func (p preparer) identity() error {
 		}
 		p.record("/var/lib/dbus/machine-id became a link to /etc/machine-id.")
 	}
-	for _, name := range []string{"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret"} {
+	for _, name := range []string{
+		"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret",
+		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed/nocloud", // with user data
+	} {
 		if !p.exists(name) {
 			continue
 		}
-		if err := p.Remove(name); err != nil {
+		if err := p.RemoveAll(name); err != nil {
 			return err
 		}
 		p.record("/%s was removed.", name)

@@ -101,20 +101,12 @@ func TestPrepareSysvinit(t *testing.T) {
 	info, tree := mustImport(t, open(t), imagetest.Tar(
 		imagetest.Dir("./"), imagetest.File("./sbin/init", "elf"), imagetest.File("./lib/systemd/systemd", "elf"),
 		imagetest.File("./etc/inittab", "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n"),
-		imagetest.File("./etc/network/interfaces", "auto lo\niface lo inet loopback\nauto venet0:0\niface venet0:0 inet static\n"),
-		imagetest.File("./etc/sysconfig/network-scripts/ifcfg-eth0", "DEVICE=eth0\nONBOOT=yes"),
-		imagetest.File("./etc/sysconfig/network-scripts/ifcfg-eth1", "DEVICE=eth1\nONBOOT=no\n"),
-		imagetest.File("./etc/sysconfig/network-scripts/ifcfg-lo", "DEVICE=lo\nONBOOT=yes\n"),
 	))
 	if info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
 	for name, want := range map[string]string{
-		"inittab":                              "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n#1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n",
-		"network/interfaces":                   "auto lo\niface lo inet loopback\n#auto venet0:0\niface venet0:0 inet static\n",
-		"sysconfig/network-scripts/ifcfg-eth0": "DEVICE=eth0\nONBOOT=yes\nONBOOT=no\n",
-		"sysconfig/network-scripts/ifcfg-eth1": "DEVICE=eth1\nONBOOT=no\n",
-		"sysconfig/network-scripts/ifcfg-lo":   "DEVICE=lo\nONBOOT=yes\n",
+		"inittab": "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n#1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n",
 	} {
 		if got, err := os.ReadFile(filepath.Join(tree, "etc", name)); err != nil || string(got) != want {
 			t.Errorf("%s holds %q, %v; want %q", name, got, err, want)

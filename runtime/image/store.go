@@ -50,6 +50,8 @@ type Info struct {
 	Systemd  bool     `json:"systemd"`            // PID 1 is systemd
 	Prepared []string `json:"prepared,omitempty"` // what was changed in the tree, one sentence each
 
+	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
+
 	Used time.Time `json:"-"` // time of the import or of the last Touch
 }
 

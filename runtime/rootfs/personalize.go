@@ -2,6 +2,7 @@ package rootfs
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
@@ -23,6 +24,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/guest"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -43,6 +45,16 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
+	if err := p.writeAll(guest.CloudInitFiles(dir.FS(), spec)); err != nil {
+		if spec.UserData != "" {
+			return fmt.Errorf("failed to write the user data of container %d: %w", spec.ID, err)
+		}
+		r.log.Warn("failed to configure cloud-init in a container", "container", spec.ID, "error", err)
+	}
+	// A container with a full disk must start, so that its user can delete files.
+	if err := p.writeAll(guest.NetworkFiles(dir.FS(), spec)); err != nil {
+		r.log.Warn("failed to configure the network managers of a container", "container", spec.ID, "error", err)
+	}
 	return nil
 }
 
@@ -62,6 +74,28 @@ func (p personalizer) network() error {
 		p.write("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644),
 		p.write("etc/hosts", []byte(p.spec.Hosts()), 0o644),
 		p.write("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644))
+}
+
+// writeAll writes as many of the files as it can, and returns the first error.
+func (p personalizer) writeAll(files []guest.File) (err error) {
+	for _, f := range files {
+		if f.Mode == 0 {
+			err = cmp.Or(err, p.edit(f.Name, []byte(f.Content)))
+		} else {
+			err = cmp.Or(err, p.write(f.Name, []byte(f.Content), f.Mode))
+		}
+	}
+	return err
+}
+
+// edit replaces the content of a file and keeps its owner and mode.
+func (p personalizer) edit(name string, content []byte) error {
+	info, err := p.Stat(name)
+	if err != nil {
+		return err
+	}
+	st := info.Sys().(*syscall.Stat_t)
+	return atomicfile.WriteInRootNoSync(p.Root, name, content, info.Mode().Perm(), int(st.Uid), int(st.Gid))
 }
 
 // devices creates the device files that the container may use and removes the others.
@@ -222,13 +256,17 @@ func (p personalizer) write(name string, content []byte, mode os.FileMode) error
 	return atomicfile.WriteInRootNoSync(p.Root, name, content, mode, owner, owner)
 }
 
-// directory creates a missing directory, owned by the container's root.
+// directory creates a missing directory and its parents, owned by the container's root.
 func (p personalizer) directory(name string) error {
 	if _, err := p.Stat(name); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := p.directory(path.Dir(name)); err != nil {
 		return err
 	}
 	if err := p.Mkdir(name, 0o755); err != nil {
 		return err
 	}
-	return p.Chown(name, int(p.spec.UIDBase), int(p.spec.UIDBase))
+	// The agent's umask must not hide the directory from services that do not run as root.
+	return errors.Join(p.Chown(name, int(p.spec.UIDBase), int(p.spec.UIDBase)), p.Chmod(name, 0o755))
 }

@@ -20,6 +20,7 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
 		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Text: req.Text,
 	}
+	c.UserData = req.UserData
 	if req.Network != cluster.DefaultNetwork {
 		c.Network = req.Network
 	}
@@ -65,6 +66,11 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	t := ps.Store.State().TemplateFor(req.Project, req.Template)
 	if t == nil {
 		return api.Errorf(api.CodeNotFound, "", "%v", cluster.ErrNoTemplate(req.Template))
+	}
+	if req.UserData != "" && !t.CloudInit {
+		return api.Errorf(api.CodeUsage, "use a template that has it, such as debian-12-cloud or debian-13-cloud, or build one with "+
+			"'vzcluster template build NAME --suite debian-12 --include cloud-init'",
+			"cannot apply user data: template %s does not run cloud-init", t.Name)
 	}
 	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")

@@ -40,7 +40,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
 		reflect.TypeFor[api.CreateRequest](): {
 			anyone: "Name Project Template Limits Hostname IP Network Labels Rules Mounts Features NameServers SearchDomains NICs Publish " +
-				"Firewall OnBoot Restart Text Start WaitForCapacity Count",
+				"Firewall UserData OnBoot Restart Text Start WaitForCapacity Count",
 			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
 		},
 		reflect.TypeFor[api.SetRequest](): {

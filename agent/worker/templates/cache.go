@@ -125,6 +125,7 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
+	t.CloudInit = info.CloudInit
 	put := cluster.PutTemplate{Template: *t}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&put); err != nil {
 		return err

@@ -26,6 +26,7 @@ func Create() []cli.Flag {
 		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same directory (repeatable)"},
 		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, as `NAME:PATH[:ro]` (repeatable)"},
 		nicFlag(), publishFlag(), firewallFlag(), featureFlag(),
+		userDataFlag(),
 		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE` (repeatable)"},
 		&cli.StringFlag{Name: "name", Usage: "container `NAME`, unique in its project (default: ct<CTID>)"},
 		&cli.IntFlag{Name: "count", Value: 1, Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created"},
@@ -112,6 +113,9 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	if r.Labels, err = ParseLabels(c.StringSlice("label")); err != nil {
 		return r, command.Usagef(c, "--label: %v", err)
 	}
+	if r.UserData, err = readUserDataFlag(c); err != nil {
+		return r, err
+	}
 	if r.Template == "" {
 		r.Template, err = chooseTemplate(ctx, c, cl, r.Name)
 	}
@@ -122,19 +126,24 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 const DefaultTemplate = "debian-12"
 
 // chooseTemplate returns the template that has the container's name, the cluster's only template, or the default one if
-// the cluster has it or has none.
+// the cluster has it or has none. With --user-data, only templates with cloud-init count.
 func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
 	ts, err := cl.TemplatesFor(ctx, name)
 	if err != nil {
 		return "", err
 	}
-	switch {
-	case slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == name }): // as in 'incus launch IMAGE'
+	if slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == name }) { // as in 'incus launch IMAGE'
 		return name, nil
+	}
+	usual := DefaultTemplate
+	if c.IsSet("user-data") {
+		usual, ts = cloudTemplate, slices.DeleteFunc(ts, func(t api.Template) bool { return !t.CloudInit })
+	}
+	switch {
 	case len(ts) == 1:
 		return ts[0].Name, nil
-	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == DefaultTemplate }):
-		return DefaultTemplate, nil
+	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == usual }):
+		return usual, nil
 	}
 	return "", command.Usagef(c, "missing flag --template; choose one of: %s", strings.Join(view.Templates(ts).Names, ", "))
 }

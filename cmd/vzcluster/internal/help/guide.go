@@ -30,7 +30,7 @@ func FlagGroups(command string) []Selection {
 			selection("Common flags", "template ram cpus disk publish volume host ha wait why"),
 			selection("Selecting containers", "selector all"),
 			selection("Names and labels", "name hostname label description count"),
-			selection("Logins and time zone", "ssh-key password timezone"),
+			selection("Logins, time zone and cloud-init", "ssh-key password timezone user-data"),
 			selection("Starting", "onboot bootorder restart disabled timeout"),
 			selection("Network", "network ip ip-add ip-del nic-add nic-del unpublish firewall nameserver searchdomain net-in net-out"),
 			selection("Mounts and devices", "bind unbind feature"),

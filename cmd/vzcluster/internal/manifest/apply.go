@@ -43,7 +43,8 @@ is 'labels', and the key for --nic-add is 'nic'. A repeatable flag takes a list,
 replaces the container's current list. Omitted keys and containers that the file does not
 name are left unchanged. Without state, a new container is started and an
 existing one keeps its state. If a project, template, host, network or volume is missing,
-nothing is changed.
+nothing is changed. The key 'user-data' takes the text itself, or the name of a file
+relative to the YAML file.
 
 Example:
   vzcluster `
@@ -149,12 +150,17 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
 	}
+	if old != nil && d.userData != "" && old.UserDataDigest != api.HiddenDigest && old.UserDataDigest != cluster.UserDataDigest(d.userData) {
+		return nil, errors.New("user-data: it differs from what the container was created with, and cloud-init runs it only once; " +
+			"destroy the container first, or remove the key")
+	}
 	left := maps.Clone(d.settings)
 	if old == nil {
 		made, err := d.create(left)
 		if err != nil {
 			return nil, err
 		}
+		made.UserData = d.userData
 		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (ct api.Container, err error) {
 			err = storage.WithTemplate(ctx, e, cl, made, func() (err error) {
 				ct, err = cl.Create(ctx, made)

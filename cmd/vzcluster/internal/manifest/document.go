@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -22,6 +23,7 @@ import (
 // document describes one container. Omitted settings are left unchanged.
 type document struct {
 	name, state, host string
+	userData          string              // the text; while the file is read, possibly the name of a file
 	settings          map[string][]string // by key
 }
 
@@ -49,6 +51,9 @@ func readDocuments(e *command.Env, c *cli.Context) ([]document, error) {
 		}
 		for _, says := range all {
 			next, err := newDocument(says)
+			if err == nil {
+				next.userData, err = readUserData(next.userData, filepath.Dir(file))
+			}
 			if err != nil {
 				return nil, command.Usagef(c, "%s: document %d: %v", file, len(out)+1, err)
 			}
@@ -58,6 +63,25 @@ func readDocuments(e *command.Env, c *cli.Context) ([]document, error) {
 			out = append(out, next)
 		}
 	}
+}
+
+// readUserData returns the user data for the value of its key: the text itself, or the name of a file relative to dir.
+func readUserData(value, dir string) (data string, err error) {
+	switch {
+	case value == "":
+	case strings.Contains(value, "\n") || strings.HasPrefix(value, "#"):
+		data, err = flags.ReadUserData(strings.NewReader(value))
+	case filepath.IsAbs(value):
+		data, err = flags.ReadUserDataFile(value)
+	default:
+		data, err = flags.ReadUserDataFile(filepath.Join(dir, value))
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		return "", fmt.Errorf("user-data: %w; give a file name, or the text as a block after |", err)
+	} else if err != nil {
+		return "", fmt.Errorf("user-data: %w", err)
+	}
+	return data, nil
 }
 
 // yamlDocument holds one container, or a list of them as in the JSON output of export.
@@ -129,7 +153,7 @@ func scalarText(n ast.Node) (string, error) {
 func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
 	project := ""
-	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host}
+	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host, "user-data": &d.userData}
 	known := slices.Sorted(maps.Keys(view.Settings(api.Container{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {
 		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling
@@ -137,7 +161,7 @@ func newDocument(says map[string]yamlValues) (document, error) {
 			return d, fmt.Errorf("%s and %s are the same key; use one of them", key, spelled)
 		}
 		if to := own[key]; to != nil {
-			*to = strings.Join(says[key], ",")
+			*to = strings.Join(says[spelled], ",")
 			continue
 		}
 		if !slices.Contains(known, key) {

@@ -23,8 +23,8 @@ import (
 func exportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...", Flags: command.SelectorFlags(),
-		Description: `Settings that have their default value are omitted. Files, action scripts and snapshots are
-not exported.
+		Description: `Settings that have their default value are omitted. Files, user data, action scripts and
+snapshots are not exported.
 
 Example:
   vzcluster export --all > site.yaml`,

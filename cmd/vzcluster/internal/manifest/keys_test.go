@@ -25,7 +25,8 @@ func TestEveryFlagHasAKey(t *testing.T) {
 		"count": "each has a document of its own", "wait-for-capacity": "is about the command, not the container",
 		"ip-add": "the list is the key ip", "ip-del": "the list is the key ip", "nic-del": "the list is the key nic",
 		"unpublish": "the list is the key publish", "unbind": "the lists are the keys bind and volume",
-		"password": "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",
+		"user-data": "is a secret that only applies to a new container",
+		"password":  "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",
 	}
 	options := map[string]bool{}
 	for _, f := range slices.Concat(flags.Create(), flags.Set()) {

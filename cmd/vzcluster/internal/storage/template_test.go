@@ -45,7 +45,7 @@ func TestTemplates(t *testing.T) {
 	if r := f.Run("template", "list"); r.Stdout != "NAME  SIZE  SYSTEMD  HOSTS  CREATED\nx     5M    yes      host1  2026-03-01T12:00:00Z\n" {
 		t.Errorf("list: %+v", r)
 	}
-	if r := f.Run("template", "show", "x"); !strings.HasSuffix(r.Stdout, "prepared  - getty masked\n          - udev masked\n") {
+	if r := f.Run("template", "show", "x"); !strings.HasSuffix(r.Stdout, "prepared    - getty masked\n            - udev masked\n") {
 		t.Errorf("show: %s", r.Stdout)
 	}
 	file := filepath.Join(t.TempDir(), "x.tar")

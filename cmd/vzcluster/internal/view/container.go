@@ -11,12 +11,23 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// containerState returns the state and, during a migration, its stage.
+// containerState returns the state and, during a migration, its stage. It marks a container that has lost an address.
 func containerState(c api.ContainerSummary) string {
 	if stage := lastStage(c.Progress); stage != "" {
 		return fmt.Sprintf("%s (%s)", c.State, stage)
 	}
+	if c.NetworkFault != "" {
+		return string(c.State) + " (network fault)"
+	}
 	return string(c.State)
+}
+
+// networkFault describes what a container has removed from its network configuration, and the remedy.
+func networkFault(c api.Container) string {
+	if c.NetworkFault == "" {
+		return ""
+	}
+	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() + "' configures it again"
 }
 
 // migratable returns "yes", "no: " with the reason, or "-" if unknown.
@@ -67,8 +78,9 @@ func Container(c api.Container, wide bool) View {
 	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
-		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
+		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, haPairs(c.HA), limitPairs(c.Limits), []string{
+		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
 	})}
 }

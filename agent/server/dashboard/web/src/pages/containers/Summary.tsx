@@ -51,6 +51,12 @@ function Details({ container: c }: Props) {
           Hostname: c.hostname,
           Network: c.network,
           Addresses: lines([...(c.addresses ?? []), ...(c.nic ?? []).flatMap((nic) => nic.addresses ?? [])]),
+          "Network fault": c.network_fault && (
+            <div class="with-icon">
+              <ToneIcon tone="bad" />
+              <div>{c.network_fault}. Restart the container to configure its network again.</div>
+            </div>
+          ),
           "Published ports": lines(portsOf(c)),
           CPUs: c.cpus || "no limit",
           Memory: c.ram ? bytes(c.ram) : "no limit",

@@ -28,11 +28,12 @@ function ofHost(host: Host): Finding[] {
   ];
 }
 
-function ofContainer({ state, detail, ha }: Container, seesHosts: boolean): Finding[] {
+function ofContainer({ state, detail, ha, network_fault }: Container, seesHosts: boolean): Finding[] {
   const needsStandby = !!ha?.rpo_ms && state === "running";
   return [
     state === "failed" && ["bad", because("has failed", detail)],
     state === "fenced" && ["bad", "is fenced, because its lease has expired"],
+    !!network_fault && ["bad", because("has a network fault", network_fault)],
     state === "pending" && ["warn", because("is waiting", detail)],
     state === "unknown" && !seesHosts && ["bad", "is on a host that does not answer"],
     needsStandby && !ha.ready && ["warn", because("has no standby that could take over", ha.error)],

@@ -1,0 +1,93 @@
+package monitor
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// NetworkWatcher records in the replicated state that a container of this host has lost an address or its default
+// route, and that it has them again.
+type NetworkWatcher struct {
+	Host      string
+	Store     *store.Store
+	Inspector worker.Inspector
+	Stats     worker.Stats
+	Timing    config.Timing
+	Log       *slog.Logger
+}
+
+// networkCheck holds the result of a container's previous checks.
+type networkCheck struct {
+	at       time.Time          // of the last check
+	record   *cluster.Container // at the last check
+	cpu      int64              // CPU time at the last check
+	fault    string             // found by the last check
+	reported time.Time          // when a fault was last reported
+}
+
+// Run checks the containers until ctx is done.
+func (nw *NetworkWatcher) Run(ctx context.Context) error {
+	checks := map[int]networkCheck{}
+	for took := time.Duration(0); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(max(nw.Timing.Survey/30, 50*time.Millisecond, min(networkIdleFactor*took, nw.Timing.Survey))):
+		}
+		s, start, last := nw.Store.State(), time.Now(), checks
+		checks = make(map[int]networkCheck, len(last))
+		for _, c := range s.On(nw.Host) {
+			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
+				checks[c.ID] = nw.check(ctx, s, c, last[c.ID])
+			}
+		}
+		took = time.Since(start)
+	}
+}
+
+// networkIdleFactor is the ratio of idle time to scan time on a host with many containers.
+const networkIdleFactor = 200
+
+// check inspects one container and reports a change. It reports a fault only when it finds it twice for the same
+// record, because the record gets a new address before the container does.
+func (nw *NetworkWatcher) check(ctx context.Context, s *cluster.State, c *cluster.Container, last networkCheck) networkCheck {
+	cpu, err := nw.Stats.CPUTime(c.ID)
+	idle := c == last.record && cpu == last.cpu && time.Since(last.at) < 2*nw.Timing.Survey
+	if err != nil || idle && last.fault == "" && c.NetworkFault == "" {
+		return last // it has exited, or it has not run since it was found intact
+	}
+	nics, err := spec.NICs(s, c)
+	var faults []string
+	if err == nil {
+		faults, err = nw.Inspector.NetworkFaults(c.ID, nics)
+	}
+	if err != nil {
+		nw.Log.Debug("failed to check the network of a container", "container", c.ID, "error", err)
+		return last
+	}
+	now := networkCheck{time.Now(), c, cpu, cluster.DescribeNetworkFault(faults), last.reported}
+	if now.fault == c.NetworkFault {
+		return now
+	}
+	if now.fault != "" {
+		// The pause between reports keeps a container from filling the log.
+		if c != last.record || now.fault != last.fault || time.Since(last.reported) < nw.Timing.Survey/3 {
+			return now
+		}
+		now.reported = time.Now()
+	}
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	report := cluster.ReportNetworkFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: now.fault}
+	if _, err := nw.Store.Commit(ctx, report); err != nil { // the next check repeats it
+		nw.Log.Debug("failed to report the network of a container", "container", c.ID, "error", err)
+	}
+	return now
+}

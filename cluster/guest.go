@@ -1,0 +1,64 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// MaxUserData is the size limit of a container's user data in bytes. Every host keeps the data in memory.
+const MaxUserData = 64 << 10
+
+// CheckUserData refuses user data that cloud-init would ignore. The error never quotes the data, which is a secret.
+func CheckUserData(data string) error {
+	starts := []string{"#cloud-config", "#!", "#include", "#cloud-boothook", "#part-handler", "## template: jinja"}
+	text := strings.ToLower(strings.TrimSpace(data))
+	switch {
+	case len(data) > MaxUserData:
+		return Refuse(ErrInvalid, "the user data is larger than %s; let it download the rest with #include", Bytes(MaxUserData))
+	case !utf8.ValidString(data) || strings.Contains(data, "\x00"):
+		return Refuse(ErrInvalid, "the user data is not UTF-8 text; decompress it if it is compressed")
+	case slices.ContainsFunc(starts, func(start string) bool { return strings.HasPrefix(text, start) }):
+	case strings.Contains(text[:min(len(text), 4096)], "mime-version:"): // the test that cloud-init uses
+	default:
+		return Refuse(ErrInvalid, "cloud-init would ignore the user data; start it with a line such as #cloud-config or #!/bin/sh")
+	}
+	return nil
+}
+
+// UserDataDigest returns "sha256:" and the hash of user data in hexadecimal, or "" for no data.
+func UserDataDigest(data string) string {
+	if data == "" {
+		return ""
+	}
+	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(data)))
+}
+
+// ReportNetworkFault stores what a running container lacks of its network configuration, and returns the *Container. An
+// empty Fault means that it lacks nothing. It fails with ErrStale if Host or Generation is not the owner's, and is
+// ignored if the container is not running.
+type ReportNetworkFault struct {
+	ID         int    `json:"id"`
+	Host       string `json:"host"`
+	Generation uint64 `json:"generation"`
+	Fault      string `json:"fault,omitempty"`
+}
+
+// DescribeNetworkFault joins faults into the text that the replicated state keeps.
+func DescribeNetworkFault(faults []string) string { return truncate(strings.Join(faults, "; ")) }
+
+func (c ReportNetworkFault) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if old.State != Running || old.NetworkFault == truncate(c.Fault) {
+		return old, nil
+	}
+	ct := *old
+	ct.NetworkFault = truncate(c.Fault)
+	s.putContainer(&ct)
+	return &ct, nil
+}

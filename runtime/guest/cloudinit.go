@@ -1,0 +1,44 @@
+package guest
+
+import (
+	"io/fs"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// cloudConfig disables the work of cloud-init that the host does, or that fails in a container. User data can override
+// all but the network setting.
+const cloudConfig = `network: {config: disabled}
+preserve_hostname: true
+ssh_deletekeys: false
+locale: false
+growpart: {mode: "off"}
+resize_rootfs: false
+apt: {preserve_sources_list: true}
+`
+
+// CloudInitFiles returns the configuration of cloud-init and, if the container has user data, its NoCloud seed.
+//
+// cloud-init runs user data once for each instance ID. A container keeps the ID that cloud-init has recorded on its
+// disk, so a clone and a restored backup, which have another CTID, do not run it again.
+func CloudInitFiles(root fs.FS, s runtime.Spec) []File {
+	const config, seed = "etc/cloud/cloud.cfg.d/99-vzcluster.cfg", "var/lib/cloud/seed/nocloud/"
+	if !exists(root, "etc/cloud/cloud.cfg") {
+		return nil
+	}
+	if s.UserData == "" {
+		return []File{{config, header + cloudConfig, 0o644}}
+	}
+	id, _ := read(root, "var/lib/cloud/data/instance-id")
+	if id = strings.TrimSpace(id); !regexp.MustCompile(`^vzcluster-\d{1,20}$`).MatchString(id) {
+		id = "vzcluster-" + strconv.Itoa(s.ID)
+	}
+	return []File{
+		{config, header + cloudConfig + "datasource_list: [ NoCloud, None ]\n", 0o644},
+		{seed + "user-data", s.UserData, 0o600},
+		{seed + "meta-data", "instance-id: " + id + "\nlocal-hostname: " + strconv.Quote(s.Hostname) + "\n", 0o600},
+	}
+}

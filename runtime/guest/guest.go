@@ -1,0 +1,53 @@
+// Package guest decides which files a container needs at a boot, so that its network managers leave the interfaces of
+// the host alone and cloud-init finds its user data. It only reads the container's root, and trusts nothing in it.
+//
+// The one rule for callers: write the files after /run was emptied and before init starts.
+package guest
+
+import (
+	"io"
+	"io/fs"
+)
+
+// File is a file to write in a container.
+type File struct {
+	Name    string // relative to the root
+	Content string
+	// Mode is that of a file that the container's root owns. 0 stands for a change to an existing file of the container,
+	// which keeps its owner and mode.
+	Mode fs.FileMode
+}
+
+// header starts the files that the container does not own. All their formats have this comment syntax.
+const header = "# Written by vzcluster at each start.\n"
+
+// Bounds of what is read from a container.
+const (
+	maxFileSize = 1 << 20 // bytes
+	maxFiles    = 256     // of one network manager
+)
+
+func exists(root fs.FS, name string) bool {
+	_, err := fs.Stat(root, name)
+	return err == nil
+}
+
+// read returns the content of a small regular file. It checks the type first, because opening a FIFO would block.
+func read(root fs.FS, name string) (content string, ok bool) {
+	if info, err := fs.Stat(root, name); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileSize {
+		return "", false
+	}
+	f, err := root.Open(name)
+	if err != nil {
+		return "", false
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, maxFileSize))
+	return string(b), err == nil
+}
+
+// glob returns at most maxFiles names that match a pattern, and none if the pattern is invalid.
+func glob(root fs.FS, pattern string) []string {
+	names, _ := fs.Glob(root, pattern)
+	return names[:min(len(names), maxFiles)]
+}

@@ -1,0 +1,77 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Faults implements runtime.Ports.
+func (*Network) Faults(pid int, nics []runtime.NIC) (faults []string, err error) {
+	err = InNamespace(pid, func() (err error) {
+		faults, err = findFaults(nics)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
+	}
+	return faults, nil
+}
+
+// findFaults compares the current network namespace with nics. It accepts changes that keep the container reachable,
+// such as an address that moved to a bridge, or a default route through a VPN.
+func findFaults(nics []runtime.NIC) (faults []string, err error) {
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	have, err := h.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil {
+		return nil, err
+	}
+	for _, nic := range nics {
+		name := insideName(nic)
+		link, err := h.LinkByName(name)
+		if err != nil && !absent(err) { // a renamed interface may still have its addresses
+			return nil, err
+		}
+		if err == nil && len(nic.Addresses) > 0 && link.Attrs().Flags&net.FlagUp == 0 {
+			faults = append(faults, name+" is down")
+			continue
+		}
+		before := len(faults)
+		for _, p := range nic.Addresses {
+			if !slices.ContainsFunc(have, func(a netlink.Addr) bool { return a.IP.Equal(p.Addr().AsSlice()) }) {
+				faults = append(faults, fmt.Sprintf("%s has lost the address %s", name, p))
+			}
+		}
+		if len(faults) > before { // a missing route follows from that
+			continue
+		}
+		for _, gateway := range nic.Gateways {
+			if lacksDefaultRoute(h, gateway.Is4()) {
+				faults = append(faults, fmt.Sprintf("%s has lost the default route via %s", name, gateway))
+			}
+		}
+	}
+	return faults, nil
+}
+
+// lacksDefaultRoute looks up a reserved address that no other route covers. Listing the routes would take long in a
+// container that has many. No packet is sent.
+func lacksDefaultRoute(h *netlink.Handle, v4 bool) bool {
+	reserved := netip.MustParseAddr("3fff:fff::1")
+	if v4 {
+		reserved = netip.MustParseAddr("240.0.0.1")
+	}
+	_, err := h.RouteGet(reserved.AsSlice())
+	return errors.Is(err, unix.ENETUNREACH)
+}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"strconv"
 )
 
 // BeginClusterRestore adds the projects, networks, users, API tokens, schedules and settings of a manifest to the
@@ -28,7 +29,8 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 		}
 	}
 	r := restorer{s, op}
-	for _, add := range []func(*Manifest) error{r.addProjects, r.addNetworks, r.addUsers, r.addSettings, r.addSchedules} {
+	op.Backup.Notes = m.Omissions()
+	for _, add := range []func(*Manifest) error{r.addProjects, r.addNetworks, r.addVolumes, r.addUsers, r.addSettings, r.addSchedules} {
 		if err := add(m); err != nil {
 			return nil, err
 		}
@@ -69,6 +71,22 @@ func (r restorer) addNetworks(m *Manifest) error {
 			}
 		} else if !now.sameExceptVNI(&n) {
 			r.note("network %s exists with other settings, and keeps them", n.Key())
+		}
+	}
+	return nil
+}
+
+// addVolumes adds the volumes that come back with no container and have no files to restore.
+func (r restorer) addVolumes(m *Manifest) error {
+	for _, v := range m.Volumes {
+		if v.HasData || !slices.Contains(m.Cluster.Unattached, v.Key()) || r.s.volumes[v.Key()] != nil {
+			continue
+		}
+		if v.Managed() {
+			v.Source, v.Host = v.Name+"."+r.op.ID+strconv.Itoa(len(r.s.volumes)), ""
+		}
+		if _, err := (AddVolume{Volume: v}).apply(r.s); err != nil {
+			r.note("volume %s was not restored: %v", v.Key(), err)
 		}
 	}
 	return nil

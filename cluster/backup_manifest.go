@@ -32,6 +32,7 @@ type Manifest struct {
 // ClusterManifest is what only a backup of the cluster holds. It has no keys of the cluster and no secrets of targets.
 type ClusterManifest struct {
 	Containers []Backup         `json:"containers,omitempty"` // outside the trash, described as in their backups
+	Unattached []string         `json:"unattached,omitempty"` // qualified names of the volumes that none of them mounts
 	Templates  []Template       `json:"templates,omitempty"`
 	Users      []User           `json:"users,omitempty"`
 	APITokens  []APIToken       `json:"api_tokens,omitempty"` // hashes; without login links and sessions
@@ -44,6 +45,28 @@ type ClusterManifest struct {
 // DataVolumes returns the volumes whose files a container's backup holds, under their names.
 func (m *Manifest) DataVolumes() []Volume {
 	return slices.DeleteFunc(slices.Clone(m.Volumes), func(v Volume) bool { return !v.Managed() })
+}
+
+// Omissions says which data of a cluster no backup holds, one sentence for each kind.
+func (m *Manifest) Omissions() (notes []string) {
+	var volumes, templates []string
+	for _, v := range m.Volumes {
+		if v.HasData && slices.Contains(m.Cluster.Unattached, v.Key()) {
+			volumes = append(volumes, v.Key())
+		}
+	}
+	for _, t := range m.Cluster.Templates {
+		if !slices.ContainsFunc(m.Cluster.Containers, func(c Backup) bool { return c.Digest == t.Digest }) {
+			templates = append(templates, t.Key())
+		}
+	}
+	if len(volumes) > 0 {
+		notes = append(notes, "the files of volumes that no container mounts are not included: "+strings.Join(volumes, ", "))
+	}
+	if len(templates) > 0 {
+		notes = append(notes, "templates that no container uses are not included: "+strings.Join(templates, ", "))
+	}
+	return notes
 }
 
 // Check returns ErrNewer for a manifest of a later version, and ErrInvalid unless it is a consistent one of this kind.
@@ -127,7 +150,18 @@ func (b Backups) addCluster(m *Manifest) {
 	for i := range m.Cluster.Targets {
 		m.Cluster.Targets[i].Secrets = BackupSecrets{}
 	}
-	for _, c := range b.Select(BackupSelector{}) {
+	// A shared volume comes back with the first container that mounts it, which should be its writer.
+	reads := func(c *Container) int {
+		return len(slices.DeleteFunc(slices.Clone(c.Mounts), func(m Mount) bool { return !m.managed() || !m.ReadOnly }))
+	}
+	containers := b.Select(BackupSelector{})
+	slices.SortStableFunc(containers, func(a, b *Container) int { return reads(a) - reads(b) })
+	for _, v := range s.Volumes() {
+		if !slices.ContainsFunc(containers, func(c *Container) bool { return c.mounts(v, false) }) {
+			m.Cluster.Unattached = append(m.Cluster.Unattached, v.Key())
+		}
+	}
+	for _, c := range containers {
 		m.Cluster.Containers = append(m.Cluster.Containers, b.describe(c))
 	}
 }

@@ -61,8 +61,8 @@ func (c *BeginRestore) Project() string {
 // Name returns the name of the restored container.
 func (c *BeginRestore) Name() string { return cmp.Or(c.Options.Name, c.Manifest.Container.Name) }
 
-// isCopy reports whether the container is restored under another name than its former one.
-func (c *BeginRestore) isCopy() bool {
+// IsCopy reports whether the container is restored under another name than its former one.
+func (c *BeginRestore) IsCopy() bool {
 	return c.Name() != c.Manifest.Container.Name || c.Project() != c.Manifest.Container.Project
 }
 
@@ -73,7 +73,7 @@ func (c *BeginRestore) Original(s *State) *Container {
 		return o
 	}
 	old := c.Manifest.Container
-	if o := s.Container(old.ID); o != nil && !c.isCopy() && o.InTrash() && o.Project == c.Project() && o.Created.Equal(old.Created) {
+	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && o.Project == c.Project() && o.Created.Equal(old.Created) {
 		return o
 	}
 	return nil
@@ -96,6 +96,15 @@ func (c *BeginRestore) SharedVolume(s *State, v Volume) *Volume {
 		}
 	}
 	return nil
+}
+
+// HostMounts returns the mounts of the restored container that show directories of a host.
+func (c *BeginRestore) HostMounts() []Mount {
+	return slices.DeleteFunc(slices.Clone(c.Manifest.Container.Mounts), func(m Mount) bool {
+		// The volume's record decides, because the state overwrites the source of a mount.
+		i := slices.IndexFunc(c.Manifest.Volumes, func(v Volume) bool { return v.Name == m.Volume })
+		return slices.Contains(c.Options.Unbind, m.Path) || m.Volume != "" && i >= 0 && c.Manifest.Volumes[i].Managed()
+	})
 }
 
 // restorer changes the state for one restore.
@@ -199,12 +208,12 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 	ct := *old
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
 	ct.Desired, ct.State, ct.HA, ct.Placement = WantStopped, Stopped, HA{}, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
-	ct.Preflight, ct.Traffic, ct.GraceMS = nil, Traffic{}, 0
-	plan := &RestorePlan{Start: c.Manifest.Running && !c.isCopy(), RPOMS: old.HA.RPOMS, Template: c.Admin}
+	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, Traffic{}, 0, 0
+	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, Template: c.Admin}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
-	if c.isCopy() || r.s.Container(old.ID) != nil || old.ID < FirstCTID || !c.Admin && c.Manifest.Backup.Cluster != r.s.settings.ID {
+	if c.IsCopy() || r.s.Container(old.ID) != nil || old.ID < FirstCTID || !c.Admin && r.op.Backup.Target == "" {
 		ct.ID = 0
 	}
 	if original != nil {
@@ -283,7 +292,7 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *Container) str
 			nics[i].Addresses = []string{noAddress}
 			r.op.Backup.Restore.Inherit = append(r.op.Backup.Restore.Inherit, nic.Name)
 		default:
-			nics[i].Addresses = r.s.similarAddresses(nic, !c.isCopy())
+			nics[i].Addresses = r.s.similarAddresses(nic, !c.IsCopy())
 		}
 		nics[i].Network = ExactNetwork(nic.Network)
 	}
@@ -295,13 +304,13 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *Container) str
 func (c *BeginRestore) compare(r restorer, ct *Container, ports []PublishedPort) {
 	old := c.Manifest.Container
 	was, is := old.bareAddresses(), ct.bareAddresses()
-	if !c.isCopy() && ct.ID != old.ID {
+	if !c.IsCopy() && ct.ID != old.ID {
 		r.note("its CTID is %d instead of %d", ct.ID, old.ID)
 	}
-	if c.Options.IP == "" && (len(is) < len(was) || !c.isCopy() && !slices.Equal(was, is)) {
+	if c.Options.IP == "" && (len(is) < len(was) || !c.IsCopy() && !slices.Equal(was, is)) {
 		r.note("its addresses are %v instead of %v", is, was)
 	}
-	if c.isCopy() && len(ports) > 0 {
+	if c.IsCopy() && len(ports) > 0 {
 		r.note("its ports %v are not published, because it is a copy", ports)
 		return
 	}
@@ -380,7 +389,7 @@ func (c *BeginRestore) addManagedVolume(r restorer, old Volume, original *Contai
 	v := Volume{Name: old.Name, Project: c.Project(), MultiWriter: old.MultiWriter, Size: old.Size, Created: cmp.Or(old.Created, r.op.Started)}
 	now := s.volumes[v.Key()]
 	switch {
-	case c.isCopy() && original == nil && now != nil:
+	case c.IsCopy() && original == nil && now != nil:
 		if v.Name = c.Name() + "-" + old.Name; CheckName("volume", v.Name) != nil || s.volumes[v.Key()] != nil {
 			v.Name = r.derive(old.Name, "restore")
 		}

@@ -184,6 +184,8 @@ func recordsFact(c Command) bool {
 	switch c := c.(type) {
 	case EndTask, EndBackup, FinishRestore:
 		return true
+	case BeginClusterRestore: // a project may have been above its quota
+		return true
 	case BeginRestore: // it checks the usage that the finished restore will have
 		return true
 	case SetContainer:

@@ -92,7 +92,7 @@ func TestDrainReportsUnplaced(t *testing.T) {
 		t.Fatalf("plan %+v", p)
 	}
 	want := []Unplaced{
-		{102, "locked", "it is already being migrated"},
+		{102, "locked", "a migration, backup or other operation is in progress"},
 		{103, "starting", "it is starting"},
 		{104, "huge", "no host can take it: memory: needs 5G, 2G free on host1"},
 	}

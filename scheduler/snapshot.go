@@ -188,7 +188,7 @@ func stateBlocker(c cluster.Container) string {
 	case isStandby(c) && c.State == cluster.Unknown:
 		return ownerDown
 	case c.Operation != "":
-		return "it is already being migrated"
+		return "a migration, backup or other operation is in progress"
 	case c.Desired == cluster.WantDestroyed:
 		return "it is being destroyed"
 	case c.State != cluster.Running && c.State != cluster.Stopped && c.State != cluster.Suspended:

@@ -383,7 +383,7 @@ func Routes() []RouteInfo {
 		{RouteOperations, "List operations", ByLeader, ProjectViewer, nil, []Operation{}},
 		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, ProjectViewer, nil, Operation{}},
 		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, ClusterOperator, nil, MediaText},
-		{RouteOperationStop, "Stop a plan after its current migrations", ByLeader, ClusterOperator, nil, Operation{}},
+		{RouteOperationStop, "Stop a plan after its current migrations, or an operation on backups", ByLeader, ClusterOperator, nil, Operation{}},
 
 		{RoutePlace, "Explain where a container would be placed", ByLeader, ClusterViewer, CreateRequest{}, PlaceReply{}},
 		{RouteCapacity, "Count how many more such containers fit", ByLeader, ClusterViewer, CreateRequest{}, CapacityReply{}},

@@ -132,3 +132,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A migration to {{ $labels.host }} has failed, or has restarted its container."
+
+  - name: vzcluster-backups
+    rules:
+      - alert: VzclusterBackupFailed
+        expr: max by (job, project, name) (vzcluster_container_backup_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of container {{ $labels.project }}/{{ $labels.name }} has failed."
+      - alert: VzclusterBackupScheduleFailed
+        expr: max by (job, schedule) (vzcluster_backup_schedule_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last run of backup schedule {{ $labels.schedule }} has failed."
+      - alert: VzclusterBackupOverdue
+        expr: max by (job, schedule) (vzcluster_backup_schedule_overdue) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Backup schedule {{ $labels.schedule }} has had no successful run for two intervals."

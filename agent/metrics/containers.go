@@ -30,6 +30,7 @@ func (s *scrape) containers(samples map[int]monitor.Sample) {
 		}
 		cs := containerScrape{s, c, []string{strconv.Itoa(c.ID), c.Name, cluster.ProjectName(c.Project)}}
 		cs.record()
+		cs.backup()
 		cs.hits(hits[c.ID])
 		if sample, ok := samples[c.ID]; ok {
 			cs.usage(sample)

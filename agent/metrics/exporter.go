@@ -89,6 +89,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	s.totals()
 	s.containers(samples)
 	s.wholeCluster()
+	s.backupSchedules()
 }
 
 // scrape is one pass over a state.

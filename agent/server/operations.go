@@ -25,19 +25,12 @@ func (oa *operationAPI) handlers() rpc.Handlers {
 		api.RouteOperationLog:  oa.handleOperationLog,
 		api.RouteDrain:         oa.drain(false),
 		api.RouteLeave:         oa.drain(true),
-		api.RouteConsolidate:   plan(oa.Planner.Consolidate),
-		api.RouteRebalance:     plan(oa.Planner.Rebalance),
-		api.RouteMaintain:      plan(oa.Planner.Maintain),
+		api.RouteConsolidate:   starts(oa.Planner.Consolidate),
+		api.RouteRebalance:     starts(oa.Planner.Rebalance),
+		api.RouteMaintain:      starts(oa.Planner.Maintain),
 		api.RoutePlanAction:    rpc.JSON(oa.handlePlanAction),
 		api.RouteOperationStop: rpc.JSON(oa.handlePlanAction),
 	}
-}
-
-// plan returns the handler for a method of plans.Planner.
-func plan(create func(context.Context, api.PlanRequest) (*cluster.Operation, error)) http.HandlerFunc {
-	return rpc.WithBody(func(r *http.Request, req api.PlanRequest) (any, error) {
-		return toWire(api.NewOperation)(create(r.Context(), req))
-	})
 }
 
 func (oa *operationAPI) drain(leave bool) http.HandlerFunc {
@@ -48,7 +41,11 @@ func (oa *operationAPI) drain(leave bool) http.HandlerFunc {
 
 // handlePlanAction also serves api.RouteOperationStop, which has no {action}.
 func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
-	return toWire(api.NewOperation)(oa.Planner.Act(r.Context(), r.PathValue("id"), cmp.Or(r.PathValue("action"), "stop")))
+	id, action := r.PathValue("id"), cmp.Or(r.PathValue("action"), "stop")
+	if op := oa.Store.State().Operation(id); op != nil && op.Backup != nil && action == "stop" {
+		return toWire(api.NewOperation)(oa.Backups.Stop(r.Context(), id))
+	}
+	return toWire(api.NewOperation)(oa.Planner.Act(r.Context(), id, action))
 }
 
 // maxWait limits how long one request waits for an operation. The client then repeats it.
@@ -57,6 +54,9 @@ const maxWait = 60 * time.Second
 func (oa *operationAPI) handleOperations(r *http.Request) (any, error) {
 	s, caller := oa.Store.State(), rpc.CallerOf(r.Context())
 	ops := slices.DeleteFunc(s.Operations(), func(op *cluster.Operation) bool { // a plan belongs to no project
+		if op.Backup != nil {
+			return caller.Project != "" && op.Backup.Project != caller.Project
+		}
 		c := s.Container(op.Container)
 		return caller.Project != "" && !op.IsPlan() && (c == nil || !caller.Sees(c.Project))
 	})
@@ -78,7 +78,9 @@ func (oa *operationAPI) handleOperation(r *http.Request) (any, error) {
 		return nil, err
 	}
 	v := api.NewOperation(op)
-	if rpc.Flag(r, "progress") {
+	if rpc.Flag(r, "progress") && op.Backup != nil {
+		v.Progress = oa.Backups.Progress(r.Context(), op)
+	} else if rpc.Flag(r, "progress") {
 		v.Progress = oa.Migrations.Progress(r.Context(), op)
 	}
 	return v, nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/leader/backup"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
@@ -42,6 +43,7 @@ type Services struct {
 	Power      *power.Controller
 	Migrations *migrations.Controller
 	Containers *containers.Controller
+	Backups    *backup.Controller
 	Failovers  *failover.Controller
 	Fenced     func(id int) bool // reports whether the lease of a container has expired on this host
 	Standbys   *standbys.Assigner
@@ -117,7 +119,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		backupHandlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
+		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

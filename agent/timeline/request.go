@@ -55,7 +55,8 @@ func newRequest(route api.RouteInfo, r *http.Request, s *cluster.State) request 
 func kindOf(route api.RouteInfo) cluster.EventType {
 	least, _ := route.Access.LeastRoles()
 	switch {
-	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut:
+	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut,
+		route.Route == api.RouteBackupFiles, route.Route == api.RouteBackupExport:
 		return cluster.TypeRequestAccess
 	case route.Route == api.RouteLoginLinkCreate: // a viewer may call it, but it is no read
 		return cluster.TypeRequestChange
@@ -130,7 +131,7 @@ func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool)
 
 // secret reports whether the values of the request must not be recorded, not even as part of an error.
 func (q *request) secret() bool {
-	return slices.Contains([]api.Route{api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin, api.RouteSessionCreate}, q.route.Route)
+	return slices.Contains([]api.Route{api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin, api.RouteSessionCreate}, q.route.Route)
 }
 
 // action says in words what was requested, such as "stop a container: web".
@@ -205,7 +206,7 @@ func (q *request) parameters(fields map[string]any) string {
 	for name := range query {
 		all[name] = query.Get(name)
 	}
-	plain := []string{"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk", "size", "force", "now"}
+	plain := []string{"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk", "size", "force", "now", "target"}
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		value := fmt.Sprint(all[name])

@@ -341,3 +341,34 @@ tests:
         exp_alerts:
           - exp_labels: {job: vzcluster, severity: warning, host: a}
             exp_annotations: {summary: "A migration to a has failed, or has restarted its container."}
+
+  - name: a schedule fails, and becomes overdue under another leader
+    interval: 1m
+    input_series:
+      - series: 'vzcluster_container_backup_failed{job="vzcluster",host="a",project="default",name="web"}'
+        values: 0x4 1x25
+      - series: 'vzcluster_backup_schedule_failed{job="vzcluster",host="a",schedule="nightly",target="nas"}'
+        values: 0x4 1x25
+      - series: 'vzcluster_backup_schedule_overdue{job="vzcluster",host="a",schedule="nightly",target="nas"}'
+        values: 0x9 stale
+      - series: 'vzcluster_backup_schedule_overdue{job="vzcluster",host="b",schedule="nightly",target="nas"}'
+        values: _x10 1x20
+    alert_rule_test:
+      - {alertname: VzclusterBackupFailed, eval_time: 4m}
+      - {alertname: VzclusterBackupScheduleFailed, eval_time: 4m}
+      - {alertname: VzclusterBackupOverdue, eval_time: 6m}
+      - alertname: VzclusterBackupFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: warning, project: default, name: web}
+            exp_annotations: {summary: "The last backup of container default/web has failed."}
+      - alertname: VzclusterBackupScheduleFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: warning, schedule: nightly}
+            exp_annotations: {summary: "The last run of backup schedule nightly has failed."}
+      - alertname: VzclusterBackupOverdue
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: critical, schedule: nightly}
+            exp_annotations: {summary: "Backup schedule nightly has had no successful run for two intervals."}

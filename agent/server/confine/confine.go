@@ -69,6 +69,12 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 			return err
 		}
 		return p.checkEnter(c)
+	case api.RouteBackupExport:
+		c, err := p.container()
+		if err != nil {
+			return err
+		}
+		return p.checkExport(c)
 	case api.RouteTemplateDelete:
 		if t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project), r.PathValue("name")); p.caller.Confined && t != nil && t.Project == "" && !p.caller.Sees("") {
 			return p.deny("delete template " + t.Name + ", which belongs to the project default")

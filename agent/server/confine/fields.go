@@ -84,6 +84,14 @@ func requestFields() map[reflect.Type]fields {
 		},
 		reflect.TypeFor[api.VolumeResizeRequest](): {anyone: "Size Delta"},
 
+		reflect.TypeFor[api.BackupRequest]():        {anyone: "Target Containers Labels All", operators: all("back up the cluster's state", "Cluster")},
+		reflect.TypeFor[api.BackupRemoveRequest]():  {anyone: "Target IDs"},
+		reflect.TypeFor[api.BackupVerifyRequest]():  {operators: all("verify a backup target", "Target ReadData")},
+		reflect.TypeFor[api.BackupRestoreRequest](): {anyone: "Target RestoreOptions"},
+		reflect.TypeFor[cluster.RestoreOptions](): { // Trust gives no rights
+			anyone: "Name Project Network IP Unbind Replace Start NoScripts Trust", operators: all("choose a host", "Host"),
+		},
+
 		reflect.TypeFor[api.MigrateRequest]():   {operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force")},
 		reflect.TypeFor[api.CollectRequest]():   {operators: all("delete copies of templates", "OlderMS DryRun")},
 		reflect.TypeFor[api.HostStateRequest](): {operators: all("change the state of a host", "State")},

@@ -51,6 +51,10 @@ func (p *policy) CheckRequest(body any) error {
 		if err := p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText); err != nil {
 			return err
 		}
+	case *cluster.BeginRestore:
+		return p.checkRestore(req)
+	case *cluster.Manifest: // its files are read
+		return p.checkEnter(req.Container)
 	case *cluster.PutTemplate:
 		return p.checkTemplate(*req)
 	case *api.HostStateRequest:

@@ -45,6 +45,15 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		return p.filterOperation(v), nil
 	case []api.Operation:
 		return p.filterOperations(v), nil
+	case []api.BackupTarget:
+		return each(v, func(t api.BackupTarget) api.BackupTarget { return api.BackupTarget{Name: t.Name, Created: t.Created} }), nil
+	case []api.BackupSchedule:
+		return each(v, func(s api.BackupSchedule) api.BackupSchedule {
+			if s.Operation = ""; s.Error != "" { // it may name the containers of other projects
+				s.Error = "a backup of the last run failed; 'vzcluster show' has the result for each container"
+			}
+			return s
+		}), nil
 	case []api.Created:
 		return each(v, filterCreated), nil
 	case api.Template:
@@ -88,7 +97,7 @@ func (p *policy) filterError(err error) error {
 	if e.Code == api.CodeNoFit {
 		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", NoCapacity)
 	}
-	e.Message, e.Hint = p.filterText(hidePaths(e.Message, p.mountsOf(p.id))), p.filterText(e.Hint)
+	e.Message, e.Hint = p.filterText(hidePaths(p.hideTargets(e.Message), p.mountsOf(p.id))), p.filterText(e.Hint)
 	return &e
 }
 
@@ -128,7 +137,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	if c.Detail = p.filterText(hidePaths(c.Detail, c.Mounts)); c.Waiting() && c.Detail != "" {
 		c.Detail = NoCapacity
 	}
-	c.Notes = each(c.Notes, p.filterText)
+	c.Notes, c.Backup.Error = each(c.Notes, p.filterText), p.filterText(p.hideTargets(c.Backup.Error))
 	c.History = each(c.History, func(e cluster.Event) cluster.Event {
 		e.Why, e.Operation = "", ""
 		return e
@@ -178,6 +187,10 @@ func (p *policy) filterStatus(s api.Status) api.Status {
 // ownsOperation reports whether an operation concerns only a container of the project. A plan never does, nor does an
 // operation on an earlier container with the same CTID.
 func (p *policy) ownsOperation(op api.Operation) bool {
+	if op.Backup != nil { // its container may be gone
+		project := p.state().Project(p.caller.Project)
+		return op.Backup.Project == p.caller.Project && project != nil && !op.Started.Before(project.Created)
+	}
 	c := p.state().Container(op.Container)
 	return !op.IsPlan() && c != nil && p.caller.Sees(c.Project) && (!op.Final() || !op.Started.Before(c.Created))
 }
@@ -187,7 +200,10 @@ func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
 }
 
 func (p *policy) filterOperation(op api.Operation) api.Operation {
-	op.Why, op.Parent = "", ""
+	if op.Why, op.Parent = "", ""; op.Backup != nil {
+		op = p.filterJob(op)
+		op.Error = p.hideTargets(op.Error)
+	}
 	if op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container))); op.Kind == cluster.OpMigrate && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}

@@ -1,0 +1,264 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Restore starts to restore a container from a target.
+func (c *Controller) Restore(ctx context.Context, id string, req api.BackupRestoreRequest) (*cluster.Operation, error) {
+	found, err := c.Find(ctx, req.Target, id)
+	if err != nil {
+		return nil, err
+	}
+	e := found[0]
+	m, err := c.Manifest(ctx, e.Target, e.ID, cluster.BackupOfContainer)
+	if err != nil {
+		return nil, err
+	}
+	op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: e.Target.Name, ID: e.ID})
+	return c.restore(ctx, cluster.BeginRestore{Operation: op, Manifest: *m, Options: req.RestoreOptions})
+}
+
+// Import restores a container from a backup file. It checks the manifest before it reads the rest, and returns when the
+// container's host has received the file.
+func (c *Controller) Import(ctx context.Context, file io.Reader, options cluster.RestoreOptions) (*cluster.Operation, error) {
+	var head bytes.Buffer
+	m, err := c.ReadManifest(io.TeeReader(io.LimitReader(file, 16*cluster.MaxManifest), &head))
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	if err := m.Check(cluster.BackupOfContainer); err != nil {
+		return nil, err
+	}
+	op, err := c.restore(ctx, cluster.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: *m, Options: options})
+	if err != nil {
+		return nil, err
+	}
+	transfer, cancel := c.untilFailed(ctx, op.ID)
+	defer cancel()
+	res, err := c.Peers.Do(transfer, op.From, api.RoutePeerBackupImport.With(op.ID), nil, io.MultiReader(&head, file))
+	if err != nil {
+		return nil, c.abort(ctx, op, err)
+	}
+	_ = res.Body.Close()
+	return cmp.Or(c.Store.State().Operation(op.ID), op), nil
+}
+
+// restore checks a restore against the rights of the caller, chooses its host, and commits it.
+func (c *Controller) restore(ctx context.Context, begin cluster.BeginRestore) (op *cluster.Operation, err error) {
+	caller, o, old := rpc.CallerOf(ctx), &begin.Options, begin.Manifest.Container
+	if o.Project != "" || caller.Project != "" || strings.Contains(o.Name, "/") {
+		project, name, err := caller.NewName(o.Project, o.Name)
+		if err != nil {
+			return nil, err
+		}
+		o.Project, o.Name = cluster.ProjectName(project), name
+	}
+	begin.Admin = !caller.Confined && (caller.Role == cluster.RoleAdmin || caller.User == "")
+	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin), checkSizes(&begin.Manifest)); err != nil {
+		return nil, err
+	}
+	if o.Host != "" && c.Store.State().Host(o.Host) == nil {
+		return nil, rpc.NotFound("host", o.Host, "vzcluster host ls")
+	}
+	if o.Host != "" && c.Peers.Down(ctx, o.Host) {
+		return nil, api.Errorf(api.CodeConflict, "choose another host", "%s is down", o.Host)
+	}
+	err = c.Placement.Exclusive(func() (err error) {
+		if o.Host, err = c.chooseHost(&begin); err != nil {
+			return err
+		}
+		if err := placement.CheckCores(c.Store.State(), o.Host, old.Need().Cores); err != nil {
+			return err
+		}
+		op, err = store.CommitAs[*cluster.Operation](ctx, c.Store, begin)
+		return err
+	})
+	return op, err
+}
+
+// checkTrust refuses a backup file that gives access to the hosts, unless the user trusts it. Anyone can write such a
+// file, whereas a repository is protected by its password.
+func checkTrust(s *cluster.State, begin *cluster.BeginRestore) error {
+	if begin.Operation.Backup.Target != "" || begin.Options.Trust {
+		return nil
+	}
+	var access []string
+	old := begin.Manifest.Container
+	if len(old.Scripts) > 0 && !begin.Options.NoScripts {
+		access = append(access, "action scripts, which run as root on the hosts (--no-scripts leaves them out)")
+	}
+	for _, m := range begin.HostMounts() {
+		access = append(access, "a directory of the host on "+m.Path+" (--unbind leaves it out)")
+	}
+	for _, feature := range old.Features {
+		if strings.HasPrefix(feature, "/") {
+			access = append(access, "the device "+feature)
+		}
+	}
+	for _, nic := range begin.NICs(s) {
+		if s.Network(nic.Network) == nil && slices.ContainsFunc(begin.Manifest.Networks, func(n cluster.Network) bool { return n.Key() == nic.Network }) {
+			access = append(access, "the new network "+nic.Network+" (--network chooses another)")
+		}
+	}
+	if len(access) == 0 {
+		return nil
+	}
+	return api.Errorf(api.CodeDenied, "if you trust the file, import it with --trust", "the backup file asks for %s", strings.Join(access, ", and "))
+}
+
+func checkSizes(m *cluster.Manifest) error {
+	err := placement.CheckDiskSize("the disk of the backup's container", m.Container.Limits.Disk)
+	for _, v := range m.Volumes {
+		err = cmp.Or(err, placement.CheckDiskSize("volume "+v.Name+" of the backup", v.Size))
+	}
+	return err
+}
+
+// chooseHost returns the requested host, that of a volume which stays, that of the original, or the scheduler's choice.
+func (c *Controller) chooseHost(begin *cluster.BeginRestore) (string, error) {
+	s, want := c.Store.State(), *begin.Manifest.Container
+	if begin.Options.Host != "" {
+		return begin.Options.Host, nil
+	}
+	for _, v := range begin.Manifest.Volumes {
+		if shared := begin.SharedVolume(s, v); shared != nil && shared.Host != "" {
+			return shared.Host, nil
+		}
+	}
+	usable := func(name string) bool {
+		h := s.Host(name)
+		return h != nil && !h.Witness && h.State == cluster.HostActive && c.Peers.Healthy(name)
+	}
+	original := begin.Original(s)
+	if original != nil && usable(original.Host) {
+		// The scheduler would count both containers. The state knows that the original makes room.
+		trial := *begin
+		trial.Options.Host = original.Host
+		if _, _, err := s.Apply(trial); !errors.Is(err, cluster.ErrNoFit) {
+			return original.Host, nil
+		}
+	}
+	if want.Project = begin.Project(); !usable(want.Rules.Pinned) {
+		want.Rules.Pinned = ""
+	}
+	snapshot := c.Placement.Snapshot(want.Digest)
+	d := scheduler.Place(snapshot, scheduler.Request{Need: want.Need(), Rules: want.PlacementRules(), Template: want.Digest})
+	if d.Host == "" {
+		return "", api.Errorf(api.CodeNoFit, "free capacity or add a host, and try again", "no host can take %s: %s", begin.Name(), d.Why)
+	}
+	return d.Host, nil
+}
+
+// RestoreCluster restores the state of a cluster, and starts to restore its containers.
+func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreRequest) (*cluster.Operation, error) {
+	if project := rpc.CallerOf(ctx).Project; project != "" {
+		return nil, api.Errorf(api.CodeUsage, "select no project", "a restore of the cluster covers all projects, not only %s", project)
+	}
+	if req.ID != "" {
+		found, err := c.Find(ctx, req.Target, req.ID)
+		if err != nil {
+			return nil, err
+		}
+		req.Target, req.ID = found[0].Target.Name, found[0].ID
+	}
+	t, err := c.Store.State().Backups().ChooseTarget(req.Target)
+	if err != nil {
+		return nil, err
+	}
+	all, err := c.Repositories.List(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(all, func(a, b cluster.Backup) int { return a.Time.Compare(b.Time) })
+	if req.ID == "" {
+		if req.ID, err = newestState(t.Name, all); err != nil {
+			return nil, err
+		}
+	}
+	m, err := c.Manifest(ctx, t, req.ID, cluster.BackupOfCluster)
+	if err != nil {
+		return nil, err
+	}
+	op := newOperation(cluster.OpRestoreCluster, cluster.BackupJob{Target: t.Name, ID: req.ID, Items: chooseBackups(m, all)})
+	return store.CommitAs[*cluster.Operation](ctx, c.Store, cluster.BeginClusterRestore{Operation: op, Manifest: *m})
+}
+
+// newestState returns the newest backup of a cluster's state. All is sorted by time. It does not guess between clusters,
+// because a new cluster may have backed up its empty state since.
+func newestState(target string, all []cluster.Backup) (string, error) {
+	var newest []cluster.Backup // of each cluster
+	for _, b := range slices.Backward(all) {
+		if b.Kind == cluster.BackupOfCluster && !slices.ContainsFunc(newest, func(o cluster.Backup) bool { return o.Cluster == b.Cluster }) {
+			newest = append(newest, b)
+		}
+	}
+	switch len(newest) {
+	case 0:
+		return "", api.Errorf(api.CodeNotFound, "restore single containers; 'vzcluster backup ls' shows them", "target %s has no backup of a cluster's state", target)
+	case 1:
+		return newest[0].ID, nil
+	}
+	var choices []string
+	for _, b := range newest {
+		choices = append(choices, b.ID+" of "+b.Time.Format("2006-01-02 15:04:05 MST"))
+	}
+	return "", api.Errorf(api.CodeUsage, "give the ID of one", "target %s has the states of %d clusters; their newest backups are %s", target, len(newest), strings.Join(choices, ", "))
+}
+
+// chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.
+// An item gets the newest backup from before the next one of the cluster's state. All is sorted by time.
+func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.BackupItem) {
+	type identity struct {
+		id      int
+		created int64
+	}
+	byIdentity, byName := map[identity]int{}, map[string]int{}
+	for i, ct := range m.Cluster.Containers {
+		byIdentity[identity{ct.Container, ct.Created.UnixNano()}], byName[ct.Key()] = i, i
+		items = append(items, cluster.BackupItem{Name: ct.Key()})
+	}
+	for _, b := range all {
+		later := b.Time.After(m.Backup.Time)
+		if b.Cluster != m.Backup.Cluster {
+			continue
+		}
+		if b.Kind == cluster.BackupOfCluster {
+			if later {
+				break
+			}
+			continue
+		}
+		id := identity{b.Container, b.Created.UnixNano()}
+		i, known := byIdentity[id]
+		if !known && !later { // it was destroyed or replaced, even if another container has its name now
+			continue
+		}
+		if !known {
+			if i, known = byName[b.Key()]; !known {
+				i, items = len(items), append(items, cluster.BackupItem{Name: b.Key()})
+			}
+			byIdentity[id], byName[b.Key()] = i, i
+		}
+		items[i].Backup = b.ID
+	}
+	for i := range items {
+		if items[i].Backup == "" {
+			items[i].Status, items[i].Error = cluster.OpFailed, "the target has no backup of this container; if 'vzcluster backup ls' shows one of that name, restore it by its ID"
+		}
+	}
+	return items
+}

@@ -1,0 +1,114 @@
+package confine
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// checkRestore admits the settings of a backup that the caller could give to a new container, or that the replaced
+// container has now. The caller may have written the manifest.
+func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
+	if err := p.checkFields(begin.Options, cluster.RestoreOptions{}); err != nil {
+		return err
+	}
+	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Limits: api.DefaultLimits()}
+	original := begin.Original(s)
+	if original != nil {
+		base = original
+	}
+	settings := func(c *cluster.Container) api.CreateRequest {
+		return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS}
+	}
+	var ports []cluster.PublishedPort // a copy gets none, and a replacement those of the original
+	if original == nil && !begin.IsCopy() {
+		ports = c.Ports
+	}
+	nics := slices.DeleteFunc(begin.NICs(s), func(n cluster.NIC) bool {
+		return slices.ContainsFunc(base.AllNICs(), func(o cluster.NIC) bool { return o.Network == n.Network })
+	})
+	for i := range nics {
+		nics[i].Network = cluster.ExactNetwork(nics[i].Network)
+	}
+	var err error
+	switch {
+	case len(begin.HostMounts()) > 0:
+		err = p.deny("mount a directory of a host (--unbind leaves it out)")
+	case len(c.Scripts) > 0 && !begin.Options.NoScripts && !maps.Equal(c.Scripts, base.Scripts):
+		err = p.deny("set action scripts (--no-scripts leaves them out)")
+	case len(base.Scripts) > 0 && !base.InTrash() && (begin.Options.NoScripts || len(c.Scripts) == 0):
+		err = p.deny("remove the action scripts of " + base.Ref())
+	case base.Disabled:
+		err = p.deny("replace " + base.Ref() + ", which is disabled")
+	case p.caller.Confined && slices.ContainsFunc(begin.Manifest.DataVolumes(), func(v cluster.Volume) bool { return v.Size == 0 && !hasUnlimited(base, v.Name) }):
+		err = p.deny("create a volume without a size limit")
+	}
+	err = cmp.Or(err,
+		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports), p.checkNetworks(begin.Project(), nics),
+		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
+		p.checkFields(settings(c), settings(base)), p.checkLimits(base.Limits, c.Limits),
+		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared)), 0, 4*maxText),
+	)
+	if e, ok := err.(*api.Error); ok {
+		e.Message = fmt.Sprintf("cannot restore %s with its settings: %s", begin.Name(), e.Message)
+	}
+	return err
+}
+
+func hasUnlimited(c *cluster.Container, volume string) bool {
+	return slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return m.Volume == volume && m.Size == 0 })
+}
+
+// checkSharedVolumes checks the existing volumes that a restored container mounts.
+func (p *policy) checkSharedVolumes(begin *cluster.BeginRestore) error {
+	var mounts []cluster.Mount
+	for _, v := range begin.Manifest.Volumes {
+		if begin.SharedVolume(p.state(), v) != nil {
+			mounts = append(mounts, cluster.Mount{Volume: v.Name})
+		}
+	}
+	return p.checkMounts(begin.Project(), mounts)
+}
+
+// checkExport refuses a backup file that would show the caller the text of action scripts.
+func (p *policy) checkExport(c *cluster.Container) error {
+	if len(c.Scripts) > 0 {
+		return p.deny("export " + c.Ref() + ", because the file would contain its action scripts")
+	}
+	return p.checkEnter(c)
+}
+
+// filterJob removes what describes the hosts and the targets from an operation on backups.
+func (p *policy) filterJob(op api.Operation) api.Operation {
+	job, text := *op.Backup, func(s string) string { return p.filterText(p.hideTargets(s)) }
+	job.Serial, job.Notes = 0, each(job.Notes, text)
+	job.Items = each(job.Items, func(item cluster.BackupItem) cluster.BackupItem {
+		item.Error, item.Notes = text(item.Error), each(item.Notes, text)
+		return item
+	})
+	op.Backup = &job
+	return op
+}
+
+// hideTargets replaces a message that shows where a backup target is. The program that stores the backups may quote any
+// part of the URL.
+func (p *policy) hideTargets(text string) string {
+	for _, t := range p.state().Backups().Targets() {
+		place := t.URL
+		if !t.IsDirectory() {
+			_, place, _ = strings.Cut(place, ":")
+			place = strings.TrimLeft(strings.TrimPrefix(strings.TrimPrefix(place, "https:"), "http:"), "/")
+			place, _, _ = strings.Cut(place, "/")
+			place, _, _ = strings.Cut(place[strings.LastIndex(place, "@")+1:], ":")
+		}
+		if place != "" && strings.Contains(text, place) {
+			return "backup target " + t.Name + " cannot be used; ask an administrator of the cluster"
+		}
+	}
+	return text
+}

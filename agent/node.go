@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/timeline"
+	"github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
@@ -47,6 +48,8 @@ type node struct {
 	services server.Services
 	loop     *leader.Loop
 
+	repositories *backup.Repositories // for both sides; nil on a witness
+
 	// The worker side, which a witness lacks.
 	witness    bool
 	templates  *templates.Cache
@@ -64,6 +67,7 @@ type node struct {
 	networks   *monitor.NetworkWatcher
 	usage      *monitor.UsageTracker
 	sampler    *monitor.Sampler
+	backups    *backup.Service
 }
 
 // startNode opens and starts everything that needs a cluster. Seeds are gossip addresses to use while the replica is
@@ -190,6 +194,7 @@ func (a *Agent) runNode(n *node, key string) {
 		return n.routes.Run(ctx)
 	})
 	a.spawn("takeovers", afterReplay(n.standby.Run))
+	a.spawn("backups", afterReplay(n.backups.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("syncs", afterReplay(n.syncer.Run))

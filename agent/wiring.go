@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/certs"
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/leader"
+	"github.com/vzcluster/vzcluster/agent/leader/backup"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
@@ -23,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
@@ -57,6 +59,7 @@ func (a *Agent) wireLeader(n *node) {
 	}
 	n.services.Audit = (&timeline.Auditor{Recorder: n.events, State: st.State, Forwarded: auth.Forwarded}).Observe
 	n.services.Failovers = &failover.Controller{Store: st, Peers: peers, Containers: n.services.Containers}
+	n.services.Backups = a.wireBackups(n, placer)
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
@@ -65,6 +68,7 @@ func (a *Agent) wireLeader(n *node) {
 		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
 		watcher := &failover.Watcher{Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease)}
 		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing}
+		backups := &backup.Duty{Controller: n.services.Backups, Log: log, Dead: voters.Dead}
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{Name: "record hosts going down and up", Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick},
@@ -74,6 +78,7 @@ func (a *Agent) wireLeader(n *node) {
 				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
 			}},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
+			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "empty the trash", Tick: trash.Tick},
 			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
 			{Name: "plan automatically", Tick: automation.Tick},
@@ -81,6 +86,18 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "place waiting containers", Tick: placer.PlaceWaiting},
 		}
 	}}
+}
+
+// wireBackups creates the leader's side of backups. Except on a witness, it shares the repositories with the worker's.
+func (a *Agent) wireBackups(n *node, placer *placement.Service) *backup.Controller {
+	catalog := &backup.Catalog{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Repositories: backup.Remote{Store: n.store, Peers: n.peers}}
+	if !n.witness {
+		n.repositories = &backupdata.Repositories{
+			Host: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "backups"), Restic: a.cfg.Runtime.Restic, Runtime: a.deps.Runtime, Templates: a.deps.Images,
+		}
+		catalog.Repositories = n.repositories
+	}
+	return &backup.Controller{Catalog: catalog, Placement: placer, ReadManifest: backupdata.ReadManifest}
 }
 
 // wireWorker creates the components that run this host's containers, and returns their handlers.
@@ -91,6 +108,10 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	guard := &ownership.Guard{Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log}
 	n.templates = &templates.Cache{
 		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector, Owners: guard.Store,
+	}
+	n.backups = &backupdata.Service{
+		Repositories: n.repositories, Store: st, Guard: guard, Templates: n.templates, Spec: specOf, Log: log,
+		Go: func(f func(context.Context) error) { a.spawn("backup", f) },
 	}
 	n.reconciler = a.newReconciler(n, guard, specOf)
 	if err := n.reconciler.Open(); err != nil {
@@ -124,7 +145,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	}
 	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
 	return []rpc.Handlers{
-		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
+		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(),
 		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
@@ -151,7 +172,7 @@ func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.Spe
 		Tasks: &tasks.Runner{
 			Store: n.store, Log: a.log, Guard: guard, Spec: specOf, Templates: n.templates,
 			Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer,
-			RootFS: rt.RootFS, Layers: rt.Layers, Snapshots: rt.Snapshots, DiskStats: rt.DiskStats,
+			RootFS: rt.RootFS, Layers: rt.Layers, Snapshots: rt.Snapshots, DiskStats: rt.DiskStats, Backups: n.backups,
 		},
 	}
 }

@@ -56,7 +56,7 @@ func (m *Manifest) Omissions() (notes []string) {
 		}
 	}
 	for _, t := range m.Cluster.Templates {
-		if !slices.ContainsFunc(m.Cluster.Containers, func(c Backup) bool { return c.Digest == t.Digest }) {
+		if !IsImported(t.Name) && !slices.ContainsFunc(m.Cluster.Containers, func(c Backup) bool { return c.Digest == t.Digest }) {
 			templates = append(templates, t.Key())
 		}
 	}

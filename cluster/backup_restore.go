@@ -209,7 +209,7 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
 	ct.Desired, ct.State, ct.HA, ct.Placement = WantStopped, Stopped, HA{}, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
 	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, Traffic{}, 0, 0
-	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, Template: c.Admin}
+	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, Template: c.keepsTemplate()}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
@@ -325,10 +325,14 @@ func (r restorer) publish(ct *Container, ports []PublishedPort) {
 	}
 }
 
+// keepsTemplate reports whether the template returns under its name and project. One from a file is never offered to
+// other containers.
+func (c *BeginRestore) keepsTemplate() bool { return c.Admin && c.Operation.Backup.Target != "" }
+
 // addTemplate lets the container use its template, which is not offered to new containers.
 func (c *BeginRestore) addTemplate(s *State, ct *Container) {
 	t := *c.Manifest.Template
-	if !c.Admin || t.Project != "" {
+	if !c.keepsTemplate() || t.Project != "" {
 		t.Project = ct.Project
 	}
 	if t.Hosts = nil; s.TemplateByDigest(t.Digest) != nil {

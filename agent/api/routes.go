@@ -265,6 +265,7 @@ const (
 	RoutePeerBackupExport    Route = "GET /v1/local/operations/{id}/archive"
 	RoutePeerBackupImport    Route = "PUT /v1/local/operations/{id}/archive"
 	RoutePeerBackupProbe     Route = "POST /v1/local/backup-target"
+	RoutePeerRepository      Route = "POST /v1/local/repository"
 	RoutePeerOrphans         Route = "GET /v1/local/orphans"
 	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
@@ -502,6 +503,7 @@ func Routes() []RouteInfo {
 		{RoutePeerBackupExport, "Download the backup file of an export", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBackupImport, "Upload the backup file of an import", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBackupProbe, "Check that the host reaches the repository of a backup target", ByMember, PeersOnly, nil, nil},
+		{RoutePeerRepository, "Work on the repository of a backup target for a witness that leads", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},

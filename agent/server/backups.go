@@ -42,9 +42,10 @@ func (ba backupAPI) handlers() rpc.Handlers {
 		api.RouteBackupRestore: rpc.WithBody(func(r *http.Request, req api.BackupRestoreRequest) (any, error) {
 			return toWire(api.NewOperation)(ba.Restore(r.Context(), r.PathValue("id"), req))
 		}),
-		api.RouteBackupImport: rpc.JSON(ba.handleImport),
-		api.RouteBackupFiles:  stream(api.MediaTar, ba.writeFiles),
-		api.RouteBackupExport: stream(api.MediaBinary, func(r *http.Request, w io.Writer) error { return ba.Export(r.Context(), r.PathValue("ct"), w) }),
+		api.RoutePeerRepository: stream(api.MediaBinary, func(r *http.Request, w io.Writer) error { return backup.Serve(ba.Repositories, r, w) }),
+		api.RouteBackupImport:   rpc.JSON(ba.handleImport),
+		api.RouteBackupFiles:    stream(api.MediaTar, ba.writeFiles),
+		api.RouteBackupExport:   stream(api.MediaBinary, func(r *http.Request, w io.Writer) error { return ba.Export(r.Context(), r.PathValue("ct"), w) }),
 	}
 }
 

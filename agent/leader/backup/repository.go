@@ -26,9 +26,9 @@ type Repositories interface {
 	SaveManifest(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest) (id string, err error)
 	// Files writes a path of a backup's container to w, in the format of api.RouteFiles.
 	Files(ctx context.Context, t *cluster.BackupTarget, id, path string, w io.Writer) error
-	// Prune deletes those of the backups that exist, and then all templates and data that no backup needs.
+	// Prune deletes those of the backups that exist, and then all data that no backup needs.
 	Prune(ctx context.Context, t *cluster.BackupTarget, ids []string) error
-	// Verify checks the repository, and that it has the template of each backup.
+	// Verify checks that the repository has all data of every backup. With readData it also reads that data.
 	Verify(ctx context.Context, t *cluster.BackupTarget, readData bool) error
 }
 

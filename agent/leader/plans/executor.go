@@ -191,6 +191,13 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int) stepResult {
 	move := plan.Steps[i]
 	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
+	// A schedule can lock any container at any time, but only while its disks are captured.
+	if err := ex.Store.WaitFor(ctx, func(s *cluster.State) bool {
+		task := s.ActiveTask(move.Container)
+		return task == nil || task.Kind != cluster.OpBackup || !ex.isRunning(plan.ID)
+	}); err != nil {
+		return stepResult{err: err}
+	}
 	s := ex.Store.State()
 	migration := cluster.StepMigration(plan.ID, i)
 	if move.Operation == "" && s.Operation(migration) == nil {

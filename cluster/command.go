@@ -192,6 +192,8 @@ type SetContainer struct {
 	Unpublish []PublishedPort `json:"unpublish,omitempty"`
 	Publish   []PublishedPort `json:"publish,omitempty"`
 
+	Application ApplicationChange `json:"application,omitzero"` // takes effect at the next start
+
 	Features map[string]bool `json:"features,omitempty"`  // merged; false disables one
 	MountDel []string        `json:"mount_del,omitempty"` // container paths; applied before MountAdd
 	MountAdd []Mount         `json:"mount_add,omitempty"`

@@ -92,6 +92,8 @@ type Container struct {
 	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: allow everything
 	Ports      []PublishedPort `json:"ports,omitempty"`    // forwarded to it by every host
 
+	Application Application `json:"application,omitzero"` // overrides the template's image
+
 	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
 	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
 	// DNSSerial is incremented when a host changes its address, because the cluster's name servers are the hosts.

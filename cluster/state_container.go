@@ -218,11 +218,16 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if err := errors.Join(c.setFeatures(&ct), ct.Scripts.check()); err != nil {
 		return nil, err
 	}
+	if ct.Application = old.Application.With(c.Application); !ct.Application.Equal(old.Application) {
+		if err := s.checkApplication(&ct); err != nil {
+			return nil, err
+		}
+	}
 	ct.Labels = mergeLabels(old.Labels, c.Labels)
 	if err := c.setHA(s, old, &ct); err != nil {
 		return nil, err
 	}
-	if ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.Restart == old.Restart && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
+	if ct.Application.Equal(old.Application) && ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.Restart == old.Restart && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
 		return old, nil
 	}
 	s.putContainer(&ct)

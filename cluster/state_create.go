@@ -121,6 +121,9 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	if err := s.resolveTemplate(ct); err != nil {
 		return err
 	}
+	if err := s.checkApplication(ct); err != nil {
+		return err
+	}
 	switch ct.Desired {
 	case "":
 		ct.Desired = WantStopped

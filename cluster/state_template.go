@@ -43,6 +43,9 @@ func (c PutTemplate) apply(s *State) (any, error) {
 	if t.Size < 0 {
 		return nil, Refuse(ErrInvalid, "template %q cannot have a negative size", t.Name)
 	}
+	if err := t.Image.check(); err != nil {
+		return nil, err
+	}
 	for _, h := range t.Hosts {
 		if _, err := s.mustHost(h); err != nil {
 			return nil, err

@@ -15,4 +15,6 @@ type Template struct {
 	Created  time.Time `json:"created"`
 
 	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
+
+	Image Application `json:"image,omitzero"` // from the configuration of an OCI image
 }

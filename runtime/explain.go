@@ -40,6 +40,9 @@ func Explain(err error, host string) string {
 	if why := UnsupportedError(""); errors.As(err, &why) {
 		return strings.Replace(string(why), "this host", host, 1)
 	}
+	if why := StartError(""); errors.As(err, &why) {
+		return string(why)
+	}
 	for _, says := range []error{ErrContainerDiskFull, ErrContainerInodes, ErrBroken, ErrCutOff} {
 		if strings.Contains(err.Error(), says.Error()) { // errors from other hosts arrive as text
 			return says.Error()

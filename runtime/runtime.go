@@ -72,7 +72,10 @@ type Spec struct {
 	Template   string   // digest of the template
 	Init       []string // PID 1 and its arguments
 	Systemd    bool     // PID 1 is systemd
-	UIDBase    uint32
+	// Application, if not nil, runs instead of Init.
+	Application *Application
+	Env         []string // NAME=VALUE, for PID 1 and for commands; may hold secrets
+	UIDBase     uint32
 	// DeviceIndex is unique in the cluster. It selects the device number of the root at a start from disk.
 	DeviceIndex int
 	// Identity, if not nil, holds the device numbers that the container's memory relies on.
@@ -267,8 +270,8 @@ const (
 type ExecOptions struct {
 	Args    []string
 	Env     []string
-	User    string // "name", "uid", or either with ":group"; empty: root
-	Dir     string // working directory; empty: the user's home
+	User    string // "name", "uid", or either with ":group"; empty: the application's user, or root
+	Dir     string // working directory; empty: the application's, or the user's home
 	Session string // cluster-wide unique name of letters and digits; empty: a random one
 	Attach  bool   // attach to the running session; ErrNoSession if there is none
 	Keep    bool   // the command outlives its clients, and the next one reattaches by name

@@ -38,6 +38,8 @@ type Container struct {
 	NetworkFault   string `json:"network_fault,omitempty"`    // addresses and routes that the running container has removed
 	UserDataDigest string `json:"user_data_digest,omitempty"` // sha256:HEX of its user data; "hidden" for viewers; empty: it has none
 
+	cluster.Application // overrides the template's image; viewers do not get the values of env
+
 	UIDBase   uint32                   `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string        `json:"labels,omitempty"`
 	Operation string                   `json:"operation,omitempty"` // ID of the operation that has locked the container
@@ -79,7 +81,7 @@ func NewContainer(c *cluster.Container) Container {
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
 		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
-		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
+		Application: c.Application, HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 		NetworkFault: c.NetworkFault, UserDataDigest: cluster.UserDataDigest(c.UserData),
 	}
 }
@@ -160,6 +162,8 @@ type CreateRequest struct {
 	Mounts   []cluster.Mount   `json:"-"` // a mount that is not on shared storage requires Host
 
 	Features cluster.Features `json:"feature,omitempty"`
+
+	cluster.Application // overrides the template's image
 
 	NameServers   []string `json:"nameserver,omitempty"`   // empty: the cluster's
 	SearchDomains []string `json:"searchdomain,omitempty"` // empty: the cluster's

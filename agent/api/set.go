@@ -59,6 +59,8 @@ type SetRequest struct {
 	MountAdd []cluster.Mount `json:"-"`                // takes effect at the next start
 	MountDel []string        `json:"unbind,omitempty"` // paths in the container
 
+	cluster.ApplicationChange // takes effect at the next start
+
 	Features map[string]bool `json:"-"` // true enables a feature, false disables it; takes effect at the next start
 }
 

@@ -19,13 +19,15 @@ type Template struct {
 	Created  time.Time `json:"created"`
 
 	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot, so its containers accept user data
+
+	Image cluster.Application `json:"image,omitzero"` // from the configuration of an OCI image
 }
 
 // NewTemplate converts a stored template.
 func NewTemplate(t *cluster.Template) Template {
 	return Template{
 		Name: t.Name, Project: cluster.ProjectName(t.Project), Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
-		Hosts: t.Hosts, Created: t.Created, CloudInit: t.CloudInit,
+		Hosts: t.Hosts, Created: t.Created, CloudInit: t.CloudInit, Image: t.Image,
 	}
 }
 

@@ -65,7 +65,7 @@ func (sc *Scripts) Run(ctx context.Context, c *cluster.Container, when, root str
 	}
 	if when == cluster.ScriptStart || when == cluster.ScriptStop {
 		run = func(ctx context.Context, args []string, out io.Writer) (int, error) {
-			return sc.Exec(ctx, c.ID, runtime.ExecOptions{Args: args, Env: env, Stdout: out, Stderr: out})
+			return sc.Exec(ctx, c.ID, runtime.ExecOptions{Args: args, Env: env, User: "0", Stdout: out, Stderr: out})
 		}
 	}
 	for _, s := range all {

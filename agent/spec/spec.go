@@ -34,6 +34,11 @@ func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, er
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
 	spec.UserData = c.UserData
+	app := c.Application.Over(t.Image)
+	if spec.Env = app.Environment(); len(app.Args()) > 0 {
+		spec.Systemd = false
+		spec.Application = &runtime.Application{Args: app.Args(), User: app.User, Dir: app.WorkDir, StopSignal: app.Signal()}
+	}
 	if b.Resolver {
 		spec.Search = []string{DNSDomain}
 		if own := overlayResolvers(s, c); own != nil {

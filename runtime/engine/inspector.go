@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
+	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
 )
 
 // Inspector reports whether containers run and how they exited.
@@ -80,8 +81,8 @@ func (i *Inspector) WaitExit(ctx context.Context, id int) (runtime.ExitReason, e
 		return "", err
 	}
 	status, err := procwait.Status(ctx, st.PID)
-	if err == nil && status == 0 {
-		return runtime.Finished, nil
+	if err == nil && status.Exited() {
+		return runtime.Exited(status.ExitStatus()), nil
 	}
 	if err != nil || !status.Signaled() {
 		return "", err
@@ -99,8 +100,12 @@ func (i *Inspector) WaitExit(ctx context.Context, id int) (runtime.ExitReason, e
 const tailSize = 4 << 10
 
 // ExitReasonFromLog infers why a stopped container exited from its boot log or, for sysvinit and Upstart, from wtmp.
-// Use it when WaitExit did not see the exit.
+// For an application it reads the supervisor's record. Use it when WaitExit did not see the exit.
 func (i *Inspector) ExitReasonFromLog(id int) (runtime.ExitReason, error) {
+	if f, err := openLayerFile(i.disks, id, supervisor.StatusFile); err == nil {
+		defer f.Close()
+		return supervisor.ReadStatus(f).Exit, nil
+	}
 	for _, in := range []struct {
 		path string
 		says func([]byte) runtime.ExitReason

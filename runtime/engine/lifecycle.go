@@ -8,10 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
 )
 
 // Lifecycle starts and stops containers.
@@ -69,6 +71,9 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 // boot starts a container from its disk.
 func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	s.Identity = nil
+	if s.Application != nil {
+		s.Init = supervisor.Command(*s.Application)
+	}
 	if err := l.disks.Resize(s); err != nil {
 		return err
 	}
@@ -108,7 +113,10 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err := l.cgroups.Update(s.ID, s.Limits); err != nil {
 		return err
 	}
-	return l.oci.Start(ctx, s.ID)
+	if err := l.oci.Start(ctx, s.ID); err != nil || s.Application == nil {
+		return err
+	}
+	return awaitApplication(ctx, l.oci, l.disks, s)
 }
 
 // resetVolatile empties the volatile directories and creates a new boot log. It runs before the container does, and
@@ -121,21 +129,37 @@ func (l *Lifecycle) resetVolatile(s runtime.Spec, path string) error {
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range l.oci.Volatile() {
+		if st, err := root.Lstat(d.Path); err == nil && st.IsDir() && s.Application != nil && strings.HasPrefix(d.Path, "run") {
+			continue // an application expects the directories that its image has there, since no init creates them
+		}
 		err := errors.Join(l.emptyDir(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
 		if err != nil {
 			return fmt.Errorf("failed to empty /%s: %w", d.Path, err)
 		}
 	}
-	if err := root.RemoveAll(bootLog); err != nil {
-		return fmt.Errorf("failed to create the boot log: %w", err)
-	}
 	_ = session.InstallHelper(path) // so that exec works on a full disk; Exec retries it
-	f, err := root.OpenFile(bootLog, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o640)
-	if err != nil {
-		return fmt.Errorf("failed to create the boot log: %w", err)
+	if s.Application != nil {
+		return prepareApplication(root, owner)
 	}
-	defer f.Close()
-	return f.Chown(owner, owner)
+	f, err := createLog(root, owner)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), supervisor.Remove(root))
+}
+
+// createLog replaces the boot log with an empty one.
+func createLog(root *os.Root, owner int) (f *os.File, err error) {
+	if err = root.RemoveAll(bootLog); err == nil {
+		f, err = root.OpenFile(bootLog, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o640)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("failed to create the boot log: %w", err)
+	}
+	if err := f.Chown(owner, owner); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // emptyDir deletes everything in dir except volatile directories, which could not be recreated on a full disk.

@@ -259,7 +259,10 @@ func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, e
 	if err != nil {
 		return nil, err
 	}
-	if err := unpackLayers(ctx, img, filepath.Join(dir, "tree"), o.limits()); err != nil {
+	if err = unpackLayers(ctx, img, filepath.Join(dir, "tree"), o.limits()); err == nil {
+		err = writeConfig(img, filepath.Join(dir, "tree"))
+	}
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("failed to read the image: %w", err), os.RemoveAll(dir))
 	}
 	r, w := io.Pipe()

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -121,6 +122,9 @@ func prepare(tree string, info *Info, init []string) error {
 }
 
 func (p preparer) run(init []string) error {
+	if err := p.config(); err != nil {
+		return err
+	}
 	if err := p.init(init); err != nil {
 		return err
 	}
@@ -155,12 +159,18 @@ func (p preparer) init(given []string) error {
 	switch {
 	case len(given) > 0:
 		p.info.Init = given
+		p.info.Image.Entrypoint, p.info.Image.Command = nil, nil
 		p.info.Systemd = p.info.Systemd && given[0] == "/sbin/init" || path.Base(given[0]) == "systemd"
 	case p.exists("sbin/init"):
 		p.info.Init = []string{"/sbin/init"}
-	case p.exists("bin/sh"):
+	case len(p.info.Image.Entrypoint)+len(p.info.Image.Command) > 0: // its command may be an init, or only a shell
 		p.info.Init = []string{"/bin/sh", "-c", idle}
-		p.record("There is no /sbin/init, so PID 1 is an idle shell.")
+		if args := slices.Concat(p.info.Image.Entrypoint, p.info.Image.Command); path.Base(args[0]) == "systemd" || args[0] == "/usr/sbin/init" {
+			p.info.Init, p.info.Systemd = args, true
+		}
+	case p.exists("bin/sh"), p.exists(configFile):
+		p.info.Init = []string{"/bin/sh", "-c", idle}
+		p.record("There is no /sbin/init, so PID 1 is an idle shell unless the container has a command.")
 	default:
 		return errors.New("the archive has neither /sbin/init nor /bin/sh; check that it is a root file system")
 	}

@@ -49,6 +49,7 @@ type Info struct {
 	Init     []string `json:"init"`               // command for PID 1
 	Systemd  bool     `json:"systemd"`            // PID 1 is systemd
 	Prepared []string `json:"prepared,omitempty"` // what was changed in the tree, one sentence each
+	Image    Config   `json:"image,omitzero"`     // of an OCI image
 
 	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
 

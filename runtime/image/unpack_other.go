@@ -16,3 +16,5 @@ var errNeedsLinux = errors.New("unpacking an image needs Linux")
 func unpack(io.Reader, string, ImportOptions) error { return errNeedsLinux }
 
 func unpackLayers(context.Context, v1.Image, string, ImportOptions) error { return errNeedsLinux }
+
+func writeConfig(v1.Image, string) error { return errNeedsLinux }

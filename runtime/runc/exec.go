@@ -2,6 +2,7 @@ package runc
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -27,27 +29,23 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	if !st.Running {
 		return 0, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
 	}
-	who, err := userArgs(st.PID, o)
-	if err != nil {
-		return 0, err
-	}
 	dir, err := os.MkdirTemp(filepath.Join(r.cfg.State, strconv.Itoa(id)), "exec-") // not on disk, which may be full
 	if err != nil {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	log, pidFile := filepath.Join(dir, "log"), filepath.Join(dir, "pid")
+	log, pidFile, process := filepath.Join(dir, "log"), filepath.Join(dir, "pid"), filepath.Join(dir, "process.json")
+	if err := r.writeProcess(process, id, st.PID, o); err != nil {
+		return 0, err
+	}
 	// A sync may freeze the container for a moment at any time. The command then waits for the thaw.
-	args := append([]string{"--log", log, "exec", "--ignore-paused", "--detach", "--pid-file", pidFile}, who...)
+	args := []string{"--log", log, "exec", "--ignore-paused", "--detach", "--pid-file", pidFile, "--process", process}
 	if s, err := r.record(id); err == nil && r.cfg.Unified {
 		if _, err := os.Stat(filepath.Join(s.Cgroups[""], initScope)); err == nil {
 			args = append(args, "--cgroup", initScope)
 		}
 	}
-	for _, e := range o.Env {
-		args = append(args, "--env", e)
-	}
-	cmd := r.command(ctx, append(append(args, strconv.Itoa(id)), o.Args...)...)
+	cmd := r.command(ctx, append(args, strconv.Itoa(id))...)
 	cmd.Stdin = stdin
 	if err := cmd.Run(); err != nil {
 		go reapOrphans()
@@ -88,25 +86,23 @@ func readPID(file string) (int, error) {
 	return pid, nil
 }
 
-// userArgs returns runc's flags for the user and the working directory of a command.
-func userArgs(init int, o runtime.ExecOptions) ([]string, error) {
-	u := user{home: "/root"}
-	if o.User != "" {
-		var err error
-		if u, err = lookupUser(fmt.Sprintf("/proc/%d/root", init), o.User); err != nil {
-			return nil, err
-		}
+// writeProcess writes the description of a command to a file for runc. Arguments would show the environment to all
+// users of the host.
+func (r *Runc) writeProcess(file string, id, init int, o runtime.ExecOptions) error {
+	var spec specs.Spec
+	b, err := os.ReadFile(filepath.Join(r.bundle(id), "config.json"))
+	if err == nil {
+		err = json.Unmarshal(b, &spec)
 	}
-	dir := u.home
-	if o.Dir != "" {
-		dir = o.Dir
+	if err != nil {
+		return fmt.Errorf("failed to read the specification of container %d: %w", id, err)
 	}
-	args := []string{"--cwd", dir, "--env", "HOME=" + u.home}
-	if o.User != "" {
-		args = append(args, "--user", fmt.Sprintf("%d:%d", u.uid, u.gid))
+	p, err := execProcess(&spec, fmt.Sprintf("/proc/%d/root", init), o)
+	if err != nil {
+		return err
 	}
-	for _, g := range u.groups {
-		args = append(args, "--additional-gids", g)
+	if b, err = json.Marshal(p); err != nil {
+		return err
 	}
-	return args, nil
+	return os.WriteFile(file, b, 0o600)
 }

@@ -101,12 +101,19 @@ func lastError(log string) string {
 	return last
 }
 
-// writeBundle writes the OCI bundle of a container, and returns its directory and specification. The container joins
-// the user namespace at the path userNS, unless that is empty.
+// writeBundle writes the OCI bundle of a container, and returns its directory and specification. A container that
+// boots joins the user namespace at the path userNS. For one that is restored, userNS is empty.
 func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string, *specs.Spec, error) {
 	spec, err := r.spec(s, root, cgroup)
 	if err != nil {
 		return "", nil, err
+	}
+	if s.Application != nil && userNS != "" {
+		p, _, err := processFor(spec, root, "")
+		if err != nil {
+			return "", nil, runtime.StartError(fmt.Sprintf("%v; choose another with 'vzcluster set %s --user USER'", err, s.Name))
+		}
+		spec.Process.User = p.User // runc sets HOME from /etc/passwd unless the image does
 	}
 	for i, n := range spec.Linux.Namespaces {
 		if n.Type == specs.UserNamespace && userNS != "" {

@@ -96,7 +96,7 @@ func TestNestingAllowsKeyringsOnly(t *testing.T) {
 			more = append(more, name)
 		}
 	}
-	if !slices.Equal(more, []string{"add_key", "keyctl", "request_key"}) {
+	if !slices.Equal(more, []string{"add_key", "keyctl", "pivot_root", "request_key"}) {
 		t.Errorf("with nesting %v are allowed too", more)
 	}
 }

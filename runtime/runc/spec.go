@@ -36,9 +36,6 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 		Hostname: s.Hostname,
 		Root:     &specs.Root{Path: root},
 		Process: &specs.Process{
-			Args: initArgs(s, r.cfg.Unified),
-			Env:  []string{"container=vzcluster", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TERM=linux"},
-			Cwd:  "/",
 			Capabilities: &specs.LinuxCapabilities{
 				Bounding: capabilities, Effective: capabilities, Permitted: capabilities,
 			},
@@ -62,6 +59,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 			MaskedPaths: masked(s),
 		},
 	}
+	setInit(spec, s, r.cfg.Unified)
 	profile, err := seccomp.GetDefaultProfile(spec)
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the seccomp profile of container %d: %w", s.ID, err)
@@ -108,7 +106,7 @@ var deniedSyscalls = []string{
 }
 
 // nestingSyscalls are needed by a nested container runtime and denied by Docker's default profile.
-var nestingSyscalls = []string{"add_key", "keyctl", "request_key"}
+var nestingSyscalls = []string{"add_key", "keyctl", "pivot_root", "request_key"}
 
 // allow returns the cgroup rule that grants access to a device.
 func allow(d runtime.DeviceNode) specs.LinuxDeviceCgroup {

@@ -23,13 +23,16 @@ type user struct {
 }
 
 // lookupUser resolves "name", "uid", "name:group" or "uid:gid" in the container at root. A numeric id need not be
-// listed there.
-func lookupUser(root, who string) (user, error) {
+// listed there. Such a user gets the group with the same number or, as in Docker, the group 0 if rootGroup is set.
+func lookupUser(root, who string, rootGroup bool) (user, error) {
 	name, group, grouped := strings.Cut(who, ":")
 	u := user{home: "/"}
 	uid, err := strconv.ParseUint(name, 10, 31)
 	numeric := err == nil
 	u.uid, u.gid = int(uid), int(uid)
+	if rootGroup {
+		u.gid = 0
+	}
 	found := ""
 	err = eachLine(root, "etc/passwd", 7, func(f []string) bool {
 		if f[0] != name && (!numeric || f[2] != name) {
@@ -85,18 +88,31 @@ func atoi(s string) int {
 	return int(n)
 }
 
-// eachLine yields the fields of each line that has at least the given number. It resolves links within root.
-func eachLine(root, file string, least int, yield func([]string) bool) error {
+// openIn opens a file of a container. It resolves links within root.
+func openIn(root, file string, flags uint64) (*os.File, error) {
 	dir, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return &os.PathError{Op: "open", Path: root, Err: err}
+		return nil, &os.PathError{Op: "open", Path: root, Err: err}
 	}
 	defer unix.Close(dir)
-	fd, err := unix.Openat2(dir, file, &unix.OpenHow{Flags: unix.O_RDONLY | unix.O_NONBLOCK | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
+	fd, err := unix.Openat2(dir, file, &unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
 	if err != nil {
-		return &os.PathError{Op: "open", Path: filepath.Join(root, file), Err: err}
+		return nil, &os.PathError{Op: "open", Path: filepath.Join(root, file), Err: err}
 	}
-	f := os.NewFile(uintptr(fd), file)
+	return os.NewFile(uintptr(fd), file), nil
+}
+
+func isDir(root, dir string) bool {
+	f, err := openIn(root, dir, unix.O_PATH|unix.O_DIRECTORY)
+	return err == nil && f.Close() == nil
+}
+
+// eachLine yields the fields of each line that has at least the given number.
+func eachLine(root, file string, least int, yield func([]string) bool) error {
+	f, err := openIn(root, file, unix.O_RDONLY|unix.O_NONBLOCK)
+	if err != nil {
+		return err
+	}
 	defer f.Close()
 	s := bufio.NewScanner(io.LimitReader(f, maxUserFile))
 	for s.Scan() {

@@ -29,12 +29,12 @@ func TestLookUp(t *testing.T) {
 		"1000:5":   {1000, 5, "/", nil},
 		"root":     {0, 0, "/root", []string{"4"}},
 	} {
-		if got, err := lookupUser(root, who); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := lookupUser(root, who, false); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s is %+v, %v, want %+v", who, got, err, want)
 		}
 	}
 	for _, who := range []string{"nobody", "www:nogroup", "broken", "", "-1"} {
-		if got, err := lookupUser(root, who); err == nil {
+		if got, err := lookupUser(root, who, false); err == nil {
 			t.Errorf("%q is %+v", who, got)
 		}
 	}
@@ -45,7 +45,7 @@ func TestLookUp(t *testing.T) {
 	if err := os.Symlink("/etc/passwd", filepath.Join(root, "etc/passwd")); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := lookupUser(root, "root"); err == nil {
+	if got, err := lookupUser(root, "root", false); err == nil {
 		t.Errorf("the host's list was read: %+v", got)
 	}
 }

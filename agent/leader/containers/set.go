@@ -42,6 +42,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 	set := cluster.SetContainer{
 		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.RulesOver(old.Rules), IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
 		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
+		Application: req.ApplicationChange,
 	}
 	limits := req.LimitsOver(old.Limits)
 	if err := placement.CheckDiskSize("--disk", limits.Disk); err != nil && req.Disk != nil {
@@ -169,6 +170,9 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	if !slices.Equal(now.Features, old.Features) {
 		notes = append(notes, "the change of features needs a restart")
 	}
+	if !now.Application.Equal(old.Application) {
+		notes = append(notes, "the change of the command or its environment needs a restart")
+	}
 	if !slices.Equal(now.Mounts, old.Mounts) {
 		notes = append(notes, "the change of mounts needs a restart")
 	}
@@ -195,6 +199,7 @@ func inverse(old, now *cluster.Container) cluster.SetContainer {
 		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
 		Restart: ifChanged(old.Restart, now.Restart), RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
 		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
+		Application: now.Application.ChangeTo(old.Application),
 	}
 	for _, gone := range Difference(now.Mounts, old.Mounts) {
 		set.MountDel = append(set.MountDel, gone.Path)

@@ -72,7 +72,7 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	}
 	as := cluster.Container{
 		ID: req.ID, Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts, Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains, Labels: map[string]string{}, Text: c.Text,
-		Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host",
+		Application: c.Application, Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host",
 	}
 	as.UserData = c.UserData // cloud-init runs it only if it has not run in the original
 	maps.Copy(as.Labels, c.Labels)

@@ -28,6 +28,8 @@ func Reached(want cluster.Desired) Condition {
 		switch {
 		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
 			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(), strings.TrimPrefix(c.Detail, peer.NotSuspended))
+		case want == cluster.WantRunning && c.State == cluster.Stopped && c.Desired != want && cluster.Finished(c.State, c.Detail):
+			return true, nil
 		case c.Desired != want:
 			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s", c.Ref(), c.Desired)
 		case want == cluster.WantStopped:
@@ -36,6 +38,8 @@ func Reached(want cluster.Desired) Condition {
 			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Key()+"' to start it", "%s exited before it could be suspended", c.Ref())
 		case want == cluster.WantSuspended && c.State != cluster.Failed:
 			return c.State == cluster.Suspended, nil
+		case c.State == cluster.Failed && want == cluster.WantRunning && cluster.Finished(c.State, c.Detail): // it will be restarted
+			return true, nil
 		case c.State == cluster.Failed:
 			return true, api.Errorf(api.CodeFailed, "", "%s has failed: %s", c.Ref(), c.Detail)
 		}

@@ -17,7 +17,7 @@ import (
 func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{
 		Project: req.Project, Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
-		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
+		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, Application: req.Application,
 		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Text: req.Text,
 	}
 	c.UserData = req.UserData

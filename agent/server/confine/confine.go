@@ -116,7 +116,8 @@ func (p *policy) checkKeepsInit(change cluster.Command) error {
 		if !reachesHost(c) {
 			continue
 		}
-		if old, now := before.TemplateOf(c, c.Digest), after.TemplateOf(c, c.Digest); old != nil && now != nil && !slices.Equal(old.Init, now.Init) {
+		if old, now := before.TemplateOf(c, c.Digest), after.TemplateOf(c, c.Digest); old != nil && now != nil &&
+			(!slices.Equal(old.Init, now.Init) || !old.Image.Equal(now.Image)) {
 			return p.deny("change the init command of " + c.Ref() + ", which has a directory or device of its host")
 		}
 	}

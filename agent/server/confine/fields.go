@@ -40,12 +40,12 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
 		reflect.TypeFor[api.CreateRequest](): {
 			anyone: "Name Project Template Limits Hostname IP Network Labels Rules Mounts Features NameServers SearchDomains NICs Publish " +
-				"Firewall UserData OnBoot Restart Text Start WaitForCapacity Count",
+				"Firewall UserData OnBoot Restart Text Start WaitForCapacity Count Application",
 			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
 		},
 		reflect.TypeFor[api.SetRequest](): {
 			anyone: limits + "Hostname Name OnBoot Restart Text Labels IP IPAdd IPDel Firewall NameServers SearchDomains NICAdd NICDel " +
-				"Publish Unpublish MountAdd MountDel Features",
+				"Publish Unpublish MountAdd MountDel Features ApplicationChange",
 			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
 		},
 		reflect.TypeFor[api.SizeDeltas](): { // checked as the values that they result in
@@ -59,6 +59,9 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[cluster.Rules](): {
 			operators: all(placement, "Constraints Affinities Group MaxPerHost MaxPerZone Priority Preempt Policy Pinned Guarantee Stay Window MaxDowntimeMS"),
 		},
+		reflect.TypeFor[cluster.Application]():       {anyone: "Entrypoint Command Env User WorkDir StopSignal"},
+		reflect.TypeFor[cluster.ApplicationChange](): {anyone: "Entrypoint Command Env EnvDel User WorkDir StopSignal"},
+
 		reflect.TypeFor[cluster.Mount]():         {anyone: "Volume Path ReadOnly Source Shared Size Device"}, // the state overwrites the last four
 		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},               // the state overwrites MAC
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},

@@ -95,6 +95,11 @@ func (p *policy) checkSet(req api.SetRequest) error {
 			return err
 		}
 	}
+	if !c.Application.With(req.ApplicationChange).Equal(c.Application) { // a command or a variable runs code
+		if err := p.checkEnter(c); err != nil {
+			return err
+		}
+	}
 	if rules := req.RulesOver(c.Rules); rules != nil {
 		if err := p.checkFields(*rules, c.Rules); err != nil {
 			return err

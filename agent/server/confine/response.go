@@ -20,6 +20,10 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		return p.filterContainer(v), nil
 	case []api.Container:
 		return each(v, p.filterContainer), nil
+	case api.Template:
+		return p.filterTemplate(v), nil
+	case []api.Template:
+		return each(v, p.filterTemplate), nil
 	case api.Status:
 		value = p.filterStatus(v)
 	case api.RemovedHost:
@@ -56,10 +60,6 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		}), nil
 	case []api.Created:
 		return each(v, filterCreated), nil
-	case api.Template:
-		return filterTemplate(v), nil
-	case []api.Template:
-		return each(v, filterTemplate), nil
 	case api.Volume:
 		return filterVolume(v), nil
 	case []api.Volume:
@@ -130,6 +130,9 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	if c.UserDataDigest != "" && !p.caller.Role.Includes(cluster.RoleOperator) {
 		c.UserDataDigest = api.HiddenDigest // it would let the user test guesses of a password in the data
 	}
+	if p.caller.Role == cluster.RoleViewer || reachesHost(&cluster.Container{Mounts: c.Mounts, Features: c.Features}) { // may not enter it
+		c.Application = c.WithoutSecrets()
+	}
 	if !p.caller.Confined {
 		return c
 	}
@@ -161,8 +164,13 @@ func filterCreated(c api.Created) api.Created {
 	return c
 }
 
-func filterTemplate(t api.Template) api.Template {
-	t.Hosts = []string{}
+func (p *policy) filterTemplate(t api.Template) api.Template {
+	if p.caller.Role == cluster.RoleViewer {
+		t.Image = t.Image.WithoutSecrets()
+	}
+	if p.caller.Confined {
+		t.Hosts = []string{}
+	}
 	return t
 }
 

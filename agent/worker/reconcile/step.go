@@ -368,23 +368,42 @@ func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) erro
 		return err
 	}
 	a := rc.lastApplied(c.ID)
-	switch {
-	case end == runtime.Rebooted:
+	if end == runtime.Rebooted {
 		rc.Log.Info("a container rebooted", "container", c.ID)
 		a.Epoch--
 		return rc.record(c.ID, a)
-	case end == runtime.Halted:
-		a.Failed = "it was shut down from inside"
-	case end == runtime.Finished:
-		a.Failed = "its init process exited with status 0"
-	case oomKilled:
-		a.Failed = "it was killed because it had no memory left; raise the limit with 'vzcluster set " + c.Name + " --ram SIZE'"
-	default:
-		a.Failed = "its init process exited; see 'vzcluster logs'"
 	}
+	a.Failed = describeExit(c.Name, end, len(rc.Store.State().ApplicationOf(c).Args()) > 0, oomKilled)
 	rc.Log.Info("a container exited", "container", c.ID, "why", a.Failed)
-	a.Backoff = a.Backoff.ended(uptime(), rc.Timing.Restart, end != "")
+	a.Backoff = a.Backoff.ended(uptime(), rc.Timing.Restart, end == runtime.Halted || end == runtime.Finished)
 	return rc.record(c.ID, a)
+}
+
+// describeExit tells the user why the named container exited.
+func describeExit(name string, end runtime.ExitReason, isApplication, oomKilled bool) string {
+	const killed = 128 + 9
+	status, known := end.Status()
+	what := "its init process exited"
+	if isApplication {
+		what = "its command exited"
+	}
+	if known {
+		what += fmt.Sprintf(" with status %d", status)
+	}
+	noMemory := "it was killed because it had no memory left; raise the limit with 'vzcluster set " + name + " --ram SIZE'"
+	switch {
+	case end == runtime.Halted:
+		return "it was shut down from inside"
+	case end == runtime.Finished && isApplication:
+		return cluster.ExitedCleanly
+	case end == runtime.Finished:
+		return what
+	case oomKilled && !known:
+		return noMemory
+	case oomKilled && status == killed:
+		return what + ": " + noMemory
+	}
+	return what + "; see 'vzcluster logs'"
 }
 
 // exitTimeout limits the wait for the exit reason of a container.

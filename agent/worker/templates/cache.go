@@ -126,6 +126,7 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
 	t.CloudInit = info.CloudInit
+	t.Image = cluster.Application(info.Image)
 	put := cluster.PutTemplate{Template: *t}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&put); err != nil {
 		return err

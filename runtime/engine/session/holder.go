@@ -76,17 +76,18 @@ func neverStarted(command int) bool {
 	return err == nil && bytes.Contains(b, []byte(" ("+helperName+") Z "))
 }
 
-// isRoot reports whether the real uid of a process is the container's root. A setuid program does not change that uid.
-func isRoot(init, pid int) bool {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/uid_map", init))
-	ids := strings.Fields(string(b))
-	if err != nil || len(ids) < 3 || ids[0] != "0" {
-		return false
-	}
-	b, _ = os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
+// isDefaultUser reports whether a process has the real uid of PID 1: root, or the user of the application. A setuid
+// program does not change that uid.
+func isDefaultUser(init, pid int) bool {
+	uid := realUID(pid)
+	return uid != "" && uid == realUID(init)
+}
+
+func realUID(pid int) string {
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
 	_, uids, _ := strings.Cut(string(b), "\nUid:\t")
-	real, _, _ := strings.Cut(uids, "\t")
-	return real == ids[1]
+	uid, _, _ := strings.Cut(uids, "\t")
+	return uid
 }
 
 func firstChild(pid int) int {

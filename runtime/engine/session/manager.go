@@ -167,14 +167,14 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 }
 
 // attach finds a running session. Any process in the container can imitate a holder and would then receive the input,
-// so the holder of a root session must run as root.
+// so the holder of a session without a user must run as the user of PID 1.
 func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) {
 	pids, err := m.cgroups.PIDs(id)
 	if err != nil {
 		return nil, err
 	}
 	for _, h := range holders(pids) {
-		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) && (o.User != "" || isRoot(init, h.pid)) {
+		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) && (o.User != "" || isDefaultUser(init, h.pid)) {
 			return m.newSession(id, h.command, o)
 		}
 	}
@@ -226,8 +226,8 @@ func awaitReady(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 	return int(from.Pid), nil
 }
 
-// execFailure returns the shell's exit code and a message for a program that could not be executed.
-func execFailure(program string, errno syscall.Errno) (code int, msg string) {
+// ExecFailure returns the shell's exit code and a message for a program that could not be executed.
+func ExecFailure(program string, errno syscall.Errno) (code int, msg string) {
 	switch errno {
 	case unix.ENOENT, unix.ENOTDIR:
 		return 127, "there is no program " + program + " in the container"

@@ -202,7 +202,7 @@ func (s *session) explain(o runtime.ExecOptions) int {
 	if n, _ := s.conn.Read(why); n == 0 {
 		return execFailed // the program itself returned 127
 	}
-	code, msg := execFailure(o.Args[0], syscall.Errno(why[0]))
+	code, msg := ExecFailure(o.Args[0], syscall.Errno(why[0]))
 	to, end := o.Stderr, "\n"
 	if s.tty {
 		to, end = o.Stdout, "\r\n" // the client's terminal is raw

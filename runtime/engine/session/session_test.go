@@ -118,7 +118,7 @@ func TestNoHolderOutside(t *testing.T) {
 // Processes of other users are not mistaken for the holder of root's session.
 func TestOnlyRootIsRoot(t *testing.T) {
 	init := sleeper(t, 0)
-	if isRoot(init, sleeper(t, 33)) || !isRoot(init, sleeper(t, 0)) || isRoot(init, os.Getpid()) {
+	if isDefaultUser(init, sleeper(t, 33)) || !isDefaultUser(init, sleeper(t, 0)) || isDefaultUser(init, os.Getpid()) {
 		t.Error("it is not told apart from others")
 	}
 }

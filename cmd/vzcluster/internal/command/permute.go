@@ -116,6 +116,10 @@ func (p *permuter) pop() string {
 func (p *permuter) next() error {
 	word := p.pop()
 	switch {
+	case word == "--" && p.command != nil && findFlag(p.command.Flags, "command") != nil: // as in "run web -- nginx -g ..."
+		for len(p.rest) > 0 {
+			p.flags = append(p.flags, "--command="+p.pop())
+		}
 	case word == "--":
 		p.args, p.rest = append(p.args, p.rest...), nil
 	case len(word) > 1 && word[0] == '-' && !strings.ContainsAny(word[1:2], "0123456789"): // -1G is an argument

@@ -225,8 +225,6 @@ func foreignFlags() []foreignFlag {
 		{commands: "host drain", typed: "ignore-daemonsets|delete-emptydir-data", means: ignored},
 
 		{commands: create, typed: "i|t|it|ti|interactive|tty|console", advice: "open a shell afterwards with 'vzcluster enter CT'"},
-		{commands: create, typed: "e|env|env-file", advice: "a container runs an init system; give variables to a command with 'vzcluster exec -e'"},
-		{commands: create, typed: "entrypoint|command|u|user|workdir", advice: "a container runs an init system; run a command with 'vzcluster exec'"},
 		{commands: create, typed: "rm|ephemeral", advice: "a container stays until you run 'vzcluster destroy'"},
 		{commands: create, typed: "f|file|filename", advice: "create containers from a file with 'vzcluster apply -f FILE'"},
 		{commands: "destroy", typed: "file|filename", advice: destroyFromFile},

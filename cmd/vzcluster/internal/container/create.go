@@ -19,7 +19,7 @@ import (
 
 func createCommand() *cli.Command {
 	return &cli.Command{
-		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME]", Flags: append(flags.Create(), flags.Provision()...),
+		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]", Flags: append(flags.Create(), flags.Provision()...),
 		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			r, err := flags.CreateRequest(ctx, c, cl)
 			if err != nil {
@@ -40,13 +40,15 @@ func createCommand() *cli.Command {
 func runCommand() *cli.Command {
 	timeout := &cli.StringFlag{Name: "timeout", Value: "2m", Usage: "wait at most `DURATION` for the container to start"}
 	return &cli.Command{
-		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME]", Flags: append(append(flags.Create(), flags.Provision()...), waitFlag(), timeout),
+		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]", Flags: append(append(flags.Create(), flags.Provision()...), waitFlag(), timeout),
 		Description: `Every setting has a default. Most can be changed later with 'set', even while the container
-is running.
+is running. A template from an OCI image runs the image's entry point. COMMAND replaces the
+image's command, or the init system of any other template.
 
 Examples:
   vzcluster run web
   vzcluster run web --template debian-12 --ram 1G --publish 8080:80
+  vzcluster run cache --template redis -e TZ=UTC -- redis-server --save 60 1
   vzcluster run --name node --count 3`,
 		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			wait, err := flags.Value(c, "timeout", flags.ParseDuration)
@@ -102,11 +104,11 @@ func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	return ct, nil
 }
 
-// WaitRunning polls until the container is running or has failed, for at most wait.
+// WaitRunning polls until the container is running, has finished or has failed, for at most wait.
 func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.Container, wait time.Duration) (api.Container, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	for ct.State != cluster.Running {
+	for ct.State != cluster.Running && !cluster.Finished(ct.State, ct.Detail) {
 		if ct.State == cluster.Failed {
 			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Key()+"'",
 				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, view.Dash(ct.Detail))

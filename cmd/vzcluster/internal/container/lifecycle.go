@@ -97,6 +97,9 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 	if err != nil {
 		return err
 	}
+	if len(ct.Over(t.Image).Args()) > 0 { // an application has no boot
+		return nil
+	}
 	ask := []string{"systemctl", "is-system-running"}
 	if !t.Systemd {
 		ask = []string{"/bin/sh", "-c", bootStateScript}

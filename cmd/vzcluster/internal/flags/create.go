@@ -16,7 +16,7 @@ import (
 )
 
 func Create() []cli.Flag {
-	return append(slices.Concat(Limits(true), Rules(), bootFlags(), haFlags()),
+	return append(slices.Concat(Limits(true), Rules(), bootFlags(), haFlags(), applicationFlags()),
 		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the only one, or " + DefaultTemplate + ")"},
 		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the container's name)"},
 		nameServerFlag(), searchDomainFlag(),
@@ -101,6 +101,11 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, command.Usagef(c, "--feature: %v", err)
 	}
 	r.Features = cluster.Features{}.With(change)
+	application, err := readApplication(c)
+	if err != nil {
+		return r, err
+	}
+	r.Application = cluster.Application{}.With(application)
 	if r.NICs, err = readNICs(c); err != nil {
 		return r, err
 	}

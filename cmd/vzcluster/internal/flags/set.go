@@ -12,7 +12,8 @@ import (
 )
 
 func Set() []cli.Flag {
-	return append(slices.Concat(Limits(false), Rules(), networkFlags(), Provision(), bootFlags(), haFlags()),
+	return append(slices.Concat(Limits(false), Rules(), networkFlags(), Provision(), bootFlags(), haFlags(), applicationFlags()),
+		&cli.StringSliceFlag{Name: "unset-env", Usage: "remove the environment variable `KEY`; the image's value applies again (repeatable)"},
 		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME`"},
 		featureFlag(),
 		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)"},
@@ -77,6 +78,9 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
 	if r.Features, err = api.ParseFeatures(c.StringSlice("feature")); err != nil {
 		return r, command.Usagef(c, "--feature: %v", err)
+	}
+	if r.ApplicationChange, err = readApplication(c); err != nil {
+		return r, err
 	}
 	if r.MountAdd, err = api.ParseBinds(c.StringSlice("bind")); err != nil {
 		return r, command.Usagef(c, "--bind: %v", err)

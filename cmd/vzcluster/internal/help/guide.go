@@ -31,6 +31,7 @@ func FlagGroups(command string) []Selection {
 			selection("Selecting containers", "selector all"),
 			selection("Names and labels", "name hostname label description count"),
 			selection("Logins, time zone and cloud-init", "ssh-key password timezone user-data"),
+			selection("Application", "env env-file unset-env entrypoint command user workdir stop-signal"),
 			selection("Starting", "onboot bootorder restart disabled timeout"),
 			selection("Network", "network ip ip-add ip-del nic-add nic-del unpublish firewall nameserver searchdomain net-in net-out"),
 			selection("Mounts and devices", "bind unbind feature"),

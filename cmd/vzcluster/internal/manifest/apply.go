@@ -242,6 +242,9 @@ func diffSettings(has, wanted map[string][]string) (options, said []string, err 
 			if was != "" {
 				want = was + " to " + cmp.Or(want, "none")
 			}
+			if key == "env" { // the values may be secrets
+				want = "changed"
+			}
 			said = append(said, key+": "+want)
 		}
 	}

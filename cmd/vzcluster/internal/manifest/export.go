@@ -87,9 +87,9 @@ func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	return d
 }
 
-// yamlValue returns the natural YAML form of a value: unquoted numbers, and labels as a map.
+// yamlValue returns the natural YAML form of a value: unquoted numbers, and labels and variables as maps.
 func yamlValue(key string, words []string) any {
-	if key == "labels" {
+	if key == "labels" || key == "env" {
 		pairs := map[string]string{}
 		for _, w := range words {
 			name, value, _ := strings.Cut(w, "=")

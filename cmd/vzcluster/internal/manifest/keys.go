@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
 // flagName returns the flag that parses a key.
@@ -23,6 +24,9 @@ func removalFlag(key, word string) string {
 	case "labels":
 		name, _, _ := strings.Cut(word, "=")
 		return "--label=" + name + "="
+	case "env":
+		name, _, _ := strings.Cut(word, "=")
+		return "--unset-env=" + name
 	case "feature":
 		name, _, _ := strings.Cut(word, "=")
 		return "--feature=" + name + "=off"
@@ -41,8 +45,13 @@ func removalFlag(key, word string) string {
 
 // emptyValue returns the flag value that clears a list.
 func emptyValue(key string) string {
-	if key == "nameserver" || key == "searchdomain" {
+	switch key {
+	case "nameserver", "searchdomain":
 		return cluster.DefaultDNS
+	case "entrypoint":
+		return flags.DefaultEntrypoint
+	case "command":
+		return ""
 	}
 	return "none"
 }

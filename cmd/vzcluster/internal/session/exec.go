@@ -39,8 +39,8 @@ Examples:
 			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "never allocate a terminal"},
 			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "always forward standard input"},
 			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: root)"},
-			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the user's home directory)"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: the application's user, or root)"},
+			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the application's, or the user's home directory)"},
 		),
 		Action: command.WithClient(1, -1, runExec),
 	}
@@ -166,7 +166,7 @@ const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l +
 func enterCommand() *cli.Command {
 	return &cli.Command{
 		Name: "enter", Aliases: []string{"shell"}, Usage: "open a shell in a container", ArgsUsage: "CT",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the shell as `USER` (default: root)"}},
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the shell as `USER` (default: the application's user, or root)"}},
 		Description: `The shell is bash if the container has it, and sh otherwise.
 
 Example:
@@ -184,7 +184,7 @@ Example:
 func runScriptCommand() *cli.Command {
 	return &cli.Command{
 		Name: "runscript", Usage: "run a local shell script in a container", ArgsUsage: "CT FILE [ARG...]",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the script as `USER` (default: root)"}},
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the script as `USER` (default: the application's user, or root)"}},
 		Description: `FILE is read on this machine (- for standard input) and run by /bin/sh in the container.
 
 Example:

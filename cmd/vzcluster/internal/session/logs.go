@@ -15,7 +15,7 @@ import (
 
 func logsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "logs", Usage: "show a container's boot log", ArgsUsage: "CT",
+		Name: "logs", Usage: "show a container's boot log, or the output of its application", ArgsUsage: "CT",
 		Description: "The log of a busybox container is empty because its init prints nothing.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"},

@@ -41,6 +41,8 @@ func Settings(ct api.Container) map[string][]string {
 		"restart":    {string(ct.Restart.OrDefault())},
 		"nameserver": ct.NameServers, "searchdomain": ct.SearchDomains,
 		"ip": {strings.Join(BareAddresses(ct.Addresses), ",")}, "nic": Strings(ct.NICs, nicText), "publish": Strings(ct.Ports, cluster.PublishedPort.String),
+		"entrypoint": ct.Entrypoint, "command": ct.Command, "env": ct.Environment(),
+		"user": {ct.User}, "workdir": {ct.WorkDir}, "stop-signal": {ct.StopSignal},
 		"firewall": api.FormatFirewall(ct.Firewall),
 		"bind":     nil, "volume": nil, "feature": ct.Features, "labels": nil,
 	}
@@ -126,6 +128,8 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 		for key, values := range Settings(ct) {
 			m[key] = strings.Join(values, ", ")
 		}
+		m["entrypoint"], m["command"] = commandLine(ct.Entrypoint), commandLine(ct.Command)
+		delete(m, "env")
 		delete(m, "labels")
 		for key, value := range ct.Labels {
 			m["label "+key] = value
@@ -134,8 +138,9 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 	}
 	var atNextStart []string
 	if after.State != cluster.Stopped && after.State != cluster.Failed {
-		atNextStart = []string{"bind", "volume", "feature"}
+		atNextStart = []string{"bind", "volume", "feature", "entrypoint", "command", "user", "workdir", "stop-signal"}
 	}
+	done = append(envChanges(before.Application, after.Application), done...)
 	was, is, text := settings(before), settings(after), ""
 	if len(done) == 0 || !maps.Equal(was, is) {
 		text = Changes(subject, was, is, atNextStart...)

@@ -17,9 +17,9 @@ func Templates(ts []api.Template) View {
 }
 
 func Template(t api.Template) View {
-	return View{Names: []string{cluster.Qualify(t.Project, t.Name)}, Fields: []string{
+	return View{Names: []string{cluster.Qualify(t.Project, t.Name)}, Fields: append([]string{
 		"name", t.Name, "project", cluster.StoredProject(t.Project), "digest", t.Digest, "size", cluster.Bytes(t.Size),
 		"init", strings.Join(t.Init, " "), "systemd", YesNo(t.Systemd), "cloud-init", YesNo(t.CloudInit), "hosts", strings.Join(t.Hosts, ", "), "created", Time(t.Created),
 		"prepared", strings.Join(Strings(t.Prepared, func(step string) string { return "- " + step }), "\n"),
-	}}
+	}, applicationPairs(t.Image)...)}
 }

@@ -6,8 +6,8 @@ CFLAGS = -Os -Wall -Wno-parentheses -static -nostdlib -ffreestanding -fno-pic -n
 
 all: $(OUT)/helper-amd64 $(OUT)/helper-arm64
 
-$(OUT)/helper-amd64: helper.c
+$(OUT)/helper-amd64: helper.c bare.h
 	x86_64-linux-gnu-gcc $(CFLAGS) -fcf-protection=none -o $@ $<
 
-$(OUT)/helper-arm64: helper.c
+$(OUT)/helper-arm64: helper.c bare.h
 	aarch64-linux-gnu-gcc $(CFLAGS) -mno-outline-atomics -o $@ $<

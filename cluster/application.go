@@ -1,0 +1,235 @@
+package cluster
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// Application says what a container runs instead of an init system. A template has the values of its OCI image. A
+// container has only the values that override them.
+type Application struct {
+	Entrypoint []string          `json:"entrypoint,omitempty"`  // program and first arguments; one empty string: none
+	Command    []string          `json:"command,omitempty"`     // follows the entry point
+	Env        map[string]string `json:"env,omitempty"`         // also for an init system and for exec
+	User       string            `json:"user,omitempty"`        // USER[:GROUP], by name or ID; empty: root
+	WorkDir    string            `json:"workdir,omitempty"`     // empty: /
+	StopSignal string            `json:"stop_signal,omitempty"` // name or number; empty: SIGTERM
+}
+
+// ApplicationChange changes the non-nil fields of an Application. An empty value selects that of the template.
+type ApplicationChange struct {
+	Entrypoint *[]string         `json:"entrypoint,omitempty"`
+	Command    *[]string         `json:"command,omitempty"`
+	Env        map[string]string `json:"env,omitempty"`       // merged
+	EnvDel     []string          `json:"unset_env,omitempty"` // names; applied before env
+	User       *string           `json:"user,omitempty"`
+	WorkDir    *string           `json:"workdir,omitempty"`
+	StopSignal *string           `json:"stop_signal,omitempty"`
+}
+
+// HiddenValue replaces the value of an environment variable for a user who may not read it.
+const HiddenValue = "(hidden)"
+
+// maxApplication limits the bytes of an Application, which every host keeps in memory.
+const maxApplication = 64 << 10
+
+// Over returns what a container with the settings a runs from an image, by Docker's rules. The result has no Args if the
+// container boots the init of its template instead, and then only Env is set.
+func (a Application) Over(image Application) Application {
+	out := Application{
+		Entrypoint: image.Entrypoint, Command: image.Command, Env: mergeEnv(image.Env, a.Env),
+		User: cmp.Or(a.User, image.User), WorkDir: cmp.Or(a.WorkDir, image.WorkDir), StopSignal: cmp.Or(a.StopSignal, image.StopSignal),
+	}
+	if len(a.Entrypoint) > 0 { // the image's command was meant for the image's entry point
+		out.Entrypoint, out.Command = a.Entrypoint, nil
+	}
+	if slices.Equal(out.Entrypoint, []string{""}) {
+		out.Entrypoint = nil
+	}
+	if len(a.Command) > 0 {
+		out.Command = a.Command
+	}
+	if args := out.Args(); len(args) == 0 || isInit(args[0]) || len(a.Entrypoint)+len(a.Command) == 0 && isShell(args) {
+		return Application{Env: out.Env}
+	}
+	return out
+}
+
+// isInit reports whether a program is the init system of a distribution.
+func isInit(program string) bool {
+	return slices.Contains([]string{"/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd", "/usr/lib/systemd/systemd"}, program)
+}
+
+// isShell reports whether a command line is an interactive shell, as in the base images of distributions. Without a
+// terminal it would exit at once.
+func isShell(args []string) bool {
+	return len(args) == 1 && slices.Contains([]string{"sh", "ash", "bash", "dash"}, path.Base(args[0]))
+}
+
+// Args returns the command line.
+func (a Application) Args() []string { return slices.Concat(a.Entrypoint, a.Command) }
+
+// Environment returns the variables as sorted NAME=VALUE pairs.
+func (a Application) Environment() (pairs []string) {
+	for _, name := range slices.Sorted(maps.Keys(a.Env)) {
+		pairs = append(pairs, name+"="+a.Env[name])
+	}
+	return pairs
+}
+
+// WithoutSecrets returns a copy in which every variable has HiddenValue.
+func (a Application) WithoutSecrets() Application {
+	a.Env = maps.Clone(a.Env)
+	for name := range a.Env {
+		a.Env[name] = HiddenValue
+	}
+	return a
+}
+
+// Equal reports whether a and b have the same values.
+func (a Application) Equal(b Application) bool {
+	return slices.Equal(a.Entrypoint, b.Entrypoint) && slices.Equal(a.Command, b.Command) && maps.Equal(a.Env, b.Env) &&
+		a.User == b.User && a.WorkDir == b.WorkDir && a.StopSignal == b.StopSignal
+}
+
+// With returns the settings after a change.
+func (a Application) With(c ApplicationChange) Application {
+	kept := maps.Clone(a.Env)
+	maps.DeleteFunc(kept, func(name, _ string) bool { return slices.Contains(c.EnvDel, name) })
+	return Application{
+		Entrypoint: append([]string(nil), *cmp.Or(c.Entrypoint, &a.Entrypoint)...),
+		Command:    append([]string(nil), *cmp.Or(c.Command, &a.Command)...),
+		Env:        mergeEnv(kept, c.Env),
+		User:       *cmp.Or(c.User, &a.User), WorkDir: *cmp.Or(c.WorkDir, &a.WorkDir), StopSignal: *cmp.Or(c.StopSignal, &a.StopSignal),
+	}
+}
+
+// ChangeTo returns the smallest change that turns a into b.
+func (a Application) ChangeTo(b Application) ApplicationChange {
+	list := func(from, to []string) *[]string {
+		if slices.Equal(from, to) {
+			return nil
+		}
+		return new(append([]string{}, to...)) // null would mean no change
+	}
+	word := func(from, to string) *string {
+		if from == to {
+			return nil
+		}
+		return &to
+	}
+	c := ApplicationChange{
+		Entrypoint: list(a.Entrypoint, b.Entrypoint), Command: list(a.Command, b.Command),
+		User: word(a.User, b.User), WorkDir: word(a.WorkDir, b.WorkDir), StopSignal: word(a.StopSignal, b.StopSignal),
+	}
+	for _, name := range slices.Sorted(maps.Keys(mergeEnv(a.Env, b.Env))) {
+		was, had := a.Env[name]
+		if is, has := b.Env[name]; !has {
+			c.EnvDel = append(c.EnvDel, name)
+		} else if !had || was != is {
+			c.Env = mergeEnv(c.Env, map[string]string{name: is})
+		}
+	}
+	return c
+}
+
+// mergeEnv returns a new map with the variables of both, or nil if there are none.
+func mergeEnv(base, over map[string]string) map[string]string {
+	if len(base)+len(over) == 0 {
+		return nil
+	}
+	all := map[string]string{}
+	maps.Copy(all, base)
+	maps.Copy(all, over)
+	return all
+}
+
+var userPattern = regexp.MustCompile(`^([^:\s]+(:[^:\s]+)?)?$`)
+
+// check validates the values. Its errors quote no value of a variable.
+func (a Application) check() error {
+	all := strings.Join(slices.Concat(a.Args(), a.Environment(), []string{a.User, a.WorkDir}), " ")
+	switch {
+	case len(all) > maxApplication:
+		return Refuse(ErrInvalid, "the command and the environment have %d bytes, and the maximum is %d; put large values into files", len(all), maxApplication)
+	case strings.Contains(all, "\x00"):
+		return Refuse(ErrInvalid, "the command, the environment, the user and the working directory cannot contain a NUL character")
+	case a.WorkDir != "" && !path.IsAbs(a.WorkDir):
+		return Refuse(ErrInvalid, "invalid working directory %q; use an absolute path", a.WorkDir)
+	case !userPattern.MatchString(a.User):
+		return Refuse(ErrInvalid, "invalid user %q; use USER or USER:GROUP, by name or ID", a.User)
+	case a.Signal() == 0:
+		return Refuse(ErrInvalid, "invalid stop signal %q; use a name such as SIGQUIT, or a number", a.StopSignal)
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Env)) {
+		if name == "" || strings.Contains(name, "=") || strings.ContainsFunc(name, unicode.IsSpace) {
+			return Refuse(ErrInvalid, "the name of an environment variable cannot be empty or contain a space or '='")
+		}
+		if a.Env[name] == HiddenValue {
+			return Refuse(ErrInvalid, "the value of the variable %s was hidden from the viewer who exported it; give the real value", name)
+		}
+	}
+	return nil
+}
+
+// Signal returns the Linux number of the stop signal, or 0 if it is invalid.
+func (a Application) Signal() int {
+	const rtMin, rtMax = 34, 64
+	name := strings.TrimPrefix(strings.ToUpper(cmp.Or(a.StopSignal, "TERM")), "SIG")
+	names := strings.Fields("HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP TTIN TTOU " +
+		"URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS")
+	if i := slices.Index(names, name); i >= 0 {
+		return i + 1
+	}
+	base := 0
+	if offset, ok := strings.CutPrefix(name, "RTMIN"); ok {
+		base, name = rtMin, cmp.Or(offset, "0")
+	} else if offset, ok := strings.CutPrefix(name, "RTMAX"); ok {
+		base, name = rtMax, cmp.Or(offset, "0")
+	}
+	if n, err := strconv.Atoi(name); err == nil && base+n > 0 && base+n <= rtMax {
+		return base + n
+	}
+	return 0
+}
+
+// ApplicationOf returns what a container runs at its next start; see Application.Over.
+func (s *State) ApplicationOf(c *Container) Application {
+	var image Application
+	if t := s.TemplateOf(c, c.Digest); t != nil {
+		image = t.Image
+	}
+	return c.Application.Over(image)
+}
+
+// checkApplication refuses invalid settings of a container, and settings that would have no effect.
+func (s *State) checkApplication(c *Container) error {
+	a := c.Application
+	if err := a.check(); err != nil {
+		return err
+	}
+	switch boots := len(s.ApplicationOf(c).Args()) == 0; {
+	case boots && slices.Equal(a.Args(), []string{""}):
+		return Refuse(ErrInvalid, "with an empty entry point the container has nothing to run; give a command after --")
+	case boots && a.User+a.WorkDir+a.StopSignal != "":
+		return Refuse(ErrInvalid, "template %s boots an init system, so a user, a working directory or a stop signal has no effect; "+
+			"give a command after --, or use 'vzcluster exec'", c.Template)
+	case boots && len(a.Args()) > 1:
+		return Refuse(ErrInvalid, "the init system %s cannot get arguments here; use 'vzcluster template import --init'", a.Args()[0])
+	}
+	return nil
+}
+
+// ExitedCleanly is the detail of a container whose application has finished without an error.
+const ExitedCleanly = "its command exited with status 0"
+
+// Finished reports whether a container with this state and detail was started, and its application has ended well.
+func Finished(state ContainerState, detail string) bool {
+	return (state == Stopped || state == Failed) && strings.HasSuffix(detail, ExitedCleanly)
+}

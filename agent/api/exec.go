@@ -60,3 +60,7 @@ type ExecExit struct {
 	Again bool   `json:"again,omitempty"` // the container migrated before the command started; send it again
 	Lost  bool   `json:"lost,omitempty"`  // with Error: data was lost while detached; do not retry
 }
+
+// LogOffsetTrailer is the HTTP trailer of a followed log whose container has migrated. To continue on the new host,
+// repeat the request with its value as the parameter offset.
+const LogOffsetTrailer = "Vzcluster-Log-Offset"

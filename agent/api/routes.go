@@ -409,7 +409,7 @@ func Routes() []RouteInfo {
 		{RouteTrashRestore, "Restore a container from the trash", ByLeader, ProjectOperator, RestoreRequest{}, Container{}},
 
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
-		{RouteLogs, "Get the boot log (?follow=1, ?tail=LINES)", ByMember, ProjectViewer, nil, MediaText},
+		{RouteLogs, "Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES)", ByMember, ProjectViewer, nil, MediaText},
 		{RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
 		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
 		{RouteRootPut, "Upload the root file system of a container without files; the archive may be compressed", ByMember, ProjectOperator, MediaTar, RootReply{}},

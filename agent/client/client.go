@@ -365,7 +365,8 @@ func (c *Client) Preflight(ctx context.Context, ct string, r api.MigrateRequest)
 	return call[api.PreflightResult](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
-// Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops.
+// Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops,
+// also across live migrations.
 func (c *Client) Logs(ctx context.Context, ct string, follow bool, w io.Writer) error {
 	return c.TailLogs(ctx, ct, -1, follow, w)
 }
@@ -379,19 +380,31 @@ func (c *Client) TailLogs(ctx context.Context, ct string, lines int, follow bool
 	if follow {
 		q.Set("follow", "1")
 	}
-	return c.copyLog(ctx, api.RouteLogs.With(ct).Query(q), w)
+	for {
+		trailer, err := c.copyLog(ctx, api.RouteLogs.With(ct).Query(q), w)
+		offset := trailer.Get(api.LogOffsetTrailer)
+		if err != nil || offset == "" {
+			return err
+		}
+		q = url.Values{"follow": {"1"}, "offset": {offset}}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(100 * time.Millisecond): // for the agent to learn the new host
+		}
+	}
 }
 
-func (c *Client) copyLog(ctx context.Context, route api.Route, w io.Writer) error {
+func (c *Client) copyLog(ctx context.Context, route api.Route, w io.Writer) (trailer http.Header, err error) {
 	resp, err := c.do(ctx, route, "", nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer resp.Body.Close()
 	if _, err := io.Copy(w, resp.Body); err != nil {
-		return c.transportError(ctx, fmt.Errorf("failed to copy the log: %w", err))
+		return nil, c.transportError(ctx, fmt.Errorf("failed to copy the log: %w", err))
 	}
-	return nil
+	return resp.Trailer, nil
 }
 
 // Templates lists the templates, sorted by name.
@@ -484,7 +497,8 @@ func (c *Client) Watch(ctx context.Context, id string, wait time.Duration) (api.
 
 // OperationLog copies both hosts' CRIU logs of a failed migration to w.
 func (c *Client) OperationLog(ctx context.Context, id string, w io.Writer) error {
-	return c.copyLog(ctx, api.RouteOperationLog.With(id), w)
+	_, err := c.copyLog(ctx, api.RouteOperationLog.With(id), w)
+	return err
 }
 
 // Shutdown suspends or stops the containers on the agent's host before the host shuts down.

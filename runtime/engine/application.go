@@ -59,7 +59,7 @@ func awaitApplication(ctx context.Context, oci runtime.OCI, disks Disks, s runti
 		switch report := supervisor.ReadStatus(f); {
 		case report.Failure != 0:
 			_, why := session.ExecFailure(s.Application.Args[0], report.Failure)
-			return runtime.StartError(fmt.Sprintf("%s; choose another with 'vzcluster set %s --entrypoint PROGRAM'", why, s.Name))
+			return runtime.StartError(fmt.Sprintf("%s; change it with 'vzcluster set %s [--entrypoint PROGRAM] -- COMMAND'", why, s.Name))
 		case report.Started || err != nil || !st.Running:
 			return err
 		}

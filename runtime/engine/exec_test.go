@@ -113,7 +113,7 @@ func TestProgramMatchesItsSource(t *testing.T) {
 	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil || strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)
 	}
-	for _, source := range []string{"session/helper", "../criu/exitkill"} {
+	for _, source := range []string{"session/helper", "supervisor/init", "../criu/exitkill"} {
 		name, dir := filepath.Base(source)+"-"+goruntime.GOARCH, t.TempDir()
 		if out, err := exec.Command("make", "-C", source, "OUT="+dir, dir+"/"+name).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -2,6 +2,7 @@ package local
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -22,16 +23,31 @@ import (
 // logPoll is the polling interval of a followed log.
 const logPoll = 250 * time.Millisecond
 
-// handleLogs sends the boot log of a container. With ?follow=1 it streams until the container exits.
+// handleLogs sends the boot log of a container. With ?follow=1 it streams until the container exits or
+// migrates; see api.LogOffsetTrailer.
 func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
+	follow, offset := rpc.Flag(r, "follow"), r.URL.Query().Get("offset")
+	out := http.NewResponseController(w)
+	moved := func() bool {
+		c := ca.Store.State().Container(id)
+		if !follow || c == nil || c.Host == ca.Host {
+			return false
+		}
+		_ = out.Flush() // only a chunked response has trailers
+		w.Header().Set(http.TrailerPrefix+api.LogOffsetTrailer, offset)
+		return true
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	if offset != "" && moved() { // the forwarding host has not seen the migration yet
+		return
+	}
 	f, err := ca.Execer.Log(id)
 	if errors.Is(err, fs.ErrNotExist) {
-		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		return // no output yet
 	}
 	if err != nil {
@@ -39,19 +55,19 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer f.Close()
-	if err := seekTail(f, r.URL.Query().Get("tail")); err != nil {
+	if err := cmp.Or(seekTail(f, r.URL.Query().Get("tail")), seekOffset(f, offset)); err != nil {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	out := http.NewResponseController(w)
-	follow := rpc.Flag(r, "follow")
 	for {
 		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
 		if err := copyLog(w, f); err != nil {
 			return
 		}
 		if !follow || statusErr != nil || !st.Running {
+			at, _ := f.Seek(0, io.SeekCurrent) // copyLog has just set it
+			offset = strconv.FormatInt(at, 10)
+			moved()
 			return
 		}
 		_ = out.Flush()
@@ -61,6 +77,21 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		case <-time.After(logPoll):
 		}
 	}
+}
+
+// seekOffset moves to a byte of a boot log. It does nothing if offset is empty.
+func seekOffset(f *os.File, offset string) error {
+	if offset == "" {
+		return nil
+	}
+	at, err := strconv.ParseUint(offset, 10, 63)
+	if err == nil {
+		_, err = f.Seek(int64(at), io.SeekStart)
+	}
+	if err != nil {
+		return api.Errorf(api.CodeUsage, "use a number of bytes", "invalid offset %q", offset)
+	}
+	return nil
 }
 
 // seekTail moves to the start of the last lines of a boot log. It does nothing if lines is empty.

@@ -2,5 +2,5 @@ package supervisor
 
 import _ "embed" // for the program
 
-//go:embed program/init-amd64
+//go:embed init/init-amd64
 var program string

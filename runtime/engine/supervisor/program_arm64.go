@@ -2,5 +2,5 @@ package supervisor
 
 import _ "embed" // for the program
 
-//go:embed program/init-arm64
+//go:embed init/init-arm64
 var program string

@@ -1,5 +1,5 @@
 // Package supervisor provides PID 1 for a container that runs an application instead of an init system. That small
-// program (program/init.c) copies the application's output to the log, forwards signals and records the exit status.
+// program (init/init.c) copies the application's output to the log, forwards signals and records the exit status.
 // It runs inside the container, so it works without the agent and migrates with the application.
 //
 // The one rule for callers: call Install before every boot of an application, and Remove before any other boot.

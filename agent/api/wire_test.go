@@ -115,7 +115,7 @@ func copyFields(to, from reflect.Value) {
 			to.FieldByName("UserDataDigest").SetString(cluster.UserDataDigest(c.UserData))
 		}
 		for _, f := range reflect.VisibleFields(to.Type()) {
-			if same := from.FieldByName(f.Name); same.IsValid() && !f.Anonymous {
+			if same := from.FieldByName(f.Name); same.IsValid() && (!f.Anonymous || f.Type == same.Type()) {
 				copyFields(to.FieldByIndex(f.Index), same)
 			}
 		}

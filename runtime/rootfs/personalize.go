@@ -42,7 +42,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	}
 	defer dir.Close()
 	p := personalizer{dir, spec}
-	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
+	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices(), p.podman(hostHasCgroupV2())); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	if err := p.writeAll(guest.CloudInitFiles(dir.FS(), spec)); err != nil {

@@ -88,7 +88,7 @@ func TestSystemContainersNeedFewMoreCalls(t *testing.T) {
 }
 
 // Nesting allows only the calls that it needs.
-func TestNestingAllowsKeyringsOnly(t *testing.T) {
+func TestNestingAllowsOnlyKeyringsAndPivotRoot(t *testing.T) {
 	var more []string
 	without := allowed(t, false)
 	for _, name := range allowed(t, true) {

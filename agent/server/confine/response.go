@@ -34,6 +34,7 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 			if o.Record.Settings != nil {
 				o.Record.Settings = new(p.filterContainer(*o.Record.Settings))
 			}
+			o.Record.Templates = each(o.Record.Templates, p.filterTemplate)
 			return o
 		})
 		return v, nil

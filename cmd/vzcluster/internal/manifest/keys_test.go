@@ -25,6 +25,7 @@ func TestEveryFlagHasAKey(t *testing.T) {
 		"count": "each has a document of its own", "wait-for-capacity": "is about the command, not the container",
 		"ip-add": "the list is the key ip", "ip-del": "the list is the key ip", "nic-del": "the list is the key nic",
 		"unpublish": "the list is the key publish", "unbind": "the lists are the keys bind and volume",
+		"env-file": "the list is the key env", "unset-env": "the list is the key env",
 		"user-data": "is a secret that only applies to a new container",
 		"password":  "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",
 	}
@@ -80,6 +81,10 @@ func fullContainer() api.Container {
 		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
 	}}
 	ct.HA.RPOMS = 1500
+	ct.Application = cluster.Application{
+		Entrypoint: []string{"sh", "-c"}, Command: []string{" a, b ", "", "80"}, Env: map[string]string{"A": " x,y=z ", "EMPTY": "", "N": "1.10"},
+		User: "app:mail", WorkDir: "/srv", StopSignal: "SIGQUIT",
+	}
 	ct.NameServers, ct.SearchDomains = []string{"10.0.0.53"}, []string{"example.org"}
 	ct.Mounts = []cluster.Mount{{Source: "/srv/site", Path: "/srv", ReadOnly: true, Shared: true}, {Volume: "data", Source: "/x", Path: "/data", Size: 5}}
 	ct.Features, ct.Labels = cluster.Features{"/dev/ttyUSB0", "tun"}, map[string]string{"tier": "front", "zone": "1"}
@@ -120,7 +125,8 @@ func TestSettingsRoundTrip(t *testing.T) {
 	for what, pair := range map[string][2]any{
 		"firewall": {r.Firewall, &cluster.Firewall{In: ct.Firewall.In, Rules: ct.Firewall.Rules}}, "ports": {r.Publish, ct.Ports}, "labels": {r.Labels, ct.Labels}, "features": {r.Features, features},
 		"name servers": {append(r.NameServers, r.SearchDomains...), append(ct.NameServers, ct.SearchDomains...)}, "texts": {*r.Text + *r.Hostname, ct.Text + ct.Hostname},
-		"mounts": {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS},
+		"application": {cluster.Application{}.With(r.ApplicationChange), ct.Application},
+		"mounts":      {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS},
 	} {
 		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
 			t.Errorf("%s: %+v are read back as %+v", what, pair[1], pair[0])

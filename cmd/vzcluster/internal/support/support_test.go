@@ -19,7 +19,8 @@ func TestBundle(t *testing.T) {
 	secret := strings.Repeat("5ec2e7", 11)
 	hosts := []api.Host{{Name: "up", Labels: map[string]string{"name": "hush"}, Power: cluster.Power{User: "hush"}}, {Name: "down"}}
 	web := api.Container{
-		Name: "web", Text: "hush", Labels: map[string]string{"hush": "hush"}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
+		Application: cluster.Application{Env: map[string]string{"name": "hush"}, Command: []string{"hush"}},
+		Name:        "web", Text: "hush", Labels: map[string]string{"hush": "hush"}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
 		Detail: "the start script failed" + api.OutputMarker + "hush\nhush", Snapshots: []cluster.Snapshot{{Name: "monday", Text: "hush"}},
 	}
 	agent := clitest.NewAgent(t, map[api.Route]any{

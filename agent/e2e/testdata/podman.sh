@@ -1,0 +1,17 @@
+# Runs in a Debian container with nesting. It runs containers with podman, which has no settings but vzcluster's.
+set -eux
+mkdir -p /root/image/bin
+cd /root/image
+cp /bin/busybox bin/
+for applet in sh cat httpd wget; do ln -sf busybox bin/$applet; done
+tar c . | podman import -q - box
+printf 'FROM box\nRUN echo built >/index.html\nCMD ["httpd", "-f", "-h", "/"]\n' >Containerfile
+podman build -q -t web .
+podman run -d --name web -p 8080:80 web
+[ "$(podman exec web cat /proc/1/comm)" = httpd ]
+[ "$(curl -fsS --retry 20 --retry-all-errors --retry-delay 1 localhost:8080)" = built ]
+own=$(hostname -i)
+podman run --rm box wget -qO- "http://$own/" | grep -q nginx
+if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+	[ "$(podman run --rm --memory 64m box cat /sys/fs/cgroup/memory.max)" = 67108864 ]
+fi

@@ -91,7 +91,7 @@ func (k *kit) waitForExit(name string, state cluster.ContainerState, text string
 	})
 }
 
-const counter = `#!/opt/bin/sh
+const countingScript = `#!/opt/bin/sh
 echo "$(id -u):$(id -G) $PWD $HOME [$*] $KEPT|$CHANGED|$FROM_FILE $(cat /run/app/file)"
 echo to stderr >/dev/stderr
 httpd -p 80 && echo listening
@@ -107,7 +107,7 @@ func TestApplication(t *testing.T) {
 		Entrypoint: []string{"count", "first"}, Cmd: []string{"second"}, User: "app", WorkingDir: "/srv/new", StopSignal: "SIGQUIT",
 		Env: []string{"PATH=/opt/bin", "KEPT=a=b", "CHANGED=old"},
 	}, "sh id cat sleep httpd", map[string]string{
-		"opt/bin/count": counter, "run/app/file": "in-run", "etc/passwd": "app:x:70:71::/home/app:/bin/false\n", "etc/group": "mail:x:8:other,app\n",
+		"opt/bin/count": countingScript, "run/app/file": "in-run", "etc/passwd": "app:x:70:71::/home/app:/bin/false\n", "etc/group": "mail:x:8:other,app\n",
 	})
 	envFile := filepath.Join(t.TempDir(), "env")
 	if err := os.WriteFile(envFile, []byte("# comment\nCHANGED=file\nFROM_FILE=\"x, y\"\n"), 0o600); err != nil {

@@ -39,6 +39,15 @@ out/tools/promtool: | setup
 	{ [ -e usr/bin/promtool ] || { apt-get -qq download promtool && dpkg-deb -x promtool_*.deb .; }; } && \
 	mv usr/bin/prometheus usr/bin/promtool $(CURDIR)/out/tools/
 
+# Debian has no S3 server, and its SSH server starts a service. The backup tests take both from conda-forge.
+CONDA = command -v micromamba >/dev/null || { echo "The backup tests need micromamba: install it." >&2; exit 1; }; \
+	micromamba create -q -y --override-channels -c conda-forge -p
+machines: out/tools/weed
+out/tools/weed:
+	@$(CONDA) $(CURDIR)/out/tools/seaweedfs seaweedfs=4.18 && ln -sf seaweedfs/bin/weed $@
+out/tools/openssh/bin/sshd:
+	@$(CONDA) $(CURDIR)/out/tools/openssh openssh
+
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
 

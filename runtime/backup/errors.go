@@ -97,6 +97,8 @@ func classify(message string) error {
 		return ErrFull
 	case noSpace.MatchString(message):
 		return unix.ENOSPC
+	case strings.Contains(message, "bucket does not exist"):
+		return ErrNoRepository
 	case denied.MatchString(message):
 		return ErrDenied
 	case unreachable.MatchString(message):
@@ -170,7 +172,7 @@ func (w *watcher) observe(line []byte) {
 // retry is called when a request has failed and restic will repeat it.
 func (w *watcher) retry(request string, f *failure) {
 	switch {
-	case f.cause == ErrFull, f.cause == ErrDenied, f.cause == unix.ENOSPC:
+	case f.cause == ErrFull, f.cause == ErrDenied, f.cause == ErrNoRepository, f.cause == unix.ENOSPC:
 		w.abort(f)
 	case strings.Contains(f.detail, "ssh command exited"), strings.Contains(f.detail, "connection lost"):
 		w.abort(f) // restic never connects again

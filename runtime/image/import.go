@@ -55,6 +55,10 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 		return info, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	empty, err := os.Stat(tmp) // has the time of the file system's clock, which lags behind time.Now
+	if err != nil {
+		return info, err
+	}
 	info.Digest, info.Size, err = copyArchive(ctx, r, tmp, o)
 	if err != nil {
 		return info, err
@@ -63,6 +67,9 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 		return info, fmt.Errorf("%w: %s", ErrDigest, info.Digest)
 	}
 	if err := prepare(filepath.Join(tmp, treeDir), &info, o.Init); err != nil {
+		return info, err
+	}
+	if err := resetNewTimes(filepath.Join(tmp, treeDir), empty.ModTime()); err != nil {
 		return info, err
 	}
 	if err := pack(ctx, tmp); err != nil {

@@ -153,7 +153,7 @@ func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 
 // Unpack implements runtime.Inside. The directory must exist, unless o.Rename is set: then the archive's top entry gets
 // the last element of name. Existing files are replaced, but a directory only by a directory. Every entry gets exactly
-// the ACLs that it has in the archive.
+// the ACLs that it has in the archive, and its times, user attributes and capabilities.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top, first := clean(name), ""
 	if st, err := r.open(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
@@ -175,10 +175,11 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 		return path.Join(top, entry)
 	}
 	tr, ids := tarfile.NewReader(archive), r.hostIDs()
+	var dirs openDirs
 	for {
 		h, err := tr.Next()
 		if err == io.EOF {
-			return nil
+			return dirs.leave(r, "")
 		}
 		if err != nil {
 			return fmt.Errorf("failed to read the archive: %w", err)
@@ -190,8 +191,15 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 			h.Uid, h.Gid = 0, 0
 		}
 		h.Linkname = linkTarget(h, place)
-		if err := r.unpack(place(h.Name), h, tr, ids); err != nil {
-			return fmt.Errorf("failed to write /%s: %w", place(h.Name), err)
+		at := place(h.Name)
+		if err := dirs.leave(r, at); err != nil {
+			return err
+		}
+		if err := r.unpack(at, h, tr, ids); err != nil {
+			return fmt.Errorf("failed to write /%s: %w", at, err)
+		}
+		if h.Typeflag == tar.TypeDir {
+			dirs = append(dirs, &tar.Header{Name: at, AccessTime: h.AccessTime, ModTime: h.ModTime})
 		}
 	}
 }
@@ -221,7 +229,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			return err
 		}
 		own := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-		err := errors.Join(os.Chown(own, r.hostID(h.Uid), r.hostID(h.Gid)), unix.Chmod(own, uint32(h.Mode)&0o7777))
+		err := errors.Join(os.Chown(own, r.hostID(h.Uid), r.hostID(h.Gid)), unix.Chmod(own, uint32(h.Mode)&0o7777), r.setXattrs(f, h))
 		if err != nil || acls.Size() == 0 {
 			return err
 		}
@@ -243,7 +251,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			if err != nil {
 				return err
 			}
-			return errors.Join(content.Extract(f), setPermissions(f), touch(f, h.ModTime), f.Close())
+			return errors.Join(content.Extract(f), setPermissions(f), touch(f, "", h), f.Close())
 		case tar.TypeSymlink:
 			err = unix.Symlinkat(h.Linkname, fd, tmp)
 		case tar.TypeFifo:
@@ -254,7 +262,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			if err != nil {
 				return err
 			}
-			return errors.Join(setPermissions(f), f.Close())
+			return errors.Join(setPermissions(f), touch(parent, tmp, h), f.Close())
 		case tar.TypeLink:
 			old, err := r.openDir(path.Dir(h.Linkname), false)
 			if err != nil {
@@ -268,11 +276,6 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 		if err != nil {
 			return err
 		}
-		return unix.Fchownat(fd, tmp, r.hostID(h.Uid), r.hostID(h.Gid), unix.AT_SYMLINK_NOFOLLOW)
+		return errors.Join(unix.Fchownat(fd, tmp, r.hostID(h.Uid), r.hostID(h.Gid), unix.AT_SYMLINK_NOFOLLOW), touch(parent, tmp, h))
 	})
-}
-
-func touch(f *os.File, t time.Time) error {
-	ts := unix.NsecToTimespec(t.UnixNano())
-	return unix.UtimesNanoAt(int(f.Fd()), "", []unix.Timespec{ts, ts}, unix.AT_EMPTY_PATH)
 }

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -13,11 +14,23 @@ import (
 
 // attributes is the metadata of a file.
 type attributes struct {
-	Mode   uint32          `json:"mode"` // with the type
-	UID    uint32          `json:"uid"`
-	GID    uint32          `json:"gid"`
-	Times  [2][2]int64     `json:"times"` // of access and modification, as seconds and nanoseconds
-	Xattrs map[name][]byte `json:"xattrs,omitempty"`
+	Mode   uint32      `json:"mode"` // with the type
+	UID    uint32      `json:"uid"`
+	GID    uint32      `json:"gid"`
+	Times  [2][2]int64 `json:"times"` // of access and modification, as seconds and nanoseconds
+	Xattrs xattrValues `json:"xattrs,omitempty"`
+}
+
+type xattrValues map[name][]byte
+
+// MarshalJSON encodes the names itself, because package json ignores MarshalText for keys that are strings.
+func (x xattrValues) MarshalJSON() ([]byte, error) {
+	encoded := map[string][]byte{}
+	for xattr, value := range x {
+		text, _ := xattr.MarshalText() // never fails
+		encoded[string(text)] = value
+	}
+	return json.Marshal(encoded)
 }
 
 const (

@@ -91,8 +91,10 @@ func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
 	for i, d := range m.Disks {
 		m.Disks[i].Bytes, m.Disks[i].Files = c.inventory.Needs[d.Dir].Bytes, c.inventory.Needs[d.Dir].Files
 	}
-	if _, err := m.write(c.dir); err != nil {
+	if size, err := m.write(c.dir); err != nil {
 		return err
+	} else if size > cluster.MaxManifest { // it could not be restored
+		return fmt.Errorf("its settings and scripts take more than %d bytes; shorten them", cluster.MaxManifest)
 	}
 	c.inventory.Paths = append([]string{manifestFile, templateFile}, c.inventory.Paths...)
 	c.inventory.Files += 2

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -106,7 +107,7 @@ func damaged(err error) error {
 	switch {
 	case err == nil, runtime.IsDiskFull(err), errors.Is(err, context.Canceled):
 		return err
-	case errors.Is(err, io.ErrUnexpectedEOF), strings.Contains(err.Error(), "is truncated"):
+	case errors.Is(err, io.ErrUnexpectedEOF):
 		return cluster.Refuse(cluster.ErrInvalid, "the backup file is truncated; copy or export it again")
 	}
 	return cluster.Refuse(cluster.ErrInvalid, "the backup file is damaged (%.300s); copy or export it again", err)
@@ -155,10 +156,32 @@ func (f *file) template(ctx context.Context, m *manifest) (err error) {
 		return errDamagedManifest
 	}
 	if err = f.entries.Extract(archive); err == nil {
-		err = f.repositories.addTemplate(ctx, m.Template, archive)
+		err = checkTemplate(m.Template, io.NewSectionReader(archive, 0, h.Size))
 	}
-	return damaged(err)
+	if err != nil {
+		return damaged(err)
+	}
+	_, err = f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
+	return err
 }
+
+// checkTemplate compares an archive with the digest and the size in a manifest. That is needed even if the host has the
+// template, because knowing the digest of another project's template must not give access to it.
+func checkTemplate(t *cluster.Template, archive io.Reader) error {
+	plain, err := decompress(archive)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	sum := sha256.New()
+	n, err := io.Copy(sum, io.LimitReader(plain, t.Size+1))
+	if err != nil || n != t.Size || fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest {
+		return errors.New("its template does not have the digest that its manifest names")
+	}
+	return nil
+}
+
+func (*file) inflates() bool { return false }
 
 func (f *file) extract(ctx context.Context, to tree.Tree, progress restic.Progress) error {
 	var done, total int64

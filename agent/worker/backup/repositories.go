@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -37,6 +38,7 @@ type Repositories struct {
 	Templates templates.Images
 
 	cleanOnce sync.Once
+	cutOff    sync.Map // of time.Time, by target: when restic may last have left a lock there
 }
 
 // Tags of a snapshot.
@@ -56,12 +58,27 @@ func (rs *Repositories) repository(t *cluster.BackupTarget) restic.Repository {
 	}
 }
 
-// failedOn names the target and the host in an error of restic.
+// failedOn names the target and the host in an error of restic. It notes if restic could not remove its lock.
 func (rs *Repositories) failedOn(t *cluster.BackupTarget, err error) error {
 	if err == nil {
 		return nil
 	}
+	if errors.Is(err, restic.ErrUnreachable) || errors.Is(err, context.Canceled) {
+		rs.cutOff.Store(t.Name, time.Now())
+	}
 	return fmt.Errorf("backup target %s on %s: %w", t.Name, rs.Host, err)
+}
+
+// releaseLocks removes the locks that restic left on a target when it was killed or cut off. Other hosts cannot tell that
+// they are stale until they expire, so it is repeated until then while the target cannot be reached.
+func (rs *Repositories) releaseLocks(ctx context.Context, t *cluster.BackupTarget) {
+	at, noted := rs.cutOff.Load(t.Name)
+	if !noted {
+		return
+	}
+	if time.Since(at.(time.Time)) > restic.LockExpiry || !errors.Is(rs.repository(t).Unlock(ctx), restic.ErrUnreachable) {
+		rs.cutOff.CompareAndDelete(t.Name, at)
+	}
 }
 
 // Open returns the ID of the target's repository. If there is none, it creates one.

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +24,8 @@ type source interface {
 	template(ctx context.Context, m *manifest) error
 	// extract writes the details and those disks that the tree has.
 	extract(ctx context.Context, to tree.Tree, progress restic.Progress) error
+	// inflates reports whether extract fills some holes of files, and so needs more space than they took.
+	inflates() bool
 }
 
 // stored is a backup in a repository.
@@ -52,7 +53,7 @@ func (s stored) template(ctx context.Context, m *manifest) error {
 		defer close(dumped)
 		out.CloseWithError(s.failedOn(s.target, s.repository(s.target).Dump(ctx, s.id, templateFile, out)))
 	}()
-	err := s.addTemplate(ctx, m.Template, in)
+	_, err := s.Templates.Fetch(ctx, m.Template.Digest, in)
 	in.Close()
 	<-dumped
 	return err
@@ -63,28 +64,7 @@ func (s stored) extract(ctx context.Context, to tree.Tree, progress restic.Progr
 	return s.failedOn(s.target, s.repository(s.target).Restore(ctx, s.id, to.Dir, parts, progress))
 }
 
-// addTemplate stores a template on this host. It checks the archive even if the host has the template, because knowing
-// the digest of another project's template must not give access to it.
-func (rs *Repositories) addTemplate(ctx context.Context, t *cluster.Template, archive io.Reader) error {
-	if !rs.Templates.Has(t.Digest) {
-		info, err := rs.Templates.Fetch(ctx, t.Digest, archive)
-		if err == nil && info.Size != t.Size {
-			return errDamagedManifest
-		}
-		return err
-	}
-	plain, err := decompress(archive)
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-	sum := sha256.New()
-	n, err := io.Copy(sum, io.LimitReader(plain, t.Size+1))
-	if err == nil && (n != t.Size || fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest) {
-		return errors.New("the template in the backup does not have the digest that the manifest names")
-	}
-	return err
-}
+func (stored) inflates() bool { return true }
 
 // newDisk is a disk image that a restore fills.
 type newDisk struct {
@@ -94,10 +74,13 @@ type newDisk struct {
 	limit runtime.Space
 }
 
+// bytesPerInode is the space for which a disk without a limit of files has one inode.
+const bytesPerInode = 8192
+
 // room returns the size of the image while it is filled. Restored files can take more space than the original ones until
 // their holes are repaired, and a disk that was full has none to spare.
 func (d newDisk) room() runtime.Space {
-	const bytesPerInode, spare = 8192, 4 << 20
+	const spare = 4 << 20
 	room, need := d.limit, d.Bytes
 	if room.Files == 0 {
 		need = max(need, d.Files*bytesPerInode)
@@ -125,6 +108,11 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 	disks, err := rs.planDisks(m, spec, volumes)
 	if err != nil {
 		return err
+	}
+	for i, d := range disks {
+		if !from.inflates() && d.limit.Bytes > 0 { // the manifest must not raise the limit for whoever uploads a file
+			disks[i].Bytes, disks[i].Files = min(d.Bytes, d.limit.Bytes), min(d.Files, d.limit.Bytes/bytesPerInode)
+		}
 	}
 	defer func() {
 		for _, d := range disks {
@@ -191,7 +179,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	}
 	defer func() { err = errors.Join(err, removeWorkDir(files.Dir)) }()
 	// What a backup writes outside of its disks ends up in this file system.
-	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0, "mode=700,size=1g,nr_inodes=1k"); err != nil {
+	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0, fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxDetails)); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
 	if err := tree.Confine(files.Dir); err != nil {

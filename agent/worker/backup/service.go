@@ -14,7 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/backup"
 )
 
 // Service runs the backups and restores of this host's containers. All exported fields must be set.
@@ -163,9 +162,6 @@ func (s *Service) finishBackup(agent context.Context, op *cluster.Operation, tak
 		s.Log.Error("a backup failed", "container", op.Container, "operation", op.ID, "error", err)
 		end = cluster.EndBackup{Operation: op.ID, Error: runtime.Explain(err, s.Repositories.Host)}
 	}
-	if errors.Is(err, restic.ErrUnreachable) {
-		s.releaseLocks(t.Name)
-	}
 	s.end(agent, end)
 }
 
@@ -240,8 +236,16 @@ func (s *Service) Run(ctx context.Context) error {
 		s.Log.Warn("failed to delete the temporary files of earlier backups", "error", err)
 	}
 	for _, t := range s.Store.State().Backups().Targets() {
-		s.releaseLocks(t.Name)
+		s.Repositories.cutOff.Store(t.Name, time.Now())
 	}
+	s.Go(func(ctx context.Context) error {
+		for ; ctx.Err() == nil; sleep(ctx, 5*time.Second) {
+			for _, t := range s.Store.State().Backups().Targets() {
+				s.Repositories.releaseLocks(ctx, t)
+			}
+		}
+		return nil
+	})
 	for ctx.Err() == nil {
 		var lost *cluster.Operation
 		_ = s.Store.WaitFor(ctx, func(state *cluster.State) bool { // fails only if ctx has ended
@@ -268,20 +272,4 @@ func (s *Service) findLost(state *cluster.State) *cluster.Operation {
 		}
 	}
 	return nil
-}
-
-// releaseLocks removes the locks that restic left on a target when it was killed or cut off. Other hosts cannot tell that
-// they are stale until they expire, so it keeps trying until then.
-func (s *Service) releaseLocks(target string) {
-	s.Go(func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, restic.LockExpiry)
-		defer cancel()
-		for ; ctx.Err() == nil; sleep(ctx, 10*time.Second) {
-			t := s.Store.State().Backups().Target(target)
-			if t == nil || !errors.Is(s.Repositories.repository(t).Unlock(ctx), restic.ErrUnreachable) {
-				break
-			}
-		}
-		return nil
-	})
 }

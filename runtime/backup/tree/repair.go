@@ -1,11 +1,11 @@
 package tree
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -20,25 +20,18 @@ import (
 // references to inode numbers, devices, and unknown files next to the container's. If only a part of the tree was
 // copied, selected reports which paths that part has; otherwise it is nil.
 func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error {
-	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
 	r := repairer{Tree: t, sparse: map[fileID]bool{}}
-	for in := json.NewDecoder(f); ; {
-		var d detail
-		if err := in.Decode(&d); err == io.EOF {
-			break
-		} else if err = errors.Join(err, ctx.Err()); err != nil {
-			return fmt.Errorf("failed to read %s: %w", Details, err)
-		}
+	err := t.readDetails(func(d detail) error {
 		if selected != nil && !selected(string(d.Path)) {
-			continue
+			return nil
 		}
 		if err := r.apply(d); err != nil && (selected == nil || !errors.Is(err, fs.ErrNotExist)) {
 			return err
 		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
 	}
 	for _, disk := range t.Disks {
 		if err := r.cleanDisk(ctx, disk); err != nil {
@@ -50,21 +43,32 @@ func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error
 
 // LinkTargets returns the files that Repair needs, apart from the selected paths, to restore these.
 func (t Tree) LinkTargets(selected func(path string) bool) (targets []string, err error) {
-	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	for in := json.NewDecoder(f); in.More(); {
-		var d detail
-		if err := in.Decode(&d); err != nil {
-			return nil, fmt.Errorf("failed to read %s: %w", Details, err)
-		}
+	err = t.readDetails(func(d detail) error {
 		if to := string(d.LinkTo); to != "" && selected(string(d.Path)) && !selected(to) && !slices.Contains(targets, to) {
 			targets = append(targets, to)
 		}
+		return nil
+	})
+	return targets, err
+}
+
+func (t Tree) readDetails(each func(detail) error) error {
+	f, err := os.OpenFile(t.path(Details), unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
 	}
-	return targets, nil
+	defer f.Close()
+	lines := bufio.NewScanner(f)
+	for lines.Buffer(nil, maxDetail); lines.Scan(); {
+		var d detail
+		if err := json.Unmarshal(lines.Bytes(), &d); err != nil {
+			return fmt.Errorf("failed to read %s: %w", Details, err)
+		}
+		if err := each(d); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
 }
 
 type repairer struct {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -35,7 +36,7 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 	defer f.Close()
 	out := bufio.NewWriter(f)
 	s := surveyor{
-		Tree: t, out: json.NewEncoder(out), first: map[fileID]string{},
+		Tree: t, out: out, first: map[fileID]string{},
 		found: Inventory{Paths: []string{Details}, Files: 1, Needs: map[string]runtime.Space{}},
 	}
 	for _, dir := range volatile {
@@ -56,10 +57,11 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 
 type surveyor struct {
 	Tree
-	disk  string
-	out   *json.Encoder
-	first map[fileID]string // the first name of each file that has several
-	found Inventory
+	disk    string
+	out     *bufio.Writer
+	written int               // bytes
+	first   map[fileID]string // the first name of each file that has several
+	found   Inventory
 }
 
 func (s *surveyor) layer(ctx context.Context) error {
@@ -72,7 +74,7 @@ func (s *surveyor) layer(ctx context.Context) error {
 			err = s.add(ctx, l.file.name)
 		}
 		if err == nil {
-			err = s.out.Encode(detail{Path: name(l.path), LinkTo: name(s.first[l.file.id()])})
+			err = s.record(detail{Path: name(l.path), LinkTo: name(s.first[l.file.id()])})
 		}
 	}
 	return err
@@ -105,7 +107,7 @@ func (s *surveyor) visit(e *entry) error {
 		}
 		s.need(e.Blocks * 512) // restic restores it as a file of its own
 		d.LinkTo = name(first)
-		return s.out.Encode(d)
+		return s.record(d)
 	}
 	if e.kind() != unix.S_IFDIR && e.Nlink > 1 || isBelow(e.name, Index) {
 		s.first[e.id()] = e.name
@@ -133,7 +135,19 @@ func (s *surveyor) visit(e *entry) error {
 	if d.Extents == nil && d.Attributes == nil {
 		return nil
 	}
-	return s.out.Encode(d)
+	return s.record(d)
+}
+
+// record fails rather than write what could not be restored.
+func (s *surveyor) record(d detail) error {
+	line, err := json.Marshal(d)
+	if s.written += len(line) + 1; len(line) >= maxDetail || s.written > MaxDetails {
+		return fmt.Errorf("there are too many holes and special files to record, at %.200q; delete some", d.Path)
+	}
+	if err == nil {
+		_, err = s.out.Write(append(line, '\n'))
+	}
+	return err
 }
 
 // need counts one file on the current disk.

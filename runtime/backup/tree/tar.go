@@ -8,7 +8,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -95,7 +94,12 @@ func (p *Packer) pack(e *entry) error {
 type Unpacker struct {
 	Tree Tree
 
-	dirs []func() error // set the attributes of the directories
+	open []openDir // the directories that are being filled, the innermost last
+}
+
+type openDir struct {
+	name string
+	*attributes
 }
 
 // Unpack writes the current entry of an archive. It refuses every name except Details and those on the disks.
@@ -103,6 +107,9 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	file := strings.TrimSuffix(h.Name, "/")
 	if file != Details && !u.Tree.holds(name(file)) || h.Typeflag == tar.TypeLink && !u.Tree.holds(name(h.Linkname)) {
 		return fmt.Errorf("%.200q is not a file of the container", h.Name)
+	}
+	if err := u.leave(file); err != nil {
+		return err
 	}
 	at := u.Tree.path(file)
 	if path.Dir(file) == Index {
@@ -129,7 +136,7 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	case tar.TypeLink:
 		return os.Link(u.Tree.path(h.Linkname), at)
 	case tar.TypeDir:
-		u.dirs = append(u.dirs, func() error { return a.apply(at) })
+		u.open = append(u.open, openDir{file, a})
 		return os.Mkdir(at, 0o700)
 	case tar.TypeSymlink:
 		err = os.Symlink(h.Linkname, at)
@@ -149,10 +156,16 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	return a.apply(at)
 }
 
-// Finish sets the attributes of the directories. That comes last, so that no entry inherits an ACL or changes a time.
-func (u *Unpacker) Finish() error {
-	for _, apply := range slices.Backward(u.dirs) {
-		if err := apply(); err != nil {
+// Finish must be called after the last entry.
+func (u *Unpacker) Finish() error { return u.leave("") }
+
+// leave sets the attributes of the directories that do not contain the next entry. That follows their own entries, so
+// that none inherits an ACL or changes a time.
+func (u *Unpacker) leave(next string) error {
+	for n := len(u.open); n > 0 && !isBelow(next, u.open[n-1].name); n-- {
+		dir := u.open[n-1]
+		u.open = u.open[:n-1]
+		if err := dir.apply(u.Tree.path(dir.name)); err != nil {
 			return err
 		}
 	}

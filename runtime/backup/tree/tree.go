@@ -35,6 +35,12 @@ const (
 	Details = "details.jsonl"
 )
 
+// Limits of Details in bytes, which bound the memory that a restore needs.
+const (
+	MaxDetails = 512 << 20
+	maxDetail  = 64 << 20
+)
+
 // volumeMarks are the files next to Data that say whether a volume is still new.
 var volumeMarks = []string{"used", "seeding"}
 

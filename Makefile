@@ -8,7 +8,7 @@ VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
 ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
-ROOT_TESTS += test-guests
+ROOT_TESTS += test-guests test-backup
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -129,6 +129,10 @@ test-access: setup build ## run the long tests of users, projects and certificat
 test-guests: setup build ## test network managers, cloud-init, imports and application images in real guests (needs root)
 	@sh cmd/vzcluster/setup.sh packages ansible-core
 	VZCLUSTER_GUESTS=all $(GO) test -count=1 -v -timeout 60m -run '^TestGuest' ./agent/e2e/...
+
+test-backup: machines build out/tools/openssh/bin/sshd ## test backups with every fault, on a directory, S3 and SFTP (needs root)
+	VZCLUSTER_BACKUP=all $(GO) test -count=1 -timeout 30m ./runtime/backup/... ./agent/worker/backup/ ./agent/worker/capture/
+	VZCLUSTER_BACKUP=all $(GO) test -count=1 -v -timeout 60m -run '^TestBackup' ./agent/e2e/
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/

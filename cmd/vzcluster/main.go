@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/admin"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/backup"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/login"
@@ -36,7 +37,7 @@ func commands() []*cli.Command {
 		command.Category("INSIDE CONTAINERS", session.Commands()),
 		command.Category("MONITORING", monitor.Commands(), support.Commands(diagnoseMachine)),
 		command.Category("NETWORKS", network.Commands()),
-		command.Category("STORAGE", storage.Commands()),
+		command.Category("STORAGE", storage.Commands(), backup.Commands()),
 		command.Category("THIS MACHINE", login.Commands(), hostCommands(), simulator.Commands(), command.Builtins()),
 	)
 }

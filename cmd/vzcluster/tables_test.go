@@ -39,8 +39,12 @@ func largeCluster() map[api.Route]any {
 	template := api.Template{Name: "debian-12-postgres-hardened", Project: project, Digest: digest, Hosts: []string{longHost, longHost}, Created: at, Prepared: []string{longText}}
 	quota := api.Amounts{Containers: 1000, MilliCPU: 128500, RAM: size, Disk: size, Addresses: 1000}
 	p := api.Project{Name: longName, Amounts: quota, Usage: api.ProjectUsage{Amounts: quota}}
+	saved := api.Backup{ID: digest[7:], Target: longName, Project: project, Name: longName, Time: at, Bytes: size, Schedule: longName}
 	return map[api.Route]any{
-		api.RouteContainers: cs, api.RouteContainer: ct, api.RouteTrash: cs, api.RouteHosts: hosts, api.RouteSettings: api.Settings{},
+		api.RouteBackups: []api.Backup{saved}, api.RouteBackup: saved,
+		api.RouteBackupTargets:   []api.BackupTarget{{Name: longName, URL: "s3:https://" + longHost + "/" + longName, Created: at}},
+		api.RouteBackupSchedules: []api.BackupSchedule{{Name: longName, Target: longName, Project: project, EveryMS: 1000, Next: at, Error: longText}},
+		api.RouteContainers:      cs, api.RouteContainer: ct, api.RouteTrash: cs, api.RouteHosts: hosts, api.RouteSettings: api.Settings{},
 		api.RouteStatus:     api.Status{Host: longHost, Leader: longHost, Joined: true, Hosts: hosts, Containers: cs, Operations: []api.Operation{plan}, CAFingerprint: digest},
 		api.RouteOperations: []api.Operation{plan}, api.RouteOperation: plan, api.RouteRebalance: plan,
 		api.RouteTemplates: []api.Template{template}, api.RouteTemplate: template, api.RouteProjects: []api.Project{p}, api.RouteProject: p,
@@ -72,6 +76,7 @@ func TestEveryTableFits(t *testing.T) {
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list", "volume show " + volume, "network list",
 		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web", "top --once",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes", "get node " + longHost,
+		"backup list", "backup show 3fa8", "backup target list", "backup schedule list",
 	}
 	for _, line := range lines {
 		r := f.RunWith(clitest.OnTerminal, "", strings.Fields(line)...)

@@ -151,6 +151,10 @@ func (p *permuter) expectArgument(last string) expectation {
 	placeholder, topic := strings.Trim(usage[n], "[]."), p.words[0]
 	creates := slices.Contains([]string{"create", "import", "build"}, p.command.Name)
 	switch {
+	case topic == "backup" && placeholder == "NAME" && p.command.Name == "rm":
+		return expectation{kind: strings.ToUpper(p.words[1])} // a target or a schedule
+	case topic == "backup" && placeholder == "NAME":
+		return expectation{}
 	case strings.Contains(placeholder, "|") && placeholder == strings.ToLower(placeholder):
 		return expectation{choices: strings.Split(placeholder, "|")}
 	case strings.HasPrefix(placeholder, "CT[,"):
@@ -237,6 +241,15 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 		list, _ := cl.Operations(ctx)
 		list = slices.DeleteFunc(list, func(o api.Operation) bool { return kind == "PLAN" && !o.IsPlan() })
 		return view.Strings(list, func(o api.Operation) string { return o.ID })
+	case "BACKUP":
+		list, _ := cl.Backups().List(ctx, "", "")
+		return view.Strings(view.Backups(list).Rows, func(row []string) string { return row[0] })
+	case "TARGET":
+		list, _ := cl.Backups().Targets(ctx)
+		return view.BackupTargets(list).Names
+	case "SCHEDULE":
+		list, _ := cl.Backups().Schedules(ctx)
+		return view.BackupSchedules(list).Names
 	case "SNAPSHOT":
 		if len(args) > 0 {
 			ct, _ := cl.Container(ctx, args[0])

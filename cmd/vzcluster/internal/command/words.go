@@ -74,6 +74,12 @@ func foreignWords() []word {
 		{typed: "rmi", means: "template rm"},
 		{typed: "volumes", means: "volume list"},
 		{typed: "networks", means: "network list"},
+		{typed: "backups", means: "backup list"},
+		{typed: "backup check", means: "backup verify"},
+		{typed: "backup forget", means: "backup rm"},
+		{typed: "backup snapshots", means: "backup list"},
+		{typed: "backup targets", means: "backup target list"},
+		{typed: "backup schedules", means: "backup schedule list"},
 		{typed: "storage volume", means: "volume"},
 		{typed: "snapshot rollback|revert", means: "snapshot switch"},
 		{typed: "namespace|ns", means: "project"},
@@ -86,7 +92,12 @@ func foreignWords() []word {
 		{typed: "template pull|load|copy", advice: "use 'vzcluster template import NAME FILE|docker://IMAGE'"},
 		{typed: "template prune", advice: "'vzcluster template gc' deletes unused copies, and 'vzcluster template rm' a template"},
 		{typed: "build", advice: "'vzcluster template build' builds a template from distribution packages"},
-		{typed: "commit|publish|save", advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'"},
+		{typed: "commit|publish", advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'"},
+		{typed: "save", advice: "write a container to a file with 'vzcluster backup export CT FILE'"},
+		{typed: "dump|vzdump", advice: "use 'vzcluster backup create CT', or 'vzcluster backup export CT FILE' for a file"},
+		{typed: "vzrestore", advice: "use 'vzcluster backup restore ID', or 'vzcluster import FILE' for a vzdump archive"},
+		{typed: "backup init", advice: "'vzcluster backup target add NAME URL' creates a repository"},
+		{typed: "backup prune", advice: "'vzcluster backup rm' and the --keep flags of a schedule free the space of backups"},
 		{typed: "checkpoint", advice: "use 'vzcluster snapshot create CT --memory'"},
 		{typed: "config|edit|patch", advice: "use 'vzcluster set CT FLAGS', or 'vzcluster export' and 'vzcluster apply'"},
 		{typed: "get deployment|deployments|deploy|service|services|svc", advice: "'vzcluster ls' lists the containers and their published ports"},
@@ -152,7 +163,8 @@ func misuses() []misuse {
 		{"describe", moreThan(1), "it only shows one container; set a description with 'vzcluster set CT --description TEXT'"},
 		{
 			"restore", func(args []string) bool { return len(args) < 2 },
-			"use 'vzcluster snapshot restore CT NAME' for a snapshot, or 'vzcluster trash restore CT' for a destroyed container",
+			"use 'vzcluster snapshot restore CT NAME' for a snapshot, 'vzcluster backup restore ID' for a backup, " +
+				"or 'vzcluster trash restore CT' for a destroyed container",
 		},
 		{
 			"run|create", moreThan(1),
@@ -221,6 +233,8 @@ func foreignFlags() []foreignFlag {
 		{commands: create, typed: "node|target", means: "host"},
 		{commands: "migrate", typed: "target|to|node", means: argument},
 		{commands: "run", typed: "d|detach", means: ignored},
+		{commands: "backup verify", typed: "read-data", means: ignored},
+		{commands: "backup restore", typed: "file|include", means: "path"},
 		{commands: "stats", typed: "no-stream", means: ignored},
 		{commands: "host drain", typed: "ignore-daemonsets|delete-emptydir-data", means: ignored},
 
@@ -247,6 +261,8 @@ func foreignFlags() []foreignFlag {
 		{commands: "stop", typed: "s|signal", advice: "signal a process with 'vzcluster exec CT -- kill'"},
 		{commands: "restart", typed: "f|force", advice: "use --grace 0"},
 		{commands: "destroy", typed: "v|volumes", advice: "volumes are kept; delete one with 'vzcluster volume rm'"},
-		{commands: "volume rm", typed: "f|force", advice: "-y skips the confirmation"},
+		{commands: "backup target add", typed: "password", advice: "other users can read arguments; use --password-file FILE, or - to be asked"},
+		{commands: "backup target add", typed: "secret-key", advice: "other users can read arguments; use --secret-key-file or AWS_SECRET_ACCESS_KEY"},
+		{commands: "volume rm|backup rm|backup target rm", typed: "f|force", advice: "-y skips the confirmation"},
 	}
 }

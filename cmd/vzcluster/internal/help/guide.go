@@ -45,6 +45,8 @@ func FlagGroups(command string) []Selection {
 		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}
 	case "migrate":
 		return []Selection{selection("Method", "mode offline max-downtime"), selection("Checks", "check-only force"), selection("Selecting containers", "selector all")}
+	case "backup restore":
+		return []Selection{selection("A container", "name host replace start network ip unbind no-scripts"), selection("Single files", "path to")}
 	case "host set":
 		return []Selection{
 			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers"),

@@ -5,18 +5,13 @@
 package login
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"fmt"
-	"io"
-	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
@@ -129,36 +124,6 @@ func trustServer(e *command.Env, c *cli.Context, f contexts.File, url string) ([
 			"cannot ask without a terminal whether to trust %s, whose CA has the fingerprint %s", url, client.Fingerprint(ca))
 	}
 	return ca, e.Ask("The CA of %s has the fingerprint\n  %s\nIs this the fingerprint that your administrator gave you?", url, client.Fingerprint(ca))
-}
-
-// readToken reads one line from standard input. A terminal does not echo it.
-func readToken(ctx context.Context, e *command.Env) (string, error) {
-	read := func() ([]byte, error) { return bufio.NewReader(io.LimitReader(e.Stdin, 4096)).ReadBytes('\n') }
-	if f, ok := e.Stdin.(*os.File); ok && e.IsTerminal(f) {
-		fd := int(f.Fd())
-		if state, err := term.GetState(fd); err == nil {
-			defer func() { _ = term.Restore(fd, state) }() // an interrupt leaves the echo off
-		}
-		fmt.Fprint(e.Stderr, "API token: ")
-		defer e.Progressf("")
-		read = func() ([]byte, error) { return term.ReadPassword(fd) }
-	}
-	var line []byte
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		line, err = read()
-		done <- err
-	}()
-	select {
-	case <-ctx.Done():
-		return "", ctx.Err()
-	case err := <-done:
-		if err != nil && err != io.EOF {
-			return "", fmt.Errorf("failed to read the API token: %w", err)
-		}
-		return strings.TrimSpace(string(line)), nil
-	}
 }
 
 // whoami checks the token and returns the name of its user.

@@ -24,7 +24,7 @@ func exportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...", Flags: command.SelectorFlags(),
 		Description: `Settings that have their default value are omitted. Files, user data, action scripts and
-snapshots are not exported.
+snapshots are not exported. 'vzcluster backup export' includes the files.
 
 Example:
   vzcluster export --all > site.yaml`,

@@ -48,11 +48,15 @@ func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api
 // line per stage. It prints nothing for machine-readable formats.
 func FollowMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation) (api.Operation, error) {
 	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.IsTerminal(e.Stderr)}
-	saw := m.show
+	return m.follow(ctx, c, cl, op, m.show)
+}
+
+// follow waits for an operation, calls saw unless the format is machine-readable, and erases the line at the end.
+func (m *progressLine) follow(ctx context.Context, c *cli.Context, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
 	if !command.HumanOutput(c) {
 		saw = func(api.Operation) {}
 	}
-	op, err := poll(ctx, e, op, func() (api.Operation, error) {
+	op, err := poll(ctx, m.e, op, func() (api.Operation, error) {
 		next, err := cl.Watch(ctx, op.ID, pollInterval)
 		if err != nil {
 			m.clear()
@@ -63,7 +67,7 @@ func FollowMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *cl
 	return op, err
 }
 
-// progressLine shows a migration's progress on stderr.
+// progressLine shows an operation's progress on stderr.
 type progressLine struct {
 	e       *command.Env
 	label   string
@@ -118,9 +122,12 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
-	if op.Kind == cluster.OpMigrate {
+	switch {
+	case op.Kind == cluster.OpMigrate:
 		op, err = FollowMigration(ctx, e, c, cl, fmt.Sprint(op.Container), op)
-	} else {
+	case op.Backup != nil:
+		op, err = FollowBackup(ctx, e, c, cl, op)
+	default:
 		op, err = FollowPlan(ctx, e, cl, op)
 	}
 	if err != nil {

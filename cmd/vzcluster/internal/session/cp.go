@@ -36,7 +36,7 @@ Example:
 			ct2, path2, in := splitContainerPath(to)
 			switch {
 			case out && !in:
-				return copyOut(ctx, e, c, cl, ct, path, to)
+				return copyOut(e, c, func(read func(io.Reader) error) error { return cl.Files(ctx, ct, path, read) }, to)
 			case in && !out:
 				return copyIn(ctx, e, c, cl, from, ct2, path2)
 			case in:
@@ -62,9 +62,21 @@ func splitContainerPath(arg string) (ct, path string, is bool) {
 	return ct, path, true
 }
 
-func copyOut(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct, path, to string) error {
+// Download passes a tar archive to read. It fails if the archive is incomplete.
+type Download func(read func(archive io.Reader) error) error
+
+// Receive unpacks a download at a destination as cp does: a local path, CT:PATH or "-". In a container, the files keep
+// their owners.
+func Receive(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, download Download, to string) error {
+	if ct, path, in := splitContainerPath(to); in {
+		return download(func(archive io.Reader) error { return cl.PutFiles(ctx, ct, path, io.NopCloser(archive), true, false) })
+	}
+	return copyOut(e, c, download, to)
+}
+
+func copyOut(e *command.Env, c *cli.Context, download Download, to string) error {
 	if to == "-" {
-		return cl.Files(ctx, ct, path, func(archive io.Reader) error {
+		return download(func(archive io.Reader) error {
 			_, err := io.Copy(e.Stdout, archive)
 			return err
 		})
@@ -81,7 +93,7 @@ func copyOut(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		return command.Usagef(c, "cannot open the destination directory: %v", err)
 	}
 	defer root.Close()
-	return cl.Files(ctx, ct, path, func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
+	return download(func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
 }
 
 func copyIn(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, from, ct, path string) error {

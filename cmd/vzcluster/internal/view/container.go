@@ -81,7 +81,7 @@ func Container(c api.Container, wide bool) View {
 		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(c.HA), limitPairs(c.Limits), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
-		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
+		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last, "last backup", lastBackup(c.Backup),
 	})}
 }
 

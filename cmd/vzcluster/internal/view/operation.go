@@ -20,6 +20,9 @@ func Operation(o api.Operation) View {
 	if !o.Empty() {
 		parts = append(parts, ExplainedPlan(o), View{Prose: Skipped(o)})
 	}
+	if o.Backup != nil {
+		parts = append(parts, BackupResult(o), View{Prose: strings.Join(append(BackupNotes(o), ""), "\n")})
+	}
 	if r := o.Result; r != nil {
 		parts = append(parts, MigrationResult(*r), Phases(*r))
 	}
@@ -69,6 +72,9 @@ func Operations(ops []api.Operation) View {
 
 // operationTarget describes what an operation acts on.
 func operationTarget(o api.Operation) string {
+	if job := o.Backup; job != nil {
+		return cmp.Or(job.Name, job.Target)
+	}
 	switch o.Kind {
 	case cluster.OpMigrate:
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)

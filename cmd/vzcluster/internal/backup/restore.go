@@ -1,0 +1,222 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/operation"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/session"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// containerFlags returns the flags that restore and import share.
+func containerFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "name", Usage: "restore a copy named `NEW`, with a new CTID and new addresses"},
+		&cli.StringFlag{Name: "host", Usage: "restore on `HOST` (default: that of the replaced container, or the best one)"},
+		&cli.BoolFlag{Name: "replace", Usage: "replace a container of the same name without asking; it goes to the trash"},
+		&cli.BoolFlag{Name: "start", Usage: "start the container, or with --start=false leave it stopped (default: start it if it was running, unless it is a copy)"},
+		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` instead of its former one"},
+		&cli.StringFlag{Name: "ip", Usage: "give eth0 the address `ADDRESS`"},
+		&cli.StringSliceFlag{Name: "unbind", Usage: "leave out the volume or host directory at `PATH` (repeatable)"},
+		&cli.BoolFlag{Name: "no-scripts", Usage: "leave out the action scripts"},
+	}
+}
+
+func restoreOptions(c *cli.Context) cluster.RestoreOptions {
+	o := cluster.RestoreOptions{
+		Name: c.String("name"), Host: c.String("host"), Network: c.String("network"), IP: c.String("ip"),
+		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"),
+	}
+	if project, name, qualified := strings.Cut(o.Name, "/"); qualified {
+		o.Project, o.Name = project, name
+	}
+	if c.IsSet("start") {
+		o.Start = new(c.Bool("start"))
+	}
+	return o
+}
+
+// checkNotEmpty refuses an empty value, as from an unset shell variable. Ignoring it would restore in place.
+func checkNotEmpty(c *cli.Context, names ...string) error {
+	for _, name := range names {
+		if c.IsSet(name) && (c.String(name) == "" || name == "name" && strings.HasSuffix(c.String(name), "/")) {
+			return command.Usagef(c, "--%s needs a value", name)
+		}
+	}
+	return nil
+}
+
+func restoreCommand() *cli.Command {
+	return &cli.Command{
+		Name: "restore", Usage: "restore a container, single files or a whole cluster", ArgsUsage: "[ID]",
+		Description: `Without --name, the container gets its former name and addresses. If it still exists, it is
+replaced after a confirmation. It keeps running until the restore has succeeded, and then
+goes to the trash. A copy under another name has the same machine-id and SSH host keys.
+
+--path restores a file or directory into the existing container, or to another place with
+--to. It overwrites files of the same name and deletes none.
+
+--cluster restores the projects, networks, users, settings and containers of a lost cluster
+from its newest backups, or from the backup ID of its state. What exists already stays
+unchanged. Run it as root on a host.
+
+Examples:
+  vzcluster backup restore 3fa81c02
+  vzcluster backup restore 3fa81c02 --name web-old --host host2
+  vzcluster backup restore 3fa81c02 --path /etc/nginx
+  vzcluster backup restore 3fa81c02 --path /etc/hosts --to ./hosts.old
+  vzcluster backup restore --cluster`,
+		Flags: append(containerFlags(),
+			&cli.StringSliceFlag{Name: "path", Usage: "restore only the file or directory `PATH` (repeatable)"},
+			&cli.StringFlag{Name: "to", Usage: "copy the files to `DEST`: a local path, CT:PATH, or - for a tar archive"},
+			&cli.BoolFlag{Name: "cluster", Usage: "restore a whole cluster onto this one"},
+			targetFlag("the one that has the backup"), yesFlag()),
+		Action: command.WithClient(0, 1, restore),
+	}
+}
+
+func checkRestoreFlags(c *cli.Context) error {
+	switch {
+	case c.Args().First() == "" && (c.Args().Present() || !c.Bool("cluster")):
+		return command.Usagef(c, "no backup given; 'vzcluster backup ls' shows the IDs")
+	case c.IsSet("to") && !c.IsSet("path"):
+		return command.Usagef(c, "--to needs --path; use --name or --host for a whole container")
+	case c.IsSet("path") && c.Bool("cluster"):
+		return command.Usagef(c, "--path cannot be combined with --cluster")
+	}
+	for _, f := range containerFlags() {
+		if name := f.Names()[0]; c.IsSet(name) && (c.IsSet("path") || c.Bool("cluster")) {
+			return command.Usagef(c, "--%s applies to one whole container, so it cannot be combined with --path or --cluster", name)
+		}
+	}
+	return checkNotEmpty(c, "name", "to")
+}
+
+func restore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if err := checkRestoreFlags(c); err != nil {
+		return err
+	}
+	if c.Bool("cluster") {
+		op, err := cl.Backups().RestoreCluster(ctx, api.ClusterRestoreRequest{Target: c.String("target"), ID: c.Args().First()})
+		if err != nil {
+			return err
+		}
+		return finishRestore(ctx, e, c, cl, op)
+	}
+	b, err := cl.Backups().Get(ctx, c.String("target"), c.Args().First())
+	if err != nil {
+		return err
+	}
+	if b.Kind == cluster.BackupOfCluster {
+		return command.Usagef(c, "%s is a backup of the cluster's state; restore it with --cluster", b.ID)
+	}
+	original := cmp.Or(cl.SelectedProject(), b.Project) + "/" + b.Name
+	if c.IsSet("path") {
+		return restoreFiles(ctx, e, c, cl, b, original)
+	}
+	o := restoreOptions(c)
+	if o.Name == "" && !o.Replace {
+		if o.Replace, err = confirmReplace(ctx, e, c, cl, b, original); err != nil {
+			return err
+		}
+	}
+	op, err := cl.Backups().Restore(ctx, b.ID, api.BackupRestoreRequest{Target: b.Target, RestoreOptions: o})
+	if err != nil {
+		return err
+	}
+	return finishRestore(ctx, e, c, cl, op)
+}
+
+// confirmReplace reports whether the named container exists, and fails unless the user agrees to replace it.
+func confirmReplace(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, name string) (bool, error) {
+	ct, err := cl.Container(ctx, name)
+	if failure := (*api.Error)(nil); errors.As(err, &failure) && failure.Code == api.CodeNotFound || err == nil && ct.InTrash() {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	if !c.Bool("yes") && !e.IsTerminal(e.Stdin) {
+		return false, command.Usagef(c, "%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy", ct.Name)
+	}
+	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash?", ct.Name, ct.ID, describe(b))
+}
+
+// finishRestore is like finish. It also waits until the restored containers have started.
+func finishRestore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, op api.Operation) error {
+	op, err := operation.FollowBackup(ctx, e, c, cl, op)
+	if err != nil {
+		return err
+	}
+	var failure error
+	for _, item := range slices.Concat(op.Backup.Items, []cluster.BackupItem{{Container: op.Container, Operation: op.ID, Status: op.Status}}) {
+		if item.Status == cluster.OpDone && item.Container != 0 && item.Operation != "" {
+			failure = cmp.Or(failure, waitForStart(ctx, e, cl, item.Container))
+		}
+	}
+	return cmp.Or(report(e, c, op), failure)
+}
+
+func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, original string) error {
+	paths, to := flags.Paths(c, "path"), c.String("to")
+	for _, p := range paths {
+		if !path.IsAbs(p) || p != path.Clean(p) {
+			return command.Usagef(c, "--path: %q is not an absolute path in the container, such as /etc/hosts", p)
+		}
+	}
+	switch {
+	case len(paths) > 1 && to == "-":
+		return command.Usagef(c, "--to - takes only one --path")
+	case len(paths) > 1 && to != "":
+		to = strings.TrimSuffix(to, "/") + "/" // it must be a directory, or each path would replace the previous one
+	case to == "":
+		if err := e.Confirm(c, "overwrite %s in %s with the files of %s?", strings.Join(paths, ", "), b.Name, describe(b)); err != nil {
+			return err
+		}
+	}
+	for _, p := range paths {
+		download := func(read func(io.Reader) error) error { return cl.Backups().Files(ctx, b.Target, b.ID, p, read) }
+		if err := session.Receive(ctx, e, c, cl, download, cmp.Or(to, original+":"+strings.TrimSuffix(path.Dir(p), "/")+"/")); err != nil {
+			return err
+		}
+	}
+	if to == "-" {
+		return nil
+	}
+	to = cmp.Or(to, b.Name)
+	return e.Show(c, map[string]any{"restored": paths, "to": to}, view.View{Names: paths, Prose: "restored " + strings.Join(paths, ", ") + " to " + to + "\n"})
+}
+
+// waitForStart waits while a container is about to start. It fails if the start does.
+func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, id int) error {
+	const interval, limit = 200 * time.Millisecond, 5 * time.Minute
+	for waited := time.Duration(0); ; waited += interval {
+		ct, err := cl.Container(ctx, strconv.Itoa(id))
+		switch {
+		case err != nil:
+			return err
+		case ct.State == cluster.Failed || ct.State == cluster.Pending || waited > limit:
+			return api.Errorf(api.CodeFailed, "see 'vzcluster show "+ct.Key()+"'", "%s was restored, but has not started: %s", ct.Name, cmp.Or(ct.Detail, string(ct.State)))
+		case ct.Desired != cluster.WantRunning || ct.State != cluster.Stopped && ct.State != cluster.Starting:
+			return nil
+		}
+		if err := e.Sleep(ctx, interval); err != nil {
+			return err
+		}
+	}
+}

@@ -34,7 +34,7 @@ func TestDashboard(t *testing.T) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // Playwright then closes the browser
 	cmd.Dir, cmd.WaitDelay = web, 10*time.Second
 	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster, "VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
-		"HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
+		"BACKUP_DIR="+sharedDir(t), "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
 		t.Fatalf("the browser tests failed: %v", err)

@@ -59,7 +59,7 @@ func login(e *command.Env, c *cli.Context) error {
 	}
 	token := c.String("token")
 	if !c.IsSet("token") {
-		if token, err = readToken(c.Context, e); err != nil {
+		if token, err = e.ReadSecret(c.Context, "API token"); err != nil {
 			return err
 		}
 	}

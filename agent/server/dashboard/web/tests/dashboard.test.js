@@ -260,6 +260,51 @@ browserTest("a change by the command line arrives through the event stream", asy
   await row(page, "fresh").waitFor({ state: "hidden" });
 });
 
+browserTest("a container is backed up, restored as a copy, and its backup is deleted", async (page) => {
+  await logIn(page);
+  await link(menu(page), "Backups").click();
+  await button(page, "Add target").click();
+  await page.getByLabel("Name", { exact: true }).fill("nas");
+  await page.getByLabel("URL", { exact: true }).fill(process.env.BACKUP_DIR);
+  await button(page, "Add").click();
+  const added = page.getByRole("dialog", { name: "Added target nas" });
+  await added.getByText("shown only once").waitFor();
+  const password = await added.locator("code").innerText();
+  assert.ok(password.length >= 20, password);
+  await screenshot(page, "backup password");
+  await button(added, "Close").click();
+  await button(page, "Add schedule").click();
+  const later = new Date(Date.now() + 12 * 3_600_000).toISOString().slice(11, 16);
+  await submit(page, "Add", { Name: "nightly", Labels: "tier=front", "Time in UTC": later });
+  await page.getByRole("row").filter({ hasText: "nightly" }).getByText("7 daily, 4 weekly").waitFor();
+
+  await visit(page, `#/containers/${web.id}/backups`);
+  await button(page, "Back up now").click();
+  await submit(page, "Back up");
+  const id = (await vz("show", "web")).backup.id.slice(0, 8);
+  await button(page, `Restore backup ${id}`).waitFor();
+  await screenshot(page, "backups of a container");
+
+  await link(menu(page), "Backups").click();
+  await button(page, `Restore backup ${id}`).click();
+  assert.ok(await button(page, "Restore").isDisabled(), "a restore could replace web without consent");
+  await page.getByLabel("New name").fill("web-copy");
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await screenshot(page, "backup restore");
+  await button(page, "Restore").click();
+  await page.getByRole("dialog").getByText("Restored web-copy.").waitFor(); // with the note about its published port
+  await button(page, "Close").click();
+  await vz("destroy", "--yes", "--now", "web-copy");
+  await screenshot(page, "backups");
+
+  await button(page, "Verify nas").click();
+  await submit(page, "Verify");
+  await notified(page, /Verified 1 backup in nas/);
+  await button(page, `Delete backup ${id}`).click();
+  await submit(page, "Delete backup");
+  await page.getByText("No backups").waitFor();
+});
+
 /** Follows the links of the dashboard, and calls `inspect` for one page of each kind. Returns their addresses. */
 async function crawl(page, inspect) {
   // Pages of one kind differ only in the object that they show.

@@ -3,4 +3,5 @@ export type * from "./schema";
 export { api, APIError, path } from "./request";
 export { useQuery, useStatus, type Query } from "./query";
 export { useAccess } from "./access";
+export { lastEvent } from "./stream";
 export { waitFor } from "./operation";

@@ -86,6 +86,22 @@ export function TextField({ value, onChange, placeholder, type = "text", numeric
   );
 }
 
+export function TextArea({ value, onChange, ...field }: FieldProps & Bound<string>) {
+  return (
+    <Field {...field}>
+      {(attributes) => (
+        <textarea
+          {...attributes}
+          rows={3}
+          value={value}
+          spellcheck={false}
+          onInput={(event) => onChange(event.currentTarget.value)}
+        />
+      )}
+    </Field>
+  );
+}
+
 export type Option<T extends string = string> = T | { value: T; label: string; disabled?: boolean };
 
 export function SelectField<T extends string>(props: FieldProps & Bound<T> & { options: readonly Option<T>[] }) {

@@ -10,17 +10,20 @@ const pageSize = 100;
 
 const types = [
   { value: "", label: "All events" },
-  { value: "container,task,migration,failover,standby,plan,host,limit,events", label: "All but requests" },
+  { value: "container,task,backup,migration,failover,standby,plan,host,limit,events", label: "All but requests" },
   {
     value:
       "container.failed,container.restarted,task.failed,migration.failed,failover,standby.lagging,standby.copy-lost," +
+      "backup.failed,backup.overdue," +
       "plan.failed,host.down,host.unhealthy,limit,request.refused,request.failed,events",
     label: "Problems",
   },
-  ...["container", "task", "migration", "failover", "standby", "plan", "host", "limit", "request"].map((group) => ({
-    value: group,
-    label: sentence(group) + "s",
-  })),
+  ...["container", "task", "backup", "migration", "failover", "standby", "plan", "host", "limit", "request"].map(
+    (group) => ({
+      value: group,
+      label: sentence(group) + "s",
+    }),
+  ),
 ];
 
 const periods = [

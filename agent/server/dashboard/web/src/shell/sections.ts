@@ -1,5 +1,6 @@
 import * as icons from "lucide-preact";
 import type { ComponentType } from "preact";
+import { Backups } from "../pages/Backups";
 import { Containers } from "../pages/Containers";
 import { HighAvailability } from "../pages/HighAvailability";
 import { Hosts } from "../pages/Hosts";
@@ -35,6 +36,7 @@ export const sections: Section[] = [
   { path: "templates", title: "Templates", icon: icons.Layers, page: Templates, group: "Resources" },
   { path: "networks", title: "Networks", icon: icons.Network, page: Networks, group: "Resources" },
   { path: "volumes", title: "Volumes", icon: icons.HardDrive, page: Volumes, group: "Resources" },
+  { path: "backups", title: "Backups", icon: icons.Archive, page: Backups, group: "Resources" },
   { path: "projects", title: "Projects", icon: icons.Boxes, page: Projects, group: "Access" },
   { path: "users", title: "Users", icon: icons.Users, page: Users, group: "Access", needs: "admin" },
 ];

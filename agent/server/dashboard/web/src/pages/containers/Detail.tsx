@@ -4,6 +4,7 @@ import { path, useAccess, useQuery, useStatus, type Container } from "../../api"
 import { sentence } from "../../format";
 import { Button, lazy, Loaded, Notice, openDialog, Page, Panel, State, Tabs, toneOf } from "../../kit";
 import { href } from "../../router";
+import { ContainerBackups } from "../backups/List";
 import { DestroyDialog, ResizeDialog, restart, start, StopDialog } from "./actions";
 import { ContainerEvents } from "./Activity";
 import { BootLog } from "./BootLog";
@@ -19,6 +20,7 @@ const tabs = [
   { id: "", title: "Summary", content: Summary },
   { id: "terminal", title: "Terminal" },
   { id: "snapshots", title: "Snapshots", content: Snapshots },
+  { id: "backups", title: "Backups", content: ContainerBackups },
   { id: "log", title: "Boot log", content: BootLog },
   { id: "events", title: "Events", content: ContainerEvents },
 ];

@@ -76,6 +76,7 @@ function Details({ container: c }: Props) {
           Features: c.feature?.join(", "),
           Labels: Object.keys(c.labels ?? {}).length > 0 && <Labels labels={c.labels} />,
           Restarts: c.restarted || undefined,
+          "Last backup": c.backup?.time && <Time value={c.backup.time} />,
           Created: dateTime(c.created),
         }}
       />

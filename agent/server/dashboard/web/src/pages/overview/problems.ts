@@ -28,7 +28,7 @@ function ofHost(host: Host): Finding[] {
   ];
 }
 
-function ofContainer({ state, detail, ha, network_fault }: Container, seesHosts: boolean): Finding[] {
+function ofContainer({ state, detail, ha, network_fault, backup }: Container, seesHosts: boolean): Finding[] {
   const needsStandby = !!ha?.rpo_ms && state === "running";
   return [
     state === "failed" && ["bad", because("has failed", detail)],
@@ -36,6 +36,7 @@ function ofContainer({ state, detail, ha, network_fault }: Container, seesHosts:
     !!network_fault && ["bad", because("has a network fault", network_fault)],
     state === "pending" && ["warn", because("is waiting", detail)],
     state === "unknown" && !seesHosts && ["bad", "is on a host that does not answer"],
+    !!backup?.error && ["warn", because("was not backed up", backup.error)],
     needsStandby && !ha.ready && ["warn", because("has no standby that could take over", ha.error)],
     needsStandby && ha.ready && ha.lagging && ["warn", because("has a standby that lags behind its RPO", ha.error)],
   ];

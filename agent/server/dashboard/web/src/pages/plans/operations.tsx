@@ -3,6 +3,7 @@ import { api, path, useAccess, useStatus, type Operation } from "../../api";
 import { count, sentence } from "../../format";
 import { Button, confirm, Meter, State } from "../../kit";
 import { href } from "../../router";
+import { titleOfJob } from "../backups/Progress";
 import { totals, type Step } from "./model";
 
 /** The plans that the dashboard can create. */
@@ -25,6 +26,7 @@ export const isPlan = ({ kind }: Operation) => kind in kinds || kind === "mainta
 export const withSteps = (plan: Operation) => ({ ...plan, steps: (plan.steps ?? []) as Step[] });
 
 export function titleOf(op: Operation, names?: Map<number, string>): string {
+  if (op.backup) return titleOfJob(op);
   if (op.kind === "drain") return `Drain ${op.leave ? "and remove " : ""}${op.host}`;
   if (op.kind === "preempt") return `Free capacity on ${op.host}`;
   if (op.maintenance) return `Maintain ${op.maintenance.hosts?.join(", ")}`;

@@ -20,31 +20,20 @@ func FollowBackup(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	ended := map[int]bool{}
 	return line.follow(ctx, c, cl, op, func(op api.Operation) {
 		if op.Backup == nil || len(op.Backup.Items) == 0 {
-			if line.show(op); line.live && op.Progress == nil && line.last == "" && !op.Final() {
-				line.rewrite(line.label)
-			}
+			line.show(op)
 			return
 		}
-		items, running := op.Backup.Items, ""
+		items := op.Backup.Items
 		for i, item := range items {
-			switch item.Status {
-			case cluster.OpDone, cluster.OpFailed:
-				if !ended[i] {
-					ended[i] = true
-					line.clear()
-					e.Progressf("[%d/%d] %s: %s", len(ended), len(items), view.BackupSubject(item.Name), item.Status)
-				}
-			case cluster.OpRunning:
-				if running == "" {
-					running = item.Operation
-				}
+			if !ended[i] && (item.Status == cluster.OpDone || item.Status == cluster.OpFailed) {
+				ended[i] = true
+				line.clear()
+				e.Progressf("[%d/%d] %s: %s", len(ended), len(items), view.BackupSubject(item.Name), item.Status)
 			}
 		}
-		if running != "" && line.live {
-			if child, err := cl.Watch(ctx, running, 0); err == nil {
-				line.label = fmt.Sprintf("[%d/%d] %s", len(ended), len(items), view.BackupTitle(child))
-				line.show(child)
-			}
+		if line.live { // the stages are those of the running items, not a sequence
+			line.label = fmt.Sprintf("%d of %d ended", len(ended), len(items))
+			line.show(op)
 		}
 	})
 }

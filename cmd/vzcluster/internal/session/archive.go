@@ -77,6 +77,13 @@ func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 // unpackTree extracts an untrusted archive without writing outside root. A non-empty name replaces the first path
 // element.
 func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) error {
+	place := func(entry string) string {
+		if entry = slash.Clean("/" + entry)[1:]; name == "" {
+			return entry
+		}
+		_, rest, _ := strings.Cut(entry, "/")
+		return slash.Join(name, rest)
+	}
 	tr := tarfile.NewReader(archive)
 	for {
 		h, err := tr.Next()
@@ -86,13 +93,12 @@ func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) erro
 		if err != nil {
 			return fmt.Errorf("failed to read the archive: %w", err)
 		}
-		entry := slash.Clean("/" + h.Name)[1:]
-		if name != "" {
-			_, rest, _ := strings.Cut(entry, "/")
-			entry = slash.Join(name, rest)
-		}
+		entry := place(h.Name)
 		if entry == "" {
 			continue
+		}
+		if h.Typeflag == tar.TypeLink {
+			h.Linkname = place(h.Linkname)
 		}
 		if err := unpackEntry(root, entry, h, tr); err != nil {
 			return fmt.Errorf("failed to write %s: %w", entry, err)
@@ -122,7 +128,7 @@ func unpackEntry(root *os.Root, entry string, h *tar.Header, content *tarfile.Re
 			return err
 		}
 	}
-	if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink {
+	if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink && h.Typeflag != tar.TypeLink {
 		return nil // skip FIFOs and other special files
 	}
 	// Replace an existing file atomically.
@@ -138,8 +144,11 @@ func unpackEntry(root *os.Root, entry string, h *tar.Header, content *tarfile.Re
 }
 
 func createEntry(root *os.Root, name string, h *tar.Header, content *tarfile.Reader) error {
-	if h.Typeflag == tar.TypeSymlink {
+	switch h.Typeflag {
+	case tar.TypeSymlink:
 		return root.Symlink(h.Linkname, name)
+	case tar.TypeLink:
+		return root.Link(h.Linkname, name)
 	}
 	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

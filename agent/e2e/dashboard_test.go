@@ -25,6 +25,7 @@ func TestDashboard(t *testing.T) {
 		}
 	}
 	chromium, _ := exec.LookPath("chromium")
+	backups := sharedDir(t)
 	k := ownLab(t, "ui", 3, func(o *lab.Options) { o.Faults = true })
 	k.ensureTemplate("busybox")
 
@@ -34,7 +35,7 @@ func TestDashboard(t *testing.T) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // Playwright then closes the browser
 	cmd.Dir, cmd.WaitDelay = web, 10*time.Second
 	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster, "VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
-		"BACKUP_DIR="+sharedDir(t), "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
+		"BACKUP_DIR="+backups, "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
 		t.Fatalf("the browser tests failed: %v", err)

@@ -1,0 +1,78 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// sharedDir returns a new directory that all hosts of a lab see. Call it before the lab is created, so that it
+// outlives the lab.
+func sharedDir(t *testing.T) string {
+	t.Helper()
+	requireLab(t)
+	dir, err := os.MkdirTemp(shared.dir, "shared-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) }) // the suite removes what is left
+	return dir
+}
+
+// backUp makes a backup of one container and returns its ID.
+func (k *kit) backUp(args ...string) string {
+	k.t.Helper()
+	return strings.TrimSpace(k.vz(append([]string{"backup", "create", "-o", "name"}, args...)...))
+}
+
+// TestBackupCommands follows the user's guide, with the commands on another host than the container's.
+func TestBackupCommands(t *testing.T) {
+	dir := sharedDir(t)
+	k := ownLab(t, "backup", 2)
+	k.vz("volume", "create", "data")
+	web := k.run("web", "busybox", "--host", "host1", "--volume", "data:/srv", "--cpus", "1")
+	k.entry = "host2"
+	const list = "cd /; stat -c '%n %a %u:%g %h %y' site site/* srv/db; cat site/page srv/db"
+	want := k.inside("web", `mkdir /site; cd /site; echo one >page; ln page link; chown 7:8 page; chmod 4750 page; echo two >/srv/db; `+list)
+	same := func(name string) {
+		t.Helper()
+		if got := k.inside(name, list); got != want {
+			t.Errorf("%s has\n%s\nwant\n%s", name, got, want)
+		}
+	}
+
+	if target := vzJSON[api.BackupTarget](k, "backup", "target", "add", "nas", dir+"/nas"); target.Password == "" || len(target.Notes) > 0 {
+		t.Fatalf("the new target: %+v", target)
+	}
+	id := k.backUp("web")
+	if out := k.vz("show", "web"); !strings.Contains(out, id[:8]+" in nas") {
+		t.Errorf("show lacks the last backup:\n%s", out)
+	}
+
+	k.inside("web", "rm -r /site")
+	k.vz("backup", "restore", id[:8], "--path", "/site", "-y")
+	same("web")
+
+	k.inside("web", "rm -r /site; echo later >/srv/db")
+	k.mustFail(2, []string{"-y", "--name"}, "backup", "restore", id)
+	k.vz("backup", "restore", id, "-y")
+	same("web")
+	if now := k.show("web"); now.ID == web.ID || address(now) != address(web) {
+		t.Errorf("web was %d with %s, and is %d with %s", web.ID, address(web), now.ID, address(now))
+	}
+	if trash := vzJSON[[]api.Container](k, "trash", "ls"); len(trash) != 1 || trash[0].ID != web.ID {
+		t.Errorf("the trash holds %+v, want the original", trash)
+	}
+
+	file := filepath.Join(t.TempDir(), "web.vzbackup")
+	k.vz("backup", "export", "web", file)
+	k.vz("backup", "import", file, "--name", "copy", "--host", "host2", "--start")
+	same("copy")
+	if c := k.show("copy"); c.Host != "host2" || c.State != cluster.Running || address(c) == address(web) {
+		t.Errorf("the copy is %s on %s with %s", c.State, c.Host, address(c))
+	}
+}

@@ -107,7 +107,8 @@ free. Use - for standard input.
 Examples:
   vzcluster backup import web.vzbackup
   vzcluster backup import web.vzbackup --name web2 --start`,
-		Flags:  containerFlags(),
+		Flags: append(containerFlags(),
+			&cli.BoolFlag{Name: "trust", Usage: "accept the file's action scripts, host directories, devices and networks"}),
 		Action: command.WithClient(1, 1, importFile),
 	}
 }

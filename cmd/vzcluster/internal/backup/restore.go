@@ -40,10 +40,7 @@ func containerFlags() []cli.Flag {
 func restoreOptions(c *cli.Context) cluster.RestoreOptions {
 	o := cluster.RestoreOptions{
 		Name: c.String("name"), Host: c.String("host"), Network: c.String("network"), IP: c.String("ip"),
-		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"),
-	}
-	if project, name, qualified := strings.Cut(o.Name, "/"); qualified {
-		o.Project, o.Name = project, name
+		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"), Trust: c.Bool("trust"),
 	}
 	if c.IsSet("start") {
 		o.Start = new(c.Bool("start"))

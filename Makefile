@@ -166,7 +166,10 @@ bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 co
 bench-ha: setup build ## run the high availability benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
 
-.PHONY: bench-metrics
+bench-backup: setup build ## compare backups with restic alone; about five minutes (needs root)
+	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set backup -limit 30m
+
+.PHONY: bench-metrics bench-backup
 bench-metrics: need-go ## check that a scrape of 1,000 containers takes at most 250 ms
 	VZCLUSTER_BENCH=1 CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -run '^TestScrapeTime$$' ./agent/
 

@@ -38,9 +38,10 @@ const (
 	schedulerSet = "scheduler"
 	runtimeSet   = "runtime"
 	haSet        = "ha"
+	backupSet    = "backup"
 )
 
-func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet} }
+func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet} }
 
 func benchmarks() []benchmark {
 	return []benchmark{
@@ -75,6 +76,7 @@ func benchmarks() []benchmark {
 		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},
 		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
 		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
+		{name: "backup", set: backupSet, runs: 5, run: backup},
 	}
 }
 

@@ -40,24 +40,38 @@ func (rs *Repositories) findParent(ctx context.Context, t *cluster.BackupTarget,
 	all, err := rs.List(ctx, t)
 	for _, b := range slices.Backward(all) {
 		if b.Cluster == of.Cluster && b.Container == of.Container && b.Created.Equal(of.Created) {
+			if _, damaged := rs.damaged.Load(b.ID); damaged {
+				break
+			}
 			return b.ID, nil
 		}
 	}
 	return "", err
 }
 
+// knownFiles returns the files of a backup. They only make the next one cheaper, so an error yields none.
+func (rs *Repositories) knownFiles(ctx context.Context, t *cluster.BackupTarget, id string) capture.Files {
+	known := capture.Files{}
+	if id == "" || rs.repository(t).Files(ctx, id, func(f restic.File) { known.Add(capture.File(f)) }) != nil {
+		return nil
+	}
+	return known
+}
+
 // capture takes the disks of a container, which may run. The target is nil for a backup file.
 func (rs *Repositories) capture(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec) (_ *captured, err error) {
 	c := &captured{manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
+	var known capture.Files
 	if t != nil {
 		if c.parent, err = rs.findParent(ctx, t, m.Backup); err != nil {
 			return nil, err
 		}
+		known = rs.knownFiles(ctx, t, c.parent)
 	}
 	if c.dir, err = rs.newWorkDir(); err != nil {
 		return nil, err
 	}
-	request := capture.Request{Spec: spec, Dir: c.dir}
+	request := capture.Request{Spec: spec, Dir: c.dir, Known: known}
 	for _, v := range m.DataVolumes() {
 		request.Volumes = append(request.Volumes, v.Source)
 		c.manifest.Disks = append(c.manifest.Disks, disk{Volume: v.Name, Dir: path.Join(tree.Volumes, v.Source)})
@@ -132,5 +146,11 @@ func (c *captured) result() cluster.BackupResult {
 func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress) (id string, added int64, err error) {
 	b, in := c.manifest.Backup, c.inventory
 	b.Bytes = in.Bytes
-	return rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Files: in.Files, Parent: c.parent}, progress)
+	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Files: in.Files, Parent: c.parent}, progress)
+	if err != nil && c.view.Refused() { // restic reads an unchanged file only if the repository has lost its contents
+		rs.damaged.Store(c.parent, true)
+		err = fmt.Errorf("backup target %s has lost data of the previous backup %s; run 'vzcluster backup verify', "+
+			"and repeat this backup, which then reads all files", t.Name, c.parent)
+	}
+	return id, added, err
 }

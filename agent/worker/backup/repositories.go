@@ -39,6 +39,7 @@ type Repositories struct {
 
 	cleanOnce sync.Once
 	cutOff    sync.Map // of time.Time, by target: when restic may last have left a lock there
+	damaged   sync.Map // holds the IDs of the backups that cannot serve as a parent
 }
 
 // Tags of a snapshot.

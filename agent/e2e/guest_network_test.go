@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/spec"
 )
 
 // managerPackages holds all network managers, so that one template for each release is enough. cloud-init counts as one.
@@ -115,6 +116,9 @@ func TestGuestNetworkManagers(t *testing.T) {
 				k.inside("guest", "systemctl -q enable "+m.units+" && timeout 100 systemctl start "+m.units)
 				check("after the manager was enabled")
 				k.inside("guest", "timeout 100 systemctl restart "+m.units)
+				if m.name == "netplan" {
+					k.inside("guest", "timeout 100 netplan apply || true") // it may fail for lack of udev
+				}
 				check("after the manager was restarted")
 
 				k.inside("guest", "systemctl -q add-wants multi-user.target network-online.target")
@@ -141,13 +145,31 @@ func TestGuestNetworkManagers(t *testing.T) {
 			k.vz("restart", "guest")
 			k.waitForSystemd("guest")
 			want := k.networkOf("guest")
-			k.inside("guest", "set -e; timeout 60 ifup -a; timeout 60 ifup -a --allow hotplug; timeout 60 busybox ifup -a || ! command -v busybox")
+			k.inside("guest", "set -e; timeout 60 ifup -a; timeout 60 ifup -a --allow hotplug")
 			k.inside("guest", "timeout 60 dhcpcd --oneshot --timeout 5 </dev/null >/tmp/out 2>&1; grep 'no valid interfaces' /tmp/out")
 			if got := k.networkOf("guest"); got != want {
 				t.Errorf("the network is\n%s\nwant\n%s", got, want)
 			}
 		})
 	}
+	t.Run("systemd-resolved", func(t *testing.T) {
+		k := &kit{t: t, lab: lab.lab}
+		c := k.run("guest", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")
+		k.waitForSystemd("guest")
+		k.inside("guest", "ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf; systemctl restart systemd-resolved") // as its package does
+		k.waitInside("guest", "resolvectl query -4 guest."+spec.DNSDomain+" | grep -F "+address(c))
+	})
+	t.Run("BusyBox", func(t *testing.T) { // the ifup of Alpine
+		k := &kit{t: t, lab: lab.lab}
+		k.run("guest", "busybox")
+		want := k.inside("guest", "ip -4 address show eth0 | grep inet; ip route")
+		k.inside("guest", `mkdir -p /var/run /etc/network/if-up.d /etc/network/if-pre-up.d
+			printf 'auto eth0\niface eth0 inet static\n address 192.0.2.9\n netmask 255.255.255.0\n' >/etc/network/interfaces`)
+		k.vz("restart", "guest")
+		if got := k.inside("guest", "ifup -a && ip -4 address show eth0 | grep inet && ip route"); got != want {
+			t.Errorf("the network is\n%s\nwant\n%s", got, want)
+		}
+	})
 	t.Run("own network", func(t *testing.T) { // without the protection, this networkd deletes the address
 		k := &kit{t: t, lab: lab.lab}
 		c := k.run("guest", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")

@@ -95,7 +95,8 @@ func systemd(nics interfaces, nameServers []string) []File {
 // networkManager returns the file for NetworkManager. It names the interfaces twice, because a file in /etc may replace
 // either setting.
 func networkManager(nics interfaces) File {
-	devices := "type:veth;interface-name:" + strings.Join(nics.patterns(), ";interface-name:")
+	// type:veth would not match: an interface whose peer is in another namespace has the type ethernet.
+	devices := "driver:veth;interface-name:" + strings.Join(nics.patterns(), ";interface-name:")
 	return File{"run/NetworkManager/conf.d/zz-vzcluster.conf", header + "[main]\ndns=none\nrc-manager=unmanaged\n\n" +
 		"[keyfile]\nunmanaged-devices+=" + devices + "\n\n[device-vzcluster]\nmatch-device=" + devices + "\nmanaged=0\n", 0o644}
 }

@@ -164,7 +164,7 @@ func TestGuestNetworkManagers(t *testing.T) {
 		k.run("guest", "busybox")
 		want := k.inside("guest", "ip -4 address show eth0 | grep inet; ip route")
 		k.inside("guest", `mkdir -p /var/run /etc/network/if-up.d /etc/network/if-pre-up.d
-			printf 'auto eth0\niface eth0 inet static\n address 192.0.2.9\n netmask 255.255.255.0\n' >/etc/network/interfaces`)
+			printf 'auto lo eth0\niface lo inet loopback\niface eth0 inet static\n address 192.0.2.9\n netmask 255.255.255.0\n' >/etc/network/interfaces`)
 		k.vz("restart", "guest")
 		if got := k.inside("guest", "ifup -a && ip -4 address show eth0 | grep inet && ip route"); got != want {
 			t.Errorf("the network is\n%s\nwant\n%s", got, want)

@@ -44,9 +44,13 @@ func TestFilesOfTheContainerAreChangedOnce(t *testing.T) {
 				"etc/net/a.cfg": disabled + "auto venet0:0\n", "srv/if/b": "iface eth0\n" + disabled + "auto\n", main + ".d/c": disabled + "auto /eth*=eth\n",
 			},
 		},
-		"Alpine without loopback": {
+		"no loopback": {
 			map[string]string{main: "auto eth0\niface eth0 inet dhcp"},
 			map[string]string{main: disabled + "auto eth0\niface eth0 inet dhcp\n\n" + lo},
+		},
+		"BusyBox": {
+			map[string]string{main: lo + "auto eth0\n", "bin/busybox": ""},
+			map[string]string{main: "auto lo\n" + disabled + "iface lo inet loopback\niface lo inet manual\n" + disabled + "auto eth0\n"},
 		},
 		"Red Hat and SUSE": {
 			map[string]string{

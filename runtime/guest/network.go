@@ -110,13 +110,17 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 	const main = "etc/network/interfaces"
 	var files []File
 	var all interfacesFile
+	loopback := "iface lo inet loopback\n"
+	if exists(root, "bin/busybox") { // its loopback method fails, because the host has brought lo up with its address
+		loopback = "iface lo inet manual\n"
+	}
 	names := append([]string{main}, glob(root, main+".d/*")...)
 	for i := 0; i < min(len(names), maxFiles); i++ {
 		old, ok := read(root, names[i])
 		if !ok {
 			continue
 		}
-		f := editInterfaces(old, nics)
+		f := editInterfaces(old, nics, loopback)
 		if f.text != old {
 			files = append(files, File{Name: names[i], Content: f.text})
 		}
@@ -137,7 +141,7 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 		first := &files[0]
 		first.Content = strings.TrimSuffix(first.Content, "\n") + "\n\nauto lo\n"
 		if !all.definesLoopback {
-			first.Content += "iface lo inet loopback\n"
+			first.Content += loopback
 		}
 	}
 	return files
@@ -150,8 +154,9 @@ type interfacesFile struct {
 	startsLoopback, definesLoopback bool
 }
 
-// editInterfaces removes the covered interfaces from the lines that start interfaces at boot.
-func editInterfaces(text string, nics interfaces) (f interfacesFile) {
+// editInterfaces removes the covered interfaces from the lines that start interfaces at boot. loopback is the line
+// that must define lo.
+func editInterfaces(text string, nics interfaces, loopback string) (f interfacesFile) {
 	var out strings.Builder
 	var entry, stanza string
 	for line := range strings.Lines(text) {
@@ -169,6 +174,9 @@ func editInterfaces(text string, nics interfaces) (f interfacesFile) {
 		case keyword == "iface" && len(args) > 0:
 			stanza = args[0]
 			f.definesLoopback = f.definesLoopback || stanza == "lo"
+			if line := strings.Join(args, " "); line == "lo inet loopback" && loopback != "iface "+line+"\n" {
+				entry = disabled + "iface " + line + "\n" + loopback
+			}
 		case keyword == "auto" || strings.HasPrefix(keyword, "allow-"):
 			if len(args) == 0 { // in ifupdown-ng it refers to the current stanza
 				args = []string{stanza}

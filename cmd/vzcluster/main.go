@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/backup"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/importer"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/login"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/manifest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/monitor"
@@ -33,7 +34,7 @@ import (
 func commands() []*cli.Command {
 	return slices.Concat(
 		command.Category("CLUSTER", admin.Commands(), operation.Commands()),
-		command.Category("CONTAINERS", container.Commands(), manifest.Commands()),
+		command.Category("CONTAINERS", container.Commands(), importer.Commands(), manifest.Commands()),
 		command.Category("INSIDE CONTAINERS", session.Commands()),
 		command.Category("MONITORING", monitor.Commands(), support.Commands(diagnoseMachine)),
 		command.Category("NETWORKS", network.Commands()),

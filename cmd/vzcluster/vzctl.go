@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -10,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/importer"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/session"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
@@ -29,9 +28,9 @@ func openVZTool(args []string) (tool string, rest []string) {
 func vzctlEnv(e *command.Env) vzctl.Env {
 	return vzctl.Env{
 		Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Version: command.Version().Version,
-		Hash: flags.HashPassword, ReadFile: storage.ReadSourceFile,
-		Open: func(ctx context.Context, source string) (io.ReadCloser, error) {
-			return storage.OpenSource(ctx, e, source)
+		Hash: flags.HashPassword,
+		Import: func(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error) {
+			return importer.Import(ctx, cl, importer.Options{Source: source, Config: config, Change: change, ExactAddresses: true})
 		},
 		Connect: func() (*client.Client, error) {
 			cl, err := e.Contexts().Choose("", e.Getenv("VZCLUSTER_HOST"))

@@ -3,6 +3,7 @@ package image
 import (
 	"bufio"
 	"bytes"
+	"compress/bzip2"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -34,6 +35,27 @@ type ImportOptions struct {
 
 // decompress detects the compression from the first bytes and returns the uncompressed stream.
 func decompress(r io.Reader) (io.Reader, func(), error) {
+	plain, done, err := openCompressed(r)
+	if err != nil {
+		return nil, done, err
+	}
+	in := bufio.NewReader(plain)
+	if magic, _ := in.Peek(4); isMachine(magic) { // the next read returns the error again
+		done()
+		return nil, func() {}, ErrMachine
+	}
+	return in, done, nil
+}
+
+// ErrMachine means that a file holds a virtual machine.
+var ErrMachine = errors.New("it holds a virtual machine, and vzcluster runs only containers")
+
+// isMachine reports whether a file starts like a vzdump archive of a virtual machine or a qcow2 image.
+func isMachine(start []byte) bool {
+	return bytes.HasPrefix(start, []byte("VMA\x00")) || bytes.HasPrefix(start, []byte("QFI\xfb"))
+}
+
+func openCompressed(r io.Reader) (io.Reader, func(), error) {
 	in := bufio.NewReaderSize(r, 256<<10)
 	nothing := func() {}
 	magic, err := in.Peek(265)
@@ -55,10 +77,12 @@ func decompress(r io.Reader) (io.Reader, func(), error) {
 			return nil, nothing, err
 		}
 		return z, z.Close, nil
-	case len(magic) >= 262 && string(magic[257:262]) == "ustar":
+	case len(magic) >= 262 && string(magic[257:262]) == "ustar", isMachine(magic):
 		return in, nothing, nil
+	case bytes.HasPrefix(magic, []byte("BZh")):
+		return bzip2.NewReader(in), nothing, nil
 	}
-	return nil, nothing, errors.New("not a tar archive (plain, or compressed with gzip, xz or zstd)")
+	return nil, nothing, errors.New("not a tar archive (plain, or compressed with gzip, bzip2, xz or zstd)")
 }
 
 // contextReader is a reader that fails once its context is done.

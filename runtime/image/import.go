@@ -21,7 +21,7 @@ import (
 // ErrDigest means that an archive does not have the expected digest.
 var ErrDigest = errors.New("archive digest mismatch")
 
-// Import unpacks and prepares a tar archive and stores it under its digest. It detects gzip, xz and zstd compression.
+// Import unpacks and prepares a tar archive and stores it under its digest. It detects the compression.
 // On error it leaves nothing behind. Importing an existing template changes nothing.
 func (s *Store) Import(ctx context.Context, r io.Reader, o ImportOptions) (Info, error) {
 	info, err := s.importArchive(ctx, r, "", o)
@@ -66,6 +66,11 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if want != "" && info.Digest != want {
 		return info, fmt.Errorf("%w: %s", ErrDigest, info.Digest)
 	}
+	if want == "" {
+		if err := refuseForeign(filepath.Join(tmp, treeDir)); err != nil {
+			return info, err
+		}
+	}
 	if err := prepare(filepath.Join(tmp, treeDir), &info, o.Init); err != nil {
 		return info, err
 	}
@@ -76,6 +81,22 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 		return info, err
 	}
 	return info, s.publish(tmp, info)
+}
+
+// refuseForeign refuses an unpacked archive that is more than a root file system.
+func refuseForeign(tree string) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	switch has := (preparer{Root: root}).exists; {
+	case has(ProxmoxConfig), has(OpenVZConfig), has(IncusIndex) && !has("etc"):
+		return errDump
+	case has(imageMetadata) && !has("etc"):
+		return errors.New("it is an image of Incus or LXD, which only 'vzcluster template import NAME FILE' can convert")
+	}
+	return nil
 }
 
 // copyArchive unpacks the archive into a directory and stores a compressed copy there, in one pass.

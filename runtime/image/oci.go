@@ -34,11 +34,15 @@ type OpenOptions struct {
 	TempDir   string            // where image layers are merged; empty: the system default
 	Transport http.RoundTripper // for registries; nil: the default transport
 	MaxBytes  int64             // of an image's files; 0: DefaultMaxBytes
+	Metadata  string            // the metadata archive of a split image, whose root file system is the source
+	FilesOnly bool              // accept the dump of a container, and omit its settings
+	// Notef reports what an image asks for and does not get. It may be nil, and is called while the archive is read.
+	Notef func(format string, args ...any)
 }
 
 // OpenSource opens a template source as an archive for Import. The source is a tar archive (possibly compressed), a
-// root file system directory, or an OCI image: a layout directory or archive, the output of `docker save`, or
-// docker://NAME in a registry. Merging the layers of an image needs root.
+// root file system directory, a squashfs image, an image of Incus or LXC, or an OCI image: a layout directory or
+// archive, the output of `docker save`, or docker://NAME in a registry. Merging the layers of an OCI image needs root.
 func OpenSource(ctx context.Context, source string, o OpenOptions) (io.ReadCloser, error) {
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	if ref, is := strings.CutPrefix(source, registryPrefix); is {
@@ -52,6 +56,15 @@ func OpenSource(ctx context.Context, source string, o OpenOptions) (io.ReadClose
 	if err != nil {
 		return nil, err
 	}
+	if root, metadata := splitRoot(source); root != "" {
+		o.Metadata = metadata
+		return OpenSource(ctx, root, o)
+	}
+	if o.Metadata != "" {
+		if err := o.checkMetadata(ctx, o.Metadata); err != nil {
+			return nil, err
+		}
+	}
 	switch {
 	case st.IsDir() && isLayout(source):
 		img, err := fromLayout(source)
@@ -59,10 +72,10 @@ func OpenSource(ctx context.Context, source string, o OpenOptions) (io.ReadClose
 			return nil, err
 		}
 		return flatten(ctx, img, o)
+	case st.IsDir() && o.FilesOnly:
+		return Subtree(ctx, source, ".", SkipVzdump), nil
 	case st.IsDir():
-		r, w := io.Pipe()
-		go func() { w.CloseWithError(TarDir(ctx, source, w)) }()
-		return r, nil
+		return pipe(func(w io.Writer) error { return TarDir(ctx, source, w) }), nil
 	case !st.Mode().IsRegular():
 		return nil, errors.New("not a regular file or directory")
 	}
@@ -97,6 +110,23 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 			return nil, err
 		}
 		return flatten(ctx, img, o)
+	case incusImage:
+		return Subtree(ctx, file, imageRoot, o.noteMetadata), nil
+	case incusExport:
+		if !o.FilesOnly {
+			return nil, errDump
+		}
+		return Subtree(ctx, file, IncusRoot, SkipVzdump), nil
+	case machineImage:
+		return nil, ErrMachine
+	case metadataOnly:
+		return nil, errors.New("it is only the metadata of a split image; name the root file system after it, such as rootfs.squashfs")
+	}
+	switch {
+	case o.FilesOnly:
+		return Subtree(ctx, file, ".", SkipVzdump), nil
+	case needsConverter(file):
+		return openPlain(file)
 	}
 	return openStable(file)
 }
@@ -108,6 +138,10 @@ const (
 	rootFS archiveKind = iota
 	dockerSave
 	ociLayout
+	incusImage // unified
+	incusExport
+	machineImage // of Incus, unified
+	metadataOnly // of a split image of Incus or LXC
 )
 
 // kindOf detects the kind of an archive from the names of its entries. It leaves invalid archives for Import to reject.
@@ -127,7 +161,7 @@ func kindOf(file string) (archiveKind, error) {
 		switch entry := path.Clean(h.Name); {
 		case entry == ".":
 		case !layoutOnly.MatchString(entry):
-			return rootFS, nil
+			return foreignKind(in, h), nil
 		case entry == "manifest.json":
 			return dockerSave, nil
 		case entry == "oci-layout":
@@ -142,17 +176,24 @@ func openPlain(file string) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, done, err := decompress(bufio.NewReader(f))
+	var from io.ReadCloser = f
+	if command, debian := converter(f); command != nil {
+		defer f.Close()
+		if from, err = convert(f, command, debian); err != nil {
+			return nil, err
+		}
+	}
+	r, done, err := decompress(bufio.NewReader(from))
 	if err != nil {
-		f.Close()
+		from.Close()
 		return nil, err
 	}
-	return &plainFile{r, f, done}, nil
+	return &plainFile{r, from, done}, nil
 }
 
 type plainFile struct {
 	io.Reader
-	f    *os.File
+	f    io.Closer
 	done func()
 }
 

@@ -22,12 +22,13 @@ type Reader struct {
 	// written without support for sparse files.
 	PunchZeros bool
 
-	r       io.Reader
-	content io.LimitedReader // the unread bytes of the current entry
-	padding int64
-	size    int64
-	extents []extent
-	buffer  []byte
+	r        io.Reader
+	content  io.LimitedReader // the unread bytes of the current entry
+	padding  int64
+	size     int64
+	extents  []extent
+	buffer   []byte
+	complete bool
 }
 
 // NewReader returns a Reader that reads from r.
@@ -91,6 +92,7 @@ func (r *Reader) readHeaders(sparse *sparseMap) ([]byte, error) {
 			return nil, err
 		}
 		if !b.valid() { // the end of the archive, or damage: archive/tar tells them apart
+			r.complete = headers == nil
 			return append(headers, b[:]...), nil
 		}
 		switch b[typeAt] {
@@ -122,6 +124,30 @@ func (r *Reader) readHeaders(sparse *sparseMap) ([]byte, error) {
 		}
 		headers = b.appendWithBody(headers, body)
 	}
+}
+
+// Complete reports, after Next has returned io.EOF, whether the archive had its end marker. Otherwise it was truncated
+// between two entries.
+func (r *Reader) Complete() bool { return r.complete }
+
+// CountData reads the current entry and returns the bytes of disk space that Extract with PunchZeros would use for it.
+func (r *Reader) CountData() (size int64, err error) {
+	if r.buffer == nil {
+		r.buffer = make([]byte, bufferSize)
+	}
+	for r.content.N > 0 {
+		chunk := r.buffer[:min(r.content.N, bufferSize)]
+		if err := readFull(&r.content, chunk); err != nil {
+			return 0, err
+		}
+		for len(chunk) > 0 {
+			n, hole := leadingRun(chunk, 0)
+			if chunk = chunk[n:]; !hole {
+				size += int64(n+pageSize-1) / pageSize * pageSize
+			}
+		}
+	}
+	return size, nil
 }
 
 // DataSize returns about how many bytes of disk space the current entry needs. Holes do not count. It must be called

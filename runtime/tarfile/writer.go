@@ -8,7 +8,9 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strconv"
+	"time"
 )
 
 // ErrShrunk is returned by WriteFile for a file that is shorter than its header says.
@@ -31,7 +33,16 @@ func (w *Writer) WriteFile(h *tar.Header, f *os.File) error {
 		return err
 	}
 	if h.Size > 0 && (len(extents) != 1 || extents[0].length != h.Size) {
-		return w.writeSparse(*h, f, extents)
+		return w.writeSparse(*h, extents, func() error {
+			if err := copyExtents(w.w, f, extents); err != nil {
+				return err
+			}
+			info, err := f.Stat()
+			if err == nil && info.Size() < h.Size { // a truncated end looks like a hole to lseek
+				return ErrShrunk
+			}
+			return err
+		})
 	}
 	if err := w.WriteHeader(h); err != nil {
 		return err
@@ -39,9 +50,27 @@ func (w *Writer) WriteFile(h *tar.Header, f *os.File) error {
 	return copyExtents(w.Writer, f, extents)
 }
 
-func (w *Writer) writeSparse(h tar.Header, f *os.File, extents []extent) error {
+// CopyEntry writes the current entry of r, which must be unread, with the header h. It keeps the entry's holes.
+func (w *Writer) CopyEntry(h *tar.Header, r *Reader) error {
+	h.Format = tar.FormatPAX
+	h.AccessTime, h.ChangeTime = time.Time{}, time.Time{}
+	content := func(to io.Writer) error {
+		_, err := io.CopyN(to, &r.content, r.content.N)
+		return truncated(err)
+	}
+	if r.content.N != r.size {
+		return w.writeSparse(*h, r.extents, func() error { return content(w.w) })
+	}
+	if err := w.WriteHeader(h); err != nil {
+		return err
+	}
+	return content(w.Writer)
+}
+
+// writeSparse writes a file with holes. writeData writes the data of its extents to w.w.
+func (w *Writer) writeSparse(h tar.Header, extents []extent, writeData func() error) error {
 	name, size := h.Name, h.Size
-	extents = append(extents, extent{size, 0}) // GNU tar takes the file's size from the last extent
+	extents = append(slices.Clip(extents), extent{size, 0}) // GNU tar takes the file's size from the last extent
 	text, data := fmt.Appendf(nil, "%d\n", len(extents)), int64(0)
 	for _, e := range extents {
 		text, data = fmt.Appendf(text, "%d\n%d\n", e.offset, e.length), data+e.length
@@ -61,14 +90,8 @@ func (w *Writer) writeSparse(h tar.Header, f *os.File, extents []extent) error {
 	if _, err := w.w.Write(append(headers, text...)); err != nil {
 		return err
 	}
-	if err := copyExtents(w.w, f, extents); err != nil {
+	if err := writeData(); err != nil {
 		return err
-	}
-	// A truncated end looks like a hole to lseek.
-	if info, err := f.Stat(); err != nil {
-		return err
-	} else if info.Size() < size {
-		return ErrShrunk
 	}
 	_, err = w.w.Write(make([]byte, padding(data)))
 	return err

@@ -1,7 +1,6 @@
 package vzctl
 
 import (
-	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,15 +12,9 @@ func TestHostConfigTakesPrecedence(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "101.conf"), []byte("host"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tl := &tool{Env: Env{ReadFile: func(source string, _ ...string) ([]byte, error) {
-		if source == "/vz/private/103" {
-			return nil, fs.ErrNotExist
-		}
-		return []byte("inside"), nil
-	}}}
-	for source, want := range map[string]string{"/vz/private/101": "host", "/vz/private/101/fs": "host", "/vz/private/102": "inside", "/vz/private/103": ""} {
-		if got, err := tl.oldConfig(dir, "", source); string(got) != want || (err != nil) != (want == "") {
-			t.Errorf("%s: %q, %v", source, got, err)
+	for source, want := range map[string]bool{"/vz/private/101": true, "/vz/private/101/fs": true, "/vz/private/102": false} {
+		if got := hostConfig(dir, source); (got != "") != want {
+			t.Errorf("%s: %q", source, got)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 	if err != nil {
 		return err
 	}
-	r, err := t.createRequest(ctx, ct, p, true)
+	r, err := t.createRequest(ctx, ct, p)
 	if err != nil {
 		return err
 	}
@@ -63,8 +63,8 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 	return nil
 }
 
-// createRequest builds the request that creates a container. If cached is set, the template must exist in the cluster.
-func (t *tool) createRequest(ctx context.Context, ct string, p params, cached bool) (api.CreateRequest, error) {
+// createRequest builds the request that creates a container.
+func (t *tool) createRequest(ctx context.Context, ct string, p params) (api.CreateRequest, error) {
 	r := api.CreateRequest{IP: "none", Limits: p.set.LimitsOver(cluster.Limits{}), NameServers: p.set.NameServers, SearchDomains: p.set.SearchDomains, Features: cluster.Features{}.With(p.set.Features)}
 	if n, err := strconv.Atoi(ct); err == nil {
 		r.ID = n
@@ -87,9 +87,7 @@ func (t *tool) createRequest(ctx context.Context, ct string, p params, cached bo
 	if err := checkConflicts(t.cl, cs, r); err != nil {
 		return r, err
 	}
-	if r.Template = p.template; cached {
-		r.Template, err = t.resolveTemplate(ctx, p.template)
-	}
+	r.Template, err = t.resolveTemplate(ctx, p.template)
 	return r, err
 }
 

@@ -1,25 +1,20 @@
 package vzctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// dumpedConfig is the path of a container's configuration in a vzdump archive.
-const dumpedConfig = "etc/vzdump/vps.conf"
-
-// importCT creates a container from an OpenVZ private area, an archive of one, or a vzdump archive. The files become a
-// new template for that container.
+// importCT creates a container from an OpenVZ private area, an archive of one, or a vzdump archive.
 func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 	var given params
 	var file string
@@ -30,62 +25,60 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 	if len(rest) != 1 {
 		return fail(codeSyntax, "Usage: vzctl import <ctid | name> <private area | archive> [--config <file>] [create options]")
 	}
-	if rest[0], err = findRoot(rest[0]); err != nil {
-		return err
-	}
-	p, err := t.importedParams(file, rest[0])
+	source, err := findRoot(rest[0])
 	if err != nil {
 		return err
 	}
-	if len(given.ipAdd)+len(given.ipDel) > 0 {
-		p.ipAdd = nil // the command line replaces the old addresses
-	}
-	p.overlay(given)
-	p.template = "import-" + ct
 	cl, err := t.client()
 	if err != nil {
 		return err
 	}
-	ts, err := cl.TemplatesFor(ctx, "")
-	if err != nil {
-		return classify(err, codeSystem)
-	}
-	for _, x := range ts {
-		if x.Name == p.template {
-			return fail(codeExists, "Template %s already exists from an earlier import; if no container uses it, remove it with `vzcluster template rm %s`", x.Name, x.Name)
+	t.warnAll(given.warnings)
+	t.printf("Reading %s", source)
+	var ips []string
+	var conflict error
+	c, err := t.Import(ctx, cl, source, cmp.Or(file, hostConfig(sampleDir, source)), func(r *api.CreateRequest) error {
+		if r.ID, _ = strconv.Atoi(ct); r.ID == 0 {
+			r.Name = ct
 		}
+		given.applyTo(r)
+		ips = slices.DeleteFunc(strings.Split(r.IP, ","), func(ip string) bool { return !strings.ContainsAny(ip, ".:") })
+		cs, err := cl.Containers(ctx)
+		if err == nil {
+			conflict = checkConflicts(cl, cs, *r)
+		}
+		return cmp.Or(err, conflict)
+	})
+	switch {
+	case conflict != nil:
+		return conflict
+	case err != nil && ips == nil && api.CodeOf(err) == api.CodeUsage:
+		return fail(codeValue, "%v", err)
+	case err != nil:
+		return classifyIPError(err, ips)
 	}
-	r, err := t.createRequest(ctx, ct, p, false)
-	if err != nil {
-		return err
+	for _, note := range c.Notes {
+		t.warn("Warning: %s", note)
 	}
-	t.warnAll(p.warnings)
-	return t.uploadAndCreate(ctx, cl, rest[0], r, p)
+	t.printf("Container %d was imported to %s", c.ID, c.Host)
+	return nil
 }
 
-// uploadAndCreate uploads the files as a template and creates the container. It deletes the template if the creation
-// fails.
-func (t *tool) uploadAndCreate(ctx context.Context, cl *client.Client, source string, r api.CreateRequest, p params) error {
-	t.printf("Reading %s", source)
-	archive, err := t.Open(ctx, source)
-	if err != nil {
-		return fail(codeValue, "Cannot read %s: %v", source, err)
+// applyTo changes a request by the settings that p has. Its addresses replace those of the request.
+func (p *params) applyTo(r *api.CreateRequest) {
+	s := p.set
+	r.Limits, r.Features, r.NICs = s.LimitsOver(r.Limits), r.Features.With(s.Features), append(r.NICs, s.NICAdd...)
+	r.Name, r.Hostname, r.Text = *cmp.Or(s.Name, &r.Name), *cmp.Or(s.Hostname, &r.Hostname), *cmp.Or(s.Text, &r.Text)
+	r.OnBoot, r.BootOrder, r.Disabled = *cmp.Or(s.OnBoot, &r.OnBoot), *cmp.Or(s.BootOrder, &r.BootOrder), *cmp.Or(s.Disabled, &r.Disabled)
+	if s.NameServers != nil {
+		r.NameServers = s.NameServers
 	}
-	defer archive.Close()
-	if _, err := cl.PutTemplate(ctx, r.Template, url.Values{"systemd": {"auto"}, "source": {"imported from " + source}}, archive); err != nil {
-		return classify(err, codeSystem)
+	if s.SearchDomains != nil {
+		r.SearchDomains = s.SearchDomains
 	}
-	c, err := cl.Create(ctx, r)
-	if err != nil {
-		return errors.Join(classifyIPError(err, p.ipAdd), cl.DeleteTemplate(ctx, r.Template))
+	if len(p.ipAdd)+len(p.ipDel) > 0 {
+		r.IP = cmp.Or(strings.Join(p.ipAdd, ","), "none")
 	}
-	if later, ok := p.postCreateRequest(); ok {
-		if _, err := cl.Set(ctx, id(c), later); err != nil {
-			return fail(exitCode(classify(err, codeSystem), codeSystem), "The container was imported, but some settings failed: %v", err)
-		}
-	}
-	t.printf("Container %d was imported to %s; its files are the template %s", c.ID, c.Host, r.Template)
-	return nil
 }
 
 // findRoot returns the root directory in a private area. An archive is returned as it is.
@@ -94,8 +87,6 @@ func findRoot(source string) (string, error) {
 	switch {
 	case err != nil:
 		return "", fail(codeValue, "Cannot read %s: %v", source, err)
-	case strings.HasSuffix(source, ".lzo"):
-		return "", fail(codeValue, "lzop archives are not supported; decompress it first with `lzop -d %s`", source)
 	case !st.IsDir():
 		return source, nil
 	}
@@ -110,42 +101,32 @@ func findRoot(source string) (string, error) {
 	return "", fail(codeValue, "%s is not a private area: it has no /etc", source)
 }
 
-// importedParams applies the old configuration on top of the defaults.
-func (t *tool) importedParams(file, source string) (params, error) {
-	p, err := readSample(defaultSample)
-	if err != nil {
-		return p, err
+// hostConfig returns the configuration file that the directory dir has for a private area, or "". It takes precedence
+// over a dumped one, which the container itself could have written.
+func hostConfig(dir, source string) string {
+	file := filepath.Join(dir, filepath.Base(strings.TrimSuffix(source, "/fs"))+".conf")
+	if _, err := os.Stat(file); errors.Is(err, os.ErrNotExist) {
+		return ""
 	}
-	content, err := t.oldConfig(sampleDir, file, source)
-	if errors.Is(err, fs.ErrNotExist) && file == "" {
-		p.warnings = append(p.warnings, "Warning: no configuration was found, so the defaults apply; use --config <file> to name one")
-		return p, nil
-	}
-	if err != nil {
-		return p, fail(codeValue, "Cannot read the configuration: %v", err)
-	}
-	old, err := readConfig(string(content))
-	if err != nil {
-		return p, fmt.Errorf("invalid OpenVZ configuration: %w", err)
-	}
-	old.set.NICDel, old.ipDel, old.template = nil, nil, ""
-	if old.set.RAM == nil && old.privVMBytes > 0 { // configurations older than VSwap have no RAM limit
-		old.set.RAM = &old.privVMBytes
-		old.warnings = slices.DeleteFunc(old.warnings, func(n string) bool { return strings.Contains(n, "--privvmpages ") })
-	}
-	p.overlay(old)
-	return p, nil
+	return file
 }
 
-// oldConfig reads a container's OpenVZ configuration. The host's file in dir takes precedence over a dumped one, which
-// the container itself could have written into its private area.
-func (t *tool) oldConfig(dir, file, source string) ([]byte, error) {
-	if file != "" {
-		return os.ReadFile(file)
+// ReadConfig returns the settings in the OpenVZ configuration of a container, and describes those that have no
+// equivalent. A limit that the configuration does not set is zero.
+func ReadConfig(content string) (r api.CreateRequest, ignored []string, err error) {
+	p, err := readConfig(content)
+	if err != nil {
+		return r, nil, err
 	}
-	content, err := os.ReadFile(filepath.Join(dir, filepath.Base(strings.TrimSuffix(source, "/fs"))+".conf"))
-	if !errors.Is(err, fs.ErrNotExist) {
-		return content, err
+	if p.set.RAM == nil && p.privVMBytes > 0 { // configurations older than VSwap have no RAM limit
+		p.set.RAM = &p.privVMBytes
+		p.warnings = slices.DeleteFunc(p.warnings, func(n string) bool { return strings.Contains(n, "--privvmpages ") })
 	}
-	return t.ReadFile(source, dumpedConfig)
+	r.Limits = cluster.Limits{CPUUnits: api.DefaultLimits().CPUUnits}
+	p.applyTo(&r)
+	for _, w := range p.warnings {
+		key, why, _ := strings.Cut(strings.TrimPrefix(w, "Warning: "), " ")
+		ignored = append(ignored, strings.ToUpper(strings.TrimPrefix(key, "--"))+" "+why)
+	}
+	return r, ignored, nil
 }

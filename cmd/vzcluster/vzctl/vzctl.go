@@ -25,10 +25,9 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Version        string
 	Connect        func() (*client.Client, error)
-	// Open returns a root file system, given as a directory or an archive, as an archive. ReadFile reads the first of
-	// the named files in it, and returns fs.ErrNotExist if there is none.
-	Open     func(ctx context.Context, source string) (io.ReadCloser, error)
-	ReadFile func(source string, names ...string) ([]byte, error)
+	// Import creates a container from a directory or an archive, with the settings in the file config or, if that is
+	// empty, in the source. It calls change with those settings. The container's Notes say what was not imported.
+	Import func(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error)
 	// Hash hashes a password in the format of crypt(5).
 	Hash func(password string) (string, error)
 	// Session runs a command in a container with the caller's streams or terminal, and returns its exit code.

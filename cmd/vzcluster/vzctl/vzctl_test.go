@@ -1,6 +1,7 @@
 package vzctl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -61,12 +62,7 @@ func toolCommand(name string) func(*testscript.TestScript, bool, []string) {
 			Stdin: strings.NewReader(""), Stdout: ts.Stdout(), Stderr: ts.Stderr(), Version: "1",
 			Hash:    func(password string) (string, error) { return fmt.Sprintf("$6$%d", len(password)), nil },
 			Connect: func() (*client.Client, error) { return client.New("unix://"+a.socket, nil) },
-			Open: func(_ context.Context, source string) (io.ReadCloser, error) {
-				return io.NopCloser(strings.NewReader(source)), nil
-			},
-			ReadFile: func(source string, names ...string) ([]byte, error) {
-				return os.ReadFile(filepath.Join(source, names[0]))
-			},
+			Import:  importConfig,
 			WaitBooted: func(_ context.Context, _ *client.Client, ct string, _ time.Duration) error {
 				fmt.Fprintf(ts.Stdout(), "%s boots\n", ct)
 				if a.containers[101].Name == "slow" {
@@ -85,6 +81,21 @@ func toolCommand(name string) func(*testscript.TestScript, bool, []string) {
 	}
 }
 
+// importConfig stands in for package importer, and imports only the settings.
+func importConfig(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error) {
+	text, _ := os.ReadFile(cmp.Or(config, filepath.Join(source, "etc/vzdump/vps.conf")))
+	r, notes, err := ReadConfig(string(text))
+	if err != nil {
+		return api.Container{}, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	if err := change(&r); err != nil {
+		return api.Container{}, err
+	}
+	c, err := cl.Create(ctx, r)
+	c.Notes = notes
+	return c, err
+}
+
 // code compares the last exit code.
 func code(ts *testscript.TestScript, _ bool, args []string) {
 	if got := strconv.Itoa(agentOf(ts).code); got != args[0] {
@@ -100,7 +111,6 @@ type fakeAgent struct {
 	mu         sync.Mutex
 	refuses    api.Code
 	containers map[int]*api.Container
-	imported   []api.Template
 }
 
 func (a *fakeAgent) routes() http.Handler {
@@ -117,15 +127,7 @@ func (a *fakeAgent) routes() http.Handler {
 		})
 	}
 	handle(api.RouteTemplates, func(*http.Request) any {
-		return append([]api.Template{{Name: "debian-12"}, {Name: "busybox"}}, a.imported...)
-	})
-	handle(api.RouteTemplatePut, func(r *http.Request) any {
-		a.imported = append(a.imported, api.Template{Name: r.PathValue("name")})
-		return a.imported[len(a.imported)-1]
-	})
-	handle(api.RouteTemplateDelete, func(r *http.Request) any {
-		a.imported = slices.DeleteFunc(a.imported, func(t api.Template) bool { return t.Name == r.PathValue("name") })
-		return struct{}{}
+		return []api.Template{{Name: "debian-12"}, {Name: "busybox"}}
 	})
 	handle(api.RouteHosts, func(*http.Request) any {
 		return []api.Host{
@@ -213,6 +215,7 @@ func (a *fakeAgent) create(r *http.Request) any {
 	}
 	c := &api.Container{
 		ID: q.ID, Name: q.Name, Hostname: q.Hostname, Host: "host1", Template: q.Template, Limits: q.Limits, State: cluster.Stopped, Placement: "host1 has the most capacity",
+		OnBoot: q.OnBoot,
 	}
 	if q.IP != "none" {
 		c.Addresses = []string{q.IP + "/24"}

@@ -88,7 +88,7 @@ func foreignWords() []word {
 		{typed: "config use-context", means: "context use"},
 		{typed: "config get-contexts", means: "context list"},
 
-		{typed: "pull|import|load", advice: "import an image with 'vzcluster template import NAME FILE|docker://IMAGE'"},
+		{typed: "pull|load", advice: "import an image with 'vzcluster template import NAME FILE|docker://IMAGE'"},
 		{typed: "template pull|load|copy", advice: "use 'vzcluster template import NAME FILE|docker://IMAGE'"},
 		{typed: "template prune", advice: "'vzcluster template gc' deletes unused copies, and 'vzcluster template rm' a template"},
 		{typed: "build", advice: "'vzcluster template build' builds a template from distribution packages"},

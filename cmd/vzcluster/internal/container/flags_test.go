@@ -48,10 +48,10 @@ func TestTemplateAsArgument(t *testing.T) {
 		"create --name web alpine":              `{"name":"web","template":"alpine"`,
 		"create busybox:latest":                 `{"template":"busybox"`,
 		"create --name web debian:12":           `{"name":"web","template":"debian-12"`,
-		"create web --image images:debian/13":   `{"name":"web","template":"debian-13"`,
+		"create web --image images:debian/13":   `{"name":"web","template":"images-debian-13"`,
 		"create docker.io/library/ubuntu:noble": `{"template":"ubuntu-24.04"`,
 		"create ghcr.io/acme/debian:12":         `{"template":"ghcr.io/acme/debian:12"`,
-		"create images:debian/12/cloud":         `{"template":"images:debian/12/cloud"`,
+		"create images:debian/12/cloud":         `{"template":"images-debian-12-cloud"`,
 		"create alpine":                         `{"name":"alpine","template":"alpine"`,
 		"create --name web 105":                 `{"id":105,"name":"web","template":"debian-12"`,
 	} {

@@ -11,17 +11,21 @@ func isImage(word string) bool {
 	return strings.Contains(word, ":") || strings.HasPrefix(word, "docker.io/")
 }
 
-// TemplateName returns the template that stands for an official image of Docker or Incus: debian-12 for debian:12,
-// debian:bookworm and images:debian/12, and busybox for busybox:latest. It returns any other word unchanged.
+// RemotePrefix starts the name of a template that was downloaded from the image server.
+const RemotePrefix = "images-"
+
+// TemplateName returns the template that stands for an image of Docker or Incus: debian-12 for debian:12 and
+// debian:bookworm, busybox for busybox:latest, and images-debian-12 for images:debian/12. It returns any other word
+// unchanged.
 func TemplateName(word string) string {
 	if !isImage(word) {
 		return word
 	}
-	const name, tag = `([a-z0-9-]+)`, `([a-z0-9.-]+)`
-	m := regexp.MustCompile(`^images:` + name + `(?:/` + tag + `(?:/default)?)?$`).FindStringSubmatch(word)
-	if m == nil {
-		m = regexp.MustCompile(`^(?:docker://)?(?:docker\.io/)?(?:library/)?` + name + `(?::` + tag + `)?$`).FindStringSubmatch(word)
+	if alias, is := strings.CutPrefix(word, "images:"); is {
+		return RemotePrefix + regexp.MustCompile(`[^a-z0-9.]`).ReplaceAllString(strings.ToLower(strings.TrimSuffix(alias, "/default")), "-")
 	}
+	const name, tag = `([a-z0-9-]+)`, `([a-z0-9.-]+)`
+	m := regexp.MustCompile(`^(?:docker://)?(?:docker\.io/)?(?:library/)?` + name + `(?::` + tag + `)?$`).FindStringSubmatch(word)
 	switch {
 	case m == nil:
 		return word

@@ -94,10 +94,15 @@ func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 
 // ReadLimits returns the limits of a new container.
 func ReadLimits(c *cli.Context) (cluster.Limits, error) {
+	return ReadLimitsOver(c, api.DefaultLimits())
+}
+
+// ReadLimitsOver is like ReadLimits, but takes the limits that no flag sets from base.
+func ReadLimitsOver(c *cli.Context, base cluster.Limits) (cluster.Limits, error) {
 	var r api.SetRequest
 	err := readLimitChanges(c, &r)
 	if err == nil && (r.Delta != api.SizeDeltas{} || api.IsDelta(c.String("guarantee"))) {
 		err = command.Usagef(c, "a new container has no size to add to or subtract from; give sizes without + or -")
 	}
-	return r.LimitsOver(api.DefaultLimits()), err
+	return r.LimitsOver(base), err
 }

@@ -41,6 +41,11 @@ func FlagGroups(command string) []Selection {
 			selection("Placement", "constraint affinity group max-per-host max-per-zone policy priority preempt wait-for-capacity"),
 			selection("Migration and failover", "pin stay max-downtime window rpo"),
 		}
+	case "import":
+		return []Selection{
+			selection("Common flags", "name start dry-run ip network host ram cpus disk"),
+			selection("Other settings", "config hostname label feature"),
+		}
 	case "ls":
 		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}
 	case "migrate":

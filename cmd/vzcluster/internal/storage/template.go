@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/simplestreams"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
@@ -24,7 +25,18 @@ func templateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "template", Usage: "manage templates, the root file systems that containers are created from",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list templates", Action: command.WithClient(0, 0, listTemplates)},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list templates, or the images of an image server", ArgsUsage: "[FILTER]",
+				Description: "With --remote, it lists the images whose names contain FILTER. The server is\n" +
+					simplestreams.DefaultServer + " unless " + serverVariable + " names another.",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "remote", Usage: "list the images of the image server"}},
+				Action: func(c *cli.Context) error {
+					if c.Bool("remote") {
+						return command.WithEnv(0, 1, listRemote)(c)
+					}
+					return command.WithClient(0, 0, listTemplates)(c)
+				},
+			},
 			{
 				Name: "show", Usage: "show a template and the changes that prepared it for migration", ArgsUsage: "NAME",
 				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -36,11 +48,13 @@ func templateCommand() *cli.Command {
 				}),
 			},
 			{
-				Name: "import", Usage: "import a template from an archive, a directory or an OCI image", ArgsUsage: "NAME FILE|DIR|docker://IMAGE|-",
+				Name: "import", Usage: "import a template from an archive, a directory or an image", ArgsUsage: "NAME SOURCE [ROOTFS]",
 				Description: `The source can be:
   - a tar archive of a root file system (plain, gz, xz or zst), such as an OpenVZ template
   - a directory that contains a root file system
   - an OCI image: the output of 'docker save', an image layout, or docker://IMAGE
+  - an Incus or LXC image: one file, or its metadata archive followed by ROOTFS
+  - images:NAME, one of the images that 'template list --remote' shows
   - '-' to read an archive from standard input
 
 Example:
@@ -48,8 +62,9 @@ Example:
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "keyring", Usage: "require a signature by a key in `FILE` (from gpg --export)"},
 					&cli.StringFlag{Name: "signature", Usage: "read the detached signature from `FILE` (default: the archive's name plus .asc)"},
+					&cli.BoolFlag{Name: "files-only", Usage: "accept the dump of a container, and ignore its settings"},
 				},
-				Action: command.WithClient(2, 2, importTemplate),
+				Action: command.WithClient(2, 3, importTemplate),
 			},
 			{
 				Name: "build", Usage: "build a template from distribution packages and upload it", ArgsUsage: "NAME",
@@ -118,8 +133,14 @@ func buildOptions(e *command.Env) image.BuildOptions {
 }
 
 func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	path := c.Args().Get(1)
+	path := c.Args().Get(c.NArg() - 1)
 	s := templateSource{name: c.Args().First(), path: path, origin: "imported from " + path}
+	if s.options.FilesOnly = c.Bool("files-only"); c.NArg() == 3 {
+		s.options.Metadata = c.Args().Get(1)
+	}
+	if path == "-" && (s.options.FilesOnly || c.NArg() == 3) {
+		return command.Usagef(c, "a split image or a dump must be a file, not standard input")
+	}
 	if c.IsSet("keyring") || c.IsSet("signature") {
 		return uploadSigned(ctx, e, c, cl, s)
 	}
@@ -162,9 +183,10 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 
 // templateSource is where a template's archive comes from.
 type templateSource struct {
-	name   string
-	path   string // a file, a directory, or - for stdin
-	origin string // kept with the template
+	name    string
+	path    string // a file, a directory, an image reference, or - for stdin
+	origin  string // kept with the template
+	options image.OpenOptions
 }
 
 func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
@@ -179,8 +201,10 @@ func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 }
 
 func upload(ctx context.Context, e *command.Env, cl *client.Client, s templateSource) (api.Template, error) {
-	archive, err := OpenSource(ctx, e, s.path)
-	if err != nil {
+	archive, err := s.open(ctx, e)
+	if known := new(api.Error); errors.As(err, &known) {
+		return api.Template{}, err
+	} else if err != nil {
 		return api.Template{}, api.Errorf(api.CodeUsage, "", "cannot read %s: %v", s.path, err)
 	}
 	defer archive.Close()
@@ -188,18 +212,16 @@ func upload(ctx context.Context, e *command.Env, cl *client.Client, s templateSo
 	return cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.origin}}, archive)
 }
 
-// OpenSource opens a template source as an archive. "-" is standard input.
-func OpenSource(ctx context.Context, e *command.Env, from string) (io.ReadCloser, error) {
-	if from == "-" {
+// open opens the source as an archive.
+func (s templateSource) open(ctx context.Context, e *command.Env) (io.ReadCloser, error) {
+	s.options.Notef = func(format string, args ...any) { e.Progressf("warning: "+format, args...) }
+	switch {
+	case s.path == "-":
 		return io.NopCloser(e.Stdin), nil
+	case strings.HasPrefix(s.path, remotePrefix):
+		return openRemote(ctx, e, s)
+	case image.RegistrySource(s.path):
+		e.Progressf("downloading %s", s.path)
 	}
-	if image.RegistrySource(from) {
-		e.Progressf("downloading %s", from)
-	}
-	return image.OpenSource(ctx, from, image.OpenOptions{})
-}
-
-// ReadSourceFile reads one file of a root file system; see image.LookInto.
-func ReadSourceFile(source string, names ...string) ([]byte, error) {
-	return image.LookInto(source, names...)
+	return image.OpenSource(ctx, s.path, s.options)
 }

@@ -1,0 +1,132 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// Commands returns the commands of this package.
+func Commands() []*cli.Command {
+	shared := slices.DeleteFunc(flags.Create(), func(f cli.Flag) bool {
+		return !slices.Contains([]string{"hostname", "host", "feature", "label"}, f.Names()[0])
+	})
+	return []*cli.Command{{
+		Name: "import", Usage: "create a container from an Incus, LXD, Proxmox or OpenVZ archive", ArgsUsage: "FILE|- [CTID|NAME]",
+		Description: `FILE is the output of 'incus export', 'lxc export' or vzdump. The container gets its files,
+name, limits and addresses; flags override them. The command lists every setting and all
+data that it could not import.
+
+Examples:
+  vzcluster import web.tar.gz --start
+  vzcluster import vzdump-lxc-105.tar.zst --name db --ip auto`,
+		Flags: slices.Concat(flags.Limits(false), shared, []cli.Flag{
+			&cli.StringFlag{Name: "name", Usage: "container `NAME` (default: its old name)"},
+			&cli.StringFlag{Name: "ip", Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)"},
+			&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)"},
+			&cli.StringFlag{Name: "config", Usage: "read the settings from the OpenVZ or Proxmox configuration `FILE`"},
+			&cli.BoolFlag{Name: "start", Usage: "start the container"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "check the archive and show its settings, but change nothing"},
+		}),
+		Action: command.WithClient(1, 2, runImport),
+	}}
+}
+
+func runImport(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	o := Options{
+		Source: c.Args().First(), Config: c.String("config"), Network: c.String("network"), Progressf: e.Progressf,
+		Change: func(r *api.CreateRequest) error { return applyFlags(c, r) }, Unlimited: c.IsSet,
+	}
+	if err := o.Change(&api.CreateRequest{}); err != nil { // before the archive is read
+		return err
+	}
+	if o.Source == "-" {
+		f, err := os.CreateTemp("", "vzcluster-import-")
+		if err == nil {
+			defer os.Remove(f.Name())
+			defer f.Close()
+			_, err = io.Copy(f, e.Stdin)
+		}
+		if err != nil {
+			return fmt.Errorf("failed to store standard input (set TMPDIR to use another directory): %w", err)
+		}
+		o.Source = f.Name()
+	}
+	p, err := newPlan(ctx, cl, o)
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		return showPlan(e, c, p)
+	}
+	ct, err := p.run(ctx, cl)
+	if err != nil {
+		return err
+	}
+	if c.Bool("start") {
+		started, err := cl.Action(ctx, strconv.Itoa(ct.ID), "start", api.ActionRequest{})
+		if err != nil {
+			e.PrintNotes(ct)
+			e.Progressf("%s (%d) was imported, but did not start", ct.Name, ct.ID)
+			return err
+		}
+		started.Notes = ct.Notes
+		ct = started
+	}
+	return e.ShowContainer(c, ct)
+}
+
+// applyFlags overrides the imported settings.
+func applyFlags(c *cli.Context, r *api.CreateRequest) error {
+	id, name, err := flags.IDOrName(c, c.Args().Get(1))
+	if err != nil {
+		return err
+	}
+	r.ID, r.Name, r.Hostname, r.Host = id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
+	if c.IsSet("ip") {
+		if r.IP, err = flags.Value(c, "ip", api.ParseIP); err != nil {
+			return err
+		}
+	}
+	features, err := api.ParseFeatures(c.StringSlice("feature"))
+	if err != nil {
+		return command.Usagef(c, "--feature: %v", err)
+	}
+	labels, err := flags.ParseLabels(c.StringSlice("label"))
+	if err != nil {
+		return command.Usagef(c, "--label: %v", err)
+	}
+	if r.Features = r.Features.With(features); r.Labels == nil {
+		r.Labels = labels
+	}
+	maps.Copy(r.Labels, labels)
+	r.Limits, err = flags.ReadLimitsOver(c, r.Limits)
+	return err
+}
+
+func showPlan(e *command.Env, c *cli.Context, p *plan) error {
+	for _, note := range p.notes {
+		e.Progressf("%s", note)
+	}
+	r, l := p.request, p.request.Limits
+	return e.Show(c, map[string]any{"container": r, "notes": p.notes}, view.View{Names: []string{r.Name}, Fields: []string{
+		"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus", cluster.Cores(l.MilliCPU),
+		"disk", cluster.Bytes(l.Disk), "data", cluster.Bytes(p.dump.bytes), "network", cmp.Or(r.Network, cluster.DefaultNetwork),
+		"ip", cmp.Or(r.IP, "auto"), "features", strings.Join(r.Features, ", "),
+	}})
+}

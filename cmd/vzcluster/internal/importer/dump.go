@@ -1,0 +1,209 @@
+package importer
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
+)
+
+// dump is what one reading of a source has found.
+type dump struct {
+	source string
+	root   string // the directory of the source that holds the root file system
+
+	incus           *incusIndex
+	proxmox, openVZ []byte // configuration files
+
+	template string // one of the cluster's templates for imported containers
+	bytes    int64  // of disk space that the files need
+	entries  int64
+
+	links   map[string]string   // the targets of all symbolic links, by name
+	inits   map[string]bool     // the regular files that are called init
+	lost    map[string][]string // examples of what is not imported, by description
+	counts  map[string]int      // by the same description
+	omitted map[string]bool     // entries that are not uploaded, to which no hard link may lead
+}
+
+// survey reads a source to its end. It fails unless the source is the complete archive of a system container.
+func survey(ctx context.Context, source string) (*dump, error) {
+	root, err := image.RootOf(source)
+	if err != nil {
+		return nil, err
+	}
+	d := &dump{
+		source: source, root: root, links: map[string]string{}, inits: map[string]bool{},
+		lost: map[string][]string{}, counts: map[string]int{}, omitted: map[string]bool{},
+	}
+	if err := image.Walk(ctx, source, d.visit); err != nil {
+		return nil, err
+	}
+	init := path.Join(d.resolve("sbin"), "init")
+	switch target, isLink := d.links[init]; {
+	case path.Base(target) == "systemd":
+		d.template = cluster.ImportedSystemd
+	case isLink:
+		d.template = cluster.ImportedOther
+	case d.inits[init]:
+		d.template = cluster.ImportedSysV
+	case d.entries == 0:
+		return nil, errors.New("it has no root file system")
+	default:
+		return nil, errors.New("it has no /sbin/init, so it is not a system container; " +
+			"make a template of its files with 'vzcluster template import --files-only'")
+	}
+	return d, nil
+}
+
+// resolve follows the symbolic links in the name of a directory.
+func (d *dump) resolve(name string) string {
+	for range 8 {
+		target, isLink := d.links[name]
+		if !isLink {
+			break
+		}
+		name = path.Join(path.Dir(name), target)
+	}
+	return name
+}
+
+func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error) {
+	name, inside := image.Below(d.root, entry)
+	switch _, vzdump := image.Below(image.VzdumpDir, entry); {
+	case !inside:
+		return d.visitIncus(entry, in)
+	case vzdump:
+		return d.visitVzdump(name, h, in)
+	case path.Base(name) == "DiskDescriptor.xml" && strings.HasPrefix(name, "root.hdd/"):
+		return errors.New("it holds a ploop image; mount the container on a host with ploop ('vzctl mount'), and import /vz/root/CTID")
+	case !validOwner(h.Uid) || !validOwner(h.Gid):
+		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; change its owner and export the container again",
+			name, h.Uid, h.Gid, runtime.UIDs-1)
+	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock, strings.HasPrefix(name, "dev/"),
+		h.Typeflag == tar.TypeLink && d.omitted[path.Clean(h.Linkname)]:
+		if d.omitted[entry] = true; !strings.HasPrefix(name, "dev/") {
+			d.lose("device files outside /dev; give a container a device with --feature", name)
+		} else if h.Typeflag == tar.TypeReg && h.Size > 0 {
+			d.lose("files in /dev, which holds only devices", name)
+		}
+		return nil
+	case h.Typeflag == tar.TypeSymlink:
+		d.links[name] = h.Linkname
+	case path.Base(name) == "init" && h.Typeflag != tar.TypeDir:
+		d.inits[name] = true
+	}
+	d.checkAttributes(name, h)
+	size, err := in.CountData()
+	if d.entries++; h.Typeflag == tar.TypeDir {
+		size = 4096
+	}
+	d.bytes += size
+	return err
+}
+
+func validOwner(id int) bool { return id >= 0 && id < runtime.UIDs }
+
+// visitVzdump reads an entry that vzdump has added. Of two with the same name, the second is the container's own file.
+func (d *dump) visitVzdump(name string, h *tar.Header, in *tarfile.Reader) (err error) {
+	switch {
+	case h.Size == 0:
+	case name == image.ProxmoxConfig && d.proxmox == nil:
+		d.proxmox, err = in.Bytes(image.MaxConfig)
+	case name == image.OpenVZConfig && d.openVZ == nil:
+		d.openVZ, err = in.Bytes(image.MaxConfig)
+	case path.Base(name) == "pct.fw":
+		d.lose("the firewall rules, so all traffic is allowed; set them with 'vzcluster firewall'", name)
+	case strings.HasPrefix(path.Base(name), "vps."):
+		d.lose("action scripts; set them with 'vzcluster script'", name)
+	default:
+		d.lose("other files of vzdump", name)
+	}
+	return err
+}
+
+// checkAttributes records the extended attributes and ACL entries that may not arrive as they were.
+func (d *dump) checkAttributes(name string, h *tar.Header) {
+	for key := range h.PAXRecords {
+		attribute, is := strings.CutPrefix(key, "SCHILY.xattr.")
+		if is && attribute != "security.capability" && !strings.HasPrefix(attribute, "user.") && !strings.HasPrefix(attribute, "system.posix_acl_") {
+			d.lose("the extended attribute "+attribute+", which a container cannot have", name)
+		}
+	}
+	if d.proxmox != nil && numberACLs(h) {
+		d.lose("the numbers in ACLs that name accounts of the Proxmox host; the container's accounts with those names are used", name)
+	}
+}
+
+var namedACL = regexp.MustCompile(`(?m)^(user|group):([^:\n]*[^:\n0-9][^:\n]*):`)
+
+// numberACLs replaces the names of Debian's fixed accounts in the ACLs of a Proxmox dump, and reports whether other
+// names remain. GNU tar 1.34 writes the names that the IDs have on the host, which need not be those in the container.
+func numberACLs(h *tar.Header) (named bool) {
+	const both = " root:0 daemon:1 bin:2 sys:3 lp:7 mail:8 news:9 uucp:10 proxy:13 www-data:33 backup:34 list:38 irc:39 gnats:41"
+	fixed := map[string]string{
+		"user": both + " sync:4 games:5 man:6 _apt:42 nobody:65534",
+		"group": both + " adm:4 tty:5 disk:6 man:12 kmem:15 dialout:20 fax:21 voice:22 cdrom:24 floppy:25 tape:26 sudo:27 audio:29 dip:30 " +
+			"operator:37 src:40 shadow:42 utmp:43 video:44 sasl:45 plugdev:46 staff:50 games:60 users:100 nogroup:65534",
+	}
+	for _, kind := range []string{"access", "default"} {
+		key := "SCHILY.acl." + kind
+		if h.PAXRecords[key] == "" || h.PAXRecords["SCHILY.xattr.system.posix_acl_"+kind] != "" {
+			continue
+		}
+		h.PAXRecords[key] = namedACL.ReplaceAllStringFunc(h.PAXRecords[key], func(entry string) string {
+			tag, name, _ := strings.Cut(entry, ":")
+			_, rest, found := strings.Cut(fixed[tag], " "+name)
+			if !found {
+				named = true
+				return entry
+			}
+			id, _, _ := strings.Cut(rest, " ")
+			return tag + ":" + id + ":"
+		})
+	}
+	return named
+}
+
+// lose records that a file is an example of something that is not imported.
+func (d *dump) lose(what, name string) {
+	if d.counts[what]++; d.counts[what] <= 3 {
+		d.lost[what] = append(d.lost[what], "/"+name)
+	}
+}
+
+// losses describes the data that is not imported.
+func (d *dump) losses() (notes []string) {
+	for _, what := range slices.Sorted(maps.Keys(d.lost)) {
+		examples := strings.Join(d.lost[what], ", ")
+		if more := d.counts[what] - len(d.lost[what]); more > 0 {
+			examples += fmt.Sprintf(" and %d more", more)
+		}
+		notes = append(notes, notMapped+examples+": "+what)
+	}
+	return notes
+}
+
+// files returns the root file system as an archive.
+func (d *dump) files(ctx context.Context) io.ReadCloser {
+	return image.Subtree(ctx, d.source, d.root, func(name string, h *tar.Header, in *tarfile.Reader) error {
+		if d.omitted[name] {
+			return image.ErrSkip
+		}
+		if d.proxmox != nil {
+			numberACLs(h)
+		}
+		return image.SkipVzdump(name, h, in)
+	})
+}

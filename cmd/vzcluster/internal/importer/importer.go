@@ -1,0 +1,176 @@
+// Package importer implements 'vzcluster import', which creates a container from an export of Incus or LXD, or from a
+// vzdump archive of Proxmox or OpenVZ. It reads the archive twice: first to check it and find the settings, and then to
+// upload the files.
+//
+// The one rule for callers: show the notes of the result, which list all settings and data that were not imported.
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+)
+
+// Options describes an import.
+type Options struct {
+	Source  string // an archive, or a directory with a root file system
+	Config  string // an OpenVZ or Proxmox configuration file that replaces the one in Source
+	Network string // of eth0; empty: the one that fits the old settings
+	// Change overrides the imported settings. A limit that is zero afterwards gets its default, unless Unlimited names it.
+	Change    func(*api.CreateRequest) error
+	Unlimited func(flag string) bool // nil: none
+	// ExactAddresses makes the import fail if an old address is not available. Otherwise the container gets a new one.
+	ExactAddresses bool
+	Progressf      func(format string, args ...any) // nil: silent
+}
+
+// plan is an import that has been checked and has changed nothing yet.
+type plan struct {
+	Options
+	*settings
+	dump *dump
+}
+
+// Import creates a stopped container. If it fails, it leaves no container behind.
+func Import(ctx context.Context, cl *client.Client, o Options) (api.Container, error) {
+	p, err := newPlan(ctx, cl, o)
+	if err != nil {
+		return api.Container{}, err
+	}
+	return p.run(ctx, cl)
+}
+
+func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
+	if o.Progressf == nil {
+		o.Progressf = func(string, ...any) {}
+	}
+	networks, err := cl.Networks(ctx) // first, because reading the source may take long
+	if err != nil {
+		return nil, err
+	}
+	o.Progressf("checking %s", o.Source)
+	p := &plan{Options: o}
+	if p.dump, err = survey(ctx, o.Source); err == nil {
+		p.settings, err = p.readSettings()
+	}
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), error(api.Errorf(api.CodeUsage, "", "cannot import %s: %v", o.Source, err)))
+	}
+	p.notes = append(p.notes, p.dump.losses()...)
+	p.request.Template = p.dump.template
+	addressNotes := p.connect(usableNetworks(networks, cl.SelectedProject()), o.Network, o.ExactAddresses)
+	old := p.request
+	if err := o.Change(&p.request); err != nil {
+		return nil, err
+	}
+	if p.request.IP == old.IP {
+		p.notes = append(p.notes, addressNotes...)
+	} else {
+		p.ExactAddresses = true // the user has chosen them
+	}
+	if p.request.ID != 0 {
+		p.oldID = 0
+	}
+	p.request.ID = cmp.Or(p.request.ID, p.oldID)
+	p.completeLimits(p.dump, p.request.Limits.Disk == old.Limits.Disk, func(flag string) bool { return o.Unlimited != nil && o.Unlimited(flag) })
+	return p, nil
+}
+
+func (p *plan) readSettings() (*settings, error) {
+	d := p.dump
+	if p.Config != "" {
+		text, err := os.ReadFile(p.Config)
+		if err != nil {
+			return nil, err
+		}
+		if isProxmox(string(text)) {
+			return readProxmox(string(text)), nil
+		}
+		return readOpenVZ(string(text), "", true)
+	}
+	switch {
+	case d.incus != nil:
+		return readIncus(d.incus), nil
+	case d.proxmox != nil:
+		return readProxmox(string(d.proxmox)), nil
+	case d.openVZ != nil:
+		return readOpenVZ(string(d.openVZ), p.Source, false)
+	}
+	s := newSettings()
+	s.nics = []nic{{}}
+	s.notef("no configuration was found, so the defaults apply; name one with --config FILE")
+	return s, nil
+}
+
+func (p *plan) run(ctx context.Context, cl *client.Client) (api.Container, error) {
+	ct, err := p.create(ctx, cl)
+	if err != nil {
+		return ct, err
+	}
+	p.Progressf("%s (%d): uploading the files to %s", ct.Name, ct.ID, ct.Host)
+	id := strconv.Itoa(ct.ID)
+	files := compress(p.dump.files(ctx))
+	defer files.Close()
+	reply, err := cl.PutRoot(ctx, id, files)
+	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+		defer cancel()
+		if _, left := cl.Action(ctx, id, "destroy", api.ActionRequest{Force: true, Now: true}); left != nil && api.CodeOf(left) != api.CodeNotFound {
+			err = errors.Join(err, fmt.Errorf("the incomplete container remains; remove it with 'vzcluster destroy --now %s': %w", id, left))
+		}
+		return api.Container{}, err
+	}
+	for _, change := range reply.Prepared {
+		p.Progressf("prepared: %s", change)
+	}
+	ct.Notes = append(ct.Notes, p.notes...)
+	return ct, nil
+}
+
+// create creates the container. It gives up the old CTID and each old address that the cluster refuses.
+func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, error) {
+	for {
+		ct, err := cl.BeginImport(ctx, p.request)
+		refusal := new(api.Error)
+		switch {
+		case !errors.As(err, &refusal):
+			return ct, err
+		case p.oldID != 0 && strings.Contains(refusal.Message, "CTID"):
+			p.unmapped("CTID "+strconv.Itoa(p.oldID), "it is taken, or not yours to choose")
+			p.request.ID, p.oldID = 0, 0
+		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
+			refusal.Hint = "import it under another name with --name"
+			return ct, refusal
+		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
+			return ct, err
+		}
+	}
+}
+
+// compress returns an archive compressed with zstd. Closing the result closes the archive.
+func compress(archive io.ReadCloser) io.ReadCloser {
+	r, w := io.Pipe()
+	go func() {
+		defer archive.Close()
+		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest))
+		if err == nil {
+			if _, err = io.Copy(z, archive); err != nil {
+				w.CloseWithError(err) // before Close ends the stream in a regular way
+			}
+			err = z.Close()
+		}
+		w.CloseWithError(err)
+	}()
+	return r
+}

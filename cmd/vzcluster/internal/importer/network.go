@@ -1,0 +1,175 @@
+package importer
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// nic is a network interface of the old container.
+type nic struct {
+	name      string
+	addresses []string // static; with or without a prefix length
+	gateways  []string
+	dynamic   bool   // it had no static IPv4 address, but may have got one in another way
+	link      string // the name of its bridge or network
+	vlan      int
+	mac       string
+}
+
+// usableNetworks returns the networks that a container of a project can name without their project.
+func usableNetworks(all []api.Network, project string) []api.Network {
+	return slices.DeleteFunc(all, func(n api.Network) bool { return cluster.StoredProject(n.Project) != "" && n.Project != project })
+}
+
+func bare(address string) string {
+	address, _, _ = strings.Cut(address, "/")
+	return address
+}
+
+// poolOf returns the pool of a network whose prefix contains an address, or nil.
+func poolOf(n api.Network, address string) *cluster.AddressPool {
+	a, _ := netip.ParseAddr(bare(address)) // no prefix contains an invalid address
+	for _, pool := range n.Pools {
+		if prefix, err := netip.ParsePrefix(pool.Prefix); err == nil && prefix.Contains(a) {
+			return &pool
+		}
+	}
+	return nil
+}
+
+// network returns the network that has an address of the interface, or else its VLAN, or else the name of its bridge.
+func (n nic) network(all []api.Network) (api.Network, bool) {
+	for _, fits := range []func(api.Network) bool{
+		func(w api.Network) bool {
+			return slices.ContainsFunc(n.addresses, func(a string) bool { return poolOf(w, a) != nil })
+		},
+		func(w api.Network) bool { return n.vlan != 0 && w.VLAN == n.vlan },
+		func(w api.Network) bool {
+			return n.vlan == 0 && n.link != "" && (w.Name == n.link || w.Bridge == n.link)
+		},
+	} {
+		if i := slices.IndexFunc(all, fits); i >= 0 {
+			return all[i], true
+		}
+	}
+	return api.Network{}, false
+}
+
+// connect chooses the networks and addresses of the request. The first interface becomes eth0, on the network chosen if
+// that is not empty. It returns the notes about the addresses of eth0. With exact, it keeps all of those.
+func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes []string) {
+	r := &s.request
+	if r.Network = chosen; len(s.nics) == 0 {
+		r.IP = "none"
+		return []string{"it had no network interface, so it gets no address; add one with 'vzcluster set --ip auto'"}
+	}
+	for i, n := range s.nics {
+		w, found := n.network(all)
+		if i > 0 && (!found || n.name == "eth0") {
+			s.unmapped(strings.TrimSpace("the interface "+n.name+" "+strings.Join(n.addresses, " ")),
+				"no network of the cluster matches it; add it with 'vzcluster set --nic-add'")
+			continue
+		}
+		if n.mac != "" {
+			s.unmapped("the MAC address "+n.mac+" of "+n.name, "MAC addresses follow from the CTID; update DHCP reservations and filters that use it")
+		}
+		if i > 0 {
+			addresses, about := n.request(w, false)
+			r.NICs, s.notes = append(r.NICs, cluster.NIC{Name: n.name, Network: w.Name, Addresses: addresses}), append(s.notes, about...)
+			continue
+		}
+		if !found || chosen != "" {
+			w = api.Network{Name: cmp.Or(chosen, cluster.DefaultNetwork)}
+			if at := slices.IndexFunc(all, func(o api.Network) bool { return o.Name == w.Name || o.Project+"/"+o.Name == w.Name }); at >= 0 {
+				w = all[at]
+			}
+		} else if w.Name != cluster.DefaultNetwork {
+			r.Network = w.Name
+		}
+		if n.vlan != 0 && w.VLAN != n.vlan && chosen == "" {
+			s.unmapped(fmt.Sprintf("VLAN %d of %s", n.vlan, n.name), "no network has it, so eth0 is on the network "+w.Name)
+		}
+		if n.name != "eth0" && n.name != "" {
+			s.unmapped("the interface name "+n.name, "the first interface is eth0")
+		}
+		var addresses []string
+		addresses, notes = n.request(w, exact)
+		r.IP = strings.Join(addresses, ",")
+	}
+	return notes
+}
+
+// request returns the addresses to request for an interface on a network. None means one from each pool.
+func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
+	needsIPv4 := n.dynamic
+	for _, old := range n.addresses {
+		pool := poolOf(w, old)
+		if pool == nil && !exact {
+			needsIPv4 = needsIPv4 || !strings.Contains(old, ":")
+			notes = append(notes, fmt.Sprintf("%sthe address %s: no pool of the network %s has it; "+
+				"create a network for it, and change the address with 'vzcluster set --ip'", notMapped, old, w.Name))
+			continue
+		}
+		addresses = append(addresses, bare(old))
+		if _, bits, has := strings.Cut(old, "/"); has && pool != nil && !strings.HasSuffix(pool.Prefix, "/"+bits) {
+			notes = append(notes, fmt.Sprintf("%sthe prefix length of %s: the pool is %s", notMapped, old, pool.Prefix))
+		}
+	}
+	for _, gateway := range n.gateways {
+		if !slices.ContainsFunc(w.Pools, func(p cluster.AddressPool) bool { return p.Gateway == gateway }) {
+			notes = append(notes, fmt.Sprintf("%sthe gateway %s: the network %s decides the gateway", notMapped, gateway, w.Name))
+		}
+	}
+	if n.dynamic {
+		notes = append(notes, "the archive has no static IPv4 address for "+cmp.Or(n.name, "eth0")+", so it gets a new one; choose it with --ip")
+	}
+	isIPv4 := func(a string) bool { return !strings.Contains(a, ":") }
+	hasPool := slices.ContainsFunc(w.Pools, func(p cluster.AddressPool) bool { return isIPv4(p.Prefix) })
+	if needsIPv4 && hasPool && len(addresses) > 0 && !slices.ContainsFunc(addresses, isIPv4) {
+		addresses = append([]string{"auto4"}, addresses...)
+	}
+	return addresses, notes
+}
+
+// replaceRefusedAddress requests a new address in place of the one that a refusal of the cluster names. It reports
+// whether there was one.
+func (s *settings) replaceRefusedAddress(refusal string) (found bool) {
+	replace := func(addresses []string) []string {
+		i := slices.IndexFunc(addresses, func(a string) bool {
+			return strings.ContainsAny(a, ".:") && strings.Contains(" "+refusal, " "+a+" is ")
+		})
+		if i < 0 || found {
+			return addresses
+		}
+		why, _, _ := strings.Cut(refusal, ";")
+		s.unmapped("the address "+addresses[i], why+", so the container gets a new one")
+		if found = true; strings.Contains(addresses[i], ":") {
+			addresses[i] = "auto6"
+		} else {
+			addresses[i] = "auto4"
+		}
+		return addresses
+	}
+	s.request.IP = strings.Join(replace(strings.Split(s.request.IP, ",")), ",")
+	for _, n := range s.request.NICs {
+		replace(n.Addresses)
+	}
+	return found
+}
+
+// addAddress records a static address of the interface.
+func (n *nic) addAddress(text string) error {
+	a, err := netip.ParseAddr(bare(text))
+	if err != nil {
+		return fmt.Errorf("%q is not an IP address", text)
+	}
+	n.addresses = append(n.addresses, a.String()+strings.TrimPrefix(text, bare(text)))
+	n.dynamic = n.dynamic && !a.Is4()
+	return nil
+}

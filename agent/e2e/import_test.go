@@ -84,7 +84,6 @@ func TestRunRemoteImage(t *testing.T) {
 		"root": {Data: root},
 	}))
 	defer server.Close()
-	t.Cleanup(func() { k.try("template", "rm", "images-tiny-1") })
 	k.destroyAfter("remote-image")
 	cmd := k.command(t.Context(), "host1", "run", "remote-image", "--template", "images:tiny/1", "--ram", "64M", "--cpus", "0.1", "--disk", "64M")
 	cmd.Env = append(cmd.Environ(), "VZCLUSTER_IMAGE_SERVER="+server.URL)

@@ -179,3 +179,14 @@ func TestLayerDigest(t *testing.T) {
 		t.Errorf("a layer with another digest: %v", err)
 	}
 }
+
+// Names that start with a dot keep it, also at the top of the tree.
+func TestTarDirKeepsLeadingDots(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, ".hidden"), nil, 0o600))
+	var archive bytes.Buffer
+	must(t, TarDir(t.Context(), dir, &archive))
+	if !bytes.Contains(archive.Bytes(), []byte("./.hidden\x00")) {
+		t.Error("the archive has no ./.hidden")
+	}
+}

@@ -34,8 +34,11 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 		if err == nil {
 			err = read.record(p)
 		}
+		if name == "." {
+			name = ""
+		}
 		if err == nil {
-			err = tarEntry(out, p, "./"+strings.TrimPrefix(name, "."), first)
+			err = tarEntry(out, p, "./"+name, first)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return errChanged(p)

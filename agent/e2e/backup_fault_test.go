@@ -217,7 +217,7 @@ func (k *kit) addSFTPTarget(host string) {
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", dir+"/key").CombinedOutput(); err != nil {
 		k.t.Fatalf("ssh-keygen: %v: %s", err, out)
 	}
-	vault := k.runDebian("vault", "--host", host, "--ssh-key", dir+"/key.pub")
+	vault := k.runDebian("vault", "--host", host, "--ssh-key", "root:"+dir+"/key.pub")
 	known := address(vault) + " " + k.inside("vault", "cat /etc/ssh/ssh_host_ed25519_key.pub") + "\n"
 	if err := os.WriteFile(dir+"/known", []byte(known), 0o600); err != nil {
 		k.t.Fatal(err)

@@ -76,7 +76,7 @@ func (c *Catalog) open(ctx context.Context, t *cluster.BackupTarget, generated b
 	}
 	t.Repository, created, err = c.Repositories.Open(ctx, t)
 	if err != nil && generated && strings.Contains(err.Error(), "password") {
-		return false, api.Errorf(api.CodeConflict, "give the password that was shown when it was created, or choose another URL",
+		return false, api.Errorf(api.CodeConflict, "give the password that was shown when it was created (--password-file), or choose another URL",
 			"%s already holds a repository", t.URL)
 	}
 	return created, err

@@ -44,7 +44,10 @@ func FlagGroups(command string) []Selection {
 	case "import":
 		return []Selection{
 			selection("Common flags", "name start dry-run ip network host ram cpus disk"),
-			selection("Other settings", "config hostname label feature"),
+			selection("Other settings", "config acl-id hostname label feature"),
+			selection("Memory and CPU", "swap ram-soft cpuunits cpu-count cpu-mask numa pids"),
+			selection("Disk and network", "inodes io-weight read-rate write-rate read-iops write-iops net-in net-out"),
+			selection("Usage warnings", "disk-soft inodes-soft open-files-soft sockets-soft"),
 		}
 	case "ls":
 		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,7 @@ Examples:
 			&cli.StringFlag{Name: "ip", Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)"},
 			&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)"},
 			&cli.StringFlag{Name: "config", Usage: "read the settings from the OpenVZ or Proxmox configuration `FILE`"},
+			&cli.StringSliceFlag{Name: "acl-id", Usage: "give the ID of an account of the old host in ACLs, as `user:NAME=ID` or group:NAME=ID (repeatable)"},
 			&cli.BoolFlag{Name: "start", Usage: "start the container"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "check the archive and show its settings, but change nothing"},
 		}),
@@ -54,6 +56,14 @@ func runImport(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	}
 	if err := o.Change(&api.CreateRequest{}); err != nil { // before the archive is read
 		return err
+	}
+	o.ACLIDs = map[string]string{}
+	for _, pair := range c.StringSlice("acl-id") {
+		m := regexp.MustCompile(`^((?:user|group):[^=]+)=(\d{1,5})$`).FindStringSubmatch(pair)
+		if m == nil {
+			return command.Usagef(c, "invalid --acl-id %q; use for example user:ann=1000", pair)
+		}
+		o.ACLIDs[m[1]] = m[2]
 	}
 	if o.Source == "-" {
 		f, err := os.CreateTemp("", "vzcluster-import-")

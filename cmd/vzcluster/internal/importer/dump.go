@@ -8,7 +8,6 @@ import (
 	"io"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -29,6 +28,7 @@ type dump struct {
 	template string // one of the cluster's templates for imported containers
 	bytes    int64  // of disk space that the files need
 	entries  int64
+	acls     aclNames
 
 	links   map[string]string   // the targets of all symbolic links, by name
 	inits   map[string]bool     // the regular files that are called init
@@ -38,7 +38,7 @@ type dump struct {
 }
 
 // survey reads a source to its end. It fails unless the source is the complete archive of a system container.
-func survey(ctx context.Context, source string) (*dump, error) {
+func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump, error) {
 	root, err := image.RootOf(source)
 	if err != nil {
 		return nil, err
@@ -46,6 +46,7 @@ func survey(ctx context.Context, source string) (*dump, error) {
 	d := &dump{
 		source: source, root: root, links: map[string]string{}, inits: map[string]bool{},
 		lost: map[string][]string{}, counts: map[string]int{}, omitted: map[string]bool{},
+		acls: aclNames{given: aclIDs, named: map[string]string{}, accounts: map[string]string{}},
 	}
 	if err := image.Walk(ctx, source, d.visit); err != nil {
 		return nil, err
@@ -64,7 +65,7 @@ func survey(ctx context.Context, source string) (*dump, error) {
 		return nil, errors.New("it has no /sbin/init, so it is not a system container; " +
 			"make a template of its files with 'vzcluster template import --files-only'")
 	}
-	return d, nil
+	return d, d.acls.check()
 }
 
 // resolve follows the symbolic links in the name of a directory.
@@ -99,6 +100,12 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 			d.lose("files in /dev, which holds only devices", name)
 		}
 		return nil
+	case h.Typeflag == tar.TypeReg && accountFiles()[name] != "":
+		text, err := in.Bytes(image.MaxConfig)
+		if err != nil {
+			return err
+		}
+		d.acls.accounts[accountFiles()[name]] = string(text)
 	case h.Typeflag == tar.TypeSymlink:
 		d.links[name] = h.Linkname
 	case path.Base(name) == "init" && h.Typeflag != tar.TypeDir:
@@ -141,39 +148,9 @@ func (d *dump) checkAttributes(name string, h *tar.Header) {
 			d.lose("the extended attribute "+attribute+", which a container cannot have", name)
 		}
 	}
-	if d.proxmox != nil && numberACLs(h) {
-		d.lose("the numbers in ACLs that name accounts of the Proxmox host; the container's accounts with those names are used", name)
+	if named := d.acls.number(h, d.proxmox != nil); named {
+		d.lose("the IDs of the accounts that their ACLs name; the container's accounts with those names are used unless --acl-id is given", name)
 	}
-}
-
-var namedACL = regexp.MustCompile(`(?m)^(user|group):([^:\n]*[^:\n0-9][^:\n]*):`)
-
-// numberACLs replaces the names of Debian's fixed accounts in the ACLs of a Proxmox dump, and reports whether other
-// names remain. GNU tar 1.34 writes the names that the IDs have on the host, which need not be those in the container.
-func numberACLs(h *tar.Header) (named bool) {
-	const both = " root:0 daemon:1 bin:2 sys:3 lp:7 mail:8 news:9 uucp:10 proxy:13 www-data:33 backup:34 list:38 irc:39 gnats:41"
-	fixed := map[string]string{
-		"user": both + " sync:4 games:5 man:6 _apt:42 nobody:65534",
-		"group": both + " adm:4 tty:5 disk:6 man:12 kmem:15 dialout:20 fax:21 voice:22 cdrom:24 floppy:25 tape:26 sudo:27 audio:29 dip:30 " +
-			"operator:37 src:40 shadow:42 utmp:43 video:44 sasl:45 plugdev:46 staff:50 games:60 users:100 nogroup:65534",
-	}
-	for _, kind := range []string{"access", "default"} {
-		key := "SCHILY.acl." + kind
-		if h.PAXRecords[key] == "" || h.PAXRecords["SCHILY.xattr.system.posix_acl_"+kind] != "" {
-			continue
-		}
-		h.PAXRecords[key] = namedACL.ReplaceAllStringFunc(h.PAXRecords[key], func(entry string) string {
-			tag, name, _ := strings.Cut(entry, ":")
-			_, rest, found := strings.Cut(fixed[tag], " "+name)
-			if !found {
-				named = true
-				return entry
-			}
-			id, _, _ := strings.Cut(rest, " ")
-			return tag + ":" + id + ":"
-		})
-	}
-	return named
 }
 
 // lose records that a file is an example of something that is not imported.
@@ -201,9 +178,7 @@ func (d *dump) files(ctx context.Context) io.ReadCloser {
 		if d.omitted[name] {
 			return image.ErrSkip
 		}
-		if d.proxmox != nil {
-			numberACLs(h)
-		}
+		d.acls.number(h, d.proxmox != nil)
 		return image.SkipVzdump(name, h, in)
 	})
 }

@@ -24,9 +24,10 @@ import (
 
 // Options describes an import.
 type Options struct {
-	Source  string // an archive, or a directory with a root file system
-	Config  string // an OpenVZ or Proxmox configuration file that replaces the one in Source
-	Network string // of eth0; empty: the one that fits the old settings
+	Source  string            // an archive, or a directory with a root file system
+	Config  string            // an OpenVZ or Proxmox configuration file that replaces the one in Source
+	Network string            // of eth0; empty: the one that fits the old settings
+	ACLIDs  map[string]string // the IDs of the accounts that ACLs name, by user:NAME or group:NAME
 	// Change overrides the imported settings. A limit that is zero afterwards gets its default, unless Unlimited names it.
 	Change    func(*api.CreateRequest) error
 	Unlimited func(flag string) bool // nil: none
@@ -61,7 +62,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	}
 	o.Progressf("checking %s", o.Source)
 	p := &plan{Options: o}
-	if p.dump, err = survey(ctx, o.Source); err == nil {
+	if p.dump, err = survey(ctx, o.Source, o.ACLIDs); err == nil {
 		p.settings, err = p.readSettings()
 	}
 	if err != nil {
@@ -150,7 +151,7 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 			p.unmapped("CTID "+strconv.Itoa(p.oldID), "it is taken, or not yours to choose")
 			p.request.ID, p.oldID = 0, 0
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
-			refusal.Hint = "import it under another name with --name"
+			refusal.Message += " with --name"
 			return ct, refusal
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err

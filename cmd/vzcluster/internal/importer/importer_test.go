@@ -343,8 +343,28 @@ func TestIncusValues(t *testing.T) {
 
 func TestACLNamesOfTheProxmoxHost(t *testing.T) {
 	const key = "SCHILY.acl.access"
-	h := &tar.Header{PAXRecords: map[string]string{key: "user::rwx\nuser:www-data:r--\nuser:ann:r--\nuser:1000:r--\ngroup:users:rw-\n"}}
-	if named := numberACLs(h); !named || h.PAXRecords[key] != "user::rwx\nuser:33:r--\nuser:ann:r--\nuser:1000:r--\ngroup:100:rw-\n" {
-		t.Errorf("%v, %q", named, h.PAXRecords[key])
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	for _, f := range [][2]string{{"etc/vzdump/pct.conf", "memory: 64"}, {"etc/passwd", "bob:x:1001:1001"}, {"sbin/init", ""}} {
+		h := &tar.Header{Name: f[0], Size: int64(len(f[1]))}
+		if f[0] == "sbin/init" {
+			h.PAXRecords = map[string]string{key: "user::rwx\nuser:www-data:r--\nuser:ann:r--\nuser:bob:r--\nuser:7:r--\ngroup:users:rw-\n"}
+		}
+		_ = w.WriteHeader(h)
+		_, _ = io.WriteString(w, f[1])
+	}
+	_ = w.Close()
+	a, file := newAgent(t), write(t, b.String())
+	if r := a.Run("import", file); r.Code != 2 || !strings.HasSuffix(r.Stderr, "add --acl-id user:ann=ID\n") {
+		t.Errorf("%+v", r)
+	}
+	r := a.Run("import", file, "--acl-id", "user:ann=1000")
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if r.Code != 0 || !strings.Contains(r.Stderr, notMapped+"/sbin/init") {
+		t.Fatalf("%+v", r)
+	}
+	if got := a.files["sbin/init"].PAXRecords[key]; got != "user::rwx\nuser:33:r--\nuser:1000:r--\nuser:bob:r--\nuser:7:r--\ngroup:100:rw-\n" {
+		t.Errorf("the ACL is %q", got)
 	}
 }

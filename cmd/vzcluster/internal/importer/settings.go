@@ -142,10 +142,10 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	const gib, perInode = 1 << 30, 8 << 10
 	l, usual := &s.request.Limits, api.DefaultLimits()
 	need := max(d.bytes+d.bytes/8+(64<<20), d.entries*perInode*9/8)
-	roomy := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
+	ample := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
 	if mayGrow && l.Disk > 0 && l.Disk < need && !chosen("disk") {
-		s.unmapped("the disk size "+cluster.Bytes(l.Disk), "it is too small for the files, so the size is "+cluster.Bytes(roomy))
-		l.Disk = roomy
+		s.unmapped("the disk size "+cluster.Bytes(l.Disk), "it is too small for the files, so the size is "+cluster.Bytes(ample))
+		l.Disk = ample
 	}
 	var given []string
 	for _, limit := range []struct {
@@ -156,7 +156,7 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	}{
 		{"ram", &l.RAM, max(usual.RAM, l.SoftRAM), cluster.Bytes},
 		{"cpus", &l.MilliCPU, max(usual.MilliCPU, l.CPUCount*1000), cluster.Cores},
-		{"disk", &l.Disk, roomy, cluster.Bytes},
+		{"disk", &l.Disk, ample, cluster.Bytes},
 		{"pids", &l.PIDs, usual.PIDs, func(n int64) string { return strconv.FormatInt(n, 10) }},
 	} {
 		if *limit.value == 0 && !chosen(limit.flag) {

@@ -192,5 +192,8 @@ func TestApplicationExits(t *testing.T) {
 	k.vz("set", "job", "--user", "")
 	k.vz("start", "job")
 	k.waitForLog("job", "PID 1\n")
-	k.migrate("job", "--mode", "live")
+	k.vz("migrate", "job", "--mode", "live") // k.migrate expects no earlier restarts
+	if got := k.inside("job", "read -r name </proc/1/comm; echo $name") + " " + k.vz("logs", "job", "--tail", "2"); got != "init again\nPID 1\n" {
+		t.Errorf("after a migration, PID 1 and the log are %q", got)
+	}
 }

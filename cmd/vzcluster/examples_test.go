@@ -66,6 +66,7 @@ func disarm(list []*cli.Command) {
 
 func checkSynopsis(c *cli.Context) error {
 	synopsis, _, _ := strings.Cut(c.Command.ArgsUsage, " | ")
+	synopsis = strings.TrimSuffix(synopsis, " [-- COMMAND...]") // these words become flags
 	least, most := 0, len(strings.Fields(synopsis))
 	for word := range strings.FieldsSeq(synopsis) {
 		if !strings.HasPrefix(word, "[") && !(strings.HasPrefix(word, "CT") && command.HasSelector(c)) {

@@ -55,7 +55,7 @@ func TestUsageErrors(t *testing.T) {
 		"create --template a --ip 10.0":      `--ip: invalid address "10.0"`,
 		"create --template a --label x":      `--label: invalid label "x"`,
 		"create --template a web --name db":  `conflicting names "web" and "db"`,
-		"create --template a -- -5":          "invalid CTID -5",
+		"create --template a -5":             "invalid CTID -5",
 		"create --template a 0":              "invalid CTID 0",
 		"create web":                         "missing flag --template; choose one of: a, b",
 		"set web":                            "nothing to change",

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Options describes an import.
@@ -40,7 +42,8 @@ type Options struct {
 type plan struct {
 	Options
 	*settings
-	dump *dump
+	dump        *dump
+	oldFeatures cluster.Features
 }
 
 // Import creates a stopped container. If it fails, it leaves no container behind.
@@ -72,6 +75,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	p.request.Template = p.dump.template
 	addressNotes := p.connect(usableNetworks(networks, cl.SelectedProject()), o.Network, o.ExactAddresses)
 	old := p.request
+	p.oldFeatures = old.Features
 	if err := o.Change(&p.request); err != nil {
 		return nil, err
 	}
@@ -136,10 +140,13 @@ func (p *plan) run(ctx context.Context, cl *client.Client) (api.Container, error
 		p.Progressf("prepared: %s", change)
 	}
 	ct.Notes = append(ct.Notes, p.notes...)
+	if slices.Contains(p.request.Features, cluster.FeatureNesting) { // Proxmox turns it on by default
+		ct.Notes = append(ct.Notes, "nesting is on, as before: "+cluster.FeatureWarning(cluster.FeatureNesting))
+	}
 	return ct, nil
 }
 
-// create creates the container. It gives up the old CTID and each old address that the cluster refuses.
+// create creates the container. It gives up the old CTID, features and addresses that the cluster refuses.
 func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, error) {
 	for {
 		ct, err := cl.BeginImport(ctx, p.request)
@@ -153,10 +160,23 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
 			refusal.Message += " with --name"
 			return ct, refusal
+		case refusal.Code == api.CodeDenied && p.dropRefusedFeature(refusal.Message):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err
 		}
 	}
+}
+
+// dropRefusedFeature turns off the old feature that a refusal names, and reports whether there was one.
+func (p *plan) dropRefusedFeature(refusal string) bool {
+	for _, feature := range p.request.Features {
+		if slices.Contains(p.oldFeatures, feature) && strings.Contains(refusal, "feature "+feature) {
+			p.setFeature(feature, false)
+			p.unmapped("the feature "+feature, refusal)
+			return true
+		}
+	}
+	return false
 }
 
 // compress returns an archive compressed with zstd. Closing the result closes the archive.

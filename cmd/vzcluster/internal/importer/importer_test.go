@@ -26,7 +26,8 @@ import (
 
 const foreign = "../../../../runtime/image/testdata/foreign/"
 
-// agent records what an import sends. The CTID 101 and the address 10.77.0.9 are taken.
+// agent records what an import sends.
+// The CTID 101 and the address 10.77.0.9 are taken, and the feature fuse is denied.
 type agent struct {
 	*clitest.Agent
 	mu      sync.Mutex
@@ -66,6 +67,8 @@ func (a *agent) create(r *http.Request) any {
 	switch err := json.NewDecoder(r.Body).Decode(&req); {
 	case err != nil:
 		return api.Errorf(api.CodeUsage, "", "%v", err)
+	case len(req.Features) > 0 && req.Features[0] == "fuse":
+		return api.Errorf(api.CodeDenied, "", "user ann may not enable the feature fuse")
 	case req.ID == 101:
 		return api.Errorf(api.CodeConflict, "", "the CTID is taken by container 101")
 	case strings.Contains(req.IP, "10.77.0.9"):
@@ -166,7 +169,7 @@ cpulimit: 1.5
 cpuunits: 200
 dev0: /dev/ttyUSB0
 env: PASSWORD=secret
-features: keyctl=1,nesting=1
+features: fuse=1,keyctl=1,nesting=1
 hostname: db.example.com
 memory: 2048
 mp0: local-lvm:vm-105-disk-1,mp=/var/lib/db,backup=1,size=4G
@@ -202,7 +205,7 @@ func TestProxmoxDumps(t *testing.T) {
 					RAM: 2 << 30, Swap: 512 << 20, MilliCPU: 1500, CPUCount: 4, CPUUnits: 2048, Disk: 12 << 30, PIDs: 4096, NetIn: 8 << 20, NetOut: 8 << 20,
 				},
 			}, []string{
-				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the mount point /var/lib/db", "mp1=", "mp2=", "net1 mtu=9000",
+				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the feature fuse", "the mount point /var/lib/db", "mp1=", "mp2=", "net1 mtu=9000",
 				"lxc.apparmor.profile", "[before]", "/etc/vzdump/pct.fw: the firewall", "/etc/vzdump/pct.conf: other",
 				"the MAC address BC:24:11:00:00:01", "the interface eth2 198.51.100.4/24",
 			}, vzdump(t, "vzdump-lxc-105."+name, filter, map[string]string{"pct.conf": pctConf, "pct.fw": "[RULES]\n"}))

@@ -164,7 +164,7 @@ func rules() []rule {
 		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent", nil},
 		{cliDir + "/backup", append(commands, "runtime/atomicfile"), "an export replaces a local file", nil},
 		{cliDir + "/simplestreams", nil, "it only reads an image server", nil},
-		{cliDir + "/importer", append(commands, "runtime", "runtime/image", "runtime/tarfile", "cmd/vzcluster/vzctl"), "dumps are read locally", nil},
+		{cliDir + "/importer", append(commands, "runtime/image", "runtime/tarfile", "cmd/vzcluster/vzctl"), "dumps are read locally", nil},
 		{cliDir + "/storage", append(commands, "runtime/image"), "templates are built and verified locally", nil},
 		{cliDir + "/...", append(commands, "runtime/tarfile"), "client commands use only the API", nil},
 		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands", nil},

@@ -12,10 +12,12 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
+
+// maxID is the highest user or group ID in a container.
+const maxID = 65535
 
 // dump is what one reading of a source has found.
 type dump struct {
@@ -91,7 +93,7 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 		return errors.New("it holds a ploop image; mount the container on a host with ploop ('vzctl mount'), and import /vz/root/CTID")
 	case !validOwner(h.Uid) || !validOwner(h.Gid):
 		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; change its owner and export the container again",
-			name, h.Uid, h.Gid, runtime.UIDs-1)
+			name, h.Uid, h.Gid, maxID)
 	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock, strings.HasPrefix(name, "dev/"),
 		h.Typeflag == tar.TypeLink && d.omitted[path.Clean(h.Linkname)]:
 		if d.omitted[entry] = true; !strings.HasPrefix(name, "dev/") {
@@ -120,7 +122,7 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	return err
 }
 
-func validOwner(id int) bool { return id >= 0 && id < runtime.UIDs }
+func validOwner(id int) bool { return id >= 0 && id <= maxID }
 
 // visitVzdump reads an entry that vzdump has added. Of two with the same name, the second is the container's own file.
 func (d *dump) visitVzdump(name string, h *tar.Header, in *tarfile.Reader) (err error) {

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -207,7 +208,10 @@ func (f *file) extract(ctx context.Context, to tree.Tree, progress restic.Progre
 		done += f.entries.DataSize()
 		if !slices.ContainsFunc(skipped, func(dir string) bool { return strings.HasPrefix(h.Name, dir) }) {
 			if err := u.Unpack(h, f.entries); err != nil {
-				return damaged(fmt.Errorf("failed to write a file: %w", err))
+				if cause, ok := errors.AsType[syscall.Errno](err); ok { // the path on the host is of no use to the sender
+					err = fmt.Errorf("failed to write %.200q: %w", h.Name, cause)
+				}
+				return damaged(err)
 			}
 		}
 		progress(done, max(done, total))

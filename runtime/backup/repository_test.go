@@ -128,7 +128,7 @@ func TestFullTarget(t *testing.T) {
 	_, err := r.Backup(t.Context(), large, nil)
 	r.expect(t, err, ErrFull)
 
-	_ = os.WriteFile(filepath.Join(r.URL, "filler"), make([]byte, 3<<20), 0o600) // leaves no room for a lock
+	_ = os.WriteFile(filepath.Join(r.URL, "filler"), make([]byte, 3<<20), 0o600) // leaves no space for a lock
 	r.mustRestore(t, first.ID, small)
 	must(t, unix.Mount("", r.URL, "", unix.MS_REMOUNT, "size=16m"))
 	r.mustBackUp(t, large)

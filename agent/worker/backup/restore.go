@@ -77,18 +77,18 @@ type newDisk struct {
 // bytesPerInode is the space for which a disk without a limit of files has one inode.
 const bytesPerInode = 8192
 
-// room returns the size of the image while it is filled. Restored files can take more space than the original ones until
+// initialSize returns the size of the image while it is filled. Restored files can take more space than the original ones until
 // their holes are repaired, and a disk that was full has none to spare.
-func (d newDisk) room() runtime.Space {
+func (d newDisk) initialSize() runtime.Space {
 	const spare = 4 << 20
-	room, need := d.limit, d.Bytes
-	if room.Files == 0 {
+	size, need := d.limit, d.Bytes
+	if size.Files == 0 {
 		need = max(need, d.Files*bytesPerInode)
 	}
-	if room.Bytes > 0 {
-		room.Bytes = max(room.Bytes, need+need/32+spare)
+	if size.Bytes > 0 {
+		size.Bytes = max(size.Bytes, need+need/32+spare)
 	}
-	return room
+	return size
 }
 
 // restore fills the layer of a container that has no data, and its volumes. These map the name of a volume in the backup
@@ -110,7 +110,7 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 		return err
 	}
 	for i, d := range disks {
-		if !from.inflates() && d.limit.Bytes > 0 { // the manifest must not raise the limit for whoever uploads a file
+		if !from.inflates() && d.limit.Bytes > 0 { // the manifest must not raise the limit for an uploaded file
 			disks[i].Bytes, disks[i].Files = min(d.Bytes, d.limit.Bytes), min(d.Files, d.limit.Bytes/bytesPerInode)
 		}
 	}
@@ -123,7 +123,7 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 		return err
 	}
 	for _, d := range disks {
-		if d.room() != d.limit {
+		if d.initialSize() != d.limit {
 			err = errors.Join(err, rs.Runtime.Images.Resize(d.image, d.limit, false))
 		}
 	}
@@ -187,7 +187,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	}
 	var total int64
 	for _, d := range disks {
-		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.room()); err != nil {
+		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.initialSize()); err != nil {
 			return err
 		}
 		files.Disks, total = append(files.Disks, d.Dir), total+d.Bytes

@@ -28,9 +28,9 @@ func dense(size int64) []extent {
 
 // fiemap is the argument of FS_IOC_FIEMAP (the kernel's Documentation/filesystems/fiemap.rst).
 type fiemap struct {
-	start, length          uint64
-	flags, mapped, room, _ uint32
-	extents                [32]struct {
+	start, length              uint64
+	flags, mapped, capacity, _ uint32
+	extents                    [32]struct {
 		logical, physical, length uint64
 		_                         [2]uint64
 		flags                     uint32
@@ -50,7 +50,7 @@ func (e *entry) extents() ([]extent, error) {
 	all := []extent{}
 	for next := int64(0); ; {
 		m := fiemap{start: uint64(next), length: ^uint64(0)}
-		m.room = uint32(len(m.extents))
+		m.capacity = uint32(len(m.extents))
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(&m))); errno != 0 {
 			return nil, pathError("fiemap", e.name, errno)
 		}

@@ -107,7 +107,7 @@ func lookup(top, name string) (*entry, error) {
 	return e, pathError("lstat", name, unix.Lstat(e.path, &e.Stat_t))
 }
 
-// maxName leaves room in PATH_MAX for the directory that a tree is restored into.
+// maxName leaves a part of PATH_MAX for the directory that a tree is restored into.
 const maxName = unix.PathMax - 256
 
 // walk calls visit for a name below top, and then for its entries if it is a directory that is not in emptied.

@@ -40,9 +40,10 @@ const makeFiles = `
 	mkdir acl; echo x >acl/older; setfacl -m u:1000:rx,d:g:50:rwx acl; echo x >acl/newer; mkfifo fifo; ln fifo fifo2; ln -P symlink symlink2
 	touch -d '1960-01-01 00:00:00.5' early; touch -d 2300-01-01 late; touch -a -d 2001-02-03 random`
 
-// listInside prints what only the container sees unshifted, and the space that preallocated files take.
+// listInside prints what only the container sees unshifted, and the space that preallocated files take. That is
+// rounded down to 64 KiB, because a fragmented file also has a block for its extents.
 const listInside = `getfacl -Rn files/acl srv/data/files/acl | sort; getcap -n files/capable srv/data/files/capable
-	stat -c '%n %b' files/preallocated files/beyond-end files/zeros files/only-hole`
+	for f in preallocated beyond-end zeros only-hole; do echo $f $(($(stat -c %b files/$f) / 128)); done`
 
 func (c *container) populate() {
 	c.sh(changeTemplate)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -152,6 +153,31 @@ func TestGuestNetworkManagers(t *testing.T) {
 			}
 		})
 	}
+	t.Run("imported", func(t *testing.T) { // with all managers enabled at its first boot
+		k := &kit{t: t, lab: lab.lab}
+		k.run("old", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")
+		k.waitForSystemd("old")
+		for _, m := range networkManagers {
+			k.inside("old", "set -e; "+m.configure+"\nsystemctl -q enable "+m.units)
+		}
+		k.inside("old", `systemctl -q add-wants multi-user.target network-online.target; mkdir /etc/vzdump
+			printf 'hostname: guest\nmemory: 512\nrootfs: a:b,size=2G\nnet0: name=eth0,ip=192.0.2.9/24\n' >/etc/vzdump/pct.conf
+			tar cf /dev/shm/dump.tar --one-file-system --numeric-owner --exclude './run/*' --exclude './dev/*' -C / ./etc/vzdump/pct.conf ./`)
+		dump := filepath.Join(t.TempDir(), "dump.tar")
+		k.vz("cp", "old:/dev/shm/dump.tar", dump)
+		k.destroyAfter("guest")
+		c := vzJSON[api.Container](k, "import", dump, "--host", "host1")
+		k.vz("set", "guest", "--nic-add", "back,network=inner")
+		k.vz("start", "guest")
+		k.waitForSystemd("guest")
+		for _, m := range networkManagers {
+			k.waitInside("guest", m.settled)
+		}
+		got := k.networkOf("guest")
+		if !strings.Contains(got, "inet "+c.Addresses[0]) || !strings.Contains(got, "default via") || strings.Contains(got, "192.0.2.") {
+			t.Errorf("the network is\n%s", got)
+		}
+	})
 	t.Run("systemd-resolved", func(t *testing.T) {
 		k := &kit{t: t, lab: lab.lab}
 		c := k.run("guest", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")

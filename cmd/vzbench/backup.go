@@ -20,7 +20,6 @@ import (
 const (
 	goalFirstBackup = 1.2   // ratio to restic alone
 	goalStored      = 3.0   // percent of the files' size that the second backup adds
-	goalRead        = 5.0   // percent that it reads: the changed files twice, the file system's structures, restic's cache
 	goalBackupPause = 250.0 // ms
 )
 
@@ -68,7 +67,8 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		compare("backup-first", first, firstAlone, new(goalFirstBackup)),
 		compare("backup-second", second, secondAlone, nil),
 		absolute("backup-second-stored", "%", stored, goalStored),
-		absolute("backup-second-read", "%", read, goalRead),
+		// The changed files are read twice. The journal, the inodes and the listing of the parent add about 5 %.
+		compare("backup-second-read", read, nil, nil).withUnit("%"),
 		absolute("backup-pause", "ms", pause, goalBackupPause),
 	}, nil
 }

@@ -39,7 +39,9 @@ type RestorePlan struct {
 	Original        int       `json:"original,omitempty"` // CTID of the container to replace
 	OriginalCreated time.Time `json:"original_created,omitzero"`
 	Inherit         []string  `json:"inherit,omitempty"` // the interfaces that get the original's addresses
-	Swapped         bool      `json:"swapped,omitempty"` // the original is in the trash, but may still be running
+	// Later holds the mounts, by their index, of the volumes that only the original may write to until it has stopped.
+	Later   map[int]Mount `json:"later,omitempty"`
+	Swapped bool          `json:"swapped,omitempty"` // the original is in the trash, but may still be running
 }
 
 // BeginRestore creates a stopped, locked container on Options.Host from a manifest, with new volumes, and returns the
@@ -258,7 +260,7 @@ func (c *BeginRestore) addNetworks(r restorer, ct *Container) error {
 	for _, nic := range nics {
 		i := slices.IndexFunc(c.Manifest.Networks, func(n Network) bool { return n.Key() == nic.Network })
 		switch {
-		case r.s.Network(nic.Network) != nil:
+		case r.s.NetworkFor(ct.Project, ExactNetwork(nic.Network)) != nil:
 		case !c.Admin || i < 0:
 			return Refuse(ErrNotFound, "the backup needs network %q, which does not exist; create it, or choose another one with --network", nic.Network)
 		default:
@@ -351,7 +353,8 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *Container) error {
 		}
 	}
 	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts), func(m Mount) bool { return slices.Contains(c.Options.Unbind, m.Path) })
-	r.op.Backup.Volumes = map[string]string{}
+	later := map[int]Mount{}
+	r.op.Backup.Volumes, r.op.Backup.Restore.Later = map[string]string{}, later
 	for i, m := range ct.Mounts {
 		at := slices.IndexFunc(c.Manifest.Volumes, func(v Volume) bool { return v.Name == m.Volume })
 		var err error
@@ -368,13 +371,18 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *Container) error {
 			err = c.addHostVolume(r, c.Manifest.Volumes[at])
 		}
 		if v := r.s.VolumeOf(ct, ct.Mounts[i]); err == nil && v != nil && !m.ReadOnly && !v.MultiWriter {
-			if o := r.s.volumeUser(v, 0, true); o != nil {
+			if o := r.s.volumeUser(v, 0, true); o != nil && o == original {
+				later[i] = Mount{Volume: v.Name, Path: m.Path}
+			} else if o != nil {
 				err = Refuse(ErrConflict, "%s writes to volume %s, which allows only one writer and is not replaced by the restore", o.Ref(), v.Name)
 			}
 		}
 		if err != nil {
 			return fmt.Errorf("%w; --unbind %s restores the container without it", err, m.Path)
 		}
+	}
+	for _, i := range slices.Backward(slices.Sorted(maps.Keys(later))) {
+		ct.Mounts = slices.Delete(ct.Mounts, i, i+1)
 	}
 	return nil
 }
@@ -512,7 +520,16 @@ func (c FinishRestore) apply(s *State) (any, error) {
 
 // release applies the settings that must wait for the data.
 func (r restorer) release(ct *Container, plan RestorePlan) {
-	s := r.s
+	s, mounted := r.s, *ct
+	for _, i := range slices.Sorted(maps.Keys(plan.Later)) {
+		mounted.Mounts = slices.Insert(slices.Clone(mounted.Mounts), i, plan.Later[i])
+	}
+	if err := cmp.Or(s.MountVolumes(&mounted), mounted.checkMounts()); err == nil {
+		*ct = mounted
+	} else {
+		plan.Start = false
+		r.note("it was not started, because it lacks a volume: %v", err)
+	}
 	if plan.Start {
 		ct.Desired, ct.Epoch = WantRunning, ct.Epoch+1
 	}

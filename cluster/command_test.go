@@ -101,6 +101,17 @@ func everyCommand() []Command {
 		DropProject{"acme"},
 		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []TimelineEvent{{Time: at(3), Type: TypeLimitHit, Count: 2}}},
 		ReportCondition{"h2", TypeHostDown, "why"},
+		addTarget(),
+		DropBackupTarget{"nas"},
+		AddBackupSchedule{BackupSchedule{Name: "nightly", EveryMS: 1000, Keep: Retention{Daily: 7}, Created: at(1)}},
+		DropBackupSchedule{"nightly"},
+		ReportOverdue{"nightly", at(9)},
+		BeginBackup{Operation{ID: "b", Kind: OpVerify, Backup: &BackupJob{ReadData: true}}},
+		EndBackup{Operation: "b", Error: "why", At: at(2)},
+		SkipBackupItem{Operation: "b", Item: 1, Error: "why", At: at(2)},
+		BeginRestore{Manifest: Manifest{Version: 1}, Options: RestoreOptions{Name: "web"}},
+		FinishRestore{Operation: "r", At: at(2)},
+		BeginClusterRestore{Manifest: Manifest{Version: 1}},
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 	}
 }

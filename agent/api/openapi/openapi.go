@@ -87,7 +87,7 @@ func (s *schemas) content(body any) map[string]*huma.MediaType {
 		return map[string]*huma.MediaType{string(api.MediaJSON): {Schema: s.of(body)}}
 	case media == api.MediaJSON:
 		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeObject}}}
-	case media == api.MediaTar:
+	case media == api.MediaTar, media == api.MediaBinary:
 		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}}}
 	default:
 		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeString}}}
@@ -133,7 +133,8 @@ func meanings() map[string]string {
 		"ct": "The CTID or the name of a container.", "host": "The name of a host.", "user": "The name of a user.",
 		"project": "The project in which names are resolved and objects are created.",
 		"stale":   "Answer from this host's last known state instead of asking the leader.",
-		"wait":    "Wait at most this many seconds, up to 60, for the operation to end.", "progress": "Include the progress of a migration.",
+		"wait":    "Wait at most this many seconds, up to 60, for the operation to end.", "progress": "Include the progress of a migration, a backup or a restore.",
+		"target": "The name of a backup target.", "options": "The options of a restore, as JSON.",
 		"follow": "Keep the response open and send new data.", "path": "An absolute path in the container.",
 		"force": "Kill the container instead of stopping it.", "now": "Bypass the trash.",
 		"init": "The command that runs as PID 1.", "rename": "Give the top entry of the archive the name in path.",

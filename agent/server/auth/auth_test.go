@@ -53,17 +53,19 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 	for _, info := range api.Routes() {
 		r := info.Route
 		ofCluster, ofProject := info.Access.LeastRoles()
-		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec || r == api.RouteFiles
+		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec || r == api.RouteFiles || r == api.RouteBackupFiles
 		switch {
 		case info.Access == 0:
 			t.Errorf("%s admits nobody", r)
 		case under(r, "login-links sessions"): // they give callers no rights beyond their own
 		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
 			t.Errorf("%s admits viewers", r)
-		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch imports trash operations stats disk events templates volumes networks projects") ||
-			r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog || writes && under(r, "operations projects networks")):
+		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch imports trash operations stats disk events templates volumes networks projects backups backup-targets backup-schedules") ||
+			r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog || r == api.RouteBackupRestoreCluster ||
+			writes && under(r, "operations projects networks backup-targets backup-schedules")):
 			t.Errorf("%s admits the users of a project", r)
-		case ofCluster != cluster.RoleAdmin && ofCluster != "" && (under(r, "users api-tokens tokens") || writes && under(r, "settings projects orphans") ||
+		case ofCluster != cluster.RoleAdmin && ofCluster != "" && (under(r, "users api-tokens tokens") || writes && under(r, "settings projects orphans backup-targets backup-schedules") ||
+			r == api.RouteBackupRestoreCluster ||
 			r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):
 			t.Errorf("%s admits more than administrators", r)
 		}

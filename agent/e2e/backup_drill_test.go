@@ -1,0 +1,237 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// backupTimeout limits an operation on a few small containers on a busy machine.
+const backupTimeout = 5 * time.Minute
+
+// backupClient calls the routes of backups on one host.
+type backupClient struct {
+	client.Backups
+	k   *kit
+	api *client.Client
+}
+
+func (k *kit) backupClient(host string) backupClient {
+	k.t.Helper()
+	c, err := k.lab.Client(host)
+	k.must(err)
+	k.t.Cleanup(c.Close)
+	return backupClient{c.Backups(), k, c}
+}
+
+// addDirectory adds a target in a new directory that the hosts of every lab can see.
+func (b backupClient) addDirectory() api.BackupTarget {
+	b.k.t.Helper()
+	dir, err := os.MkdirTemp(shared.dir, "repository-")
+	b.k.must(err)
+	target, err := b.AddTarget(b.k.t.Context(), api.BackupTargetRequest{Name: "nas", URL: filepath.Join(dir, "restic")})
+	if err != nil || len(target.Notes) > 0 || target.Password == "" {
+		b.k.t.Fatalf("the new target is %+v: %v", target, err)
+	}
+	return target
+}
+
+// done waits for an operation that must succeed.
+func (b backupClient) done(op api.Operation, err error) api.Operation {
+	b.k.t.Helper()
+	for end := time.Now().Add(backupTimeout); err == nil && !op.Final() && time.Now().Before(end); {
+		op, err = b.api.Watch(b.k.t.Context(), op.ID, time.Second)
+	}
+	if err != nil || op.Status != cluster.OpDone {
+		b.k.t.Fatalf("the %s is %s: %s %v\n%+v", op.Kind, op.Status, op.Error, err, op.Backup)
+	}
+	return op
+}
+
+// inventory describes what a restore of the whole cluster must bring back.
+func (k *kit) inventory() string {
+	k.t.Helper()
+	var out strings.Builder
+	for _, c := range k.status().Containers {
+		fmt.Fprintln(&out, c.ID, c.Project, c.Name, c.Hostname, c.Desired, c.Template, c.Digest, c.Limits, c.Labels, c.Scripts, c.Network, c.MAC, c.Addresses, c.Ports)
+		for _, m := range c.Mounts {
+			fmt.Fprintln(&out, m, m.Size)
+		}
+	}
+	for _, list := range []string{"project", "network", "user"} {
+		fmt.Fprintln(&out, vzJSON[[]map[string]any](k, list, "ls"))
+	}
+	for _, t := range vzJSON[[]api.Template](k, "template", "ls") {
+		fmt.Fprintln(&out, t.Project, t.Name, t.Digest)
+	}
+	return out.String()
+}
+
+// TestBackupDrill destroys a whole lab, and brings everything back in a new one with only the repository and its password.
+func TestBackupDrill(t *testing.T) {
+	ctx, k := t.Context(), ownLab(t, "lost", 2)
+	k.ensureTemplate("busybox")
+	k.vz("project", "create", "acme")
+	k.vz("project", "set", "acme", "--containers", "1")
+	k.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")
+	k.vz("user", "create", "ann", "--role", "operator", "--project", "acme")
+	k.vz("user", "token", "create", "ann")
+	k.vz("volume", "create", "site", "--size", "128M")
+	small := []string{"--template", "busybox", "--ram", "48M"}
+	k.vz(append([]string{"run", "web", "--host", "host1", "--volume", "site:/srv", "--publish", "8080:80", "--label", "tier=front"}, small...)...)
+	k.vz(append([]string{"run", "acme/db", "--host", "host2", "--network", "inner"}, small...)...)
+	k.vz(append([]string{"create", "idle"}, small...)...)
+	const files = "cat /etc/machine-id /data /srv/data 2>&1; stat -c '%u %a %Y' /data"
+	k.inside("web", "echo layer >/data; echo volume >/srv/data; chown 7 /data")
+	k.inside("acme/db", "echo rows >/data")
+	want := map[string]string{"web": k.inside("web", files), "acme/db": k.inside("acme/db", files)}
+	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "--json")
+
+	b := k.backupClient("host2")
+	target := b.addDirectory()
+	b.done(b.Create(ctx, api.BackupRequest{All: true}))
+	k.must(k.lab.Down(ctx))
+
+	k = ownLab(t, "new", 1)
+	b = k.backupClient("host1")
+	_, err := b.AddTarget(ctx, api.BackupTargetRequest{Name: "found", URL: target.URL, Password: target.Password})
+	k.must(err)
+	b.done(b.RestoreCluster(ctx, api.ClusterRestoreRequest{}))
+	for name, content := range want {
+		k.awaitState(name, cluster.Running)
+		if got := k.inside(name, files); got != content {
+			t.Errorf("%s has\n%s\nwant\n%s", name, got, content)
+		}
+	}
+	b.done(b.RestoreCluster(ctx, api.ClusterRestoreRequest{})) // a repeat changes nothing
+	if got := k.inventory(); got != wantInventory {
+		t.Errorf("the new cluster has\n%s\nwant\n%s", got, wantInventory)
+	}
+	if got := k.vz("user", "token", "ls", "--json"); got != wantTokens {
+		t.Errorf("the new cluster has the API tokens %s, want %s", got, wantTokens)
+	}
+	if strings.Contains(k.vz("events", "--json")+k.readFile(k.lab.Log("host1")), target.Password) {
+		t.Error("the events or the log contain the repository's password")
+	}
+}
+
+func onlyInTestBackup(t *testing.T) {
+	t.Helper()
+	if os.Getenv("VZCLUSTER_BACKUP") != "all" {
+		t.Skip("run by `make test-backup`")
+	}
+}
+
+func TestBackupOfAProjectUser(t *testing.T) {
+	onlyInTestBackup(t)
+	ctx, k := t.Context(), ownLab(t, "tenant", 2)
+	k.ensureTemplate("busybox")
+	for _, project := range []string{"acme", "rival"} {
+		k.vz("project", "create", project)
+		k.vz("volume", "create", project+"/site", "--size", "128M")
+		k.vz("run", project+"/web", "--template", "busybox", "--ram", "48M", "--volume", "site:/srv")
+		k.inside(project+"/web", "echo "+project+" | tee /data >/srv/data")
+	}
+	k.vz("project", "set", "acme", "--containers", "1")
+	b := k.backupClient("host2")
+	target := b.addDirectory()
+	items := b.done(b.Create(ctx, api.BackupRequest{All: true})).Backup.Items
+	state, own, other := items[0].Backup, items[1].Backup, items[2].Backup
+	was := k.show("acme/web")
+	k.inside("acme/web", "echo damaged | tee /data >/srv/data")
+
+	ann := k.remoteUser("host2", "ann", "--role", "admin", "--project", "acme")
+	ann(fmt.Sprintf(`{ vzcluster backup ls --json; vzcluster backup target ls --json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
+	for _, id := range []string{state, other} {
+		for _, command := range []string{"restore %s --name stolen", "restore %s --path /data --to -", "rm -y %s"} {
+			ann("vzcluster backup "+fmt.Sprintf(command, id)+" 2>&1 | grep -c 'not found'", "1")
+		}
+	}
+	ann("vzcluster backup restore "+own+" --name copy 2>&1 | grep -c 'container quota'", "1")
+	ann("vzcluster backup restore "+own+" --replace >/dev/null 2>&1; echo $?", "0")
+	now := k.awaitState("acme/web", cluster.Running)
+	if got := k.inside("acme/web", "cat /data /srv/data"); got != "acme\nacme" || now.ID == was.ID || !slices.Equal(now.Addresses, was.Addresses) {
+		t.Errorf("after the restore in place, %s has %q and %v", now.Ref(), got, now.Addresses)
+	}
+	k.vz("project", "set", "acme", "--containers", "0")
+	k.vz("trash", "restore", fmt.Sprint(was.ID), "--name", "before")
+	k.vz("start", "acme/before")
+	if got := k.inside("acme/before", "cat /data /srv/data"); got != "damaged\ndamaged" {
+		t.Errorf("the replaced container has %q", got)
+	}
+
+	var file bytes.Buffer
+	k.must(b.Export(ctx, "rival/web", &file))
+	b.done(b.Import(ctx, &file, cluster.RestoreOptions{Name: "default/copy", Host: "host1", Start: new(true)}))
+	k.awaitState("copy", cluster.Running)
+	if got := k.inside("copy", "cat /data /srv/data"); got != "rival\nrival" {
+		t.Errorf("the imported container has %q", got)
+	}
+}
+
+func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
+	onlyInTestBackup(t)
+	ctx, k := t.Context(), ownLab(t, "schedule", 3)
+	k.ensureTemplate("busybox")
+	leader := k.leader()
+	k.entry = k.otherHost(leader)
+	k.vz("run", "web", "--template", "busybox", "--ram", "48M", "--host", leader, "--label", "backup=yes")
+	k.vz("create", "scratch", "--template", "busybox", "--ram", "48M", "--host", k.entry)
+	b := k.backupClient(k.entry)
+	target := b.addDirectory()
+	manual := b.done(b.Create(ctx, api.BackupRequest{Containers: []string{"web"}})).Backup.ID
+	_, err := b.AddSchedule(ctx, api.BackupScheduleRequest{Name: "often", Labels: []string{"backup"}, EveryMS: 10_000, Keep: cluster.Retention{Last: 1}})
+	k.must(err)
+	keepsOne := func(host string, after time.Time) {
+		t.Helper()
+		k.waitFor("the schedule keeps one backup from "+host, backupTimeout, func() error {
+			all, err := b.List(ctx, "", "")
+			all = slices.DeleteFunc(all, func(b api.Backup) bool { return b.Kind == cluster.BackupOfCluster })
+			if err != nil || len(all) != 2 || all[0].ID != manual || all[1].Name != "web" || all[1].Host != host || all[1].Time.Before(after) {
+				return fmt.Errorf("the backups are %+v: %w", all, err)
+			}
+			return nil
+		})
+	}
+	keepsOne(leader, time.Time{})
+	k.waitFor("the migration", backupTimeout, func() error {
+		if r := k.try("migrate", "web", k.entry); r.code != 0 {
+			return fmt.Errorf("%s", r)
+		}
+		return nil
+	})
+	k.must(k.lab.Kill(ctx, leader, false))
+	keepsOne(k.entry, time.Now())
+
+	k.must(os.Rename(target.URL, target.URL+".away"))
+	k.waitFor("the alarms", backupTimeout, func() error {
+		var metrics string
+		for _, host := range k.lab.Hosts() {
+			out, _ := k.on(host, "curl -s --unix-socket "+k.lab.Socket(host)+" http://agent/metrics")
+			metrics += out
+		}
+		events := k.vz("events", "--type", "backup", "--json")
+		for _, name := range []string{"vzcluster_backup_schedule_overdue{", "vzcluster_container_backup_failed{"} {
+			if !slices.ContainsFunc(strings.Split(metrics, "\n"), func(l string) bool { return strings.HasPrefix(l, name) && strings.HasSuffix(l, " 1") }) {
+				return fmt.Errorf("%s} is not 1", name)
+			}
+		}
+		if !strings.Contains(events, "backup.failed") || !strings.Contains(events, "backup.overdue") {
+			return fmt.Errorf("the events are %s", events)
+		}
+		return nil
+	})
+	k.must(os.Rename(target.URL+".away", target.URL))
+	keepsOne(k.entry, time.Now())
+	k.must(b.DeleteSchedule(ctx, "often"))
+	b.done(b.Verify(ctx, api.BackupVerifyRequest{ReadData: true}))
+}

@@ -1,0 +1,70 @@
+package backup
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestChooseBackups(t *testing.T) {
+	var all []cluster.Backup
+	add := func(id, name string, ctid int) cluster.Backup {
+		b := cluster.Backup{ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Name: name, Container: ctid, Time: time.Unix(int64(len(all)), 0)}
+		if name == "" {
+			b.Kind = cluster.BackupOfCluster
+		}
+		all = append(all, b)
+		return b
+	}
+	web, renamed := add("web1", "web", 101), add("old1", "old", 102)
+	renamed.Name = "new"
+	add("gone1", "gone", 103)
+	add("predecessor", "db", 104)
+	m := &cluster.Manifest{Backup: add("state1", "", 0), Cluster: &cluster.ClusterManifest{
+		Containers: []cluster.Backup{web, renamed, {Name: "db", Container: 105}, {Name: "mail", Container: 106}},
+	}}
+	add("web2", "web", 101)
+	add("foreign", "web", 101)
+	all[len(all)-1].Cluster = "other"
+	add("replaced", "mail", 107)
+	add("young1", "young", 108)
+	add("state2", "", 0)
+	add("web3", "web", 101)
+
+	got := ""
+	for _, item := range chooseBackups(m, all) {
+		got += fmt.Sprintf("%s=%s%s ", item.Name, item.Backup, item.Status)
+	}
+	if want := "web=web2 new=old1 db=failed mail=replaced young=young1 "; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if id, err := newestState("nas", all); id != "state2" || err != nil {
+		t.Errorf("the newest state is %q: %v", id, err)
+	}
+	if _, err := newestState("nas", append(all, cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "new"})); api.CodeOf(err) != api.CodeUsage {
+		t.Errorf("with the states of two clusters: %v", err)
+	}
+}
+
+func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
+	for name, m := range map[string]cluster.Manifest{
+		"script":    {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},
+		"directory": {Container: &cluster.Container{Mounts: []cluster.Mount{{Source: "/srv", Path: "/mnt"}}}},
+		"device":    {Container: &cluster.Container{Features: cluster.Features{"/dev/sda"}}},
+		"network":   {Container: &cluster.Container{Network: "lan"}, Networks: []cluster.Network{{Name: "lan"}}},
+		"volume": {
+			Container: &cluster.Container{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
+		},
+	} {
+		begin := &cluster.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: m}
+		if err := checkTrust(cluster.NewState(), begin); api.CodeOf(err) != api.CodeDenied {
+			t.Errorf("%s: got %v", name, err)
+		}
+		if begin.Options.Trust = true; checkTrust(cluster.NewState(), begin) != nil {
+			t.Errorf("%s is refused despite trust", name)
+		}
+	}
+}

@@ -1,0 +1,309 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func addTarget() Command {
+	return AddBackupTarget{BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r1", Secrets: BackupSecrets{Password: "hunter2"}}}
+}
+
+func backupOp(id string, kind OperationKind, job BackupJob) Operation {
+	return Operation{ID: id, Kind: kind, Backup: &job, Started: at(10)}
+}
+
+func beginBackup(id string) Command {
+	op := backupOp(id, OpBackup, BackupJob{Target: "nas"})
+	op.Container, op.From, op.Generation = 101, "h1", 1
+	return BeginBackup{op}
+}
+
+// withWeb returns a cluster in which acme/web runs with a volume, a port and a second network, and its manifest. The
+// project has no quota left for another container.
+func withWeb(t *testing.T) (*State, Manifest) {
+	web := create(101, "h1")
+	c := &web.Container
+	c.Name, c.Project, c.Desired, c.Limits.RAM = "web", "acme", WantRunning, 3*gib
+	c.Mounts, c.Ports = []Mount{{Volume: "data", Path: "/srv"}}, []PublishedPort{{8080, 80, "tcp"}}
+	c.NICs = []NIC{{Name: "eth1", Network: "inner"}}
+	s := must(t, NewState(), append(threeHosts(), addTarget(),
+		AddProject{Project{Name: "acme", Quota: Quota{Containers: 1, Addresses: 2}, Created: at(1)}},
+		AddNetwork{Network{Name: "inner", Project: "acme", Kind: NetworkOverlay, Pools: []AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
+		AddVolume{Volume{Name: "data", Project: "acme", Source: "data.1", Size: gib, Created: at(2)}},
+		web, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running})...)
+	return s, *s.Backups().Manifest(&Operation{Container: 101, Backup: &BackupJob{}}, at(9))
+}
+
+func beginRestore(id string, m Manifest, o RestoreOptions) BeginRestore {
+	return BeginRestore{Operation: backupOp(id, OpRestore, BackupJob{Target: "nas", ID: "abc"}), Manifest: m, Options: o, Admin: true}
+}
+
+// identityOf describes what a restore in place must hand over.
+func identityOf(s *State, id int) string {
+	c := s.Container(id)
+	text := fmt.Sprint(c.Key(), c.bareAddresses(), c.Ports, c.Desired)
+	for _, m := range c.Mounts {
+		text += " " + m.String()
+	}
+	return text
+}
+
+func refuses(t *testing.T, s *State, c Command, want error) {
+	t.Helper()
+	if _, _, err := s.Apply(c); !errors.Is(err, want) {
+		t.Errorf("%T: got %v, want %v", c, err, want)
+	}
+}
+
+func TestBackupLocksOnlyDuringTheCapture(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, beginBackup("b"))
+	refuses(t, s, begin("m", 101, "h1", "h2", 1), ErrLocked)
+	s = must(t, s, EndTask{Operation: "b"})
+	refuses(t, s, beginBackup("b2"), ErrLocked)
+	refuses(t, s, DropBackupTarget{"nas"}, ErrConflict)
+	s = must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, EndBackup{Operation: "b", ID: "abc", At: at(11)})
+	if c := s.Container(101); c.Operation != "m" || c.Backup != (BackupStatus{ID: "abc", Target: "nas", Time: at(10)}) {
+		t.Errorf("the container is locked by %q and has %+v", c.Operation, c.Backup)
+	}
+	again, err := ReadState(bytes.NewBufferString(dump(t, s)))
+	if err != nil || dump(t, again) != dump(t, s) || again.Backups().Target("nas") == nil {
+		t.Errorf("the state does not survive a snapshot: %v", err)
+	}
+}
+
+func TestRestoreInPlace(t *testing.T) {
+	s, m := withWeb(t)
+	want := identityOf(s, 101)
+	refuses(t, s, beginRestore("r", m, RestoreOptions{Host: "h1"}), ErrConflict)
+	refuses(t, s, beginRestore("r", m, RestoreOptions{Host: "h2", Name: "copy"}), ErrQuota)
+
+	// Neither the host nor the project has room for both containers.
+	s = must(t, s, beginRestore("r1", m, RestoreOptions{Host: "h1", Replace: true}))
+	refuses(t, s, beginRestore("r2", m, RestoreOptions{Host: "h2", Replace: true}), ErrLocked)
+	s = must(t, s, EndTask{Operation: "r1", Error: "damaged", At: at(11)})
+	if got := identityOf(s, 101); got != want || len(s.Volumes()) != 1 || s.Container(102).Desired != WantDestroyed {
+		t.Fatalf("after a failure the original is %s, with %d volumes", got, len(s.Volumes()))
+	}
+	s = must(t, s, RemoveContainer{102, "h1", 1}, beginRestore("r2", m, RestoreOptions{Host: "h1", Replace: true}), EndTask{Operation: "r2"})
+	if s.Container(101).InTrash() || s.ActiveTask(103) != nil {
+		t.Fatal("the original is in the trash too early, or the task would run again")
+	}
+	finish := FinishRestore{Operation: "r2", At: at(12)}
+	refuses(t, must(t, s, beginBackup("b")), finish, ErrLocked)
+	s = must(t, s, finish)
+	unchanged(t, s, finish)
+	if c := s.Find("acme/web"); !s.Container(101).InTrash() || c.ID != 103 || c.Desired != WantStopped {
+		t.Fatalf("while the original runs, web is %+v", c)
+	}
+	if c := must(t, s, FinishRestore{Operation: "r2", Unreachable: true}).Container(103); c.Desired != WantStopped || c.Operation != "" {
+		t.Errorf("with the original's host down, web is %+v", c)
+	}
+	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped}, finish)
+	if got := identityOf(s, 103); got != want || s.Operation("r2").Status != OpDone {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	old := s.Container(101)
+	if s.VolumeOf(old, old.Mounts[0]).Source != "data.1" || s.Volume("acme/data").Source == "data.1" || len(old.bareAddresses()) != 0 {
+		t.Errorf("the original is %+v", old)
+	}
+}
+
+func TestRestoreInPlaceKeepsAVolumeOfTheHost(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, AddVolume{Volume{Name: "nfs", Project: "acme", Source: "/mnt/nfs"}}, SetContainer{ID: 101, MountAdd: []Mount{{Volume: "nfs", Path: "/nfs"}}})
+	m, want := *s.Backups().Manifest(&Operation{Container: 101, Backup: &BackupJob{}}, at(9)), identityOf(s, 101)
+	finish := FinishRestore{Operation: "r", At: at(12)}
+	s = must(t, s, beginRestore("r", m, RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"}, finish,
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped}, finish)
+	if got := identityOf(s, 102); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestRestoreBesideAndElsewhere(t *testing.T) {
+	s, m := withWeb(t)
+	want := identityOf(s, 101)
+	complete := []Command{EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}}
+	s = must(t, s, SetQuota{Project: "acme", Change: QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}})
+	beside := must(t, must(t, s, beginRestore("r", m, RestoreOptions{Host: "h2", Name: "copy"})), complete...)
+	if got := identityOf(beside, 102); got != "acme/copy[10.77.0.11 10.9.0.3] []stopped copy-data:/srv" || identityOf(beside, 101) != want {
+		t.Errorf("the copy is %s", got)
+	}
+
+	destroyed := must(t, s, TrashContainer{101, at(9)}, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped})
+	destroyed = must(t, must(t, destroyed, beginRestore("r", m, RestoreOptions{Host: "h2"})), complete...)
+	if got := identityOf(destroyed, 102); got != want {
+		t.Errorf("after a destroy it is %s, want %s", got, want)
+	}
+
+	fresh := must(t, NewState(), append(threeHosts()[:5], addTarget())...)
+	byUser := beginRestore("r", m, RestoreOptions{Host: "h2"})
+	byUser.Admin = false
+	refuses(t, fresh, byUser, ErrNotFound)
+	fresh = must(t, must(t, fresh, beginRestore("r", m, RestoreOptions{Host: "h2"}), AddTemplateCopy{digest("a"), "h2"}), complete...)
+	if got := identityOf(fresh, 101); got != want || fresh.Template("deb") == nil || !fresh.Project("acme").Created.Equal(at(1)) {
+		t.Errorf("in a new cluster it is %s, want %s", got, want)
+	}
+}
+
+func TestRestoreRefusesBadManifests(t *testing.T) {
+	for name, damage := range map[string]func(*Manifest){
+		"no container":     func(m *Manifest) { m.Container = nil },
+		"no template":      func(m *Manifest) { m.Template = nil },
+		"a path as digest": func(m *Manifest) { m.Template.Digest, m.Container.Digest = "../x", "../x" },
+		"a path as volume": func(m *Manifest) { m.Volumes[0].Name = "../x" },
+		"no volume":        func(m *Manifest) { m.Volumes = nil },
+		"a bad name":       func(m *Manifest) { m.Container.Name = "a/b" },
+		"a bad script":     func(m *Manifest) { m.Container.Scripts = Scripts{"never": {Text: "true"}} },
+		"a negative limit": func(m *Manifest) { m.Container.Limits.Disk = -1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m := withWeb(t)
+			damage(&m)
+			refuses(t, s, beginRestore("r", m, RestoreOptions{Host: "h2", Replace: true}), ErrInvalid)
+		})
+	}
+}
+
+func TestClusterRestore(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, AddUser{User{Name: "ann", Role: RoleAdmin, Project: "acme"}},
+		AddAPIToken{APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(99)}},
+		AddVolume{Volume{Name: "empty", Source: "empty.1"}}, SetPolicy{Policy{RAMPercent: 150}},
+		AddBackupSchedule{BackupSchedule{Name: "nightly", EveryMS: 86400_000, Created: at(1)}})
+	m := s.Backups().Manifest(&Operation{Backup: &BackupJob{}}, at(9))
+	if text := fmt.Sprint(*m, *m.Cluster); strings.Contains(text, "hunter2") {
+		t.Errorf("the manifest has the password of a target: %s", text)
+	}
+	restore := func(id string) Command { return BeginClusterRestore{backupOp(id, OpRestoreCluster, BackupJob{}), *m} }
+	fresh := must(t, NewState(), append(threeHosts()[:5], addTarget())...)
+	refuses(t, must(t, fresh, AddProject{Project{Name: "acme", Created: at(8)}}), restore("c"), ErrConflict)
+	fresh = must(t, fresh, restore("c"), restore("again"))
+	if fresh.Credential("t").User.Project != "acme" || fresh.Network("acme/inner") == nil || fresh.Volume("empty") == nil || fresh.Policy() != s.Policy() ||
+		*fresh.Project("acme") != *s.Project("acme") || !fresh.Backups().Schedule("nightly").Next().After(at(10)) || !fresh.Operation("again").Final() {
+		t.Errorf("the restored state is %s", dump(t, fresh))
+	}
+}
+
+func TestOperationsTakeTurnsOnATarget(t *testing.T) {
+	s, _ := withWeb(t)
+	job := BackupJob{Target: "nas"}
+	s = must(t, s, beginBackup("first"), BeginBackup{backupOp("second", OpBackup, job)}, BeginBackup{backupOp("prune", OpPrune, job)}, BeginBackup{backupOp("late", OpBackup, job)})
+	for _, want := range []string{"first second", "second", "prune", "late"} {
+		var got []string
+		for _, op := range s.Backups().Active() {
+			if s.Backups().HasTurn(op) {
+				got = append(got, op.ID)
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Fatalf("it is the turn of %v, want %s", got, want)
+		}
+		s = must(t, s, EndBackup{Operation: got[0]})
+	}
+}
+
+func TestScheduleReportsFailures(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, AddBackupSchedule{BackupSchedule{Name: "often", EveryMS: 60_000, Created: at(10)}})
+	unchanged(t, s, ReportOverdue{"often", at(12)})
+	run := func(id, failure string) []Command {
+		return []Command{
+			BeginBackup{backupOp(id, OpBackupMany, BackupJob{Schedule: "often", Items: []BackupItem{{Name: "acme/web", Container: 101}}})},
+			SkipBackupItem{Operation: id, Error: failure, At: at(14)},
+		}
+	}
+	last := s.Timeline().LastID()
+	for _, c := range append(run("a", "full"), ReportOverdue{"often", at(13)}, ReportOverdue{"often", at(14)}) {
+		var err error
+		if s, _, err = s.ApplyAt(c, at(14)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var types []EventType
+	events, _ := s.Timeline().After(last, "")
+	for _, e := range events {
+		types = append(types, e.Type)
+	}
+	if st := s.Backups().Schedule("often").Status; !slices.Equal(types, []EventType{TypeBackupFailed, TypeBackupFailed, TypeBackupOverdue}) ||
+		!st.Overdue || !strings.Contains(st.Error, "acme/web: full") || s.Container(101).Backup.Error != "full" {
+		t.Errorf("got the events %v and the status %+v", types, st)
+	}
+	if st := must(t, s, run("b", "")...).Backups().Schedule("often").Status; st.Overdue || st.Error != "" || !st.PruneDue {
+		t.Errorf("after a successful run the status is %+v", st)
+	}
+}
+
+func TestNextRun(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, c := range []struct {
+		every             time.Duration
+		at, started, want string // it was created on January 2 at 03:04:05
+	}{
+		{day, "", "", "01-02 03:04"},
+		{day, "", "01-02 03:05", "01-03 03:04"},
+		{day, "02:30", "", "01-03 02:30"},
+		{day, "04:00", "", "01-02 04:00"},
+		{day, "02:30", "01-09 11:00", "01-10 02:30"},
+		{time.Hour, "00:15", "", "01-02 03:15"},
+		{6 * time.Hour, "23:00", "", "01-02 05:00"},
+		{7 * day, "02:30", "01-03 02:30", "01-10 02:30"},
+	} {
+		p := BackupSchedule{EveryMS: c.every.Milliseconds(), At: c.at, Created: at(0)}
+		p.Status.Started, _ = time.Parse("2006-01-02 15:04", "2026-"+c.started)
+		if got := p.Next().Format("01-02 15:04"); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestRetention(t *testing.T) {
+	var all []Backup
+	for hours := 0; hours < 400*24; hours += 12 {
+		when := at(0).Add(-time.Duration(hours) * time.Hour)
+		all = append(all, Backup{ID: when.Format("2006-01-02T15"), Time: when, Name: "web", Cluster: "c1", Schedule: "s"})
+	}
+	all = append(all, Backup{ID: "manual", Name: "web", Cluster: "c1"}, Backup{ID: "foreign", Name: "web", Cluster: "c2", Schedule: "s"},
+		Backup{ID: "db", Name: "db", Cluster: "c1", Schedule: "s"})
+	for keep, want := range map[Retention]string{
+		{Last: 2}:               "2026-01-02T03 2026-01-01T15",
+		{Hourly: 3}:             "2026-01-02T03 2026-01-01T15 2026-01-01T03",
+		{Daily: 3}:              "2026-01-02T03 2026-01-01T15 2025-12-31T15",
+		{Weekly: 2, Monthly: 3}: "2026-01-02T03 2025-12-31T15 2025-12-28T15 2025-11-30T15",
+		{Yearly: 9}:             "2026-01-02T03 2025-12-31T15 2024-12-31T15",
+	} {
+		expired := (&BackupSchedule{Name: "s", Keep: keep}).Expired("c1", all)
+		var kept []string
+		for _, b := range all {
+			if !slices.Contains(expired, b.ID) {
+				kept = append(kept, b.ID)
+			}
+		}
+		if got := strings.Join(kept, " "); got != want+" manual foreign db" {
+			t.Errorf("%+v keeps %s", keep, got)
+		}
+	}
+	if expired := (&BackupSchedule{Name: "s"}).Expired("c1", all); expired != nil {
+		t.Errorf("without a retention, %d backups expire", len(expired))
+	}
+}
+
+func TestTargetURLs(t *testing.T) {
+	for url, valid := range map[string]bool{
+		"/mnt/nas": true, "sftp:ann@nas:/backups": true, "sftp://ann@nas:2222//backups": true, "s3:https://s3.example.org/bucket": true,
+		"nas": false, "/": false, "/a/../b": false, "rclone:nas": false, "s3:": false, "/a\nb": false,
+		"s3:https://key:hunter2@s3.example.org/bucket": false, "sftp://ann:hunter2@nas/backups": false,
+	} {
+		err := (&BackupTarget{Name: "nas", URL: url, Secrets: BackupSecrets{Password: "p"}}).Check()
+		if valid != (err == nil) || err != nil && strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%q: %v", url, err)
+		}
+	}
+}

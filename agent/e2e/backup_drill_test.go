@@ -124,7 +124,7 @@ func TestBackupDrill(t *testing.T) {
 	}
 }
 
-func onlyInTestBackup(t *testing.T) {
+func skipUnlessAllBackups(t *testing.T) {
 	t.Helper()
 	if os.Getenv("VZCLUSTER_BACKUP") != "all" {
 		t.Skip("run by `make test-backup`")
@@ -132,7 +132,7 @@ func onlyInTestBackup(t *testing.T) {
 }
 
 func TestBackupOfAProjectUser(t *testing.T) {
-	onlyInTestBackup(t)
+	skipUnlessAllBackups(t)
 	ctx, k := t.Context(), ownLab(t, "tenant", 2)
 	k.ensureTemplate("busybox")
 	for _, project := range []string{"acme", "rival"} {
@@ -150,14 +150,14 @@ func TestBackupOfAProjectUser(t *testing.T) {
 	k.inside("acme/web", "echo damaged | tee /data >/srv/data")
 
 	ann := k.remoteUser("host2", "ann", "--role", "admin", "--project", "acme")
-	ann(fmt.Sprintf(`{ vzcluster backup ls --json; vzcluster backup target ls --json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
+	ann(fmt.Sprintf(`{ vz backup ls --json; vz backup target ls --json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
 	for _, id := range []string{state, other} {
 		for _, command := range []string{"restore %s --name stolen", "restore %s --path /data --to -", "rm -y %s"} {
-			ann("vzcluster backup "+fmt.Sprintf(command, id)+" 2>&1 | grep -c 'not found'", "1")
+			ann("vz backup "+fmt.Sprintf(command, id)+" 2>&1 | grep -c 'not found'", "1")
 		}
 	}
-	ann("vzcluster backup restore "+own+" --name copy 2>&1 | grep -c 'container quota'", "1")
-	ann("vzcluster backup restore "+own+" --replace >/dev/null 2>&1; echo $?", "0")
+	ann("vz backup restore "+own+" --name copy 2>&1 | grep -c 'container quota'", "1")
+	ann("vz backup restore "+own+" --replace", "")
 	now := k.awaitState("acme/web", cluster.Running)
 	if got := k.inside("acme/web", "cat /data /srv/data"); got != "acme\nacme" || now.ID == was.ID || !slices.Equal(now.Addresses, was.Addresses) {
 		t.Errorf("after the restore in place, %s has %q and %v", now.Ref(), got, now.Addresses)
@@ -179,7 +179,7 @@ func TestBackupOfAProjectUser(t *testing.T) {
 }
 
 func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
-	onlyInTestBackup(t)
+	skipUnlessAllBackups(t)
 	ctx, k := t.Context(), ownLab(t, "schedule", 3)
 	k.ensureTemplate("busybox")
 	leader := k.leader()
@@ -216,7 +216,7 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 	k.waitFor("the alarms", backupTimeout, func() error {
 		var metrics string
 		for _, host := range k.lab.Hosts() {
-			out, _ := k.on(host, "curl -s --unix-socket "+k.lab.Socket(host)+" http://agent/metrics")
+			out, _ := k.on(host, "curl -sS --noproxy '*' --unix-socket /run/vzcluster/agent.sock http://localhost/metrics")
 			metrics += out
 		}
 		events := k.vz("events", "--type", "backup", "--json")

@@ -37,6 +37,8 @@ func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
 	}
 	var err error
 	switch {
+	case begin.Operation.Backup.Target != "" && reachesHost(c): // the caller could not read its files before
+		err = p.checkEnter(c)
 	case len(begin.HostMounts()) > 0:
 		err = p.deny("mount a directory of a host (--unbind leaves it out)")
 	case len(c.Scripts) > 0 && !begin.Options.NoScripts && !maps.Equal(c.Scripts, base.Scripts):
@@ -52,7 +54,7 @@ func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports), p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
 		p.checkFields(settings(c), settings(base)), p.checkLimits(base.Limits, c.Limits),
-		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared)), 0, 4*maxText),
+		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared, begin.Manifest.Template.Image)), 0, 256<<10),
 	)
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot restore %s with its settings: %s", begin.Name(), e.Message)

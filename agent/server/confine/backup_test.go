@@ -33,7 +33,7 @@ func TestRestoreGivesNoMoreThanCreate(t *testing.T) {
 		"choose a host":       func(b *restore, _ *cluster.Container) { b.Options.Host = "host1" },
 	} {
 		c := &cluster.Container{Name: "web", Project: "acme", Limits: api.DefaultLimits()}
-		b := &restore{Manifest: cluster.Manifest{Container: c, Template: &cluster.Template{}}}
+		b := &restore{Operation: cluster.Operation{Backup: &cluster.BackupJob{}}, Manifest: cluster.Manifest{Container: c, Template: &cluster.Template{}}}
 		change(b, c)
 		if err := p.CheckRequest(b); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

@@ -94,7 +94,7 @@ func TestBackupDrill(t *testing.T) {
 	k.inside("web", "echo layer >/data; echo volume >/srv/data; chown 7 /data")
 	k.inside("acme/db", "echo rows >/data")
 	want := map[string]string{"web": k.inside("web", files), "acme/db": k.inside("acme/db", files)}
-	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "--json")
+	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "-o", "json")
 
 	b := k.backupClient("host2")
 	target := b.addDirectory()
@@ -116,10 +116,10 @@ func TestBackupDrill(t *testing.T) {
 	if got := k.inventory(); got != wantInventory {
 		t.Errorf("the new cluster has\n%s\nwant\n%s", got, wantInventory)
 	}
-	if got := k.vz("user", "token", "ls", "--json"); got != wantTokens {
+	if got := k.vz("user", "token", "ls", "-o", "json"); got != wantTokens {
 		t.Errorf("the new cluster has the API tokens %s, want %s", got, wantTokens)
 	}
-	if strings.Contains(k.vz("events", "--json")+k.readFile(k.lab.Log("host1")), target.Password) {
+	if strings.Contains(k.vz("events", "-o", "json")+k.readFile(k.lab.Log("host1")), target.Password) {
 		t.Error("the events or the log contain the repository's password")
 	}
 }
@@ -150,7 +150,7 @@ func TestBackupOfAProjectUser(t *testing.T) {
 	k.inside("acme/web", "echo damaged | tee /data >/srv/data")
 
 	ann := k.remoteUser("host2", "ann", "--role", "admin", "--project", "acme")
-	ann(fmt.Sprintf(`{ vz backup ls --json; vz backup target ls --json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
+	ann(fmt.Sprintf(`{ vz backup ls -o json; vz backup target ls -o json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
 	for _, id := range []string{state, other} {
 		for _, command := range []string{"restore %s --name stolen", "restore %s --path /data --to -", "rm -y %s"} {
 			ann("vz backup "+fmt.Sprintf(command, id)+" 2>&1 | grep -c 'not found'", "1")
@@ -219,7 +219,7 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 			out, _ := k.on(host, "curl -sS --noproxy '*' --unix-socket /run/vzcluster/agent.sock http://localhost/metrics")
 			metrics += out
 		}
-		events := k.vz("events", "--type", "backup", "--json")
+		events := k.vz("events", "--type", "backup", "-o", "json")
 		for _, name := range []string{"vzcluster_backup_schedule_overdue{", "vzcluster_container_backup_failed{"} {
 			if !slices.ContainsFunc(strings.Split(metrics, "\n"), func(l string) bool { return strings.HasPrefix(l, name) && strings.HasSuffix(l, " 1") }) {
 				return fmt.Errorf("%s} is not 1", name)

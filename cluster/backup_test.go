@@ -78,6 +78,33 @@ func TestBackupLocksOnlyDuringTheCapture(t *testing.T) {
 	}
 }
 
+func TestFailoverEndsACapture(t *testing.T) {
+	s := must(t, NewState(), slices.Concat(threeHosts(), protected(), []Command{
+		addTarget(),
+		ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 1, Layout: digest("a")},
+		beginBackup("b"),
+		BeginFailover{ID: 101, Host: "h1", Generation: 1},
+		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(11)},
+	})...)
+	if c := s.Container(101); c.Host != "h2" || c.Operation != "" || !strings.Contains(c.Backup.Error, "failed over") || s.Operation("b").Status != OpFailed {
+		t.Errorf("the container is %+v", c)
+	}
+}
+
+func TestResultOfManyBackupsIsKept(t *testing.T) {
+	const count = maxFinishedOperations + 5
+	many := backupOp("many", OpBackupMany, BackupJob{Items: make([]BackupItem, count)})
+	s := must(t, NewState(), append(threeHosts(), addTarget(), BeginBackup{many})...)
+	for i := range count {
+		op := backupOp(fmt.Sprint(i), OpBackup, BackupJob{Target: "nas", Item: i})
+		op.Parent, op.Started = "many", at(11+i)
+		s = must(t, s, BeginBackup{op}, EndBackup{Operation: op.ID, At: at(12 + i)})
+	}
+	if op := s.Operation("many"); op == nil || op.Status != OpDone {
+		t.Errorf("the operation is %+v", op)
+	}
+}
+
 func TestRestoreInPlace(t *testing.T) {
 	s, m := withWeb(t)
 	want := identityOf(s, 101)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // maxFinishedOperations limits the finished operations that the state keeps.
@@ -180,8 +181,17 @@ func (s *State) finishOperation(op *Operation) {
 	} else {
 		s.settleSteps(op.Parent)
 	}
+	// An operation on backups can outlast hundreds of others, and its user has yet to read the result.
+	age := func(o *Operation) time.Time {
+		if o.Backup != nil {
+			return o.Ended
+		}
+		return o.Started
+	}
+	all := s.Operations()
+	slices.SortStableFunc(all, func(a, b *Operation) int { return age(a).Compare(age(b)) })
 	var final []string
-	for _, o := range s.Operations() {
+	for _, o := range all {
 		if o.Final() {
 			final = append(final, o.ID)
 		}

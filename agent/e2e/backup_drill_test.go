@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -124,15 +126,8 @@ func TestBackupDrill(t *testing.T) {
 	}
 }
 
-func skipUnlessAllBackups(t *testing.T) {
-	t.Helper()
-	if os.Getenv("VZCLUSTER_BACKUP") != "all" {
-		t.Skip("run by `make test-backup`")
-	}
-}
-
 func TestBackupOfAProjectUser(t *testing.T) {
-	skipUnlessAllBackups(t)
+	onlyInTestBackup(t)
 	ctx, k := t.Context(), ownLab(t, "tenant", 2)
 	k.ensureTemplate("busybox")
 	for _, project := range []string{"acme", "rival"} {
@@ -179,7 +174,7 @@ func TestBackupOfAProjectUser(t *testing.T) {
 }
 
 func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
-	skipUnlessAllBackups(t)
+	onlyInTestBackup(t)
 	ctx, k := t.Context(), ownLab(t, "schedule", 3)
 	k.ensureTemplate("busybox")
 	leader := k.leader()
@@ -234,4 +229,103 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 	keepsOne(k.entry, time.Now())
 	k.must(b.DeleteSchedule(ctx, "often"))
 	b.done(b.Verify(ctx, api.BackupVerifyRequest{ReadData: true}))
+}
+
+// stallExport starts an export that stays in progress, like a backup to a slow target, until finish is called.
+func (b backupClient) stallExport(ct string) (finish func() ([]byte, error)) {
+	b.k.t.Helper()
+	in, out := io.Pipe()
+	b.k.t.Cleanup(func() { in.Close() })
+	go func() { out.CloseWithError(b.Export(b.k.t.Context(), ct, out)) }()
+	first := make([]byte, 1)
+	_, err := io.ReadFull(in, first)
+	b.k.must(err)
+	b.k.waitFor("the end of the capture", recoveryTimeout, func() error {
+		if op := b.k.show(ct).Operation; op != "" {
+			return fmt.Errorf("operation %s locks the container", op)
+		}
+		return nil
+	})
+	return func() ([]byte, error) { return io.ReadAll(io.MultiReader(bytes.NewReader(first), in)) }
+}
+
+func TestBackupDelaysNoDrainFailoverOrDestroy(t *testing.T) {
+	onlyInTestBackup(t)
+	ctx, k := t.Context(), ownLab(t, "slow", 4)
+	k.ensureTemplate("busybox")
+	k.entry = k.leader()
+	k.vz("host", "cordon", k.entry)
+	k.vz("run", "ha", "--template", "busybox", "--ram", "128M", "--ha")
+	sum := k.inside("ha", "head -c 60000000 /dev/urandom >/file; sync; md5sum /file") // more than the connections buffer
+	protected := func() (c api.Container) {
+		k.waitFor("the standby", backupTimeout, func() error {
+			if c = k.show("ha"); !c.HA.Ready {
+				return fmt.Errorf("the standby is %+v", c.HA)
+			}
+			return nil
+		})
+		return c
+	}
+	b, drained := k.backupClient(k.entry), protected().Host
+
+	finish := b.stallExport("ha")
+	b.done(b.api.Drain(ctx, drained, api.PlanRequest{}))
+	_, err := finish()
+	k.must(err)
+
+	owner := protected().Host
+	finish = b.stallExport("ha")
+	k.must(k.lab.PowerOff(ctx, owner))
+	k.waitFor("the failover", backupTimeout, func() error {
+		if c := k.show("ha"); c.Host == owner || c.State != cluster.Running {
+			return fmt.Errorf("it is %s on %s", c.State, c.Host)
+		}
+		return nil
+	})
+	if _, err := finish(); err == nil || !strings.Contains(err.Error(), owner+" went down") {
+		t.Errorf("the export from the lost host ended with %v", err)
+	}
+
+	finish = b.stallExport("ha")
+	k.vz("destroy", "-y", "-f", "--now", "ha")
+	file, err := finish()
+	k.must(err)
+	b.done(b.Import(ctx, bytes.NewReader(file), cluster.RestoreOptions{}))
+	k.awaitState("ha", cluster.Running)
+	if got := k.inside("ha", "md5sum /file"); got != sum {
+		t.Errorf("the file has the sum %s, want %s", got, sum)
+	}
+}
+
+func TestBackupWhileAWitnessLeads(t *testing.T) {
+	onlyInTestBackup(t)
+	ctx, k := t.Context(), unjoinedLab(t, "witness", lab.Options{Hosts: 3, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
+	k.vz("init")
+	k.join("host2")
+	if r := k.at("host3", nil, "join", k.peerAddress("host1"), "--witness", "--token", k.token("host1").Token); r.code != 0 {
+		t.Fatal(r)
+	}
+	k.ensureTemplate("busybox")
+	k.vz("run", "web", "--template", "busybox", "--ram", "48M")
+	k.inside("web", "echo kept >/data")
+	k.waitFor("the witness to lead", backupTimeout, func() error {
+		leader := k.leader()
+		if leader == "host3" {
+			return nil
+		}
+		k.restartAgent(leader)
+		return fmt.Errorf("%s led", leader)
+	})
+	b := k.backupClient("host3")
+	b.addDirectory()
+	id := b.done(b.Create(ctx, api.BackupRequest{All: true})).Backup.Items[1].Backup
+	if archive := k.vz("backup", "restore", id, "--path", "/data", "--to", "-"); !strings.Contains(archive, "kept\n") {
+		t.Errorf("the archive is %q", archive)
+	}
+	b.done(b.Restore(ctx, id, api.BackupRestoreRequest{RestoreOptions: cluster.RestoreOptions{Name: "copy"}}))
+	b.done(b.Verify(ctx, api.BackupVerifyRequest{}))
+	b.done(b.Remove(ctx, api.BackupRemoveRequest{IDs: []string{id}}))
+	if _, err := b.Get(ctx, "", id); api.CodeOf(err) != api.CodeNotFound {
+		t.Errorf("after its removal, the backup gives %v", err)
+	}
 }

@@ -113,6 +113,10 @@ func hostDown(ct *cluster.Container) string {
 	return fmt.Sprintf("%s, the host of %s, is down; try again when it is back", ct.Host, ct.Ref())
 }
 
+func hostLost(op *cluster.Operation) string {
+	return "host " + op.From + " went down or left the cluster; try again"
+}
+
 // allowance is the number of backups, for each container of a project, up to which its users may make more in a target.
 // No quota covers a target, and a full one would stop the backups of all projects.
 const allowance = 20
@@ -191,6 +195,9 @@ func (c *Controller) abort(ctx context.Context, op *cluster.Operation, cause err
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rpc.DefaultWait)
 	defer cancel()
 	message := "the transfer of the file failed: " + cause.Error()
+	if !c.Peers.Reachable(ctx, op.From) {
+		message = hostLost(op)
+	}
 	if ended, err := c.end(ctx, cluster.EndBackup{Operation: op.ID, Error: message}); err == nil && ended.Error != "" {
 		message = ended.Error
 	}

@@ -80,7 +80,7 @@ func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time
 		}
 	case op.From != "":
 		if d.gone(op.From) {
-			_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: "host " + op.From + " went down or left the cluster; try again"})
+			_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: hostLost(op)})
 		}
 	case op.Kind == cluster.OpBackupMany:
 		err = d.startBackups(ctx, op)

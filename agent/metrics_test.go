@@ -153,6 +153,14 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		e.beans = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
 		e.cpu = map[int]int64{101: 1, 102: 1}
 	})
+	for _, c := range []cluster.Command{
+		cluster.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}}},
+		cluster.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)}},
+	} {
+		_, err := l.leader().node().store.Commit(t.Context(), c)
+		must(t, err)
+	}
+	s.want(0, "backup_schedule_overdue", `schedule="later"`)
 	s.want(3, "container_oom_kills_total", `name="web"`)
 	s.want(1, "container_limit_events_total", `name="web"`)
 	s.want(0.5, "container_cpu_limit_cores", `name="web"`)

@@ -1,17 +1,14 @@
 package metrics
 
-import (
-	"cmp"
-)
+import "time"
+
+// timestamp returns Unix seconds, or 0 for never. A rule on the age of a backup then also finds those that are missing.
+func timestamp(t time.Time) float64 { return float64(max(t.Unix(), 0)) }
 
 func (cs containerScrape) backup() {
 	b := cs.c.Backup
-	if !b.Time.IsZero() {
-		cs.value("container_backup_timestamp_seconds", "When the last successful backup began.", float64(b.Time.Unix()))
-	}
-	if !cmp.Or(b.Time, b.Failed).IsZero() {
-		cs.value("container_backup_failed", "Whether the last attempt to back up the container failed.", oneIf(b.Error != ""))
-	}
+	cs.value("container_backup_timestamp_seconds", "When the last successful backup began; 0 if there is none.", timestamp(b.Time))
+	cs.value("container_backup_failed", "Whether the last attempt to back up the container failed.", oneIf(b.Error != ""))
 }
 
 func (s *scrape) backupSchedules() {
@@ -24,8 +21,6 @@ func (s *scrape) backupSchedules() {
 		}
 		value("backup_schedule_failed", "Whether the last run of the schedule, or its pruning, failed", oneIf(p.Status.Error != ""))
 		value("backup_schedule_overdue", "Whether no run of the schedule has succeeded for two intervals", oneIf(p.Status.Overdue))
-		if !p.Status.Succeeded.IsZero() {
-			value("backup_schedule_success_timestamp_seconds", "When the last successful run of the schedule ended", float64(p.Status.Succeeded.Unix()))
-		}
+		value("backup_schedule_success_timestamp_seconds", "When the last successful run of the schedule ended, or 0", timestamp(p.Status.Succeeded))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The kinds of operation that have a BackupJob. Any of them can be ended early by EndBackup; whoever runs it must then stop.
+// The kinds of operation that have a BackupJob. Any of them can be ended early by EndBackup; its host must then stop.
 const (
 	// OpBackup starts as a task on the container's host, which captures the disks. A successful EndTask only unlocks the
 	// container. The host then stores the capture and commits EndBackup, so the container is free to stop or move

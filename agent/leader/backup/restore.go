@@ -145,7 +145,7 @@ func (c *Controller) chooseHost(begin *cluster.BeginRestore) (string, error) {
 	}
 	original := begin.Original(s)
 	if original != nil && usable(original.Host) {
-		// The scheduler would count both containers. The state knows that the original makes room.
+		// The scheduler would count both containers. The state knows that the original frees its capacity.
 		trial := *begin
 		trial.Options.Host = original.Host
 		if _, _, err := s.Apply(trial); !errors.Is(err, cluster.ErrNoFit) {

@@ -186,7 +186,7 @@ func (c *BeginRestore) checkOriginal(s *State, o *Container) error {
 		}
 	}
 	if o != nil && !o.InTrash() && !c.Options.Replace {
-		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name, or restore in place", o.Name, o.ID)
+		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name, or restore in place with --replace", o.Name, o.ID)
 	}
 	return nil
 }

@@ -70,6 +70,7 @@ func TestBackupCommands(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "web.vzbackup")
 	k.vz("backup", "export", "web", file)
+	k.mustFail(2, []string{"vzcluster backup import"}, "import", file)
 	k.vz("backup", "import", file, "--name", "copy", "--host", "host2", "--start")
 	same("copy")
 	if c := k.show("copy"); c.Host != "host2" || c.State != cluster.Running || address(c) == address(web) {

@@ -155,7 +155,11 @@ func Subtree(ctx context.Context, source, dir string, visit Visit) io.ReadCloser
 // RootOf returns the directory of a source that holds the root file system of a container: IncusRoot for an export of
 // Incus or LXD, and otherwise ".". It refuses an image, which has no settings of a container.
 func RootOf(source string) (string, error) {
-	switch kind, _ := kindOf(source); kind {
+	kind, err := kindOf(source)
+	if err != nil {
+		return "", err
+	}
+	switch kind {
 	case incusExport:
 		return IncusRoot, nil
 	case rootFS:

@@ -131,6 +131,8 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 	return openStable(file)
 }
 
+var errBackupFile = errors.New("it is a backup file of vzcluster; restore it with 'vzcluster backup import FILE'")
+
 // archiveKind is what an archive holds.
 type archiveKind int
 
@@ -163,6 +165,9 @@ func kindOf(file string) (archiveKind, error) {
 		case !layoutOnly.MatchString(entry):
 			return foreignKind(in, h), nil
 		case entry == "manifest.json":
+			if next, err := in.Next(); err == nil && next.Name == "template.tar.zst" {
+				return rootFS, errBackupFile
+			}
 			return dockerSave, nil
 		case entry == "oci-layout":
 			kind = ociLayout // docker save writes this file too, so keep looking for manifest.json

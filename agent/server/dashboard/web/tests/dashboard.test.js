@@ -275,7 +275,7 @@ browserTest("a container is backed up, restored as a copy, and its backup is del
   await button(added, "Close").click();
   await button(page, "Add schedule").click();
   const later = new Date(Date.now() + 12 * 3_600_000).toISOString().slice(11, 16);
-  await submit(page, "Add", { Name: "nightly", Labels: "tier=front", "Time in UTC": later });
+  await submit(page, "Add", { Name: "nightly", Labels: "backup=yes", "Time in UTC": later });
   await page.getByRole("row").filter({ hasText: "nightly" }).getByText("7 daily, 4 weekly").waitFor();
 
   await visit(page, `#/containers/${web.id}/backups`);

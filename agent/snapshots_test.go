@@ -135,7 +135,7 @@ func TestNothingStaysFrozen(t *testing.T) {
 	h, c := oneHost(t)
 	h.engine.set(func(e *fakeEngine) { e.frozen = true })
 	m := h.node()
-	must(t, m.reconciler.RecoverAfterTask(t.Context(), m.store.State().Container(c.ID)))
+	must(t, m.reconciler.RecoverAfterTask(t.Context(), cluster.OpSnapshot, m.store.State().Container(c.ID)))
 	if st, err := h.engine.Status(c.ID); err != nil || !st.Running || st.Frozen {
 		t.Errorf("it is %+v, %v", st, err)
 	}

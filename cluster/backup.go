@@ -98,7 +98,20 @@ type Backup struct {
 	Created        time.Time `json:"created,omitzero"`
 	Host           string    `json:"host,omitempty"`
 	Digest         string    `json:"digest,omitempty"` // of the template
+	Origin         Origin    `json:"origin,omitzero"`
 }
+
+// Origin identifies a container across restores under its own name, each of which makes a new container. It can be
+// compared with ==.
+type Origin struct {
+	Container int   `json:"container"` // the first CTID
+	Created   int64 `json:"created"`   // Unix time in nanoseconds
+}
+
+func (c *Container) lineage() Origin { return cmp.Or(c.Origin, Origin{c.ID, c.Created.UnixNano()}) }
+
+// Lineage returns the origin of the backup's container, which is that container unless it was restored.
+func (b *Backup) Lineage() Origin { return cmp.Or(b.Origin, Origin{b.Container, b.Created.UnixNano()}) }
 
 // Key returns the qualified name of the container; see Qualify. It is empty for a backup of the cluster.
 func (b *Backup) Key() string { return Qualify(b.Project, b.Name) }

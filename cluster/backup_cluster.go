@@ -29,7 +29,7 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 		}
 	}
 	r := restorer{s, op}
-	op.Backup.Notes = m.Omissions()
+	op.Backup.Notes = append(op.Backup.Notes, m.Omissions()...)
 	for _, add := range []func(*Manifest) error{r.addProjects, r.addNetworks, r.addVolumes, r.addUsers, r.addSettings, r.addSchedules} {
 		if err := add(m); err != nil {
 			return nil, err

@@ -251,7 +251,7 @@ func (b Backups) lock(op *Operation) error {
 }
 
 // EndBackup ends any operation on backups and returns the *Operation. It is idempotent. A restore cannot succeed this
-// way, and cannot fail once its data is complete.
+// way, and cannot fail once it has moved the original to the trash.
 type EndBackup struct {
 	Operation string       `json:"operation"`
 	Error     string       `json:"error,omitempty"`
@@ -263,7 +263,7 @@ type EndBackup struct {
 
 func (c EndBackup) apply(s *State) (any, error) {
 	old, err := s.mustOperation(c.Operation, OpBackup, OpRestore, OpBackupMany, OpRestoreCluster, OpVerify, OpPrune)
-	if err != nil || old.Status != OpRunning {
+	if err != nil || old.Final() || old.Status == OpCommitted && old.Backup.Restore.Swapped {
 		return old, err
 	}
 	if c.Error == "" && (old.Kind == OpRestore || old.HasItems()) {

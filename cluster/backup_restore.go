@@ -53,6 +53,8 @@ type BeginRestore struct {
 	Manifest  Manifest       `json:"manifest"`
 	Options   RestoreOptions `json:"options"`
 	Admin     bool           `json:"admin,omitempty"` // also create what is missing: the project, networks and volumes of hosts
+	// Base is the CTID of the original whose settings the caller was allowed to keep, or 0. The restore must replace it.
+	Base int `json:"base,omitempty"`
 }
 
 // Project returns the project of the restored container, in its stored form.
@@ -69,13 +71,13 @@ func (c *BeginRestore) IsCopy() bool {
 }
 
 // Original returns the container that the restore replaces, or nil. That is the one with the name, or else the
-// backup's own container in the trash, which still holds the addresses.
+// backup's own container in the trash, which still holds the addresses unless it was replaced before.
 func (c *BeginRestore) Original(s *State) *Container {
 	if o := s.containers.named(c.Project(), c.Name()); o != nil {
 		return o
 	}
 	old := c.Manifest.Container
-	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && o.Project == c.Project() && o.Created.Equal(old.Created) {
+	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && !o.Replaced && o.Key() == old.Key() && o.Created.Equal(old.Created) {
 		return o
 	}
 	return nil
@@ -152,6 +154,9 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	}
 	placed := ct
 	placed.Host, placed.Placement, placed.Detail, placed.Operation = c.Options.Host, ct.Detail, "", op.ID
+	if !c.IsCopy() {
+		placed.Origin = c.Manifest.Container.lineage()
+	}
 	if original == nil {
 		c.compare(r, &placed, ports)
 	}
@@ -181,9 +186,15 @@ func (s *State) withTrashed(c *Container, at time.Time) *State {
 
 func (c *BeginRestore) checkOriginal(s *State, o *Container) error {
 	for _, op := range s.Backups().Active() {
-		if op.Kind == OpRestore && op.Backup.Name == Qualify(c.Project(), c.Name()) {
+		if op.Kind != OpRestore {
+			continue
+		}
+		if op.Backup.Name == Qualify(c.Project(), c.Name()) || o != nil && (o.ID == op.Container || o.ID == op.Backup.Restore.Original) {
 			return Refuse(ErrLocked, "a restore of %s is in progress (operation %s); try again when it has finished", c.Name(), op.ID)
 		}
+	}
+	if c.Base != 0 && (o == nil || o.ID != c.Base) {
+		return Refuse(ErrConflict, "container %d was renamed or replaced meanwhile; try again", c.Base)
 	}
 	if o != nil && !o.InTrash() && !c.Options.Replace {
 		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name, or restore in place with --replace", o.Name, o.ID)
@@ -231,9 +242,37 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 		ct.Scripts = nil
 		r.note("its action scripts were left out")
 	}
+	if twin := c.renamed(r.s, original); twin != nil && plan.Start && o.Start == nil {
+		plan.Start = false
+		r.note("it was not started, because the container of the backup still exists as %s, with the same machine-id and SSH host keys", twin.Ref())
+	}
 	plan.Start = *cmp.Or(o.Start, &plan.Start) && !ct.Disabled
 	r.op.Backup.Restore = plan
 	return ct
+}
+
+// renamed returns the backup's container if it exists under another name and the restore would double it, or nil.
+func (c *BeginRestore) renamed(s *State, original *Container) *Container {
+	origin := c.Manifest.Container.lineage()
+	if c.Operation.Parent != "" || original != nil && original.lineage() == origin {
+		return nil
+	}
+	for _, o := range s.Containers() {
+		if o.Project == c.Project() && o.lineage() == origin && !o.InTrash() && o.Desired != WantDestroyed {
+			return o
+		}
+	}
+	return nil
+}
+
+// CheckStandbyNotNeeded refuses to replace a container whose host is down and that can fail over, because a container
+// in the trash loses its standby.
+func (c *Container) CheckStandbyNotNeeded() error {
+	if !c.HA.Ready {
+		return nil
+	}
+	return Refuse(ErrConflict, "the host of %s is down, and a restore in place would delete its only recent copy, on %s; run 'vzcluster failover %s' first, or restore with --name",
+		c.Ref(), c.HA.Standby, c.Key())
 }
 
 // NICs returns the interfaces of the restored container, eth0 first, with the qualified names of their networks.
@@ -497,6 +536,13 @@ func (c FinishRestore) apply(s *State) (any, error) {
 		original = nil
 	}
 	if plan.Original != 0 && !plan.Swapped {
+		if original != nil && c.Unreachable {
+			if err := original.CheckStandbyNotNeeded(); err != nil && original.HA.Failover.Pending() {
+				return nil, Refuse(ErrLocked, "%s is failing over", original.Ref())
+			} else if err != nil {
+				return EndBackup{Operation: op.ID, Error: err.Error(), At: c.At}.apply(s)
+			}
+		}
 		if err := r.swap(original, c.At); err != nil {
 			return nil, err
 		}
@@ -530,7 +576,9 @@ func (r restorer) release(ct *Container, plan RestorePlan) {
 		plan.Start = false
 		r.note("it was not started, because it lacks a volume: %v", err)
 	}
-	if plan.Start {
+	if plan.Start && ct.Disabled {
+		r.note("it was not started, because it is disabled")
+	} else if plan.Start {
 		ct.Desired, ct.Epoch = WantRunning, ct.Epoch+1
 	}
 	ct.HA.RPOMS = plan.RPOMS
@@ -552,7 +600,12 @@ func (r restorer) swap(original *Container, at time.Time) error {
 			if _, err := (TrashContainer{ID: had.ID, At: at}).apply(s); err != nil {
 				return err
 			}
-			r.note("the replaced container is in the trash with CTID %d", had.ID)
+			if trashed := s.Container(had.ID); trashed != nil {
+				replaced := *trashed
+				replaced.Replaced = true
+				s.putContainer(&replaced)
+				r.note("the replaced container is in the trash with CTID %d", had.ID)
+			}
 		}
 		r.setAddresses(had.ID, func(NIC) []string { return []string{noAddress} })
 	}
@@ -589,6 +642,7 @@ func (r restorer) swap(original *Container, at time.Time) error {
 		r.renameVolume(restored, name)
 	}
 	ct := *s.Container(r.op.Container)
+	ct.Disabled = ct.Disabled || had.Disabled // it may have been set during the restore
 	_, name := SplitName(job.Name, "")
 	if o := s.containers.named(ct.Project, name); o != nil {
 		r.note("it is named %s, because container %d has taken the name %s", ct.Name, o.ID, name)

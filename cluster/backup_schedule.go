@@ -85,7 +85,7 @@ type Retention struct {
 }
 
 // Expired returns the IDs of the backups that the schedule made in a cluster and no longer keeps. Backups of the same
-// project and name form one series, so that a restore in place continues it.
+// project, name and origin form one series. So a restore in place continues it, and a new container does not.
 func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 	if p.Keep == (Retention{}) {
 		return nil
@@ -94,19 +94,25 @@ func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 		kept   int
 		period string
 	}
-	series := map[string]*[6]counter{}
+	type key struct {
+		name    string
+		project int64
+		origin  Origin
+	}
+	series := map[key]*[6]counter{}
 	limits := [6]int{p.Keep.Last, p.Keep.Hourly, p.Keep.Daily, p.Keep.Weekly, p.Keep.Monthly, p.Keep.Yearly}
 	for _, b := range slices.SortedFunc(slices.Values(all), func(a, b Backup) int { return b.Time.Compare(a.Time) }) {
 		if b.Schedule != p.Name || b.Cluster != cluster {
 			continue
 		}
-		if series[b.Key()] == nil {
-			series[b.Key()] = &[6]counter{}
+		k := key{b.Key(), b.ProjectCreated.UnixNano(), b.Lineage()}
+		if series[k] == nil {
+			series[k] = &[6]counter{}
 		}
 		t, keep := b.Time.UTC(), false
 		year, week := t.ISOWeek()
 		for i, period := range [6]string{b.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(year, week), t.Format("200601"), t.Format("2006")} {
-			if c := &series[b.Key()][i]; c.kept < limits[i] && c.period != period {
+			if c := &series[k][i]; c.kept < limits[i] && c.period != period {
 				c.kept, c.period, keep = c.kept+1, period, true
 			}
 		}

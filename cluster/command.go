@@ -354,6 +354,9 @@ type TrashContainer struct {
 // RestoreContainer takes a container out of the trash, renames it if Name is set, and returns the *Container. It is
 // idempotent. It fails with ErrConflict if the name is taken, and with ErrNoFit if the host lacks capacity.
 type RestoreContainer struct {
+	// Replaced must be set for a container that a restore has replaced, because that needs the caller's checks.
+	Replaced bool `json:"replaced,omitempty"`
+
 	ID   int    `json:"id"`
 	Name string `json:"name"`
 }

@@ -46,7 +46,7 @@ func everyCommand() []Command {
 		BeginTask{Operation: Operation{ID: "t", Kind: OpSnapshot, Task: &Task{Snapshot: "a"}}, IP: "none"},
 		EndTask{"t", "why", 7, at(3), "failed"},
 		TrashContainer{101, at(3)},
-		RestoreContainer{101, "back"},
+		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{Specs: []Container{{Template: "deb", Limits: limits}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},
 		PlaceContainer{ID: 101, Host: "h1", Why: "capacity", At: at(2)},
 		SetPlan{Operation: "d", Status: OpPaused},

@@ -128,6 +128,9 @@ type Container struct {
 	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
 	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
+
+	Replaced bool   `json:"replaced,omitempty"` // it is in the trash because a restored container took its place
+	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none
 }
 
 // Ref returns "name (CTID)" for use in messages.

@@ -279,7 +279,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		drawTask(t, Operation{ID: op, Container: id, From: owner, Generation: generation}, c.Container),
 		EndTask{Operation: op, Error: name, At: at(step)},
 		TrashContainer{id, at(step + 1)},
-		RestoreContainer{id, name},
+		RestoreContainer{ID: id, Name: name},
 		[]Command{TickTrash{}, ReportData{ID: id, Created: at(3), Host: owner, Volumes: []string{"own.1"}}}[min(step%4, 1)],
 		AdoptOrphan{At: at(step), AdoptOptions: AdoptOptions{Name: name}, Orphan: Orphan{
 			ID: op, Name: "found", Host: host, Record: OwnerRecord{Settings: cmp.Or(s.Container(id), &c.Container)},

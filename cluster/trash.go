@@ -64,6 +64,8 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 		return nil, Refuse(ErrConflict, "%s is not in the trash", old.Ref())
 	case old.Desired == WantDestroyed:
 		return nil, Refuse(ErrConflict, "%s is being deleted; this cannot be undone", old.Ref())
+	case old.Replaced && !c.Replaced:
+		return nil, Refuse(ErrConflict, "a restore has just replaced %s; try again", old.Ref())
 	}
 	ct := *old
 	if c.Name != "" {
@@ -75,7 +77,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}
-	ct.Trashed, ct.TrashedTick = time.Time{}, 0
+	ct.Trashed, ct.TrashedTick, ct.Replaced = time.Time{}, 0, false
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
 		ct.HA.RPOMS = 0
 	}

@@ -145,5 +145,12 @@ func (l *lateHeader) Write(p []byte) (int, error) {
 		l.w.Header().Set("Content-Type", string(l.media))
 		l.w.Header().Set("Trailer", api.TrailerError)
 	}
-	return l.w.Write(p)
+	// A client that stops reading must not keep the temporary files. Without deadlines, only it can end a stall.
+	control := http.NewResponseController(l.w)
+	_ = control.SetWriteDeadline(time.Now().Add(2 * time.Minute))
+	n, err := l.w.Write(p)
+	if err == nil {
+		_ = control.SetWriteDeadline(time.Time{})
+	}
+	return n, err
 }

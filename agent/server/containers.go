@@ -256,7 +256,11 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	if err != nil {
 		return nil, err
 	}
-	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, cluster.RestoreContainer{ID: c.ID, Name: req.Name})
+	restore := cluster.RestoreContainer{ID: c.ID, Name: req.Name, Replaced: c.Replaced}
+	if err := rpc.PolicyOf(r.Context()).CheckRequest(&restore); err != nil {
+		return nil, err
+	}
+	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, restore)
 	if err != nil {
 		return nil, err
 	}

@@ -120,7 +120,7 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	for _, op := range ha.Store.State().Operations() {
-		if op.Status == cluster.OpCommitted && op.From == name { // aborting now would leave the target's held copy incomplete and frozen
+		if op.Kind == cluster.OpMigrate && op.Status == cluster.OpCommitted && op.From == name { // aborting now would leave the target's held copy incomplete and frozen
 			return nil, api.Errorf(api.CodeConflict, "try again when it has finished; if that host is also lost, remove it first",
 				"%s has not finished taking container %d over from %s", op.To, op.Container, name)
 		}

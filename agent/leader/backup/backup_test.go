@@ -2,6 +2,7 @@ package backup
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,7 +36,11 @@ func TestChooseBackups(t *testing.T) {
 	add("web3", "web", 101)
 
 	got := ""
-	for _, item := range chooseBackups(m, all) {
+	items, notes := chooseBackups(m, all)
+	if len(notes) != 1 || !strings.Contains(notes[0], "mail (106) is left out") {
+		t.Errorf("the notes are %q", notes)
+	}
+	for _, item := range items {
 		got += fmt.Sprintf("%s=%s%s ", item.Name, item.Backup, item.Status)
 	}
 	if want := "web=web2 new=old1 db=failed mail=replaced young=young1 "; got != want {

@@ -170,11 +170,11 @@ func (c *Controller) Verify(ctx context.Context, req api.BackupVerifyRequest) (*
 	return c.begin(ctx, newOperation(cluster.OpVerify, cluster.BackupJob{Target: req.Target, ReadData: req.ReadData}))
 }
 
-// Stop ends an operation on backups with an error. A restore whose data is complete cannot be stopped.
+// Stop ends an operation on backups with an error. A restore cannot be stopped once the original is in the trash.
 func (c *Controller) Stop(ctx context.Context, id string) (*cluster.Operation, error) {
 	op, err := c.end(ctx, cluster.EndBackup{Operation: id, Error: "a user stopped it"})
 	if err == nil && !op.Final() {
-		return nil, api.Errorf(api.CodeConflict, "wait until it has finished", "the restore %s has all its data and can no longer be stopped", id)
+		return nil, api.Errorf(api.CodeConflict, "wait until it has finished", "the restore %s has already replaced the original and can no longer be stopped", id)
 	}
 	return op, err
 }

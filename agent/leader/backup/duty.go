@@ -42,24 +42,46 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 // Wait implements leader.Duty.
 func (d *Duty) Wait() { d.tasks.Wait() }
 
-// due returns the commands that a schedule needs now. A run starts only when the previous one and its pruning have ended.
+// overran reports whether the last run of a schedule has used up its time. A run that started late gets half an interval.
+func overran(p *cluster.BackupSchedule, now time.Time) bool {
+	return p != nil && !now.Before(p.Next()) && now.Sub(p.Status.Started) >= p.Every()/2
+}
+
+// due returns the commands that a schedule needs now. A backup that is still running when the next run is due does not
+// hold back that run.
 func due(s *cluster.State, p *cluster.BackupSchedule, now time.Time) (commands []cluster.Command) {
 	if !p.Status.Overdue && now.After(p.Deadline()) {
 		commands = append(commands, cluster.ReportOverdue{Name: p.Name, At: now})
 	}
+	running, earlierRun := map[int]bool{}, false
+	for _, o := range s.Backups().Active() {
+		switch {
+		case o.Kind == cluster.OpRestoreCluster:
+			return commands
+		case o.Backup.Schedule != p.Name:
+		case o.Kind == cluster.OpBackup:
+			running[o.Container] = true
+		case o.Kind == cluster.OpPrune, !overran(p, now), slices.ContainsFunc(o.Backup.Items, func(i cluster.BackupItem) bool { return i.Status == "" }):
+			return commands
+		case o.ID != p.Status.Operation:
+			earlierRun = true
+		}
+	}
 	job := cluster.BackupJob{Target: p.Target, Schedule: p.Name}
 	var op cluster.Operation
 	switch {
-	case slices.ContainsFunc(s.Backups().Active(), func(o *cluster.Operation) bool {
-		return o.Backup.Schedule == p.Name || o.Kind == cluster.OpRestoreCluster
-	}):
-		return commands
-	case p.Status.PruneDue && p.Keep != (cluster.Retention{}):
+	case p.Status.PruneDue && p.Keep != (cluster.Retention{}) && !earlierRun: // the next run would wait for both
 		op = newOperation(cluster.OpPrune, job)
-	case !now.Before(p.Next()):
-		op = backupOfMany(s.Backups().Select(p.Selector), true, job)
-	default:
+	case now.Before(p.Next()):
 		return commands
+	default:
+		containers := s.Backups().Select(p.Selector)
+		if len(running) > 0 && !slices.ContainsFunc(containers, func(c *cluster.Container) bool { return !running[c.ID] }) {
+			return commands
+		}
+		// Those that the last run did not reach come first.
+		slices.SortStableFunc(containers, func(a, b *cluster.Container) int { return a.Backup.Time.Compare(b.Backup.Time) })
+		op = backupOfMany(containers, true, job)
 	}
 	op.Started = now
 	return append(commands, cluster.BeginBackup{Operation: op})
@@ -67,23 +89,42 @@ func due(s *cluster.State, p *cluster.BackupSchedule, now time.Time) (commands [
 
 func (d *Duty) gone(host string) bool { return d.Store.State().Host(host) == nil || d.Dead(host) }
 
+// liveness tells the states of hosts apart. A host that is neither alive nor gone may still come back.
+type liveness struct{ alive, gone func(host string) bool }
+
+func (d *Duty) hosts() liveness { return liveness{d.Peers.Alive, d.gone} }
+
+// finishRestore returns the next command for a restore whose data is complete, or nil if it must wait.
+func finishRestore(s *cluster.State, op *cluster.Operation, now time.Time, hosts liveness) cluster.Command {
+	plan, finish := op.Backup.Restore, cluster.FinishRestore{Operation: op.ID, At: now}
+	original := s.Container(plan.Original)
+	finish.Unreachable = original != nil && hosts.gone(original.Host)
+	switch {
+	case plan.Swapped:
+	case hosts.gone(op.From):
+		return cluster.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
+	case !hosts.alive(op.From), original != nil && original.HA.Ready && !finish.Unreachable && !hosts.alive(original.Host):
+		return nil
+	}
+	if next, _, refused := s.Apply(finish); next != s || refused != nil && !errors.Is(refused, cluster.ErrLocked) {
+		return finish
+	}
+	return nil
+}
+
 func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time) (err error) {
 	s := d.Store.State()
 	switch {
 	case op.Status == cluster.OpCommitted:
-		finish := cluster.FinishRestore{Operation: op.ID, At: now}
-		if original := s.Container(op.Backup.Restore.Original); original != nil {
-			finish.Unreachable = d.gone(original.Host)
-		}
-		if next, _, refused := s.Apply(finish); next != s || refused != nil && !errors.Is(refused, cluster.ErrLocked) {
-			_, err = d.Store.Commit(ctx, finish)
+		if c := finishRestore(s, op, now, d.hosts()); c != nil {
+			_, err = d.Store.Commit(ctx, c)
 		}
 	case op.From != "":
 		if d.gone(op.From) {
 			_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: hostLost(op)})
 		}
 	case op.Kind == cluster.OpBackupMany:
-		err = d.startBackups(ctx, op)
+		err = d.startBackups(ctx, op, now)
 	case op.Kind == cluster.OpRestoreCluster:
 		d.spawn(ctx, op, d.startRestores)
 	case s.Backups().HasTurn(op):
@@ -113,35 +154,91 @@ func (d *Duty) spawn(ctx context.Context, op *cluster.Operation, run func(contex
 // startsPerTick limits the commits of one Tick for one operation, so that the other duties are not delayed.
 const startsPerTick = 8
 
-// startBackups starts the waiting items whose hosts run no backup. An item waits while its container is locked, and
-// while its host may still come back or fail over.
-func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation) error {
-	s, busy, started := d.Store.State(), map[string]bool{}, 0
-	backedUp := map[int]bool{}
+// backupsPerHost limits the backups to one target that a host runs for operations on many. Each of those runs one at a
+// time, so that a slow backup delays no other operation.
+const backupsPerHost = 3
+
+// queue decides on the waiting items of an operation on many containers.
+type queue struct {
+	s       *cluster.State
+	parent  *cluster.Operation
+	hosts   liveness
+	overran bool                       // the next run of its schedule is due
+	load    map[string]int             // by host; backupsPerHost if it runs an item of parent
+	running map[int]*cluster.Operation // the backups, by CTID; 0: of the cluster's state, for the same schedule
+}
+
+func newQueue(s *cluster.State, parent *cluster.Operation, now time.Time, hosts liveness) *queue {
+	q := &queue{s, parent, hosts, overran(s.Backups().Schedule(parent.Backup.Schedule), now), map[string]int{}, map[int]*cluster.Operation{}}
 	for _, op := range s.Backups().Active() {
-		if op.Kind == cluster.OpBackup {
-			busy[op.From], backedUp[op.Container] = busy[op.From] || op.Backup.Target == parent.Backup.Target, true
+		if op.Kind != cluster.OpBackup || op.Container == 0 && op.Backup.Schedule != parent.Backup.Schedule {
+			continue
+		}
+		if q.running[op.Container] = op; op.Parent == parent.ID {
+			q.load[op.From] = backupsPerHost
+		} else if op.Backup.Target == parent.Backup.Target {
+			q.load[op.From]++
 		}
 	}
+	return q
+}
+
+// next returns whether to start an item, or else why it fails or is not needed. Without any of these, it waits: while
+// its container or host is busy, and while its host may still come back or fail over.
+func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string) {
+	ct, other, schedule := q.s.Container(item.Container), q.running[item.Container], q.parent.Backup.Schedule
+	var obstacle string
+	switch {
+	case other != nil && schedule != "" && other.Backup.Schedule == schedule:
+		return false, "its backup of an earlier run is still in progress (operation " + other.ID + "); stop that, or choose a longer interval", ""
+	case item.Container == 0:
+		return true, "", ""
+	case ct == nil || ct.InTrash() || ct.Desired == cluster.WantDestroyed || ct.Created.After(q.parent.Started):
+		return false, "", "it was destroyed before its turn"
+	case ct.Waiting():
+		return false, "", "it is waiting for capacity, so it has no files"
+	case q.hosts.gone(ct.Host) && !ct.HA.Failover.Pending():
+		return false, hostDown(ct), ""
+	case other != nil:
+		obstacle = "operation " + other.ID + " was backing it up"
+	case ct.Operation != "":
+		obstacle = "operation " + ct.Operation + " locked it"
+	case !q.hosts.alive(ct.Host):
+		obstacle = "its host did not respond"
+	case q.load[ct.Host] >= backupsPerHost:
+		obstacle = "its host was busy with other backups"
+	default:
+		q.load[ct.Host] = backupsPerHost
+		return true, "", ""
+	}
+	return false, q.expire(obstacle), ""
+}
+
+// expire returns the error of an item that cannot start now, or "" if it may still wait.
+func (q *queue) expire(obstacle string) string {
+	if !q.overran {
+		return ""
+	}
+	return "it could not start before the next run of the schedule: " + obstacle
+}
+
+// startBackups starts or ends the waiting items of an operation.
+func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation, now time.Time) error {
+	q, started := newQueue(d.Store.State(), parent, now, d.hosts()), 0
 	for i, item := range parent.Backup.Items {
 		if item.Status != "" || started == startsPerTick {
 			continue
 		}
 		var err error
-		ct, skip := s.Container(item.Container), cluster.SkipBackupItem{Operation: parent.ID, Item: i, At: time.Now().UTC()}
-		switch {
-		case item.Container == 0:
-			err = d.startBackup(ctx, parent, i, nil)
-		case ct == nil || ct.InTrash() || ct.Desired == cluster.WantDestroyed || ct.Created.After(parent.Started):
-			skip.Note = "it was destroyed before its turn"
-		case ct.Waiting():
-			skip.Note = "it is waiting for capacity, so it has no files"
-		case d.gone(ct.Host) && !ct.HA.Failover.Pending():
-			skip.Error = hostDown(ct)
-		case busy[ct.Host] || backedUp[ct.ID] || ct.Operation != "" || !d.Peers.Alive(ct.Host):
+		start, failure, note := q.next(item)
+		skip := cluster.SkipBackupItem{Operation: parent.ID, Item: i, Error: failure, Note: note, At: now}
+		if start {
+			err = d.startBackup(ctx, parent, i, q.s.Container(item.Container))
+		} else if failure == "" && note == "" {
 			continue
-		default:
-			busy[ct.Host], err = true, d.startBackup(ctx, parent, i, ct)
+		}
+		if errors.Is(err, cluster.ErrLocked) {
+			skip.Error = q.expire(err.Error())
 		}
 		if started++; err != nil && !temporary(err) {
 			skip.Error, err = err.Error(), nil

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -76,6 +77,11 @@ func (c *Controller) restore(ctx context.Context, begin cluster.BeginRestore) (o
 	}
 	if o.Host != "" && c.Peers.Down(ctx, o.Host) {
 		return nil, api.Errorf(api.CodeConflict, "choose another host", "%s is down", o.Host)
+	}
+	if original := begin.Original(c.Store.State()); original != nil && o.Replace {
+		if err := original.CheckStandbyNotNeeded(); err != nil && c.Peers.Down(ctx, original.Host) {
+			return nil, err
+		}
 	}
 	err = c.Placement.Exclusive(func() (err error) {
 		if o.Host, err = c.chooseHost(&begin); err != nil {
@@ -193,7 +199,8 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 	if err != nil {
 		return nil, err
 	}
-	op := newOperation(cluster.OpRestoreCluster, cluster.BackupJob{Target: t.Name, ID: req.ID, Items: chooseBackups(m, all)})
+	items, notes := chooseBackups(m, all)
+	op := newOperation(cluster.OpRestoreCluster, cluster.BackupJob{Target: t.Name, ID: req.ID, Items: items, Notes: notes})
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, cluster.BeginClusterRestore{Operation: op, Manifest: *m})
 }
 
@@ -220,14 +227,18 @@ func newestState(target string, all []cluster.Backup) (string, error) {
 }
 
 // chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.
-// An item gets the newest backup from before the next one of the cluster's state. All is sorted by time.
-func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.BackupItem) {
+// An item gets the newest backup from before the next one of the cluster's state. All is sorted by time. The
+// notes name the containers that are left out because a later one has their name.
+func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.BackupItem, notes []string) {
 	type identity struct {
 		id      int
 		created int64
 	}
 	byIdentity, byName := map[identity]int{}, map[string]int{}
+	holder := map[int]cluster.Backup{} // by item: its backup, or else its description in the manifest
+	var displaced []cluster.Backup
 	for i, ct := range m.Cluster.Containers {
+		holder[i] = ct
 		byIdentity[identity{ct.Container, ct.Created.UnixNano()}], byName[ct.Key()] = i, i
 		items = append(items, cluster.BackupItem{Name: ct.Key()})
 	}
@@ -250,15 +261,36 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 		if !known {
 			if i, known = byName[b.Key()]; !known {
 				i, items = len(items), append(items, cluster.BackupItem{Name: b.Key()})
+			} else {
+				old := holder[i]
+				delete(byIdentity, identity{old.Container, old.Created.UnixNano()})
+				displaced = append(displaced, old)
 			}
 			byIdentity[id], byName[b.Key()] = i, i
+		} else if _, taken := byName[b.Key()]; later && !taken { // it was renamed
+			delete(byName, items[i].Name)
+			items[i].Name, byName[b.Key()] = b.Key(), i
 		}
-		items[i].Backup = b.ID
+		items[i].Backup, holder[i] = b.ID, b
+	}
+	restored := map[cluster.Origin]bool{}
+	for _, b := range holder {
+		restored[b.Lineage()] = true
+	}
+	for _, old := range displaced {
+		if restored[old.Lineage()] {
+			continue
+		}
+		remedy := "the target has no backup of it"
+		if old.ID != "" {
+			remedy = "'vzcluster backup restore " + old.ID + " --name NEW' restores it"
+		}
+		notes = append(notes, fmt.Sprintf("%s (%d) is left out, because a later container has its name; %s", old.Key(), old.Container, remedy))
 	}
 	for i := range items {
 		if items[i].Backup == "" {
 			items[i].Status, items[i].Error = cluster.OpFailed, "the target has no backup of this container; if 'vzcluster backup ls' shows one of that name, restore it by its ID"
 		}
 	}
-	return items
+	return items, notes
 }

@@ -12,18 +12,16 @@ import (
 )
 
 // checkRestore admits the settings of a backup that the caller could give to a new container, or that the replaced
-// container has now. The caller may have written the manifest.
+// container has now. The caller may have written the manifest. It sets begin.Base, so that the commit fails if the
+// restore would no longer replace that container.
 func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
 	if err := p.checkFields(begin.Options, cluster.RestoreOptions{}); err != nil {
 		return err
 	}
 	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Limits: api.DefaultLimits()}
 	original := begin.Original(s)
-	if original != nil {
-		base = original
-	}
-	settings := func(c *cluster.Container) api.CreateRequest {
-		return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS}
+	if original != nil && original.Desired != cluster.WantDestroyed { // what a failed restore leaves is a second copy of the settings
+		base, begin.Base = original, original.ID
 	}
 	var ports []cluster.PublishedPort // a copy gets none, and a replacement those of the original
 	if original == nil && !begin.IsCopy() {
@@ -53,11 +51,41 @@ func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
 	err = cmp.Or(err,
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports), p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
-		p.checkFields(settings(c), settings(base)), p.checkLimits(base.Limits, c.Limits),
+		p.checkFields(settingsOf(c), settingsOf(base)), p.checkLimits(base.Limits, c.Limits),
 		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared, begin.Manifest.Template.Image)), 0, 256<<10),
 	)
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot restore %s with its settings: %s", begin.Name(), e.Message)
+	}
+	return err
+}
+
+func settingsOf(c *cluster.Container) api.CreateRequest {
+	return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS}
+}
+
+// checkReplaced lets a replaced container leave the trash only with settings that the caller could give to a new one.
+// The restored container has taken over the others, so they would exist twice.
+func (p *policy) checkReplaced(restore *cluster.RestoreContainer) error {
+	c, base := p.state().Container(restore.ID), &cluster.Container{Limits: api.DefaultLimits()}
+	if c == nil || !restore.Replaced || !p.caller.Confined {
+		return nil
+	}
+	nics := c.AllNICs()
+	for i := range nics {
+		nics[i].Network = cluster.ExactNetwork(nics[i].Network)
+	}
+	var err error
+	switch {
+	case len(c.Scripts) > 0:
+		err = p.deny("set action scripts")
+	case slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !isHostMount(m) && m.Size == 0 }):
+		err = p.deny("have another volume without a size limit")
+	}
+	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkNetworks(c.Project, nics),
+		p.checkFields(settingsOf(c), settingsOf(base)), p.checkLimits(base.Limits, c.Limits))
+	if e, ok := err.(*api.Error); ok {
+		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its settings: %s", c.Ref(), e.Message)
 	}
 	return err
 }

@@ -53,6 +53,8 @@ func (p *policy) CheckRequest(body any) error {
 		}
 	case *cluster.BeginRestore:
 		return p.checkRestore(req)
+	case *cluster.RestoreContainer:
+		return p.checkReplaced(req)
 	case *cluster.Manifest: // its files are read
 		return p.checkEnter(req.Container)
 	case *cluster.PutTemplate:

@@ -8,6 +8,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -58,15 +59,45 @@ func (rs *Repositories) knownFiles(ctx context.Context, t *cluster.BackupTarget,
 	return known
 }
 
+// parentWait limits each question to a target while the container is locked.
+const parentWait = 2 * time.Minute
+
+var errTooSlow = errors.New("it did not respond in time; check its storage, and repeat the backup")
+
+// withDeadline returns the results of do, or errTooSlow. It does not wait for do after the limit, because a process that
+// is blocked on a network file system may not end.
+func withDeadline[T any](ctx context.Context, limit time.Duration, do func(context.Context) (T, error)) (none T, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var result T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = do(ctx)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-time.After(limit):
+		return none, errTooSlow
+	}
+}
+
 // capture takes the disks of a container, which may run. The target is nil for a backup file.
 func (rs *Repositories) capture(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec) (_ *captured, err error) {
 	c := &captured{manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
 	var known capture.Files
 	if t != nil {
-		if c.parent, err = rs.findParent(ctx, t, m.Backup); err != nil {
+		c.parent, err = withDeadline(ctx, parentWait, func(ctx context.Context) (string, error) { return rs.findParent(ctx, t, m.Backup) })
+		if errors.Is(err, errTooSlow) {
+			err = rs.failedOn(t, err)
+		}
+		if err != nil {
 			return nil, err
 		}
-		known = rs.knownFiles(ctx, t, c.parent)
+		// Without the known files, the capture only takes longer.
+		known, _ = withDeadline(ctx, parentWait, func(ctx context.Context) (capture.Files, error) { return rs.knownFiles(ctx, t, c.parent), nil })
 	}
 	if c.dir, err = rs.newWorkDir(); err != nil {
 		return nil, err
@@ -147,6 +178,12 @@ func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *
 	b, in := c.manifest.Backup, c.inventory
 	b.Bytes = in.Bytes
 	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Files: in.Files, Parent: c.parent}, progress)
+	if err != nil && c.parent != "" && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable) {
+		all, failed := rs.List(ctx, t)
+		if failed == nil && !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.ID == c.parent }) {
+			return "", 0, fmt.Errorf("the previous backup %s was deleted from backup target %s while this one relied on it; repeat this backup", c.parent, t.Name)
+		}
+	}
 	if err != nil && c.view.Refused() { // restic reads an unchanged file only if the repository has lost its contents
 		rs.damaged.Store(c.parent, true)
 		err = fmt.Errorf("backup target %s has lost data of the previous backup %s; run 'vzcluster backup verify', "+

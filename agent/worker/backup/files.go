@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -24,13 +26,17 @@ import (
 
 // Files writes a file or directory to w as a tar archive, as the container saw it: from its layer, its template or a
 // volume. It follows a symbolic link in the last element only if the path ends in a slash. It omits sockets and devices.
-// It writes nothing if the path does not exist, and needs as much temporary space as the files take.
+// It writes nothing if the path does not exist, and needs as much temporary space as the files take; see allowance.
 func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, name string, w io.Writer) error {
 	if !path.IsAbs(name) || strings.ContainsRune(name, 0) {
 		return cluster.Refuse(cluster.ErrInvalid, "%q is not an absolute path, such as /etc/hosts", name)
 	}
+	release, err := rs.downloads.take(ctx, transferWait)
+	if err != nil {
+		return err
+	}
+	defer release()
 	x := excerpt{from: stored{rs, t, id}}
-	var err error
 	if x.manifest, err = x.from.manifest(ctx); err == nil {
 		err = x.from.template(ctx, x.manifest)
 	}
@@ -54,6 +60,31 @@ func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, 
 	return cluster.Refuse(cluster.ErrInvalid, "%s leads through too many symbolic links; give the path that they lead to", name)
 }
 
+// maxDownloads is the number of calls of Files that a host runs at a time.
+const maxDownloads = 2
+
+// allowance returns the bytes that one call of Files may take of a file system. Together they leave a reserve, because
+// the cluster's state and the containers are there too.
+func allowance(free, total int64) int64 { return (free - min(total/10, 2<<30)) / maxDownloads }
+
+// slots admits maxDownloads users at a time.
+type slots struct {
+	once  sync.Once
+	taken chan struct{}
+}
+
+func (s *slots) take(ctx context.Context, wait time.Duration) (release func(), err error) {
+	s.once.Do(func() { s.taken = make(chan struct{}, maxDownloads) })
+	select {
+	case s.taken <- struct{}{}:
+		return func() { <-s.taken }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(wait):
+		return nil, cluster.Refuse(cluster.ErrConflict, "%d other restores of single files are in progress; try again when one has finished", maxDownloads)
+	}
+}
+
 // excerpt is the part of a backup that shows one path of its container.
 type excerpt struct {
 	from     stored
@@ -71,7 +102,22 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 	}
 	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
 	files, root := tree.Tree{Dir: filepath.Join(dir, "tree"), Template: x.template}, filepath.Join(dir, "root")
-	if err := x.restore(ctx, files, filepath.Join(dir, "tree.img")); err != nil {
+	var host unix.Statfs_t
+	if err := unix.Statfs(dir, &host); err != nil {
+		return false, os.NewSyscallError("statfs", err)
+	}
+	limit := allowance(int64(host.Bavail)*host.Bsize, int64(host.Blocks)*host.Bsize)
+	tooLarge := cluster.Refuse(cluster.ErrNoFit, "%s needs more temporary space than the host can spare; restore smaller parts, or the whole container with --name", name)
+	if limit < runtime.MinDisk {
+		return false, tooLarge
+	}
+	if err := x.from.mountNew(filepath.Join(dir, "tree.img"), files.Dir, runtime.Space{}, limit); err != nil {
+		return false, err
+	}
+	if err := x.restore(ctx, files); err != nil {
+		if st := new(unix.Statfs_t); unix.Statfs(files.Dir, st) == nil && int64(st.Bavail)*st.Bsize < 4<<20 {
+			return false, tooLarge
+		}
 		return false, err
 	}
 	places, err := x.mount(files, root, name)
@@ -126,11 +172,8 @@ func (x *excerpt) selection() (s restic.Selection) {
 	return s
 }
 
-// restore writes the selection into a new image.
-func (x *excerpt) restore(ctx context.Context, files tree.Tree, image string) error {
-	if err := x.from.mountNew(image, files.Dir, runtime.Space{}); err != nil {
-		return err
-	}
+// restore writes the selection into an empty tree.
+func (x *excerpt) restore(ctx context.Context, files tree.Tree) error {
 	r, parts := x.from.repository(x.from.target), x.selection()
 	if err := r.Restore(ctx, x.from.id, files.Dir, parts, nil); err != nil {
 		return x.from.failedOn(x.from.target, err)

@@ -37,6 +37,7 @@ type Repositories struct {
 	Runtime   worker.Runtime
 	Templates templates.Images
 
+	downloads slots // of single files
 	cleanOnce sync.Once
 	cutOff    sync.Map // of time.Time, by target: when restic may last have left a lock there
 	damaged   sync.Map // holds the IDs of the backups that cannot serve as a parent

@@ -187,7 +187,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	}
 	var total int64
 	for _, d := range disks {
-		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.initialSize()); err != nil {
+		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.initialSize(), 0); err != nil {
 			return err
 		}
 		files.Disks, total = append(files.Disks, d.Dir), total+d.Bytes
@@ -204,15 +204,15 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	return err
 }
 
-// mountNew creates an empty image and mounts it for untrusted files.
-func (rs *Repositories) mountNew(image, at string, size runtime.Space) error {
+// mountNew creates an empty image and mounts it for untrusted files. The limit is in bytes and reserves no space; 0: none.
+func (rs *Repositories) mountNew(image, at string, size runtime.Space, limit int64) error {
 	images := rs.Runtime.Images
 	err := errors.Join(os.MkdirAll(filepath.Dir(image), 0o700), os.MkdirAll(at, 0o700), images.Remove(image))
 	if err == nil {
 		err = images.Create(image, size)
 	}
 	if err == nil {
-		err = images.Mount(image, at, 0, runtime.Space{})
+		err = images.Mount(image, at, 0, runtime.Space{Bytes: limit})
 	}
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		rc.Log.Error("a task failed", "container", c.ID, "operation", op.ID, "error", err)
 		end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
 		end.Error = runtime.Explain(err, rc.Host)
-		if err := rc.RecoverAfterTask(ctx, c); err != nil {
+		if err := rc.RecoverAfterTask(ctx, op.Kind, c); err != nil {
 			return err
 		}
 	}
@@ -41,8 +41,8 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 }
 
 // RecoverAfterTask thaws a container that a failed or interrupted task left frozen. If the container is not running, it
-// arranges a restart, provided that the container should run.
-func (rc *Reconciler) RecoverAfterTask(ctx context.Context, c *cluster.Container) error {
+// arranges a restart, provided that the container should run and the task may have stopped it.
+func (rc *Reconciler) RecoverAfterTask(ctx context.Context, kind cluster.OperationKind, c *cluster.Container) error {
 	st, err := rc.Inspector.Status(c.ID)
 	if err == nil && st.Running && st.Frozen {
 		spec, err := rc.Spec(c)
@@ -51,7 +51,11 @@ func (rc *Reconciler) RecoverAfterTask(ctx context.Context, c *cluster.Container
 		}
 		return rc.Checkpointer.Thaw(ctx, spec)
 	}
-	if err != nil || st.Running {
+	rc.mu.Lock()
+	applied := rc.applied[c.ID]
+	rc.mu.Unlock()
+	failed := applied.Failed != "" && applied.Generation == c.Generation && applied.Epoch == c.Epoch
+	if err != nil || st.Running || kind == cluster.OpBackup || failed {
 		return err
 	}
 	return rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch - 1})

@@ -1,0 +1,58 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+func TestDeadlineDoesNotWaitForAHungTarget(t *testing.T) {
+	hung := func(context.Context) (string, error) { <-t.Context().Done(); return "late", nil }
+	if got, err := withDeadline(t.Context(), time.Millisecond, hung); got != "" || !errors.Is(err, errTooSlow) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestDownloadsAreLimited(t *testing.T) {
+	var s slots
+	for range maxDownloads {
+		release, err := s.take(t.Context(), time.Hour)
+		must(t, err)
+		defer release()
+	}
+	if _, err := s.take(t.Context(), time.Millisecond); !errors.Is(err, cluster.ErrConflict) {
+		t.Errorf("one more gives %v", err)
+	}
+	if got := allowance(1<<30, 100<<30); got > 0 {
+		t.Errorf("a nearly full disk spares %d bytes", got)
+	}
+	h := newHost(t)
+	at := filepath.Join(h.dir, "limited")
+	must(t, h.mountNew(at+".img", at, runtime.Space{}, 32<<20))
+	must(t, os.WriteFile(filepath.Join(at, "small"), make([]byte, 1<<20), 0o600))
+	if err := os.WriteFile(filepath.Join(at, "large"), make([]byte, 48<<20), 0o600); !runtime.IsDiskFull(err) {
+		t.Errorf("a write beyond the limit gives %v", err)
+	}
+}
+
+func TestDeletedParentAsksForARepeat(t *testing.T) {
+	if t.Parallel(); !long() {
+		t.Skip("make test-backup runs it")
+	}
+	c := newHost(t).newContainer()
+	target := c.newTarget()
+	first, _ := c.backUp(target)
+	taken := c.take(target)
+	must(t, c.Prune(t.Context(), target, []string{first}))
+	_, _, err := c.upload(t.Context(), target, taken, nil)
+	if must(t, taken.close()); err == nil || !strings.Contains(err.Error(), "was deleted") {
+		t.Errorf("got %v", err)
+	}
+}

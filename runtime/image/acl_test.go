@@ -145,3 +145,33 @@ func TestLayersReplaceACLs(t *testing.T) {
 		}
 	}
 }
+
+func TestKeptPathsHaveABudget(t *testing.T) {
+	needRoot(t)
+	acl := map[string]string{"SCHILY.acl.access": "user::rw-,user:7:r--,group::r--,mask::r--,other::r--"}
+	for _, c := range []struct {
+		last tar.Header
+		kept bool
+	}{
+		{tar.Header{Name: "b", Typeflag: tar.TypeReg}, false},
+		{tar.Header{Name: "b", Typeflag: tar.TypeDir}, true},
+		{tar.Header{Name: "b", Typeflag: tar.TypeLink, Linkname: "a"}, true},
+	} {
+		var archive bytes.Buffer
+		w := tar.NewWriter(&archive)
+		must(t, w.WriteHeader(&tar.Header{Name: "a", PAXRecords: acl}))
+		must(t, w.WriteHeader(&c.last))
+		must(t, w.Close())
+		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+		must(t, err)
+		l.paths = maxPathBytes - pathOverhead - len("a")
+		for in, i := newReader(&archive), 0; i < 2; i++ {
+			h, err := in.Next()
+			must(t, err)
+			if err := l.entry(h, in); (err != nil) != (i == 1 && c.kept) {
+				t.Errorf("%s of type %c: %v", h.Name, h.Typeflag, err)
+			}
+		}
+		l.close()
+	}
+}

@@ -91,6 +91,9 @@ func (l *layerUnpacker) layerEntry(h *tar.Header, r *tarfile.Reader) error {
 		}
 	}
 	for up := name; up != "." && !l.own[up]; up = path.Dir(up) {
+		if err := l.keep(up); err != nil {
+			return err
+		}
 		l.own[up] = true
 	}
 	return l.write(name, h, r)

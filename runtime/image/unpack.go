@@ -25,6 +25,9 @@ const (
 	maxXattrs = 64
 )
 
+// maxPathBytes limits the memory for the paths that an import keeps until its end. Each path counts with pathOverhead.
+const maxPathBytes, pathOverhead = 512 << 20, 96
+
 // unpacker writes the entries of an archive into a tree. It follows no symlink, neither in the parents nor in the last
 // element of a name, so it cannot write outside the tree.
 type unpacker struct {
@@ -35,6 +38,7 @@ type unpacker struct {
 	acls    pendingACLs
 	bytes   int64 // of data; holes do not count
 	entries int
+	paths   int // bytes; see maxPathBytes
 	limits  ImportOptions
 }
 
@@ -120,6 +124,11 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	if err := u.acls.record(name, h); err != nil {
 		return fmt.Errorf("entry %q: %w", h.Name, err)
 	}
+	if h.Typeflag == tar.TypeDir || u.acls.byName[name] != nil {
+		if err := u.keep(name); err != nil {
+			return err
+		}
+	}
 	if name == "." {
 		if h.Typeflag != tar.TypeDir {
 			return errors.New("the archive's root is not a directory")
@@ -135,6 +144,15 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 		return fmt.Errorf("the disk is full: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("entry %q: %w", h.Name, err)
+	}
+	return nil
+}
+
+// keep accounts for a path that stays in memory.
+func (u *unpacker) keep(name string) error {
+	if u.paths += len(name) + pathOverhead; u.paths > maxPathBytes {
+		return fmt.Errorf("the archive has too many directories, or files with ACLs or in layers: their paths need more than %d MiB "+
+			"of memory; leave some out, and copy them later", maxPathBytes>>20)
 	}
 	return nil
 }
@@ -158,7 +176,7 @@ func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 		return "", fmt.Errorf("%q has the owner %d:%d; IDs in a template must be 0 to %d", h.Name, h.Uid, h.Gid, runtime.UIDs-1)
 	}
 	u.bytes += size
-	return name, nil
+	return strings.Clone(name), nil // a substring would keep the whole extended header in memory
 }
 
 // open returns the parent directory of an entry and creates it if the archive did not.
@@ -268,7 +286,7 @@ func (u *unpacker) directory(dir *os.File, base string, h *tar.Header) error {
 		return err
 	}
 	defer f.Close()
-	u.dirs[path.Clean(h.Name)] = h.ModTime
+	u.dirs[strings.Clone(path.Clean(h.Name))] = h.ModTime
 	return attributes(f, h)
 }
 

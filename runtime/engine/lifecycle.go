@@ -1,10 +1,10 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
+	"github.com/vzcluster/vzcluster/runtime/rootdir"
 )
 
 // Lifecycle starts and stops containers.
@@ -167,14 +168,17 @@ func (l *Lifecycle) emptyDir(root *os.Root, dir string) error {
 	if st, err := root.Lstat(dir); err != nil || !st.IsDir() {
 		return errors.Join(root.RemoveAll(dir), root.Mkdir(dir, 0o700))
 	}
-	entries, err := fs.ReadDir(root.FS(), dir)
-	for _, entry := range entries {
+	var first error
+	for entry, err := range rootdir.Entries(root, dir) {
+		if err != nil {
+			return err
+		}
 		path := filepath.Join(dir, entry.Name())
 		if !slices.ContainsFunc(l.oci.Volatile(), func(d runtime.Dir) bool { return d.Path == path }) {
-			err = errors.Join(err, root.RemoveAll(path))
+			first = cmp.Or(first, root.RemoveAll(path))
 		}
 	}
-	return err
+	return first
 }
 
 // Stop asks init to shut down, kills what remains after the timeout, and releases everything but the layer.

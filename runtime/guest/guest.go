@@ -7,6 +7,9 @@ package guest
 import (
 	"io"
 	"io/fs"
+	"path"
+	"slices"
+	"strings"
 )
 
 // File is a file to write in a container.
@@ -24,7 +27,10 @@ const header = "# Written by vzcluster at each start.\n"
 // Bounds of what is read from a container.
 const (
 	maxFileSize = 1 << 20 // bytes
-	maxFiles    = 256     // of one network manager
+	maxFiles    = 256     // of one network manager; also the number of its patterns
+	maxBytes    = 4 << 20 // of the files of one network manager
+	maxEntries  = 4096    // of one directory
+	maxName     = 255     // bytes of a name or pattern, without its directory
 )
 
 func exists(root fs.FS, name string) bool {
@@ -46,8 +52,37 @@ func read(root fs.FS, name string) (content string, ok bool) {
 	return string(b), err == nil
 }
 
-// glob returns at most maxFiles names that match a pattern, and none if the pattern is invalid.
-func glob(root fs.FS, pattern string) []string {
-	names, _ := fs.Glob(root, pattern)
+// glob returns at most maxFiles sorted names that match a pattern, and none if the pattern is invalid. Only the last
+// element can have wildcards: with links, those in directories could match without bounds.
+func glob(root fs.FS, pattern string) (names []string) {
+	dir, base := path.Dir(pattern), path.Base(pattern)
+	if len(base) > maxName || len(dir) > 4*maxName {
+		return nil
+	}
+	if !strings.ContainsAny(base, `*?[\`) {
+		return []string{pattern}
+	}
+	for _, e := range readDir(root, dir) {
+		if ok, _ := path.Match(base, e.Name()); ok {
+			names = append(names, path.Join(dir, e.Name()))
+		}
+	}
+	slices.Sort(names)
 	return names[:min(len(names), maxFiles)]
+}
+
+// readDir returns at most maxEntries entries. Like read, it checks the type first.
+func readDir(root fs.FS, name string) (entries []fs.DirEntry) {
+	if info, err := fs.Stat(root, name); err != nil || !info.IsDir() {
+		return nil
+	}
+	f, err := root.Open(name)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	if dir, ok := f.(fs.ReadDirFile); ok {
+		entries, _ = dir.ReadDir(maxEntries) // the entries before an error still count
+	}
+	return entries
 }

@@ -3,6 +3,8 @@ package guest
 import (
 	"io/fs"
 	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -98,5 +100,20 @@ func TestInstanceID(t *testing.T) {
 		if !strings.HasPrefix(got, "instance-id: "+want+"\n") {
 			t.Errorf("after the instance %q, meta-data is %q", recorded, got)
 		}
+	}
+}
+
+func TestGlobIsBounded(t *testing.T) {
+	root := tree(map[string]string{"a/b/one": "", "a/b/two": "", "file": ""})
+	for i := range maxEntries + 1 {
+		root["big/"+strconv.Itoa(i)] = &fstest.MapFile{}
+	}
+	for pattern, want := range map[string][]string{"a/b/*o*": {"a/b/one", "a/b/two"}, "a/*/one*": nil, "*/b/*": nil, "file/*": nil} {
+		if got := glob(root, pattern); !slices.Equal(got, want) {
+			t.Errorf("%s matches %q", pattern, got)
+		}
+	}
+	if read, matched := len(readDir(root, "big")), len(glob(root, "big/*")); read != maxEntries || matched != maxFiles {
+		t.Errorf("%d entries were read, and %d match", read, matched)
 	}
 }

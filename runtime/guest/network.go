@@ -115,17 +115,20 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 		loopback = "iface lo inet manual\n"
 	}
 	names := append([]string{main}, glob(root, main+".d/*")...)
-	for i := 0; i < min(len(names), maxFiles); i++ {
+	size, patterns := 0, 0
+	for i := 0; i < min(len(names), maxFiles) && size < maxBytes; i++ {
 		old, ok := read(root, names[i])
 		if !ok {
 			continue
 		}
+		size += len(old)
 		f := editInterfaces(old, nics, loopback)
 		if f.text != old {
 			files = append(files, File{Name: names[i], Content: f.text})
 		}
 		all.startsLoopback, all.definesLoopback = all.startsLoopback || f.startsLoopback, all.definesLoopback || f.definesLoopback
-		for _, pattern := range f.includes[:min(len(f.includes), maxFiles)] {
+		for _, pattern := range f.includes[:min(len(f.includes), maxFiles-patterns)] {
+			patterns++
 			if !path.IsAbs(pattern) {
 				pattern = path.Join("/", path.Dir(names[i]), pattern)
 			}
@@ -158,10 +161,12 @@ type interfacesFile struct {
 // that must define lo.
 func editInterfaces(text string, nics interfaces, loopback string) (f interfacesFile) {
 	var out strings.Builder
-	var entry, stanza string
+	var stanza string
+	start, end := 0, 0 // of the entry, which may have several lines
 	for line := range strings.Lines(text) {
-		entry += line
-		if strings.HasSuffix(line, "\\\n") && !strings.HasPrefix(strings.TrimSpace(entry), "#") {
+		end += len(line)
+		entry := text[start:end]
+		if strings.HasSuffix(line, "\\\n") && (len(entry) > len(line) || !strings.HasPrefix(strings.TrimSpace(line), "#")) {
 			continue
 		}
 		words := append(strings.Fields(strings.ReplaceAll(entry, "\\\n", " ")), "")
@@ -172,7 +177,7 @@ func editInterfaces(text string, nics interfaces, loopback string) (f interfaces
 		case keyword == "source-directory" && len(args) > 0:
 			f.includes = append(f.includes, args[0]+"/*")
 		case keyword == "iface" && len(args) > 0:
-			stanza = args[0]
+			stanza = args[0][:min(len(args[0]), maxName)]
 			f.definesLoopback = f.definesLoopback || stanza == "lo"
 			if line := strings.Join(args, " "); line == "lo inet loopback" && loopback != "iface "+line+"\n" {
 				entry = disabled + "iface " + line + "\n" + loopback
@@ -194,9 +199,9 @@ func editInterfaces(text string, nics interfaces, loopback string) (f interfaces
 			}
 		}
 		out.WriteString(entry)
-		entry = ""
+		start = end
 	}
-	f.text = out.String() + entry
+	f.text = out.String() + text[start:]
 	return f
 }
 
@@ -206,8 +211,12 @@ func ifcfg(root fs.FS, nics interfaces) (files []File) {
 		{"etc/sysconfig/network-scripts/ifcfg-", "ONBOOT", "no"},
 		{"etc/sysconfig/network/ifcfg-", "STARTMODE", "off"},
 	} {
+		size := 0
 		for _, name := range glob(root, kind.prefix+"*") {
 			old, ok := read(root, name)
+			if size += len(old); size > maxBytes {
+				break
+			}
 			device := cmp.Or(shellValue(old, "DEVICE"), strings.TrimPrefix(name, kind.prefix))
 			if ok && nics.covers(device) && shellValue(old, kind.variable) != kind.off {
 				// Unquoted, because old scripts search for this text.

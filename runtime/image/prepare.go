@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/rootdir"
 )
 
 // sandbox is a systemd drop-in for all services. Each of these options gives a service its own namespace or mounts,
@@ -310,7 +312,7 @@ func (p preparer) identity() error {
 	}
 	for _, name := range []string{
 		"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret",
-		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed/nocloud", // with user data
+		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed", // with user data
 	} {
 		if !p.exists(name) {
 			continue
@@ -320,12 +322,11 @@ func (p preparer) identity() error {
 		}
 		p.record("/%s was removed.", name)
 	}
-	entries, err := fs.ReadDir(p.FS(), "etc/ssh")
-	if err != nil {
-		return nil // no ssh server, no keys
-	}
 	gone := 0
-	for _, e := range entries {
+	for e, err := range rootdir.Entries(p.Root, "etc/ssh") {
+		if err != nil {
+			break // no ssh server, no keys
+		}
 		if strings.HasPrefix(e.Name(), "ssh_host_") {
 			if err := p.RemoveAll("etc/ssh/" + e.Name()); err != nil {
 				return err

@@ -25,7 +25,7 @@ func debianLike() []byte {
 		imagetest.Symlink("./etc/localtime", "/usr/share/zoneinfo/Etc/UTC"),
 		imagetest.File("./etc/machine-id", "0123456789abcdef0123456789abcdef\n"),
 		imagetest.File("./var/lib/dbus/machine-id", "0123456789abcdef0123456789abcdef\n"),
-		imagetest.File("./var/lib/systemd/random-seed", "seed"),
+		imagetest.File("./var/lib/systemd/random-seed", "seed"), imagetest.File("./var/lib/cloud/seed/nocloud-net/user-data", "secret"),
 		imagetest.File("./etc/ssh/sshd_config", "UsePAM yes"), imagetest.File("./etc/ssh/ssh_host_rsa_key", "secret"), imagetest.File("./etc/ssh/ssh_host_rsa_key.pub", "key"),
 		imagetest.Symlink("./etc/systemd/system/tmp.mount", "/usr/share/systemd/tmp.mount"),
 	)
@@ -58,6 +58,9 @@ func TestPrepareSystemd(t *testing.T) {
 	}
 	if got := entries(t, filepath.Join(tree, "etc/ssh")); !slices.Equal(got, []string{"sshd_config"}) {
 		t.Errorf("/etc/ssh holds %v", got)
+	}
+	if got := entries(t, filepath.Join(tree, "var/lib/cloud")); len(got) > 0 {
+		t.Errorf("/var/lib/cloud holds %v", got)
 	}
 	drop, err := os.ReadFile(filepath.Join(tree, "etc/systemd/system/service.d/zz-vzcluster.conf"))
 	if err != nil || !strings.Contains(string(drop), "\nPrivateTmp=no\n") || !strings.Contains(string(drop), "\nReadWritePaths=\n") {

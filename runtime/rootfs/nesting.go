@@ -45,9 +45,17 @@ func hostHasCgroupV2() bool {
 // podman writes the settings that podman needs in a container with nesting, even if it is installed later.
 func (p personalizer) podman(cgroupV2 bool) error {
 	hasVolume := slices.ContainsFunc(p.spec.Mounts, func(m runtime.DirMount) bool { return strings.HasPrefix(podmanStorage+"/", m.Path+"/") })
+	usesOverlay := p.hasLayers("overlay") && !p.hasLayers("vfs") // another driver would hide its images and containers
 	return errors.Join(
-		p.ownFile(storageFile, storageSettings, p.spec.Nesting && !hasVolume),
+		p.ownFile(storageFile, storageSettings, p.spec.Nesting && !hasVolume && !usesOverlay),
 		p.ownFile(cgroupsFile, cgroupsSettings, p.spec.Nesting && !cgroupV2))
+}
+
+// hasLayers reports whether podman has stored layers with a driver. The driver's directories prove nothing, because a
+// podman that fails creates them too.
+func (p personalizer) hasLayers(driver string) bool {
+	_, err := p.Stat(podmanStorage[1:] + "/" + driver + "-layers/layers.json")
+	return err == nil
 }
 
 // ownFile writes or deletes a file, unless it exists and does not start with ownSettings.

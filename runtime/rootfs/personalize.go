@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/guest"
+	"github.com/vzcluster/vzcluster/runtime/rootdir"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -42,7 +43,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	}
 	defer dir.Close()
 	p := personalizer{dir, spec}
-	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices(), p.podman(hostHasCgroupV2())); err != nil {
+	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	if err := p.writeAll(guest.CloudInitFiles(dir.FS(), spec)); err != nil {
@@ -54,6 +55,9 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	// A container with a full disk must start, so that its user can delete files.
 	if err := p.writeAll(guest.NetworkFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure the network managers of a container", "container", spec.ID, "error", err)
+	}
+	if err := p.podman(hostHasCgroupV2()); err != nil {
+		r.log.Warn("failed to configure podman in a container", "container", spec.ID, "error", err)
 	}
 	return nil
 }
@@ -100,7 +104,7 @@ func (p personalizer) edit(name string, content []byte) error {
 
 // devices creates the device files that the container may use and removes the others.
 func (p personalizer) devices() error {
-	if err := fs.WalkDir(p.FS(), "dev", p.removeStaleDevice); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := p.removeStaleDevices("dev"); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
 		return fmt.Errorf("failed to scan for old device files: %w", err)
 	}
 	for _, file := range p.spec.Devices {
@@ -115,19 +119,32 @@ func (p personalizer) devices() error {
 	return nil
 }
 
-// removeStaleDevice removes a device file that is neither granted nor a standard memory or terminal device. The
-// container cannot create devices, but it can create directories of any name and depth, which must not prevent its
-// start.
-func (p personalizer) removeStaleDevice(name string, e fs.DirEntry, err error) error {
-	const memory, terminals, deepest = 1, 5, 8
-	switch {
-	case errors.Is(err, fs.ErrInvalid): // package fs rejects names that are not UTF-8
-		return fs.SkipDir
-	case err != nil:
-		return err
-	case name == "dev/shm", name == "dev/pts", name == "dev/mqueue", e.IsDir() && strings.Count(name, "/") > deepest:
-		return fs.SkipDir
-	case e.Type()&fs.ModeDevice == 0 || slices.Contains(p.spec.Devices, "/"+name):
+// removeStaleDevices calls removeStaleDevice for the device files below dir. The container cannot create devices, but
+// it can create directories of any name, size and depth, which must not prevent its start.
+func (p personalizer) removeStaleDevices(dir string) error {
+	const deepest = 8
+	for e, err := range rootdir.Entries(p.Root, dir) {
+		if err != nil {
+			return err
+		}
+		switch name := dir + "/" + e.Name(); {
+		case name == "dev/shm", name == "dev/pts", name == "dev/mqueue":
+		case e.IsDir() && strings.Count(name, "/") <= deepest:
+			err = p.removeStaleDevices(name)
+		case e.Type()&fs.ModeDevice != 0:
+			err = p.removeStaleDevice(name, e)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeStaleDevice removes a device file that is neither granted nor a standard memory or terminal device.
+func (p personalizer) removeStaleDevice(name string, e fs.DirEntry) error {
+	const memory, terminals = 1, 5
+	if slices.Contains(p.spec.Devices, "/"+name) {
 		return nil
 	}
 	info, err := e.Info()
@@ -147,7 +164,7 @@ func (p personalizer) device(name string, d runtime.DeviceNode) error {
 	if err := p.RemoveAll(name); err != nil {
 		return err
 	}
-	dir, err := p.Open(path.Dir(name))
+	dir, err := p.OpenFile(path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}

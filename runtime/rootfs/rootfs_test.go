@@ -336,19 +336,20 @@ func TestCheckpointKeepsItsDirectories(t *testing.T) {
 
 // Files that a container can create below /dev do not block its next start.
 func TestUnexpectedDirectoriesInDev(t *testing.T) {
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(dir, "dev", "\xff", "x"), 0o755))
 	must(t, os.MkdirAll(filepath.Join(dir, "dev", strings.Repeat("deep/", 100)), 0o755))
 	root, err := os.OpenRoot(dir)
 	must(t, err)
 	defer root.Close()
-	seen := 0
-	must(t, fs.WalkDir(root.FS(), "dev", func(name string, e fs.DirEntry, err error) error {
-		seen++
-		return personalizer{root, spec(101)}.removeStaleDevice(name, e, err)
-	}))
-	if seen > 20 {
-		t.Errorf("%d directories were looked at", seen)
+	for parent, stays := range map[string]bool{"\xff/x/": false, strings.Repeat("deep/", 20): true} {
+		name := "dev/" + parent + "stale"
+		must(t, unix.Mknod(filepath.Join(dir, name), unix.S_IFCHR, int(unix.Mkdev(10, 200))))
+		must(t, personalizer{root, spec(101)}.devices())
+		if _, err := root.Lstat(name); (err == nil) != stays {
+			t.Errorf("%q: %v", name, err)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package tasks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/rootdir"
 )
 
 // partialSuffix ends the name of a snapshot that is not complete yet.
@@ -76,17 +78,20 @@ func removeMachineIdentity(layer string) error {
 		return fmt.Errorf("failed to reset the clone's machine ID and SSH host keys: %w", err)
 	}
 	defer root.Close()
-	names := []string{"etc/machine-id", "var/lib/dbus/machine-id"}
-	if keys, err := fs.Glob(root.FS(), "etc/ssh/ssh_host_*"); err == nil {
-		names = append(names, keys...)
-	}
-	for _, name := range names {
+	remove := func(name string) error {
 		if st, err := root.Lstat(name); err != nil || !st.Mode().IsRegular() || st.Size() == 0 { // as in the template
-			continue
+			return nil
 		}
-		if err := root.Remove(name); err != nil {
-			return fmt.Errorf("failed to reset the clone's machine ID and SSH host keys: %w", err)
+		return root.Remove(name)
+	}
+	err = cmp.Or(remove("etc/machine-id"), remove("var/lib/dbus/machine-id"))
+	for e, noDirectory := range rootdir.Entries(root, "etc/ssh") {
+		if noDirectory == nil && strings.HasPrefix(e.Name(), "ssh_host_") {
+			err = cmp.Or(err, remove("etc/ssh/"+e.Name()))
 		}
+	}
+	if err != nil {
+		return fmt.Errorf("failed to reset the clone's machine ID and SSH host keys: %w", err)
 	}
 	return nil
 }

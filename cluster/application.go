@@ -208,11 +208,15 @@ func (s *State) ApplicationOf(c *Container) Application {
 	return c.Application.Over(image)
 }
 
-// checkApplication refuses invalid settings of a container, and settings that would have no effect.
-func (s *State) checkApplication(c *Container) error {
+// CheckApplication refuses a user's change from old to the settings of c if they are invalid, or if the change would
+// have no effect. Older settings may have none, because a reinstall keeps them.
+func (s *State) CheckApplication(c *Container, old Application) error {
 	a := c.Application
 	if err := a.check(); err != nil {
 		return err
+	}
+	if change := old.ChangeTo(a); change.Entrypoint == nil && change.Command == nil {
+		a = Application{}.With(change)
 	}
 	switch boots := len(s.ApplicationOf(c).Args()) == 0; {
 	case boots && slices.Equal(a.Args(), []string{""}):

@@ -62,3 +62,18 @@ func TestApplicationCheck(t *testing.T) {
 		}
 	}
 }
+
+// A reinstall can leave settings without effect. They must not block a copy of the container, or another change.
+func TestOnlyNewSettingsNeedAnEffect(t *testing.T) {
+	c := create(101, "h1")
+	c.Container.Application = Application{User: "1000", WorkDir: "/data"}
+	s := must(t, must(t, NewState(), threeHosts()...), c)
+	if s.CheckApplication(s.Container(101), Application{}) == nil {
+		t.Error("a user may create such a container")
+	}
+	must(t, s, SetContainer{ID: 101, Application: ApplicationChange{Env: map[string]string{"A": "1"}}})
+	must(t, s, SetContainer{ID: 101, Application: ApplicationChange{User: new("")}})
+	if _, _, err := s.Apply(SetContainer{ID: 101, Application: ApplicationChange{User: new("app")}}); err == nil {
+		t.Error("a user may set a value without effect")
+	}
+}

@@ -22,6 +22,14 @@ func importedNames() []string { return []string{ImportedSystemd, ImportedSysV, I
 // IsImported reports whether a name is that of a template of imported containers.
 func IsImported(template string) bool { return slices.Contains(importedNames(), template) }
 
+// IncompleteImport describes a container for which AwaitsImport is true.
+const IncompleteImport = "its files have not arrived; if 'vzcluster import' has ended, destroy it and import it again"
+
+// AwaitsImport reports whether an import has created the container, but has not delivered its files.
+func (c *Container) AwaitsImport() bool {
+	return !c.HasLayer && c.Operation == "" && IsImported(c.Template)
+}
+
 // ImportedTemplate returns the record of a template for which IsImported is true.
 func ImportedTemplate(name string) Template {
 	archive := importedArchive(name)

@@ -14,3 +14,13 @@ func TestImportedDigestsStay(t *testing.T) {
 		}
 	}
 }
+
+func TestIncompleteImportDoesNotStart(t *testing.T) {
+	c, start := create(101, "h1"), SetDesired{ID: 101, Desired: WantRunning}
+	c.Container.Template = ImportedSystemd
+	s := must(t, must(t, NewState(), threeHosts()...), PutTemplate{ImportedTemplate(ImportedSystemd)}, c)
+	if _, _, err := s.Apply(start); err == nil {
+		t.Error("it starts without its files")
+	}
+	must(t, s, ReportData{ID: 101, Created: at(3), Host: "h1"}, start)
+}

@@ -132,6 +132,8 @@ func (c SetDesired) apply(s *State) (any, error) {
 		return nil, errInTrash(old)
 	case c.Desired == WantRunning && old.Disabled:
 		return nil, errDisabled(old)
+	case c.Desired == WantRunning && old.AwaitsImport():
+		return nil, Refuse(ErrConflict, "cannot start %s: %s", old.Ref(), IncompleteImport)
 	case c.Desired == WantSuspended && old.Desired != WantRunning:
 		return nil, Refuse(ErrConflict, "cannot suspend %s: it is not running", old.Ref())
 	}
@@ -219,7 +221,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if ct.Application = old.Application.With(c.Application); !ct.Application.Equal(old.Application) {
-		if err := s.checkApplication(&ct); err != nil {
+		if err := s.CheckApplication(&ct, old.Application); err != nil {
 			return nil, err
 		}
 	}

@@ -121,7 +121,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	if err := s.resolveTemplate(ct); err != nil {
 		return err
 	}
-	if err := s.checkApplication(ct); err != nil {
+	if err := ct.Application.check(); err != nil {
 		return err
 	}
 	switch ct.Desired {

@@ -82,6 +82,9 @@ func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)
 	}
+	if v.Detail == "" && c.AwaitsImport() {
+		v.Detail = cluster.IncompleteImport
+	}
 	if !c.Waiting() && !vw.Peers.Follows(c.Host) {
 		v.State = cluster.Unknown
 	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {

@@ -67,10 +67,8 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if t == nil {
 		return api.Errorf(api.CodeNotFound, "", "%v", cluster.ErrNoTemplate(req.Template))
 	}
-	if req.UserData != "" && !t.CloudInit {
-		return api.Errorf(api.CodeUsage, "use a template that has it, such as debian-12-cloud or debian-13-cloud, or build one with "+
-			"'vzcluster template build NAME --suite debian-12 --include cloud-init'",
-			"cannot apply user data: template %s does not run cloud-init", t.Name)
+	if err := checkUserData(req, t); err != nil {
+		return err
 	}
 	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")
@@ -89,6 +87,9 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 		return err
 	}
 	want := newRecord(req, t)
+	if err := ps.Store.State().CheckApplication(&want, cluster.Application{}); err != nil {
+		return err
+	}
 	if err := ps.Store.State().MountVolumes(&want); err != nil {
 		return err
 	}
@@ -109,6 +110,21 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
 		}
 		o.items = append(o.items, item)
+	}
+	return nil
+}
+
+// checkUserData refuses user data that nothing in the container would read.
+func checkUserData(req api.CreateRequest, t *cluster.Template) error {
+	switch {
+	case req.UserData == "":
+	case !t.CloudInit:
+		return api.Errorf(api.CodeUsage, "use a template that has it, such as debian-12-cloud or debian-13-cloud, or build one with "+
+			"'vzcluster template build NAME --suite debian-12 --include cloud-init'",
+			"cannot apply user data: template %s does not run cloud-init", t.Name)
+	case len(req.Application.Over(t.Image).Args()) > 0:
+		return api.Errorf(api.CodeUsage, "leave out the user data, or boot the init system with '--entrypoint /sbin/init' and no command",
+			"cannot apply user data: the container runs a command instead of an init system, so cloud-init does not run")
 	}
 	return nil
 }

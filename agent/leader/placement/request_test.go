@@ -3,6 +3,7 @@ package placement
 import (
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -20,5 +21,18 @@ func TestFirstPreemptionIsNotDelayed(t *testing.T) {
 	s := cluster.NewState()
 	if at := nextPreemption(s, &cluster.Container{ID: 101}); !at.IsZero() {
 		t.Errorf("nothing was tried, and yet it may be tried after %s", at)
+	}
+}
+
+func TestUserDataNeedsAnInit(t *testing.T) {
+	server, boots := cluster.Application{Command: []string{"serve"}}, cluster.Application{Entrypoint: []string{"/sbin/init"}}
+	for _, c := range []struct {
+		image, own cluster.Application
+		refused    bool
+	}{{}, {own: server, refused: true}, {image: server, refused: true}, {image: server, own: boots}} {
+		err := checkUserData(api.CreateRequest{UserData: "#!/bin/sh\n", Application: c.own}, &cluster.Template{CloudInit: true, Image: c.image})
+		if (err != nil) != c.refused {
+			t.Errorf("%+v: %v", c, err)
+		}
 	}
 }

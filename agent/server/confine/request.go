@@ -97,7 +97,8 @@ func (p *policy) checkSet(req api.SetRequest) error {
 			return err
 		}
 	}
-	if !c.Application.With(req.ApplicationChange).Equal(c.Application) { // a command or a variable runs code
+	// A command or a variable runs code. Admitting an unchanged variable would confirm a guess of its hidden value.
+	if len(req.Env) > 0 || !c.Application.With(req.ApplicationChange).Equal(c.Application) {
 		if err := p.checkEnter(c); err != nil {
 			return err
 		}

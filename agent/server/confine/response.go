@@ -127,12 +127,12 @@ func (p *policy) owns(id int) bool {
 }
 
 func (p *policy) filterContainer(c api.Container) api.Container {
-	c.Scripts = c.Scripts.Names() // their text may contain secrets of the hosts
-	if c.UserDataDigest != "" && !p.caller.Role.Includes(cluster.RoleOperator) {
-		c.UserDataDigest = api.HiddenDigest // it would let the user test guesses of a password in the data
-	}
+	c.Scripts = c.Scripts.Names()                                                                                       // their text may contain secrets of the hosts
 	if p.caller.Role == cluster.RoleViewer || reachesHost(&cluster.Container{Mounts: c.Mounts, Features: c.Features}) { // may not enter it
 		c.Application = c.WithoutSecrets()
+		if c.UserDataDigest != "" {
+			c.UserDataDigest = api.HiddenDigest // it would let the user test guesses of a password in the data
+		}
 	}
 	if !p.caller.Confined {
 		return c

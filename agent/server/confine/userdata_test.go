@@ -17,3 +17,27 @@ func TestViewersDoNotSeeTheDigestOfUserData(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretsCannotBeGuessedWithoutAccess(t *testing.T) {
+	ct := cluster.Container{
+		Template: "tiny", Limits: api.DefaultLimits(), UserData: "#!/bin/sh\n", Features: cluster.Features{"/dev/ttyUSB0"},
+		Application: cluster.Application{Env: map[string]string{"PASSWORD": "hush"}},
+	}
+	s := cluster.NewState()
+	for _, c := range []cluster.Command{
+		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: cluster.UserDataDigest("any")}},
+		cluster.CreateContainers{Specs: []cluster.Container{ct}, Items: []cluster.NewContainer{{Name: "web", Waits: true}}},
+	} {
+		var err error
+		if s, _, err = s.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := &policy{caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}, id: 101, state: func() *cluster.State { return s }}
+	if got := p.filterContainer(api.NewContainer(&ct)).UserDataDigest; got != api.HiddenDigest {
+		t.Errorf("an operator sees %q", got)
+	}
+	if err := p.checkSet(api.SetRequest{ApplicationChange: cluster.ApplicationChange{Env: ct.Application.Env}}); api.CodeOf(err) != api.CodeDenied {
+		t.Errorf("the right guess gives %v", err)
+	}
+}

@@ -42,8 +42,8 @@ type Options struct {
 type plan struct {
 	Options
 	*settings
-	dump        *dump
-	oldFeatures cluster.Features
+	dump *dump
+	old  api.CreateRequest // before Change
 }
 
 // Import creates a stopped container. If it fails, it leaves no container behind.
@@ -75,7 +75,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	p.request.Template = p.dump.template
 	addressNotes := p.connect(usableNetworks(networks, cl.SelectedProject()), o.Network, o.ExactAddresses)
 	old := p.request
-	p.oldFeatures = old.Features
+	p.old = old
 	if err := o.Change(&p.request); err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (p *plan) run(ctx context.Context, cl *client.Client) (api.Container, error
 	return ct, nil
 }
 
-// create creates the container. It gives up the old CTID, features and addresses that the cluster refuses.
+// create creates the container. It gives up the old CTID, features, settings and addresses that the cluster refuses.
 func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, error) {
 	for {
 		ct, err := cl.BeginImport(ctx, p.request)
@@ -160,7 +160,7 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
 			refusal.Message += " with --name"
 			return ct, refusal
-		case refusal.Code == api.CodeDenied && p.dropRefusedFeature(refusal.Message):
+		case refusal.Code == api.CodeDenied && (p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message)):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err
 		}
@@ -170,13 +170,48 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 // dropRefusedFeature turns off the old feature that a refusal names, and reports whether there was one.
 func (p *plan) dropRefusedFeature(refusal string) bool {
 	for _, feature := range p.request.Features {
-		if slices.Contains(p.oldFeatures, feature) && strings.Contains(refusal, "feature "+feature) {
+		if slices.Contains(p.old.Features, feature) && strings.Contains(refusal, "feature "+feature) {
 			p.setFeature(feature, false)
 			p.unmapped("the feature "+feature, refusal)
 			return true
 		}
 	}
 	return false
+}
+
+// dropRefusedSetting gives its default to the old setting that a refusal names, and reports whether there was one.
+func (p *plan) dropRefusedSetting(refusal string) bool {
+	r, l, usual := &p.request, &p.request.Limits, api.DefaultLimits()
+	for _, s := range []struct {
+		name, phrase string
+		reset        func() bool
+	}{
+		{"the boot order", "boot order", resetter(&r.BootOrder, p.old.BootOrder, 0)},
+		{"DISABLED", "disable or enable", resetter(&r.Disabled, p.old.Disabled, false)},
+		{"the CPU mask", "CPU mask", resetter(&l.CPUMask, p.old.Limits.CPUMask, usual.CPUMask)},
+		{"the NUMA nodes", "NUMA nodes", resetter(&l.NUMANodes, p.old.Limits.NUMANodes, usual.NUMANodes)},
+		{"the CPU weight", "CPU weight", resetter(&l.CPUUnits, p.old.Limits.CPUUnits, usual.CPUUnits)},
+		{"the I/O weight", "I/O weight", resetter(&l.IOWeight, p.old.Limits.IOWeight, usual.IOWeight)},
+		{"the process limit", "raise the process limit", resetter(&l.PIDs, p.old.Limits.PIDs, usual.PIDs)},
+	} {
+		if strings.Contains(refusal, s.phrase) && s.reset() {
+			p.unmapped(s.name, refusal)
+			return true
+		}
+	}
+	return false
+}
+
+// resetter returns a function that replaces the old value of a setting, and reports whether that was a change. It keeps
+// a value that the user has chosen.
+func resetter[T comparable](value *T, old, usual T) func() bool {
+	return func() bool {
+		if *value != old || old == usual {
+			return false
+		}
+		*value = usual
+		return true
+	}
 }
 
 // compress returns an archive compressed with zstd. Closing the result closes the archive.

@@ -30,10 +30,11 @@ const foreign = "../../../../runtime/image/testdata/foreign/"
 // The CTID 101 and the address 10.77.0.9 are taken, and the feature fuse is denied.
 type agent struct {
 	*clitest.Agent
-	mu      sync.Mutex
-	created *api.CreateRequest
-	files   map[string]*tar.Header
-	full    bool // the upload fails
+	mu       sync.Mutex
+	created  *api.CreateRequest
+	files    map[string]*tar.Header
+	full     bool // the upload fails
+	confined bool // the user belongs to a project
 }
 
 func newAgent(t *testing.T) *agent {
@@ -69,6 +70,12 @@ func (a *agent) create(r *http.Request) any {
 		return api.Errorf(api.CodeUsage, "", "%v", err)
 	case len(req.Features) > 0 && req.Features[0] == "fuse":
 		return api.Errorf(api.CodeDenied, "", "user ann may not enable the feature fuse")
+	case a.confined && req.BootOrder != 0:
+		return api.Errorf(api.CodeDenied, "", "user ann may not change the boot order")
+	case a.confined && req.Disabled:
+		return api.Errorf(api.CodeDenied, "", "user ann may not disable or enable a container")
+	case a.confined && req.Limits.CPUMask != "":
+		return api.Errorf(api.CodeDenied, "", "user ann may not set a CPU mask")
 	case req.ID == 101:
 		return api.Errorf(api.CodeConflict, "", "the CTID is taken by container 101")
 	case strings.Contains(req.IP, "10.77.0.9"):
@@ -308,6 +315,23 @@ func TestFailedUploadRemovesTheContainer(t *testing.T) {
 	defer a.mu.Unlock()
 	if r.Code == 0 || !strings.Contains(r.Stderr, "do not fit") || a.created != nil {
 		t.Errorf("%+v left %+v", r, a.created)
+	}
+}
+
+func TestSettingsOfOperatorsAreDropped(t *testing.T) {
+	a := newAgent(t)
+	a.mu.Lock()
+	a.confined = true
+	a.mu.Unlock()
+	args := []string{"import", foreign + "incus-export.tar.gz", "--config", write(t, "BOOTORDER=5\nDISABLED=yes\nCPUMASK=0\n")}
+	r := a.Run(args...)
+	for _, setting := range []string{"the boot order", "DISABLED", "the CPU mask"} {
+		if r.Code != 0 || !strings.Contains(r.Stderr, notMapped+setting) {
+			t.Errorf("%s: %+v", setting, r)
+		}
+	}
+	if r := a.Run(append(args, "--cpu-mask", "1")...); r.Code == 0 || !strings.Contains(r.Stderr, "may not set a CPU mask") {
+		t.Errorf("a flag was dropped: %+v", r)
 	}
 }
 

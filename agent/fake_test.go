@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -29,6 +30,8 @@ import (
 
 // fakeEngine is the kernel of one test host. Like real containers, it outlives agents.
 type fakeEngine struct {
+	agent atomic.Pointer[migrator.Host] // nil while the agent is down
+
 	dir   string
 	fence fakeFence
 
@@ -590,6 +593,9 @@ type fakeMigrator struct {
 }
 
 func (f *fakeMigrator) Run(ctx context.Context) error {
+	engine := f.engines[f.a.Config.Name]
+	engine.agent.Store(f.a)
+	defer engine.agent.Store(nil)
 	begun := map[string]bool{}
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -621,6 +627,7 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 	var spec runtime.Spec
 	running := from.runs(op.Container)
 	from.with(op.Container, func(c *fakeContainer) { spec = c.spec })
+	awaitTarget(ctx, to.agent.Load(), op)
 	if to.receive(f.a.State(), op) != nil {
 		return
 	}
@@ -635,6 +642,19 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 	_, _ = f.a.Store.Commit(ctx, cluster.FinishMigration{
 		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
 	})
+}
+
+// awaitTarget waits, like a real target, until the target's reconciler knows the migration and has ended its last step.
+// That step may delete the data of an earlier stay. The wait is bounded, because tests also stall targets.
+func awaitTarget(ctx context.Context, target *migrator.Host, op *cluster.Operation) {
+	if target == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if target.Store.WaitFor(ctx, func(s *cluster.State) bool { return s.Operation(op.ID) != nil }) == nil {
+		_ = target.Idle(ctx, op.Container)
+	}
 }
 
 // Progress returns fake progress that identifies its origin.

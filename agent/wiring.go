@@ -141,7 +141,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	containerAPI := &local.ContainerAPI{
 		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, Templates: n.templates, Reconciler: n.reconciler,
 		Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
-		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats, Layers: rt.Layers,
+		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats, Layers: rt.Layers, DataDir: a.cfg.DataDir,
 	}
 	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
 	return []rpc.Handlers{

@@ -81,3 +81,14 @@ func TestRetentionTellsContainersApart(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondRestoreReportsAnotherAddress(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, SetQuota{Project: "acme", Change: QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped},
+		beginRestore("r", m, RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)},
+		TrashContainer{102, at(13)}, beginRestore("r2", m, RestoreOptions{Host: "h3"}), EndTask{Operation: "r2"}, FinishRestore{Operation: "r2", At: at(14)})
+	if notes := fmt.Sprint(s.Operation("r2").Backup.Notes); !strings.Contains(notes, "its addresses are") || strings.Contains(notes, "replaced container") {
+		t.Errorf("the notes are %s", notes)
+	}
+}

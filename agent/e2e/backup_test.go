@@ -76,4 +76,19 @@ func TestBackupCommands(t *testing.T) {
 	if c := k.show("copy"); c.Host != "host2" || c.State != cluster.Running || address(c) == address(web) {
 		t.Errorf("the copy is %s on %s with %s", c.State, c.Host, address(c))
 	}
+
+	k.vz("volume", "create", "small", "--size", "16M")
+	k.run("tight", "busybox", "--volume", "small:/srv", "--disk", "24M")
+	large := filepath.Join(t.TempDir(), "large")
+	if err := os.WriteFile(large, []byte(strings.Repeat("x", 40<<20)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	k.mustFail(1, []string{"volume resize small"}, "cp", large, "tight:/srv/")
+	k.mustFail(1, []string{"set --disk"}, "cp", large, "tight:/")
+
+	// Over HTTPS through a follower, every file is larger than a JSON request may be.
+	remote := k.remoteUser(k.otherHost(k.leader()), "ann", "--role", "operator")
+	remote("head -c 3000000 /dev/urandom >big; vz cp big web:/srv/big; vz backup export web file; vz backup import file --name far --start -y", "restored far")
+	remote("vz backup import - --name far <file 2>&1 || true", "is taken")
+	remote("vz backup restore $(vz backup create far -o name) --path /srv/big --to back; cmp big back", "")
 }

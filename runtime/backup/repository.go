@@ -133,6 +133,7 @@ type Source struct {
 	Dir     string   // absolute; it must not change during the backup
 	Paths   []string // relative to Dir; they keep these names in the snapshot
 	Emptied []string // directories, relative to Dir, that are stored without their contents
+	Omitted []string // files, relative to Dir, that are not stored
 	Files   int64    // the number of names of regular files that are to be stored
 	// Parent is the ID of a snapshot, or empty. A file is not read if it has the same name, inode number, size, mtime and
 	// ctime there.
@@ -157,6 +158,9 @@ func (r Repository) Backup(ctx context.Context, s Source, progress Progress) (Sn
 	}
 	for _, dir := range s.Emptied {
 		args = append(args, "--exclude="+literal(filepath.Join(s.Dir, dir))+"/*")
+	}
+	for _, file := range s.Omitted {
+		args = append(args, "--exclude="+literal(filepath.Join(s.Dir, file)))
 	}
 	var result struct {
 		summary

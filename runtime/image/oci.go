@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -154,7 +155,10 @@ func kindOf(file string) (archiveKind, error) {
 	}
 	defer f.Close()
 	layoutOnly := regexp.MustCompile(`^(blobs(/.*)?|index\.json|oci-layout|manifest\.json|repositories|(sha256:)?[0-9a-f]{64}(/.*|\.json|\.tar(\.gz)?)?)$`)
-	kind := rootFS
+	// Only manifest.json fixes the names in the format of docker save, and other programs choose other ones.
+	imagePart := regexp.MustCompile(`^([^/]+/){0,2}(VERSION|json|[^/]+\.(json|tar|tgz|tar\.gz|tar\.zst))$`)
+	foreignDir := regexp.MustCompile(`^(backup|rootfs|templates)(/|$)`)
+	kind, unusual := rootFS, false
 	for in := tarfile.NewReader(f); ; {
 		h, err := in.Next()
 		if err != nil {
@@ -163,7 +167,18 @@ func kindOf(file string) (archiveKind, error) {
 		switch entry := path.Clean(h.Name); {
 		case entry == ".":
 		case !layoutOnly.MatchString(entry):
-			return foreignKind(in, h), nil
+			if (h.FileInfo().IsDir() || imagePart.MatchString(entry)) && !foreignDir.MatchString(entry) {
+				unusual = true
+			} else if unusual {
+				return rootFS, nil
+			} else {
+				return foreignKind(in, h), nil
+			}
+		case entry == "manifest.json" && unusual:
+			if text, _ := in.Bytes(MaxConfig); listsLayers(text) {
+				return dockerSave, nil
+			}
+			return rootFS, nil
 		case entry == "manifest.json":
 			if next, err := in.Next(); err == nil && next.Name == "template.tar.zst" {
 				return rootFS, errBackupFile
@@ -173,6 +188,12 @@ func kindOf(file string) (archiveKind, error) {
 			kind = ociLayout // docker save writes this file too, so keep looking for manifest.json
 		}
 	}
+}
+
+// listsLayers reports whether text is the manifest.json of docker save.
+func listsLayers(text []byte) bool {
+	var images tarball.Manifest
+	return json.Unmarshal(text, &images) == nil && len(images) > 0 && len(images[0].Layers) > 0
 }
 
 // openPlain opens and decompresses an archive.

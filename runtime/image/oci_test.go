@@ -190,3 +190,26 @@ func TestTarDirKeepsLeadingDots(t *testing.T) {
 		t.Error("the archive has no ./.hidden")
 	}
 }
+
+func TestManifestIdentifiesAnImageWithOtherNames(t *testing.T) {
+	dir, file := imagetest.Dir, imagetest.File
+	manifest := file("manifest.json", `[{"Config":"config.json","Layers":["a/layer.tar"]}]`)
+	for name, c := range map[string]struct {
+		archive []byte
+		want    archiveKind
+	}{
+		"directories":    {imagetest.Tar(file("config.json", "{}"), dir("a"), file("a/VERSION", "1.0"), file("a/layer.tar", ""), manifest), dockerSave},
+		"flat":           {imagetest.Tar(file("base.tar.gz", ""), manifest), dockerSave},
+		"other manifest": {imagetest.Tar(dir("app"), file("manifest.json", `{"name":"app"}`)), rootFS},
+		"root":           {imagetest.Tar(dir("bin"), file("bin/sh", ""), manifest), rootFS},
+		"inner rootfs":   {imagetest.Tar(dir("bin"), dir("rootfs"), file("rootfs/file", "")), rootFS},
+	} {
+		archive := filepath.Join(t.TempDir(), "archive")
+		if err := os.WriteFile(archive, c.archive, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := kindOf(archive); got != c.want || err != nil {
+			t.Errorf("%s: kind %d, %v; want %d", name, got, err, c.want)
+		}
+	}
+}

@@ -196,7 +196,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 			return err
 		}
 		if err := r.unpack(at, h, tr, ids); err != nil {
-			return fmt.Errorf("failed to write /%s: %w", at, err)
+			return &os.PathError{Op: "failed to write", Path: "/" + at, Err: err}
 		}
 		if h.Typeflag == tar.TypeDir {
 			dirs = append(dirs, &tar.Header{Name: at, AccessTime: h.AccessTime, ModTime: h.ModTime})

@@ -75,7 +75,7 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 			switch {
 			case err != nil:
 				refuse(w, err)
-			case s.Token != "" && (r.Method == http.MethodGet || r.Method == http.MethodPut): // the methods of streams
+			case s.Token != "" && mayStream(route, r):
 				m.whileValid(s, w, r, next)
 			case s.Token != "" && r.Body != http.NoBody:
 				m.afterBody(s, w, r, next)
@@ -89,6 +89,14 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 		}
 		m.observe(route, w, r, serve)
 	}
+}
+
+// mayStream reports whether a request or its response may have any size and take any time.
+func mayStream(route api.RouteInfo, r *http.Request) bool {
+	_, upload := route.Request.(api.MediaType)
+	_, download := route.Response.(api.MediaType)
+	// The table has no types for a WebSocket and for the routes between agents, whose streams use these methods.
+	return upload || download || r.Method == http.MethodGet || r.Method == http.MethodPut
 }
 
 func refuse(w http.ResponseWriter, err error) {

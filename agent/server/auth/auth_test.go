@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -185,6 +186,40 @@ func TestStreamsEnd(t *testing.T) {
 			send("192.0.2.1", token)
 			if took := time.Since(start); took < want || took > want+recheckInterval || !errors.Is(cause, rpc.ErrRevoked) {
 				t.Errorf("%s: the stream ended after %s with %v, want %s", name, took, cause, want)
+			}
+		})
+	}
+}
+
+// TestEveryStreamIsLimitedOnlyByItsToken covers the routes whose request or response is not JSON.
+func TestEveryStreamIsLimitedOnlyByItsToken(t *testing.T) {
+	for _, info := range api.Routes() {
+		_, upload := info.Request.(api.MediaType)
+		if _, download := info.Response.(api.MediaType); !upload && !download {
+			continue
+		}
+		info.Access = api.ProjectViewer
+		synctest.Test(t, func(t *testing.T) {
+			f, _, token := newGuard(t, nil)
+			var g Guard
+			g.Attach(f, time.Second, nil)
+			var body io.Reader
+			var want, got int64
+			if upload {
+				want, body = 3<<20, strings.NewReader(strings.Repeat("x", 3<<20))
+			}
+			r := httptest.NewRequest(info.Route.Method(), "/", body)
+			r.Header.Set("Authorization", "Bearer "+token)
+			w, start := httptest.NewRecorder(), time.Now()
+			g.Wrap(info, func(_ http.ResponseWriter, r *http.Request) {
+				got, _ = io.Copy(io.Discard, r.Body)
+				select {
+				case <-r.Context().Done():
+				case <-time.After(2 * time.Hour):
+				}
+			})(w, r)
+			if took := time.Since(start); got != want || took.Round(time.Minute) != time.Hour {
+				t.Errorf("%s: read %d of %d bytes, and ended after %s with a token for 1h: %s", info.Route, got, want, took, w.Body)
 			}
 		})
 	}

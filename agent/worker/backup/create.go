@@ -177,7 +177,7 @@ func (c *captured) result() cluster.BackupResult {
 func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress) (id string, added int64, err error) {
 	b, in := c.manifest.Backup, c.inventory
 	b.Bytes = in.Bytes
-	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Files: in.Files, Parent: c.parent}, progress)
+	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent}, progress)
 	if err != nil && c.parent != "" && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable) {
 		all, failed := rs.List(ctx, t)
 		if failed == nil && !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.ID == c.parent }) {

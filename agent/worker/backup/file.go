@@ -35,7 +35,7 @@ func (c *captured) export(ctx context.Context, w io.Writer, progress restic.Prog
 	}
 	var done int64
 	buffered := bufio.NewWriterSize(packed, 256<<10)
-	p := tree.Packer{To: tarfile.NewWriter(buffered), Emptied: c.inventory.Emptied, Packed: func(bytes int64) {
+	p := tree.Packer{To: tarfile.NewWriter(buffered), Emptied: c.inventory.Emptied, Omitted: c.inventory.Omitted, Packed: func(bytes int64) {
 		done += bytes
 		progress(done, max(done, c.inventory.Bytes))
 	}}

@@ -68,8 +68,10 @@ func TestRestoreIsExact(t *testing.T) {
 	// restic writes 512 KiB for each of these blocks, which is more than the disk's limit.
 	c.sh("for i in $(seq 90); do dd if=files/random of=scattered bs=4k count=1 seek=$((i * 256)) status=none; done")
 	c.sh("cat /dev/urandom >srv/data/filler 2>/dev/null || :")
+	c.sh("mkdir -p dev; touch -d 2020-01-01 dev")
 	target := c.newTarget()
 	want, wantInside := c.view("/"), c.sh(listInside)
+	c.sh("echo output >dev/kmsg; truncate -s 64M dev/kmsg; touch -d 2020-01-01 dev") // a backup omits the boot log
 	id, _ := c.backUp(target)
 	exported := c.export()
 

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -51,6 +52,7 @@ type ContainerAPI struct {
 	Volumes      worker.Volumes
 	DiskStats    worker.DiskStats
 	Layers       worker.Layers
+	DataDir      string // of the agent
 
 	importing sync.Map // by CTID: the containers that are receiving their root file system
 }
@@ -183,14 +185,51 @@ func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, writ
 	if err != nil {
 		return err
 	}
-	return rpc.Explain(ca.Host, ca.RootFS.WithRootFS(ctx, spec, func(root runtime.Inside) error {
+	var failedAt string
+	err = ca.RootFS.WithRootFS(ctx, spec, func(root runtime.Inside) error {
 		if write {
 			if err := ca.Guard.Confirm(ctx, c); err != nil {
 				return err
 			}
 		}
-		return do(ctx, root)
-	}))
+		err := do(ctx, root)
+		if file := (*fs.PathError)(nil); errors.As(err, &file) && path.IsAbs(file.Path) {
+			failedAt = root.Resolve(file.Path)
+		}
+		return err
+	})
+	if runtime.IsDiskFull(err) && failedAt != "" && hasRoom(ca.DataDir) {
+		err = blameDisk(c, failedAt, err)
+	}
+	return rpc.Explain(ca.Host, err)
+}
+
+// hasRoom reports whether the file system of a directory is not full.
+func hasRoom(dir string) bool {
+	const little = 4 << 20
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && int64(st.Bavail)*st.Bsize >= little
+}
+
+// blameDisk names the disk of c that had no room for a file. The disk may have free space again, because the incomplete
+// file was deleted.
+func blameDisk(c *cluster.Container, file string, full error) error {
+	var on cluster.Mount
+	for _, m := range c.Mounts {
+		if len(m.Path) > len(on.Path) && strings.HasPrefix(file+"/", strings.TrimSuffix(m.Path, "/")+"/") {
+			on = m
+		}
+	}
+	switch {
+	case on.Volume != "" && on.Size > 0:
+		return api.Errorf(api.CodeFailed, "enlarge it with 'vzcluster volume resize "+cluster.Qualify(c.Project, on.Volume)+" SIZE', or delete files in it",
+			"volume %s has no room for %s", on.Volume, file)
+	case strings.HasPrefix(on.Source, "/"):
+		return api.Errorf(api.CodeFailed, "delete files in it", "the host's directory that is mounted on %s has no room for %s", on.Path, file)
+	case on.Path == "" && c.Limits.Disk > 0 && !errors.Is(full, runtime.ErrContainerInodes):
+		return errors.Join(runtime.ErrContainerDiskFull, full)
+	}
+	return full
 }
 
 // handleCustomize changes files inside a container of this host, running or not.

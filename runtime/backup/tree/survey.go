@@ -20,6 +20,7 @@ import (
 type Inventory struct {
 	Paths   []string // to copy with everything below them; Details is one of them
 	Emptied []string // directories among those that are copied without their contents
+	Omitted []string // regular files among those that are not copied
 	Files   int64    // the number of names of regular files
 	Bytes   int64    // the space that the files take
 	// Needs is the most space that a restore takes on each disk before Repair, by mount point.
@@ -98,6 +99,10 @@ func (s *surveyor) add(ctx context.Context, top string) error {
 
 func (s *surveyor) visit(e *entry) error {
 	regular, d := e.kind() == unix.S_IFREG, detail{Path: name(e.name)}
+	if regular && e.name == bootLog {
+		s.found.Omitted = append(s.found.Omitted, e.name)
+		return nil
+	}
 	if regular {
 		s.found.Files++
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,7 @@ var tarTypes = map[uint32]byte{
 type Packer struct {
 	To        *tarfile.Writer
 	Emptied   []string          // directories that are written without their contents
+	Omitted   []string          // files that are not written
 	NoDevices bool              // omit device files
 	Packed    func(bytes int64) // is called with the space that each file takes; may be nil
 
@@ -44,7 +46,7 @@ func (p *Packer) Pack(ctx context.Context, dir, name string) error {
 
 func (p *Packer) pack(e *entry) error {
 	kind, supported := tarTypes[e.kind()]
-	if !supported || e.name == "." || p.NoDevices && (kind == tar.TypeChar || kind == tar.TypeBlock) {
+	if !supported || e.name == "." || slices.Contains(p.Omitted, e.name) || p.NoDevices && (kind == tar.TypeChar || kind == tar.TypeBlock) {
 		return nil
 	}
 	a, err := e.attributes()

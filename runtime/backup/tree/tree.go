@@ -41,6 +41,10 @@ const (
 	maxDetail  = 64 << 20
 )
 
+// bootLog holds the output of init or of the application. A boot creates it anew. Its size counts all bytes ever
+// written, and restic would read the holes that have replaced them.
+const bootLog = Upper + "/dev/kmsg"
+
 // volumeMarks are the files next to Data that say whether a volume is still new.
 var volumeMarks = []string{"used", "seeding"}
 

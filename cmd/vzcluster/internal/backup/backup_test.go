@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -160,5 +161,29 @@ func TestExportKeepsTheOldFileUnlessTheNewOneIsComplete(t *testing.T) {
 		if info, err := os.Stat(file); err != nil || r.Code == 0 && info.Mode() != 0o600 {
 			t.Errorf("%s: %v, %v", name, info.Mode(), err)
 		}
+	}
+}
+
+func TestScheduleWithoutContainersIsNotOK(t *testing.T) {
+	web := clitest.Web()
+	web.Labels = map[string]string{"tier": "web"}
+	for label, idle := range map[string]bool{"tier=web": false, "tier=typo": true} {
+		s := api.BackupSchedule{Name: "s", Labels: []string{label}, Succeeded: time.Now()}
+		f := clitest.NewAgent(t, map[api.Route]any{
+			api.RouteBackupScheduleAdd: s, api.RouteBackupSchedules: []api.BackupSchedule{s}, api.RouteContainers: []api.Container{web},
+		}, Commands)
+		added, listed := f.Run("backup", "schedule", "add", "s", "-l", label), f.Run("backup", "schedule", "ls")
+		if strings.Contains(added.Stderr, "selects no container") != idle || strings.Contains(listed.Stdout, "no container matches") != idle {
+			t.Errorf("%s: %+v, %+v", label, added, listed)
+		}
+	}
+}
+
+func TestListTellsContainersOfOneNameApart(t *testing.T) {
+	old, now := saved(), saved()
+	old.Container, now.Container = 115, 117
+	r := clitest.NewAgent(t, map[api.Route]any{api.RouteBackups: []api.Backup{old, now}}, Commands).Run("backup", "ls")
+	if !strings.Contains(r.Stdout, " 115 ") || !strings.Contains(r.Stdout, " 117 ") {
+		t.Errorf("%+v", r)
 	}
 }

@@ -108,7 +108,8 @@ Examples:
   vzcluster backup import web.vzbackup
   vzcluster backup import web.vzbackup --name web2 --start`,
 		Flags: append(containerFlags(),
-			&cli.BoolFlag{Name: "trust", Usage: "accept the file's action scripts, host directories, devices and networks"}),
+			&cli.BoolFlag{Name: "trust", Usage: "accept the file's action scripts, host directories, devices and networks"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Hidden: true}), // as in a restore, but only --replace replaces
 		Action: command.WithClient(1, 1, importFile),
 	}
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,7 +47,7 @@ Examples:
 					if err != nil {
 						return err
 					}
-					return e.Show(c, list, view.BackupSchedules(list))
+					return e.Show(c, list, view.BackupSchedules(list, idleSchedules(ctx, cl, list...)))
 				}),
 			},
 			{
@@ -81,5 +82,26 @@ func addSchedule(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err != nil {
 		return err
 	}
-	return e.Show(c, s, view.BackupSchedules([]api.BackupSchedule{s}))
+	idle := idleSchedules(ctx, cl, s)
+	if idle[s.Name] {
+		e.Progressf("warning: schedule %s selects no container now; until one matches, it backs up only the cluster's state", s.Name)
+	}
+	return e.Show(c, s, view.BackupSchedules([]api.BackupSchedule{s}, idle))
+}
+
+// idleSchedules returns the names of the schedules that select no container. It omits those that it cannot judge.
+func idleSchedules(ctx context.Context, cl *client.Client, schedules ...api.BackupSchedule) map[string]bool {
+	containers, err := cl.Containers(ctx)
+	if err != nil {
+		return nil
+	}
+	idle := map[string]bool{}
+	for _, s := range schedules {
+		selector := cluster.BackupSelector{Project: s.Project, Labels: s.Labels}
+		complete := cl.SelectedProject() == "" || cl.SelectedProject() == s.Project
+		idle[s.Name] = complete && !slices.ContainsFunc(containers, func(c api.Container) bool {
+			return selector.Matches(&cluster.Container{Project: cluster.StoredProject(c.Project), Labels: c.Labels})
+		})
+	}
+	return idle
 }

@@ -249,7 +249,7 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 		return view.BackupTargets(list).Names
 	case "SCHEDULE":
 		list, _ := cl.Backups().Schedules(ctx)
-		return view.BackupSchedules(list).Names
+		return view.BackupSchedules(list, nil).Names
 	case "SNAPSHOT":
 		if len(args) > 0 {
 			ct, _ := cl.Container(ctx, args[0])

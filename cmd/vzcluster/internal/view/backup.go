@@ -25,21 +25,24 @@ func backupOf(b api.Backup) string {
 }
 
 func Backups(list []api.Backup) View {
-	v := View{Header: []string{"ID", "NAME", "TIME", "SIZE", "TARGET", "SCHEDULE", "HOST"}, WideColumns: 1, Optional: []string{"SCHEDULE", "TARGET"}}
+	v := View{Header: []string{"ID", "NAME", "CTID", "TIME", "SIZE", "TARGET", "SCHEDULE", "HOST"}, WideColumns: 1, Optional: []string{"SCHEDULE", "TARGET"}}
 	for _, b := range list {
 		v.Names = append(v.Names, b.ID)
-		v.Rows = append(v.Rows, []string{shortID(b.ID), backupOf(b), Time(b.Time), Size(b.Bytes), b.Target, Dash(b.Schedule), Dash(b.Host)})
+		v.Rows = append(v.Rows, []string{shortID(b.ID), backupOf(b), Dash(backupCTID(b)), Time(b.Time), Size(b.Bytes), b.Target, Dash(b.Schedule), Dash(b.Host)})
 	}
 	return v
 }
 
-func Backup(b api.Backup) View {
-	ctid := ""
-	if b.Container != 0 {
-		ctid = strconv.Itoa(b.Container)
+func backupCTID(b api.Backup) string {
+	if b.Container == 0 {
+		return ""
 	}
+	return strconv.Itoa(b.Container)
+}
+
+func Backup(b api.Backup) View {
 	return View{Names: []string{b.ID}, Fields: []string{
-		"id", b.ID, "kind", string(b.Kind), "name", b.Name, "project", b.Project, "ctid", ctid, "host", b.Host, "time", Time(b.Time),
+		"id", b.ID, "kind", string(b.Kind), "name", b.Name, "project", b.Project, "ctid", backupCTID(b), "host", b.Host, "time", Time(b.Time),
 		"size", Size(b.Bytes), "target", b.Target, "schedule", b.Schedule, "cluster", b.Cluster,
 	}}
 }
@@ -53,7 +56,8 @@ func BackupTargets(list []api.BackupTarget) View {
 	return v
 }
 
-func BackupSchedules(list []api.BackupSchedule) View {
+// BackupSchedules lists schedules. Idle has the names of those that select no container.
+func BackupSchedules(list []api.BackupSchedule, idle map[string]bool) View {
 	v := View{
 		Header:      []string{"NAME", "TARGET", "CONTAINERS", "EVERY", "KEEP", "NEXT", "STATUS", "LAST SUCCESS"},
 		WideColumns: 1, Optional: []string{"NEXT", "TARGET", "KEEP", "CONTAINERS"}, CutLast: true,
@@ -65,7 +69,7 @@ func BackupSchedules(list []api.BackupSchedule) View {
 		}
 		v.Names = append(v.Names, s.Name)
 		v.Rows = append(v.Rows, []string{
-			s.Name, s.Target, cmp.Or(strings.Join(selected, ", "), "all"), interval(s), retention(s.Keep), Time(s.Next), scheduleStatus(s), Time(s.Succeeded),
+			s.Name, s.Target, cmp.Or(strings.Join(selected, ", "), "all"), interval(s), retention(s.Keep), Time(s.Next), scheduleStatus(s, idle[s.Name]), Time(s.Succeeded),
 		})
 	}
 	return v
@@ -94,12 +98,14 @@ func retention(k cluster.Retention) string {
 	return cmp.Or(strings.Join(parts, ", "), "all")
 }
 
-func scheduleStatus(s api.BackupSchedule) string {
+func scheduleStatus(s api.BackupSchedule, idle bool) string {
 	switch {
 	case s.Overdue:
 		return strings.TrimSuffix("OVERDUE: "+s.Error, ": ")
 	case s.Error != "":
 		return "FAILED: " + s.Error
+	case idle:
+		return "no container matches"
 	case !s.Succeeded.IsZero():
 		return "ok"
 	case s.Operation != "":

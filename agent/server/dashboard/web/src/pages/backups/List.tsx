@@ -93,6 +93,7 @@ export function BackupList({ targets, container }: { targets: BackupTarget[]; co
             empty={<Empty icon={Archive} title={search ? "No backup matches" : "No backups"} />}
             columns={[
               !container && { title: "Name", wrap: true, cell: (b) => <strong>{subjectOf(b)}</strong> },
+              { title: "CTID", hide: "phone", cell: (b) => b.container ?? none },
               { title: "Time", wrap: true, cell: (b) => dateTime(b.time) },
               { title: "Size", hide: "phone", cell: (b) => bytes(b.bytes || null) },
               { title: "Schedule", hide: "tablet", cell: (b) => b.schedule ?? none },

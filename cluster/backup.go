@@ -18,7 +18,12 @@ type BackupTarget struct {
 	Repository string        `json:"repository"` // restic's ID of the repository; a host that finds another one must refuse it
 	Secrets    BackupSecrets `json:"secrets"`
 	Created    time.Time     `json:"created"`
+	// Damaged is when a verification found damage. It is zero again after one has read all data without an error.
+	Damaged time.Time `json:"damaged,omitzero"`
 }
+
+// RepositoryDamaged is in the error of a verification that has found damage, rather than failed to run.
+const RepositoryDamaged = "the repository is damaged"
 
 // BackupSecrets holds what opens a target. No response, event or log may contain it.
 type BackupSecrets struct {
@@ -169,7 +174,7 @@ func (c AddBackupTarget) apply(s *State) (any, error) {
 	for _, o := range s.Backups().Targets() {
 		switch {
 		case o.Name == t.Name && o.Repository == t.Repository:
-			t.Created = o.Created
+			t.Created, t.Damaged = o.Created, o.Damaged
 		case o.Name == t.Name:
 			return nil, Refuse(ErrConflict, "backup target %q already exists; choose another name", t.Name)
 		case o.Repository == t.Repository: // operations take turns by target

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -206,6 +207,11 @@ func (c BeginBackup) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A new backup would share the damaged data, and a retention would then delete intact backups in its favor.
+	if t := b.Target(op.Backup.Target); op.Kind == OpBackup && t != nil && !t.Damaged.IsZero() {
+		return nil, Refuse(ErrConflict, "backup target %s was found damaged at %s, so a new backup might not be restorable; "+
+			"use another target, or repair this one and run 'vzcluster backup verify'", t.Name, t.Damaged.Format(time.RFC3339))
+	}
 	if op.Kind == OpBackup && op.Container != 0 {
 		if err := b.lock(op); err != nil {
 			return nil, err
@@ -283,6 +289,9 @@ func (c EndBackup) apply(s *State) (any, error) {
 	if op.Kind == OpBackup && job.Target != "" {
 		b.setStatus(op)
 	}
+	if op.Kind == OpVerify {
+		b.setDamaged(op)
+	}
 	b.record(op)
 	for _, item := range job.Items {
 		if item.Status == OpRunning {
@@ -292,6 +301,22 @@ func (c EndBackup) apply(s *State) (any, error) {
 		}
 	}
 	return s.operations[op.ID], nil
+}
+
+// setDamaged records the result of a verification in its target.
+func (b Backups) setDamaged(op *Operation) {
+	old := b.Target(op.Backup.Target)
+	if old == nil {
+		return
+	}
+	t := *old
+	switch {
+	case strings.Contains(op.Error, RepositoryDamaged):
+		t.Damaged = op.Ended
+	case op.Error == "" && op.Backup.ReadData:
+		t.Damaged = time.Time{}
+	}
+	put(b.s, &b.s.backupTargets, t.Name, &t)
 }
 
 // setStatus records the result of a backup in its container.

@@ -334,3 +334,17 @@ func TestTargetURLs(t *testing.T) {
 		}
 	}
 }
+
+func TestDamagedTargetTakesNoBackups(t *testing.T) {
+	s, _ := withWeb(t)
+	verify := func(id string, readData bool, failure string) {
+		s = must(t, s, BeginBackup{backupOp(id, OpVerify, BackupJob{Target: "nas", ReadData: readData})}, EndBackup{Operation: id, Error: failure, At: at(11)})
+	}
+	verify("unreachable", true, "no connection")
+	must(t, s, beginBackup("b"))
+	verify("damaged", true, "nas: "+RepositoryDamaged)
+	verify("quick", false, "")
+	refuses(t, must(t, s, addTarget()), beginBackup("b"), ErrConflict)
+	verify("repaired", true, "")
+	must(t, s, beginBackup("b"))
+}

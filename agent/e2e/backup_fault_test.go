@@ -207,6 +207,9 @@ func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
 
 	onHost(`f=$(ls -S /tmp/nas/repository/data/*/* | head -n 1); chmod u+w $f; printf damaged | dd of=$f bs=1 seek=1000 conv=notrunc`)
 	s.checkFailed(k.try("backup", "verify"), "damaged")
+	if r := k.try("backup", "create", "--cluster"); r.code == 0 || !strings.Contains(r.stdout+r.stderr, "found damaged") {
+		k.t.Errorf("a backup to the damaged target: %v", r)
+	}
 	s.checkFailed(k.try("backup", "restore", s.last, "-y"), "damaged")
 }
 

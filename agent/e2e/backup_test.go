@@ -85,6 +85,10 @@ func TestBackupCommands(t *testing.T) {
 	}
 	k.mustFail(1, []string{"volume resize small"}, "cp", large, "tight:/srv/")
 	k.mustFail(1, []string{"set --disk"}, "cp", large, "tight:/")
+	k.inside("tight", "cd /root; for i in $(seq 1500); do echo x >$i; done; for f in /srv/filler filler; do cat /dev/urandom >$f; sync; cat /dev/urandom >>$f; done 2>/dev/null; true")
+	k.vz("backup", "export", "tight", file)
+	k.vz("backup", "import", file, "--name", "full", "--start")
+	k.inside("full", "rm /root/filler")
 
 	// Over HTTPS through a follower, every file is larger than a JSON request may be.
 	remote := k.remoteUser(k.otherHost(k.leader()), "ann", "--role", "operator")

@@ -40,6 +40,8 @@ type Disks interface {
 	DiskUsage(id int) (runtime.DiskUsage, error)
 	// ClassifyDiskFull marks a disk-full error if the container has hit its own limit. Call it before cleaning up.
 	ClassifyDiskFull(id int, err error) error
+	// WithHeadroom calls do while the mounted layer may exceed its limit a little. The container must not run.
+	WithHeadroom(id int, do func() error) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
 	// Resize applies the limits of the layer and the volumes before a boot. It may change inode numbers.

@@ -82,10 +82,14 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err != nil {
 		return err
 	}
-	if err := l.resetVolatile(s, root); err != nil {
-		return err
-	}
-	if err := l.roots.Personalize(s, root); err != nil { // after resetVolatile, because it writes to /run
+	// A container with a full disk must start, also if a restore or a new name makes the boot write more than it frees.
+	err = l.disks.WithHeadroom(s.ID, func() error {
+		if err := l.resetVolatile(s, root); err != nil {
+			return err
+		}
+		return l.roots.Personalize(s, root) // after resetVolatile, because it writes to /run
+	})
+	if err != nil {
 		return err
 	}
 	if s.Mounted != nil {

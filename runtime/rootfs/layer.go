@@ -130,6 +130,11 @@ func (l *Layers) ClassifyDiskFull(id int, err error) error {
 	return err
 }
 
+// WithHeadroom calls do while the mounted layer may exceed its limit a little. The container must not run.
+func (l *Layers) WithHeadroom(id int, do func() error) error {
+	return l.storage.WithHeadroom(l.roots.path(id, layerDir), do)
+}
+
 // SetLimit changes the limit of a running container's layer.
 func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 	if err := l.storage.Resize(l.roots.path(id, runtime.LayerImage), limit, true); err != nil {

@@ -361,7 +361,9 @@ func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
 		err = r.storage.Mount(image, at, 0, limit)
 	}
 	if _, missing := os.Lstat(filepath.Join(at, workDir)); err == nil && missing != nil {
-		err = errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
+		err = r.storage.WithHeadroom(at, func() error { // a restored layer may be full
+			return errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
+		})
 	}
 	return err
 }

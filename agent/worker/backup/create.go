@@ -186,8 +186,8 @@ func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *
 	}
 	if err != nil && c.view.Refused() { // restic reads an unchanged file only if the repository has lost its contents
 		rs.damaged.Store(c.parent, true)
-		err = fmt.Errorf("backup target %s has lost data of the previous backup %s; run 'vzcluster backup verify', "+
-			"and repeat this backup, which then reads all files", t.Name, c.parent)
+		err = fmt.Errorf("backup target %s has lost data of the previous backup %s; repeat this backup, "+
+			"which then reads all files, and run 'vzcluster backup verify'", t.Name, c.parent)
 	}
 	return id, added, err
 }

@@ -131,9 +131,10 @@ func TestIncusAndLXDExports(t *testing.T) {
 		a.expect(t, api.CreateRequest{
 			Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, IP: "10.77.0.50", OnBoot: cluster.BootYes,
 			Features: cluster.Features{"nesting", "tun"}, Labels: map[string]string{"team": "shop"},
-			Limits: cluster.Limits{RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6},
+			Application: cluster.Application{Env: map[string]string{"MODE": "live"}},
+			Limits:      cluster.Limits{RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6},
 		}, []string{
-			"the snapshots before", "environment.MODE:", "snapshots.schedule=@daily", "the device data", "the device http",
+			"the snapshots before", "snapshots.schedule=@daily", "the device data", "the device http",
 			"the MAC address 00:16:3e:01:02:03",
 		}, foreign+file)
 		for name := range a.files {

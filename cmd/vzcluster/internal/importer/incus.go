@@ -166,6 +166,9 @@ func (s *settings) setIncus(key, value string, cores *int64) error {
 			return errPrivileged
 		}
 	default:
+		if name, is := strings.CutPrefix(key, "environment."); is {
+			return s.setVariable(name, value)
+		}
 		label, isUser := strings.CutPrefix(key, "user.")
 		switch plain := regexp.MustCompile(`^[\w.@/+-]{1,63}$`); {
 		case strings.HasPrefix(key, "volatile."), strings.HasPrefix(key, "image."): // they only describe the container
@@ -175,6 +178,18 @@ func (s *settings) setIncus(key, value string, cores *int64) error {
 			return errNoEquivalent
 		}
 	}
+	return nil
+}
+
+// setVariable adds an environment variable.
+func (s *settings) setVariable(name, value string) error {
+	if !regexp.MustCompile(`^[^\s=]+$`).MatchString(name) {
+		return errors.New("it is not a valid name of a variable")
+	}
+	if s.request.Env == nil {
+		s.request.Env = map[string]string{}
+	}
+	s.request.Env[name] = value
 	return nil
 }
 

@@ -198,20 +198,20 @@ func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, writ
 		}
 		return err
 	})
-	if runtime.IsDiskFull(err) && failedAt != "" && hasRoom(ca.DataDir) {
+	if runtime.IsDiskFull(err) && failedAt != "" && hasFreeSpace(ca.DataDir) {
 		err = blameDisk(c, failedAt, err)
 	}
 	return rpc.Explain(ca.Host, err)
 }
 
-// hasRoom reports whether the file system of a directory is not full.
-func hasRoom(dir string) bool {
+// hasFreeSpace reports whether the file system of a directory is not full.
+func hasFreeSpace(dir string) bool {
 	const little = 4 << 20
 	var st unix.Statfs_t
 	return unix.Statfs(dir, &st) == nil && int64(st.Bavail)*st.Bsize >= little
 }
 
-// blameDisk names the disk of c that had no room for a file. The disk may have free space again, because the incomplete
+// blameDisk names the disk of c that had no space for a file. The disk may have free space again, because the incomplete
 // file was deleted.
 func blameDisk(c *cluster.Container, file string, full error) error {
 	var on cluster.Mount
@@ -223,9 +223,9 @@ func blameDisk(c *cluster.Container, file string, full error) error {
 	switch {
 	case on.Volume != "" && on.Size > 0:
 		return api.Errorf(api.CodeFailed, "enlarge it with 'vzcluster volume resize "+cluster.Qualify(c.Project, on.Volume)+" SIZE', or delete files in it",
-			"volume %s has no room for %s", on.Volume, file)
+			"volume %s has no space for %s", on.Volume, file)
 	case strings.HasPrefix(on.Source, "/"):
-		return api.Errorf(api.CodeFailed, "delete files in it", "the host's directory that is mounted on %s has no room for %s", on.Path, file)
+		return api.Errorf(api.CodeFailed, "delete files in it", "the host's directory that is mounted on %s has no space for %s", on.Path, file)
 	case on.Path == "" && c.Limits.Disk > 0 && !errors.Is(full, runtime.ErrContainerInodes):
 		return errors.Join(runtime.ErrContainerDiskFull, full)
 	}

@@ -41,7 +41,9 @@ const (
 	backupSet    = "backup"
 )
 
-func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet} }
+func sets() []string {
+	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet}
+}
 
 func benchmarks() []benchmark {
 	return []benchmark{

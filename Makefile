@@ -166,7 +166,7 @@ bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 co
 bench-ha: setup build ## run the high availability benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
 
-bench-backup: setup build ## compare backups with restic alone; about five minutes (needs root)
+bench-backup: setup build ## compare backups with restic alone (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set backup -limit 30m
 
 .PHONY: bench-metrics bench-backup

@@ -67,7 +67,7 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		compare("backup-first", first, firstAlone, new(goalFirstBackup)),
 		compare("backup-second", second, secondAlone, nil),
 		absolute("backup-second-stored", "%", stored, goalStored),
-		// The changed files are read twice. The journal, the inodes and the listing of the parent add about 5 %.
+		// This has no goal, because it also counts the file system's structures and restic's own reads.
 		compare("backup-second-read", read, nil, nil).withUnit("%"),
 		absolute("backup-pause", "ms", pause, goalBackupPause),
 	}, nil

@@ -118,7 +118,7 @@ type watcher struct {
 
 	failing map[string]*time.Timer // by request
 	known   *failure               // the first message with a known cause
-	holder  string                 // of a lock that is in the way
+	holder  string                 // of a lock that blocks the operation
 	last    string
 }
 

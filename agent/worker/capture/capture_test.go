@@ -313,6 +313,11 @@ func TestLayerAndVolumeShareOneInstant(t *testing.T) {
 		done <- err
 	}()
 	defer func() { stop.Store(true); must(t, <-done) }()
+	for deadline := time.Now().Add(time.Minute); written.Load() == 0; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) { // without counters, the comparison below would pass
+			t.Fatal("the writer has written nothing")
+		}
+	}
 	var b backup
 	for range 4 {
 		before := written.Load()

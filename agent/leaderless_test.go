@@ -49,6 +49,12 @@ func (h *testHost) powerOff() {
 // createHere runs a container on h with the given settings, and waits until h's replica has them.
 func (h *testHost) createHere(name string, set api.SetRequest) api.Container {
 	h.t.Helper()
+	eventually(h.t, "the leader sees "+h.cfg.Name, func() error { // a restarted agent is ready before gossip announces it
+		if peers := h.lab.leader().node().services.Peers; !peers.Healthy(h.cfg.Name) {
+			return errors.New("it is " + peers.Condition(h.cfg.Name))
+		}
+		return nil
+	})
 	_, err := h.Create(h.t.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 16 << 20}, Start: true})
 	must(h.t, err)
 	c, err := h.Set(h.t.Context(), name, set)

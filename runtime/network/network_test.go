@@ -98,7 +98,7 @@ func (m testContainer) reaches(t *testing.T, o testContainer, within time.Durati
 	var c net.Conn
 	if err := InNamespace(m.pid, func() (err error) {
 		c, err = net.Dial("udp", net.JoinHostPort(o.addr(), "9"))
-		return err
+		return errors.Join(err, dropUnresolved())
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -114,6 +114,18 @@ func (m testContainer) reaches(t *testing.T, o testContainer, within time.Durati
 		t.Fatal(err)
 	}
 	return err == nil
+}
+
+// dropUnresolved deletes the neighbours that have not answered yet. The kernel sends three requests for a neighbour and
+// then discards the waiting datagrams, including one that was queued after the last request.
+func dropUnresolved() error {
+	neighbours, err := netlink.NeighList(0, netlink.FAMILY_ALL)
+	for _, n := range neighbours {
+		if n.State == netlink.NUD_INCOMPLETE {
+			_ = netlink.NeighDel(&n) // it may have expired
+		}
+	}
+	return err
 }
 
 // newNetwork sets up a bridge that goes away with the test.

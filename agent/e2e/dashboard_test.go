@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -26,6 +27,12 @@ func TestDashboard(t *testing.T) {
 	}
 	chromium, _ := exec.LookPath("chromium")
 	backups := sharedDir(t)
+	var failures string
+	t.Cleanup(func() { // after the logs of the agents, so that it survives if only the end of the output is kept
+		if failures != "" {
+			t.Logf("failing browser tests:%s", failures)
+		}
+	})
 	k := ownLab(t, "ui", 3, func(o *lab.Options) { o.Faults = true })
 	k.ensureTemplate("busybox")
 
@@ -38,6 +45,7 @@ func TestDashboard(t *testing.T) {
 		"BACKUP_DIR="+backups, "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
+		_, failures, _ = strings.Cut(string(out), "failing tests:")
 		t.Fatalf("the browser tests failed: %v", err)
 	}
 }

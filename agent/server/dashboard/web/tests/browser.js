@@ -127,8 +127,18 @@ export async function logIn(page, ...flags) {
 
 /** Shows the page at an address such as "#/containers", and waits for its data. */
 export async function visit(page, hash) {
-  await page.evaluate((hash) => void (location.hash = hash), hash);
+  await page.evaluate(async (hash) => {
+    if (location.hash === hash) return;
+    location.hash = hash;
+    await new Promise((resolve) => addEventListener("hashchange", resolve, { once: true }));
+  }, hash);
   await settled(page);
+}
+
+/** Opens a page from the menu. A click returns while the previous page, which may have similar buttons, still shows. */
+export async function choose(page, title) {
+  await link(menu(page), title).click();
+  await heading(page, title).waitFor();
 }
 
 /** Waits until the page has rendered and shows no loading state. */

@@ -4,6 +4,7 @@ import {
   accessibilityFaults,
   browserTest,
   button,
+  choose,
   desktop,
   eventually,
   heading,
@@ -87,7 +88,7 @@ browserTest("an API token logs in until it is revoked", async (page, expectError
 
 browserTest("create, start, resize, snapshot, stop and destroy a container", async (page) => {
   await logIn(page);
-  await link(menu(page), "Containers").click();
+  await choose(page, "Containers");
   await button(page, "Create container").click();
   await page.getByLabel("Start it now").uncheck();
   await page.getByLabel("Name", { exact: true }).fill("web");
@@ -166,7 +167,7 @@ browserTest("preview, approve, follow and stop a drain", async (page) => {
   const left = async () => (await vz("ls")).filter(({ host }) => host === "host1").length;
   const migrations = page.getByRole("table", { name: "Migrations" });
   const preview = async () => {
-    await link(menu(page), "Plans").click();
+    await choose(page, "Plans");
     await page.getByRole("link", { name: /^Drain a host/ }).click();
     await page.getByLabel("Concurrent migrations").selectOption("1");
     await page.getByLabel("Host", { exact: true }).selectOption("host1");
@@ -261,8 +262,9 @@ browserTest("a change by the command line arrives through the event stream", asy
 });
 
 browserTest("a container is backed up, restored as a copy, and its backup is deleted", async (page) => {
+  await vz("snapshot", "create", "web", "omitted"); // another test may have made one, which changes the result
   await logIn(page);
-  await link(menu(page), "Backups").click();
+  await choose(page, "Backups");
   await button(page, "Add target").click();
   await page.getByLabel("Name", { exact: true }).fill("nas");
   await page.getByLabel("URL", { exact: true }).fill(process.env.BACKUP_DIR);
@@ -280,12 +282,17 @@ browserTest("a container is backed up, restored as a copy, and its backup is del
 
   await visit(page, `#/containers/${web.id}/backups`);
   await button(page, "Back up now").click();
-  await submit(page, "Back up");
+  await button(page.getByRole("dialog"), "Back up").click({ trial: true });
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await button(page.getByRole("dialog"), "Back up").click();
+  await page.getByRole("dialog").getByText("Backed up web to nas.").waitFor();
+  await page.getByRole("dialog").getByText("its snapshots are not included").waitFor();
+  await button(page, "Close").click();
   const id = (await vz("show", "web")).backup.id.slice(0, 8);
   await button(page, `Restore backup ${id}`).waitFor();
   await screenshot(page, "backups of a container");
 
-  await link(menu(page), "Backups").click();
+  await choose(page, "Backups");
   await button(page, `Restore backup ${id}`).click();
   assert.ok(await button(page, "Restore").isDisabled(), "a restore could replace web without consent");
   await page.getByLabel("New name").fill("web-copy");
@@ -372,7 +379,7 @@ browserTest("every page is accessible in both themes, and fits a phone", async (
   await page.setViewportSize(phone);
   await button(page, "Menu").click();
   assert.deepEqual(await accessibilityFaults(page), []);
-  await link(menu(page), "Containers").click();
+  await choose(page, "Containers");
   await link(page, "web").click();
   await heading(page, "web").waitFor();
 });
@@ -441,7 +448,7 @@ browserTest("the page says when it is loading, has failed or is disconnected", a
   expectErrors(/status of 500 |net::ERR_FAILED/);
   await logIn(page);
   const request = new Promise((resolve) => page.route("**/v1/templates", resolve, { times: 1 }));
-  await link(menu(page), "Templates").click();
+  await choose(page, "Templates");
   await page.getByRole("status").getByText("Loading").waitFor();
   const fail = (route) => route.fulfill({ status: 500, json: { code: "failed", message: "the disk is broken" } });
   await page.route("**/v1/templates", fail);

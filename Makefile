@@ -8,7 +8,7 @@ VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
 ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
-ROOT_TESTS += test-guests test-backup
+ROOT_TESTS += test-guests test-backup test-long
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -105,6 +105,10 @@ test: machines build ## run all tests, including end-to-end tests (needs root)
 	$(GO_TEST) -p 2 $(BUSY) || failed=1; \
 	$(GO_TEST) ./agent/e2e || failed=1; \
 	exit $$failed
+
+test-long: machines build ## run the end-to-end tests and the planted bugs with all cases; about 20 minutes (needs root)
+	VZCLUSTER_TEST_LONG=1 $(GO_TEST) -run '^TestPlantedBugs$$' ./migrate/
+	VZCLUSTER_TEST_LONG=1 $(GO) test -count=1 -timeout 60m ./agent/e2e/
 
 test-soak: setup build ## migrate and suspend a busy Debian container for VZCLUSTER_SOAK, 20m by default (needs root)
 	VZCLUSTER_SOAK=$${VZCLUSTER_SOAK:-20m} $(GO) test -count=1 -v -timeout 0 -run '^TestSoak$$' ./agent/e2e/

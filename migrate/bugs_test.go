@@ -10,7 +10,8 @@ import (
 )
 
 // TestPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects the simulation to find the
-// bug. A patch that no longer applies fails the test and must be regenerated.
+// bug. A patch that no longer applies fails the test and must be regenerated. An ordinary run applies all patches, but
+// simulates only the first.
 func TestPlantedBugs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds this package once for each bug")
@@ -19,14 +20,19 @@ func TestPlantedBugs(t *testing.T) {
 	if err != nil || len(patches) < 10 {
 		t.Fatalf("there are only %d bugs, %v", len(patches), err)
 	}
-	for _, p := range patches {
-		t.Run(strings.TrimSuffix(filepath.Base(p), ".patch"), func(t *testing.T) { plant(t, p) })
+	for i, p := range patches {
+		t.Run(strings.TrimSuffix(filepath.Base(p), ".patch"), func(t *testing.T) {
+			overlay := testenv.Overlay(t, "..", p)
+			if i > 0 && !testenv.Long() {
+				t.Skip("only `make test-long` simulates this bug")
+			}
+			findBug(t, overlay)
+		})
 	}
 }
 
-func plant(t *testing.T, patch string) {
-	file := testenv.Overlay(t, "..", patch)
-	cmd := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", file, "-run", "TestSimulation$", "-sim.first=1", "-sim.schedules=20000", ".")
+func findBug(t *testing.T, overlay string) {
+	cmd := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestSimulation$", "-sim.first=1", "-sim.schedules=20000", ".")
 	out, err := cmd.CombinedOutput()
 	switch {
 	case err == nil:

@@ -374,7 +374,7 @@ func TestCommandsAreInterrupted(t *testing.T) {
 	all := slices.DeleteFunc(commandCases(), func(v commandCase) bool { return !only.MatchString(v.String()) })
 	if !fullCampaign() && only.String() == "" {
 		first := int((seed - 1) % uint64(len(all)))
-		interruptCommands(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sampleTime), true})
+		interruptCommands(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sized(sampleTime/5, sampleTime)), true})
 		return
 	}
 	end := time.Now().Add(time.Duration(envInt(t, "VZCLUSTER_CRASH_MINUTES", 30)) * time.Minute)

@@ -81,11 +81,13 @@ func timedKills(w programRun, n int) (all []timedKill) {
 // TestCRIUIsKilledDuringDump kills CRIU at many moments of a dump. The container must resume on the source, with or
 // without its connection, or be restarted from disk and report that. Exactly one copy runs.
 func TestCRIUIsKilledDuringDump(t *testing.T) {
+	longOnly(t)
 	runKillCampaign(t, "dump", 5, timedKills(programRuns()["dump"], envInt(t, "VZCLUSTER_CRASH_KILLS", 200)))
 }
 
 // TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc. It also stalls each program for a while.
 func TestProgramsAreKilledAtWork(t *testing.T) {
+	longOnly(t)
 	var all []timedKill
 	for _, name := range []string{"restore", "create", "start", "create again", "start again"} {
 		all = append(all, timedKills(programRuns()[name], 20)...)

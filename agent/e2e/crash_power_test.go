@@ -30,7 +30,7 @@ func TestPowerIsLostDuringMigration(t *testing.T) {
 		}
 	}
 	campaign[outage]{
-		name: "power", sample: 2, share: 0.07,
+		name: "power", sample: sized(1, 2), share: 0.07,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
 		runCase: func(c *crashLab, what outage) string { return c.cutPower(what.String(), what.at, what.role) },
 	}.run(t, all)
@@ -62,6 +62,7 @@ func (c *crashLab) cutPower(name string, at injection, role string) string {
 
 // TestSystemdContainerUnderFaults runs a part of the crash matrix with a container that has systemd and services.
 func TestSystemdContainerUnderFaults(t *testing.T) {
+	longOnly(t)
 	campaign[crashCase]{
 		name: "systemd", sample: 3, share: 0.08,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLabOf(t, name, 3, debian) },
@@ -94,7 +95,7 @@ func systemdCases() (all []crashCase) {
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
 	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.retry", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
-	for range 2 {
+	for range sized(1, 2) {
 		if outcome := c.runCase(again, stableTime); outcome != "continued" {
 			t.Errorf("the outcome is %s", outcome)
 		}
@@ -136,6 +137,7 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 // that when the agent dies, and the agent does it when the source dies. CRIU may then wait forever, and the cleanup
 // must not wait for it.
 func TestCopyIsKilledDuringRestore(t *testing.T) {
+	longOnly(t)
 	c := newCrashLab(t, "under", 3)
 	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
 		hostOf, h := c.assignRoles(), injection{"target", point, 1, fault.Hold}

@@ -315,13 +315,13 @@ func TestCrashMatrix(t *testing.T) {
 	}
 	t.Logf("%d combinations", len(all))
 	campaign[crashCase]{
-		name: "crash", rounds: 3, sample: 40, share: 1,
+		name: "crash", rounds: 3, sample: sized(5, 40), share: 1,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
 		runCase: func(c *crashLab, what crashCase) string { return c.runCase(what, stableTime) },
 	}.run(t, all)
 }
 
-// sampleTime is how long the sample of an ordinary test run may take. It shares the machine with two other tests.
+// sampleTime is how long the sample of a campaign may take. It shares the machine with two other tests.
 const sampleTime = 75 * time.Second
 
 func envInt(t *testing.T, name string, otherwise int) int {

@@ -59,7 +59,7 @@ func templateRemoved() disruption {
 	}
 }
 
-// fillDiskDuringCommands fills a host's disk at steps of the commands for containers and templates. An ordinary run
+// fillDiskDuringCommands fills a host's disk at steps of the commands for containers and templates. `make test-long`
 // tests one step each of three commands. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of each
 // command. VZCLUSTER_CRASH_ONLY selects commands.
 func (c *crashLab) fillDiskDuringCommands(host string) {

@@ -160,8 +160,8 @@ func (f *faultSubject) strayCRIUs() (pids []string) {
 	return pids
 }
 
-// rounds is how often each fault is injected, each time at a different moment.
-const rounds = 3
+// rounds returns how often each fault is injected, each time at a different moment.
+func rounds() int { return sized(1, 3) }
 
 // seedOf returns and logs the seed for the timing and order of a test's faults.
 func seedOf(t *testing.T) uint64 {
@@ -193,7 +193,7 @@ func TestAgentsAreKilledDuringMigration(t *testing.T) {
 	k := ownLab(t, "kill", 3)
 	f, random := k.newFaultSubject("wounded"), seededRandom(t)
 	usual := f.measureMigration()
-	for round := range rounds {
+	for round := range rounds() {
 		for _, victim := range []string{"source", "target", "leader", "both"} {
 			after := time.Duration(random.Int64N(int64(usual)))
 			what := fmt.Sprintf("round %d, %s killed after %s of usually %s", round, victim, after.Round(time.Millisecond), usual.Round(time.Millisecond))
@@ -216,7 +216,7 @@ func TestCRIUIsKilledDuringMigration(t *testing.T) {
 	k := ownLab(t, "criu", 3)
 	f, random := k.newFaultSubject("wounded"), seededRandom(t)
 	f.measureMigration()
-	for round := range rounds {
+	for round := range rounds() {
 		for _, side := range []string{"source", "target"} {
 			after := time.Duration(random.Int64N(int64(80 * time.Millisecond)))
 			what := fmt.Sprintf("round %d, criu of the %s killed %s after its start", round, side, after.Round(time.Millisecond))

@@ -114,7 +114,8 @@ func (c *crashLab) commandsWhenFull(name string) {
 	c.failsWhenFull(host, name, "reinstall", "-y", name, "--keep", bigFile)
 }
 
-// TestFullDisk runs every command that needs disk space on a full host, and fills the disk at single steps of commands.
+// TestFullDisk runs commands that need disk space on a full host. Its long form runs all of them, and also fills the
+// disk at single steps of commands.
 func TestFullDisk(t *testing.T) {
 	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve, o.KeepMemory = true, true })
 	if now, err := c.container(); err != nil || now.Host != "host1" {
@@ -147,7 +148,9 @@ func TestFullDisk(t *testing.T) {
 			c.t.Errorf("the file has %s bytes", got)
 		}
 	})
-	c.subtest(func() { c.commandsWhenFull(small) })
+	if longRun() {
+		c.subtest(func() { c.commandsWhenFull(small) })
+	}
 	c.subtest(func() {
 		c.failsWhenFull("host2", "", "template", "import", "another", "-")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
@@ -156,6 +159,10 @@ func TestFullDisk(t *testing.T) {
 	})
 	for _, args := range [][]string{{"destroy", "-y", "-f", "--now", small}, {"destroy", "-y", "-f", "--now", copied}, {"template", "rm", "another"}} {
 		c.vz(args...)
+	}
+	if !longRun() {
+		c.subtest(c.migrateToFull)
+		return
 	}
 	c.fillDiskDuringCommands("host2")
 	c.subtest(c.migrateToFull)
@@ -193,12 +200,12 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 }
 
 // migrateToFull migrates a container to a host whose disk is full from the start, or becomes full at a failpoint. It
-// tests two failpoints, or all with VZCLUSTER_CRASH=all.
+// tests one or two failpoints, or all with VZCLUSTER_CRASH=all.
 func (c *crashLab) migrateToFull() {
 	free := c.fill("host2")
 	c.checkFailure(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
 	free()
-	points := []migrate.Failpoint{migrate.FailpointTargetCopy, migrate.FailpointTargetPrepared}
+	points := []migrate.Failpoint{migrate.FailpointTargetCopy, migrate.FailpointTargetPrepared}[:sized(1, 2)]
 	if fullCampaign() {
 		points = slices.DeleteFunc(migrate.Failpoints(), func(p migrate.Failpoint) bool { return !strings.HasPrefix(string(p), "target.") })
 	}

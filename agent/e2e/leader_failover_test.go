@@ -47,7 +47,7 @@ func newFleet(t *testing.T, containers int, on string) *fleet {
 	f := &fleet{kit: k}
 	f.serveHooks()
 	for i := range containers {
-		k.run(fmt.Sprintf("deb%d", i), debian, "--ram", "256M", "--host", on)
+		k.run(fmt.Sprintf("deb%d", i), debian, "--ram", "256M", "--cpus", fmt.Sprint(1/float64(containers)), "--host", on)
 	}
 	for i := range containers {
 		f.all = append(f.all, f.startService(fmt.Sprintf("deb%d", i)))
@@ -131,6 +131,7 @@ const (
 	source  = "a source"
 	target  = "a target"
 	neither = "neither source nor target"
+	spared  = "" // the leader is not killed
 )
 
 // electLeader tries to make a voter with the given role in a plan the leader. It returns the resulting leader.
@@ -197,6 +198,9 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 	f.t.Helper()
 	what := strings.Join(args, " ")
 	f.waitForMembers(f.awakeHosts())
+	if role == spared {
+		return f.checkDone(what, vzJSON[api.Operation](f.kit, append(args, "-y")...))
+	}
 	if role == neither && f.sidelined == "" {
 		defer f.cordonLeader(args)()
 	}
@@ -240,7 +244,13 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 		return err
 	})
 	f.t.Logf("%s: %d migrations; %s led and was killed, %s leads %.1f s later", what, len(op.Steps), leader, f.leader(), time.Since(killed).Seconds())
-	if op.Status != cluster.OpDone || op.Error != "" {
+	return f.checkDone(what, op)
+}
+
+// checkDone checks that a plan has migrated containers and succeeded, and returns it.
+func (f *fleet) checkDone(what string, op api.Operation) api.Operation {
+	f.t.Helper()
+	if op.Status != cluster.OpDone || op.Error != "" || len(op.Steps) == 0 {
 		f.t.Errorf("%s is %s: %s, %+v", what, op.Status, op.Error, op.Steps)
 	}
 	f.checkUndamaged(what)
@@ -336,26 +346,28 @@ func (f *fleet) serveHook(line string) {
 }
 
 // TestPlansOutliveTheirLeaders runs every kind of plan with systemd containers under load. It kills the leader's agent
-// in the middle of each. The next leader must finish the plan without any client noticing.
+// in the middle of the drain, and in the long form also of every other plan. The next leader must finish the plan
+// without any client noticing.
 func TestPlansOutliveTheirLeaders(t *testing.T) {
-	f := newFleet(t, 10, "host1")
-	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < 10 || f.containersPerHost()["host1"] != 0 {
+	containers := sized(5, 10)
+	f := newFleet(t, containers, "host1")
+	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < containers || f.containersPerHost()["host1"] != 0 {
 		t.Errorf("the drain has made %d migrations, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
 	f.join("host4")
-	f.runPlanAndKillLeader(source, "rebalance")
+	f.runPlanAndKillLeader(sized(spared, source), "rebalance")
 	for h, n := range f.containersPerHost() {
-		if n < 1 || n > 4 {
-			t.Errorf("after the rebalancing %s has %d of ten containers", h, n)
+		if n < 1 || n > sized(2, 4) {
+			t.Errorf("after the rebalancing %s has %d of %d containers", h, n, containers)
 		}
 	}
-	f.maintain(neither)
-	f.parkAndWake(target)
+	f.maintain(sized(spared, neither))
+	f.parkAndWake(sized(spared, target))
 	f.finish()
 }
 
-// TestPlansWithEveryLeader is the long form of TestPlansOutliveTheirLeaders. For every plan, the killed leader is once
+// TestPlansWithEveryLeader extends TestPlansOutliveTheirLeaders. For every plan, the killed leader is once
 // a source, once a target and once neither.
 func TestPlansWithEveryLeader(t *testing.T) {
 	if os.Getenv("VZCLUSTER_PLANS") == "" {

@@ -35,7 +35,7 @@ func TestPostCopy(t *testing.T) {
 	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell holds several copies of its variable while it compares
 	c.inside(c.name, "cat > /root/hold <<'END'\n"+memoryChecker+"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
 	c.checkMemory()
-	for range 2 {
+	for range sized(1, 2) {
 		live, later := c.migrate(c.name, "--mode", cluster.ModeLive), c.migrate(c.name, "--mode", cluster.ModePostCopy)
 		t.Logf("downtime: %.0f ms live, %.0f ms with post-copy, %v", live.DowntimeMS, later.DowntimeMS, later.Phases)
 		if later.Mode != cluster.ModePostCopy {
@@ -47,13 +47,14 @@ func TestPostCopy(t *testing.T) {
 		t.Error("its connection was lost")
 	}
 	mode := scenario{name: "post-copy", mode: cluster.ModePostCopy}
-	for _, h := range []injection{
+	faults := []injection{
 		{role: "target", point: "target.postcopy", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
 		{role: "target", point: "target.postcopy", action: fault.Fail},
 		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory arrives while the copy is still held
 		{role: "target", point: "target.complete", action: fault.Kill},
-	} {
+	}
+	for _, h := range sized(faults[:1], faults) {
 		c.subtest(func() {
 			outcome := c.runCase(crashCase{scenario: mode, injection: h}, longStableTime)
 			c.t.Logf("%s: %s", h, outcome)
@@ -63,8 +64,11 @@ func TestPostCopy(t *testing.T) {
 			c.checkMemory()
 		})
 	}
-	c.subtest(c.killGuard)
 	c.subtest(c.breakConnection)
+	if !longRun() {
+		return
+	}
+	c.subtest(c.killGuard)
 	c.subtest(func() {
 		apart := partitions()[0] // partition source and target for a while
 		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy, injection{"target", "target.postcopy", 1, fault.Hold}, apart))

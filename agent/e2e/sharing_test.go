@@ -78,6 +78,10 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	for _, args := range [][]string{{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"}} {
 		k.mustFail(7, []string{"as copies", "set CT --ram"}, args...)
 	}
+	alive("8")
+	if !longRun() {
+		return
+	}
 	k.vz("set", name, "--ram", "256M")
 	k.vz("snapshot", "create", name, "orphans", "--memory")
 	k.vz("set", name, "--ram", "160M")

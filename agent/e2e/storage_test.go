@@ -73,7 +73,9 @@ func TestDiskLimits(t *testing.T) {
 		t.Error("the limit did not grow at the next start")
 	}
 	k.checkSnapshotsAndClones("host2")
-	k.checkSnapshotsAndClones("host1")
+	if longRun() {
+		k.checkSnapshotsAndClones("host1")
+	}
 }
 
 // checkBindMounts tests containers with bind mounts of host directories. The lab's hosts share this machine's disk.

@@ -106,7 +106,7 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` + "\n")
 	k.waitForLines(shell)
 	booted := k.bootTime("redis")
-	for range 4 {
+	for range sized(2, 4) {
 		r := k.migrate("redis")
 		client.waitForProgress()
 		k.waitForLines(shell)
@@ -190,7 +190,7 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	k.checkAdminTools(c.Name)
 	k.inside(c.Name, "mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
-	for i := range 3 {
+	for i := range sized(2, 3) {
 		if got := k.inside(c.Name, "mariadb -N -e 'update shop.sold set n = n + 1; select n from shop.sold'"); got != fmt.Sprint(i+1) {
 			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}

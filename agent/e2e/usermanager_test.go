@@ -13,7 +13,7 @@ import (
 // of the files that systemd watches.
 func TestUserManagerMigrates(t *testing.T) {
 	sharedLab(t) // queues the test with its subtests
-	for _, template := range []string{debian, debian13} {
+	for _, template := range sized([]string{debian}, []string{debian, debian13}) {
 		t.Run(template, func(t *testing.T) {
 			k := sharedLab(t)
 			c := k.run("user-manager", template, "--ram", "384M", "--cpus", "0")

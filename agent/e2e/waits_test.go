@@ -28,14 +28,15 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 		}
 		return nil
 	})
-	for _, args := range [][]string{
+	steps := [][]string{
 		{"snapshot", "create", name, "files"}, // a freeze alone; it leaves threads in restart_syscall
 		{"snapshot", "create", name, "first", "--memory"},
 		{"snapshot", "create", name, "second", "--memory"},
 		{"migrate", name},
 		{"suspend", name},
 		{"resume", name},
-	} {
+	}
+	for _, args := range sized([][]string{steps[0], {"migrate", name}}, steps) {
 		k.vz(args...)
 		if args[0] == "suspend" {
 			continue

@@ -41,9 +41,10 @@ var allWorkloads = []workload{
 	{"ssh", startSSH},
 }
 
-// TestWorkloads migrates common programs under load to another host and back. One more migration happens at the end of
-// a minute, so that timers of cron and systemd become due while the container is frozen. VZCLUSTER_E2E_ROUNDS sets the
-// number of round trips (default 1). VZCLUSTER_E2E_WORKLOADS selects workloads (default all).
+// TestWorkloads migrates common programs under load to another host and back. In the long form, one more migration
+// happens at the end of a minute, so that timers of cron and systemd become due while the container is frozen.
+// VZCLUSTER_E2E_ROUNDS sets the number of round trips (default 1). VZCLUSTER_E2E_WORKLOADS selects workloads (default
+// all).
 func TestWorkloads(t *testing.T) {
 	k := sharedLab(t)
 	k.buildWorkloads()
@@ -67,10 +68,12 @@ func TestWorkloads(t *testing.T) {
 		migrate(there)
 		migrate(c.Host)
 	}
-	before := k.show(c.Name).LastMove
-	untilFreeze := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
-	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)))
-	migrate(there)
+	if longRun() {
+		before := k.show(c.Name).LastMove
+		untilFreeze := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
+		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)))
+		migrate(there)
+	}
 	for _, w := range running {
 		w.finish()
 	}

@@ -36,8 +36,10 @@ func startTimers(k *kit, c api.Container) check {
 		once++
 		k.inside(c.Name, fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> /var/log/fired-once'`, once))
 	}, func() {
-		k.checkFiresOnce(c, "cron", time.Minute, began)
-		k.checkFiresOnce(c, "60", time.Minute, began)
+		if longRun() { // otherwise the test may end before a minute does
+			k.checkFiresOnce(c, "cron", time.Minute, began)
+			k.checkFiresOnce(c, "60", time.Minute, began)
+		}
 		k.checkFiresOnce(c, "20", 20*time.Second, began)
 		var want []string
 		for n := range once {

@@ -74,3 +74,6 @@ func Scale[T any](short, full T) T {
 	}
 	return full
 }
+
+// Long reports whether `make test-long` runs the test. It adds the cases and repetitions that `make test` leaves out.
+func Long() bool { return os.Getenv("VZCLUSTER_TEST_LONG") == "1" }

@@ -59,7 +59,7 @@ func (w *suite) prepare() (err error) {
 	if w.dir, err = os.MkdirTemp("/var/tmp", "vzcluster-vm-"); err != nil {
 		return err
 	}
-	for _, p := range []struct {
+	programs := []struct {
 		program *string
 		name    string
 		args    []string
@@ -71,7 +71,11 @@ func (w *suite) prepare() (err error) {
 		{&w.memory, "memory.test", []string{"test", "-c", "../../../migrate/memory"}},
 		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/storage"}},
 		{&w.network, "network.test", []string{"test", "-c", "../../../runtime/network"}},
-	} {
+	}
+	if !w.long {
+		programs = programs[:2] // only the long tests use the others
+	}
+	for _, p := range programs {
 		*p.program = filepath.Join(w.dir, p.name)
 		last := len(p.args) - 1
 		build := exec.Command("go", append(slices.Clone(p.args[:last]), "-o", *p.program, p.args[last])...)

@@ -53,7 +53,7 @@ func (f Features) Devices() (out []string) {
 func FeatureWarning(feature string) string {
 	switch feature {
 	case FeatureNesting:
-		return "it exposes more of the kernel (keyrings, pivot_root), /proc shows the host's values, and a running nested container blocks live migration"
+		return "it exposes more of the kernel (keyrings, pivot_root, TUN), /proc shows the host's values, and a running nested container blocks live migration"
 	case FeatureTUN, FeatureFUSE:
 		return "no live migration while a process has it open"
 	}

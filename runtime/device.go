@@ -6,6 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// TUNDevice is the device file of the TUN driver. A container with nesting gets it if the host has it.
+const TUNDevice = "/dev/net/tun"
+
 // DeviceNode identifies a device of the host.
 type DeviceNode struct {
 	Block        bool

@@ -88,6 +88,16 @@ func TestFeatures(t *testing.T) {
 	if got := k.inside("extra", all); got != "nesting\nfuse\nnet/tun" {
 		t.Errorf("after a migration it has %q", got)
 	}
+	for _, c := range []struct{ nesting, tun, want string }{
+		{"nesting", "tun=off", "nesting\nfuse\nnet/tun"},
+		{"nesting=off", "tun", "fuse\nnet/tun"},
+	} {
+		k.vz("set", "extra", "--feature", c.nesting, "--feature", c.tun)
+		k.vz("restart", "extra")
+		if got := k.inside("extra", all); got != c.want {
+			t.Errorf("with %s and %s it has %q", c.nesting, c.tun, got)
+		}
+	}
 	k.mustFail(2, []string{"NFS", "--bind"}, "set", "extra", "--feature", "nfs")
 	k.vz("set", "extra", "--feature", "nesting=off", "--feature", "fuse=off", "--feature", "tun=off")
 	k.vz("restart", "extra")

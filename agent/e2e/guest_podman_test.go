@@ -43,7 +43,7 @@ func TestGuestRunsPodman(t *testing.T) {
 		t.Errorf("after an offline migration: %q", got)
 	}
 	const rootless = `useradd -m u && echo u:10000:50000 | tee /etc/subuid >/etc/subgid && cd / &&
-		podman save -q web | su - u -c 'podman load -q >/dev/null && podman run --rm --network none web cat /index.html'`
+		podman save -q web | su - u -c 'podman load -q >/dev/null && podman run --rm web cat /index.html'`
 	if got := k.inside("outer", rootless); got != "built" {
 		t.Errorf("rootless: %q", got)
 	}

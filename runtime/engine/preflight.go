@@ -43,7 +43,12 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	}
 	layer, err := p.disks.DiskUsage(id)
 	if err == nil {
-		err = p.deviceFiles(id, uses)
+		err = p.deviceFiles(id, func(path, device string) {
+			// Nesting also works on a host without TUN.
+			if optional := s.Nesting && path == runtime.TUNDevice && !slices.Contains(s.Devices, path); !optional {
+				uses(path, device)
+			}
+		})
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
 		return n, fmt.Errorf("failed to measure the private layer of container %d: %w", id, err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestDiskLimit checks that the limit holds inside, and that the files survive a stop, a resize and a copy.
@@ -98,5 +100,23 @@ func (h *host) inspectStopped() {
 	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(h.dir, "containers", "101")))
 	if err != nil || len(left) > 0 {
 		h.Errorf("looked at, %s is mounted: %v", left[0].Mountpoint, err)
+	}
+}
+
+// A container with nesting may migrate to a host without TUN, unless it has the feature tun too.
+func TestNestingDoesNotRequireTUN(t *testing.T) {
+	h, s := newHost(t)
+	if _, err := runtime.FindDevice(runtime.TUNDevice); err != nil {
+		testenv.Missing(t, err)
+	}
+	s.Nesting = true
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	for _, devices := range [][]string{nil, {runtime.TUNDevice}} {
+		s.Devices = devices
+		need, err := h.Preflight.Requirements(s)
+		must(t, err)
+		if slices.ContainsFunc(need.Devices, func(d runtime.Device) bool { return d.Path == runtime.TUNDevice }) != (devices != nil) {
+			t.Errorf("with the devices %q it needs %+v", devices, need.Devices)
+		}
 	}
 }

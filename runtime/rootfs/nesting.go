@@ -25,30 +25,58 @@ graphroot = "` + podmanStorage + `"
 runroot = "/run/containers/storage"
 `
 
-	cgroupsFile     = "etc/containers/containers.conf.d/00-vzcluster.conf"
-	cgroupsSettings = ownSettings + `# The host has cgroup v1, whose controllers cannot be delegated safely. The limits of this container apply.
+	engineFile = "etc/containers/containers.conf.d/00-vzcluster.conf"
+	noCgroups  = `# The host has cgroup v1, whose controllers cannot be delegated safely. The limits of this container apply.
 [containers]
 cgroups = "disabled"
 
-# podman build ignores that setting.
+`
+	chrootBuilds = `# The default isolation of podman build needs cgroup v2 and /dev/net/tun. The host lacks at least one of them.
 [engine]
 env = ["BUILDAH_ISOLATION=chroot"]
 `
 )
 
-// hostHasCgroupV2 reports whether all controllers are in the unified hierarchy.
-func hostHasCgroupV2() bool {
-	_, err := os.Stat("/sys/fs/cgroup/cgroup.controllers")
-	return err == nil
+// nestingHost describes what a host offers to nested containers.
+type nestingHost struct {
+	cgroupV2 bool // all controllers are in the unified hierarchy
+	tun      bool // it has runtime.TUNDevice
+}
+
+func probeNestingHost() nestingHost {
+	_, cgroupErr := os.Stat("/sys/fs/cgroup/cgroup.controllers")
+	_, tunErr := runtime.FindDevice(runtime.TUNDevice)
+	return nestingHost{cgroupV2: cgroupErr == nil, tun: tunErr == nil}
+}
+
+// devices returns the device files that a container gets. Nesting adds TUN, because podman connects build steps and
+// rootless containers through slirp4netns or pasta. runc's default cgroup rules already allow that device.
+func (h nestingHost) devices(s runtime.Spec) []string {
+	if s.Nesting && h.tun && !slices.Contains(s.Devices, runtime.TUNDevice) {
+		return append(slices.Clone(s.Devices), runtime.TUNDevice)
+	}
+	return s.Devices
+}
+
+// engineSettings returns the content of engineFile, or "" if podman's defaults work.
+func (h nestingHost) engineSettings() string {
+	switch {
+	case !h.cgroupV2:
+		return ownSettings + noCgroups + chrootBuilds
+	case !h.tun:
+		return ownSettings + chrootBuilds
+	}
+	return ""
 }
 
 // podman writes the settings that podman needs in a container with nesting, even if it is installed later.
-func (p personalizer) podman(cgroupV2 bool) error {
+func (p personalizer) podman(host nestingHost) error {
+	engine := host.engineSettings()
 	hasVolume := slices.ContainsFunc(p.spec.Mounts, func(m runtime.DirMount) bool { return strings.HasPrefix(podmanStorage+"/", m.Path+"/") })
 	usesOverlay := p.hasLayers("overlay") && !p.hasLayers("vfs") // another driver would hide its images and containers
 	return errors.Join(
 		p.ownFile(storageFile, storageSettings, p.spec.Nesting && !hasVolume && !usesOverlay),
-		p.ownFile(cgroupsFile, cgroupsSettings, p.spec.Nesting && !cgroupV2))
+		p.ownFile(engineFile, engine, p.spec.Nesting && engine != ""))
 }
 
 // hasLayers reports whether podman has stored layers with a driver. The driver's directories prove nothing, because a

@@ -42,6 +42,8 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	defer dir.Close()
+	host := probeNestingHost()
+	spec.Devices = host.devices(spec)
 	p := personalizer{dir, spec}
 	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
@@ -56,7 +58,7 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	if err := p.writeAll(guest.NetworkFiles(dir.FS(), spec)); err != nil {
 		r.log.Warn("failed to configure the network managers of a container", "container", spec.ID, "error", err)
 	}
-	if err := p.podman(hostHasCgroupV2()); err != nil {
+	if err := p.podman(host); err != nil {
 		r.log.Warn("failed to configure podman in a container", "container", spec.ID, "error", err)
 	}
 	return nil

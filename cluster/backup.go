@@ -104,6 +104,7 @@ type Backup struct {
 	Host           string    `json:"host,omitempty"`
 	Digest         string    `json:"digest,omitempty"` // of the template
 	Origin         Origin    `json:"origin,omitzero"`
+	RestoredFrom   string    `json:"restored_from,omitempty"` // see Container
 }
 
 // Origin identifies a container across restores under its own name, each of which makes a new container. It can be

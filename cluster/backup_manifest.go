@@ -104,6 +104,7 @@ func (b Backups) describe(c *Container) Backup {
 	return Backup{
 		Kind: BackupOfContainer, Cluster: b.s.settings.ID, Project: c.Project, ProjectCreated: b.s.Project(c.Project).Created,
 		Name: c.Name, Container: c.ID, Created: c.Created, Host: c.Host, Digest: c.Digest, Origin: c.Origin,
+		RestoredFrom: c.RestoredFrom,
 	}
 }
 

@@ -59,7 +59,7 @@ type BackupResult struct {
 // BackupItem is one container of an operation on many, or the cluster's state.
 type BackupItem struct {
 	Name      string          `json:"name,omitempty"`      // qualified name; empty: the cluster's state
-	Container int             `json:"container,omitempty"` // CTID; restore: 0 until it has started
+	Container int             `json:"container,omitempty"` // CTID; before a restore, 0 means that of the backup
 	Backup    string          `json:"backup,omitempty"`    // restore: the backup to read; backup: the result
 	Operation string          `json:"operation,omitempty"`
 	Status    OperationStatus `json:"status,omitempty"` // empty: not started

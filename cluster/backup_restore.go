@@ -155,7 +155,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	placed := ct
 	placed.Host, placed.Placement, placed.Detail, placed.Operation = c.Options.Host, ct.Detail, "", op.ID
 	if !c.IsCopy() {
-		placed.Origin = c.Manifest.Container.lineage()
+		placed.Origin, placed.RestoredFrom = c.Manifest.Container.lineage(), op.Backup.ID
 	}
 	if original == nil {
 		c.compare(r, &placed, ports)

@@ -131,6 +131,8 @@ type Container struct {
 
 	Replaced bool   `json:"replaced,omitempty"` // it is in the trash because a restored container took its place
 	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none
+
+	RestoredFrom string `json:"restored_from,omitempty"` // ID of the backup of its origin that it was restored from
 }
 
 // Ref returns "name (CTID)" for use in messages.

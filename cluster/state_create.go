@@ -134,7 +134,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, HA{RPOMS: ct.HA.RPOMS}
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, BackupStatus{}
-	ct.Replaced, ct.Origin = false, Origin{}
+	ct.Replaced, ct.Origin, ct.RestoredFrom = false, Origin{}, ""
 	if err := s.CheckHA(ct); err != nil {
 		return err
 	}

@@ -96,11 +96,24 @@ func TestBackupDrill(t *testing.T) {
 	k.inside("web", "echo layer >/data; echo volume >/srv/data; chown 7 /data")
 	k.inside("acme/db", "echo rows >/data")
 	want := map[string]string{"web": k.inside("web", files), "acme/db": k.inside("acme/db", files)}
-	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "-o", "json")
 
 	b := k.backupClient("host2")
 	target := b.addDirectory()
-	b.done(b.Create(ctx, api.BackupRequest{All: true}))
+	items := b.done(b.Create(ctx, api.BackupRequest{All: true})).Backup.Items
+	if os.Getenv("VZCLUSTER_BACKUP") == "all" { // web then has another CTID, and no backup of its own
+		k.inside("web", "echo mistake >/data")
+		k.vz("backup", "create", "web")
+		k.vz("backup", "restore", items[1].Backup, "-y")
+		k.vz("trash", "empty", "-y")
+		k.waitFor("the replaced container is gone", backupTimeout, func() error {
+			if all := k.status().Containers; len(all) != 3 || k.vz("trash", "ls", "-o", "name") != "" {
+				return fmt.Errorf("the containers are %+v", all)
+			}
+			return nil
+		})
+		k.vz("backup", "create", "--cluster")
+	}
+	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "-o", "json")
 	k.must(k.lab.Down(ctx))
 
 	k = ownLab(t, "new", 1)

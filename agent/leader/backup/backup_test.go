@@ -54,6 +54,35 @@ func TestChooseBackups(t *testing.T) {
 	}
 }
 
+func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
+	backup := func(id, project string, at int64) cluster.Backup {
+		return cluster.Backup{ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Project: project, Name: "web", Container: 101, Time: time.Unix(at, 0)}
+	}
+	good, bad, late, own := backup("good", "", 1), backup("bad", "", 2), backup("late", "", 9), backup("own", "", 3)
+	own.Container, own.Origin = 102, good.Lineage()
+	restored, lost := own, good
+	restored.ID, restored.RestoredFrom, lost.Cluster = "", "good", "lost"
+	state := cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "c", Time: time.Unix(5, 0)}
+	m := &cluster.Manifest{Backup: state, Cluster: &cluster.ClusterManifest{Containers: []cluster.Backup{restored}}}
+	next := state
+	next.Time = time.Unix(8, 0)
+	for name, c := range map[string]struct {
+		all  []cluster.Backup
+		want string
+	}{
+		"its source":         {[]cluster.Backup{good, bad, state}, "good 102"},
+		"of another cluster": {[]cluster.Backup{lost, state}, "good 102"},
+		"source deleted":     {[]cluster.Backup{backup("old", "", 0), bad, state, next, late}, "bad 102"},
+		"its own":            {[]cluster.Backup{good, own, state}, "own 0"},
+		"another project":    {[]cluster.Backup{backup("good", "rival", 1), state}, "failed 0"},
+	} {
+		items, notes := chooseBackups(m, c.all)
+		if got := fmt.Sprintf("%s%s %d", items[0].Backup, items[0].Status, items[0].Container); got != c.want || (len(notes) > 0) != (items[0].Container != 0) {
+			t.Errorf("%s: got %s with %q, want %s", name, got, notes, c.want)
+		}
+	}
+}
+
 func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 	for name, m := range map[string]cluster.Manifest{
 		"script":    {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},

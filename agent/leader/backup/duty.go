@@ -294,6 +294,9 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 		skip.Error = err.Error()
 	} else {
 		_, m.Container.Name = cluster.SplitName(item.Name, "") // it may have been renamed since its backup
+		if item.Container != 0 {                               // the backup is of its predecessor
+			m.Container.ID, m.Container.Origin = item.Container, m.Backup.Lineage()
+		}
 		for {
 			changed := d.Store.Changed()
 			op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: parent.Backup.Target, ID: item.Backup, Item: index})

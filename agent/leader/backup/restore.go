@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
@@ -228,7 +229,8 @@ func newestState(target string, all []cluster.Backup) (string, error) {
 
 // chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.
 // An item gets the newest backup from before the next one of the cluster's state. All is sorted by time. The
-// notes name the containers that are left out because a later one has their name.
+// notes name the containers that are left out because a later one has their name, and those that get the backup of a
+// predecessor.
 func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.BackupItem, notes []string) {
 	type identity struct {
 		id      int
@@ -288,9 +290,34 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 		notes = append(notes, fmt.Sprintf("%s (%d) is left out, because a later container has its name; %s", old.Key(), old.Container, remedy))
 	}
 	for i := range items {
-		if items[i].Backup == "" {
+		if items[i].Backup != "" {
+			continue
+		}
+		if b := predecessorBackup(holder[i], all, m.Backup.Time); b != nil {
+			items[i].Backup, items[i].Container = b.ID, holder[i].Container
+			notes = append(notes, fmt.Sprintf("%s has no backup since it was last restored, so it gets backup %s of %s",
+				items[i].Name, b.ID, b.Time.Format("2006-01-02 15:04:05 MST")))
+		} else {
 			items[i].Status, items[i].Error = cluster.OpFailed, "the target has no backup of this container; if 'vzcluster backup ls' shows one of that name, restore it by its ID"
 		}
 	}
 	return items, notes
+}
+
+// predecessorBackup returns the backup that a container was restored from, because later ones hold what its user chose
+// to discard. If all lacks that one, it returns the newest of the same lineage up to a time, or nil.
+func predecessorBackup(ct cluster.Backup, all []cluster.Backup, until time.Time) (newest *cluster.Backup) {
+	for _, b := range all {
+		// A backup file can claim any lineage, so the project must match too.
+		if b.Kind != cluster.BackupOfContainer || b.Lineage() != ct.Lineage() || b.Project != ct.Project || !b.ProjectCreated.Equal(ct.ProjectCreated) {
+			continue
+		}
+		if b.ID == ct.RestoredFrom {
+			return &b
+		}
+		if !b.Time.After(until) {
+			newest = &b
+		}
+	}
+	return newest
 }

@@ -191,11 +191,11 @@ func (sel BackupSelector) Matches(c *Container) bool {
 	return sel.Project == "" || sel.Project == ProjectName(c.Project)
 }
 
-// Select returns the matching containers, sorted by CTID. It omits those that are in the trash, are being destroyed or
-// restored, or have no host yet.
+// Select returns the matching containers, sorted by CTID. It omits those that are in the trash, are being destroyed,
+// restored or imported, or have no host yet.
 func (b Backups) Select(sel BackupSelector) []*Container {
 	return slices.DeleteFunc(b.s.Containers(), func(c *Container) bool {
 		op := b.s.operations[c.Operation]
-		return !sel.Matches(c) || c.InTrash() || c.Desired == WantDestroyed || c.Waiting() || op != nil && op.Kind == OpRestore
+		return !sel.Matches(c) || c.InTrash() || c.Desired == WantDestroyed || c.Waiting() || c.AwaitsImport() || op != nil && op.Kind == OpRestore
 	})
 }

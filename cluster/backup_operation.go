@@ -230,6 +230,8 @@ func (b Backups) lock(op *Operation) error {
 		return Refuse(ErrConflict, "%s is being destroyed", old.Ref())
 	case old.InTrash():
 		return errInTrash(old)
+	case old.AwaitsImport():
+		return old.CheckImported("back up")
 	}
 	for _, o := range b.Active() {
 		if o.Kind == OpBackup && o.Container == old.ID {

@@ -30,6 +30,15 @@ func (c *Container) AwaitsImport() bool {
 	return !c.HasLayer && c.Operation == "" && IsImported(c.Template)
 }
 
+// CheckImported returns ErrConflict if the container awaits an import. Whatever creates a layer must call it first,
+// because an empty layer would count as the imported files. Action is a verb, such as "start".
+func (c *Container) CheckImported(action string) error {
+	if c.AwaitsImport() {
+		return Refuse(ErrConflict, "cannot %s %s: %s", action, c.Ref(), IncompleteImport)
+	}
+	return nil
+}
+
 // ImportedTemplate returns the record of a template for which IsImported is true.
 func ImportedTemplate(name string) Template {
 	archive := importedArchive(name)

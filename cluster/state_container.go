@@ -133,7 +133,7 @@ func (c SetDesired) apply(s *State) (any, error) {
 	case c.Desired == WantRunning && old.Disabled:
 		return nil, errDisabled(old)
 	case c.Desired == WantRunning && old.AwaitsImport():
-		return nil, Refuse(ErrConflict, "cannot start %s: %s", old.Ref(), IncompleteImport)
+		return nil, old.CheckImported("start")
 	case c.Desired == WantSuspended && old.Desired != WantRunning:
 		return nil, Refuse(ErrConflict, "cannot suspend %s: it is not running", old.Ref())
 	}

@@ -22,6 +22,8 @@ func (c BeginTask) apply(s *State) (any, error) {
 		return nil, Refuse(ErrConflict, "%s is being destroyed", old.Ref())
 	case old.InTrash():
 		return nil, errInTrash(old)
+	case old.AwaitsImport():
+		return nil, old.CheckImported(string(op.Kind))
 	}
 	if err := s.checkUnlocked(old); err != nil {
 		return nil, err

@@ -69,6 +69,30 @@ tail -c 4 /srv/holes; [ ! -e /etc/vzdump ] && [ -c /dev/null ] && [ $(df -m / | 
 	k.mustFail(2, []string{"has no files", "--template"}, "reinstall", "arrived", "--yes")
 }
 
+// TestInterruptedImportStaysMarked tries the commands that would give the container an empty layer.
+func TestInterruptedImportStaysMarked(t *testing.T) {
+	k := sharedLab(t)
+	k.destroyAfter("partial")
+	_, err := k.lab.Client("host1").BeginImport(t.Context(), api.CreateRequest{Name: "partial", Template: cluster.ImportedOther, Host: "host2"})
+	k.must(err)
+	file := filepath.Join(t.TempDir(), "file")
+	k.must(os.WriteFile(file, nil, 0o600))
+	refused := func(args ...string) {
+		t.Helper()
+		if r := k.try(args...); r.code == 0 || !strings.Contains(r.stderr, cluster.IncompleteImport) {
+			t.Errorf("%q: %v", args, r)
+		}
+	}
+	refused("mount", "partial")
+	refused("cp", file, "partial:/file")
+	refused("cp", "partial:/sbin", file+".out")
+	refused("backup", "export", "partial", file+".backup")
+	refused("snapshot", "create", "partial", "empty")
+	refused("clone", "partial", "partial2")
+	k.vz("migrate", "partial", "host1")
+	refused("start", "partial")
+}
+
 // TestRunRemoteImage runs a container from a squashfs image on a simplestreams server.
 func TestRunRemoteImage(t *testing.T) {
 	k := sharedLab(t)

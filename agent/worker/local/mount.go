@@ -19,6 +19,9 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := ca.checkImported(r.Context(), c, "mount"); err != nil {
+		return nil, err
+	}
 	ctx, done, err := ca.Reconciler.LockRoot(r.Context(), c)
 	if err != nil {
 		return nil, err

@@ -56,6 +56,18 @@ func (ca *ContainerAPI) putRoot(w http.ResponseWriter, r *http.Request) (reply a
 	return reply, ca.Guard.Confirm(ctx, c)
 }
 
+// checkImported is Container.CheckImported, and also right if the replica does not know yet that the import has ended.
+func (ca *ContainerAPI) checkImported(ctx context.Context, c *cluster.Container, action string) error {
+	if !c.AwaitsImport() {
+		return nil
+	}
+	latest, err := ca.Store.Read(ctx, c.ID)
+	if err != nil {
+		return err
+	}
+	return latest.CheckImported(action)
+}
+
 func errHasFiles(c *cluster.Container) error {
 	return api.Errorf(api.CodeConflict, "create a new one with 'vzcluster import'", "%s already has its files", c.Ref())
 }

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,10 +40,38 @@ type RestorePlan struct {
 
 	Original        int       `json:"original,omitempty"` // CTID of the container to replace
 	OriginalCreated time.Time `json:"original_created,omitzero"`
+	Grants          string    `json:"grants,omitempty"`  // checksum of what the original was allowed when the restore began
 	Inherit         []string  `json:"inherit,omitempty"` // the interfaces that get the original's addresses
 	// Later holds the mounts, by their index, of the volumes that only the original may write to until it has stopped.
 	Later   map[int]Mount `json:"later,omitempty"`
 	Swapped bool          `json:"swapped,omitempty"` // the original is in the trash, but may still be running
+}
+
+// CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore must
+// then fail, because the settings of the backup were admitted under the former rights.
+func (p *RestorePlan) CheckOriginal(s *State) error {
+	if o := s.Container(p.Original); o != nil && !p.Swapped && o.Created.Equal(p.OriginalCreated) && o.grants() != p.Grants {
+		return Refuse(ErrConflict, "the settings of %s were changed during the restore, which would undo that change; "+
+			"repeat the restore if you want the settings of the backup", o.Ref())
+	}
+	return nil
+}
+
+// grants returns a checksum of the settings with which an operator allows or restricts something. It omits what the
+// cluster changes by itself, and what a restore in place takes from the original.
+func (c *Container) grants() string {
+	// As fields of a container, empty and nil lists have the same JSON.
+	kept := Container{Features: c.Features, Limits: c.Limits, Rules: c.Rules, Scripts: c.Scripts, Firewall: c.Firewall, BootOrder: c.BootOrder}
+	kept.Rules.Pinned = ""
+	settings := []any{kept, c.HA.RPOMS}
+	for _, m := range c.Mounts {
+		settings = append(settings, m.Source, m.Path, m.ReadOnly, m.Size)
+	}
+	for _, nic := range c.AllNICs() {
+		settings = append(settings, nic.Network)
+	}
+	raw, _ := json.Marshal(settings) // settings always marshal
+	return fmt.Sprintf("%x", sha256.Sum256(raw))
 }
 
 // BeginRestore creates a stopped, locked container on Options.Host from a manifest, with new volumes, and returns the
@@ -231,6 +261,7 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 	}
 	if original != nil {
 		ct.Name, plan.Original, plan.OriginalCreated = r.derive(ct.Name, "restore"), original.ID, original.Created
+		plan.Grants = original.grants()
 		plan.Start = plan.Start || original.Desired == WantRunning
 		ct.Disabled = ct.Disabled || original.Disabled
 	}
@@ -534,6 +565,9 @@ func (c FinishRestore) apply(s *State) (any, error) {
 	original := s.Container(plan.Original)
 	if original != nil && !original.Created.Equal(plan.OriginalCreated) {
 		original = nil
+	}
+	if err := plan.CheckOriginal(s); err != nil {
+		return EndBackup{Operation: op.ID, Error: err.Error(), At: c.At}.apply(s)
 	}
 	if plan.Original != 0 && !plan.Swapped {
 		if original != nil && c.Unreachable {

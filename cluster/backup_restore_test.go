@@ -16,6 +16,31 @@ func TestRestoreKeepsALateDisable(t *testing.T) {
 	}
 }
 
+func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, SetContainer{ID: 101, Features: map[string]bool{FeatureNesting: true}})
+	m := *s.Backups().Manifest(&Operation{Container: 101, Backup: &BackupJob{}}, at(9))
+	s = must(t, s, beginRestore("r", m, RestoreOptions{Host: "h1", Replace: true}))
+	slower := s.Container(101).Limits
+	slower.NetOut = 1 << 20
+	for name, change := range map[string]SetContainer{
+		"feature":  {Features: map[string]bool{FeatureNesting: false}},
+		"limit":    {Limits: &slower},
+		"rules":    {Rules: &Rules{Priority: -1}},
+		"network":  {NICDel: []string{"eth1"}},
+		"mount":    {MountDel: []string{"/srv"}},
+		"firewall": {Firewall: &Firewall{DenyIn: true}},
+		"script":   {Scripts: Scripts{ScriptMount: {Text: "#!/bin/sh\ntrue"}}},
+		"":         {Text: new("a description"), Labels: map[string]string{"a": "b"}},
+	} {
+		change.ID = 101
+		s := must(t, s, change, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+		if failed := strings.Contains(s.Operation("r").Error, "during the restore"); failed != (name != "") || failed != (s.Find("acme/web").ID == 101) {
+			t.Errorf("%q: the operation is %+v", name, s.Operation("r"))
+		}
+	}
+}
+
 func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	s, m := withWeb(t)
 	s = must(t, s, SetQuota{Project: "acme", Change: QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},

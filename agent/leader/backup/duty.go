@@ -119,6 +119,8 @@ func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time
 		if c := finishRestore(s, op, now, d.hosts()); c != nil {
 			_, err = d.Store.Commit(ctx, c)
 		}
+	case op.Kind == cluster.OpRestore && op.Backup.Restore.CheckOriginal(s) != nil: // FinishRestore would refuse it
+		_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: op.Backup.Restore.CheckOriginal(s).Error()})
 	case op.From != "":
 		if d.gone(op.From) {
 			_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: hostLost(op)})

@@ -121,6 +121,10 @@ func (p *policy) filterJob(op api.Operation) api.Operation {
 		item.Error, item.Notes = text(item.Error), each(item.Notes, text)
 		return item
 	})
+	if job.Restore != nil {
+		job.Restore = new(*job.Restore)
+		job.Restore.Grants = "" // it would confirm a guess of an action script
+	}
 	op.Backup = &job
 	return op
 }

@@ -12,6 +12,7 @@ type BackupTarget struct {
 	URL        string    `json:"url,omitempty"`        // hidden from the users of a project
 	Repository string    `json:"repository,omitempty"` // restic's ID of the repository
 	Created    time.Time `json:"created"`
+	Damaged    time.Time `json:"damaged,omitzero"` // when a verification found damage; the target then refuses new backups
 
 	// The remaining fields are set only in the response that adds the target.
 	Password string   `json:"password,omitempty"` // if it was generated; it is never shown again
@@ -21,7 +22,7 @@ type BackupTarget struct {
 
 // NewBackupTarget converts a stored target, without its secrets.
 func NewBackupTarget(t *cluster.BackupTarget) BackupTarget {
-	return BackupTarget{Name: t.Name, URL: t.URL, Repository: t.Repository, Created: t.Created}
+	return BackupTarget{Name: t.Name, URL: t.URL, Repository: t.Repository, Created: t.Created, Damaged: t.Damaged}
 }
 
 // BackupTargetRequest adds a target, and creates its repository if there is none. For an existing target with the same

@@ -206,7 +206,10 @@ func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
 	}
 
 	onHost(`f=$(ls -S /tmp/nas/repository/data/*/* | head -n 1); chmod u+w $f; printf damaged | dd of=$f bs=1 seek=1000 conv=notrunc`)
-	s.checkFailed(k.try("backup", "verify"), "damaged")
+	s.checkFailed(k.try("backup", "verify"), "damaged", s.last[:8]+" (subject)")
+	if list := k.vz("backup", "target", "ls"); !strings.Contains(list, "FOUND") {
+		t.Errorf("the list does not show the damage:\n%s", list)
+	}
 	if r := k.try("backup", "create", "--cluster"); r.code == 0 || !strings.Contains(r.stdout+r.stderr, "found damaged") {
 		k.t.Errorf("a backup to the damaged target: %v", r)
 	}

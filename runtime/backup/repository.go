@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -242,12 +241,6 @@ func (r Repository) Restore(ctx context.Context, id, dir string, s Selection, pr
 // Dump writes the contents of one file of a snapshot to w.
 func (r Repository) Dump(ctx context.Context, id, name string, w io.Writer) error {
 	return r.run(ctx, call{args: []string{"dump", "--no-lock", "--", id, "/" + name}, out: w})
-}
-
-// Verify checks that the repository has the data of every snapshot, and with readData also reads all of it. It returns
-// ErrDamaged if data is missing or wrong.
-func (r Repository) Verify(ctx context.Context, readData bool) error {
-	return r.reading(ctx, call{args: []string{"check", "--read-data=" + strconv.FormatBool(readData)}})
 }
 
 // Forget deletes snapshots. Their data stays until Prune.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -165,6 +166,54 @@ func TestWrongPasswordAndDamage(t *testing.T) {
 	}
 	r.expect(t, r.Verify(t.Context(), false), ErrDamaged)
 	r.expect(t, r.Restore(t.Context(), snapshot.ID, t.TempDir(), Selection{}, nil), ErrDamaged)
+}
+
+func TestVerifyNamesTheAffectedSnapshots(t *testing.T) {
+	needLong(t)
+	t.Parallel()
+	flip := func(name string) error {
+		data, err := os.ReadFile(name)
+		data[100] ^= 1
+		return errors.Join(err, os.WriteFile(name, data, 0o600))
+	}
+	isData := func(name string, size int64) bool { return size > 1<<19 }
+	for name, c := range map[string]struct {
+		selects func(name string, size int64) bool
+		damage  func(name string) error
+		traced  bool
+	}{
+		"changed contents":    {isData, flip, true},
+		"missing contents":    {isData, os.Remove, true},
+		"truncated contents":  {isData, func(name string) error { return os.Truncate(name, 1000) }, false},
+		"changed directories": {func(name string, size int64) bool { return strings.Contains(name, "/data/") && size < 1<<19 }, flip, true},
+		"missing index":       {func(name string, _ int64) bool { return strings.Contains(name, "/index/") }, os.Remove, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRepository(t, t.TempDir()).mustInit(t)
+			files := func() []string {
+				packs, _ := filepath.Glob(filepath.Join(r.URL, "data/*/*"))
+				indexes, _ := filepath.Glob(filepath.Join(r.URL, "index/*"))
+				return append(packs, indexes...)
+			}
+			r.mustBackUp(t, source(t, 1<<20))
+			intact := files()
+			want := []string{r.mustBackUp(t, source(t, 1<<20)).ID[:8]}
+			for _, file := range files() {
+				if info, err := os.Stat(file); err == nil && !slices.Contains(intact, file) && c.selects(file, info.Size()) {
+					must(t, c.damage(file))
+				}
+			}
+			if !c.traced {
+				want = nil
+			}
+			err := r.Verify(t.Context(), true)
+			if damage, ok := errors.AsType[*DamageError](err); !ok {
+				t.Errorf("got %v", err)
+			} else if !slices.Equal(damage.Snapshots, want) || damage.Partial == c.traced {
+				t.Errorf("got %v (partial: %v) for %v, want %v", damage.Snapshots, damage.Partial, err, want)
+			}
+		})
+	}
 }
 
 func TestIncompleteSnapshotIsNoBackup(t *testing.T) {

@@ -24,10 +24,11 @@ const exitWait = 5 * time.Second
 
 // call is one run of restic.
 type call struct {
-	args []string // the subcommand comes first
-	dir  string
-	out  io.Writer    // receives the standard output, or else
-	line func([]byte) // is called with each line of it, if it is set
+	args    []string // the subcommand comes first
+	dir     string
+	out     io.Writer    // receives the standard output, or else
+	line    func([]byte) // is called with each line of it, if it is set
+	message func([]byte) // is called with each line of the standard error, if it is set
 }
 
 // with adds a flag.
@@ -48,6 +49,9 @@ func (r Repository) run(ctx context.Context, c call) error {
 	w := newWatcher(c.args[0], cmp.Or(r.Patience, DefaultPatience), abort)
 	defer w.stop()
 	cmd.Stdout, cmd.Stderr = c.out, &lines{each: w.observe}
+	if c.message != nil {
+		cmd.Stderr = &lines{each: func(line []byte) { w.observe(line); c.message(line) }}
+	}
 	if c.line != nil {
 		cmd.Stdout = &lines{each: c.line}
 	}

@@ -51,7 +51,9 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 	case []api.Operation:
 		return p.filterOperations(v), nil
 	case []api.BackupTarget:
-		return each(v, func(t api.BackupTarget) api.BackupTarget { return api.BackupTarget{Name: t.Name, Created: t.Created} }), nil
+		return each(v, func(t api.BackupTarget) api.BackupTarget {
+			return api.BackupTarget{Name: t.Name, Created: t.Created, Damaged: t.Damaged}
+		}), nil
 	case []api.BackupSchedule:
 		return each(v, func(s api.BackupSchedule) api.BackupSchedule {
 			if s.Operation = ""; s.Error != "" { // it may name the containers of other projects

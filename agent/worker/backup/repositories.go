@@ -10,6 +10,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -231,6 +232,33 @@ func (rs *Repositories) Prune(ctx context.Context, t *cluster.BackupTarget, ids 
 }
 
 // Verify checks that the repository has all data of every backup. With readData it also reads and checks that data.
+// An error about damage names the affected backups.
 func (rs *Repositories) Verify(ctx context.Context, t *cluster.BackupTarget, readData bool) error {
-	return rs.read(ctx, t, func(r restic.Repository) error { return r.Verify(ctx, readData) })
+	err := rs.read(ctx, t, func(r restic.Repository) error { return r.Verify(ctx, readData) })
+	if damage, ok := errors.AsType[*restic.DamageError](err); ok {
+		all, unlisted := rs.List(ctx, t)
+		return fmt.Errorf("%w; %s", err, describeAffected(all, damage.Snapshots, damage.Partial || unlisted != nil))
+	}
+	return err
+}
+
+// describeAffected names the backups whose IDs have one of the prefixes, newest first. All is sorted by time.
+func describeAffected(all []cluster.Backup, prefixes []string, partial bool) string {
+	var names []string
+	for _, b := range slices.Backward(all) {
+		if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(b.ID, prefix) }) {
+			names = append(names, fmt.Sprintf("%.8s (%s)", b.ID, cmp.Or(b.Key(), "cluster")))
+		}
+	}
+	const most = 100
+	switch {
+	case len(names) == 0:
+		return "the damage could not be traced to particular backups"
+	case len(names) > most:
+		names = append(names[:most], fmt.Sprintf("and %d older ones", len(names)-most))
+	}
+	if partial {
+		names = append(names, "and possibly others")
+	}
+	return "these backups may not be restorable: " + strings.Join(names, ", ")
 }

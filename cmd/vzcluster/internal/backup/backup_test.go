@@ -41,6 +41,14 @@ func TestPasswordIsShownOnceInEveryFormat(t *testing.T) {
 	}
 }
 
+func TestTargetListShowsDamage(t *testing.T) {
+	targets := []api.BackupTarget{{Name: "nas", Damaged: time.Unix(1e9, 0)}, {Name: "vault"}}
+	r := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupTargets: targets}, Commands).Run("backup", "target", "ls")
+	if nas, vault, _ := strings.Cut(r.Stdout, "vault"); !strings.Contains(nas, "FOUND") || strings.Contains(vault, "FOUND") {
+		t.Errorf("%+v", r)
+	}
+}
+
 func TestSecretsComeFromInputAndEnvironment(t *testing.T) {
 	aws := func(e *command.Env) {
 		e.Getenv = func(name string) string {

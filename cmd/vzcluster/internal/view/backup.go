@@ -48,10 +48,14 @@ func Backup(b api.Backup) View {
 }
 
 func BackupTargets(list []api.BackupTarget) View {
-	v := View{Header: []string{"NAME", "URL", "ADDED", "REPOSITORY"}, WideColumns: 1, Optional: []string{"ADDED"}}
+	v := View{Header: []string{"NAME", "URL", "ADDED", "DAMAGE", "REPOSITORY"}, WideColumns: 1, Optional: []string{"ADDED"}}
 	for _, t := range list {
 		v.Names = append(v.Names, t.Name)
-		v.Rows = append(v.Rows, []string{t.Name, Dash(t.URL), Time(t.Created), Dash(t.Repository)})
+		damage := "-"
+		if !t.Damaged.IsZero() {
+			damage = "FOUND " + Time(t.Damaged)
+		}
+		v.Rows = append(v.Rows, []string{t.Name, Dash(t.URL), Time(t.Created), damage, Dash(t.Repository)})
 	}
 	return v
 }

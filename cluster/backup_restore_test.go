@@ -29,7 +29,7 @@ func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
 		"rules":    {Rules: &Rules{Priority: -1}},
 		"network":  {NICDel: []string{"eth1"}},
 		"mount":    {MountDel: []string{"/srv"}},
-		"firewall": {Firewall: &Firewall{DenyIn: true}},
+		"firewall": {Firewall: &Firewall{In: Deny}},
 		"script":   {Scripts: Scripts{ScriptMount: {Text: "#!/bin/sh\ntrue"}}},
 		"":         {Text: new("a description"), Labels: map[string]string{"a": "b"}},
 	} {

@@ -162,7 +162,7 @@ func (ca *ContainerAPI) checkMounts(c *cluster.Container, root runtime.Inside, n
 
 // withRoot calls do with the root file system of c while it holds the root lock.
 func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, write bool, do func(ctx context.Context, root runtime.Inside) error) error {
-	if err := ca.checkImported(ctx, c, "open"); err != nil {
+	if err := ca.checkImported(ctx, c, "access the files of"); err != nil {
 		return err
 	}
 	ctx, done, err := ca.Reconciler.LockRoot(ctx, c)

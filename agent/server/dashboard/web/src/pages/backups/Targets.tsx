@@ -2,7 +2,7 @@ import { Plus } from "lucide-preact";
 import { api, path, useAccess, type BackupTarget } from "../../api";
 import { count } from "../../format";
 import { Button, Checkbox, CopyText, Dialog, FormDialog, Notice, openDialog, Panel, SelectField } from "../../kit";
-import { Table, TextArea, TextField, Time, toast, useForm } from "../../kit";
+import { Badge, Table, TextArea, TextField, Time, toast, useForm } from "../../kit";
 import { DeleteButton } from "../resources/shared";
 import { useJob } from "./Progress";
 
@@ -28,7 +28,14 @@ export function Targets({ targets }: { targets: BackupTarget[] }) {
         rows={targets}
         rowKey={(t) => t.name}
         columns={[
-          { title: "Name", cell: (t) => <strong>{t.name}</strong> },
+          {
+            title: "Name",
+            cell: (t) => (
+              <>
+                <strong>{t.name}</strong> {t.damaged && <Badge tone="bad">damaged</Badge>}
+              </>
+            ),
+          },
           { title: "URL", wrap: true, hide: "phone", cell: (t) => <code>{t.url}</code> },
           { title: "Added", hide: "tablet", cell: (t) => <Time value={t.created} /> },
           operate && { title: "Actions", actions: true, cell: actions },

@@ -28,7 +28,7 @@ func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
 		"limit":    {Limits: &slower},
 		"rules":    {Rules: &Rules{Priority: -1}},
 		"network":  {NICDel: []string{"eth1"}},
-		"mount":    {MountDel: []string{"/srv"}},
+		"mount":    {MountAdd: []Mount{{Source: "/mnt", Path: "/mnt", Shared: true}}},
 		"firewall": {Firewall: &Firewall{In: Deny}},
 		"script":   {Scripts: Scripts{ScriptMount: {Text: "#!/bin/sh\ntrue"}}},
 		"":         {Text: new("a description"), Labels: map[string]string{"a": "b"}},

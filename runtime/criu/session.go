@@ -30,7 +30,7 @@ type Criu struct {
 	StallTimeout time.Duration
 
 	mu      sync.Mutex
-	version map[string]int      // by the binary's path, time and size
+	version map[string]version  // by the binary's path, time and size
 	ready   map[string]*session // by images directory: started by Ready and not used yet
 }
 
@@ -314,54 +314,6 @@ func (s *session) killed() bool {
 }
 
 func ptr[T any](v T) *T { return &v }
-
-// Version returns CRIU's version as 10000*major + 100*minor + patch.
-func (c *Criu) Version() (int, error) {
-	path, err := exec.LookPath(c.Binary)
-	if err != nil {
-		return 0, fmt.Errorf("failed to start criu: %w", err)
-	}
-	st, err := os.Stat(path)
-	if err != nil {
-		return 0, fmt.Errorf("failed to start criu: %w", err)
-	}
-	binary := fmt.Sprintf("%s %d %d", path, st.ModTime().UnixNano(), st.Size())
-	c.mu.Lock()
-	v, known := c.version[binary]
-	c.mu.Unlock()
-	if known {
-		return v, nil
-	}
-	if v, err = c.queryVersion(); err != nil {
-		return 0, err
-	}
-	c.mu.Lock()
-	c.version = map[string]int{binary: v}
-	c.mu.Unlock()
-	return v, nil
-}
-
-// queryVersion asks CRIU for its version.
-func (c *Criu) queryVersion() (int, error) {
-	s, err := c.start(job{restore: true})
-	if err != nil {
-		return 0, err
-	}
-	defer s.close()
-	t := rpc.CriuReqType_VERSION
-	if err := s.send(&rpc.CriuReq{Type: &t, KeepOpen: ptr(true)}); err != nil {
-		return 0, err
-	}
-	resp, err := s.receive()
-	if err != nil {
-		return 0, err
-	}
-	if err := s.checkExitKill(); err != nil {
-		return 0, err
-	}
-	v := resp.GetVersion()
-	return int(v.GetMajorNumber())*10000 + int(v.GetMinorNumber())*100 + int(v.GetSublevel()), nil
-}
 
 // Warm implements runtime.Checkpointer. CRIU probes the kernel on its first run and caches the result in /run, if that
 // is a tmpfs. Warm ignores a failure: a host without CRIU can do everything except migrate, and the doctor reports it.

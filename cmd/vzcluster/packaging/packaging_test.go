@@ -80,6 +80,7 @@ func TestContents(t *testing.T) {
 		"share/bash-completion/completions/vzcluster", "share/zsh/*/_vzcluster", "share/fish/vendor_completions.d/vzcluster.fish",
 		"share/man/man1/vzcluster.1.gz", "share/man/man1/vzcluster-migrate.1.gz", "share/vzcluster/alerts.yaml",
 		"share/doc/vzcluster/copyright", "share/doc/vzcluster/source/criu-source.tar.xz", "share/doc/vzcluster/licenses/criu/COPYING",
+		"share/doc/vzcluster/source/criu/extend.sh",
 		"share/doc/vzcluster/licenses/github.com/opencontainers/runc@*/NOTICE",
 		"libexec/vzcluster/restic", "share/doc/vzcluster/licenses/github.com/restic/restic@*/LICENSE",
 		"share/doc/vzcluster/licenses/github.com/minio/minio-go/v7@*/LICENSE",

@@ -25,15 +25,6 @@ CRIU_SHA256=335bf0a7b7333061e523b50d810ef0a63d314721a41a364a3d2a5450f2e78b45
 CRIU_OPTIONS='WERROR=0 PKG_CONFIG=false FEATURE_TEST_LIBBSD_DEV=none PLUGINDIR=/usr/libexec/vzcluster/criu-plugins'
 CRIU_CFLAGS='-g0 -I/usr/include/libnl3 -Wl,-z,now'
 
-# This code is linked into CRIU. Its forks then skip the destructors of the libraries, which cause most page faults of a
-# short-lived fork.
-CRIU_EXIT='/* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
-#include <unistd.h>
-void __real_exit(int status);
-static pid_t first;
-__attribute__((constructor)) static void begin(void) { first = getpid(); }
-void __wrap_exit(int status) { if (getpid() == first) __real_exit(status); _exit(status); }'
-
 PACKAGES='gcc make libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
 libnl-3-dev libprotobuf-c-dev libprotobuf-dev protobuf-c-compiler protobuf-compiler uuid-dev'
 
@@ -47,6 +38,7 @@ RUNC=github.com/opencontainers/runc
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 GO=${GO:-go}
 checkout=$(cd "$(dirname "$0")/../../.." && pwd)
+extensions=$(cd "$(dirname "$0")/criu" && pwd)
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { say "$*" >&2; exit 1; }
@@ -84,12 +76,13 @@ build_criu() {
 	fetch_criu
 	tar -x --no-same-owner -f "$work/criu.tar" -C "$work"
 	source=$work/criu-$CRIU_VERSION
-	echo "$CRIU_EXIT" >"$source/exit.c" # GMONLDOPT is otherwise empty, and appears only in the link of criu itself
+	sh "$extensions/extend.sh" "$source"
+	# GMONLDOPT is otherwise empty, and appears only in the link of criu itself.
 	# CRIU tags its cache of kernel features, /run/criu.kdat, with SOURCE_DATE_EPOCH. That must differ between versions.
 	# shellcheck disable=SC2086
 	MAKEFLAGS='' SOURCE_DATE_EPOCH=$(stat -c %Y "$source/Makefile") \
 		make -C "$source" -j "$(nproc)" criu $CRIU_OPTIONS USERCFLAGS="$CRIU_CFLAGS" \
-		GMONLDOPT='exit.c -Wl,--wrap=exit' >"$work/log" 2>&1 ||
+		GMONLDOPT='-Wl,--wrap=exit' >"$work/log" 2>&1 ||
 		{ tail -n 20 "$work/log" >&2; die "failed to build CRIU; see above"; }
 	xz "$work/criu.tar"
 	mv "$work/criu.tar.xz" "$CACHE/criu-source.tar.xz"
@@ -131,6 +124,6 @@ work=$(mktemp -d "$CACHE/build.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' INT TERM
 runc_version=$("$GO" -C "$checkout" list -m -f '{{.Version}}' $RUNC)
-ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $CRIU_EXIT"
+ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $(cat "$extensions"/* | sha256sum)"
 ensure runc "$runc_version"
 ensure restic "$RESTIC_VERSION"

@@ -182,8 +182,17 @@ func (w *watcher) retry(request string, f *failure) {
 	}
 }
 
-// failure describes a run that ended by itself.
-func (w *watcher) failure(exit *exec.ExitError) *failure {
+// failure describes a run that ended by itself. A cause in the log of ssh takes precedence over that of restic, which
+// only sees the connection end.
+func (w *watcher) failure(exit *exec.ExitError, sshLog string) *failure {
+	for line := range strings.Lines(sshLog) {
+		if cause := classify(line); cause != nil {
+			return &failure{cause, line}
+		}
+	}
+	if w.known != nil {
+		w.known.detail += " " + sshLog
+	}
 	byCode := map[int]error{10: ErrNoRepository, 12: ErrPassword}
 	switch code := exit.ExitCode(); {
 	case code < 0:

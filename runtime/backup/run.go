@@ -42,7 +42,8 @@ func (r Repository) run(ctx context.Context, c call) error {
 	defer abort(nil)
 	var secrets memoryFiles
 	defer secrets.close()
-	cmd, err := r.command(running, c, &secrets)
+	sshLog := secrets.add("") // restic forwards the messages of ssh, but it can exit before it has done so
+	cmd, err := r.command(running, c, &secrets, sshLog)
 	if err = errors.Join(err, secrets.err); err != nil {
 		return err
 	}
@@ -67,14 +68,15 @@ func (r Repository) run(ctx context.Context, c call) error {
 	case running.Err() != nil:
 		return r.explain(context.Cause(running))
 	case errors.As(err, &exit):
-		return r.explain(w.failure(exit))
+		log, _ := os.ReadFile(sshLog) // without it, the error has only the words of restic
+		return r.explain(w.failure(exit, string(log)))
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s is not installed on this host; install the vzcluster package, which contains restic", r.Program)
 	}
 	return fmt.Errorf("failed to run restic %s: %w", c.args[0], err)
 }
 
-func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles) (*exec.Cmd, error) {
+func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles, sshLog string) (*exec.Cmd, error) {
 	location, err := Location(r.URL)
 	if err != nil {
 		return nil, err
@@ -93,6 +95,7 @@ func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles) (
 		}
 	case "sftp":
 		options := fmt.Sprintf("-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d", max(1, int(patience.Seconds())/3))
+		options += " -E " + sshLog
 		if r.SSHKey != "" {
 			options += " -oIdentitiesOnly=yes -oIdentityFile=" + secrets.add(r.SSHKey)
 		}

@@ -322,6 +322,7 @@ type SetHost struct {
 	Name          string            `json:"name"`
 	Reserve       *Resources        `json:"reserve"`
 	MaxContainers *int64            `json:"max_containers"`
+	Watts         *int64            `json:"watts,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"` // merged; an empty value reverts to the label from agent.yaml
 	Power         *Power            `json:"power,omitempty"`
 }

@@ -32,6 +32,7 @@ type Host struct {
 	// Reserve is capacity kept for the host itself. MaxContainers is 0 for no limit.
 	Reserve       Resources         `json:"reserve,omitzero"`
 	MaxContainers int64             `json:"max_containers,omitempty"`
+	Watts         int64             `json:"watts,omitempty"` // power draw while it is on; 0: not given
 	Labels        map[string]string `json:"labels,omitempty"`
 	UserLabels    map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
 	Power         Power             `json:"power,omitzero"`  // how to power it off and on
@@ -45,6 +46,9 @@ type Host struct {
 	Orphans       int               `json:"orphans,omitempty"`   // last reported count
 	Addresses     []string          `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
 }
+
+// MaxWatts limits the power draw of a host; higher values are probably typos.
+const MaxWatts = 100_000
 
 // VotersFor returns the number of raft voters for n hosts: 1, 3 from three hosts, and 5 from seven.
 func VotersFor(n int) int {

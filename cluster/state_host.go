@@ -93,6 +93,9 @@ func checkHost(h *Host) error {
 	if h.Reserve.negative() || h.Reserve.Containers != 0 || h.Reserve.Guaranteed != 0 || h.MaxContainers < 0 {
 		return Refuse(ErrInvalid, "the reserve of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
+	if h.Watts < 0 || h.Watts > MaxWatts {
+		return Refuse(ErrInvalid, "invalid power draw of %d W for host %q; use 1 to %d, or 0 to remove it", h.Watts, h.Name, MaxWatts)
+	}
 	return nil
 }
 
@@ -107,6 +110,9 @@ func (c SetHost) apply(s *State) (any, error) {
 	}
 	if c.MaxContainers != nil {
 		h.MaxContainers = *c.MaxContainers
+	}
+	if c.Watts != nil {
+		h.Watts = *c.Watts
 	}
 	if c.Power != nil {
 		h.Power = *c.Power

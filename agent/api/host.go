@@ -17,6 +17,7 @@ type Host struct {
 	Capacity      cluster.Resources `json:"capacity"`
 	Reserve       cluster.Resources `json:"reserve,omitzero"`         // kept for the host itself
 	MaxContainers int64             `json:"max_containers,omitempty"` // 0 for no limit
+	Watts         int64             `json:"watts,omitempty"`          // power draw while it is on; 0 if not given
 	Labels        map[string]string `json:"labels,omitempty"`
 	UserLabels    map[string]string `json:"user_labels,omitempty"` // the labels set by a user rather than by agent.yaml
 	Power         cluster.Power     `json:"power,omitzero"`        // how to power the host off and on
@@ -47,7 +48,7 @@ func NewHost(h *cluster.Host) Host {
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
-		Orphans: h.Orphans, Witness: h.Witness,
+		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts,
 	}
 }
 

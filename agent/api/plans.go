@@ -18,6 +18,7 @@ type HostSetRequest struct {
 	ReserveRAMDelta  int64              `json:"reserve_ram_delta,omitempty"`  // bytes to add to the current reserve; replaces the memory in reserve
 	ReserveDiskDelta int64              `json:"reserve_disk_delta,omitempty"` // the same for disk space
 	MaxContainers    *int64             `json:"max_containers,omitempty"`
+	Watts            *int64             `json:"watts,omitempty"`  // power draw while the host is on; 0 removes it
 	Labels           map[string]string  `json:"labels,omitempty"` // an empty value removes the label
 	Power            *cluster.Power     `json:"power,omitempty"`
 }

@@ -54,7 +54,7 @@ func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (a
 	return ha.views.host(ha.Store.State(), h), nil
 }
 
-// handleHostSet changes a host's reserve, container limit, labels and power settings.
+// handleHostSet changes a host's reserve, container limit, labels, power draw and power settings.
 func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, error) {
 	unlock, err := ha.locks.Lock(r.Context(), r.PathValue("host"))
 	if err != nil {
@@ -68,6 +68,7 @@ func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, 
 	}
 	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.SetHost{
 		Name: r.PathValue("host"), Reserve: req.Reserve, MaxContainers: req.MaxContainers, Labels: req.Labels, Power: req.Power,
+		Watts: req.Watts,
 	})
 	if err != nil {
 		return nil, err

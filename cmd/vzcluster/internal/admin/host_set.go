@@ -45,6 +45,7 @@ Examples:
 				&cli.StringFlag{Name: "reserve-cpus", Usage: "reserve `CORES` for the host itself"},
 				&cli.StringFlag{Name: "reserve-disk", Usage: "reserve `SIZE` of disk space for the host itself"},
 				&cli.IntFlag{Name: "max-containers", Usage: "allow at most `N` containers (0: unlimited)"},
+				&cli.IntFlag{Name: "watts", Usage: "the host draws `N` watts while it is on; pack and consolidate minimize the sum (0: not given)"},
 				&cli.StringFlag{Name: "power", Usage: "power control `METHOD`: command, ipmi, wol or none"},
 				&cli.StringFlag{Name: "power-hook", Usage: "`NAME` of the hook (for command)"},
 				&cli.StringFlag{Name: "power-address", Usage: "`ADDR` of the BMC (for ipmi) or destination of the packet (for wol)"},
@@ -187,6 +188,7 @@ func hostSettings(h api.Host) map[string]string {
 		"reserve-ram": view.ExactSize(h.Reserve.RAM), "reserve-disk": view.ExactSize(h.Reserve.Disk), "reserve-cpus": cluster.Cores(h.Reserve.MilliCPU),
 		"max-containers": strconv.FormatInt(h.MaxContainers, 10), "power": string(h.Power.Method), "power-hook": h.Power.Hook,
 		"power-address": h.Power.Address, "power-user": h.Power.User, "power-password": h.Power.Password, "power-mac": h.Power.MAC,
+		"watts": strconv.FormatInt(h.Watts, 10),
 	}
 	for key, value := range h.Labels {
 		m["label "+key] = value
@@ -201,6 +203,9 @@ func hostRequest(c *cli.Context) (r api.HostSetRequest, err error) {
 	if c.IsSet("max-containers") {
 		n := int64(c.Int("max-containers"))
 		r.MaxContainers = &n
+	}
+	if c.IsSet("watts") {
+		r.Watts = new(int64(c.Int("watts")))
 	}
 	if m := c.String("power"); m != "" {
 		r.Power = &cluster.Power{

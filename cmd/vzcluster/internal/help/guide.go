@@ -57,7 +57,7 @@ func FlagGroups(command string) []Selection {
 		return []Selection{selection("A container", "name host replace start network ip unbind no-scripts"), selection("Single files", "path to")}
 	case "host set":
 		return []Selection{
-			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers"),
+			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers watts"),
 			selection("Power control", "power power-hook power-address power-user power-password power-mac"),
 		}
 	case "network create":

@@ -42,7 +42,7 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 					return fmt.Sprintf("it has the container's address %s itself", a.Addr()), nil
 				}
 			}
-			if mac := neighbour(ctx, bridge, a.Addr()); mac != "" && !strings.EqualFold(mac, nic.MAC) {
+			if mac := otherUser(ctx, bridge, a.Addr(), nic.MAC); mac != "" {
 				return fmt.Sprintf("another machine on its network has the container's address %s (%s)", a.Addr(), mac), nil
 			}
 		}
@@ -50,16 +50,30 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 	return "", nil
 }
 
-// neighbour resolves an address on the bridge and returns its MAC. It returns "" if there is no reply or if this host
+// otherUser returns the MAC of a machine that answers for an address and is not own, or "".
+func otherUser(ctx context.Context, bridge netlink.Link, a netip.Addr, own string) string {
+	e := neighbour(ctx, bridge, a)
+	isOther := func() bool { return e != nil && !strings.EqualFold(e.HardwareAddr.String(), own) }
+	if isOther() && e.State&unix.NUD_PERMANENT == 0 { // the entry may remain from a container that had the address before
+		_ = netlink.NeighDel(e) // it may have expired
+		e = neighbour(ctx, bridge, a)
+	}
+	if !isOther() {
+		return ""
+	}
+	return e.HardwareAddr.String()
+}
+
+// neighbour resolves an address on the bridge and returns its entry. It returns nil if there is no reply or if this host
 // has no address in that subnet.
-func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) string {
+func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) *netlink.Neigh {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != bridge.Attrs().Index || routes[0].Gw != nil {
-		return ""
+		return nil
 	}
 	conn, err := net.Dial("udp", netip.AddrPortFrom(a, 9).String())
 	if err != nil {
-		return ""
+		return nil
 	}
 	defer conn.Close()
 	_, _ = conn.Write([]byte{0}) // a packet to the discard port makes the kernel resolve the MAC
@@ -68,16 +82,16 @@ func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) string {
 	for {
 		list, err := netlink.NeighList(bridge.Attrs().Index, netlink.FAMILY_ALL)
 		if err != nil {
-			return ""
+			return nil
 		}
 		for _, e := range list {
 			if e.State&resolved != 0 && e.IP.Equal(a.AsSlice()) {
-				return e.HardwareAddr.String()
+				return &e
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return ""
+			return nil
 		case <-time.After(10 * time.Millisecond):
 		}
 	}

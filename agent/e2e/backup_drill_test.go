@@ -111,6 +111,11 @@ func TestBackupDrill(t *testing.T) {
 			}
 			return nil
 		})
+		for _, name := range strings.Fields(k.vz("volume", "ls", "-o", "name")) {
+			if name != "site" { // the volume of the replaced container; no backup holds it
+				k.vz("volume", "rm", "-y", name)
+			}
+		}
 		k.vz("backup", "create", "--cluster")
 	}
 	wantInventory, wantTokens := k.inventory(), k.vz("user", "token", "ls", "-o", "json")

@@ -18,6 +18,3 @@ func (b *background) wait() error {
 	*b = nil
 	return err
 }
-
-// ended reports whether the step has a result that wait would return at once.
-func (b *background) ended() bool { return len(*b) > 0 }

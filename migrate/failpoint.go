@@ -39,8 +39,8 @@ const (
 	FailpointTargetDelta       Failpoint = "target.delta"
 	FailpointTargetImages      Failpoint = "target.images"
 	FailpointTargetRestore     Failpoint = "target.restore"
-	FailpointTargetFill        Failpoint = "target.fill"    // restored except for part of the memory
-	FailpointTargetFilling     Failpoint = "target.filling" // little enough memory is left to request the commit
+	FailpointTargetStage       Failpoint = "target.stage"
+	FailpointTargetStaged      Failpoint = "target.staged" // the last memory pass has arrived
 	FailpointTargetHeld        Failpoint = "target.held"
 	FailpointTargetPostCopy    Failpoint = "target.postcopy" // post-copy: the copy runs without most of its memory
 	FailpointTargetComplete    Failpoint = "target.complete" // post-copy: the memory is complete; the source does not know yet
@@ -74,7 +74,7 @@ func Failpoints() []Failpoint {
 		FailpointSourceImages, FailpointSourceAssert, FailpointSourceAllow, FailpointSourceResumed, FailpointSourceEnd,
 		FailpointSourceFinish, FailpointSourceFinished, FailpointTargetHello, FailpointTargetCleared, FailpointTargetCopy,
 		FailpointTargetPrepare, FailpointTargetPrepared, FailpointTargetMemory, FailpointTargetDelta, FailpointTargetImages,
-		FailpointTargetRestore, FailpointTargetFill, FailpointTargetHeld, FailpointTargetSynced, FailpointTargetCommit,
+		FailpointTargetStage, FailpointTargetStaged, FailpointTargetRestore, FailpointTargetHeld, FailpointTargetSynced, FailpointTargetCommit,
 		FailpointTargetCommitted, FailpointTargetResuming, FailpointTargetResumed, FailpointTargetReported,
 	}
 }

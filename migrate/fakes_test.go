@@ -41,6 +41,7 @@ type world struct {
 	thawDump    bool // CRIU thaws the container in the middle of the dump
 	dumpFails   bool
 	badRestores int     // number of restores that will fail
+	restoreErr  error   // joined to the error of each bad restore
 	broken      bool    // a killed CRIU has damaged the source's copy
 	dies        bool    // the source's init exits when it is thawed
 	packets     packets // packets that arrive during the downtime
@@ -386,32 +387,23 @@ func (a *agent) PrepareRestore(context.Context, runtime.Spec, string) error {
 	return nil
 }
 
-func (a *agent) Restore(_ context.Context, _ runtime.Spec, images string, split, fill func() error) error {
-	if split != nil {
-		if err := split(); err != nil {
-			return err
-		}
-	}
-	if err := a.restore(images); err != nil || fill == nil {
-		return err
-	}
-	return fill()
+func (a *agent) Stage(runtime.Spec, string) (runtime.Stage, error) { return nil, nil }
+
+func (a *agent) Restore(_ context.Context, _ runtime.Spec, images string) error {
+	return a.restore(images)
 }
 
 func (a *agent) restore(images string) error {
 	defer a.enter()()
 	if a.w.badRestores > 0 {
 		a.w.badRestores--
-		return errors.New("criu: Can't restore an inotify watch")
+		return errors.Join(errors.New("criu: Can't restore an inotify watch"), a.w.restoreErr)
 	}
 	b, err := os.ReadFile(filepath.Join(images, "pages-1.img"))
 	if err != nil {
 		return err
 	}
 	b = bytes.TrimRight(b, "\x00")
-	if _, err := os.Stat(filepath.Join(images, "unfilled")); err == nil {
-		b = nil
-	}
 	*a.here() = fakeCopy{running: true, frozen: true, memory: string(b), layer: a.here().layer}
 	return nil
 }
@@ -422,32 +414,6 @@ func (a *agent) CheckpointLazily(s runtime.Spec, root, images string, ready func
 
 func (a *agent) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
 	return a.restore(images)
-}
-
-func (a *agent) Split(images string) error {
-	defer a.enter()()
-	return os.WriteFile(filepath.Join(images, "unfilled"), nil, 0o600)
-}
-
-func (a *agent) Join(images string) error {
-	defer a.enter()()
-	return os.RemoveAll(filepath.Join(images, "unfilled"))
-}
-
-func (a *agent) Fill(_ context.Context, images string, _ []int, ending func() error) error {
-	if err := ending(); err != nil {
-		return err
-	}
-	defer a.enter()()
-	b, err := os.ReadFile(filepath.Join(images, "pages-1.img"))
-	a.here().memory = string(bytes.TrimRight(b, "\x00"))
-	return errors.Join(err, os.Remove(filepath.Join(images, "unfilled")))
-}
-
-func (a *agent) Complete(images string) (bool, error) {
-	defer a.enter()()
-	_, err := os.Stat(filepath.Join(images, "unfilled"))
-	return err != nil, nil
 }
 
 func (a *agent) Resume(_ context.Context, _ runtime.Spec, opened func()) error {

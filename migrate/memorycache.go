@@ -93,6 +93,8 @@ func (a *incoming) openPages(limit *budget) error {
 	if err != nil { // pages may be a non-nil interface that holds nil
 		return fmt.Errorf("failed to open the page store of container %d: %w", a.spec.ID, err)
 	}
-	a.pages = pages
+	if a.pages = pages; a.stage != nil {
+		pages.StageIn(a.stage)
+	}
 	return nil
 }

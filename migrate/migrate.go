@@ -80,14 +80,13 @@ type TargetHost interface {
 	ClassifyDiskFull(id int, err error) error
 	PrepareRestore(ctx context.Context, s runtime.Spec, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
-	// Restore restores a copy and holds it: the copy is frozen and disconnected. Split is called at once and returns
-	// before any memory is restored. Fill is called when the processes' memory can be written, concurrently with the
-	// rest of the restore. Both may be nil.
-	Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error
+	// Stage returns the stage of the restore that PrepareRestore has prepared, or nil if there is none.
+	Stage(s runtime.Spec, images string) (runtime.Stage, error)
+	// Restore restores a copy and holds it: the copy is frozen and disconnected.
+	Restore(ctx context.Context, s runtime.Spec, images string) error
 	// RestoreLazily restores the images of CheckpointLazily. A listener in the images directory supplies the remaining
 	// memory.
 	RestoreLazily(ctx context.Context, s runtime.Spec, images string) error
-	PIDs(id int) ([]int, error)
 	Resume(ctx context.Context, s runtime.Spec, opened func()) error
 	WaitForCRIU(ctx context.Context, images string) error
 	Start(ctx context.Context, s runtime.Spec) error

@@ -102,7 +102,7 @@ func openPages(images string, charge func(int64) error) (PageStore, error) {
 
 func (r *run) target(a *agent) *Target {
 	return &Target{
-		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Fill: a, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		Spec:      func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
 		FetchSize: func(*cluster.Container) int64 { return 180 << 20 },
 	}
@@ -243,7 +243,7 @@ func TestMigration(t *testing.T) {
 			if r.container().Host != "b" {
 				t.Fatal("the container was not migrated")
 			}
-			onlyLive := []Failpoint{FailpointTargetPrepare, FailpointTargetMemory, FailpointTargetPrepared, FailpointTargetImages, FailpointTargetFill, FailpointTargetResuming}
+			onlyLive := []Failpoint{FailpointTargetPrepare, FailpointTargetMemory, FailpointTargetPrepared, FailpointTargetImages, FailpointTargetStage, FailpointTargetStaged, FailpointTargetResuming}
 			for _, p := range Failpoints() {
 				if !seen[p] && (mode == cluster.ModeLive || !slices.Contains(onlyLive, p)) {
 					t.Errorf("failpoint %s was not reached", p)
@@ -361,23 +361,20 @@ func TestRecoverIgnoresOldMigration(t *testing.T) {
 	}
 }
 
-// A held copy whose agent died while filling its memory must be restored again before it resumes.
-func TestRecoverRestoresUnfilledCopy(t *testing.T) {
+// A committed copy that died before it ran must be restored again.
+func TestRecoverRestoresLostCopy(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.must(cluster.CommitMigration{Operation: operation})
 	a := r.agents["b"]
 	images := filepath.Join(r.dirs["b"], operation)
 	content := append([]byte("counter=42"), make([]byte, 100)...)
-	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), content, 0o600), a.Split(images),
+	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), content, 0o600),
 		r.writePreparedJournal(images))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.copies["b"] = &fakeCopy{layer: r.copies["a"].layer}
-	if err := a.Restore(ctx, spec(), images, nil, nil); err != nil {
-		t.Fatal(err)
-	}
 	if err := r.target(a).Recover(ctx, r.op(), spec()); err != nil {
 		t.Fatal(err)
 	}
@@ -544,40 +541,9 @@ func TestDamagedSource(t *testing.T) {
 	}
 }
 
-// The commit does not wait for the last of the memory, but the resume does. If filling fails, the copy is restored
-// again.
-func TestCommitOverlapsFill(t *testing.T) {
-	for _, outcome := range []error{nil, errors.New("a page cannot be written")} {
-		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), testContext(t)
-		r.hook = func(at Failpoint, _ string) error {
-			switch at {
-			case FailpointTargetCommitted:
-				close(committed)
-			case FailpointTargetFilling:
-				select {
-				case <-committed:
-				case <-ctx.Done():
-					t.Error("the commit waits for all of the memory")
-				}
-				return outcome
-			}
-			return nil
-		}
-		r.complete("")
-		if c := r.copies["b"]; r.container().Host != "b" || r.container().Restarted != 0 || c.frozen || c.memory != "counter=42" {
-			t.Errorf("%v: it is %+v, with the copy %+v", outcome, r.container(), c)
-		}
-	}
-}
-
 func TestResumedCopyIsNotRestoredAgain(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Failpoint, _ string) error {
-		if at == FailpointTargetFill {
-			return runtime.ErrCopyRan
-		}
-		return nil
-	}
+	r.badRestores, r.restoreErr = 1, runtime.ErrCopyRan
 	r.complete("")
 	if r.container().Host != "a" {
 		t.Error("the memory was restored over files that may be newer")

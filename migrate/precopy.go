@@ -26,6 +26,9 @@ type Memory interface {
 
 // PageStore receives the passes of a memory.Sender on the target. memory.Store implements it.
 type PageStore interface {
+	// StageIn makes the store also write to a stage. Staged returns how many bytes the last pass has offered there.
+	StageIn(stage runtime.Stage)
+	Staged() (int64, error)
 	Receive(in io.Reader, last bool) error
 	Close() error
 }
@@ -200,7 +203,12 @@ func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 	}
 	if msg.Last {
 		a.clock.lap("memory")
-		return nil
+		if bytes, err := a.pages.Staged(); err != nil {
+			a.Log.Warn("failed to stage memory, so the downtime will be longer", "container", a.spec.ID, "error", err)
+		} else {
+			a.Log.Debug("staged memory", "container", a.spec.ID, "bytes", bytes)
+		}
+		return a.Hook.at(FailpointTargetStaged, a.op.ID)
 	}
 	return a.s.Send(msgPassDone, struct{}{})
 }

@@ -156,7 +156,7 @@ func (a *incoming) restoreAgain(ctx context.Context) error {
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
 		return err
 	}
-	return a.restoreOnce(ctx, false) // filling may have caused the failure
+	return a.restoreOnce(ctx)
 }
 
 // resumeHeld records that the copy may have run, and resumes it.

@@ -11,6 +11,7 @@ import (
 
 // simCRIU is a running CRIU. It survives its agent until it next needs an answer from it.
 type simCRIU struct {
+	stage    *simStage // of a restore, or nil
 	h        *simHost
 	caller   *simAgent
 	what     string // dump or restore
@@ -174,49 +175,57 @@ func (c *simCRIU) restore() error {
 	if h.ct != nil {
 		return errors.New("criu: a pid is taken")
 	}
-	h.ct = &simProc{lineage: memory[0], n: memory[1], restoring: true, lacks: c.lazy, holes: !c.lazy && h.disk.names[unfilled(c.images)] != nil}
+	if c.stage != nil && c.stage.orphaned {
+		h.s.violate("the copy on %s has staged memory that is charged to a removed cgroup", h.name)
+	}
+	if c.stage != nil && h.s.chance(3) {
+		return errors.New("criu: Can't move staged pages")
+	}
+	h.ct = &simProc{lineage: memory[0], n: memory[1], restoring: true, lacks: c.lazy}
 	h.adopted, h.open = false, false
 	return nil
 }
 
-// unfilled returns the marker that says that a restore from these images leaves holes in the memory.
+// unfilled returns the marker that says that post-copy has not fetched all memory.
 func unfilled(images string) string { return filepath.Join(images, "unfilled") }
 
-func (k kernel) Split(images string) error {
-	return k.do("split the images", func(h *simHost) error {
-		h.disk.change(func(n map[string]*inode) { n[unfilled(images)] = &inode{} })
-		return nil
-	})
+// simStage is the memory of a waiting CRIU. It ends with the agent that started that CRIU.
+type simStage struct {
+	runtime.Stage // the simulation has no rounds
+	a             *simAgent
+	orphaned      bool // the container's cgroup has been removed
 }
 
-func (k kernel) Join(images string) error {
-	return k.do("join the images", func(h *simHost) error {
-		h.disk.change(func(n map[string]*inode) { delete(n, unfilled(images)) })
-		return nil
-	})
-}
-
-func (k kernel) Fill(_ context.Context, images string, _ []int, ending func() error) error {
-	if err := k.do("fill most of the memory", func(*simHost) error { return nil }); err != nil {
-		return err
-	}
-	if err := ending(); err != nil {
-		return err
-	}
-	err := k.do("fill the rest of the memory", func(h *simHost) error {
+func (k kernel) Stage(runtime.Spec, string) (runtime.Stage, error) {
+	stage := &simStage{a: k.a}
+	err := k.do("stage", func(h *simHost) error {
 		if h.s.chance(3) {
-			return errors.New("a page cannot be written")
+			return errors.New("criu has exited")
 		}
-		if h.ct == nil {
-			return errors.New("there are no processes")
-		}
-		h.ct.holes = false
+		h.stage = stage
 		return nil
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return k.Join(images)
+	return stage, nil
+}
+
+func (s *simStage) Close() {
+	h := s.a.h
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	if h.stage == s {
+		h.stage = nil
+	}
+}
+
+// staged returns the stage that is waiting for a restore, or nil.
+func (h *simHost) staged() *simStage {
+	if h.stage == nil || h.stage.a != h.agent {
+		return nil
+	}
+	return h.stage
 }
 
 func (k kernel) Complete(images string) (whole bool, err error) {
@@ -232,30 +241,29 @@ func (k kernel) CheckpointLazily(s runtime.Spec, root, images string, ready func
 	return k.Checkpoint(s, root, images, nil, ready)
 }
 
-func (k kernel) Restore(_ context.Context, _ runtime.Spec, images string, split, fill func() error) error {
-	if split != nil {
-		if err := split(); err != nil {
-			return err
-		}
-	}
-	return k.restore(images, false, fill)
+func (k kernel) Restore(_ context.Context, _ runtime.Spec, images string) error {
+	return k.restore(images, false)
 }
 
 func (k kernel) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
-	return k.restore(images, true, nil)
+	return k.restore(images, true)
 }
 
-func (k kernel) restore(images string, lazy bool, fill func() error) (err error) {
-	c := k.criu("restore", images)
-	c.lazy = lazy
-	var filling background
-	defer func() { err = errors.Join(err, filling.wait()) }()
-	err = k.wait(c, func() error {
-		if fill != nil {
-			filling = startBackground(fill)
+func (k kernel) restore(images string, lazy bool) error {
+	var stage *simStage
+	err := k.do("take the waiting criu", func(h *simHost) error {
+		if h.staged() != nil && h.s.chance(3) {
+			return errors.New("the root cannot be mounted")
 		}
-		return k.do("hold", func(h *simHost) error { h.frozen = true; return nil })
+		stage, h.stage = h.staged(), nil
+		return nil
 	})
+	if err != nil {
+		return err
+	}
+	c := k.criu("restore", images)
+	c.lazy, c.stage = lazy, stage
+	err = k.wait(c, func() error { return k.do("hold", func(h *simHost) error { h.frozen = true; return nil }) })
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,7 @@ type simHost struct {
 	frozen  bool // the cgroup, with or without processes
 	open    bool // the port
 	criu    []*simCRIU
+	stage   *simStage     // see staged
 	ended   chan struct{} // closed when init or a criu ends
 	applied uint64        // the generation that the reconciler has applied; kept on a tmpfs
 
@@ -44,7 +45,6 @@ type simHost struct {
 type simProc struct {
 	lineage, n int
 	restoring  bool // CRIU still traces it
-	holes      bool // a part of its memory is not there yet
 	lacks      bool // post-copy: it may run, and blocks on missing pages
 	zeros      bool // its userfaultfd is closed, so missing pages read as zeros
 	infected   bool // a killed CRIU has left detectable code in it
@@ -93,6 +93,9 @@ func (h *simHost) end() {
 
 // release frees all of a container but its layer.
 func (h *simHost) release() {
+	if h.stage != nil {
+		h.stage.orphaned = true
+	}
 	h.end()
 	h.frozen, h.open = false, false
 }

@@ -49,7 +49,10 @@ type simPageFetcher struct{ k kernel }
 
 func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (LazyMemory, error) {
 	l := &simLazyMemory{kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{})}
-	return l, b.k.Split(images)
+	return l, b.k.do("mark the memory as incomplete", func(h *simHost) error {
+		h.disk.change(func(n map[string]*inode) { n[unfilled(images)] = &inode{} })
+		return nil
+	})
 }
 
 func (simPageFetcher) Release() error { return nil }

@@ -44,9 +44,6 @@ func (s *sim) checkInvariants() {
 			if h.name != owner {
 				s.violate("the copy on %s can run, the owner is %s", h.name, owner)
 			}
-			if h.ct.holes {
-				s.violate("the copy on %s can run without a part of its memory", h.name)
-			}
 		}
 		if h.able() && h.ct.zeros {
 			s.violate("the copy on %s can run, and its missing pages read as zeros", h.name)

@@ -24,7 +24,8 @@ type Target struct {
 	// Memory opens the page store in an images directory. The store calls charge before it uses disk space, and stops
 	// if charge fails.
 	Memory func(images string, charge func(bytes int64) error) (PageStore, error)
-	Fill   Filler // if nil, CRIU restores all memory
+	// MemoryComplete reports whether post-copy has fetched all memory of a copy. It is nil only without post-copy.
+	MemoryComplete func(images string) (bool, error)
 	// NewPageFetcher prepares for post-copy while the container still runs on the source. Nil disables post-copy.
 	NewPageFetcher func(container int) (PageFetcher, error)
 	Disk           Disk
@@ -57,6 +58,7 @@ type incoming struct {
 	disks       DiskReceiver                // nil if not open
 	copied      bool                        // the last pass has arrived
 	pages       PageStore                   // nil until memory arrives
+	stage       runtime.Stage               // nil in post-copy, or if CRIU has none
 	fetcher     PageFetcher                 // post-copy only
 	lazy        LazyMemory                  // post-copy only; set by the restore
 	source      atomic.Pointer[wire.Stream] // the stream for page requests
@@ -73,7 +75,6 @@ type incoming struct {
 	running         bool // the container must run after the migration
 	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
 	root, synced background
-	filled       background // writes the last of the memory during the commit
 
 	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Check has found disk space for them
 }
@@ -104,10 +105,12 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	}
 	defer func() { dropCached(a.cached) }()
 	defer a.closePages()
+	defer a.closeStage()
 	defer a.closePostCopy()
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.ClassifyDiskFull(a.spec.ID, err)
-		_, _ = a.root.wait(), a.filled.wait() // do not remove what is still being set up
+		_ = a.root.wait() // do not remove what is still being set up
+		a.closeStage()
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.sendError(conn, err)
 		_ = a.synced.wait() // likewise, but the source need not wait for it
@@ -284,6 +287,8 @@ func (a *incoming) prepare(ctx context.Context) error {
 		if a.fetcher, err = a.NewPageFetcher(a.spec.ID); err != nil {
 			return err
 		}
+	} else if err := a.openStage(); err != nil {
+		return err
 	}
 	// Sync most of the layer now, so that little is left for the downtime.
 	if err := a.sync(); err != nil {
@@ -344,10 +349,6 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("commit")
-	if err := a.filled.wait(); err != nil { // recovery restores again; the copy has not run yet
-		return err
-	}
-	a.clock.lap("fill")
 	resumed, err := a.resume(ctx)
 	if err != nil {
 		return err
@@ -363,11 +364,6 @@ func (a *incoming) takeOver(ctx context.Context) error {
 func (a *incoming) commit(ctx context.Context) error {
 	if err := a.Hook.at(FailpointTargetCommit, a.op.ID); err != nil {
 		return err
-	}
-	if a.filled.ended() { // a failure can still be rolled back
-		if err := a.filled.wait(); err != nil {
-			return err
-		}
 	}
 	a.committing.Store(true)
 	if a.lazy != nil && a.lazy.Err() != nil {

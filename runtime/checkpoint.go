@@ -54,8 +54,6 @@ type RestoreHooks struct {
 	Namespaces func(pid int) error
 	// Connected is called before connections are restored. It must wait until the NICs exist.
 	Connected func() error
-	// Mapped is called once the processes have all their mappings, so that their memory can be written from outside.
-	Mapped func()
 	// Restored is called when everything is restored and nothing runs yet. It must freeze the cgroup. CRIU does not
 	// reliably act on its error, so the caller must check the frozen state afterwards.
 	Restored func(pid int) error
@@ -64,6 +62,7 @@ type RestoreHooks struct {
 // Checkpointer writes and restores the memory and kernel state of containers.
 type Checkpointer interface {
 	ProcessScanner
+	Stager
 	// Dump writes a checkpoint of the frozen process tree under pid to the images directory and leaves the processes
 	// unchanged. It calls ready once the images are complete, some time before it returns. The caller must check
 	// afterwards that the container is still frozen. ErrBroken means that the container cannot resume.

@@ -90,7 +90,7 @@ func systemdCases() (all []crashCase) {
 	return all
 }
 
-// TestRestoredAgainAfterTheCommit kills the target's agent after the commit but before the end of the restore. The
+// TestRestoredAgainAfterTheCommit kills the held copy, and the target's agent just after the commit. The
 // container must keep its memory and its connection.
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
@@ -111,7 +111,7 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 	c.hosts = []string{first["source"], first["target"]}
 	c.runCase(crashCase{}, stableTime)
 	hostOf, past := c.assignRoles(), injection{"target", "raft.committed.BeginMigration", 2, fault.Hold} // first this migration's entry, then the replayed entry of the first one
-	for _, h := range append(restoreAgainScenario().injections, past) {
+	for _, h := range []injection{{"target", "target.committed", 1, fault.Kill}, past} {
 		c.arm(hostOf, h)
 	}
 	// Without the applied position, which a power cut can lose, the agent has no last known state to hide the replay.

@@ -16,6 +16,7 @@ import (
 
 // scenario is a kind of migration into which faults are injected. It may already contain faults of its own.
 type scenario struct {
+	copyDies   bool // the target's copy is killed while the first injection holds the migration
 	name       string
 	mode       string
 	injections []injection
@@ -39,10 +40,9 @@ func scenarios() []scenario {
 	}
 }
 
-// restoreAgainScenario kills the target after the commit, before the copy has all its memory. The copy must be restored
-// again.
+// restoreAgainScenario kills the held copy, and the target's agent after the commit. The copy must be restored again.
 func restoreAgainScenario() scenario {
-	return scenario{name: "target dies unfilled", injections: []injection{{"target", "target.filling", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill}}}
+	return scenario{name: "target loses its copy", copyDies: true, injections: []injection{{"target", "target.commit", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill}}}
 }
 
 // crashCase is one fault in one scenario.
@@ -91,7 +91,7 @@ func (c *crashLab) runCase(cs crashCase, stable time.Duration) (outcome string) 
 	}
 	op := make(chan string, 1)
 	go func() { op <- c.startMigration(hostOf, cs.scenario.mode) }()
-	if cs.scenario.dead {
+	if cs.scenario.dead || cs.scenario.copyDies {
 		c.killWhileFrozen(hostOf, cs)
 	}
 	reached := c.awaitPoint(hostOf, cs, op)
@@ -164,8 +164,20 @@ func (c *crashLab) killWhileFrozen(hostOf roles, cs crashCase) {
 			return
 		}
 	}
-	c.killInit(hostOf["source"])
+	if cs.scenario.copyDies {
+		c.killHeldCopy(hostOf["target"])
+	} else {
+		c.killInit(hostOf["source"])
+	}
 	_ = os.Remove(c.failpointFile(hostOf, at) + fault.Reached)
+}
+
+// killHeldCopy kills all processes of a frozen copy and waits for their end. On cgroup v1 that takes a thaw.
+func (c *crashLab) killHeldCopy(host string) {
+	c.on(host, fmt.Sprintf(`cd /sys/fs/cgroup; if cd freezer/vz/%[1]d 2>/dev/null; then
+			kill -9 $(cat cgroup.procs); echo THAWED > freezer.state
+		else cd vz/%[1]d && echo 1 > cgroup.kill || exit; fi
+		for i in $(seq 500); do [ -n "$(find . -name cgroup.procs -exec cat {} +)" ] || break; sleep 0.01; done`, c.id))
 }
 
 // killLeaderWhileHeld kills the leader's agent and then releases the failpoint.
@@ -258,7 +270,7 @@ func (c *crashLab) runTraced(s scenario, before func()) {
 	op := make(chan string, 1)
 	go func() { op <- c.startMigration(hostOf, s.mode) }()
 	cs := crashCase{scenario: s}
-	if s.dead {
+	if s.dead || s.copyDies {
 		c.killWhileFrozen(hostOf, cs)
 	}
 	c.awaitPoint(hostOf, cs, op)

@@ -79,7 +79,7 @@ func FuzzReply(f *testing.F) {
 	})
 }
 
-// FuzzCheckpoint gives arbitrary images to Filler and Lazy.
+// FuzzCheckpoint gives arbitrary images to Lazy.
 func FuzzCheckpoint(f *testing.F) {
 	image := func(messages ...[]byte) []byte {
 		dir := f.TempDir()
@@ -91,15 +91,12 @@ func FuzzCheckpoint(f *testing.F) {
 		}
 		return b
 	}
-	const anon = vmaRegular | vmaAnon
-	mm := nest(message(1, 77), 14, mapped(100, 100, 3, mapPrivate, anon))
-	core := nest(message(1, 1), threadCore, nest(message(1, 5), threadRseq, message(1, 150*PageSize+100, 2, 32)))
-	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, pePresent, 5, 50)), image(mm), image(core))
-	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, peLazy, 5, 50)), image(mm), image(core))
-	f.Add(image(message(1, 1, 2, 1, 5, 1)), image(message(1, 1), message(1, math.MaxUint64, 4, peLazy, 5, math.MaxUint32)), image(mm), image(core))
-	f.Fuzz(func(t *testing.T, tree, pagemap, mm, core []byte) {
+	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, pePresent, 5, 50)))
+	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, peLazy, 5, 50)))
+	f.Add(image(message(1, 1, 2, 1, 5, 1)), image(message(1, 1), message(1, math.MaxUint64, 4, peLazy, 5, math.MaxUint32)))
+	f.Fuzz(func(t *testing.T, tree, pagemap []byte) {
 		dir := t.TempDir()
-		for name, b := range map[string][]byte{"pstree.img": tree, "pagemap-1.img": pagemap, "mm-1.img": mm, "core-1.img": core, "pages-1.img": make([]byte, 50*PageSize)} {
+		for name, b := range map[string][]byte{"pstree.img": tree, "pagemap-1.img": pagemap, "pages-1.img": make([]byte, 50*PageSize)} {
 			must(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 		}
 		root, err := os.OpenRoot(dir)
@@ -107,7 +104,6 @@ func FuzzCheckpoint(f *testing.F) {
 		defer root.Close()
 		l := &Lazy{images: root, missing: map[Space]missing{}}
 		_ = l.plan()
-		_ = Filler{}.Split(dir)
 		entries, err := os.ReadDir(dir)
 		must(t, err)
 		for _, e := range entries {

@@ -1,6 +1,6 @@
 // Package memory copies a container's memory to another host. Reader reads the running processes in rounds, and Serve
 // takes the last pass from a dumping CRIU. Sender sends only the pages that the target lacks. Store writes them on the
-// target as CRIU images. Filler and Lazy put them into the restored processes.
+// target as CRIU images. It also stages them for the restore. In post-copy, Lazy puts them into the restored processes.
 //
 // It owns the format of a pass and CRIU's page formats. It knows nothing about streams, freezing or restoring.
 //

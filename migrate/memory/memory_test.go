@@ -118,7 +118,7 @@ func serve(t *testing.T, c content, s *Sender) (status int32, err error) {
 	return status, err
 }
 
-// load reads a space as CRIU would. If a page is listed twice, the later entry wins.
+// load reads a space as CRIU would.
 func load(t *testing.T, dir string, space Space) map[uint64][]byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, space.image()))
@@ -140,14 +140,17 @@ func load(t *testing.T, dir string, space Space) map[uint64][]byte {
 	}
 	number := message()[1]
 	data, _ := os.ReadFile(filepath.Join(dir, fmt.Sprintf("pages-%d.img", number)))
-	out, last, end := map[uint64][]byte{}, uint64(0), uint64(0)
+	out, last, end, all, scattered := map[uint64][]byte{}, uint64(0), uint64(0), data, false
 	for len(b) > 0 {
 		m := message()
 		first := m[1] / PageSize
-		if once := first == last && end == first+1; m[1]%PageSize != 0 || first < end && !once || m[4] != pePresent {
+		if m[1]%PageSize != 0 || first < end || m[4]&^peSlot != pePresent {
 			t.Fatalf("the list has %#x after %#x to %#x, with flags %#x", m[1], last, end, m[4])
 		}
 		last, end = first, first+m[5]
+		if scattered = m[4]&peSlot != 0; scattered {
+			data = all[m[2]*PageSize:]
+		}
 		for at := first; at < end; at++ {
 			if len(data) < PageSize {
 				t.Fatalf("page %#x is beyond the end of the pages", at)
@@ -155,7 +158,7 @@ func load(t *testing.T, dir string, space Space) map[uint64][]byte {
 			out[at], data = data[:PageSize], data[PageSize:]
 		}
 	}
-	if len(data) > 0 {
+	if len(data) > 0 && !scattered {
 		t.Fatalf("%d bytes of pages are not in the list", len(data))
 	}
 	return out
@@ -209,6 +212,9 @@ func TestRoundsAndDump(t *testing.T) {
 			s.SendParts()
 		}
 		store, dir := newStore(t, free)
+		if seed%4 < 2 {
+			store.StageIn(newFakeStage(t, 0))
+		}
 		for i := range r.IntN(5) {
 			change(600 >> (2 * i))
 			var wire bytes.Buffer
@@ -299,8 +305,8 @@ func TestOnlyChangedPartsAreSent(t *testing.T) {
 	}
 }
 
-// Pages that appear or disappear in the last pass must not shift everything after them.
-func TestNewPagesShiftLittle(t *testing.T) {
+// Pages that appear or disappear in the last pass must not move the others.
+func TestNewPagesMoveNothing(t *testing.T) {
 	const pages = 5000
 	space := ProcessSpace(1)
 	c := content{space: {}}
@@ -309,6 +315,7 @@ func TestNewPagesShiftLittle(t *testing.T) {
 	}
 	s := NewSender()
 	store, dir := newStore(t, free)
+	store.StageIn(newFakeStage(t, 0))
 	var wire bytes.Buffer
 	s.Begin(&wire, false)
 	must(t, c.round(s))
@@ -331,7 +338,7 @@ func TestNewPagesShiftLittle(t *testing.T) {
 			moved++
 		}
 	})
-	if moved > 4*(spareEvery+maxRun) {
+	if moved > 0 {
 		t.Errorf("%d of %d pages were moved for four new ones", moved, pages)
 	}
 }

@@ -1,8 +1,8 @@
 package memory
 
 import (
-	"bufio"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 )
@@ -13,77 +13,34 @@ const (
 	magicPagemap = 0x56084025
 )
 
-// pagemap writes the CRIU pagemap image of one space. It lists runs of pages in the order in which the pages file holds
-// them.
-type pagemap struct {
-	f   *os.File
-	w   *bufio.Writer
-	run struct {
-		page, n uint64
-		flags   byte
-	}
-}
+// peSlot is a flag that only a CRIU with our extension knows: the entry names its first slot in the pages file.
+const peSlot = 1 << 6
 
-// createPagemap creates a pagemap for the pages file with the given number.
-func createPagemap(dir *os.Root, name string, pages uint32) (*pagemap, error) {
+// writePagemap writes the CRIU pagemap image of one space, for the pages file with the given number. Unless scattered
+// is set, that file must have the runs in this order and without gaps.
+func writePagemap(dir *os.Root, name string, pages uint32, list []slotRun, scattered bool) error {
+	image := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, magicImage), magicPagemap)
+	add := func(b []byte) { image = append(binary.LittleEndian.AppendUint32(image, uint32(len(b))), b...) }
+	b := field(nil, 1, uint64(pages))
+	add(b)
+	for _, e := range list {
+		slot := uint64(0) // in the page count of older CRIU versions, a required field
+		if scattered {
+			slot, e.flags = uint64(e.at), e.flags|peSlot
+		}
+		b = field(field(b[:0], 1, e.page*PageSize), 2, slot)
+		b = field(field(b, 4, uint64(e.flags)), 5, uint64(e.n))
+		add(b)
+	}
 	f, err := dir.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
-	if err != nil {
-		return nil, fmt.Errorf("failed to write a pagemap: %w", err)
-	}
-	m := &pagemap{f: f, w: bufio.NewWriter(f)}
-	m.uint32(magicImage)
-	m.uint32(magicPagemap)
-	m.message(field(nil, 1, uint64(pages)))
-	return m, nil
-}
-
-// add lists pages. It merges consecutive pages with the same flags.
-func (m *pagemap) add(page, n uint64, flags byte) {
-	if m.run.n > 0 && m.run.flags == flags && m.run.page+m.run.n == page {
-		m.run.n += n
-		return
-	}
-	m.flush()
-	m.run.page, m.run.n, m.run.flags = page, n, flags
-}
-
-// skipSlot lists an unused slot as page. The next entry must list page again, so that CRIU overwrites it.
-func (m *pagemap) skipSlot(page uint64) {
-	m.flush()
-	m.run.page, m.run.n, m.run.flags = page, 1, pePresent
-	m.flush()
-	m.run.n = 0
-}
-
-func (m *pagemap) flush() {
-	if m.run.n == 0 {
-		return
-	}
-	b := field(nil, 1, m.run.page*PageSize)
-	b = field(b, 2, 0) // the page count of older CRIU versions, a required field
-	b = field(b, 4, uint64(m.run.flags))
-	m.message(field(b, 5, m.run.n))
-}
-
-func (m *pagemap) close() error {
-	m.flush()
-	err := m.w.Flush()
-	if cerr := m.f.Close(); err == nil {
-		err = cerr
+	if err == nil {
+		_, err = f.Write(image)
+		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
 		return fmt.Errorf("failed to write a pagemap: %w", err)
 	}
 	return nil
-}
-
-func (m *pagemap) message(b []byte) {
-	m.uint32(uint32(len(b)))
-	_, _ = m.w.Write(b) // close returns the writer's error
-}
-
-func (m *pagemap) uint32(v uint32) {
-	_, _ = m.w.Write(binary.LittleEndian.AppendUint32(nil, v))
 }
 
 // field appends a varint field to a protobuf message.

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"maps"
+	"slices"
 	"unsafe"
 )
 
@@ -18,14 +19,14 @@ type pass struct {
 	done  map[Space]bool
 	next  uint64 // lowest page number that may still arrive
 	file  *pagesFile
-	fresh fresh
-	list  []entry // last pass only: the pages of the space
+	list  []slotRun // last pass only: the pages of the space
 }
 
-// fresh holds new pages that belong between existing ones. They stay in a temporary file until all are known.
-type fresh struct {
-	file  *os.File
-	pages []uint64
+// slotRun is a run of pages in consecutive slots, counted from zero.
+type slotRun struct {
+	page  uint64
+	at, n uint32
+	flags byte
 }
 
 func (p *pass) apply(r record) error {
@@ -40,24 +41,35 @@ func (p *pass) apply(r record) error {
 	if r.page < p.next {
 		return fmt.Errorf("%w: pages of space %#x do not ascend", ErrProtocol, uint64(r.space))
 	}
+	if left := (p.next - 1) / regionPages; !p.last && p.next > 0 && left != (r.page+uint64(r.n))/regionPages {
+		defer p.stageRegion(left) // while its pages are still in the page cache
+	}
 	p.next = r.page + uint64(r.n)
 	data, err := p.content(r)
 	if err != nil {
 		return err
 	}
-	for page := r.page; page < p.next; {
-		n, err := p.store(r, page, data)
+	for done := uint32(0); done < r.n; {
+		n, err := p.store(r, done, data)
 		if err != nil {
 			return err
 		}
-		if page += uint64(n); data != nil {
-			data = data[n*PageSize:]
-		}
+		done += n
+	}
+	if data != nil {
+		p.stage.update(r, data)
 	}
 	return nil
 }
 
-// content returns the page contents of a record, or nil if it has none.
+// stageRegion stages a region of the current space, if it is dense enough.
+func (p *pass) stageRegion(region uint64) {
+	if p.stage.wants(p.space, p.file, region) {
+		p.stage.add(p.space, p.file, region)
+	}
+}
+
+// content returns the page contents of a record, or nil if they are unchanged.
 func (p *pass) content(r record) ([]byte, error) {
 	data := p.buf[:int(r.n)*PageSize]
 	switch r.kind {
@@ -65,6 +77,9 @@ func (p *pass) content(r record) ([]byte, error) {
 		if _, err := io.ReadFull(p.in, data); err != nil {
 			return nil, fmt.Errorf("failed to receive memory: %w", err)
 		}
+		return data, nil
+	case recZero:
+		clear(data)
 		return data, nil
 	case recCopy:
 		return data, p.copy(r, data)
@@ -139,128 +154,147 @@ func (p *pass) leave() error {
 	if p.file == nil {
 		return nil
 	}
-	f, list := p.file, p.list
-	if !p.last && len(p.fresh.pages) > 0 {
-		f.slots.all(func(page uint64, at uint32) { list = append(list, entry{page: page, at: at - 1}) })
-	}
-	if len(p.fresh.pages) > 0 || p.last {
-		if err := p.arrange(f, list); err != nil {
+	f := p.file
+	if p.last {
+		if err := p.settle(f); err != nil {
 			return err
 		}
 	}
 	if err := errors.Join(f.file.Truncate(int64(f.end)*PageSize), f.close()); err != nil {
 		return fmt.Errorf("failed to store memory: %w", err)
 	}
-	p.file, p.list, p.space = nil, list[:0], 0
+	p.file, p.list, p.space = nil, p.list[:0], 0
+	return nil
+}
+
+// finish ends a complete pass. A round stages the remaining regions, including those that came from a Cache.
+func (p *pass) finish() error {
+	if err := p.leave(); err != nil {
+		return err
+	}
+	if p.last {
+		p.stage.offer()
+		p.buf.release()
+		p.buf = nil
+		return nil
+	}
+	for space, f := range p.files {
+		for _, region := range slices.Sorted(maps.Keys(f.slots.regions)) {
+			if !p.stage.wants(space, f, region) {
+				continue
+			}
+			if _, err := p.open(space); err != nil {
+				return err
+			}
+			p.stage.add(space, f, region)
+		}
+		if err := f.close(); err != nil {
+			return fmt.Errorf("failed to store memory: %w", err)
+		}
+	}
 	return nil
 }
 
 // close closes all files, including those that were opened to copy pages from.
 func (p *pass) close() error {
+	p.stage.pause()
 	var errs []error
 	for _, f := range p.files {
 		errs = append(errs, f.close())
 	}
-	if p.fresh.file != nil {
-		errs = append(errs, p.fresh.file.Close(), p.dir.Remove(freshName))
-	}
 	return errors.Join(errs...)
 }
 
-// store writes as many pages of r from page on as fit in one write, and returns their number.
-func (p *pass) store(r record, page uint64, data []byte) (n int, err error) {
-	at := p.file.slots.get(page)
-	rest := int(p.next - page)
-	if at == 0 {
-		n, err = p.add(r, page, rest, data)
-		return n, err
+// store writes as many pages of r after the first done as fit in one write, and returns their number.
+func (p *pass) store(r record, done uint32, data []byte) (n uint32, err error) {
+	page := r.page + uint64(done)
+	at, n := p.file.locate(page, r.n-done)
+	isNew := at == 0
+	if !isNew {
+		at--
+	} else if r.kind == recHave {
+		return 0, fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(r.space))
+	} else if at, err = p.allocate(page, n); err != nil {
+		return 0, err
 	}
-	for n = 1; n < rest && p.file.slots.get(page+uint64(n)) == at+uint32(n); {
-		n++
+	if p.last {
+		p.list = appendSlotRun(p.list, slotRun{page, at, n, r.flags | pePresent})
 	}
-	for i := range n {
-		p.addToList(r, entry{page: page + uint64(i), at: at - 1 + uint32(i)})
-	}
-	switch {
-	case r.kind == recHave:
+	if r.kind == recHave || r.kind == recZero && isNew { // leave extends the file, and the hole reads as zeros
 		return n, nil
-	case data != nil:
-		return n, p.file.write(at-1, data[:n*PageSize])
 	}
-	for i := range n {
-		if err := p.file.write(at-1+uint32(i), p.zeros[:]); err != nil {
-			return n, err
+	return n, p.file.write(at, data[done*PageSize:][:n*PageSize])
+}
+
+func appendSlotRun(list []slotRun, e slotRun) []slotRun {
+	if len(list) > 0 {
+		if l := &list[len(list)-1]; l.page+uint64(l.n) == e.page && l.at+l.n == e.at && l.flags == e.flags {
+			l.n += e.n
+			return list
 		}
 	}
-	return n, nil
+	return append(list, e)
 }
 
-// addToList lists a page for the pagemap, in the last pass only.
-func (p *pass) addToList(r record, e entry) {
-	if p.last {
-		e.flags = r.flags | pePresent
-		p.list = append(p.list, e)
-	}
-}
-
-// add stores new pages. It appends them if they come after all existing pages.
-func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err error) {
-	if r.kind == recHave {
-		return 0, fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(r.space))
-	}
-	f := p.file
-	if f.end > 0 && page < f.last {
-		return 1, p.addFresh(r, page, data)
-	}
-	if f.since >= spareEvery {
-		f.end, f.since = f.end+spareSlots, 0
-	}
-	if f.end > maxSlot-maxRun-spareSlots {
+// allocate appends slots for new pages of one region and returns the first.
+func (p *pass) allocate(page uint64, n uint32) (uint32, error) {
+	f, cost := p.file, int64(n)*PageSize
+	if f.end > maxSlot-n {
 		return 0, fmt.Errorf("%w: a space has too many pages", ErrProtocol)
 	}
-	first := f.end
-	for n < rest { // all are new, because they come after the last page
-		if err := p.chargePage(f.slots.set(page+uint64(n), f.end+1)); err != nil {
-			return n, err
-		}
-		p.addToList(r, entry{page: page + uint64(n), at: f.end})
-		f.last = page + uint64(n)
-		f.end, f.since, n = f.end+1, f.since+1, n+1
-	}
-	if data == nil {
-		return n, nil // leave extends the file, and the hole reads as zeros
-	}
-	return n, f.write(first, data[:n*PageSize])
-}
-
-// chargePage charges for a new page, and for a new table region if grown is set.
-func (p *pass) chargePage(grown bool) error {
-	cost := int64(PageSize)
-	if grown {
+	if f.slots.regions[page/regionPages] == nil {
 		cost += int64(unsafe.Sizeof([regionPages]uint32{}))
 	}
-	return p.charge(cost)
+	if err := p.charge(cost); err != nil {
+		return 0, err
+	}
+	f.assign(page, f.end, n)
+	f.end += n
+	return f.end - n, nil
 }
 
-// freshName is the temporary file for fresh pages.
-const freshName = "fresh"
-
-// addFresh stores a new page that belongs between existing ones.
-func (p *pass) addFresh(r record, page uint64, data []byte) (err error) {
-	if p.fresh.file == nil {
-		if p.fresh.file, err = p.create(freshName); err != nil {
+// settle writes the pagemap of the current space, and forgets the pages that the last pass has not listed.
+func (p *pass) settle(f *pagesFile) error {
+	if !p.scattered {
+		if err := p.sort(f); err != nil {
 			return err
 		}
 	}
-	at := uint32(len(p.fresh.pages))
-	if err := p.chargePage(at == 0 || p.fresh.pages[at-1]/regionPages != page/regionPages); err != nil {
+	p.stage.settle(p.space, p.list)
+	f.slots = newTable[uint32]()
+	for _, e := range p.list {
+		f.assign(e.page, e.at, e.n)
+	}
+	return writePagemap(p.dir, p.space.image(), f.number, p.list, p.scattered)
+}
+
+// sort rewrites a pages file with only the listed pages in ascending order, as a CRIU without the extension needs it.
+func (p *pass) sort(f *pagesFile) error {
+	end, sorted := uint32(0), true
+	for _, e := range p.list {
+		end, sorted = end+e.n, sorted && e.at == end
+	}
+	if f.end = end; sorted {
+		return nil
+	}
+	old, name := f.file, fmt.Sprintf("pages-%d.img", f.number)
+	defer old.Close()
+	f.file, end = nil, 0
+	if err := p.dir.Remove(name); err != nil {
+		return fmt.Errorf("failed to store memory: %w", err)
+	}
+	if _, err := p.open(p.space); err != nil {
 		return err
 	}
-	content := p.zeros[:]
-	if data != nil {
-		content = data[:PageSize]
+	for i, e := range p.list {
+		p.list[i].at = end
+		for done := uint32(0); done < e.n; done += maxRun {
+			data := p.buf[:min(e.n-done, maxRun)*PageSize]
+			if err := errors.Join(readPages(old, e.at+done, data), f.write(end+done, data)); err != nil {
+				return err
+			}
+		}
+		end += e.n
 	}
-	p.fresh.pages = append(p.fresh.pages, page)
-	p.addToList(r, entry{page: page, at: at, fresh: true})
-	return writePages(p.fresh.file, at, content)
+	return nil
 }

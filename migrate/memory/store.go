@@ -5,35 +5,30 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Store writes the passes of a Sender as CRIU images: one pagemap and one pages file per space. The images have no
-// parents, so CRIU reads them in large pieces. A pages file is in ascending order from the first round on, with some
-// free slots. Later passes overwrite changed pages in place and shift only the pages that block new ones.
+// Store writes the passes of a Sender as CRIU images: one pagemap and one pages file per space. A page keeps its slot
+// in the file: later passes overwrite changed pages and append new ones.
 type Store struct {
-	dir    *os.Root
-	charge func(bytes int64) error // called before disk space is used; an error stops the pass
-	files  map[Space]*pagesFile
-	buf    *runBuffer // nil after the last pass
-	zeros  [PageSize]byte
+	dir       *os.Root
+	charge    func(bytes int64) error // called before disk space is used; an error stops the pass
+	files     map[Space]*pagesFile
+	buf       *runBuffer // nil after the last pass
+	scattered bool       // CRIU reads pages files in any order
+	stage     stager
 }
 
-// pagesFile holds the pages of one space in ascending order.
+// pagesFile holds the pages of one space.
 type pagesFile struct {
 	number uint32
 	slots  *table[uint32] // page -> slot in the file, counted from one
-	last   uint64         // highest page number, if there is a page
-	end    uint32         // slots up to and including the last used one
-	since  uint32         // pages since the last free slots
+	end    uint32         // slots in use
 	file   *os.File       // nil while closed
 }
 
-// A pages file has spareSlots free slots after about every spareEvery pages.
-const (
-	spareEvery = 256
-	spareSlots = 4
-	maxSlot    = 1<<31 - 1
-)
+const maxSlot = 1<<31 - 1
 
 // Open returns a Store that writes into the images directory. It calls charge before it uses disk space.
 func Open(images string, charge func(bytes int64) error) (*Store, error) {
@@ -43,6 +38,15 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 	}
 	return &Store{dir: dir, charge: charge, files: map[Space]*pagesFile{}, buf: getBuffer()}, nil
 }
+
+// StageIn makes the store also write dense memory to a stage, and spares the last pass the sorting of the pages files.
+// Call it before the first pass. A failure of the stage fails no pass.
+func (s *Store) StageIn(stage runtime.Stage) {
+	s.scattered, s.stage = true, stager{to: stage, spaces: map[Space]*stagedSpace{}}
+}
+
+// Staged returns how many bytes the last pass has offered to the restore, or why staging has failed.
+func (s *Store) Staged() (int64, error) { return s.stage.offered, s.stage.err }
 
 // Receive receives one pass. It does not trust the input.
 func (s *Store) Receive(in io.Reader, last bool) (err error) {
@@ -54,12 +58,7 @@ func (s *Store) Receive(in io.Reader, last bool) (err error) {
 	for {
 		r, err := readRecord(in)
 		if errors.Is(err, io.EOF) {
-			if err := p.leave(); err != nil || !last {
-				return err
-			}
-			s.buf.release()
-			s.buf = nil
-			return nil
+			return p.finish()
 		}
 		if err != nil {
 			return err
@@ -108,6 +107,49 @@ func (f *pagesFile) close() error {
 	err := f.file.Close()
 	f.file = nil
 	return err
+}
+
+// locate returns the slot of a page, counted from one, and how many of at most limit pages follow it in consecutive
+// slots. If the slot is 0, the file lacks all of these pages.
+func (f *pagesFile) locate(page uint64, limit uint32) (at, n uint32) {
+	limit = min(limit, uint32(regionPages-page%regionPages))
+	region := f.slots.regions[page/regionPages]
+	if region == nil {
+		return 0, limit
+	}
+	slots := region[page%regionPages:][:limit]
+	at, step := slots[0], min(slots[0], 1)
+	for n = 1; n < limit && slots[n] == at+n*step; {
+		n++
+	}
+	return at, n
+}
+
+// assign records that n consecutive pages are in the slots from at on, counted from zero.
+func (f *pagesFile) assign(page uint64, at, n uint32) {
+	for n > 0 {
+		f.slots.set(page, at+1)
+		slots := f.slots.regions[page/regionPages][page%regionPages:]
+		k := min(n, uint32(len(slots)))
+		for i := range k {
+			slots[i] = at + i + 1
+		}
+		page, at, n = page+uint64(k), at+k, n-k
+	}
+}
+
+// read reads consecutive pages. Those that the file lacks are zero.
+func (f *pagesFile) read(page uint64, data []byte) error {
+	for len(data) > 0 {
+		at, n := f.locate(page, uint32(len(data)/PageSize))
+		if at == 0 {
+			clear(data[:n*PageSize])
+		} else if err := readPages(f.file, at-1, data[:n*PageSize]); err != nil {
+			return err
+		}
+		page, data = page+uint64(n), data[n*PageSize:]
+	}
+	return nil
 }
 
 // write writes consecutive pages. Slots count from zero.

@@ -214,8 +214,8 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if o.CgRoot, err = cgroupRoots(ct.Cgroup); err != nil {
 		return 0, err
 	}
-	limit, err := restoreSubCgroups(ct, images)
-	if err := errors.Join(err, freezeAfterRestore(ct, images), fixFilesImage(images), s.setOwner(ct.UID)); err != nil {
+	inner, limit, err := restoreSubCgroups(ct, images)
+	if err := errors.Join(err, freezeAfterRestore(ct, images), fixFilesImage(images), s.setOwner(ct.UID), s.useStaged(inner)); err != nil {
 		return 0, err
 	}
 	deletedFiles, err := createDeleted(ct, images)
@@ -245,7 +245,6 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			if err != nil {
 				return err
 			}
-			h.Mapped()
 			counted := runtime.Async(func() error { return restoreLastPID(pids) })
 			if err := saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}); err != nil {
 				return errors.Join(err, counted())

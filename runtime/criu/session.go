@@ -51,6 +51,10 @@ type session struct {
 	owner  *os.File      // of a restore; see setOwner
 	exited chan struct{} // closed when the process has exited
 
+	reaping sync.RWMutex // guards reaped
+	reaped  bool
+	staged  int // runs of staged memory that were offered to the restore
+
 	entered bool            // it runs in the container's namespaces
 	pending *pendingRequest // the request in progress, or nil
 	waiting atomic.Bool     // we are waiting for its next message
@@ -101,7 +105,7 @@ func (c *Criu) start(j job) (_ *session, err error) {
 			return nil, fmt.Errorf("failed to start criu: %w", err)
 		}
 		defer uid.Close()
-		cmd.ExtraFiles, cmd.Env = append(cmd.ExtraFiles, uid), append(cmd.Env, restoringEnv)
+		cmd.ExtraFiles, cmd.Env = append(cmd.ExtraFiles, uid), append(cmd.Env, restoringEnv, stageEnv)
 	}
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -160,6 +164,9 @@ func (s *session) watch() {
 	if err == nil && info.Code != cldExited {
 		_ = unix.Kill(-pid, unix.SIGKILL)
 	}
+	s.reaping.Lock()
+	s.reaped = true
+	s.reaping.Unlock()
 	_ = s.cmd.Wait() // the response carries the error
 	_ = s.conn.SetReadDeadline(time.Now().Add(drainTimeout))
 }

@@ -149,18 +149,18 @@ func readJSONImage(path string, limit int64, v any) (found bool, err error) {
 	return true, json.NewDecoder(io.LimitReader(f, limit)).Decode(v)
 }
 
-// restoreSubCgroups creates the cgroups that dumpSubCgroups recorded, parents first. The list comes from another host.
+// restoreSubCgroups creates and returns the cgroups that dumpSubCgroups recorded, parents first. The list comes from
+// another host.
 //
 // The returned function sets their limits. Call it only after init has reached its cgroup: init passes through the
 // container's own cgroup, which accepts no process once it enables controllers for its children.
-func restoreSubCgroups(ct runtime.Checkpoint, images string) (limit func() error, err error) {
-	var cgroups []subCgroup
+func restoreSubCgroups(ct runtime.Checkpoint, images string) (cgroups []subCgroup, limit func() error, err error) {
 	if _, err := readJSONImage(filepath.Join(images, subCgroupsImage), maxSubCgroupsSize, &cgroups); err != nil {
-		return nil, fmt.Errorf("failed to read the container's cgroups: %w", err)
+		return nil, nil, fmt.Errorf("failed to read the container's cgroups: %w", err)
 	}
 	tops := managedCgroups(ct)
 	if len(cgroups) > maxSubCgroups+1 || slices.ContainsFunc(cgroups, func(f subCgroup) bool { return tops[f.Hierarchy] == "" }) {
-		return nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks", len(cgroups))
+		return nil, nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks", len(cgroups))
 	}
 	each := func(hierarchy string, do func(*os.Root, subCgroup, uint32) error) error {
 		root, err := os.OpenRoot(tops[hierarchy])
@@ -180,13 +180,13 @@ func restoreSubCgroups(ct runtime.Checkpoint, images string) (limit func() error
 	}
 	for hierarchy := range tops {
 		if err := each(hierarchy, createSubCgroup); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	if !isUnified(ct) {
-		return func() error { return nil }, nil
+		return cgroups, func() error { return nil }, nil
 	}
-	return func() error { return each("", limitSubCgroup) }, nil
+	return cgroups, func() error { return each("", limitSubCgroup) }, nil
 }
 
 // createSubCgroup creates one cgroup, whose parent must exist. It sets the owners immediately: processes have cgroup

@@ -29,7 +29,7 @@ func host(t *testing.T) runtime.Checkpoint {
 
 // restored creates the cgroups and sets their limits, in the same two steps as a restore.
 func restored(ct runtime.Checkpoint, images string) error {
-	limit, err := restoreSubCgroups(ct, images)
+	_, limit, err := restoreSubCgroups(ct, images)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
 	if err := dumpSubCgroups(from, images); err != nil {
 		t.Fatal(err)
 	}
-	limit, err := restoreSubCgroups(to, images)
+	_, limit, err := restoreSubCgroups(to, images)
 	if got, _ := readSetting(to.Freezer, controllersFile); err != nil || got != "" {
 		t.Errorf("it hands %q down at once, %v", got, err)
 	}

@@ -61,15 +61,22 @@ func (c *Criu) queryVersion() (version, error) {
 		return version{}, err
 	}
 	defer s.close()
+	v, err := s.version()
+	if err != nil {
+		return version{}, err
+	}
+	return v, s.checkExitKill()
+}
+
+// version asks a waiting CRIU for its version. It then waits for another request.
+func (s *session) version() (version, error) {
+	defer s.startWatchdog()()
 	t := rpc.CriuReqType_VERSION
 	if err := s.send(&rpc.CriuReq{Type: &t, KeepOpen: ptr(true)}); err != nil {
 		return version{}, err
 	}
-	resp, err := s.receive()
+	resp, err := s.next()
 	if err != nil {
-		return version{}, err
-	}
-	if err := s.checkExitKill(); err != nil {
 		return version{}, err
 	}
 	v := resp.GetVersion()

@@ -93,6 +93,7 @@ const (
 	Veth            Feature = "veth"
 	NFTables        Feature = "nftables"
 	NAT             Feature = "nftables nat"
+	MovePages       Feature = "UFFDIO_MOVE"
 	TrafficFilter   Feature = "tc bpf filters"
 	PidFD           Feature = "pidfd"
 	Userfault       Feature = "userfaultfd"

@@ -54,6 +54,7 @@ func TestFindings(t *testing.T) {
 		{"no overlayfs", func(_ *Config, f *Facts) { f.Features[Overlay] = "not supported by this kernel" }, "overlayfs", false, "not supported", "modprobe overlay"},
 		{"no idmap", func(_ *Config, f *Facts) { f.Features[IDMap] = "not on nfs" }, "idmapped mounts", false, "not on nfs", "data_dir"},
 		{"no userns", func(_ *Config, f *Facts) { f.Features[UserNamespace] = "no" }, "user namespaces", false, "no", "max_user_namespaces"},
+		{"no moving of pages", func(_ *Config, f *Facts) { f.Features[MovePages] = "no" }, "UFFDIO_MOVE", true, "no", "Linux 6.8"},
 		{"no soft dirty", func(_ *Config, f *Facts) { f.Features[SoftDirty] = "no" }, "soft-dirty", true, "no", "CONFIG_MEM_SOFT_DIRTY"},
 		{"no mkfs", func(c *Config, f *Facts) {
 			c.Storage.Programs, f.Missing = []string{"mkfs.ext4"}, []string{"mkfs.ext4"}

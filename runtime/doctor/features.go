@@ -23,7 +23,8 @@ import (
 func features(c Config) map[Feature]string {
 	fs := map[Feature]string{
 		CgroupNamespace: namespace("cgroup"), TimeNamespace: namespace("time"), UserNamespace: namespace("user"),
-		PidFD: reason(pidfd()), Userfault: reason(userfaultfd()), SoftDirty: reason(softDirty()),
+		MovePages: reason(movePages()),
+		PidFD:     reason(pidfd()), Userfault: reason(userfaultfd()), SoftDirty: reason(softDirty()),
 	}
 	if os.Geteuid() != 0 {
 		return fs

@@ -44,6 +44,7 @@ func kernel(f Facts) []Finding {
 		{NAT, false, "network.nat", "modprobe nft_masq"},
 		{TrafficFilter, true, "containers with --ha on this host: their fence is a BPF filter on a clsact qdisc", "modprobe -a sch_ingress cls_bpf"},
 		{FUSE, true, "per-container values in /proc: free, top and nproc show those of the host", "modprobe fuse"},
+		{MovePages, true, "short downtime for large containers that migrate to this host: all memory is restored while they are frozen", "boot Linux 6.8 or newer"},
 		{PidFD, false, "live migration", newKernel},
 		{Userfault, true, "post-copy migration to this host", newKernel},
 		{SoftDirty, true, "short downtime for large containers: all memory is read while they are frozen, not only the changed pages", "boot a kernel with CONFIG_MEM_SOFT_DIRTY=y, such as Debian's"},

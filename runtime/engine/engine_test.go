@@ -284,7 +284,7 @@ func TestCheckpoint(t *testing.T) {
 		}
 		must(t, h.Lifecycle.Kill(ctx, 101))
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
-		must(t, h.Migration.Restore(ctx, s, images, nil, nil))
+		must(t, h.Migration.Restore(ctx, s, images))
 		if st, err := h.Inspector.Status(101); err != nil || !st.Running || !st.Frozen {
 			t.Fatalf("the copy is %+v, %v", st, err)
 		}
@@ -348,7 +348,7 @@ func TestHeldCopyDiesWithCRIU(t *testing.T) {
 		h.cfg.Checkpoints.(*criu.Criu).At = at
 		must(t, h.Lifecycle.Kill(ctx, s.ID))
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
-		return h.Migration.Restore(ctx, s, images, nil, nil)
+		return h.Migration.Restore(ctx, s, images)
 	}
 	frozenAt := written()
 	err = restore(func(point string) error {

@@ -138,7 +138,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	began = time.Now()
 	must(t, h.Migration.RestoreLazily(ctx, s, images))
 	t.Logf("restored in %v, %d questions", time.Since(began), answered)
-	if whole, err := (memory.Filler{}).Complete(images); err != nil || whole {
+	if whole, err := memory.Complete(images); err != nil || whole {
 		t.Errorf("nothing of it is missing: %v", err)
 	}
 	must(t, h.Migration.Resume(ctx, s, func() {}))
@@ -148,7 +148,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	t.Logf("%d questions until now", answered)
 	must(t, lazy.FetchAll(ctx))
 	t.Logf("%d questions, all is there after %v", answered, time.Since(began))
-	if whole, err := (memory.Filler{}).Complete(images); err != nil || !whole {
+	if whole, err := memory.Complete(images); err != nil || !whole {
 		t.Errorf("all of it is there: %v", err)
 	}
 	for _, i := range []string{"1", "2"} {

@@ -14,7 +14,7 @@ import (
 )
 
 // TestMemory copies a container's memory as a migration does: two rounds while it runs, the rest from CRIU's dump, and
-// a restore from the store. Each process must find its memory unchanged.
+// a restore from the store and its stage. Each process must find its memory unchanged.
 func TestMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
@@ -41,20 +41,16 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	images := filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
 	send, read := memory.NewSender(), memory.NewReader(true)
-	store, err := memory.Open(images, func(int64) error { return nil })
-	must(t, err)
-	defer store.Close()
+	var passes [3]bytes.Buffer // this host can be the target only once the source is gone
 	var first int64
-	for range 2 {
-		var wire bytes.Buffer
+	for i := range 2 {
 		pids, err := h.Migration.PIDs(101)
 		must(t, err)
-		send.Begin(&wire, false)
+		send.Begin(&passes[i], false)
 		must(t, read.Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error {
 			return send.Pages(space, page, data, 0)
 		}))
 		first = max(first, send.Stats().Bytes)
-		must(t, store.Receive(&wire, false))
 	}
 
 	// The restored memory must match the dump, not the earlier rounds.
@@ -62,32 +58,33 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, err)
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
-	wire, dump := io.Pipe()
-	send.Begin(dump, true)
-	received := make(chan error, 1)
-	go func() { received <- store.Receive(wire, true) }()
+	send.Begin(&passes[2], true)
 	err = h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: func(criu io.ReadWriter) error { return read.Serve(criu, send) }, Marked: read.Tracks()}, func() {})
-	must(t, dump.CloseWithError(err))
 	must(t, err)
-	must(t, <-received)
 	if purge := send.Stats().Bytes; first < 16e6 || purge > first/8 {
 		t.Errorf("%d bytes in the first round, %d in the dump", first, purge)
 	}
 
 	must(t, h.Lifecycle.Kill(ctx, 101))
 	must(t, h.Migration.PrepareRestore(ctx, s, images))
+	stage, err := h.Migration.Stage(s, images)
+	if stage == nil {
+		t.Fatalf("criu has no stage; run `make setup`: %v", err)
+	}
+	defer stage.Close()
+	store, err := memory.Open(images, func(int64) error { return nil })
+	must(t, err)
+	defer store.Close()
+	store.StageIn(stage)
+	for i := range passes {
+		must(t, store.Receive(&passes[i], i == 2))
+	}
+	if staged, err := store.Staged(); err != nil || stage.Size() > 0 && staged < 8<<20 {
+		t.Errorf("%d bytes are staged: %v", staged, err)
+	}
 	began := time.Now()
-	must(t, h.Migration.Restore(ctx, s, images, func() error { return memory.Filler{}.Split(images) }, func() error {
-		if whole, err := (memory.Filler{}).Complete(images); err != nil || whole {
-			t.Errorf("nothing is left to fill: %v", err)
-		}
-		pids, err := h.Migration.PIDs(101)
-		if err != nil {
-			return err
-		}
-		return memory.Filler{}.Fill(ctx, images, pids, func() error { return nil })
-	}))
-	t.Logf("restored and filled in %v", time.Since(began))
+	must(t, h.Migration.Restore(ctx, s, images))
+	t.Logf("restored in %v", time.Since(began))
 	must(t, h.Migration.Resume(ctx, s, func() {}))
 	for _, i := range []string{"1", "2"} {
 		h.run("touch /root/ask." + i)

@@ -80,11 +80,17 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 
 // Restore recreates a checkpointed container with its processes frozen and its ports closed. Nothing runs before
 // Resume, even if the agent dies.
-//
-// Split and fill may be nil. Split rewrites the memory images while CRIU creates namespaces and mounts. Fill is called
-// once the processes' memory can be written, and runs concurrently with the rest.
-func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error {
-	return m.restorer.restore(ctx, s, images, restoreOptions{split: split, fill: fill})
+func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string) error {
+	return m.restorer.restore(ctx, s, images, restoreOptions{})
+}
+
+// Stage returns the stage of the restore that PrepareRestore has prepared, or nil if CRIU has none.
+func (m *Migration) Stage(s runtime.Spec, images string) (runtime.Stage, error) {
+	limit := s.Limits.RAM
+	if soft := s.Limits.SoftRAM; soft > 0 && (limit == 0 || soft < limit) { // above it, the kernel reclaims at once
+		limit = soft
+	}
+	return m.criu.Stage(m.resources.describe(s, filepath.Join(m.dir.container(s.ID), "root")), images, limit)
 }
 
 // RestoreLazily is like Restore, but the listener in the images directory supplies the memory on demand.

@@ -19,18 +19,13 @@ type restorer struct {
 }
 
 func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, opts restoreOptions) (err error) {
-	var plug, splitting, filling background
+	var plug background
 	kills := r.oomKills(s.ID)
 	defer func() {
-		_ = splitting.wait() // the Connected hook has reported its error
-		err = errors.Join(err, filling.wait())
 		if r.oomKills(s.ID) > kills { // CRIU may not notice: it sets the limits of inner cgroups last
 			err = errors.Join(errRestoreOOM, err)
 		}
 	}()
-	if opts.split != nil {
-		splitting.start(opts.split)
-	}
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
 	}
@@ -57,13 +52,8 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 			plug.start(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
 			return nil
 		},
-		Connected: func() error { return errors.Join(plug.wait(), splitting.wait()) },
-		Mapped: func() {
-			if opts.fill != nil {
-				filling.start(opts.fill)
-			}
-		},
-		Restored: func(int) error { return r.cgroups.Hold(s.ID) },
+		Connected: plug.wait,
+		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
 	if err := errors.Join(err, plug.wait()); err != nil {
 		return err
@@ -119,9 +109,8 @@ func (b *background) wait() error {
 
 // restoreOptions selects the kind of restore.
 type restoreOptions struct {
-	lazy        bool
-	resumed     bool // from disk: there is no frozen source to fall back on
-	split, fill func() error
+	lazy    bool
+	resumed bool // from disk: there is no frozen source to fall back on
 }
 
 var errRestoreOOM = errors.New("the restore ran out of memory; raise the limit of the container or of its services")

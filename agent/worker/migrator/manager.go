@@ -88,7 +88,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
-		Name: cfg.Name, Memory: openPages, Fill: memory.Filler{}, Spec: mv.spec, Record: h.receive,
+		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Seed: func(ctx context.Context, c *cluster.Container, volumes []string) error {
 			return h.Seed(ctx, c, volumes)
 		},

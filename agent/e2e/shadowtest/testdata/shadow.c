@@ -2,6 +2,7 @@
 // written in C because a Go program cannot fork.
 //
 //	shadow start   run the workload; it continues until the container stops
+//	shadow alone   like start, but without lasting children, with which it would share most of its mappings
 //	shadow check   pause the workload, and check the pages and mappings of all its processes
 //	shadow resume  continue the workload, and return when it has made some progress
 //
@@ -79,7 +80,7 @@ static struct region {
 	{"wiped", PRIVATE, 3 * MIB, CONTENT, 0, MADV_WIPEONFORK},
 	{"not dumped", PRIVATE, 3 * MIB, CONTENT, 0, MADV_DONTDUMP},
 	{"private file", FILE_COPY, FILE_PAGES, WRITE | DISCARD | MOVE},
-	{"shared", SHARED, 8 * MIB, WRITE | DISCARD | READ | DIRECT | CHILD | MOVE},
+	{"shared", SHARED, 12 * MIB, WRITE | DISCARD | READ | DIRECT | CHILD | MOVE},
 	{"sparse shared", SHARED, 32 * MIB, WRITE | DISCARD | CHILD, 0, 0, 100},
 	{"System V", SYSV, 4 * MIB, WRITE | DISCARD | READ | CHILD},
 	{"memfd", MEMFD, 6 * MIB, WRITE | DISCARD | CHILD | PWRITE | MOVE},
@@ -673,7 +674,7 @@ static int ended(pid_t child)
 	return info.si_pid != 0;
 }
 
-static void run_first(void)
+static void run_first(int alone)
 {
 	pid_t children[2] = {0};
 	for (long steps = 0, checked = 0;; usleep(2000)) {
@@ -692,7 +693,9 @@ static void run_first(void)
 			check(1);
 			checked = request, steps = 0;
 			// A restore shares pages only between mappings with equal bounds. That holds during the first pause.
-			if (!children[0])
+			if (alone)
+				set(ANSWER, request);
+			else if (!children[0])
 				children[0] = spawn(STAYING);
 		} else if (get(CHILD_ANSWER) == request && (!children[1] || get(CHILD_ANSWER + 1) == request)) {
 			set(ANSWER, request);
@@ -740,7 +743,7 @@ int main(int argc, char **argv)
 	role = strcmp(command, "executed") ? FIRST : EXECUTED;
 	state = getpid() + namespace_id();
 	if (role == FIRST) {
-		MUST(strcmp(command, "start") == 0);
+		MUST(!strcmp(command, "start") || !strcmp(command, "alone"));
 		write_data();
 	}
 	data = open_file("data", O_RDONLY);
@@ -755,6 +758,6 @@ int main(int argc, char **argv)
 	read_mappings();
 	foreign_at_start = foreign_bytes();
 	if (role == FIRST)
-		run_first();
+		run_first(!strcmp(command, "alone"));
 	run_child();
 }

@@ -16,7 +16,7 @@ build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build package check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
+.PHONY: help setup machines unsetup dashboard build package check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-downtime bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -160,6 +160,9 @@ bench-migrate: machines build ## run the live migration benchmarks; about an hou
 
 bench-compare: setup build ## compare start time, downtime and pgbench with the binary BASELINE; about ten minutes (needs root)
 	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
+
+bench-downtime: setup build ## compare live migrations with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)
+	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set downtime -baseline "$(BASELINE)" -case "$(CASES)" -n $(or $(PAIRS),0) -limit 2h
 
 bench-scheduler: setup build ## run the scheduler benchmarks; VZCLUSTER_TRACES names a directory of public traces (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set scheduler -limit 30m

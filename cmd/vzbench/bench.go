@@ -37,6 +37,7 @@ type bench struct {
 	clients    map[string]*client.Client
 	roles      roles
 	templates  map[string]preparedTemplate // by host and template
+	compared   []*build                    // the builds of the downtime set whose labs are up
 	nextID     int
 	migrations map[int][]*cluster.MoveResult // results of the current case, by CTID
 }
@@ -80,6 +81,9 @@ func (b *bench) close() error {
 		c.Close()
 	}
 	err := os.RemoveAll(b.dir)
+	for _, v := range b.compared {
+		err = errors.Join(err, v.down())
+	}
 	if b.lab != nil {
 		b.logf("removing the lab")
 		err = errors.Join(err, removeLab(labName))
@@ -173,11 +177,7 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 	if t, err := b.client().Template(ctx, name); err == nil {
 		return t, nil
 	}
-	recipe, options := name, image.BuildOptions{Log: os.Stderr}
-	if packages, ok := debianPackages[name]; ok {
-		recipe, options.Include = "debian-12", packages
-	}
-	file, err := image.Build(ctx, recipe, options)
+	file, err := buildTemplate(ctx, name)
 	if err != nil {
 		return api.Template{}, err
 	}
@@ -187,6 +187,15 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 	}
 	defer f.Close()
 	return b.client().PutTemplate(ctx, name, url.Values{"systemd": {"auto"}, "source": {"vzbench"}}, f)
+}
+
+// buildTemplate returns the path of a template's archive, and builds it unless it is cached.
+func buildTemplate(ctx context.Context, name string) (string, error) {
+	recipe, options := name, image.BuildOptions{Log: os.Stderr}
+	if packages, ok := debianPackages[name]; ok {
+		recipe, options.Include = "debian-12", packages
+	}
+	return image.Build(ctx, recipe, options)
 }
 
 // prepare copies a template to a host by running one unmeasured container there.

@@ -1,5 +1,5 @@
-// Command vzbench measures vzcluster against baselines: the same task done with plain runc or CRIU in the same lab. It
-// creates its own lab, always removes it, and leaves only its results.
+// Command vzbench measures vzcluster against baselines: the same task done with plain runc or CRIU in the same lab, or with
+// another vzcluster binary. It creates its own labs, always removes them, and leaves only its results.
 //
 // The one rule for new cases: vzcluster and the baseline run alternately with the same spec, and the timed part of each
 // does the same work.
@@ -39,14 +39,15 @@ const (
 	runtimeSet   = "runtime"
 	haSet        = "ha"
 	backupSet    = "backup"
+	downtimeSet  = "downtime"
 )
 
 func sets() []string {
-	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet}
+	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet}
 }
 
 func benchmarks() []benchmark {
-	return []benchmark{
+	return append([]benchmark{
 		{name: "lab-up", set: generalSet, runs: 3, run: labUp},
 		{name: "create-start", set: generalSet, runs: 10, run: createStart},
 		{name: "systemd-boot", set: generalSet, runs: 5, run: systemdBoot},
@@ -79,7 +80,7 @@ func benchmarks() []benchmark {
 		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
 		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
 		{name: "backup", set: backupSet, runs: 5, run: backup},
-	}
+	}, workloadCases()...)
 }
 
 type options struct {
@@ -91,6 +92,9 @@ type options struct {
 	out    string
 	binary string
 	traces string
+
+	baseline string
+	shrink   int
 }
 
 func main() {
@@ -106,6 +110,8 @@ func main() {
 	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
 	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
+	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime set compares with")
+	flag.IntVar(&o.shrink, "shrink", 1, "divide the memory sizes of the downtime set by this number, for a quick trial")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()

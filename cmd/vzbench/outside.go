@@ -25,6 +25,17 @@ func (b *bench) receive(ctx context.Context, port string) *series {
 // records runs a command on the outside machine and collects the times that it prints. Each record is a sequence number
 // and a time in Unix nanoseconds.
 func (b *bench) records(ctx context.Context, command ...string) *series {
+	return readRecords(ctx, func(out io.Writer) error {
+		code, err := b.lab.Exec(ctx, lab.Outside, command, nil, out, os.Stderr)
+		if err == nil {
+			err = fmt.Errorf("%s exited with code %d", strings.Join(command, " "), code)
+		}
+		return err
+	})
+}
+
+// readRecords collects the times of the records that run writes, until ctx is done. run returns why it ended.
+func readRecords(ctx context.Context, run func(out io.Writer) error) *series {
 	s := &series{}
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -34,7 +45,7 @@ func (b *bench) records(ctx context.Context, command ...string) *series {
 	go func() {
 		defer r.Close()
 		var record [16]byte
-		for {
+		for ctx.Err() == nil {
 			if _, err := io.ReadFull(r, record[:]); err != nil {
 				return
 			}
@@ -43,11 +54,7 @@ func (b *bench) records(ctx context.Context, command ...string) *series {
 	}()
 	go func() {
 		defer w.Close()
-		code, err := b.lab.Exec(ctx, lab.Outside, command, nil, w, os.Stderr)
-		if err == nil {
-			err = fmt.Errorf("%s exited with code %d", strings.Join(command, " "), code)
-		}
-		s.end(err)
+		s.end(run(w))
 	}()
 	return s
 }

@@ -41,13 +41,18 @@ func longestGap(at []int64, from, to int64) (time.Duration, error) {
 	if at[len(at)-1] < to {
 		return 0, errors.New("nothing was received after the migration")
 	}
-	var longest int64
+	longest, _ := longestGapAndEnd(at, from, to)
+	return longest, nil
+}
+
+// longestGapAndEnd is like longestGap without its checks, and also returns the time at which the gap ended.
+func longestGapAndEnd(at []int64, from, to int64) (longest time.Duration, end int64) {
 	for i := 1; i < len(at); i++ {
-		if at[i] >= from && at[i-1] <= to {
-			longest = max(longest, at[i]-at[i-1])
+		if gap := time.Duration(at[i] - at[i-1]); at[i] >= from && at[i-1] <= to && gap > longest {
+			longest, end = gap, at[i]
 		}
 	}
-	return time.Duration(longest), nil
+	return longest, end
 }
 
 // series is a list of arrival times. It is safe for concurrent use.

@@ -7,9 +7,12 @@
 //	load hold ADDR:PORT N        open N connections; for each line on stdin, print how many still echo
 //	load write ADDR:PORT         store 1 MB per second on the server; print one record per acknowledged block
 //	load get URL                 request a page every 50 ms over a new connection; print one record per success
+//	load fill KIND ADDR:PORT MIB     store MIB MiB on a server; KIND is memory (this program), redis or postgres
+//	load request KIND ADDR:PORT MIB  read and write that data; print one record per batch of requests
 //
 // The first line of a connection is "echo", which echoes everything after it, "store", which writes it to
-// /data/stream, or a command: "stamp ADDR:PORT", "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write
+// /data/stream, "read", which reads random pages for each byte after it, or a command: "threads N" (start N threads),
+// "stamp ADDR:PORT", "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write
 // FILES KIB" (into /data) or "touch FILES" (rewrite the first FILES files).
 // The server replies "ok" or an error when the command is done.
 package main
@@ -26,6 +29,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -41,7 +45,7 @@ const (
 )
 
 func main() {
-	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold ADDR:PORT N, load write ADDR:PORT, or load get URL")
+	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold ADDR:PORT N, load write ADDR:PORT, load get URL, or load fill|request KIND ADDR:PORT MIB")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -55,6 +59,12 @@ func main() {
 		if err = ask(os.Args[2], os.Args[3:]); err == nil {
 			os.Exit(0)
 		}
+	case len(os.Args) == 5 && os.Args[1] == "fill":
+		if err = fill(os.Args[2], os.Args[3], os.Args[4]); err == nil {
+			os.Exit(0)
+		}
+	case len(os.Args) == 5 && os.Args[1] == "request":
+		err = request(os.Args[2], os.Args[3], os.Args[4], os.Stdout)
 	case len(os.Args) == 4 && os.Args[1] == "hold":
 		err = hold(os.Args[2], os.Args[3])
 	}
@@ -114,6 +124,10 @@ func (s *server) serveConn(c net.Conn) {
 		_ = store(r, c) // the client notices that the connection closes
 		return
 	}
+	if len(words) == 1 && words[0] == "read" {
+		s.answerReads(r, c)
+		return
+	}
 	answer := "ok"
 	if err := s.command(words); err != nil {
 		answer = err.Error()
@@ -138,6 +152,14 @@ func (s *server) command(words []string) error {
 		return nil
 	case len(numbers) == 1 && words[0] == "dirty":
 		s.dirty.Store(int64(numbers[0]))
+		return nil
+	case len(numbers) == 1 && words[0] == "threads":
+		for range numbers[0] {
+			go func() {
+				runtime.LockOSThread()
+				select {}
+			}()
+		}
 		return nil
 	case len(numbers) == 1 && words[0] == "once":
 		s.write(len(s.memory) / unix.Getpagesize() * numbers[0] / 1000)

@@ -1,0 +1,142 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/lab"
+)
+
+// outsideAddress is the address of the outside machine in every lab.
+const outsideAddress = "10.77.0.5"
+
+// build is a vzcluster binary with a lab of its own. It is driven only through its command line, because the API and
+// the lab of another version may differ from ours.
+type build struct {
+	name      string // "ours" or "baseline"
+	binary    string
+	templates map[string]bool // those that were imported
+}
+
+func (v *build) labName() string { return labName + "-" + v.name }
+
+func (v *build) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, v.binary, args...)
+	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=unix://"+filepath.Join(lab.DefaultDir, v.labName(), "host1", "agent.sock"))
+	return cmd
+}
+
+// run runs a vzcluster command and returns its standard output.
+func (v *build) run(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
+	var errs bytes.Buffer
+	cmd := v.command(ctx, args...)
+	cmd.Stdin, cmd.Stderr = stdin, &errs
+	out, err := cmd.Output()
+	if err != nil {
+		return out, fmt.Errorf("%s: vzcluster %s: %w: %s", v.name, strings.Join(args, " "), err, bytes.TrimSpace(errs.Bytes()))
+	}
+	return out, nil
+}
+
+// decode runs a vzcluster command and decodes its JSON output into result.
+func (v *build) decode(ctx context.Context, result any, args ...string) error {
+	out, err := v.run(ctx, nil, append(args, "-o", "json")...)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(out, result)
+}
+
+// on returns the arguments that run a command on a machine of the lab.
+func (v *build) on(machine string, command ...string) []string {
+	return append([]string{"lab", "exec", "--name", v.labName(), machine, "--"}, command...)
+}
+
+// install copies a program to path. where holds the arguments that run a command in a container or on a machine.
+func (v *build) install(ctx context.Context, program, path string, where ...string) error {
+	f, err := os.Open(program)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = v.run(ctx, f, append(where, "sh", "-c", `cat >"$0" && chmod 755 "$0"`, path)...)
+	return err
+}
+
+// up creates the lab, after removing one that a killed run left behind.
+func (v *build) up(ctx context.Context) error {
+	_ = v.down() // fails if there is none
+	args := []string{"lab", "up", "--name", v.labName(), "--hosts", "2", "--host-ram", "16G", "--host-disk", "20G"}
+	_, err := v.run(ctx, nil, args...)
+	return err
+}
+
+func (v *build) down() error {
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+	defer cancel()
+	_, err := v.run(ctx, nil, "lab", "down", "--name", v.labName())
+	return err
+}
+
+// needTemplate imports a template on its first use.
+func (v *build) needTemplate(ctx context.Context, name string) error {
+	if v.templates[name] {
+		return nil
+	}
+	file, err := buildTemplate(ctx, name)
+	if err == nil {
+		_, err = v.run(ctx, nil, "template", "import", name, file)
+	}
+	v.templates[name] = err == nil
+	return err
+}
+
+// records collects the times that a command on the outside machine prints, until ctx is done. The command then ends at
+// its next write.
+func (v *build) records(ctx context.Context, command ...string) *series {
+	return readRecords(ctx, func(out io.Writer) error {
+		var errs bytes.Buffer
+		cmd := v.command(ctx, v.on(lab.Outside, command...)...)
+		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, &errs, migrationInterval
+		err := cmd.Run()
+		return fmt.Errorf("%s ended (%v): %s", strings.Join(command, " "), err, errs.Bytes())
+	})
+}
+
+// builds returns our build and the baseline. The first call creates their labs.
+func (b *bench) builds(ctx context.Context) ([]*build, error) {
+	if len(b.compared) == 2 {
+		return b.compared, nil
+	}
+	if b.options.baseline == "" {
+		return nil, fmt.Errorf("the %s cases need another vzcluster binary to compare with; name it with -baseline", downtimeSet)
+	}
+	baseline, err := filepath.Abs(b.options.baseline)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range []*build{{name: "ours", binary: b.options.binary}, {name: "baseline", binary: baseline}}[len(b.compared):] {
+		v.templates = map[string]bool{}
+		if err := v.up(ctx); err != nil {
+			return nil, err
+		}
+		b.compared = append(b.compared, v)
+		for name, path := range map[string]string{"load": outsideLoad, "stamp": outsideStamp} {
+			program, err := b.buildProgram(ctx, name)
+			if err == nil {
+				err = v.install(ctx, program, path, v.on(lab.Outside)...)
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return b.compared, nil
+}

@@ -7,57 +7,36 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate/memory"
-)
-
-// defaultFixed is the size-independent downtime that is assumed for a container's first migration. It fits a small
-// Debian with systemd on a slow host.
-const defaultFixed = time.Second
-
-// A round may spend its time on other things than the transfer, so predictions assume at least minRate bytes per
-// second. Only a round that sent most of what it read, and at least minSample bytes, measures the link.
-const (
-	minRate   = 100 << 20
-	minSample = 4 << 20
+	"github.com/vzcluster/vzcluster/migrate/estimate"
 )
 
 // prediction is the expected downtime.
 type prediction struct {
-	fixed  time.Duration // from the last migration, or defaultFixed
+	fixed  time.Duration // independent of the memory
 	memory time.Duration // to dump the memory, send the changes and restore it
+
+	avoided time.Duration // what memory would be without post-copy
 }
 
 func (p prediction) total() time.Duration { return p.fixed + p.memory }
 
-// memoryTime estimates the downtime that depends on the memory size. The dump reads as much as the last round, and the
-// restore reads everything, both at that round's rate. Changed pages are sent at the rate of the first round.
-func (r *precopy) memoryTime() time.Duration {
-	if r == nil {
-		return 0
-	}
-	quick := timeFor(r.lastRead+max(r.lastRead, r.firstRead), r.lastRead, r.lastTook) + timeFor(r.lastSent, r.firstSent, r.firstTook)
-	if r.firstSent < max(minSample, r.firstRead/2) {
-		return quick
-	}
-	return max(quick, time.Duration(float64(r.firstTook)*float64(r.lastSent)/float64(r.firstSent))) // a slow link hides the rest
-}
-
-// timeFor returns the time for bytes, given that sample bytes needed took.
-func timeFor(bytes, sample int64, took time.Duration) time.Duration {
-	rate := float64(minRate)
-	if took > 0 && sample > memory.PageSize {
-		rate = max(rate, float64(sample)/took.Seconds())
-	}
-	return time.Duration(float64(bytes) / rate * float64(time.Second))
-}
-
-// LeastDowntime returns the predicted downtime of a live migration without the time for its memory. last is the
-// container's last migration, or nil. A migration with a lower limit is always refused.
+// LeastDowntime returns a lower bound for the predicted downtime of a live migration. last is the container's last
+// migration, or nil. A migration with a lower limit is always refused.
 func LeastDowntime(last *cluster.MoveResult) time.Duration {
 	if last == nil || last.FixedMS <= 0 {
-		return defaultFixed
+		return estimate.Least
 	}
 	return time.Duration(last.FixedMS * float64(time.Millisecond))
+}
+
+// fixedTime returns the downtime without the time for the memory. It prefers what the last migration has measured,
+// unless the container has grown much since then.
+func fixedTime(c estimate.Container, last *cluster.MoveResult) time.Duration {
+	measured := LeastDowntime(last)
+	if last != nil && last.FixedMS > 0 && c.Fixed() < 2*measured {
+		return measured
+	}
+	return max(measured, c.Fixed())
 }
 
 // predict refuses the migration if the predicted downtime exceeds the limit.
@@ -69,13 +48,26 @@ func (m *outgoing) predict(context.Context) error {
 	if m.LastMigration != nil {
 		last = m.LastMigration(m.op.Container)
 	}
-	m.predicted = prediction{fixed: LeastDowntime(last)}
-	if !m.postCopy {
-		m.predicted.memory = m.precopy.memoryTime()
+	var c estimate.Container
+	if m.Measure != nil {
+		pids, err := m.Host.PIDs(m.spec.ID)
+		if err != nil {
+			return err
+		}
+		c = m.Measure(pids)
+	}
+	m.predicted = prediction{fixed: fixedTime(c, last)}
+	if m.precopy != nil {
+		m.predicted.memory = c.MemoryTime(m.precopy.measured)
+	}
+	if m.postCopy {
+		m.predicted.memory, m.predicted.avoided = 0, m.predicted.memory
 	}
 	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
-		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory), and the limit is %s",
-			ErrRefused, roundDowntime(m.predicted.total()), roundDowntime(m.predicted.memory), budget)
+		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory, and %s for %d processes with %d threads), "+
+			"and the limit is %s",
+			ErrRefused, roundDowntime(m.predicted.total()), roundDowntime(m.predicted.memory),
+			roundDowntime(m.predicted.fixed), c.Processes, c.Threads, budget)
 	}
 	return nil
 }
@@ -144,9 +136,9 @@ func (m *outgoing) addPrediction(r *cluster.MoveResult) {
 	}
 	r.PredictedMS, r.MaxDowntimeMS = milliseconds(m.predicted.total()), m.op.MaxDowntimeMS
 	r.FixedMS = max(r.DowntimeMS-milliseconds(m.predicted.memory), r.DowntimeMS/10)
-	r.MemoryMS = milliseconds(m.precopy.memoryTime())
+	r.MemoryMS = milliseconds(m.predicted.memory + m.predicted.avoided)
 	r.Layer = m.need.Disk
 	if m.precopy != nil {
-		r.Memory, r.DirtyRate = m.precopy.firstRead, m.precopy.dirtyRate
+		r.Memory, r.DirtyRate = m.precopy.measured.First.Read, m.precopy.dirtyRate
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 )
@@ -47,7 +48,7 @@ func TestPredictionAboveLimitIsRefused(t *testing.T) {
 	if r, err = runWithLimit(t, time.Minute, nil, "", nil); err != nil || r.container().Host != "b" {
 		t.Errorf("with time enough it is on %s: %v", r.container().Host, err)
 	}
-	if result := r.state.LastMove(ctid); result.PredictedMS < 900 || result.FixedMS <= 0 || result.MaxDowntimeMS != 60000 {
+	if result := r.state.LastMove(ctid); result.PredictedMS <= 0 || result.FixedMS <= 0 || result.MaxDowntimeMS != 60000 {
 		t.Errorf("the result is %+v", result)
 	}
 }
@@ -73,21 +74,19 @@ func TestDeadlineAfterTheCommitIsReported(t *testing.T) {
 	}
 }
 
-func TestPredictionFollowsTheRounds(t *testing.T) {
-	r := &precopy{lastRead: 1 << 30, lastTook: 500 * time.Millisecond, firstSent: 1 << 30, firstTook: time.Second, lastSent: 10 << 20}
-	if got := r.memoryTime().Round(time.Millisecond); got != 1010*time.Millisecond {
-		t.Errorf("1 GiB, read in 500 ms and sent in 1 s, with 10 MiB left: %v", got)
-	}
-	r = &precopy{lastRead: 50 << 20, firstRead: 50 << 20, lastTook: 3 * time.Second, firstSent: 50 << 20, firstTook: 5 * time.Second, lastSent: 30 << 20}
-	if got := r.memoryTime(); got != 3*time.Second {
-		t.Errorf("30 MiB left, at 10 MiB a second: %v", got)
-	}
-	r = &precopy{lastRead: 1 << 30, firstRead: 1 << 30, lastTook: time.Second, firstSent: 5 << 20, firstTook: time.Second, lastSent: 50 << 20}
-	if got := r.memoryTime(); got != 2500*time.Millisecond {
-		t.Errorf("a return, whose first round does not measure the link: %v", got)
-	}
-	if got := (*precopy)(nil).memoryTime(); got != 0 {
-		t.Errorf("without rounds: %v", got)
+func TestFixedTimePrefersAMeasurementThatStillApplies(t *testing.T) {
+	small, large := estimate.Container{Processes: 1, Slowness: 1}, estimate.Container{Processes: 500, Slowness: 1}
+	last := &cluster.MoveResult{FixedMS: 300}
+	for name, c := range map[string]struct{ got, want time.Duration }{
+		"the first migration":  {fixedTime(large, nil), large.Fixed()},
+		"after an offline one": {fixedTime(large, &cluster.MoveResult{}), large.Fixed()},
+		"measured":             {fixedTime(small, last), 300 * time.Millisecond},
+		"grown since":          {fixedTime(large, last), large.Fixed()},
+		"a very fast host":     {fixedTime(estimate.Container{}, nil), LeastDowntime(nil)},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: %s, want %s", name, c.got, c.want)
+		}
 	}
 }
 
@@ -115,7 +114,7 @@ func TestPredictionIgnoresRateLimit(t *testing.T) {
 		if err := m.copyMemory(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if took := m.precopy.firstTook; took < time.Second || took >= time.Minute {
+		if took := m.precopy.measured.First.Took; took < time.Second || took >= time.Minute {
 			t.Errorf("the first round counts %s", took)
 		}
 	})

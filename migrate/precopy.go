@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -43,14 +44,8 @@ const (
 type precopy struct {
 	Memory
 	send      *memory.Sender
-	lastSent  int64         // bytes sent in the last round; the dump will send about as much
-	firstRead int64         // bytes read in the first round: all memory
-	lastRead  int64         // bytes read in the last round
-	firstTook time.Duration // duration of the first round, without rate-limit delays
-	firstSent int64         // bytes sent in the first round
-
-	lastTook  time.Duration // duration of the last round
-	dirtyRate float64       // bytes written per second during the second-to-last round
+	measured  estimate.Memory
+	dirtyRate float64 // bytes written per second during the second-to-last round
 
 	sendMu   sync.Mutex // keeps the last memory pass and the last disk pass from interleaving
 	lastPass chan error // result of the last pass
@@ -61,7 +56,7 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 	if m.precopy == nil {
 		return nil
 	}
-	before := int64(math.MaxInt64)
+	before, tookBefore := int64(math.MaxInt64), time.Duration(0)
 	for i := range maxMemoryRounds {
 		started, paused := time.Now(), m.throttledTime()
 		total := int64(0)
@@ -73,12 +68,14 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 			return fmt.Errorf("failed to copy the memory of container %d: %w", m.spec.ID, err)
 		}
 		s := m.precopy.send.Stats()
-		if before := m.precopy.lastTook; i > 0 && before > 0 {
-			m.precopy.dirtyRate = float64(s.Bytes) / before.Seconds()
+		if tookBefore > 0 {
+			m.precopy.dirtyRate = float64(s.Bytes) / tookBefore.Seconds()
 		}
-		m.precopy.lastSent, m.precopy.lastRead, m.precopy.lastTook = s.Bytes, int64(s.Pages)*memory.PageSize, time.Since(started)
+		tookBefore = time.Since(started)
+		round := estimate.Round{Read: int64(s.Pages) * memory.PageSize, Sent: s.Bytes, Took: tookBefore - (m.throttledTime() - paused)}
+		m.precopy.measured.Last = round
 		if i == 0 {
-			m.precopy.firstSent, m.precopy.firstRead, m.precopy.firstTook = s.Bytes, m.precopy.lastRead, time.Since(started)-(m.throttledTime()-paused)
+			m.precopy.measured.First = round
 			continue
 		}
 		if s.Bytes < smallRest || s.Bytes > before/4*3 {

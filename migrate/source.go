@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/migrate/wire"
@@ -45,7 +46,9 @@ type Source struct {
 	KeepsIdentity func(target string) runtime.KeepsIdentity
 	// LastMigration returns the measurements of a container's last migration, or nil if there was none.
 	LastMigration func(container int) *cluster.MoveResult
-	Progress      *ProgressTracker // may be nil
+	// Measure describes the running processes pids. If nil, the predicted downtime omits the work of CRIU.
+	Measure  func(pids []int) estimate.Container
+	Progress *ProgressTracker // may be nil
 }
 
 // Disk passes repeat while the container runs, until one sends less than smallDelta.

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -82,6 +83,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 			return memory.NewPageSource(send, pids)
 		},
 		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
+		Measure:       estimate.Measure,
 	}
 	if cfg.Keep.Memory {
 		source.CacheMemory = mv.cacheMemory

@@ -1,0 +1,76 @@
+// Package estimate predicts the downtime of a live migration from what a container holds and from what the pre-copy
+// rounds have measured.
+//
+// CRIU's work is priced with costs from one reference machine, and scaled by the measured speed of the source. The
+// reading and sending of memory is priced with the rounds alone.
+//
+// The one rule for callers: a prediction is not a limit. It assumes that the target is as fast as the source, and that
+// CRIU does not have to wait for a CPU.
+package estimate
+
+import "time"
+
+// What a dump and a restore together cost on the reference machine. `make bench-downtime` checks them.
+const (
+	base       = 40 * time.Millisecond // namespaces, mounts, the network and the commit
+	perProcess = 3 * time.Millisecond
+	perPair    = 6 * time.Microsecond // times the square of the number of processes
+	perThread  = 1300 * time.Microsecond
+	perFile    = 400 * time.Microsecond
+	perMiB     = 650 * time.Microsecond // that CRIU copies into the restored processes
+	perStaged  = 40 * time.Microsecond  // MiB that CRIU only lists and moves
+)
+
+// Least is a downtime that no live migration undercuts, even on a host that is much faster than the reference machine.
+const Least = base / 4
+
+// Container counts the things in a container that CRIU handles one by one.
+type Container struct {
+	Processes int
+	Threads   int // including the first thread of each process
+	Files     int // open file descriptors
+
+	// Slowness is how many times longer the host needs for work in the kernel than the reference machine.
+	Slowness float64
+}
+
+// Fixed returns the part of the downtime that does not depend on the memory.
+func (c Container) Fixed() time.Duration {
+	n := time.Duration(c.Processes)
+	return c.scale(base + n*perProcess + n*n*perPair + time.Duration(c.Threads)*perThread + time.Duration(c.Files)*perFile)
+}
+
+func (c Container) scale(d time.Duration) time.Duration { return time.Duration(float64(d) * c.Slowness) }
+
+// Round holds the measurements of a pre-copy round.
+type Round struct {
+	Read, Sent int64         // bytes
+	Took       time.Duration // without the delays of a rate limit
+}
+
+// Memory describes the memory of a container after the pre-copy rounds.
+type Memory struct {
+	First  Round // it reads all memory
+	Last   Round // it reads the written pages, shared memory, and memory whose writes are not tracked
+	Staged int64 // bytes that the restore can take over without copying them
+}
+
+// A round may spend its time on other things than the transfer, so predictions assume at least minRate bytes per
+// second. Only a round that sent most of what it read, and at least minSample bytes, measures the link.
+const (
+	minRate   = 100 << 20
+	minSample = 4 << 20
+)
+
+// MemoryTime returns the part of the downtime that depends on the memory. The dump reads and sends about as much as the
+// last round did. Then the restore copies what is not staged.
+func (c Container) MemoryTime(m Memory) time.Duration {
+	first, last := m.First, m.Last
+	dump := min(last.Took, time.Duration(float64(last.Read)/minRate*float64(time.Second)))
+	if first.Sent >= max(minSample, first.Read/2) {
+		dump = max(dump, time.Duration(float64(first.Took)*float64(last.Sent)/float64(first.Sent)))
+	}
+	all := max(first.Read, last.Read)
+	staged := min(max(m.Staged, 0), all) // the target reports it
+	return dump + c.scale(time.Duration((all-staged)>>20)*perMiB+time.Duration(staged>>20)*perStaged)
+}

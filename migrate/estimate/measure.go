@@ -1,0 +1,76 @@
+package estimate
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Measure counts what the running processes pids hold, and measures the speed of this host. It skips processes that
+// have exited.
+func Measure(pids []int) Container {
+	c := Container{Slowness: slowness()}
+	for _, pid := range pids {
+		if threads := entries(pid, "task"); threads > 0 {
+			c.Processes, c.Threads, c.Files = c.Processes+1, c.Threads+threads, c.Files+entries(pid, "fd")
+		}
+	}
+	return c
+}
+
+func entries(pid int, dir string) int {
+	f, err := os.Open(fmt.Sprintf("/proc/%d/%s", pid, dir))
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	names, _ := f.Readdirnames(0) // the process may exit meanwhile
+	return len(names)
+}
+
+// referenceProbe is the CPU time of probe on the reference machine.
+const referenceProbe = 200 * time.Microsecond
+
+// slowness compares the CPU time of probe with that on the reference machine. CPU time does not include the waits for a
+// CPU, which change from one moment to the next.
+func slowness() float64 {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var took [15]time.Duration
+	for i := range took {
+		began := threadTime()
+		probe()
+		took[i] = threadTime() - began
+	}
+	slices.Sort(took[:])
+	if median := took[len(took)/2]; median > 0 {
+		return float64(median) / float64(referenceProbe)
+	}
+	return 1
+}
+
+// probe does the kind of work that CRIU spends its time on: it reads files in /proc, maps memory and takes page faults.
+// Only its duration matters, so it ignores errors.
+func probe() {
+	for range 4 {
+		_, _ = os.ReadFile("/proc/thread-self/status")
+		pages, err := unix.Mmap(-1, 0, 16<<12, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+		if err != nil {
+			continue
+		}
+		for i := 0; i < len(pages); i += 1 << 12 {
+			pages[i] = 1
+		}
+		_ = unix.Munmap(pages)
+	}
+}
+
+func threadTime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // zero if it fails
+	return time.Duration(t.Nano())
+}

@@ -36,21 +36,23 @@ type workload struct {
 	total    *float64 // likewise
 }
 
+// The Debian cases share one template, because importing and fetching it takes longer than their migrations.
 const (
-	setUpRedis    = `systemctl stop nginx; redis-cli config set save '' protected-mode no bind '*'`
+	setUpSystemd  = `systemctl stop 'postgresql*' cron`
+	setUpRedis    = `systemctl stop 'postgresql*' cron nginx; redis-cli config set save '' protected-mode no bind '*'`
 	setUpPostgres = `systemctl stop nginx redis-server cron; cd /etc/postgresql/*/main
 		printf "%s\n" "shared_buffers = $0MB" "listen_addresses = '*'" "synchronous_commit = off" "ssl = off" >>postgresql.conf
-		echo 'host all all all trust' >pg_hba.conf; systemctl restart postgresql@*`
+		echo 'host all all all trust' >pg_hba.conf; systemctl restart 'postgresql@*'`
 	setUpProcesses = `for i in $(seq 500); do setsid sleep 99999 </dev/null >/dev/null 2>&1 & done`
 )
 
 func workloadCases() (cases []benchmark) {
 	for _, w := range []workload{
 		{name: "16mib", template: "busybox", mib: 16, downtime: new(1.05)},
-		{name: "systemd", template: "nginx", downtime: new(1.05)},
+		{name: "systemd", template: "postgres", setup: setUpSystemd, downtime: new(1.05)},
 		{name: "1gib", template: "busybox", mib: 1024, server: "memory", port: loadPort, downtime: new(0.25)},
 		{name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort, downtime: new(0.15), total: new(0.5)},
-		{name: "redis", template: "nginx", mib: 1024, server: "redis", port: "6379", setup: setUpRedis, downtime: new(0.4)},
+		{name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis, downtime: new(0.4)},
 		{name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres, downtime: new(0.4)},
 		{name: "processes", template: "busybox", setup: setUpProcesses},
 		{name: "threads", template: "busybox", threads: 2000},
@@ -238,12 +240,15 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	kept := inSecond(progress.times(), resumed) / max(1, inSecond(progress.times(), from-int64(time.Second)))
+	kept, throughput := inSecond(progress.times(), resumed)/max(1, inSecond(progress.times(), from-int64(time.Second))), ""
+	if t.server != "" {
+		throughput = fmt.Sprintf(", throughput %.2fx", kept)
+	}
 	t.moves, t.gaps, t.totals = append(t.moves, &move), append(t.gaps, ms(gap)), append(t.totals, move.TotalMS)
 	t.memory, t.lost = append(t.memory, after/before), append(t.lost, 100*(1-kept))
-	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> %.0f MiB, throughput %.2fx;%s",
+	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> %.0f MiB%s;%s",
 		t.name, t.build.name, ms(gap), move.DowntimeMS, move.PredictedMS, move.TotalMS, move.Bytes>>20, before/(1<<20), after/(1<<20),
-		kept, formatPhases(move.Phases))
+		throughput, formatPhases(move.Phases))
 	return t.ask(ctx, "dirty", "0")
 }
 

@@ -159,9 +159,16 @@ func TestSessionsMigrate(t *testing.T) {
 		}
 	}()
 	k.waitForLines(shell, copier)
+	const isolation = "grep -E '^(Cap|Seccomp|NoNewPrivs)' /proc/self/status; pivot_root /none /none 2>&1; true"
+	before := k.inside("talks", isolation)
 	for range 2 {
 		k.migrate("talks")
 		k.waitForLines(shell, copier)
+		for range 2 { // the first command on a host compiles the seccomp filter, and the second inherits it
+			if after := k.inside("talks", isolation); after != before {
+				t.Errorf("after a migration a command has\n%s\ninstead of\n%s", after, before)
+			}
+		}
 	}
 	k.interruptAndResize(shell)
 	shell.write("exit 7\n")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # compare.sh OURS BASELINE [PAIRS]: measures two vzcluster binaries alternately, each in a lab of its own. Needs root.
-# It prints the medians and their ratio for `run --wait` of Debian, pgbench and the downtime of live migrations.
+# It prints the medians and their ratio for `run --wait` of Debian, `exec`, pgbench and the downtime of live migrations.
 set -euo pipefail
 declare -A binary=([ours]=$(readlink -f "$1") [baseline]=$(readlink -f "$2"))
 pairs=${3:-5}
@@ -18,6 +18,13 @@ boot_ms() {
 	echo "$began $EPOCHREALTIME" | awk '{ print ($2 - $1) * 1000 }'
 	quiet vz "$1" destroy -y -f --now boot
 }
+exec_ms() (
+	eval "$(lab "$1" env)"
+	sleep 1 # on cgroup v1, a command makes those of every lab faster for a second
+	began=$EPOCHREALTIME
+	for _ in {1..20}; do "${binary[$1]}" exec small -- true </dev/null || exit; done
+	echo "$began $EPOCHREALTIME" | awk '{ print ($2 - $1) * 1000 / 20 }'
+)
 pgbench_tps() { vz "$1" exec db -- runuser -u postgres -- pgbench -c 4 -T 10 2>/dev/null | awk '/^tps/ { print $3 }'; }
 downtime() { vz "$1" migrate "$2" -o json 2>/dev/null | grep -o '"downtime_ms": *[0-9.]*' | grep -o '[0-9.]*$'; }
 busybox_downtime_ms() { downtime "$1" small; }
@@ -46,6 +53,7 @@ for who in ours baseline; do
 	quiet vz $who run small --template busybox
 	quiet vz $who run debian --template debian-12 --host host1 --wait
 done
+measure exec_ms
 measure boot_ms
 measure busybox_downtime_ms
 measure debian_downtime_ms

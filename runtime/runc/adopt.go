@@ -45,7 +45,7 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 		record.set("config", config), record.set("cgroup_paths", m.GetPaths()),
 	)
 	if err == nil {
-		err = r.write(s.ID, record)
+		err = writeRecord(r.recordFile(s.ID), record)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to prepare the record of container %d: %w", s.ID, err)
@@ -65,8 +65,11 @@ func (f fields) set(name string, v any) (err error) {
 	return err
 }
 
+// recordName is the name of runc's record in the state directory of a container.
+const recordName = "state.json"
+
 func (r *Runc) recordFile(id int) string {
-	return filepath.Join(r.cfg.State, strconv.Itoa(id), "state.json")
+	return filepath.Join(r.cfg.State, strconv.Itoa(id), recordName)
 }
 
 // change modifies runc's record of a container.
@@ -83,16 +86,15 @@ func (r *Runc) change(id int, change func(record fields) error) error {
 	if err := change(record); err != nil {
 		return err
 	}
-	return r.write(id, record)
+	return writeRecord(file, record)
 }
 
-// write replaces a record atomically.
-func (r *Runc) write(id int, record fields) error {
+// writeRecord replaces a record atomically.
+func writeRecord(file string, record fields) error {
 	b, err := json.Marshal(record)
 	if err != nil {
 		return err
 	}
-	file := r.recordFile(id)
 	if err := os.MkdirAll(filepath.Dir(file), 0o711); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -29,13 +30,24 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	if !st.Running {
 		return 0, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
 	}
+	if r.cfg.ExpectCommand != nil {
+		r.cfg.ExpectCommand()
+	}
 	dir, err := os.MkdirTemp(filepath.Join(r.cfg.State, strconv.Itoa(id)), "exec-") // not on disk, which may be full
 	if err != nil {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
 	log, pidFile, process := filepath.Join(dir, "log"), filepath.Join(dir, "pid"), filepath.Join(dir, "process.json")
-	if err := r.writeProcess(process, id, st.PID, o); err != nil {
+	spec, err := r.readSpec(id)
+	if err != nil {
+		return 0, err
+	}
+	if err := writeProcess(process, spec, st.PID, o); err != nil {
+		return 0, err
+	}
+	saved, err := openSavedFilter(r.recordFile(id))
+	if err != nil {
 		return 0, err
 	}
 	// A sync may freeze the container for a moment at any time. The command then waits for the thaw.
@@ -45,13 +57,27 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 			args = append(args, "--cgroup", initScope)
 		}
 	}
-	cmd := r.command(ctx, append(args, strconv.Itoa(id))...)
-	cmd.Stdin = stdin
-	if err := cmd.Run(); err != nil {
+	command := func(state string) *exec.Cmd {
+		cmd := r.command(ctx, state, append(args, strconv.Itoa(id))...)
+		cmd.Stdin = stdin
+		return cmd
+	}
+	cmd := command(dir)
+	f, err := saved.load(filepath.Join(dir, strconv.Itoa(id), recordName), spec.Linux.Seccomp)
+	inherits := err == nil && f.start(cmd) == nil
+	if inherits {
+		err = cmd.Wait()
+	} else {
+		err = command(r.cfg.State).Run()
+	}
+	if err != nil {
 		go reapOrphans()
 		return 0, fmt.Errorf("runc exec: %w: %s", err, lastError(log))
 	}
-	return readPID(pidFile)
+	if pid, err = readPID(pidFile); err == nil && !inherits {
+		_ = saved.save(ctx, pid, st.PID) // after a failure runc compiles the filter again
+	}
+	return pid, err
 }
 
 // reapTimeout is how long the orphans of a killed runc may take to exit.
@@ -86,22 +112,28 @@ func readPID(file string) (int, error) {
 	return pid, nil
 }
 
-// writeProcess writes the description of a command to a file for runc. Arguments would show the environment to all
-// users of the host.
-func (r *Runc) writeProcess(file string, id, init int, o runtime.ExecOptions) error {
+// readSpec returns the specification with which a container was started or restored.
+func (r *Runc) readSpec(id int) (*specs.Spec, error) {
 	var spec specs.Spec
 	b, err := os.ReadFile(filepath.Join(r.bundle(id), "config.json"))
 	if err == nil {
 		err = json.Unmarshal(b, &spec)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to read the specification of container %d: %w", id, err)
+		return nil, fmt.Errorf("failed to read the specification of container %d: %w", id, err)
 	}
-	p, err := execProcess(&spec, fmt.Sprintf("/proc/%d/root", init), o)
+	return &spec, nil
+}
+
+// writeProcess writes the description of a command to a file for runc. Arguments would show the environment to all
+// users of the host.
+func writeProcess(file string, spec *specs.Spec, init int, o runtime.ExecOptions) error {
+	p, err := execProcess(spec, fmt.Sprintf("/proc/%d/root", init), o)
 	if err != nil {
 		return err
 	}
-	if b, err = json.Marshal(p); err != nil {
+	b, err := json.Marshal(p)
+	if err != nil {
 		return err
 	}
 	return os.WriteFile(file, b, 0o600)

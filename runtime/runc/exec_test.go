@@ -10,7 +10,7 @@ import (
 func TestSystemdSocketIsNotInherited(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/systemd/notify")
 	t.Setenv("KEPT", "yes")
-	env := New(Config{Binary: "runc"}).command(t.Context(), "start", "101").Env
+	env := New(Config{Binary: "runc"}).command(t.Context(), "/run/runc", "start", "101").Env
 	if slices.Contains(env, "NOTIFY_SOCKET=/run/systemd/notify") || !slices.Contains(env, "KEPT=yes") {
 		t.Errorf("runc gets %q", env)
 	}

@@ -32,6 +32,8 @@ type Config struct {
 	Bundles string // one directory per container: Bundles/<id>/bundle
 	Unified bool   // the host has cgroup v2 only
 	ProcFS  ProcFS
+	// ExpectCommand announces that runc is about to move a command into the cgroups of a container. May be nil.
+	ExpectCommand func()
 }
 
 // ProcFS describes the files of package procfs, which are bind-mounted over the container's.
@@ -60,8 +62,9 @@ func (r *Runc) bundle(id int) string {
 	return filepath.Join(r.cfg.Bundles, strconv.Itoa(id), "bundle")
 }
 
-func (r *Runc) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, r.cfg.Binary, append([]string{"--root", r.cfg.State}, args...)...)
+// command returns a runc command that uses the records in the directory state.
+func (r *Runc) command(ctx context.Context, state string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, r.cfg.Binary, append([]string{"--root", state}, args...)...)
 	// Under systemd, runc would pass the agent's notify socket to the container and wait for its notification.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
 	return cmd
@@ -73,7 +76,7 @@ func (r *Runc) run(ctx context.Context, id int, verb string, args ...string) err
 	if err := os.Remove(log); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("failed to remove the old log of runc: %w", err)
 	}
-	cmd := r.command(ctx, append([]string{"--log", log, verb}, args...)...)
+	cmd := r.command(ctx, r.cfg.State, append([]string{"--log", log, verb}, args...)...)
 	err := cmd.Run()
 	if cmd.Process == nil && err != nil { // runc is missing or not executable
 		return fmt.Errorf("cannot run runc; see 'vzcluster doctor': %w", err)

@@ -268,7 +268,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 	}
 	oci := runc.New(runc.Config{
 		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()},
+		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()}, ExpectCommand: cgroups.ExpectCommand,
 	})
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{

@@ -158,7 +158,7 @@ bench: setup build ## run the main benchmarks (needs root)
 bench-migrate: machines build ## run the live migration benchmarks; about an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set migrate -limit 2h
 
-bench-compare: setup build ## compare start time, downtime and pgbench with the binary BASELINE; about ten minutes (needs root)
+bench-compare: setup build ## compare start time, exec, downtime and pgbench with the binary BASELINE; about ten minutes (needs root)
 	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
 
 bench-downtime: setup build ## compare live migrations with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)

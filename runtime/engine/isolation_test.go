@@ -45,6 +45,9 @@ func hasFilter(statusFile string) bool {
 // after a restore, after a change of the profile, and if the saved filter is damaged.
 func TestInheritedFilterIsolatesAsRuncDoes(t *testing.T) {
 	h, s := newHost(t)
+	if hasFilter("/proc/self/status") {
+		t.Skip("a process with a seccomp filter cannot read that of another")
+	}
 	ctx := t.Context()
 	inherited := h.watchRunc()
 	probe := func(user string) string {

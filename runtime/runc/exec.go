@@ -60,6 +60,7 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	command := func(state string) *exec.Cmd {
 		cmd := r.command(ctx, state, append(args, strconv.Itoa(id))...)
 		cmd.Stdin = stdin
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1") // runc does one thing at a time, and idle threads only cost CPU time
 		return cmd
 	}
 	cmd := command(dir)

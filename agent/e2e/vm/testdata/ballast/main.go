@@ -3,8 +3,8 @@
 //	ballast ADDR MIB
 //
 // Ten times a second it changes one page. Every connection gets a line with "good" if all other pages are as they were
-// written. If there is a file /untracked then, it holds its own clear_refs open until the next connection, so that a migration
-// must not use the kernel's marks of written pages.
+// written. If there is a file /untracked then, it has an AIO ring until the next connection, so that a
+// migration must not track its writes.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"os"
 	"strconv"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -53,16 +54,19 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	var refs *os.File
+	var ring uintptr
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return err
 		}
-		refs.Close()
+		if ring != 0 {
+			_, _, _ = unix.Syscall(unix.SYS_IO_DESTROY, ring, 0, 0)
+			ring = 0
+		}
 		if _, err := os.Stat("/untracked"); err == nil {
-			if refs, err = os.OpenFile("/proc/self/clear_refs", os.O_WRONLY, 0); err != nil {
-				return err
+			if _, _, errno := unix.Syscall(unix.SYS_IO_SETUP, 1, uintptr(unsafe.Pointer(&ring)), 0); errno != 0 {
+				return errno
 			}
 		}
 		if _, err := fmt.Fprintln(conn, check(memory)); err != nil {

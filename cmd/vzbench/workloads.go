@@ -42,7 +42,7 @@ const (
 	setUpRedis    = `systemctl stop 'postgresql*' cron nginx; redis-cli config set save '' protected-mode no bind '*'`
 	setUpPostgres = `systemctl stop nginx redis-server cron; cd /etc/postgresql/*/main
 		printf "%s\n" "shared_buffers = $0MB" "listen_addresses = '*'" "synchronous_commit = off" "ssl = off" >>postgresql.conf
-		echo 'host all all all trust' >pg_hba.conf; systemctl restart 'postgresql@*'`
+		printf '%s all all %s trust\n' local '' host all >pg_hba.conf; systemctl restart 'postgresql@*'`
 	setUpProcesses = `for i in $(seq 500); do setsid sleep 99999 </dev/null >/dev/null 2>&1 & done`
 )
 

@@ -185,6 +185,9 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return 0, err
 	}
 	defer func() { s.end(err) }()
+	if err := s.checkReadable(images); err != nil {
+		return 0, err
+	}
 	dir, err := os.Open(images)
 	if err != nil {
 		return 0, fmt.Errorf("failed to open the checkpoint directory: %w", err)

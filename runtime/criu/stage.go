@@ -35,6 +35,8 @@ type stage struct {
 	ct      runtime.Checkpoint
 	images  string
 	size    int64
+	floor   int64            // bytes that must stay available on the host
+	written int              // bytes since the available memory was read
 	fds     []int32          // in CRIU, by area minus one
 	shared  map[int]*os.File // the memfds that are in use, by area
 	used    bool
@@ -52,11 +54,31 @@ func (c *Criu) Stage(ct runtime.Checkpoint, images string, limit int64) (runtime
 	if err != nil || !slices.Contains(v.extensions, stageExtension) {
 		return nil, err
 	}
+	if err := os.WriteFile(filepath.Join(images, scatteredFile), nil, 0o600); err != nil {
+		return nil, fmt.Errorf("failed to stage memory: %w", err)
+	}
+	s.extended = true
 	st := &stage{session: s, ct: ct, images: images, fds: s.stageDescriptors(), shared: map[int]*os.File{}}
 	if st.fds != nil {
-		st.size = stageSize(limit, availableMemory())
+		available := availableMemory()
+		st.size, st.floor = stageSize(limit, available), available/8
 	}
 	return st, nil
+}
+
+// scatteredFile marks images whose pages files may not be in ascending order.
+const scatteredFile = "scattered"
+
+// checkReadable refuses scattered images if CRIU has been replaced by one without the extension. That CRIU would put
+// pages at wrong addresses without an error.
+func (s *session) checkReadable(images string) error {
+	if s.extended {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(images, scatteredFile)); errors.Is(err, os.ErrNotExist) || s.criu.HasExtension(stageExtension) {
+		return nil
+	}
+	return fmt.Errorf("%s cannot read the received memory; use the CRIU of the vzcluster package", s.criu.Binary)
 }
 
 // stageDescriptors returns CRIU's descriptors of the shared areas, or nil if it has no areas.
@@ -113,6 +135,20 @@ func (s *session) transfer(call func(int, []unix.Iovec, []unix.RemoteIovec, uint
 
 func (st *stage) Size() int64 { return st.size }
 
+// recheckBytes is how much may be written between two readings of the host's available memory.
+const recheckBytes = 32 << 20
+
+// countWritten stops the growth of the stage when the host runs short of memory, because other migrations and
+// containers take from it too.
+func (st *stage) countWritten(bytes int) {
+	if st.written += bytes; st.written < recheckBytes {
+		return
+	}
+	if st.written = 0; availableMemory() < st.floor {
+		st.size = 0
+	}
+}
+
 // Charge moves CRIU, because the kernel charges a page to the process that maps it, not to the one that writes it.
 func (st *stage) Charge(on bool) error {
 	top := strings.TrimSuffix(st.ct.Freezer, st.ct.Cgroup)
@@ -160,6 +196,7 @@ func (st *stage) Write(area int, offset uint64, data []byte) (err error) {
 	if !inArea(area, offset, uint64(len(data))) {
 		return fmt.Errorf("failed to stage memory: offset %#x is outside of area %d", offset, area)
 	}
+	st.countWritten(len(data))
 	if area > 0 && st.shared[area] == nil {
 		err = st.openShared(area)
 	}

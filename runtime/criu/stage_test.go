@@ -1,6 +1,33 @@
 package criu
 
-import "testing"
+import (
+	"math"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestStageStopsGrowingWhenTheHostRunsShort(t *testing.T) {
+	for floor, want := range map[int64]int64{1: 1 << 30, math.MaxInt64: 0} {
+		st := &stage{size: 1 << 30, floor: floor}
+		if st.countWritten(recheckBytes); st.Size() != want {
+			t.Errorf("with a floor of %d bytes, the size is %d", floor, st.Size())
+		}
+	}
+}
+
+func TestScatteredImagesNeedTheExtension(t *testing.T) {
+	images, s := t.TempDir(), &session{criu: &Criu{Binary: "/nonexistent/criu"}}
+	if err := s.checkReadable(images); err != nil {
+		t.Errorf("ordinary images: %v", err)
+	}
+	if err := os.WriteFile(filepath.Join(images, scatteredFile), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if s.checkReadable(images) == nil {
+		t.Error("a CRIU without the extension may read scattered images")
+	}
+}
 
 func TestStageLeavesRoomBelowTheLimits(t *testing.T) {
 	const mib = 1 << 20

@@ -108,7 +108,7 @@ func (l *throttledConn) Write(p []byte) (int, error) {
 func TestPredictionIgnoresRateLimit(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	synctest.Test(t, func(t *testing.T) {
-		replies := bytes.Repeat([]byte{byte(msgPassDone), 0, 0, 0, 0}, maxMemoryRounds)
+		replies := bytes.Repeat([]byte{byte(msgPassDone), 0, 0, 0, 2, '{', '}'}, maxMemoryRounds)
 		conn, host := &throttledConn{ReadCloser: io.NopCloser(bytes.NewReader(replies))}, r.agents["a"]
 		m := &outgoing{Source: r.source(host), op: r.op(), progress: &progress{}, conn: conn, s: wire.New(conn), precopy: &precopy{Memory: host, send: memory.NewSender()}}
 		if err := m.copyMemory(t.Context()); err != nil {

@@ -58,6 +58,11 @@ type passMsg struct {
 	Last bool `json:"last"` // the container is frozen; the target does not reply
 }
 
+// roundDoneMsg is the body of the msgPassDone that ends a memory round.
+type roundDoneMsg struct {
+	Staged int64 `json:"staged,omitempty"` // bytes that the restore will not have to copy
+}
+
 type finishedMsg struct {
 	OOMKills int64 `json:"oom_kills,omitempty"` // in the container since it arrived
 }

@@ -27,7 +27,7 @@ type Memory interface {
 
 // PageStore receives the passes of a memory.Sender on the target. memory.Store implements it.
 type PageStore interface {
-	// StageIn makes the store also write to a stage. Staged returns how many bytes the last pass has offered there.
+	// StageIn makes the store also write to a stage. Staged returns how many bytes the restore can take from there.
 	StageIn(stage runtime.Stage)
 	Staged() (int64, error)
 	Receive(in io.Reader, last bool) error
@@ -119,7 +119,10 @@ func (m *outgoing) memoryRound(ctx context.Context) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	return m.s.Expect(msgPassDone, nil, m.op.To)
+	var done roundDoneMsg
+	err = m.s.Expect(msgPassDone, &done, m.op.To)
+	m.precopy.measured.Staged = done.Staged
+	return err
 }
 
 // pages returns the page server for the dump. If it is nil, CRIU writes pages to files.
@@ -207,7 +210,8 @@ func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 		}
 		return a.Hook.at(FailpointTargetStaged, a.op.ID)
 	}
-	return a.s.Send(msgPassDone, struct{}{})
+	staged, _ := a.pages.Staged() // the last pass reports a failure
+	return a.s.Send(msgPassDone, roundDoneMsg{Staged: staged})
 }
 
 // lastPass sends the last disk pass, concurrently with the dump.

@@ -45,8 +45,14 @@ func (s *Store) StageIn(stage runtime.Stage) {
 	s.scattered, s.stage = true, stager{to: stage, spaces: map[Space]*stagedSpace{}}
 }
 
-// Staged returns how many bytes the last pass has offered to the restore, or why staging has failed.
-func (s *Store) Staged() (int64, error) { return s.stage.offered, s.stage.err }
+// Staged returns how many bytes are staged, or why staging has failed. After the last pass, only the bytes that were
+// offered to the restore count.
+func (s *Store) Staged() (int64, error) {
+	if s.buf != nil && s.stage.err == nil {
+		return s.stage.used, nil
+	}
+	return s.stage.offered, s.stage.err
+}
 
 // Receive receives one pass. It does not trust the input.
 func (s *Store) Receive(in io.Reader, last bool) (err error) {

@@ -251,7 +251,11 @@ func (a *agent) Serve(criu io.ReadWriter, send *memory.Sender) error {
 	return memory.Serve(criu, send, nil)
 }
 
-func (a *agent) Tracks() bool { return false }
+func (a *agent) ReadAll(ctx context.Context, pids []int, visit memory.Visit) error {
+	return a.Round(ctx, pids, visit)
+}
+
+func (a *agent) Close() {}
 
 // sendPages plays CRIU's part of the page server protocol.
 func (a *agent) sendPages(take func(io.ReadWriter) error) error {

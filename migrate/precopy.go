@@ -19,10 +19,12 @@ import (
 // sent only as checkpoint files.
 type Memory interface {
 	Round(ctx context.Context, pids []int, visit memory.Visit) error
-	// Tracks reports whether the kernel tracks the pages written since the first round.
-	Tracks() bool
+	// ReadAll reads all memory of frozen processes, whatever the rounds have read.
+	ReadAll(ctx context.Context, pids []int, visit memory.Visit) error
 	// Serve acts as the page server of a dumping CRIU and sends its pages as the last pass.
 	Serve(criu io.ReadWriter, send *memory.Sender) error
+	// Close ends the tracking of writes. It is too slow for the downtime.
+	Close()
 }
 
 // PageStore receives the passes of a memory.Sender on the target. memory.Store implements it.
@@ -138,7 +140,7 @@ func (m *outgoing) pages() *runtime.Pages {
 		m.precopy.lastPass <- err
 		return err
 	}
-	return &runtime.Pages{Serve: serve, Marked: m.precopy.Tracks()}
+	return &runtime.Pages{Serve: serve}
 }
 
 // lastPassWriter sends the last memory pass. The first Write starts the pass, after waiting for a disk pass in

@@ -155,6 +155,9 @@ func (m *outgoing) cleanUp(ctx context.Context) {
 	dropCached(m.cached)
 	m.closeDisks()
 	err := m.Host.WaitForCRIU(ctx, m.images)
+	if m.precopy != nil {
+		m.precopy.Close()
+	}
 	if err == nil {
 		err = m.Disk.RemoveAll(m.images)
 	}

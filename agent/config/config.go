@@ -36,7 +36,7 @@ type Config struct {
 	Group        string            `yaml:"socket_group" doc:"group that may use agent.sock, in addition to root"`
 	Labels       map[string]string `yaml:"labels" doc:"labels of this host; voters are spread over the values of the zone label"`
 	Capacity     Capacity          `yaml:"capacity" doc:"resources that this host offers to containers"`
-	SoftDirty    bool              `yaml:"soft_dirty" doc:"use the kernel's soft-dirty page tracking during migrations, if available; halves the downtime of large containers"`
+	TrackWrites  bool              `yaml:"track_writes" doc:"track the pages that a container writes during a migration, so that only those are read while it is frozen"`
 	Keep         Keep              `yaml:"keep" doc:"cache of the private layers of containers that migrated away, to speed up their return"`
 	HooksDir     string            `yaml:"hooks_dir" doc:"directory for power and maintenance hooks and their password files"`
 	Trash        Trash             `yaml:"trash" doc:"retention of destroyed containers, so that they can be restored"`
@@ -129,7 +129,7 @@ func Default() Config {
 		DataDir: "/var/lib/vzcluster",
 		RunDir:  "/run/vzcluster",
 		Group:   "vzcluster",
-		Labels:  map[string]string{}, SoftDirty: true,
+		Labels:  map[string]string{}, TrackWrites: true,
 		Keep:  Keep{Minutes: 10, Disk: 8 << 30},
 		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
 		Storage:  Storage{DeviceNumbers: 4096},

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,6 +23,10 @@ const (
 
 	psSize      = 32
 	psFlagShift = 16
+
+	// Our build of CRIU offers to omit memory when it opens a space; see vz-omit.h.
+	psOmitOffer = 0x74696d6f
+	psOmitGrant = 2
 )
 
 // Flags of pages in CRIU's images.
@@ -35,12 +40,11 @@ const (
 // has failed, it discards the remaining pages and reports the failure at the end.
 type pageServer struct {
 	send   *Sender
-	read   *Reader
-	same   map[Space]*table[bool] // pages that CRIU may omit
 	conn   io.ReadWriter
 	in     *bufio.Reader
 	buf    []byte
 	failed error
+	omit   omitted
 }
 
 // Serve calls the function Serve with r as the reader.
@@ -51,7 +55,9 @@ func (r *Reader) Serve(criu io.ReadWriter, send *Sender) error { return Serve(cr
 func Serve(conn io.ReadWriter, send *Sender, read *Reader) error {
 	buf := getBuffer()
 	defer buf.release()
-	p := &pageServer{send: send, read: read, same: map[Space]*table[bool]{}, conn: conn, in: bufio.NewReaderSize(conn, 16<<10), buf: buf[:]}
+	p := &pageServer{send: send, conn: conn, in: bufio.NewReaderSize(conn, 16<<10), buf: buf[:]}
+	p.omit = omitted{read: cmp.Or(read, NewReader(nil)), send: send, buf: buf[:]}
+	defer p.omit.close()
 	for {
 		end, err := p.step()
 		if err != nil {
@@ -77,11 +83,7 @@ func (p *pageServer) step() (end bool, err error) {
 		if !space.valid() {
 			return false, fmt.Errorf("%w: space %#x; criu 4.2 or newer is needed", ErrProtocol, uint64(space))
 		}
-		p.try(func() error { return p.send.Open(space) })
-		if cmd == psOpen {
-			return false, nil
-		}
-		return false, p.replyParent(space)
+		return false, p.open(space, cmd == psOpen2, pages == psOmitOffer, addr)
 	case psParent:
 		_, err = p.conn.Write(make([]byte, 4)) // none
 		return false, err
@@ -90,6 +92,7 @@ func (p *pageServer) step() (end bool, err error) {
 	case psAddFlags:
 		return false, p.pages(space, addr, pages, cmd>>psFlagShift)
 	case psClose, psForceClose:
+		p.try(func() error { return p.omit.sendSegments(true) })
 		status := int32(0)
 		if p.failed != nil {
 			status = -1
@@ -99,48 +102,29 @@ func (p *pageServer) step() (end bool, err error) {
 	return false, fmt.Errorf("%w: command %#x", ErrProtocol, cmd)
 }
 
-// replyParent tells CRIU whether it may omit pages that are not soft-dirty.
-func (p *pageServer) replyParent(space Space) error {
-	same, err := p.read.unwritten(space)
-	if err != nil {
-		return fmt.Errorf("failed to find the written pages: %w", err)
-	}
-	parent := []byte{0}
-	if same != nil {
-		p.same[space], parent[0] = same, 1
-	}
-	_, err = p.conn.Write(parent)
-	return err
-}
-
-// hole handles pages that CRIU has omitted. It reads those that may have changed since the rounds.
-func (p *pageServer) hole(space Space, first, n uint64) error {
-	same := p.same[space]
-	if same == nil {
-		return fmt.Errorf("%w: criu omitted pages of space %#x", ErrProtocol, uint64(space))
-	}
-	for end := first + n; first < end; first += n {
-		known := same.get(first) && p.send.has(space, first)
-		for n = 1; first+n < end && (same.get(first+n) && p.send.has(space, first+n)) == known; n++ {
+// open starts a space. If CRIU expects a reply, open tells it whether to omit the pages.
+func (p *pageServer) open(space Space, reply, offered bool, birth uint64) error {
+	granted := p.omit.open(space, reply && offered, birth)
+	if reply {
+		answer := []byte{0}
+		if granted {
+			answer[0] = psOmitGrant
 		}
-		if known {
-			p.try(func() error { return p.send.Same(space, first, n) })
-			continue
+		if _, err := p.conn.Write(answer); err != nil {
+			return err
 		}
-		err := readAll(p.read.seen[space].pid, first, n, p.buf, func(first uint64, data []byte) error {
-			p.try(func() error { return p.send.Pages(space, first, data, pePresent) })
-			return nil
-		})
-		if err != nil {
-			return fmt.Errorf("failed to read pages that criu omitted: %w", err)
-		}
+	}
+	p.try(func() error { return p.omit.sendSegments(false) })
+	if !granted || !space.Shared() {
+		p.try(func() error { return p.send.Open(space) })
 	}
 	return nil
 }
 
 func (p *pageServer) pages(space Space, addr, pages uint64, flags uint32) error {
-	if flags == peParent && addr%PageSize == 0 {
-		return p.hole(space, addr/PageSize, pages)
+	if flags == peParent && addr%PageSize == 0 && space == p.omit.granted && space.valid() {
+		p.try(func() error { return p.omit.pages(extent{addr / PageSize, addr/PageSize + pages}) })
+		return nil
 	}
 	if flags&pePresent == 0 || flags&^(pePresent|peLazy) != 0 || addr%PageSize != 0 {
 		return fmt.Errorf("%w: pages at %#x with flags %#x", ErrProtocol, addr, flags)

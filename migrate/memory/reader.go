@@ -17,47 +17,172 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reader reads the memory of running processes for one migration. With soft-dirty tracking, later rounds read only the
-// pages written since the first round started.
+// Reader reads the memory of running processes for one migration. With write tracking, later rounds and the last pass
+// read only the private pages that have changed.
 type Reader struct {
-	softDirty bool
-	started   bool
-	seen      map[Space]*tracked
+	tracer     Tracer // nil without write tracking
+	canProtect bool
+	softDirty  bool
+	rounds     int
+	processes  map[Space]*running
+	segments   map[Space]*segment // those that are mapped
 }
 
-// NewReader returns a new Reader. If track is set, it uses soft-dirty tracking where the kernel supports it.
-func NewReader(track bool) *Reader {
-	return &Reader{softDirty: track && hasSoftDirty(), seen: map[Space]*tracked{}}
+// NewReader returns a new Reader. With a tracer, it tracks writes where the kernel supports that, and must be closed.
+func NewReader(tracer Tracer) *Reader {
+	return &Reader{
+		tracer: tracer, canProtect: tracer != nil && canProtect(), softDirty: tracer != nil && hasSoftDirty(),
+		segments: map[Space]*segment{},
+	}
+}
+
+// Close ends the tracking. That takes about 0.1 s per GiB in a process that still exists, which waits meanwhile if it
+// changes its mappings.
+func (r *Reader) Close() {
+	for _, p := range r.processes {
+		p.stopTracking()
+	}
+	for _, s := range r.segments {
+		s.close()
+	}
+	clear(r.processes)
+	clear(r.segments)
+}
+
+// running is a process that a round has found.
+type running struct {
+	pid     int
+	space   Space
+	started uint64 // start time in ticks; detects PID reuse
+	size    int64  // bytes of anonymous memory
+
+	tracker tracker  // may be nil
+	regions []region // at the tracker's last scan
+	unread  extents  // pages that the tracker has reported, and whose content the target may still lack
 }
 
 // Visit receives consecutive pages of a space. Data is valid until it returns.
 type Visit func(space Space, first uint64, data []byte) error
 
-// Round reads the current memory of the processes, each space in ascending order. The result is not a consistent
-// snapshot, and pages that disappear during the round are skipped.
+// ReadAll is like a first Round, but tracks nothing and so also works on frozen processes.
+func (*Reader) ReadAll(ctx context.Context, pids []int, visit Visit) error {
+	return NewReader(nil).Round(ctx, pids, visit)
+}
+
+// Round reads the current memory of the processes, each space in ascending order. It leaves out pages that are known to
+// be unchanged since an earlier round passed them to visit. The result is not a consistent snapshot, and pages that
+// disappear during the round are skipped.
 func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
-	if r.softDirty && !r.started {
-		r.started = true
-		if err := r.begin(pids); err != nil {
-			return err
-		}
-	}
-	seen := map[Space]bool{}
-	shared := map[Space]map[uint64]source{}
+	defer func() { r.rounds++ }()
 	buf := getBuffer()
 	defer buf.release()
-	for _, pid := range pids {
-		inside, err := insidePID(pid)
-		if space := ProcessSpace(inside); err == nil && !seen[space] { // a PID may be reused during the round
-			seen[space] = true
-			err = r.readProcess(ctx, pid, space, buf[:], shared, visit)
-		}
-		if err != nil && !gone(err) {
-			return fmt.Errorf("failed to read the memory of process %d: %w", pid, err)
+	all, err := r.find(pids)
+	if err != nil {
+		return err
+	}
+	// Shared memory comes first. It takes longest, and what the processes write meanwhile is still part of this round.
+	if err := r.readShared(ctx, all, buf[:], visit); err != nil {
+		return err
+	}
+	settled := r.arm(ctx, pids, all)
+	for _, p := range all {
+		if err := p.read(ctx, settled, buf[:], visit); err != nil && !gone(err) {
+			return fmt.Errorf("failed to read the memory of process %d: %w", p.pid, err)
 		}
 	}
-	for _, space := range slices.Sorted(maps.Keys(shared)) {
-		if err := readShared(ctx, space, shared[space], buf[:], visit); err != nil {
+	return nil
+}
+
+// find returns the processes that exist, and forgets all others.
+func (r *Reader) find(pids []int) (all []*running, err error) {
+	found := map[Space]*running{}
+	for _, pid := range pids {
+		inside, size, err := readStatus(pid)
+		p := &running{pid: pid, space: ProcessSpace(inside)}
+		if err == nil && r.tracer != nil && (size >= minTracked || r.processes[p.space].tracked()) {
+			p.started, err = startOf(pid)
+		}
+		if gone(err) || found[p.space] != nil { // a PID may be reused during the round
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("failed to inspect process %d: %w", pid, err)
+		}
+		if old := r.processes[p.space]; old != nil && old.pid == pid && old.started == p.started {
+			p = old
+		}
+		p.size, found[p.space], all = size, p, append(all, p)
+	}
+	for space, p := range r.processes {
+		if found[space] != p {
+			p.stopTracking()
+		}
+	}
+	r.processes = found
+	return all, nil
+}
+
+func (p *running) tracked() bool { return p != nil && p.tracker != nil }
+
+// arm finds the changed pages of the processes that can be tracked. It reports whether every later write to them will
+// be seen.
+func (r *Reader) arm(ctx context.Context, pids []int, all []*running) (settled bool) {
+	if !r.canProtect && !r.softDirty {
+		return false
+	}
+	r.startTracking(ctx, all)
+	for _, p := range all {
+		if p.tracked() && (p.arm() != nil || hasAsyncIO(p.pid)) { // the next round starts anew
+			p.stopTracking()
+		}
+	}
+	return slices.ContainsFunc(all, (*running).tracked) && r.tracer.Settle(ctx, pids)
+}
+
+// readShared reads the segments that the processes have mapped.
+func (r *Reader) readShared(ctx context.Context, all []*running, buf []byte, visit Visit) error {
+	type mapping struct {
+		pid int
+		region
+	}
+	found := map[Space]mapping{}
+	for _, p := range all {
+		regions, _ := readMaps(p.pid) // reading the process reports the error
+		for _, reg := range regions {
+			if reg.shared && !reg.skip {
+				found[SharedSpace(reg.inode)] = mapping{p.pid, reg}
+			}
+		}
+	}
+	maps.DeleteFunc(r.segments, func(space Space, s *segment) bool {
+		_, used := found[space]
+		if !used { // holding it would keep its memory allocated
+			s.close()
+		}
+		return !used
+	})
+	for _, space := range slices.Sorted(maps.Keys(found)) {
+		s := openSegment(found[space].pid, found[space].region)
+		if s == nil {
+			continue
+		}
+		if old := r.segments[space]; old != nil {
+			if old.birth == s.birth {
+				s, old = old, s
+			}
+			old.close()
+			delete(r.segments, space)
+		}
+		if r.tracer != nil {
+			s.remap()
+		}
+		err := s.read(ctx, space, buf, visit)
+		if s.mapped == nil {
+			s.close()
+		} else {
+			r.segments[space] = s
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -67,84 +192,117 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 // gone reports whether err means that the process has exited.
 func gone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, fs.ErrNotExist) }
 
-// source is where a page of shared memory can be read.
-type source struct {
-	pid  int
-	addr uint64
-}
-
-// region is a mapping that can have pages of its own.
+// region is a mapping.
 type region struct {
 	start, end uint64
 	shared     bool
+	file       bool // it is anything but anonymous private memory
+	skip       bool // the rounds do not read it
+	ring       bool // it is the ring of asynchronous I/O
 	inode      uint64
-	offset     uint64
 }
 
-func (r *Reader) readProcess(ctx context.Context, pid int, space Space, buf []byte, shared map[Space]map[uint64]source, visit Visit) error {
-	p, err := r.track(pid, space)
-	if err != nil {
-		return err
+func (r region) pages() extent { return extent{r.start / PageSize, r.end / PageSize} }
+
+// open returns the pagemap and the mappings. A pagemap must not be kept, because exec replaces the address space.
+func (p *running) open() (pagemap *os.File, regions []region, err error) {
+	if regions, err = readMaps(p.pid); err == nil {
+		pagemap, err = os.Open(fmt.Sprintf("/proc/%d/pagemap", p.pid))
 	}
-	regions, err := readMaps(pid)
-	if err != nil {
-		return err
-	}
-	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", pid))
+	return pagemap, regions, err
+}
+
+// read reads the private memory that may have changed. Unless settled is set, the next round reads it again.
+func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visit) error {
+	pagemap, regions, err := p.open()
 	if err != nil {
 		return err
 	}
 	defer pagemap.Close()
-	mem, err := openMemory(pid)
+	mem, err := openMemory(p.pid)
 	if err != nil {
 		return err
 	}
 	defer mem.Close()
+	if p.tracked() {
+		regions = p.regions
+	}
+	from := liveMemory{p.pid, pagemap, mem}
+	var done extents
 	for _, r := range regions {
-		if err := ctx.Err(); err != nil {
-			return err
+		var wanted extents
+		tracked := p.tracked() && !r.file
+		switch {
+		case r.skip || r.shared:
+		case tracked:
+			wanted = p.unread.within(r.pages())
+		default:
+			err = entries(pagemap, r.pages(), func(page, entry uint64) {
+				if own(entry) {
+					wanted.add(extent{page, page + 1})
+				}
+			})
 		}
-		wanted := func(page, entry uint64) bool {
-			return own(r, entry) && (r.shared || p == nil || p.needsRead(page, entry))
+		for i := 0; i < len(wanted) && err == nil; i++ {
+			err = from.read(wanted[i], buf, func(first uint64, data []byte) error {
+				if e := (extent{first, first + uint64(len(data)/PageSize)}); tracked && p.tracker.confirm(pagemap, e) == nil {
+					done.add(e)
+				}
+				return errors.Join(ctx.Err(), visit(p.space, first, data))
+			})
 		}
-		err := runs(pagemap, r, wanted, func(first, n uint64) error {
-			if !r.shared {
-				return readRun(mem, first*PageSize, n, buf, func(addr uint64, data []byte) error {
-					return visit(space, addr/PageSize, data)
-				})
-			}
-			s := SharedSpace(r.inode)
-			if shared[s] == nil {
-				shared[s] = map[uint64]source{}
-			}
-			for page := first; page < first+n; page++ {
-				shared[s][page-r.start/PageSize+r.offset/PageSize] = source{pid, page * PageSize}
-			}
-			return nil
-		})
 		if err != nil {
 			return err
 		}
+	}
+	if settled {
+		p.unread = p.unread.without(done)
 	}
 	return nil
 }
 
 // insidePID returns the PID of a process in its own PID namespace.
 func insidePID(pid int) (int, error) {
+	inside, _, err := readStatus(pid)
+	return inside, err
+}
+
+// readStatus returns the PID of a process in its own PID namespace, and its anonymous memory in bytes.
+func readStatus(pid int) (inside int, size int64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, 0, err
+	}
+	for line := range strings.Lines(string(b)) {
+		switch key, value, _ := strings.Cut(line, ":"); key {
+		case "NSpid":
+			f := strings.Fields(value)
+			inside, _ = strconv.Atoi(f[len(f)-1])
+		case "RssAnon", "VmSwap":
+			kib, _ := strconv.ParseInt(strings.Fields(value)[0], 10, 64)
+			size += kib << 10
+		}
+	}
+	if inside == 0 { // it is being reaped
+		return 0, 0, unix.ESRCH
+	}
+	return inside, size, nil
+}
+
+// startOf returns the start time of a process in ticks.
+func startOf(pid int) (uint64, error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
 	}
-	for line := range strings.Lines(string(b)) {
-		if v, ok := strings.CutPrefix(line, "NSpid:"); ok {
-			f := strings.Fields(v)
-			return strconv.Atoi(f[len(f)-1])
-		}
+	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
+	if len(f) < 20 {
+		return 0, errors.New("no start time in /proc/PID/stat")
 	}
-	return 0, errors.New("no NSpid in /proc/PID/status")
+	return strconv.ParseUint(f[19], 10, 64)
 }
 
-// readMaps returns the mappings whose pages CRIU will dump. It leaves PROT_NONE mappings to the dump.
+// readMaps returns the mappings of a process.
 func readMaps(pid int) ([]region, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	if err != nil {
@@ -162,9 +320,7 @@ func parseMaps(text []byte) (all []region) {
 		if !ok || r.end <= end {
 			continue
 		}
-		if r.start < end {
-			r.start, r.offset = end, r.offset+end-r.start
-		}
+		r.start = max(r.start, end)
 		all, end = append(all, r), r.end
 	}
 	return all
@@ -172,109 +328,113 @@ func parseMaps(text []byte) (all []region) {
 
 func parseMap(line string) (r region, ok bool) {
 	f := strings.Fields(line)
-	if len(f) < 5 || len(f[1]) < 4 || strings.HasPrefix(f[1], "---") {
-		return r, false
-	}
-	name := strings.Join(f[5:], " ")
-	r.shared = f[1][3] == 's'
-	anonymous := strings.HasPrefix(name, "/dev/zero (deleted)") || strings.HasPrefix(name, "/SYSV") || strings.HasPrefix(name, "/memfd:")
-	if r.shared && !anonymous || strings.HasPrefix(name, "[v") { // backed by a file, or vvar or vsyscall
+	if len(f) < 5 || len(f[1]) < 4 {
 		return r, false
 	}
 	start, end, _ := strings.Cut(f[0], "-")
-	var errs [4]error
+	var errs [3]error
 	r.start, errs[0] = strconv.ParseUint(start, 16, 64)
 	r.end, errs[1] = strconv.ParseUint(end, 16, 64)
-	r.offset, errs[2] = strconv.ParseUint(f[2], 16, 64)
-	r.inode, errs[3] = strconv.ParseUint(f[4], 10, 64)
-	return r, errors.Join(errs[:]...) == nil && r.start < r.end
+	r.inode, errs[2] = strconv.ParseUint(f[4], 10, 64)
+	name := strings.Join(f[5:], " ")
+	named := func(prefixes ...string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	}
+	r.shared = f[1][3] == 's'
+	r.file = r.shared || name != "" && !named("[heap]", "[stack]", "[anon:")
+	r.ring = named("/[aio]", "anon_inode:[io_uring]")
+	segment := named("/dev/zero (deleted)", "/SYSV", "/memfd:", "[anon_shmem:")
+	r.skip = strings.HasPrefix(f[1], "---") || r.shared && !segment || named("[v") // vvar and vdso
+	return r, errors.Join(errs[:]...) == nil && r.start < r.end && name != "[vsyscall]"
 }
 
 // Bits of an entry of /proc/PID/pagemap.
 const (
-	pmPresent = 1 << 63
-	pmSwapped = 1 << 62
-	pmFile    = 1 << 61 // a page of a file, or of shared memory
-	pmGuard   = 1 << 58
+	pmPresent   = 1 << 63
+	pmSwapped   = 1 << 62
+	pmFile      = 1 << 61 // a page of a file, or of shared memory
+	pmGuard     = 1 << 58
+	pmExclusive = 1 << 56 // no other process has the page
 )
 
-// own reports whether a pagemap entry is a page that must be copied with the region.
-func own(r region, entry uint64) bool {
-	return entry&(pmPresent|pmSwapped) != 0 && entry&pmGuard == 0 && (r.shared || entry&pmFile == 0)
-}
+// own reports whether a pagemap entry is a private page of the process.
+func own(entry uint64) bool { return entry&(pmPresent|pmSwapped) != 0 && entry&(pmGuard|pmFile) == 0 }
 
-// entries calls f for every page of a region. Regions are many and mostly small, so the buffer is on the stack.
-func entries(pagemap *os.File, r region, f func(page, entry uint64) error) error {
+// entries calls f for every page in e. Mappings are many and mostly small, so the buffer is on the stack.
+func entries(pagemap *os.File, e extent, f func(page, entry uint64)) error {
 	var buf [512 * 8]byte
-	for page, end := r.start/PageSize, r.end/PageSize; page < end; {
-		n, err := unix.Pread(int(pagemap.Fd()), buf[:min(uint64(len(buf)), (end-page)*8)], int64(page*8))
+	for page := e.first; page < e.end; {
+		n, err := unix.Pread(int(pagemap.Fd()), buf[:min(uint64(len(buf)), (e.end-page)*8)], int64(page*8))
 		if err != nil {
 			return err
 		}
-		if n < 8 {
-			return nil // beyond the page tables
+		if n < 8 { // the process has exited or called exec
+			return unix.ESRCH
 		}
 		for at := 0; at+8 <= n; at += 8 {
-			if err := f(page, binary.NativeEndian.Uint64(buf[at:])); err != nil {
-				return err
-			}
+			f(page, binary.NativeEndian.Uint64(buf[at:]))
 			page++
 		}
 	}
 	return nil
 }
 
-// runs calls f for each run of pages of a region that are wanted.
-func runs(pagemap *os.File, r region, wanted func(page, entry uint64) bool, f func(first, n uint64) error) error {
-	var first, n uint64
-	flush := func() error {
-		if n == 0 {
-			return nil
-		}
-		defer func() { n = 0 }()
-		return f(first, n)
-	}
-	err := entries(pagemap, r, func(page, entry uint64) error {
-		if !wanted(page, entry) {
-			return flush()
-		}
-		if n == 0 {
-			first = page
-		}
-		n++
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return flush()
-}
-
-// openMemory opens the memory of a process. process_vm_readv would be faster, but it pins the pages, and the kernel then
-// gives the process its own copy of each page that it shares since a fork, charged to the container.
 func openMemory(pid int) (*os.File, error) { return os.Open(fmt.Sprintf("/proc/%d/mem", pid)) }
 
-// readRun reads pages of a process in pieces. It skips pages that have been unmapped.
-func readRun(mem *os.File, addr, n uint64, buf []byte, visit func(addr uint64, data []byte) error) error {
-	for n > 0 {
-		got, err := mem.ReadAt(buf[:min(n*PageSize, uint64(len(buf)))], int64(addr))
-		if errors.Is(err, io.EOF) { // the process has exited or called exec
-			return unix.ESRCH
+// liveMemory is the memory of a running process.
+type liveMemory struct {
+	pid          int
+	pagemap, mem *os.File
+}
+
+// read reads pages in pieces, and skips those that no longer exist. It looks each piece up just before, because reading
+// an unmapped address from /proc/PID/mem would extend a stack above it.
+func (m liveMemory) read(e extent, buf []byte, visit func(first uint64, data []byte) error) error {
+	var kinds [maxRun]uint64 // zero for a page that is gone
+	for ; e.first < e.end; e.first += maxRun {
+		piece := extent{e.first, min(e.end, e.first+maxRun)}
+		clear(kinds[:])
+		err := entries(m.pagemap, piece, func(page, entry uint64) {
+			if own(entry) {
+				kinds[page-piece.first] = entry&pmExclusive | 1
+			}
+		})
+		for i, end := uint64(0), piece.end-piece.first; i < end && err == nil; {
+			n, got := uint64(1), 0
+			for i+n < end && kinds[i+n] == kinds[i] {
+				n++
+			}
+			if kinds[i] != 0 {
+				got, err = m.readAt(buf[:n*PageSize], (piece.first+i)*PageSize, kinds[i]&pmExclusive != 0)
+			}
+			if got >= PageSize {
+				err = visit(piece.first+i, buf[:got&^(PageSize-1)])
+			}
+			i += n
 		}
-		if err != nil && !errors.Is(err, unix.EIO) {
+		if err != nil {
 			return err
 		}
-		pages := uint64(got) / PageSize
-		if pages == 0 { // the first page is gone
-			addr, n = addr+PageSize, n-1
-			continue
-		}
-		if err := visit(addr, buf[:pages*PageSize]); err != nil {
-			return err
-		}
-		addr, n = addr+pages*PageSize, n-pages
 	}
 	return nil
+}
+
+// readAt reads up to the first page that cannot be read. process_vm_readv is faster, but it pins the pages. The kernel
+// then gives the process its own copy of each page that it shares since a fork, charged to the container.
+func (m liveMemory) readAt(buf []byte, addr uint64, exclusive bool) (n int, err error) {
+	if exclusive {
+		local := []unix.Iovec{{Base: &buf[0], Len: uint64(len(buf))}}
+		n, err = unix.ProcessVMReadv(m.pid, local, []unix.RemoteIovec{{Base: uintptr(addr), Len: len(buf)}}, 0)
+	} else {
+		n, err = m.mem.ReadAt(buf, int64(addr))
+	}
+	switch {
+	case errors.Is(err, io.EOF): // the process has exited or called exec
+		return 0, unix.ESRCH
+	case errors.Is(err, unix.EIO), errors.Is(err, unix.EFAULT):
+		return max(n, 0), nil
+	}
+	return n, err
 }
 
 // readAll reads pages that a frozen process is known to have. That includes pages without read permission, which
@@ -285,41 +445,19 @@ func readAll(pid int, first, n uint64, buf []byte, visit func(first uint64, data
 		return err
 	}
 	defer mem.Close()
-	for n > 0 {
-		part := min(n, uint64(len(buf)/PageSize))
-		if _, err := mem.ReadAt(buf[:part*PageSize], int64(first*PageSize)); err != nil {
-			return fmt.Errorf("failed to read pages of process %d at %#x: %w", pid, first*PageSize, err)
-		}
-		if err := visit(first, buf[:part*PageSize]); err != nil {
-			return err
-		}
-		first, n = first+part, n-part
-	}
-	return nil
+	return readFrozen(mem, extent{first, first + n}, buf, visit)
 }
 
-// readShared reads each page of shared memory through a process that has it mapped.
-func readShared(ctx context.Context, space Space, at map[uint64]source, buf []byte, visit Visit) error {
-	pages := slices.Sorted(maps.Keys(at))
-	for len(pages) > 0 {
-		if err := ctx.Err(); err != nil {
+func readFrozen(mem *os.File, e extent, buf []byte, visit func(first uint64, data []byte) error) error {
+	for e.first < e.end {
+		data := buf[:min((e.end-e.first)*PageSize, uint64(len(buf)))]
+		if _, err := mem.ReadAt(data, int64(e.first*PageSize)); err != nil {
+			return fmt.Errorf("failed to read pages at %#x: %w", e.first*PageSize, err)
+		}
+		if err := visit(e.first, data); err != nil {
 			return err
 		}
-		first, from, n := pages[0], at[pages[0]], 1
-		for n < len(pages) && pages[n] == first+uint64(n) && at[pages[n]] == (source{from.pid, from.addr + uint64(n)*PageSize}) {
-			n++
-		}
-		mem, err := openMemory(from.pid)
-		if err == nil {
-			err = readRun(mem, from.addr, uint64(n), buf, func(addr uint64, data []byte) error {
-				return visit(space, first+(addr-from.addr)/PageSize, data)
-			})
-			mem.Close()
-		}
-		if err != nil && !gone(err) {
-			return fmt.Errorf("failed to read shared memory: %w", err)
-		}
-		pages = pages[n:]
+		e.first += uint64(len(data) / PageSize)
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ type Sender struct {
 	w     io.Writer
 	last  bool
 	now   struct { // last pass only: the pages of the current space
-		space Space
-		pages *table[xxh3.Uint128]
+		space  Space
+		listed extents
 	}
 	stats Stats
 	twin  twins
@@ -58,28 +58,31 @@ func (s *Sender) enter(space Space) {
 	if !s.last || space == s.now.space {
 		return
 	}
-	if s.now.pages != nil {
-		s.known[s.now.space] = s.now.pages
+	if t := s.known[s.now.space]; t != nil {
+		t.keep(s.now.listed)
 	}
-	s.now.space, s.now.pages = space, newTable[xxh3.Uint128]()
+	s.now.space, s.now.listed = space, s.now.listed[:0]
+}
+
+// sent returns the hashes of the target's pages of a space.
+func (s *Sender) sent(space Space) *table[xxh3.Uint128] {
+	t := s.known[space]
+	if t == nil {
+		t = newTable[xxh3.Uint128]()
+		s.known[space] = t
+	}
+	return t
 }
 
 // Pages sends those of the consecutive pages in data that the target lacks. Flags are CRIU's page flags, for the last
 // pass.
 func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error {
 	s.enter(space)
-	t := s.known[space]
-	if t == nil {
-		t = newTable[xxh3.Uint128]()
-		s.known[space] = t
+	if s.last {
+		s.now.listed.add(extent{first, first + uint64(len(data)/PageSize)})
 	}
-	return s.runs(t, s.parts, space, first, data, flags, func(page uint64, h xxh3.Uint128) {
-		if s.last {
-			s.now.pages.set(page, h)
-		} else {
-			t.set(page, h)
-		}
-	})
+	t := s.sent(space)
+	return s.runs(t, s.parts, space, first, data, flags, func(page uint64, h xxh3.Uint128) { t.set(page, h) })
 }
 
 // Reply writes records for requested pages of a frozen process. The target must not have modified the pages from the
@@ -133,19 +136,11 @@ func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first u
 	return flush(n)
 }
 
-// has reports whether the target has any version of a page.
-func (s *Sender) has(space Space, page uint64) bool {
-	t := s.known[space]
-	return t != nil && t.get(page) != xxh3.Uint128{}
-}
-
 // Same tells the target in the last pass that consecutive pages are unchanged.
 func (s *Sender) Same(space Space, first, n uint64) error {
 	s.enter(space)
 	s.stats.Pages += int(n)
-	for page := first; page < first+n; page++ {
-		s.now.pages.set(page, s.known[space].get(page))
-	}
+	s.now.listed.add(extent{first, first + n})
 	for n > 0 {
 		run := record{kind: recHave, n: uint32(min(n, maxRun)), space: space, page: first}
 		if err := s.write(run, nil); err != nil {

@@ -1,27 +1,24 @@
 package memory
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
+	"sync"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// tracked is a process under soft-dirty tracking, with the pages that the rounds have read.
+// softDirty is the tracker for kernels without a protector.
 //
 // The soft-dirty bits are cleared only once, before the first round: clearing them again would lose writes between the
 // read and the clear. The bits alone are not enough. When mremap moves a whole page table, the kernel does not mark its
 // pages, so they look like the pages that were at that address before. A page is therefore unchanged only if it is also
 // in the same frame.
-type tracked struct {
-	pid     int
-	started uint64         // start time in ticks; detects PID reuse
-	read    *table[uint64] // bit and frame of each page read; if nil, every page must be read
+type softDirty struct {
+	read *table[uint64] // bit and frame of each page read; if nil, every page must be read
 }
 
 // Parts of an entry of /proc/PID/pagemap.
@@ -32,7 +29,7 @@ const (
 )
 
 // same reports whether a page is unchanged since it was read.
-func (p *tracked) same(page, entry uint64) bool {
+func (p *softDirty) same(page, entry uint64) bool {
 	if p.read == nil {
 		return false
 	}
@@ -47,70 +44,107 @@ func (p *tracked) same(page, entry uint64) bool {
 	return entry&pmSoftDirty == 0
 }
 
-// needsRead reports whether a round must read a page, and records it as read.
-func (p *tracked) needsRead(page, entry uint64) bool {
-	if p.same(page, entry) {
-		return false
-	}
-	if p.read != nil {
-		p.read.set(page, entry&(pmFrame|pmSoftDirty))
-	}
-	return true
-}
-
-// hasSoftDirty tests whether the kernel supports soft-dirty tracking.
-func hasSoftDirty() bool {
-	page, err := unix.Mmap(-1, 0, PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = unix.Munmap(page) }()
-	at := uint64(uintptr(unsafe.Pointer(&page[0]))) / PageSize
-	page[0] = 1
-	self := os.Getpid()
-	if clearSoftDirty(self) != nil {
-		return false
-	}
-	before, err := entryOf(self, at)
-	page[0] = 2
-	after, err2 := entryOf(self, at)
-	return err == nil && err2 == nil && before&pmSoftDirty == 0 && after&pmSoftDirty != 0
-}
-
-func entryOf(pid int, page uint64) (e uint64, err error) {
-	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", pid))
-	if err != nil {
-		return 0, err
-	}
-	defer pagemap.Close()
-	err = entries(pagemap, region{start: page * PageSize, end: (page + 1) * PageSize}, func(_, entry uint64) error {
-		e = entry
+// newSoftDirty returns nil if the process cannot be tracked. Only the first round may set reset, before it reads any
+// process, because processes may share an address space. Later children inherit their parent's bits, and other new
+// processes have all bits set.
+func newSoftDirty(pid int, reset bool) tracker {
+	if clearsItself(pid) || reset && clearSoftDirty(pid) != nil {
 		return nil
-	})
-	return e, err
+	}
+	return &softDirty{read: newTable[uint64]()}
 }
 
-func clearSoftDirty(pid int) error {
-	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("4"), 0)
-}
-
-// begin clears the soft-dirty bits of all processes before any is read, because some may share an address space. Later
-// children inherit their parent's bits; other new processes have all bits set.
-func (r *Reader) begin(pids []int) error {
-	for _, pid := range pids {
-		inside, err := insidePID(pid)
-		if err == nil && clearsItself(pid) {
-			r.seen[ProcessSpace(inside)] = &tracked{pid: pid}
+// prepare looks for signs that the bits were cleared, before any of them is trusted.
+func (p *softDirty) prepare(pagemap *os.File, regions []region, _ bool) error {
+	for _, r := range regions {
+		if r.file || r.skip || p.read == nil {
 			continue
 		}
-		if err == nil {
-			err = clearSoftDirty(pid)
-		}
-		if err != nil && !gone(err) {
-			return fmt.Errorf("failed to track the writes of process %d: %w", pid, err)
+		if err := entries(pagemap, r.pages(), func(page, entry uint64) { p.same(page, entry) }); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func (p *softDirty) scan(pagemap *os.File, e extent, last bool, f func(e extent, changed bool)) error {
+	var run extent
+	var runChanged bool
+	flush := func() {
+		if run.first < run.end {
+			f(run, runChanged)
+		}
+	}
+	defer flush()
+	zero := zeroFrame()
+	return entries(pagemap, e, func(page, entry uint64) {
+		if !own(entry) || entry&pmFrame == zero {
+			return
+		}
+		changed := !p.same(page, entry)
+		if changed && !last && p.read != nil {
+			p.read.set(page, entry&(pmFrame|pmSoftDirty))
+		}
+		if page != run.end || changed != runChanged {
+			flush()
+			run.first, runChanged = page, changed
+		}
+		run.end = page + 1
+	})
+}
+
+// confirm forgets the pages that have left their frames since the scan, because they may return to them.
+func (p *softDirty) confirm(pagemap *os.File, e extent) error {
+	return entries(pagemap, e, func(page, entry uint64) {
+		if p.read != nil && p.read.get(page)&pmFrame != entry&pmFrame {
+			p.read.set(page, 0)
+		}
+	})
+}
+
+func (*softDirty) close() {}
+
+// probePage passes a new page of the agent to f, with a function that returns the page's entry, or 0.
+func probePage(f func(page []byte, entry func() uint64)) {
+	page, err := unix.Mmap(-1, 0, PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	if err != nil {
+		return
+	}
+	defer func() { _ = unix.Munmap(page) }()
+	pagemap, err := os.Open("/proc/self/pagemap")
+	if err != nil {
+		return
+	}
+	defer pagemap.Close()
+	at := uint64(uintptr(unsafe.Pointer(&page[0]))) / PageSize
+	f(page, func() (found uint64) {
+		_ = entries(pagemap, extent{at, at + 1}, func(_, entry uint64) { found = entry })
+		return found
+	})
+}
+
+// hasSoftDirty tests whether the kernel supports soft-dirty tracking. It then marks every new page.
+var hasSoftDirty = sync.OnceValue(func() (has bool) {
+	probePage(func(page []byte, entry func() uint64) {
+		page[0] = 1
+		has = entry()&pmSoftDirty != 0
+	})
+	return has
+})
+
+// zeroFrame returns the frame of the kernel's zero page, which stands for memory that was only read. It returns 0 if
+// that is unknown.
+var zeroFrame = sync.OnceValue(func() (frame uint64) {
+	probePage(func(page []byte, entry func() uint64) {
+		if unix.Madvise(page, unix.MADV_POPULATE_READ) == nil && entry()&pmNumber != 0 {
+			frame = entry() & pmFrame
+		}
+	})
+	return frame
+})
+
+func clearSoftDirty(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("4"), 0)
 }
 
 // clearsItself reports whether a process uses soft-dirty bits itself, as some garbage collectors do. Its bits must not
@@ -127,81 +161,4 @@ func clearsItself(pid int) bool {
 		}
 	}
 	return false
-}
-
-// track returns the tracking state of a process, or nil without soft-dirty tracking.
-func (r *Reader) track(pid int, space Space) (*tracked, error) {
-	if !r.softDirty {
-		return nil, nil
-	}
-	started, err := startOf(pid)
-	if err != nil {
-		return nil, err
-	}
-	p := r.seen[space]
-	if p == nil || p.pid != pid || p.read != nil && p.started != started {
-		p = &tracked{pid: pid, started: started, read: newTable[uint64]()}
-		r.seen[space] = p
-	}
-	return p, nil
-}
-
-// startOf returns the start time of a process in ticks.
-func startOf(pid int) (uint64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(b[strings.LastIndexByte(string(b), ')')+1:]), " ")
-	f := strings.Fields(rest)
-	if len(f) < 20 {
-		return 0, errors.New("no start time in /proc/PID/stat")
-	}
-	return strconv.ParseUint(f[19], 10, 64)
-}
-
-// Tracks reports whether r uses soft-dirty tracking.
-func (r *Reader) Tracks() bool { return r != nil && r.softDirty }
-
-// unwritten returns the pages of a frozen process that are unchanged since a round read them, or nil if that is
-// unknown.
-func (r *Reader) unwritten(space Space) (*table[bool], error) {
-	if !r.Tracks() {
-		return nil, nil
-	}
-	p := r.seen[space]
-	if p == nil || p.read == nil {
-		return nil, nil
-	}
-	if started, err := startOf(p.pid); err != nil || started != p.started {
-		return nil, nil // it has exited, and another process has its PID inside the container
-	}
-	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", p.pid))
-	if err != nil {
-		return nil, err
-	}
-	defer pagemap.Close()
-	regions, err := readMaps(p.pid)
-	if err != nil {
-		return nil, err
-	}
-	same := newTable[bool]()
-	for _, reg := range regions {
-		if reg.shared {
-			continue
-		}
-		err := entries(pagemap, reg, func(page, e uint64) error {
-			if own(reg, e) && p.same(page, e) {
-				same.set(page, true)
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	if p.read == nil {
-		return nil, nil
-	}
-	return same, nil
 }

@@ -1,14 +1,10 @@
 package memory
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +15,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestSoftDirtyAndFrame(t *testing.T) {
@@ -37,7 +35,7 @@ func TestSoftDirtyAndFrame(t *testing.T) {
 		"we may not see the frame":  {pmPresent, pmPresent, false, false},
 		"somebody cleared the mark": {frame | pmSoftDirty, frame, false, true},
 	} {
-		p := &tracked{read: newTable[uint64]()}
+		p := &softDirty{read: newTable[uint64]()}
 		p.read.set(5, tt.was)
 		if got := p.same(5, tt.is); got != tt.same || (p.read == nil) != tt.unknown {
 			t.Errorf("%s: same %v, unknown %v", name, got, p.read == nil)
@@ -64,232 +62,28 @@ func poke(at uintptr, page int, v byte) {
 	*(*byte)(unsafe.Add(*(*unsafe.Pointer)(unsafe.Pointer(&at)), page*PageSize)) = v
 }
 
-// CRIU may omit pages that were read and not written since. An omitted page that was never read, or is in another
-// frame, must be read then, even without read permission.
-func TestOmittedPagesAreCheckedByFrame(t *testing.T) {
-	const pages = 600
-	at := anonymous(0, pages)
-	for i := range pages {
-		poke(at, i, byte(i)|1)
-	}
-	must(t, clearSoftDirty(os.Getpid()))
-	pid, first := os.Getpid(), uint64(at/PageSize)
-	inside, err := insidePID(pid)
-	must(t, err)
-	space := ProcessSpace(inside)
-	started, err := startOf(pid)
-	must(t, err)
-	p := &tracked{pid: pid, started: started, read: newTable[uint64]()}
-	r := &Reader{softDirty: true, started: true, seen: map[Space]*tracked{space: p}}
-	send, c := NewSender(), content{space: {}}
-	store, dir := newStore(t, free)
-	var wire bytes.Buffer
-	send.Begin(&wire, false)
-	for i := range pages { // the round has not seen every page
-		c[space][first+uint64(i)] = page(byte(i) | 1)
-		if i%7 != 0 {
-			e, err := entryOf(pid, first+uint64(i))
-			must(t, err)
-			p.needsRead(first+uint64(i), e)
-			must(t, send.Pages(space, first+uint64(i), c[space][first+uint64(i)], 0))
-		}
-	}
-	must(t, store.Receive(&wire, false))
-	for i := 100; i < 200; i++ { // replace the pages without marking them, as a page table move does
-		c[space][first+uint64(i)] = page(250)
-	}
-	moved := anonymous(0, 100) // filled while the old pages exist, so that the kernel cannot reuse their frames
-	for i := range 100 {
-		poke(moved, i, 250)
-	}
-	if _, _, errno := unix.Syscall6(unix.SYS_MREMAP, moved, 100*PageSize, 100*PageSize, unix.MREMAP_MAYMOVE|unix.MREMAP_FIXED, at+100*PageSize, 0); errno != 0 {
-		t.Fatal(errno)
-	}
-	must(t, clearSoftDirty(pid))
-	hide(t, at+300*PageSize, 20)
-	send.Begin(&wire, true)
-	must(t, omitAll(send, r, space, first, pages))
-	if got := send.Stats(); got.Pages != pages || got.Sent > 100+pages/7+1 {
-		t.Errorf("the last pass: %+v", got)
-	}
-	must(t, store.Receive(&wire, true))
-	c.same(t, dir)
-}
-
-// omitAll plays a CRIU that omits all pages.
-func omitAll(send *Sender, r *Reader, space Space, first uint64, pages int) error {
-	theirs, ours := net.Pipe()
-	done := make(chan error, 1)
-	go func() {
-		defer theirs.Close()
-		parent, err := command(theirs, psOpen2, 0, 0, space)
-		if err == nil && !parent {
-			err = errors.New("omitting pages was not allowed")
-		}
-		if err == nil {
-			_, err = command(theirs, psAddFlags|peParent<<psFlagShift, uint64(pages), first*PageSize, space)
-		}
-		if err == nil {
-			_, err = command(theirs, psForceClose, 0, 0, 0)
-		}
-		done <- err
-	}()
-	err := Serve(ours, send, r)
-	ours.Close()
-	return errors.Join(err, <-done)
-}
-
-// command sends one CRIU command and reads the reply.
-func command(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent bool, err error) {
-	var b [psSize]byte
-	binary.NativeEndian.PutUint32(b[:], cmd)
-	binary.NativeEndian.PutUint64(b[8:], pages)
-	binary.NativeEndian.PutUint64(b[16:], addr)
-	binary.NativeEndian.PutUint64(b[24:], uint64(space))
-	if _, err := conn.Write(b[:]); err != nil {
-		return false, err
-	}
-	switch cmd {
-	case psOpen2:
-		reply := make([]byte, 1)
-		_, err = io.ReadFull(conn, reply)
-		return reply[0] != 0, err
-	case psForceClose:
-		var status int32
-		if err = binary.Read(conn, binary.NativeEndian, &status); err == nil && status != 0 {
-			err = fmt.Errorf("status %d", status)
-		}
-	}
-	return false, err
-}
-
-// hide removes read permission, as programs do to protect a key.
-func hide(t *testing.T, at uintptr, pages int) {
-	t.Helper()
-	if _, _, errno := unix.Syscall(unix.SYS_MPROTECT, at, uintptr(pages*PageSize), unix.PROT_NONE); errno != 0 {
-		t.Fatal(errno)
-	}
-}
-
 // Processes keep writing, mapping, unmapping, remapping and forking during the rounds. After they are stopped, the
-// images must equal a full read.
+// target must have what a full read finds.
 func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
-	if !hasSoftDirty() {
-		t.Skip("this kernel does not mark written pages")
-	}
-	for seed := range uint64(6) {
-		mut := startMutator(t, seed)
-		read, send := NewReader(true), NewSender()
-		store, dir := newStore(t, func(int64) error { return nil })
-		var all, last int
-		for i := range 4 {
-			var wire bytes.Buffer
-			send.Begin(&wire, false)
-			must(t, read.Round(t.Context(), mut.pids(t), func(space Space, first uint64, data []byte) error {
-				return send.Pages(space, first, data, 0)
-			}))
-			if last = send.Stats().Pages; i == 0 {
-				all = last
-			}
-			must(t, store.Receive(&wire, false))
-			if seed%3 == 1 && i == 2 {
-				must(t, clearSoftDirty(mut.pids(t)[0])) // as another process might
-			}
-			mut.advance(t)
+	eachTracker(t, func(t *testing.T, start func(*testing.T) *transfer) {
+		seeds := uint64(2)
+		if testenv.Long() {
+			seeds = 30
 		}
-		pids := mut.stop(t)
-		want := content{}
-		must(t, (&Reader{}).Round(t.Context(), pids, func(space Space, first uint64, data []byte) error {
-			if want[space] == nil {
-				want[space] = map[uint64][]byte{}
-			}
-			for i := 0; i < len(data); i += PageSize {
-				want[space][first+uint64(i/PageSize)] = bytes.Clone(data[i : i+PageSize])
-			}
-			return nil
-		}))
-		var wire bytes.Buffer
-		send.Begin(&wire, true)
-		left, err := dumpMarked(pids, send, read)
-		must(t, err)
-		must(t, store.Receive(&wire, true))
-		want.same(t, dir)
-		t.Logf("seed %d: %d processes; %d pages in the first round, %d in the last; of %d in the end %d were left out",
-			seed, len(pids), all, last, send.Stats().Pages, left)
-		if seed%3 != 1 && left == 0 {
-			t.Error("nothing was left out")
-		}
-		if t.Failed() {
-			return
-		}
-	}
-}
-
-// dumpMarked dumps stopped processes as CRIU does. Where allowed, it omits pages that are not soft-dirty.
-func dumpMarked(pids []int, send *Sender, r *Reader) (left int, err error) {
-	theirs, ours := net.Pipe()
-	done := make(chan error, 1)
-	go func() {
-		defer theirs.Close()
-		for _, pid := range pids {
-			n, err := dumpProcess(theirs, pid)
-			left += n
-			if err != nil {
-				done <- err
-				return
-			}
-		}
-		_, err := command(theirs, psForceClose, 0, 0, 0)
-		done <- err
-	}()
-	err = Serve(ours, send, r)
-	ours.Close()
-	return left, errors.Join(err, <-done)
-}
-
-func dumpProcess(conn net.Conn, pid int) (left int, err error) {
-	inside, err := insidePID(pid)
-	if err != nil {
-		return 0, err
-	}
-	space := ProcessSpace(inside)
-	parent, err := command(conn, psOpen2, 0, 0, space)
-	if err != nil {
-		return 0, err
-	}
-	regions, err := readMaps(pid)
-	if err != nil {
-		return 0, err
-	}
-	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", pid))
-	if err != nil {
-		return 0, err
-	}
-	defer pagemap.Close()
-	buf := make([]byte, PageSize)
-	for _, reg := range regions {
-		err := entries(pagemap, reg, func(page, e uint64) error {
-			if reg.shared || !own(reg, e) {
-				return nil
-			}
-			if parent && e&pmSoftDirty == 0 {
-				left++
-				_, err := command(conn, psAddFlags|peParent<<psFlagShift, 1, page*PageSize, space)
-				return err
-			}
-			return readAll(pid, page, 1, buf, func(_ uint64, data []byte) error {
-				if _, err := command(conn, psAddFlags|pePresent<<psFlagShift, 1, page*PageSize, space); err != nil {
-					return err
+		for seed := range seeds {
+			mut, m := startMutator(t, seed), start(t)
+			for i := range 4 {
+				m.round(mut.pids(t)...)
+				if seed%3 == 1 && i == 2 {
+					must(t, clearSoftDirty(mut.pids(t)[0])) // as another process might
 				}
-				_, err := conn.Write(data)
-				return err
-			})
-		})
-		if err != nil {
-			return left, err
+				mut.advance(t)
+			}
+			if m.finish(mut.stop(t)...); m.omitted == 0 {
+				t.Error("nothing was omitted")
+			}
 		}
-	}
-	return left, nil
+	})
 }
 
 // mutator is a process that keeps changing its memory, with its descendants.
@@ -405,6 +199,10 @@ func TestMutatorProcess(t *testing.T) {
 	at := func(area int) uintptr { return base + uintptr(area*pages*PageSize) }
 	for i := range areas * pages {
 		poke(base, i, byte(r.Uint32())|1)
+	}
+	ballast := anonymous(0, minTracked/PageSize)
+	for i := range minTracked / PageSize {
+		poke(ballast, i, 1)
 	}
 	forks := 0
 	for n := uint64(1); ; n++ {

@@ -44,3 +44,15 @@ func (t *table[V]) all(f func(page uint64, v V)) {
 		}
 	}
 }
+
+// keep removes the values of all pages that are not in s.
+func (t *table[V]) keep(s extents) {
+	for at, r := range t.regions {
+		first := at * regionPages
+		s.cut(extent{first, first + regionPages}, func(e extent, inside bool) {
+			if !inside {
+				clear(r[e.first-first : e.end-first])
+			}
+		})
+	}
+}

@@ -87,27 +87,31 @@ func (w *waits) Record(pids []int) {
 	}
 	clocks := schedulerClocks{}
 	for t := range threads(pids) {
-		s, ok := t.syscall()
-		if !ok {
-			continue
-		}
-		restarted := s.Call == sysRestartSyscall
-		if restarted {
-			s.Call = originalCall(t.read("wchan"), s.Args)
-		}
-		requested, _ := s.sleepArgs()
-		timed := requested != nil || s.timeoutMS() != nil
-		if s.Call == sysRestartSyscall || !restarted && !timed {
-			continue
-		}
-		n := recordedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
-		n.inner, n.switches = t.status()
-		if n.Wrapper && s.timeoutMS() != nil {
-			n.Waited = clocks.asleep(t)
-		}
-		w.recorded[t.tid] = n
+		w.record(t, clocks)
 	}
 	w.at = time.Now()
+}
+
+func (w *waits) record(t thread, clocks schedulerClocks) {
+	s, ok := t.syscall()
+	if !ok {
+		return
+	}
+	restarted := s.Call == sysRestartSyscall
+	if restarted {
+		s.Call = originalCall(t.read("wchan"), s.Args)
+	}
+	requested, _ := s.sleepArgs()
+	timed := requested != nil || s.timeoutMS() != nil
+	if s.Call == sysRestartSyscall || !restarted && !timed {
+		return
+	}
+	n := recordedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
+	n.inner, n.switches = t.status()
+	if n.Wrapper && s.timeoutMS() != nil {
+		n.Waited = clocks.asleep(t)
+	}
+	w.recorded[t.tid] = n
 }
 
 // originalCall returns the call that a thread continues in restart_syscall, by the kernel function that it waits in.

@@ -29,6 +29,9 @@ type Config struct {
 	NoLAN   bool   // the default network is an overlay, or is not chosen yet
 	NAT     bool
 	Group   string // of the local socket
+
+	NoTracking   bool                   // writes to memory are not tracked during a migration
+	HasExtension func(name string) bool // asks CRIU; may be nil
 }
 
 // Facts holds the results of Probe.
@@ -52,6 +55,8 @@ type Facts struct {
 	DroppingChains  []string // firewall chains that drop forwarded container traffic, as `nft` names them
 	Group           bool     // the socket's group exists
 	InspectError    string   // the error of Config.Inspect; empty: none
+
+	MissingExtensions []string // of CRIU
 	// Storage.
 	NoLoop     bool   // the kernel has no loop devices
 	Shortfall  int64  // bytes that should be reserved for disk images but are not
@@ -98,6 +103,7 @@ const (
 	PidFD           Feature = "pidfd"
 	Userfault       Feature = "userfaultfd"
 	SoftDirty       Feature = "soft-dirty"
+	WriteProtection Feature = "write protection"
 	FUSE            Feature = "fuse"
 )
 
@@ -125,7 +131,8 @@ func Evaluate(c Config, f Facts) []Finding {
 	var all []Finding
 	all = append(all, privileges(f)...)
 	all = append(all, kernel(f)...)
-	all = append(all, criu(f), criuCheckFinding(f), runc(f), restic(f))
+	all = append(all, memoryTracking(c, f), criu(f), criuCheckFinding(f), runc(f), restic(f))
+	all = append(all, criuExtensions(f)...)
 	all = append(all, programs(f)...)
 	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)

@@ -55,7 +55,12 @@ func TestFindings(t *testing.T) {
 		{"no idmap", func(_ *Config, f *Facts) { f.Features[IDMap] = "not on nfs" }, "idmapped mounts", false, "not on nfs", "data_dir"},
 		{"no userns", func(_ *Config, f *Facts) { f.Features[UserNamespace] = "no" }, "user namespaces", false, "no", "max_user_namespaces"},
 		{"no moving of pages", func(_ *Config, f *Facts) { f.Features[MovePages] = "no" }, "UFFDIO_MOVE", true, "no", "Linux 6.8"},
-		{"no soft dirty", func(_ *Config, f *Facts) { f.Features[SoftDirty] = "no" }, "soft-dirty", true, "no", "CONFIG_MEM_SOFT_DIRTY"},
+		{"only soft-dirty", func(_ *Config, f *Facts) { f.Features[WriteProtection] = "no" }, "memory tracking", true, "soft-dirty", "6.7"},
+		{"no tracking", func(_ *Config, f *Facts) {
+			f.Features[WriteProtection], f.Features[SoftDirty] = "no", "no"
+		}, "memory tracking", true, "no", "CONFIG_MEM_SOFT_DIRTY"},
+		{"tracking is off", func(c *Config, _ *Facts) { c.NoTracking = true }, "memory tracking", true, "off", "track_writes"},
+		{"plain criu", func(_ *Config, f *Facts) { f.MissingExtensions = []string{"omit"} }, "criu extensions", true, "lacks omit", "vzcluster"},
 		{"no mkfs", func(c *Config, f *Facts) {
 			c.Storage.Programs, f.Missing = []string{"mkfs.ext4"}, []string{"mkfs.ext4"}
 		}, "storage", false, "mkfs.ext4 is not", "vzcluster setup"},

@@ -26,6 +26,7 @@ func features(c Config) map[Feature]string {
 		MovePages: reason(movePages()),
 		PidFD:     reason(pidfd()), Userfault: reason(userfaultfd()), SoftDirty: reason(softDirty()),
 	}
+	fs[WriteProtection] = reason(writeProtection())
 	if os.Geteuid() != 0 {
 		return fs
 	}

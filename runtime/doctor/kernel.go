@@ -47,7 +47,6 @@ func kernel(f Facts) []Finding {
 		{MovePages, true, "short downtime for large containers that migrate to this host: all memory is restored while they are frozen", "boot Linux 6.8 or newer"},
 		{PidFD, false, "live migration", newKernel},
 		{Userfault, true, "post-copy migration to this host", newKernel},
-		{SoftDirty, true, "short downtime for large containers: all memory is read while they are frozen, not only the changed pages", "boot a kernel with CONFIG_MEM_SOFT_DIRTY=y, such as Debian's"},
 	} {
 		why, tried := f.Features[w.feature]
 		switch {

@@ -30,6 +30,9 @@ func Probe(ctx context.Context, c Config) Facts {
 	}
 	if f.Root && f.CRIU.Path != "" && f.CRIU.Error == "" {
 		f.Check = criuCheck(ctx, f.CRIU.Path)
+		if c.HasExtension != nil {
+			f.MissingExtensions = slices.DeleteFunc(criuExtensionNames(), c.HasExtension)
+		}
 	}
 	for _, p := range optionalPrograms() {
 		if _, err := exec.LookPath(p.name); err != nil {

@@ -38,6 +38,10 @@ const (
 
 // TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == tracerArg {
+		_ = criu.RunTracerHelper(os.Args[2:]) // the test sees that answers are missing
+		return
+	}
 	if os.Getenv(child) != "" {
 		if err := ownMounts(); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -75,7 +75,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	images := filepath.Join(h.dir, "images")
 	rounds := filepath.Join(images, "rounds")
 	must(t, os.MkdirAll(rounds, 0o755))
-	send, read := memory.NewSender(), memory.NewReader(false)
+	send, read := memory.NewSender(), memory.NewReader(nil)
 	store, err := memory.Open(rounds, func(int64) error { return nil })
 	must(t, err)
 	defer store.Close()
@@ -97,7 +97,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	if pids, err = h.Migration.PIDs(101); err != nil {
 		t.Fatal(err)
 	}
-	must(t, memory.NewReader(false).Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error {
+	must(t, memory.NewReader(nil).Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error {
 		if src.pages[space] == nil {
 			src.pages[space] = map[uint64][]byte{}
 		}

@@ -3,6 +3,7 @@ package engine_test
 import (
 	"bytes"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu"
 )
 
 // TestMemory copies a container's memory as a migration does: two rounds while it runs, the rest from CRIU's dump, and
@@ -40,7 +42,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 
 	images := filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
-	send, read := memory.NewSender(), memory.NewReader(true)
+	send, read := memory.NewSender(), memory.NewReader(criu.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
+	defer read.Close()
 	var passes [3]bytes.Buffer // this host can be the target only once the source is gone
 	var first int64
 	for i := range 2 {
@@ -59,7 +62,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	send.Begin(&passes[2], true)
-	err = h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: func(criu io.ReadWriter) error { return read.Serve(criu, send) }, Marked: read.Tracks()}, func() {})
+	err = h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: func(conn io.ReadWriter) error { return read.Serve(conn, send) }}, func() {})
 	must(t, err)
 	if purge := send.Stats().Bytes; first < 16e6 || purge > first/8 {
 		t.Errorf("%d bytes in the first round, %d in the dump", first, purge)

@@ -29,6 +29,7 @@ type Engine struct {
 	Layers     migrate.LayerStore
 	Disks      migrate.DiskHost
 	Facts      HostFacts
+	Tracer     memory.Tracer // nil disables write tracking
 }
 
 // Containers checkpoints and restores containers. It includes the interfaces that package migrate finds by type
@@ -70,6 +71,9 @@ type manager struct {
 // New returns the Runner and the Preflight of a host. Tests fail steps with hook, which may be nil.
 func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	cfg := h.Config
+	if !cfg.TrackWrites {
+		engine.Tracer = nil
+	}
 	dir, disk := journalDir(cfg), hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
 	cache := &migrate.LayerCache{Store: engine.Layers, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
@@ -78,7 +82,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
-		Memory: func() migrate.Memory { return memory.NewReader(cfg.SoftDirty) },
+		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
 		NewPageSource: func(send *memory.Sender, pids []int) (migrate.PageSource, error) {
 			return memory.NewPageSource(send, pids)
 		},

@@ -208,7 +208,9 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 		deps.Images = faultyTemplates{images, injector}
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
-		return migrator.New(h, migrator.Engine{Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight}, hook)
+		return migrator.New(h, migrator.Engine{
+			Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight, Tracer: newTracer(h.Log),
+		}, hook)
 	}
 	deps.ProcFS = newProcFS(cfg, e.Roles.Inspector, log)
 	return deps, nil

@@ -10,5 +10,6 @@ import "github.com/urfave/cli/v2"
 func Commands(setupScript string) []*cli.Command {
 	return []*cli.Command{
 		setupCommand(setupScript), agentCommand(), shutdownCommand(), doctorCommand(), memoryGuardCommand(), procFSCommand(),
+		tracerCommand(),
 	}
 }

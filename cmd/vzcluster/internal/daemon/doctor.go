@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
 	"github.com/vzcluster/vzcluster/runtime/storage"
@@ -82,6 +83,8 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
 		NAT:     cfg.Network.NAT, Group: cfg.Group,
+
+		NoTracking: !cfg.TrackWrites, HasExtension: (&criu.Criu{Binary: cfg.Runtime.CRIU}).HasExtension,
 	}
 	return func(ctx context.Context) []api.Finding {
 		c := c

@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/uio.h>
+
+#include "types.h"
+#include "image.h"
+#include "page.h"
+#include "page-pipe.h"
+#include "page-xfer.h"
+#include "vma.h"
+#include "vz-omit.h"
+
+bool vz_omit_granted;
+uint64_t vz_omit_birth;
+
+/* System V reuses the numbers of segments, so the number alone does not tell the server which one is meant. */
+void vz_omit_identify(int segment)
+{
+	struct statx st;
+
+	vz_omit_birth = 0;
+	if (segment >= 0 && !statx(segment, "", AT_EMPTY_PATH, STATX_BTIME, &st) && (st.stx_mask & STATX_BTIME))
+		vz_omit_birth = st.stx_btime.tv_sec * 1000000000ULL + st.stx_btime.tv_nsec;
+}
+
+int vz_omit_segment(struct page_xfer *xfer, unsigned long pages)
+{
+	struct iovec all = { .iov_base = NULL, .iov_len = pages * PAGE_SIZE };
+
+	return xfer->write_pagemap(xfer, &all, PE_PARENT);
+}
+
+/*
+ * The server reads while the dump continues. That rules out executable mappings, in which CRIU places code for a
+ * moment, and unreadable ones, which it makes readable for a moment.
+ */
+bool vz_omit_wanted(struct vma_area *vma)
+{
+	const unsigned int plain = VMA_AREA_REGULAR | VMA_ANON_PRIVATE;
+	const unsigned int optional = VMA_AREA_HEAP | VMA_AREA_STACK;
+
+	return vz_omit_granted && (vma->e->status & ~optional) == plain && !(vma->e->flags & MAP_HUGETLB) &&
+	       (vma->e->prot & (PROT_READ | PROT_EXEC)) == PROT_READ;
+}
+
+int vz_omit_mapping(struct page_pipe *pp, struct vma_area *vma)
+{
+	if (page_pipe_add_hole(pp, vma->e->start, PP_HOLE_PARENT))
+		return -1;
+	pp->holes[pp->free_hole - 1].iov_len += vma_area_len(vma) - PAGE_SIZE;
+	return 0;
+}

@@ -1,0 +1,138 @@
+package memory
+
+import (
+	"fmt"
+	"os"
+	"slices"
+)
+
+// omitted sends the memory that CRIU leaves to the page server: the anonymous mappings of tracked processes, and mapped
+// segments. CRIU names whole ranges. Their unchanged pages cost one record per run.
+type omitted struct {
+	read *Reader
+	send *Sender
+	buf  []byte
+
+	granted      Space // the current space, if CRIU may omit its pages
+	pagemap, mem *os.File
+
+	comparisons map[Space]*comparison // nil until CRIU opens the first space
+	waiting     []omittedSegment      // they are sent when their comparison is done, so that the dump need not wait
+}
+
+type omittedSegment struct {
+	space Space
+	pages extent
+}
+
+// open starts a space and reports whether CRIU may omit its pages. Birth identifies a segment.
+func (o *omitted) open(space Space, offered bool, birth uint64) bool {
+	o.closeProcess()
+	if offered && o.comparisons == nil {
+		o.compare()
+	}
+	c := o.comparisons[space]
+	switch {
+	case c != nil && offered && c.birth == birth, offered && o.openProcess(o.read.processes[space]):
+		o.granted = space
+	case c != nil:
+		<-c.done // it reads the hashes that the pages from CRIU will change
+	}
+	return o.granted == space
+}
+
+// compare starts to hash the segments. Nothing writes to them any more, because CRIU stops all processes before it
+// opens a space. The freeze alone is not enough: CRIU lets them finish system calls and receive signals.
+func (o *omitted) compare() {
+	o.comparisons = map[Space]*comparison{}
+	var runs []func()
+	for space, s := range o.read.segments {
+		if s.remap(); s.mapped != nil {
+			c, sent := &comparison{segment: s, done: make(chan struct{})}, o.send.sent(space)
+			o.comparisons[space], runs = c, append(runs, func() { c.run(sent, o.send.hash) })
+		}
+	}
+	go func() {
+		for _, run := range runs {
+			run()
+		}
+	}()
+}
+
+// openProcess reports whether the changes of a process are known.
+func (o *omitted) openProcess(p *running) bool {
+	if !p.tracked() {
+		return false
+	}
+	if started, err := startOf(p.pid); err != nil || started != p.started {
+		return false // it has exited, and another process has its PID inside the container
+	}
+	var regions []region
+	var err error
+	if o.pagemap, regions, err = p.open(); err == nil {
+		o.mem, err = openMemory(p.pid)
+	}
+	return err == nil && len(regions) > 0 && p.tracker.prepare(o.pagemap, regions, true) == nil // a zombie has no regions
+}
+
+// pages handles an omitted range of the current space.
+func (o *omitted) pages(e extent) error {
+	space := o.granted
+	if space.Shared() {
+		o.waiting = append(o.waiting, omittedSegment{space, e})
+		return nil
+	}
+	p := o.read.processes[space]
+	var failed error
+	err := p.scan(o.pagemap, e, true, func(e extent, changed bool) {
+		switch {
+		case failed != nil:
+		case changed:
+			failed = readFrozen(o.mem, e, o.buf, func(first uint64, data []byte) error {
+				return o.send.Pages(space, first, data, pePresent)
+			})
+		default:
+			failed = o.send.Same(space, e.first, e.end-e.first)
+		}
+	})
+	if err == nil { // a scan finds no pages and no error in a process that has been killed
+		err = entries(o.pagemap, extent{e.first, e.first + 1}, func(_, _ uint64) {})
+	}
+	if err != nil {
+		return fmt.Errorf("failed to find the changed pages of process %d: %w", p.pid, err)
+	}
+	return failed
+}
+
+// sendSegments sends the omitted segments that are compared, or all of them. Call it only between spaces.
+func (o *omitted) sendSegments(all bool) (err error) {
+	o.waiting = slices.DeleteFunc(o.waiting, func(s omittedSegment) bool {
+		c := o.comparisons[s.space]
+		select {
+		case <-c.done:
+		default:
+			if !all {
+				return false
+			}
+		}
+		if err == nil {
+			err = c.send(o.send, s.space, s.pages, o.buf)
+		}
+		return true
+	})
+	return err
+}
+
+func (o *omitted) closeProcess() {
+	o.pagemap.Close()
+	o.mem.Close()
+	o.granted, o.pagemap, o.mem = 0, nil, nil
+}
+
+// close waits for the comparisons, so that the segments can be unmapped.
+func (o *omitted) close() {
+	o.closeProcess()
+	for _, c := range o.comparisons {
+		<-c.done
+	}
+}

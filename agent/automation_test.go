@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -196,6 +197,86 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	if !strings.Contains(calls(), "wake "+parked) {
 		t.Errorf("the hook was called with %q", calls())
 	}
+}
+
+// Automation wakes a host that draws less power, fills it, parks the freed host, and then has nothing left to do.
+func TestCheaperHostIsWokenAndFilled(t *testing.T) {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
+	calls := l.hooks(t)
+	l.grow(4)
+	h, ctx := l.hosts[0], t.Context()
+	for _, name := range []string{"web0", "web1"} {
+		_, err := h.Create(ctx, api.CreateRequest{Name: name, Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 128 << 20}, Start: true})
+		must(t, err)
+	}
+	hook := &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}
+	for name, req := range map[string]api.HostSetRequest{
+		"host1": {Watts: new(int64(400))}, "host2": {Watts: new(int64(400)), Power: hook},
+		"host3": {Watts: new(int64(400))}, "host4": {Watts: new(int64(100)), Power: hook},
+	} {
+		got, err := h.SetHost(ctx, name, req)
+		if err != nil || got.Watts != *req.Watts {
+			t.Fatalf("%s draws %d W: %v", name, got.Watts, err)
+		}
+	}
+	if _, err := h.SetHost(ctx, "host1", api.HostSetRequest{Watts: new(int64(-1))}); err == nil {
+		t.Error("a negative power draw was accepted")
+	}
+	waitUntilParked := func(name string) {
+		eventually(t, name+" is parked", func() error {
+			hs, err := h.Hosts(ctx)
+			for _, host := range hs {
+				if host.Name == name && host.State != cluster.HostParked {
+					return fmt.Errorf("it is %s; the hook was called with %q", host.State, calls())
+				}
+			}
+			return err
+		})
+	}
+	_, err := h.Power(ctx, "host4", false)
+	must(t, err)
+	waitUntilParked("host4")
+	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true}); err != nil || len(op.Steps) > 0 {
+		t.Fatalf("without --park the plan is %+v, %v", op.Steps, err)
+	}
+	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true, Park: true}); err != nil || !strings.Contains(op.Why, "100 W instead of 400 W; it first wakes host4") {
+		t.Fatalf("with --park the plan is %q, %v", op.Why, err)
+	}
+	_, err = h.UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, Park: true, HoldMS: 1, CoolDownMS: 1, IdleMS: 1, RestMS: 1, Spare: 1}})
+	must(t, err)
+	waitUntilParked("host2")
+	if on := l.byHost(t); on["host4"] != 2 {
+		t.Errorf("the hosts have %v", on)
+	}
+	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true, Park: true}); err != nil || len(op.Steps) > 0 {
+		t.Errorf("a second plan is %+v, %v", op.Steps, err)
+	}
+	// A new leader may repeat a call.
+	if got := slices.Compact(strings.Split(calls(), "\n")); !slices.Equal(got, []string{"park host4", "wake host4", "park host2", ""}) {
+		t.Errorf("the hook was called with %q", got)
+	}
+}
+
+// Automation frees several small hosts in exchange for a large one, although no single host can be freed.
+func TestSmallHostsAreExchangedForLargeOne(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 3)
+	h, ctx := hosts[0], t.Context()
+	for _, name := range []string{"host1", "host2"} {
+		_, err := h.SetHost(ctx, name, api.HostSetRequest{Reserve: &cluster.Resources{RAM: 600 << 20}})
+		must(t, err)
+		_, err = h.Create(ctx, api.CreateRequest{Name: "on-" + name, Template: "tiny", Host: name, Limits: cluster.Limits{RAM: 300 << 20}, Start: true})
+		must(t, err)
+	}
+	_, err := h.UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, HoldMS: 1, CoolDownMS: 1, RestMS: 1}})
+	must(t, err)
+	eventually(t, "the large host has both containers", func() error {
+		if on := l.byHost(t); on["host3"] != 2 {
+			return fmt.Errorf("the hosts have %v", on)
+		}
+		return nil
+	})
 }
 
 func TestMaintenance(t *testing.T) {

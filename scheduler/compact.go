@@ -8,37 +8,46 @@ import (
 // Step is one move in a Model.
 type Step struct{ Item, From, To int }
 
-// Compaction holds the limits for Compact.
-type Compaction struct {
-	Keep     func(host int) bool // hosts that must not be emptied; nil: none
-	MaxHosts int                 // maximum number of hosts to empty; 0: no limit
-	MaxMoves int                 // 0: no limit
-	// Safe reports whether the model's current state is acceptable; nil accepts all. If it is set, no container is
+// compaction holds the limits of one round of consolidation.
+type compaction struct {
+	keep         []bool  // by host: it must not be emptied
+	hosts, moves int     // the most hosts to empty, and the most moves
+	minGain      float64 // in percentage points
+	// survivable reports whether the model's current state is acceptable; nil accepts all. If it is set, no container is
 	// displaced for another, so a safe final state implies safe intermediate states.
-	Safe func() bool
+	survivable func() bool
 }
 
-func (c Compaction) safe() bool { return c.Safe == nil || c.Safe() }
+func (c compaction) safe() bool { return c.survivable == nil || c.survivable() }
 
-// Compact empties hosts, applies the moves to the model, and returns them in a feasible order. It first finds the
-// fewest hosts that can hold everything, so that each container moves once. It then empties single hosts by displacing
-// other containers.
-func Compact(m *Model, c Compaction) []Step {
-	if c.Keep == nil {
-		c.Keep = func(int) bool { return false }
+// pays reports whether saving this cost of hosts is worth the migrations.
+func (c compaction) pays(m *Model, saved int64, steps []Step) bool {
+	gain := m.cost.points(saved)
+	for _, s := range steps {
+		gain -= m.items[s.Item].price
 	}
-	steps, freed := fewestHosts(m, c)
-	more := c
-	if c.MaxHosts > 0 {
-		more.MaxHosts = c.MaxHosts - freed
+	return gain >= c.minGain
+}
+
+// after returns the limits that remain after steps that were applied to the model.
+func (c compaction) after(m *Model, steps []Step) compaction {
+	emptied := map[int]bool{}
+	for _, s := range steps {
+		if len(m.hostItems[s.From]) == 0 {
+			emptied[s.From] = true
+		}
 	}
-	if c.MaxMoves > 0 {
-		more.MaxMoves = c.MaxMoves - len(steps)
-	}
-	if c.MaxHosts > 0 && more.MaxHosts <= 0 || c.MaxMoves > 0 && more.MaxMoves <= 0 {
-		return steps
-	}
-	return append(steps, emptySingleHosts(m, more, len(steps))...)
+	c.hosts, c.moves = c.hosts-len(emptied), c.moves-len(steps)
+	return c
+}
+
+// compact lowers the cost of the hosts in use, applies the moves to the model, and returns them in a feasible order. It
+// first chooses the cheapest hosts that can hold everything. It then empties single hosts by displacing other
+// containers, and finally replaces single hosts by cheaper ones.
+func compact(m *Model, c compaction) []Step {
+	steps := cheapestHosts(m, c)
+	steps = append(steps, emptySingleHosts(m, c.after(m, steps), len(steps))...)
+	return append(steps, replaceHosts(m, c.after(m, steps))...)
 }
 
 // mustStayInUse reports whether a host cannot be emptied.
@@ -46,87 +55,16 @@ func (m *Model) mustStayInUse(h int) bool {
 	return stuck(m.unavailable[h]) || slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
 }
 
-// fewestHosts binary-searches for the smallest number of the fullest hosts that hold everything.
-func fewestHosts(m *Model, c Compaction) (steps []Step, freed int) {
-	var order []int
-	stay := 0
-	for h := range m.hosts {
-		if len(m.hostItems[h]) > 0 {
-			order = append(order, h)
-		}
-	}
-	kept := func(h int) bool { return c.Keep(h) || m.mustStayInUse(h) }
-	slices.SortFunc(order, func(x, y int) int { // the last ones are emptied first
-		if kx, ky := kept(x), kept(y); kx != ky {
-			if kx {
-				return -1
-			}
-			return 1
-		}
-		return cmp.Or(cmp.Compare(m.load(y), m.load(x)), m.byRank(x, y))
-	})
-	for _, h := range order {
-		if kept(h) {
-			stay++
-		}
-	}
-	least, limit := stay, len(order)
-	if c.MaxHosts > 0 {
-		least = max(least, limit-c.MaxHosts)
-	}
-	for least < limit {
-		n := (least + limit) / 2
-		moves, ok := moveAll(m, order[:n], order[n:], c.MaxMoves)
-		if ok && c.safe() {
-			limit, steps = n, moves
-		} else {
-			least = n + 1
-		}
-		m.Undo(moves)
-	}
-	m.Redo(steps)
-	return steps, len(order) - limit
-}
-
-// moveAll moves all items from the leave hosts to the stay hosts by best fit, largest first. It leaves the model
-// unchanged if they do not fit or need more than limit moves.
-func moveAll(m *Model, stay, leave []int, limit int) ([]Step, bool) {
-	var items []int
-	for _, h := range leave {
-		for _, i := range m.hostItems[h] {
-			items = append(items, int(i))
-		}
-	}
-	if limit > 0 && len(items) > limit {
-		return nil, false
-	}
-	slices.SortFunc(items, m.bySize)
-	var steps []Step
-	for _, i := range items {
-		from := m.Host(i)
-		m.Take(i)
-		to := m.bestFitAmong(&m.items[i], stay, -1, false)
-		if to < 0 {
-			m.Put(i, from)
-			m.Undo(steps)
-			return nil, false
-		}
-		m.Put(i, to)
-		steps = append(steps, Step{i, from, to})
-	}
-	return steps, true
-}
-
 // displacePercent limits displaced containers, as a percentage of those that leave emptied hosts.
 const displacePercent = 5
 
-// emptySingleHosts empties one host at a time and displaces containers where that helps. It picks the host that leaves
-// free capacity least fragmented, so that more hosts can follow.
-func emptySingleHosts(m *Model, c Compaction, before int) (steps []Step) {
+// emptySingleHosts empties one host at a time and displaces containers where that helps. It picks the most expensive
+// host, and then the one that leaves free capacity least fragmented, so that more hosts can follow.
+func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 	freed, moved, tries, unsafe := 0, before, 0, 0
-	for tries < maxHostTries && unsafe < maxUnsafe && (c.MaxHosts == 0 || freed < c.MaxHosts) {
+	for tries < maxHostTries && unsafe < maxUnsafe && freed < c.hosts {
 		var best []Step
-		bestScore, found := -1.0, 0
+		bestCost, bestScore, found := int64(0), -1.0, 0
 		for _, h := range lightestFirst(m, c) {
 			if tries++; tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
 				break
@@ -136,10 +74,8 @@ func emptySingleHosts(m *Model, c Compaction, before int) (steps []Step) {
 			}
 			n := len(m.hostItems[h])
 			limit := n + max((moved+n)*displacePercent/100-(len(steps)+before-moved), 0)
-			if c.MaxMoves > 0 {
-				limit = min(limit, c.MaxMoves-len(steps))
-			}
-			if c.Safe != nil {
+			limit = min(limit, c.moves-len(steps))
+			if c.survivable != nil {
 				limit = min(limit, n)
 			}
 			for _, to := range []func(*Model, *Item, int) int{bestOther, bestFitOther} {
@@ -148,9 +84,9 @@ func emptySingleHosts(m *Model, c Compaction, before int) (steps []Step) {
 					continue
 				}
 				found++
-				if score := contiguity(m); score > bestScore {
+				if score := contiguity(m); m.cost.of[h] > bestCost || m.cost.of[h] == bestCost && score > bestScore {
 					if c.safe() {
-						best, bestScore = more, score
+						best, bestCost, bestScore = more, m.cost.of[h], score
 					} else {
 						unsafe++
 					}
@@ -180,14 +116,18 @@ const (
 	maxUnsafe       = 50
 )
 
-// lightestFirst lists the hosts in use that may be emptied.
-func lightestFirst(m *Model, c Compaction) (order []int) {
+// lightestFirst lists the hosts in use that may be emptied, by the work that they do per cost.
+func lightestFirst(m *Model, c compaction) (order []int) {
 	for h := range m.hosts {
-		if len(m.hostItems[h]) > 0 && !c.Keep(h) && !m.mustStayInUse(h) {
+		if len(m.hostItems[h]) > 0 && !c.keep[h] && !m.mustStayInUse(h) {
 			order = append(order, h)
 		}
 	}
-	slices.SortFunc(order, func(x, y int) int { return cmp.Or(cmp.Compare(m.load(x), m.load(y)), m.byRank(x, y)) })
+	work := make([]float64, len(m.hosts))
+	for _, h := range order {
+		work[h] = m.load(h) * m.efficiency(h, &m.demand)
+	}
+	slices.SortFunc(order, func(x, y int) int { return cmp.Or(cmp.Compare(work[x], work[y]), m.byRank(x, y)) })
 	return order
 }
 

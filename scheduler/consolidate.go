@@ -4,20 +4,17 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math/bits"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// exactHosts is the largest number of hosts for which every subset is tried. Larger clusters use a heuristic.
-const exactHosts = 10
-
-// Consolidate plans to empty as many hosts as possible, up to limit (0: no limit), while migrating as little memory as
-// possible. Containers migrate only from emptied hosts to hosts that stay in use, and planning repeats while that frees
-// more. A host stays in use if it is down or has a container that cannot be migrated now. A cordoned host can be
-// emptied but receives nothing.
+// Consolidate plans to lower the cost of the hosts that have containers: their number, or their power draw. It empties
+// up to limit hosts (0: no limit), and fills an empty host only if that saves more than the host and the migrations
+// cost. Every plan lowers the cost, so plans cannot undo each other. A host stays in use if it is down or has a
+// container that cannot be migrated now. A cordoned host can be emptied but receives nothing.
 //
 // If the policy requires surviving a host loss, that must hold without the emptied hosts. Busy containers are not
 // combined beyond a host's cores. A host is freed only if its standbys fit elsewhere, apart from their containers.
@@ -48,18 +45,18 @@ func consolidateAtPeak(snap Snapshot, limit int) Plan {
 
 func consolidate(snap Snapshot, limit int) Plan {
 	var first *consolidation
-	freed := 0
+	left := compaction{hosts: cmp.Or(max(limit, 0), math.MaxInt), moves: cmp.Or(snap.MaxMoves, math.MaxInt), minGain: snap.minGain()}
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
-		if limit > 0 && freed >= limit {
+		if left.hosts <= 0 || left.moves <= 0 {
 			return nil
 		}
-		c := newConsolidation(s, max(limit-freed, 0))
+		c := newConsolidation(s)
 		if first == nil {
 			first = c
 		}
-		moves, n := c.moves()
-		freed += n
-		return moves
+		steps := c.steps(left)
+		left = left.after(c.model, steps)
+		return c.movesOf(steps)
 	})
 	if len(moves) == 0 {
 		return Plan{Why: first.explainNoPlan(), Kept: first.kept}
@@ -67,89 +64,78 @@ func consolidate(snap Snapshot, limit int) Plan {
 	return first.plan(moves)
 }
 
-func newConsolidation(snap Snapshot, limit int) *consolidation {
-	c := &consolidation{planner: newPlanner(snap), limit: limit, on: map[string][]cluster.Container{}, index: map[int]int{}}
-	for i := range c.containers {
-		c.index[c.containers[i].ID] = i
-	}
+// consolidation is one round of Consolidate.
+type consolidation struct {
+	*planner
+	before   *survival // failover state before the round; nil if not required
+	unsafe   bool      // fewer hosts would suffice, but would not survive a host loss
+	cost     int64     // of the hosts in use before the round
+	on       [][]int32 // by host: its items before the round
+	keep     []bool    // by host: it cannot be emptied
+	kept     []string  // the reasons for that
+	freeable int       // hosts that are or can become empty
+	empty    int       // those of them that are empty
+}
+
+func newConsolidation(snap Snapshot) *consolidation {
+	c := &consolidation{planner: newPlanner(snap)}
+	c.cost = c.model.cost.inUse
 	if snap.Policy.Survive {
 		c.before = newSurvival(c.model)
 	}
-	for _, h := range snap.sortedHosts() {
-		c.on[h.Name] = snap.containersOn(h.Name)
-		if why := c.blocker(h); why == "" {
-			c.freeable = append(c.freeable, h.Name)
-			if len(c.on[h.Name]) == 0 {
-				c.empty++
-			}
-		} else {
+	for h, view := range snap.sortedHosts() {
+		c.on = append(c.on, slices.Sorted(slices.Values(c.model.hostItems[h])))
+		why := c.blocker(h, view)
+		if c.keep = append(c.keep, why != ""); why != "" {
 			c.kept = append(c.kept, why)
+			continue
+		}
+		if c.freeable++; len(c.on[h]) == 0 {
+			c.empty++
 		}
 	}
 	return c
 }
 
-// moves frees as many hosts as possible and returns their number.
-func (c *consolidation) moves() (moves []cluster.Move, freed int) {
-	if len(c.freeable) <= exactHosts {
-		if best := c.exact(); best != nil {
-			return c.movesOf(*best), len(best.freed)
-		}
-		return nil, 0
+// steps plans the round within the limits, and applies it to the model.
+func (c *consolidation) steps(limits compaction) []Step {
+	if limits.keep = c.keep; c.before != nil {
+		limits.survivable = c.survivable
 	}
-	return c.compact()
-}
-
-type consolidation struct {
-	*planner
-	index    map[int]int // CTID to item index
-	before   *survival   // failover state before the plan; nil if not required
-	unsafe   bool        // fewer hosts would suffice, but would not survive a host loss
-	limit    int
-	on       map[string][]cluster.Container
-	freeable []string // hosts that are or can become empty
-	empty    int      // number of freeable hosts that are already empty
-	kept     []string // why the others are not freeable
-}
-
-// choice is a set of hosts to empty, with the moves that empty them.
-type choice struct {
-	hosts []string
-	freed []string // hosts that are not empty yet
-	items []cluster.Container
-	steps []Step
+	if c.freeable <= exactHosts {
+		if steps, ok := bestSubset(c.model, limits); ok {
+			return steps
+		}
+	}
+	if !c.snap.usesPack() {
+		c.model.LearnAll()
+	}
+	return compact(c.model, limits)
 }
 
 // blocker returns why a host cannot be emptied, or "".
-func (c *consolidation) blocker(h HostView) string {
+func (c *consolidation) blocker(host int, h HostView) string {
 	if stuck(h.unavailable()) {
 		return h.Name + " is " + h.unavailable()
 	}
-	if h.RecentlyOpened && len(c.on[h.Name]) > 0 {
+	if h.RecentlyOpened && len(c.on[host]) > 0 {
 		return h.Name + " was uncordoned or woken too recently"
 	}
-	for _, ct := range c.on[h.Name] {
-		if why := c.snap.autoMoveBlocker(ct); why != "" {
-			return fmt.Sprintf("%s holds %s: %s", h.Name, ct.Name, why)
+	cost := 0.0
+	for _, i := range c.model.largestFirst(c.containers, host) {
+		if c.model.items[i].fixed {
+			return fmt.Sprintf("%s holds %s: %s", h.Name, c.containers[i].Name, c.snap.autoMoveBlocker(c.containers[i]))
 		}
+		cost += c.model.items[i].price
 	}
-	if !totalNeed(c.on[h.Name]).Fits(h.Reserved) {
+	need := c.model.needOn([]int{host})
+	if !need.Fits(h.Reserved) {
 		return "a migration to " + h.Name + " is in progress"
 	}
-	if cost := c.price(c.on[h.Name]); cost > hostValue-c.snap.minGain() {
-		return fmt.Sprintf("freeing %s costs more than it gains: the migrations cost %.0f points and a free host gains %.0f", h.Name, cost, float64(hostValue))
+	if gain := c.model.cost.points(c.model.cost.of[host]); cost > 0 && cost > gain-c.snap.minGain() {
+		return fmt.Sprintf("freeing %s costs more than it gains: the migrations cost %.0f points and the free host gains %.0f", h.Name, cost, gain)
 	}
 	return ""
-}
-
-// hostValue is the gain from freeing a host, in percentage points.
-const hostValue = 100
-
-func (c *consolidation) price(all []cluster.Container) (sum float64) {
-	for _, ct := range all {
-		sum += price(c.snap.cost(ct))
-	}
-	return sum
 }
 
 // survivable reports whether no host loss is harder to survive than before, not counting empty hosts.
@@ -175,171 +161,75 @@ func (c *consolidation) survivable() bool {
 	return ok
 }
 
-// newChoice returns the choice that empties the hosts.
-func (c *consolidation) newChoice(hosts []string) choice {
-	ch := choice{hosts: hosts}
-	for _, h := range hosts {
-		if len(c.on[h]) > 0 {
-			ch.freed = append(ch.freed, h)
-			ch.items = append(ch.items, c.on[h]...)
-		}
-	}
-	slices.SortFunc(ch.items, largerFirst)
-	return ch
-}
-
-// useful reports whether a choice frees a host and respects the limit.
-func (c *consolidation) useful(ch choice) bool {
-	return len(ch.hosts) > c.empty && (c.limit <= 0 || len(ch.freed) <= c.limit)
-}
-
-// pack finds targets and an order for the moves of a choice.
-func (c *consolidation) pack(ch *choice) bool {
-	skip := map[string]bool{}
-	for _, h := range ch.hosts {
-		skip[h] = true
-	}
-	items := make([]int, len(ch.items))
-	for i, ct := range ch.items {
-		items[i] = c.index[ct.ID]
-	}
-	if !pack(c.model, items, func(h int) bool { return !skip[c.model.Name(h)] }) {
-		return false
-	}
-	ok := c.survivable()
-	pending := make([]Step, len(items))
-	for k, i := range items {
-		pending[k] = Step{i, c.model.Find(ch.items[k].Host), c.model.Host(i)}
-		c.model.Take(i)
-		c.model.Put(i, pending[k].From)
-	}
-	return ok && c.order(ch, pending)
-}
-
-// order sorts a choice's moves so that each is feasible and survivable. It goes host by host if possible, so that a
-// plan stopped halfway has still emptied some hosts.
-func (c *consolidation) order(ch *choice, pending []Step) bool {
-	slices.SortStableFunc(pending, func(x, y Step) int { return c.byCost(c.model.Name(x.From), c.model.Name(y.From)) })
-	c.model.trackSurvival()
-	defer func() { c.model.survival = nil }()
-	steps, stuck := orderSteps(c.model, pending)
-	c.model.Undo(steps)
-	ch.steps = steps
-	return len(stuck) == 0 && len(steps) == len(pending)
-}
-
-// exact tries every subset of hosts, preferring more hosts and then less memory to migrate.
-func (c *consolidation) exact() *choice {
-	var choices []choice
-	for set := uint(1); set < 1<<len(c.freeable); set++ {
-		hosts := make([]string, 0, bits.OnesCount(set))
-		for i, h := range c.freeable {
-			if set&(1<<i) != 0 {
-				hosts = append(hosts, h)
-			}
-		}
-		if ch := c.newChoice(hosts); c.useful(ch) {
-			choices = append(choices, ch)
-		}
-	}
-	slices.SortFunc(choices, func(a, b choice) int {
-		return cmp.Or(cmp.Compare(len(b.hosts), len(a.hosts)), cmp.Compare(totalNeed(a.items).RAM, totalNeed(b.items).RAM),
-			cmp.Compare(len(a.items), len(b.items)), slices.Compare(a.hosts, b.hosts))
-	})
-	for i := range choices {
-		if c.pack(&choices[i]) {
-			return &choices[i]
-		}
-	}
-	return nil
-}
-
-// compact plans for clusters that are too large for exact.
-func (c *consolidation) compact() (moves []cluster.Move, freed int) {
-	bounds := Compaction{Keep: func(h int) bool { return !slices.Contains(c.freeable, c.model.Name(h)) }, MaxHosts: c.limit}
-	if c.before != nil {
-		bounds.Safe = c.survivable
-	}
-	steps := Compact(c.model, bounds)
+// movesOf converts the applied steps of the round to moves.
+func (c *consolidation) movesOf(steps []Step) (moves []cluster.Move) {
+	m := c.model
 	for _, s := range steps {
-		ct := c.containers[s.Item]
-		why := c.why(ct, c.model.Name(s.To))
-		if len(c.model.hostItems[s.From]) > 0 {
-			why = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", ct.Name, c.model.Name(s.From))
+		why, gain := c.why(s), m.cost.points(m.cost.of[s.From])/float64(max(len(c.on[s.From]), 1))
+		if len(m.hostItems[s.From]) > 0 {
+			why, gain = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", c.containers[s.Item].Name, m.Name(s.From)), 0
 		}
-		moves = append(moves, c.move(s, why, c.gain(ct, s)))
-	}
-	return moves, len(c.freed())
-}
-
-// gain returns a move's share of hostValue.
-func (c *consolidation) gain(ct cluster.Container, s Step) float64 {
-	if len(c.model.hostItems[s.From]) > 0 {
-		return 0
-	}
-	return hostValue / float64(max(len(c.on[ct.Host]), 1))
-}
-
-// freed returns the hosts that the plan has emptied.
-func (c *consolidation) freed() (names []string) {
-	for h := range c.model.hosts {
-		if name := c.model.Name(h); len(c.model.hostItems[h]) == 0 && len(c.on[name]) > 0 {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// movesOf returns the moves of a choice.
-func (c *consolidation) movesOf(ch choice) []cluster.Move {
-	moves := make([]cluster.Move, len(ch.steps))
-	for k, s := range ch.steps {
-		ct := c.containers[s.Item]
-		moves[k] = c.move(s, c.why(ct, c.model.Name(s.To)), hostValue/float64(len(c.on[ct.Host])))
+		moves = append(moves, c.move(s, why, gain))
 	}
 	return moves
 }
 
-// plan builds the Plan for moves that start from the original snapshot.
+// plan builds the Plan for moves that start from the snapshot of this round.
 func (c *consolidation) plan(moves []cluster.Move) Plan {
-	end := newConsolidation(c.snap.after(moves), 0)
-	end.on = c.on
+	end, _ := c.snap.after(moves).model()
+	saved := c.cost - end.cost.inUse
+	plan := Plan{Moves: moves, Kept: c.kept, Gain: end.cost.points(saved)}
+	for h := range end.hosts {
+		if len(end.hostItems[h]) == 0 && len(c.on[h]) > 0 {
+			plan.Freed = append(plan.Freed, end.Name(h))
+		}
+	}
+	memory := map[int]int64{}
+	for i := range c.containers {
+		memory[c.containers[i].ID] = c.containers[i].Limits.RAM
+	}
 	var bytes int64
-	receivers, migrations := map[string]bool{}, 0
+	receivers, migrations, gross := map[string]bool{}, 0, 0.0
 	for _, m := range moves {
-		if ct := c.containers[c.index[m.Container]]; !isStandby(ct) {
-			bytes += ct.Limits.RAM
+		if gross += m.Gain; m.Container >= 0 { // a standby has a negative CTID
+			bytes += memory[m.Container]
 			receivers[m.To] = true
 			migrations++
 		}
 	}
-	plan := Plan{Moves: moves, Freed: end.freed(), Kept: c.kept}
+	for i := range moves { // the hosts that the plan fills reduce the gain of every move
+		moves[i].Gain *= plan.Gain / gross
+	}
 	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed), plural(migrations, "move"),
 		cluster.Bytes(bytes), joinNames(slices.Sorted(maps.Keys(receivers))))
 	if len(receivers) == 0 {
 		plan.Why = joinNames(plan.Freed) + " can be freed without a migration"
 	}
+	if end.cost.inWatts {
+		plan.Why += fmt.Sprintf("; the hosts in use then draw %d W instead of %d W", end.cost.inUse, c.cost)
+	}
 	return plan
 }
 
-func (c *consolidation) why(ct cluster.Container, to string) string {
-	if isStandby(ct) {
-		return fmt.Sprintf("%s can be freed; %s goes to %s", ct.Host, ct.Name, to)
+// why returns the reason for a step that empties its source.
+func (c *consolidation) why(s Step) string {
+	ct, from, to := &c.containers[s.Item], c.model.Name(s.From), c.model.Name(s.To)
+	if isStandby(*ct) {
+		return fmt.Sprintf("%s can be freed; %s goes to %s", from, ct.Name, to)
 	}
-	all := slices.DeleteFunc(slices.Clone(c.on[ct.Host]), isStandby)
-	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", ct.Host,
-		plural(len(all), "container"), cluster.Bytes(totalNeed(all).RAM), ct.Name, to)
-}
-
-func (c *consolidation) byCost(a, b string) int {
-	return cmp.Or(cmp.Compare(totalNeed(c.on[a]).RAM, totalNeed(c.on[b]).RAM), strings.Compare(a, b))
+	n, memory := 0, int64(0)
+	for _, i := range c.on[s.From] {
+		if c.containers[i].ID >= 0 {
+			n, memory = n+1, memory+c.model.items[i].Need.RAM
+		}
+	}
+	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from, plural(n, "container"), cluster.Bytes(memory), ct.Name, to)
 }
 
 // explainNoPlan explains why no host can be freed.
 func (c *consolidation) explainNoPlan() string {
 	why := "no host can be freed"
-	if len(c.freeable) > c.empty {
+	if c.freeable > c.empty {
 		why += ": the containers of any one host do not fit on the others"
 		if slices.ContainsFunc(c.containers, isStandby) {
 			why += ", apart from their standbys"
@@ -351,7 +241,7 @@ func (c *consolidation) explainNoPlan() string {
 	if len(c.kept) > 0 {
 		why += "; " + strings.Join(c.kept, "; ")
 	}
-	if len(c.freeable) == c.empty && len(c.kept) == 0 {
+	if c.freeable == c.empty && len(c.kept) == 0 {
 		why += ": none has containers"
 	}
 	return why

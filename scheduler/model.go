@@ -17,8 +17,9 @@ type Model struct {
 	capacity    []cluster.Resources
 	free        []cluster.Resources
 	invCapacity []inverse // 1/capacity, so that scoring needs no division
-	use         []int64   // measured CPU use per host, in millicores
-	unavailable []string  // why a host accepts nothing; empty: it is available
+	cost        hostCosts
+	use         []int64  // measured CPU use per host, in millicores
+	unavailable []string // why a host accepts nothing; empty: it is available
 	zone        []int
 	rank        []int32 // tie-breaker; the lower rank wins
 	hostItems   [][]int32
@@ -27,29 +28,32 @@ type Model struct {
 	allowed     map[string][]bool // cache: the hosts that satisfy a set of constraints
 	items       []Item
 	policy      cluster.Policy
-	survival    *survival // nil if the policy does not require surviving a host loss
+	demand      cluster.Resources // sum of the placed items
+	work        int               // number of calls of Put; searches use it as a deterministic clock
+	survival    *survival         // nil if the policy does not require surviving a host loss
 
 	wasteTable *wasteTable
 	waste      []float64 // per host, from the current waste table
 	used       int       // hosts with containers
-	usable     float64   // usable free CPU on those hosts, in units of the largest host
+	usable     float64   // usable free capacity on those hosts, in units of the largest host
 }
 
 // Item is a container as the scheduler sees it.
 type Item struct {
 	Need  cluster.Resources
 	Rules *cluster.Rules
-	host  int32 // -1: unplaced
-	use   int64 // measured CPU use, in millicores
-	cores int64 // CPU limit in millicores; Need.Cores is capped at the current host's cores
-	fixed bool  // must not be migrated
+	host  int32   // -1: unplaced
+	use   int64   // measured CPU use, in millicores
+	cores int64   // CPU limit in millicores; Need.Cores is capped at the current host's cores
+	fixed bool    // must not be migrated
+	price float64 // of a migration, in percentage points
 
 	ha      bool        // highly available, or a standby
 	standby int32       // 1 + the host on which its standby reserves capacity; 0: none
 	apart   *separation // nil: it may join its standby
 }
 
-type inverse struct{ cpu, ram, disk float64 }
+type inverse struct{ cpu, ram, disk, slots float64 }
 
 // groupTally counts the members of a group per host and per zone.
 type groupTally struct {
@@ -66,6 +70,7 @@ func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model 
 		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n), invCapacity: make([]inverse, n),
 		use: make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n), hostItems: make([][]int32, n), waste: make([]float64, n),
 		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
+		cost: newHostCosts(hosts),
 	}
 	order := make([]int, n)
 	zones := map[string]int{}
@@ -99,7 +104,7 @@ func (m *Model) setCapacity(i int, offer cluster.Resources) {
 		}
 		return 1 / float64(n)
 	}
-	m.invCapacity[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk)}
+	m.invCapacity[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk), invert(offer.Containers)}
 }
 
 // Add registers an unplaced container and returns its index.
@@ -114,21 +119,32 @@ func (m *Model) Add(it Item) int {
 
 // Learn adds an item's shape to the expected workload.
 func (m *Model) Learn(item int) {
-	if m.wasteTable.learn(&m.items[item].Need) {
-		m.refreshWaste()
-	}
+	m.wasteTable.learn(&m.items[item])
+	m.rebuildWaste()
 }
 
 // LearnAll calls Learn for all placed items, in index order.
 func (m *Model) LearnAll() {
 	for i := range m.items {
 		if m.items[i].host >= 0 {
-			m.wasteTable.learn(&m.items[i].Need)
+			m.wasteTable.learn(&m.items[i])
 		}
 	}
-	if m.wasteTable.count > 0 {
-		m.wasteTable.rebuild()
+	m.rebuildWaste()
+}
+
+// rebuildWaste rebuilds the waste table if it is due and the cluster is large enough to use it.
+func (m *Model) rebuildWaste() {
+	if !m.wasteTable.stale || m.used < wasteHosts {
+		return
 	}
+	var offer cluster.Resources
+	for h, c := range m.capacity {
+		if len(m.hostItems[h]) > 0 {
+			offer.MilliCPU, offer.RAM = offer.MilliCPU+c.MilliCPU, offer.RAM+c.RAM
+		}
+	}
+	m.wasteTable.rebuild(m.demand, offer)
 	m.refreshWaste()
 }
 
@@ -138,14 +154,14 @@ func (m *Model) refreshWaste() {
 	for h := range m.hosts {
 		m.waste[h] = m.wasteTable.waste(&m.free[h])
 		if len(m.hostItems[h]) > 0 {
-			m.usable += m.usableCPU(h)
+			m.usable += m.usableOn(h)
 		}
 	}
 }
 
-// usableCPU returns the free CPU of a host that is not expected to be wasted.
-func (m *Model) usableCPU(h int) float64 {
-	return float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells - m.waste[h]
+// usableOn returns the free capacity of a host that is not expected to be wasted.
+func (m *Model) usableOn(h int) float64 {
+	return m.wasteTable.weigh(m.wasteTable.shares(&m.free[h])) - m.waste[h]
 }
 
 // Host returns the index of an item's host, or -1 if the item is unplaced.
@@ -172,6 +188,7 @@ func (m *Model) Put(item, host int) {
 			m.free[host] = m.free[host].Sub(it.Need)
 		}
 		m.use[host] += it.use
+		m.demand, m.work = m.demand.Add(it.Need), m.work+1
 		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
 		it.Need.Cores = cluster.RequiredCores(it.cores, m.capacity[host].Cores)
@@ -189,6 +206,7 @@ func (m *Model) Take(item int) {
 			m.free[host] = m.free[host].Add(it.Need)
 		}
 		m.use[host] -= it.use
+		m.demand = m.demand.Sub(it.Need)
 		i := slices.Index(m.hostItems[host], int32(item))
 		m.hostItems[host] = slices.Delete(m.hostItems[host], i, i+1)
 		it.host = -1
@@ -202,13 +220,15 @@ func (m *Model) Take(item int) {
 func (m *Model) update(item, host int, do func(*Item)) {
 	if len(m.hostItems[host]) > 0 {
 		m.used--
-		m.usable -= m.usableCPU(host)
+		m.cost.inUse -= m.cost.of[host]
+		m.usable -= m.usableOn(host)
 	}
 	do(&m.items[item])
 	m.waste[host] = m.wasteTable.waste(&m.free[host])
 	if len(m.hostItems[host]) > 0 {
 		m.used++
-		m.usable += m.usableCPU(host)
+		m.cost.inUse += m.cost.of[host]
+		m.usable += m.usableOn(host)
 	}
 }
 

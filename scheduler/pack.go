@@ -3,32 +3,52 @@ package scheduler
 import (
 	"cmp"
 	"slices"
+
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// packBudget limits the placements that one packing tries, so that planning takes milliseconds.
-const packBudget = 2000
+// packBacktracks limits the placements that one packing tries beyond one per item, so that it takes milliseconds.
+const packBacktracks = 2000
 
-// pack places all items by best fit with backtracking. If it finds no packing within the budget, it returns false and
-// leaves the model unchanged.
+// pack places all items by best fit with backtracking. If it finds no packing within its limit, it returns false and
+// leaves the model unchanged. No item may be on a host that onto accepts.
 func pack(m *Model, items []int, onto func(host int) bool) bool {
-	budget := packBudget
-	return packFrom(m, items, onto, &budget)
+	return packOnto(m, items, slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return !onto(h) }), packBacktracks)
 }
 
-func packFrom(m *Model, items []int, onto func(int) bool, budget *int) bool {
+// packOnto is pack for a list of hosts, with another limit.
+func packOnto(m *Model, items, hosts []int, backtracks int) bool {
+	p := packing{model: m, hosts: hosts, budget: len(items) + backtracks, plain: true}
+	var need cluster.Resources
+	for _, i := range items {
+		it := &m.items[i]
+		need, p.plain = need.Add(it.Need), p.plain && it.Rules.IsZero() && !it.ha
+	}
+	return m.couldHold(hosts, need) && p.place(items)
+}
+
+type packing struct {
+	model  *Model
+	hosts  []int
+	budget int  // placements left
+	plain  bool // no item has rules, so hosts with equal capacity are interchangeable
+}
+
+func (p *packing) place(items []int) bool {
 	if len(items) == 0 {
 		return true
 	}
+	m := p.model
 	from := m.Host(items[0])
 	if from >= 0 {
 		m.Take(items[0])
 	}
-	for _, h := range packCandidates(m, items, onto) {
-		if *budget--; *budget < 0 {
+	for _, c := range p.candidates(items[0]) {
+		if p.budget--; p.budget < 0 {
 			break
 		}
-		m.Put(items[0], h)
-		if packFrom(m, items[1:], onto, budget) {
+		m.Put(items[0], c.host)
+		if p.place(items[1:]) {
 			return true
 		}
 		m.Take(items[0])
@@ -39,30 +59,17 @@ func packFrom(m *Model, items []int, onto func(int) bool, budget *int) bool {
 	return false
 }
 
-// packCandidates returns the hosts that fit the first item, tightest first. If no item has rules, it returns only one
-// of several identical hosts.
-func packCandidates(m *Model, items []int, onto func(int) bool) []int {
-	type candidate struct {
-		host int
-		left float64
-	}
-	item, it := items[0], &m.items[items[0]]
-	plain := !slices.ContainsFunc(items, func(i int) bool { return !m.items[i].Rules.IsZero() || m.items[i].ha })
-	var cs []candidate
-	for h := range m.hosts {
-		if !onto(h) || !m.free[h].Fits(it.Need) || m.Check(item, h) != "" {
+// candidates returns the hosts that fit an item, tightest first. The score is the share that stays free.
+func (p *packing) candidates(item int) (cs []scoredHost) {
+	m, need := p.model, &p.model.items[item].Need
+	for _, h := range p.hosts {
+		same := func(c scoredHost) bool { return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] }
+		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) || !m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
 			continue
 		}
-		if plain && slices.ContainsFunc(cs, func(c candidate) bool { return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] }) {
-			continue
-		}
-		left, _ := freeShare(m.free[h].Sub(it.Need), m.capacity[h])
-		cs = append(cs, candidate{h, left})
+		left, _ := freeShare(m.free[h].Sub(*need), m.capacity[h])
+		cs = append(cs, scoredHost{h, left})
 	}
-	slices.SortFunc(cs, func(x, y candidate) int { return cmp.Or(cmp.Compare(x.left, y.left), m.byRank(x.host, y.host)) })
-	out := make([]int, len(cs))
-	for i, c := range cs {
-		out[i] = c.host
-	}
-	return out
+	slices.SortFunc(cs, func(x, y scoredHost) int { return cmp.Or(cmp.Compare(x.score, y.score), m.byRank(x.host, y.host)) })
+	return cs
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// emptyHostPenalty lowers the score of an empty host under the pack policy.
-const emptyHostPenalty = 1
-
 // templateBonus is the score of a local copy of the template, as a fraction of host capacity. It only breaks near-ties.
 const templateBonus = 0.02
 
@@ -85,6 +82,12 @@ func place(m *Model, views []HostView, req Request) Decision {
 	m.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
 		d.Hosts = append(d.Hosts, evaluateHost(m, item, h, v, req))
+	}
+	if m.placement(&req.Rules) == cluster.Pack && m.used >= wasteHosts && len(req.Rules.Affinities) == 0 {
+		// Pack may prefer an empty host to a used one, which the scores of single hosts do not show.
+		if h := m.choosePack(&m.items[item], func(h int) bool { return !d.Hosts[h].Fits }); h >= 0 && len(m.hostItems[h]) == 0 {
+			d.Hosts[h].Score += emptyHostPenalty + 0.5
+		}
 	}
 	best, fitting := bestHost(m, item, d.Hosts)
 	switch {
@@ -164,9 +167,6 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))
 		if policy := m.placement(&req.Rules); policy != cluster.Spread {
 			r.Score = m.score(host, &req.Need, policy)
-			if policy == cluster.Pack && containers == 0 {
-				r.Score -= emptyHostPenalty
-			}
 		}
 		if busy := m.describeBusy(host); busy != "" {
 			r.Score -= m.busy(host)
@@ -180,7 +180,11 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 			r.Score += req.adjust(host)
 		}
 		if h.HasTemplate {
-			r.Score += templateBonus
+			bonus := templateBonus
+			if containers == 0 && m.placement(&req.Rules) == cluster.Pack {
+				bonus /= 100 // a download must not decide which host is switched on
+			}
+			r.Score += bonus
 			r.Reason += ", has the template"
 		}
 	}

@@ -14,6 +14,7 @@ type Plan struct {
 	Moves    []cluster.Move
 	Standbys []cluster.StandbyMove // carried out after the moves
 	Freed    []string              // hosts that the plan empties
+	Gain     float64               // of a consolidation: the cost of the hosts that it saves, in percentage points of an average host
 	Unplaced []Unplaced
 	Kept     []string // containers or hosts that the plan skips, with reasons
 	Why      string   // one-sentence summary, or why there is nothing to do

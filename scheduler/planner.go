@@ -18,7 +18,7 @@ type planner struct {
 func newPlanner(snap Snapshot) *planner {
 	m, cs := snap.model()
 	for i := range cs {
-		m.items[i].fixed = snap.autoMoveBlocker(cs[i]) != ""
+		m.items[i].fixed, m.items[i].price = snap.autoMoveBlocker(cs[i]) != "", price(snap.cost(cs[i]))
 	}
 	return &planner{m, snap, cs}
 }

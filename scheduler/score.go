@@ -23,31 +23,6 @@ func (m *Model) Choose(item int, skip func(host int) bool) int {
 	return used.host
 }
 
-// choosePack returns the used host with the least added waste. It returns an empty host if no used host fits or the
-// waste exceeds wasteTolerance.
-func (m *Model) choosePack(it *Item, skip func(int) bool) int {
-	used := m.best(it, skip, true)
-	if used.host >= 0 && -used.score <= m.wasteTolerance() {
-		return used.host
-	}
-	empty := m.best(it, skip, false)
-	switch {
-	case used.host < 0:
-		return empty.host
-	case empty.host >= 0 && empty.score-used.score > m.wasteTolerance():
-		return empty.host
-	}
-	return used.host
-}
-
-// wasteTolerance returns the waste above which an empty host is preferred. It grows with the usable capacity beyond a
-// target. The target is higher while few shapes are known, because early bad placements may last long.
-func (m *Model) wasteTolerance() float64 {
-	used := float64(max(m.used, 1))
-	target := usableTarget*used/1000 + earlyUsableTarget*float64(len(m.hosts))*math.Exp(-float64(m.wasteTable.count)/warmupCount)
-	return max(baseTolerance*math.Exp(m.usable-target), smallCluster/used)
-}
-
 func (m *Model) placement(r *cluster.Rules) cluster.Placement {
 	switch {
 	case r.Policy != "":
@@ -77,10 +52,15 @@ func (m *Model) better(a, c scoredHost) bool {
 
 // best returns the best host among the used hosts, or among the empty ones.
 func (m *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
+	return m.bestAmong(it, m.placement(it.Rules), m.everyHost, skip, used)
+}
+
+// bestAmong is best for the given policy and hosts.
+func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip func(int) bool, used bool) scoredHost {
 	best := scoredHost{host: -1}
-	ok, policy, need := m.eligibleHosts(it.Rules), m.placement(it.Rules), &it.Need
+	ok, need := m.eligibleHosts(it.Rules), &it.Need
 	affinity := len(it.Rules.Affinities) > 0
-	for h := range m.free {
+	for _, h := range hosts {
 		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] {
 			continue
 		}
@@ -99,8 +79,7 @@ func (m *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
 func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) float64 {
 	free := &m.free[h]
 	if policy == cluster.Pack {
-		left := free.Sub(*need)
-		return m.waste[h] - m.wasteTable.waste(&left)
+		return m.packScore(h, need)
 	}
 	p := &m.invCapacity[h]
 	cpu, ram, disk := 1.0, 1.0, 1.0

@@ -20,6 +20,7 @@ type HostView struct {
 	DiskFull       bool // accepts nothing, but its containers can be migrated
 	Labels         map[string]string
 	Power          cluster.PowerMethod
+	Watts          int64             // power draw; 0: not given
 	Capacity       cluster.Resources // see cluster.Policy.Offer
 	Reserved       cluster.Resources // by its containers, standbys and incoming migrations
 	Use            int64             // measured CPU use of its containers, in millicores
@@ -69,6 +70,7 @@ type Snapshot struct {
 	Now       time.Time                   // for migration windows; zero: all are open
 	Cooldown  time.Duration               // cooldown of a container after a migration
 	MinGain   float64                     // minimum net gain of a move, in percentage points; 0: defaultGain
+	MaxMoves  int                         // of a consolidation; 0: no limit
 	LastMoves map[int]*cluster.MoveResult // last migration of each container, to predict the next
 }
 
@@ -104,7 +106,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	views := s.sortedHosts()
 	hosts := make([]*cluster.Host, len(views))
 	for i, v := range views {
-		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Power: cluster.Power{Method: v.Power}}
+		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, Power: cluster.Power{Method: v.Power}}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)
 	for i, v := range views {

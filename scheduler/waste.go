@@ -10,35 +10,35 @@ import (
 
 // Parameters of the waste table, tuned on public traces; see docs/internals/scheduler.md.
 const (
-	cpuCells          = 240   // table cells for the largest host's CPU
-	ramCells          = 128   // table cells for its memory
-	learnEvery        = 100   // containers between table rebuilds
-	learnAlways       = 20    // rebuild for each of the first containers
-	shapeDecay        = 0.998 // decay of a shape's weight per new container
-	waitCost          = 0.06  // cost of waiting for a shape, times the squared mean size
-	maxWaitCost       = 0.2   // ignore shapes whose waiting cost exceeds this fraction of a host
-	baseTolerance     = 0.001 // waste tolerance when usable capacity is at its target
-	usableTarget      = 3.0   // target usable capacity, in hosts per 1,000 used hosts
-	earlyUsableTarget = 0.03  // extra target while few shapes are known, as a fraction of all hosts
-	warmupCount       = 1500  // containers after which that extra has decayed to 1/e
-	priorWeight       = 3     // initial weight of each prior shape
-	priorDivisor      = 16    // prior shapes are the largest host divided by this
-	smallCluster      = 0.5   // divided by the used hosts: minimum waste tolerance
-	ramSlack          = 0.3   // fraction of a cell by which a shape's memory may overhang
+	cpuCells         = 240   // table cells for the largest host's CPU
+	ramCells         = 128   // table cells for its memory
+	learnEvery       = 100   // containers between table rebuilds
+	shapeDecay       = 0.998 // decay of a shape's weight per new container
+	waitCost         = 0.03  // cost of waiting for a shape, times the squared mean size
+	maxWaitCost      = 0.2   // ignore shapes whose waiting cost exceeds this fraction of a host
+	batchWindow      = 200   // containers over which the share of batches is averaged
+	scarcityExponent = 16    // how sharply the waste counts only the scarcer resource
+	priorWeight      = 3     // initial weight of each prior shape
+	priorDivisor     = 16    // prior shapes are the largest host divided by this
+	ramSlack         = 0.3   // fraction of a cell by which a shape's memory may overhang
 )
 
-// wasteTable estimates, from a host's free CPU and memory, how much CPU will stay unused. It fills the free capacity
-// with recently common shapes, each priced by the wait for it, and minimizes the loss. This separates usable capacity
-// from fragments that nothing will fit.
+// wasteTable estimates, from a host's free CPU and memory, how much of the scarcer one will stay unused. It fills the
+// free capacity with recently common shapes, each priced by the wait for it, and minimizes the loss. This separates
+// usable capacity from fragments that nothing will fit.
 type wasteTable struct {
-	cpu, ram float64 // cells per unit
-	table    []float32
-	shapes   map[shape]*weightedShape
-	list     []*weightedShape // in order of first appearance; sums must not depend on map order
-	weight   float64          // of the latest container; grows instead of decaying all others
-	count    int
-	size     float64 // sum of the sizes
-	total    float64 // sum of the weights
+	cpu, ram  float64 // cells per unit
+	cpuWeight float64 // of unused CPU in the waste, from 0 to 1; memory has the rest
+	table     []float32
+	stale     bool    // the table is due for a rebuild
+	last      shape   // of the latest container
+	batched   float64 // recent share of containers that have a per-host limit and the shape of their predecessor
+	shapes    map[shape]*weightedShape
+	list      []*weightedShape // in order of first appearance; sums must not depend on map order
+	weight    float64          // of the latest container; grows instead of decaying all others
+	count     int
+	size      float64 // sum of the sizes
+	total     float64 // sum of the weights
 }
 
 // shape is the CPU and memory that a container needs.
@@ -70,7 +70,15 @@ func (w *wasteTable) addPriors(limit cluster.Resources) {
 	}
 }
 
-// waste returns the CPU expected to stay unused, as a fraction of the largest host's CPU.
+// shares returns CPU and memory as fractions of the largest host.
+func (w *wasteTable) shares(r *cluster.Resources) (cpu, ram float64) {
+	return float64(r.MilliCPU) * w.cpu / cpuCells, float64(r.RAM) * w.ram / ramCells
+}
+
+// weigh combines shares of CPU and memory into the unit of waste.
+func (w *wasteTable) weigh(cpu, ram float64) float64 { return w.cpuWeight*cpu + (1-w.cpuWeight)*ram }
+
+// waste returns the capacity expected to stay unused, as a fraction of the largest host.
 func (w *wasteTable) waste(free *cluster.Resources) float64 {
 	if w.table == nil {
 		return 0
@@ -82,9 +90,13 @@ func (w *wasteTable) waste(free *cluster.Resources) float64 {
 	return float64(w.table[min(i, cpuCells)*(ramCells+1)+min(j, ramCells)])
 }
 
-// learn records one container and reports whether it rebuilt the table.
-func (w *wasteTable) learn(need *cluster.Resources) bool {
-	key := shape{need.MilliCPU, need.RAM}
+// learn records one container.
+func (w *wasteTable) learn(it *Item) {
+	key, repeat := shape{it.Need.MilliCPU, it.Need.RAM}, 0.0
+	if key == w.last && it.Rules.MaxPerHost > 0 {
+		repeat = 1
+	}
+	w.last, w.batched = key, w.batched+(repeat-w.batched)/batchWindow
 	s := w.shapes[key]
 	if s == nil {
 		s = &weightedShape{shape: key}
@@ -101,11 +113,7 @@ func (w *wasteTable) learn(need *cluster.Resources) bool {
 		}
 		w.total, w.weight = w.total/w.weight, 1
 	}
-	if w.count > learnAlways && w.count%learnEvery != 0 {
-		return false
-	}
-	w.rebuild()
-	return true
+	w.stale = w.stale || w.table == nil || w.count%learnEvery == 0
 }
 
 // filler is a shape, measured in cells, with its waiting cost.
@@ -132,9 +140,11 @@ func (w *wasteTable) fillers() []filler {
 	return fs
 }
 
-// rebuild fills the table by dynamic programming, smallest cell first. The waste of a cell is all its CPU, or the
-// lowest waste that remains after adding one filler.
-func (w *wasteTable) rebuild() {
+// rebuild fills the table by dynamic programming, smallest cell first. The waste of a cell is all its capacity, or
+// the lowest waste that remains after adding one filler. demand and offer are those of the hosts in use.
+func (w *wasteTable) rebuild(demand, offer cluster.Resources) {
+	cpu, ram := float64(demand.MilliCPU+1)/float64(max(offer.MilliCPU, 1)), float64(demand.RAM+1)/float64(max(offer.RAM, 1))
+	w.cpuWeight, w.stale = 1/(1+math.Pow(ram/cpu, scarcityExponent)), false
 	if w.table == nil {
 		w.table = make([]float32, (cpuCells+1)*(ramCells+1))
 	}
@@ -143,7 +153,7 @@ func (w *wasteTable) rebuild() {
 	for i := 0; i <= cpuCells; i++ {
 		out := w.table[i*row : (i+1)*row]
 		for j := range out {
-			out[j] = float32(i) / cpuCells
+			out[j] = float32(w.weigh(float64(i)/cpuCells, float64(j)/ramCells))
 		}
 		for _, f := range fs {
 			if f.cpu > i {

@@ -154,7 +154,7 @@ func (t *table) resources() (r cluster.Resources, err error) {
 
 // ReadHosts reads hosts.csv. Errors name the file, line and column.
 func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
-	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone"})
+	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone", "watts"})
 	if err != nil {
 		return nil, err
 	}
@@ -181,6 +181,9 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 		}
 		if _, counted := t.col["disk_mib"]; !counted || t.text("disk_mib") == "" {
 			h.Capacity.Disk = 1 << 62 // unlimited
+		}
+		if h.Watts, err = t.number("watts", 1, 0); err != nil || h.Watts > cluster.MaxWatts {
+			return nil, t.fieldError("watts", "%q is not an integer from 0 to %d", t.text("watts"), cluster.MaxWatts)
 		}
 		if zone := t.text("zone"); zone != "" {
 			h.Labels = map[string]string{cluster.ZoneLabel: strings.Clone(zone)}

@@ -31,7 +31,9 @@ type Options struct {
 
 // Result holds the statistics and output of a run.
 type Result struct {
-	HostsUsed   int     `json:"hosts_used"` // hosts with containers at the end; replay: the maximum
+	HostsUsed   int     `json:"hosts_used"`             // hosts with containers at the end; replay: the maximum
+	Watts       int64   `json:"watts,omitempty"`        // power draw of those hosts; 0 if no host has one
+	WattSeconds int64   `json:"watt_seconds,omitempty"` // replay: energy of the hosts with containers
 	Placed      int     `json:"placed"`
 	Unplaced    int     `json:"unplaced"`
 	Moves       int     `json:"moves"`
@@ -132,7 +134,7 @@ func (r *run) place() error {
 		}
 	}
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed = r.model.Used()
+	r.result.HostsUsed, r.result.Watts = r.model.Used(), r.model.Watts()
 	return nil
 }
 
@@ -187,6 +189,7 @@ func (r *run) replay() error {
 		}
 		r.improve(r.budget())
 		r.result.HostsUsed = max(r.result.HostsUsed, r.model.Used())
+		r.result.Watts = max(r.result.Watts, r.model.Watts())
 	}
 	return nil
 }
@@ -201,6 +204,7 @@ func eventOrder(e event) int {
 
 func (r *run) advance(from, to int64) {
 	r.result.HostSeconds += (to - from) * int64(r.model.Used())
+	r.result.WattSeconds += (to - from) * r.model.Watts()
 	r.result.LowerBound += (to - from) * int64(r.bound.hosts(r.demand))
 }
 
@@ -280,7 +284,7 @@ func (r *run) record(steps []scheduler.Step) {
 	r.result.Moves += len(steps)
 }
 
-// consolidate empties as many hosts as possible, starting from the given placement.
+// consolidate lowers the cost of the hosts in use, starting from the given placement.
 func (r *run) consolidate() error {
 	if err := r.placeAssigned(); err != nil {
 		return err
@@ -295,8 +299,8 @@ func (r *run) consolidate() error {
 	if r.result.Placed == 0 {
 		return cluster.Refuse(cluster.ErrInvalid, "no container is on a host; use --placement or add a host column")
 	}
-	r.model.LearnAll()
-	steps := scheduler.Compact(r.model, scheduler.Compaction{MaxMoves: r.options.MaxMoves})
+	steps := r.planConsolidation()
+	r.model.Redo(steps)
 	for k, at := range scheduler.Waves(r.model, steps, movesPerHost) {
 		s := steps[k]
 		r.result.Plan = append(r.result.Plan, Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
@@ -305,8 +309,36 @@ func (r *run) consolidate() error {
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })
 	r.result.Moves = len(steps)
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed = r.model.Used()
+	r.result.HostsUsed, r.result.Watts = r.model.Used(), r.model.Watts()
 	return nil
+}
+
+// planConsolidation runs the agent's planner on a cluster of healthy hosts and running containers.
+func (r *run) planConsolidation() (steps []scheduler.Step) {
+	snap := scheduler.Snapshot{Policy: cluster.Policy{Placement: r.options.Policy}, Seed: r.options.Seed, MaxMoves: r.options.MaxMoves}
+	for _, h := range r.hosts {
+		snap.Hosts = append(snap.Hosts, scheduler.HostView{
+			Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts, Capacity: snap.Policy.Offer(h),
+		})
+	}
+	for i, c := range r.containers {
+		if r.where[i] < 0 {
+			continue
+		}
+		ct := cluster.Container{
+			ID: i + 1, Name: c.Name, Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning,
+			Limits: cluster.Limits{MilliCPU: c.Need.MilliCPU, RAM: c.Need.RAM, Disk: c.Need.Disk},
+		}
+		if c.Rules != nil {
+			ct.Rules = *c.Rules
+		}
+		host := &snap.Hosts[r.where[i]]
+		snap.Containers, host.Reserved = append(snap.Containers, ct), host.Reserved.Add(ct.Need())
+	}
+	for _, m := range scheduler.Consolidate(snap, 0).Moves {
+		steps = append(steps, scheduler.Step{Item: m.Container - 1, From: r.model.Find(m.From), To: r.model.Find(m.To)})
+	}
+	return steps
 }
 
 // movesPerHost limits the moves of one host within one step.

@@ -1,8 +1,10 @@
 package plans
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/config"
@@ -26,6 +28,7 @@ type Automation struct {
 	Timing    config.Timing
 
 	neededSince time.Time            // since when a plan has been needed
+	wanted      []string             // the hosts that this plan fills
 	emptySince  map[string]time.Time // by host
 }
 
@@ -38,7 +41,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if !a.Rebalance && !a.Consolidate || !a.Window.Open(now) || !au.cooledDown(s, a, now) {
-		au.neededSince = time.Time{}
+		au.neededSince, au.wanted = time.Time{}, nil
 		return nil
 	}
 	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Automatic: true}, scheduler.Plan{}
@@ -48,6 +51,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	} else {
 		plan = scheduler.Rebalance(au.SteadySnapshot(a, now), a.Imbalance)
 	}
+	au.wanted = targets(plan.Moves, plan.Standbys)
 	switch {
 	case plan.Empty():
 		au.neededSince = time.Time{}
@@ -90,21 +94,63 @@ func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) schedu
 	return snap
 }
 
-// consolidation plans to empty one host, if enough spare capacity remains. Hosts with pinned containers stay in use.
+// maxExchanged is the most hosts that an automatic plan empties in exchange for larger ones.
+const maxExchanged = 16
+
+// consolidation plans to empty one host, if enough spare capacity remains. Otherwise it tries to exchange several hosts
+// for empty ones. Hosts with pinned containers stay in use.
 func (au *Automation) consolidation(s *cluster.State, a cluster.Automation, now time.Time) scheduler.Plan {
-	plan := scheduler.Consolidate(au.SteadySnapshot(a, now), 1)
-	if len(plan.Freed) != 1 || au.sparePercent(s, plan.Freed[0]) < a.Spare {
-		return scheduler.Plan{}
+	snap := au.SteadySnapshot(a, now)
+	var parked []string
+	if a.Park {
+		parked = slices.DeleteFunc(wakeable(s), func(host string) bool { return failedToFill(s, host, now) })
 	}
-	return plan
+	for limit := 1; limit <= maxExchanged; limit *= 2 {
+		plan := consolidate(s, snap, limit, parked)
+		if len(plan.Freed) > 0 && au.sparePercent(s, plan.Freed, targets(plan.Moves, plan.Standbys)) >= a.Spare {
+			return plan
+		}
+		if limit >= len(snap.Hosts)-1 || !exchangeable(snap, parked) {
+			break
+		}
+	}
+	return scheduler.Plan{}
 }
 
-// sparePercent returns the free percentage of memory or CPU, whichever is lower, on the active hosts except without.
-func (au *Automation) sparePercent(s *cluster.State, without string) int {
+// exchangeable reports whether an empty host differs from a host in use, so that an exchange may gain something.
+func exchangeable(snap scheduler.Snapshot, parked []string) bool {
+	for _, e := range snap.Hosts {
+		differs := func(h scheduler.HostView) bool {
+			return h.Reserved != cluster.Resources{} && (h.Capacity != e.Capacity || h.Watts != e.Watts)
+		}
+		available := e.Alive && e.State == cluster.HostActive || slices.Contains(parked, e.Name)
+		if available && e.Reserved == (cluster.Resources{}) && slices.ContainsFunc(snap.Hosts, differs) {
+			return true
+		}
+	}
+	return false
+}
+
+// wakeBackoff is how long automatic plans do not wake a host that a plan failed to fill. Otherwise a lasting fault
+// would power the host on and off again and again.
+const wakeBackoff = 24 * time.Hour
+
+// failedToFill reports whether a recent consolidation did not complete a migration to the host.
+func failedToFill(s *cluster.State, host string, now time.Time) bool {
+	return slices.ContainsFunc(s.Operations(), func(op *cluster.Operation) bool {
+		return op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff &&
+			slices.ContainsFunc(latestSteps(op.Steps), func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
+	})
+}
+
+// sparePercent returns the free percentage of memory or CPU, whichever is lower, on the active hosts. It leaves out the
+// hosts in without, and includes those in with.
+func (au *Automation) sparePercent(s *cluster.State, without, with []string) int {
 	var capacity, used cluster.Resources
 	for _, h := range s.Workers() {
 		used = used.Add(s.Reserved(h.Name))
-		if h.Name != without && h.State == cluster.HostActive && au.Peers.Healthy(h.Name) {
+		active := h.State == cluster.HostActive && au.Peers.Healthy(h.Name) || slices.Contains(with, h.Name)
+		if active && !slices.Contains(without, h.Name) {
 			capacity = capacity.Add(s.Policy().Offer(h))
 		}
 	}
@@ -131,16 +177,17 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 			case cluster.HostWaking:
 				return nil // one at a time
 			case cluster.HostParked:
-				if au.Peers.Alive(host.Name) && now.Sub(host.Since) < 2*au.Timing.DeadHost {
-					return nil // still shutting down; it would miss the wake-up
+				if stillShuttingDown(au.Peers, au.Timing, host, now) {
+					return nil
 				}
 				return au.Power.SetHostState(ctx, host.Name, cluster.HostWaking, why)
 			}
 		}
 	}
-	since := map[string]time.Time{}
+	since, awaited := map[string]time.Time{}, au.awaited(s)
 	for _, host := range s.Workers() {
-		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) {
+		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) ||
+			slices.Contains(awaited, host.Name) {
 			continue
 		}
 		since[host.Name] = now
@@ -149,9 +196,10 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		}
 	}
 	au.emptySince = since
-	for _, host := range s.Hosts() {
+	// The spare capacity may allow only some idle hosts to be parked.
+	for _, host := range slices.SortedStableFunc(slices.Values(s.Hosts()), func(x, y *cluster.Host) int { return cmp.Compare(y.Watts, x.Watts) }) {
 		t, free := since[host.Name]
-		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, host.Name) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
+		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, []string{host.Name}, nil) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
 		parking := cluster.SetHostState{Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(), Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second))}
@@ -163,6 +211,22 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	return nil
 }
 
+// stillShuttingDown reports whether a parked host would miss a wake-up.
+func stillShuttingDown(peers *peer.Client, timing config.Timing, h *cluster.Host, now time.Time) bool {
+	return peers.Alive(h.Name) && now.Sub(h.Since) < 2*timing.DeadHost
+}
+
+// awaited returns the hosts that an active plan, or the one that is about to start, has yet to fill.
+func (au *Automation) awaited(s *cluster.State) []string {
+	hosts := slices.Clone(au.wanted)
+	for _, op := range s.Operations() {
+		if op.IsPlan() && op.Active() {
+			hosts = append(hosts, targets(op.Steps, op.Standbys)...)
+		}
+	}
+	return hosts
+}
+
 // shortage returns why another host is needed, or "".
 func (au *Automation) shortage(s *cluster.State, a cluster.Automation) string {
 	if w := s.Waiting(); len(w) > 0 {
@@ -171,7 +235,7 @@ func (au *Automation) shortage(s *cluster.State, a cluster.Automation) string {
 	if c := au.Standbys.Lacking(); c != nil {
 		return "no host can take a standby of " + c.Ref()
 	}
-	if free := au.sparePercent(s, ""); free < a.Spare/2 {
+	if free := au.sparePercent(s, nil, nil); free < a.Spare/2 {
 		return fmt.Sprintf("only %d%% of the active hosts' capacity is free", free)
 	}
 	if au.Placement.RefusedWithin(power.WakeInterval) {

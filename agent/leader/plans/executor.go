@@ -83,6 +83,11 @@ func (ex *Executor) execute(ctx context.Context, id string) error {
 		if plan == nil || plan.Status != cluster.OpRunning {
 			return nil
 		}
+		if why, err := ex.wakeTargets(ctx, plan); err != nil {
+			return err
+		} else if why != "" {
+			return ex.end(ctx, plan.ID, cluster.OpFailed, why)
+		}
 		failed, err := ex.runSteps(ctx, plan)
 		if err != nil {
 			return err

@@ -47,10 +47,15 @@ func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.P
 	})
 }
 
-// Consolidate starts a plan that empties as many hosts as possible.
+// Consolidate starts a plan that lowers the number or the power draw of the hosts in use. With req.Park it may wake
+// hosts.
 func (pl *Planner) Consolidate(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
 	return pl.create(ctx, cluster.Operation{Kind: cluster.OpConsolidate}, req, func(snap scheduler.Snapshot) scheduler.Plan {
-		return scheduler.Consolidate(snap, req.Max)
+		s := pl.Store.State()
+		if !req.Park {
+			return consolidate(s, snap, req.Max, nil)
+		}
+		return consolidate(s, snap, req.Max, wakeable(s))
 	})
 }
 
@@ -74,6 +79,9 @@ func (pl *Planner) create(ctx context.Context, op cluster.Operation, req api.Pla
 	blocked := map[int]string{}
 	if req.Offline {
 		blocked = allowOffline(snap)
+	}
+	if len(req.Steps) > 0 && req.Park && op.Kind == cluster.OpConsolidate {
+		snap = asIfAwake(snap, wakeable(pl.Store.State()))
 	}
 	result := scheduler.Plan{}
 	if len(req.Steps) == 0 {

@@ -127,11 +127,13 @@ Example:
 func consolidateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "consolidate", Usage: "pack containers onto fewer hosts by live migration", ArgsUsage: " ",
-		Description: `The command shows the plan with the fewest and cheapest migrations before it starts. You can
-save the plan with --dry-run -o json and run it later with --plan. To interrupt it, use
-'vzcluster operation stop'.`,
+		Description: `The command lowers the number of hosts in use, or their power draw if you have set it with
+'vzcluster host set --watts'. It may fill an empty host to free several others.
+
+It shows the plan before it starts. You can save the plan with --dry-run -o json and run it
+later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
 		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts (0: as many as possible)"},
-			&cli.BoolFlag{Name: "park", Usage: "power off the freed hosts (see 'host set --power')"},
+			&cli.BoolFlag{Name: "park", Usage: "power off the freed hosts, and wake parked hosts that cost less (see 'host set --power')"},
 			&cli.StringFlag{Name: "plan", Usage: "run the plan saved in `FILE`"}),
 		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			limit := c.Int("max")

@@ -34,7 +34,7 @@ described in docs/simulate.md.
 Example:
   vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone]", Required: true},
+			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone][,watts]", Required: true},
 			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib; optional columns are disk_mib, group, max_per_host, host, arrive_s and depart_s", Required: true},
 			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
 			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},
@@ -133,10 +133,14 @@ func writeFile(name string, write func(io.Writer) error) error {
 
 func resultView(r *simulate.Result) view.View {
 	row := func(name, value string) []string { return []string{name, value} }
-	return view.View{Header: []string{"METRIC", "VALUE"}, Names: []string{strconv.Itoa(r.HostsUsed)}, Rows: [][]string{
+	v := view.View{Header: []string{"METRIC", "VALUE"}, Names: []string{strconv.Itoa(r.HostsUsed)}, Rows: [][]string{
 		row("hosts used", strconv.Itoa(r.HostsUsed)), row("placed", strconv.Itoa(r.Placed)), row("unplaced", strconv.Itoa(r.Unplaced)),
 		row("moves", strconv.Itoa(r.Moves)), row("host seconds", strconv.FormatInt(r.HostSeconds, 10)),
 		row("lower bound", strconv.FormatInt(r.LowerBound, 10)), row("seconds", fmt.Sprintf("%.3f", r.Seconds)),
 		row("placements/s", fmt.Sprintf("%.0f", r.PerSecond)),
 	}}
+	if r.Watts > 0 {
+		v.Rows = append(v.Rows, row("watts", strconv.FormatInt(r.Watts, 10)), row("watt seconds", strconv.FormatInt(r.WattSeconds, 10)))
+	}
+	return v
 }

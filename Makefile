@@ -166,6 +166,7 @@ bench-downtime: setup build ## compare live migrations with the binary BASELINE;
 
 bench-scheduler: setup build ## run the scheduler benchmarks; VZCLUSTER_TRACES names a directory of public traces (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set scheduler -limit 30m
+	VZCLUSTER_TEST_LONG=1 $(GO) test -count=1 -timeout 30m -v -run 'TestPackIsNoWorseThanBestFit|TestMixedTrace' ./scheduler/simulate/
 
 bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 containers; up to an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set runtime -limit 1h

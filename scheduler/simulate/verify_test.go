@@ -171,25 +171,25 @@ func TestVerifyFindsFaults(t *testing.T) {
 }
 
 // traceFiles reads a public trace from the directory in VZCLUSTER_TRACES, if set.
-func traceFiles(t *testing.T, name string) ([]*cluster.Host, []Container) {
+func traceFiles(t *testing.T, hosts, containers string) ([]*cluster.Host, []Container) {
 	t.Helper()
 	dir := os.Getenv("VZCLUSTER_TRACES")
 	if dir == "" {
 		t.Skip("VZCLUSTER_TRACES does not name a directory of public traces")
 	}
 	read := func(part string) string {
-		text, err := os.ReadFile(filepath.Join(dir, name+"-"+part+".csv"))
+		text, err := os.ReadFile(filepath.Join(dir, part+".csv"))
 		if err != nil {
 			t.Skip(err)
 		}
 		return string(text)
 	}
-	return load(t, read("hosts"), read("containers"))
+	return load(t, read(hosts+"-hosts"), read(containers+"-containers"))
 }
 
 // The public traces, when they are there: the figures are those of the documentation.
 func TestTraces(t *testing.T) {
-	hs, all := traceFiles(t, "openb")
+	hs, all := traceFiles(t, "openb", "openb")
 	for seed := range uint64(2) {
 		placed := verified(t, hs, all, Options{Plan: Place, Policy: cluster.Pack, Seed: seed})
 		if placed.HostsUsed > 897 || placed.Unplaced > 0 {
@@ -203,9 +203,17 @@ func TestTraces(t *testing.T) {
 			t.Errorf("openb: %d hosts after the consolidation", r.HostsUsed)
 		}
 	}
-	hs, all = traceFiles(t, "dlrm")
+	hs, all = traceFiles(t, "dlrm", "dlrm")
 	r := verified(t, hs, all, Options{Plan: Replay, Policy: cluster.Pack})
 	if ratio := float64(r.HostSeconds) / float64(r.LowerBound); ratio > 1.025 || r.Unplaced > 0 {
 		t.Errorf("dlrm: %.4f of the bound, %d unplaced", ratio, r.Unplaced)
+	}
+}
+
+// The real node list of openb has hosts of many sizes.
+func TestMixedTrace(t *testing.T) {
+	hs, all := traceFiles(t, "openb-mixed", "openb-cpu037")
+	if r := verified(t, hs, all, Options{Plan: Place, Policy: cluster.Pack}); r.HostsUsed > 699 || r.Unplaced > 0 {
+		t.Errorf("%d hosts, %d unplaced", r.HostsUsed, r.Unplaced)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
+	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
 // TestStagedMemory migrates the workload with the shadow copy while none of its mappings is shared since a fork, so
@@ -43,6 +44,24 @@ func TestStagedMemory(t *testing.T) {
 			if strings.Contains(line, "container="+strconv.Itoa(c.ID)+" ") && (strings.Contains(line, "failed to stage") || strings.Contains(line, "restore failed")) {
 				t.Errorf("%s: %s", host, line)
 			}
+		}
+	}
+}
+
+// TestFaultsDuringStaging injects the faults of the crash matrix that concern the stage, and requires that they occur.
+func TestFaultsDuringStaging(t *testing.T) {
+	longOnly(t)
+	c := newCrashLab(t, "stage", 3)
+	for _, h := range []injection{
+		{"target", "criu.staging", 1, fault.Child}, // CRIU is in the container's cgroup
+		{"target", "criu.staging", 1, fault.Kill},
+		{"target", "criu.staging", 1, fault.Fail},
+		{"target", "target.staged", 1, fault.Child}, // the runs are offered
+		{"target", "target.staged", 1, fault.Kill},
+		{"target", "criu.restore.post-restore", 1, fault.Fail}, // the pages are moved
+	} {
+		if outcome := c.runCase(crashCase{injection: h}, stableTime); outcome != "continued" {
+			t.Errorf("%s: the outcome is %s", h, outcome)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (s *session) stageDescriptors() []int32 {
 	return fds
 }
 
-// stageSize leaves room for the page tables and for CRIU's own work, in the container and on the host.
+// stageSize leaves memory for the page tables and for CRIU's own work, in the container and on the host.
 func stageSize(limit, available int64) int64 {
 	size := min(available/8*7, areaSize)
 	if limit > 0 {

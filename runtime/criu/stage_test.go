@@ -29,7 +29,7 @@ func TestScatteredImagesNeedTheExtension(t *testing.T) {
 	}
 }
 
-func TestStageLeavesRoomBelowTheLimits(t *testing.T) {
+func TestStageStaysBelowTheLimits(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct{ limit, available, want int64 }{
 		{1024 * mib, 8192 * mib, 976 * mib},

@@ -91,10 +91,20 @@ func witness(addr, dir string) error {
 	failed := make(chan error, 2)
 	go func() { failed <- beat(filepath.Join(dir, "beat")) }()
 	var one sync.Mutex
+	copies := make([]int64, stagedPages*wordsPerPage)
+	for i := 0; i < len(copies); i += wordsPerPage {
+		copies[i] = ^n
+	}
 	go func() {
 		failed <- answer(addr, func() (int64, error) {
 			one.Lock()
 			defer one.Unlock()
+			for i := 0; i < len(copies); i += wordsPerPage {
+				if copies[i] != ^n {
+					return 0, fmt.Errorf("page %d has the counter %d instead of %d", i/wordsPerPage, ^copies[i], n)
+				}
+				copies[i] = ^(n + 1)
+			}
 			n++
 			_, err := f.WriteAt(fmt.Appendf(nil, "%0*d %-40s\n", counterDigits, n, signature()), 0)
 			return n, err
@@ -102,6 +112,10 @@ func witness(addr, dir string) error {
 	}()
 	return <-failed
 }
+
+// The witness keeps its counter in enough pages for a migration to stage them. It stores the complement, because a page
+// of zeros must not pass for a new counter.
+const stagedPages, wordsPerPage = 768, 4096 / 8
 
 // counterDigits is how long the number in the counter's file is.
 const counterDigits = 20

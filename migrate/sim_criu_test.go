@@ -175,9 +175,6 @@ func (c *simCRIU) restore() error {
 	if h.ct != nil {
 		return errors.New("criu: a pid is taken")
 	}
-	if c.stage != nil && c.stage.orphaned {
-		h.s.violate("the copy on %s has staged memory that is charged to a removed cgroup", h.name)
-	}
 	if c.stage != nil && h.s.chance(3) {
 		return errors.New("criu: Can't move staged pages")
 	}
@@ -255,7 +252,9 @@ func (k kernel) restore(images string, lazy bool) error {
 		if h.staged() != nil && h.s.chance(3) {
 			return errors.New("the root cannot be mounted")
 		}
-		stage, h.stage = h.staged(), nil
+		if stage, h.stage = h.staged(), nil; stage != nil && stage.orphaned {
+			h.s.violate("the restore on %s uses staged memory that is charged to a removed cgroup", h.name)
+		}
 		return nil
 	})
 	if err != nil {

@@ -43,7 +43,8 @@ type transfer struct {
 	read    *Reader
 	send    *Sender
 	target  content
-	omitted int // pages that CRIU left to the page server
+	omitted int                    // pages that CRIU left to the page server
+	ignored func(page uint64) bool // says whose content may differ; may be nil
 }
 
 // eachTracker runs a test with each kind of tracker that the kernel supports.
@@ -124,7 +125,7 @@ func (m *transfer) finish(pids ...int) {
 	got := m.receive(&wire)
 	for space, pages := range want {
 		for at, data := range pages {
-			if !bytes.Equal(got[space][at], data) {
+			if !bytes.Equal(got[space][at], data) && (m.ignored == nil || !m.ignored(at)) {
 				m.Fatalf("page %#x of space %#x is wrong on the target; it has %d bytes", at, space, len(got[space][at]))
 			}
 		}
@@ -301,6 +302,25 @@ func TestChangesReachTheTarget(t *testing.T) {
 			})
 		}
 	})
+}
+
+// The soft-dirty tracker notices moved and dropped pages by their frames, so this test needs no soft-dirty bits.
+func TestMovedPagesAreFoundByFrame(t *testing.T) {
+	s := buildSubject(t)(t)
+	m := &transfer{T: t, read: NewReader(newTracer(t)), send: NewSender(), target: content{}}
+	defer m.read.Close()
+	m.read.canProtect, m.read.softDirty = false, true
+	m.ignored = func(page uint64) bool { return page < 0x200000 || page >= 0x400000 } // all but the subject's two areas
+	m.round(s.asleep()...)
+	if again := m.round(s.asleep()...); again > 100 {
+		t.Errorf("a round without writes read %d pages", again)
+	}
+	for _, command := range []string{"swap", "dontneed", "look"} {
+		s.do(command)
+	}
+	if m.finish(s.asleep()...); m.omitted < 3800 {
+		t.Errorf("%d pages were omitted", m.omitted)
+	}
 }
 
 func TestOnlyChangedPagesAreReadAgain(t *testing.T) {

@@ -40,7 +40,7 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 	for _, p := range all {
 		if p.tracker != nil {
 			owners = append(owners, p.pid)
-		} else if p.size >= minTracked && !hasAsyncIO(p.pid) {
+		} else if p.size >= minTracked && !hasAsyncIO(p.pid) && p.exists() {
 			wanted = append(wanted, p)
 		}
 	}
@@ -62,6 +62,12 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 			p.tracker = newSoftDirty(p.pid, r.rounds == 0)
 		}
 	}
+}
+
+// exists reports whether the PID still belongs to this process. Much of a round may have passed since it was found.
+func (p *running) exists() bool {
+	started, err := startOf(p.pid)
+	return err == nil && started == p.started
 }
 
 // mayShareMemory reports whether another process may have the same address space, as after vfork.

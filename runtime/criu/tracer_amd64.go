@@ -176,6 +176,9 @@ func (t *tracee) save() (restore func() error, err error) {
 	if err == nil && rseq.address != 0 {
 		_, err = unix.ProcessVMReadv(t.tid, ours, theirs, 0)
 	}
+	if descriptor := binary.NativeEndian.Uint64(sequence); err == nil && descriptor != 0 {
+		err = t.abortSequence(descriptor)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to save the state of thread %d: %w", t.tid, err)
 	}
@@ -195,6 +198,21 @@ func (t *tracee) save() (restore func() error, err error) {
 		}
 		return nil
 	}, nil
+}
+
+// abortSequence makes a thread that has stopped inside a restartable sequence continue at its abort handler. A kernel
+// need not do so after a system call, which is what the thread will have executed last.
+func (t *tracee) abortSequence(descriptor uint64) error {
+	var cs struct{ _, start, length, abort uint64 } // struct rseq_cs
+	const size = unsafe.Sizeof(cs)
+	ours := []unix.Iovec{{Base: (*byte)(unsafe.Pointer(&cs)), Len: uint64(size)}}
+	if _, err := unix.ProcessVMReadv(t.tid, ours, []unix.RemoteIovec{{Base: uintptr(descriptor), Len: int(size)}}, 0); err != nil {
+		return err
+	}
+	if t.registers.Rip-cs.start < cs.length {
+		t.registers.Rip = cs.abort
+	}
+	return nil
 }
 
 // returnToSignals brings the thread back to where the kernel delivers signals, because only there does it restart an

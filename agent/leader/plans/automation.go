@@ -30,6 +30,7 @@ type Automation struct {
 	neededSince time.Time            // since when a plan has been needed
 	wanted      []string             // the hosts that this plan fills
 	emptySince  map[string]time.Time // by host
+	nextSearch  time.Time            // for a consolidation, after a slow search that found none
 }
 
 // Tick parks or wakes hosts and starts at most one plan. A plan starts only inside the window, after the cooldown, and
@@ -47,7 +48,13 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Automatic: true}, scheduler.Plan{}
 	if a.Consolidate {
 		op.Kind, op.Park = cluster.OpConsolidate, a.Park
-		plan = au.consolidation(s, a, now)
+		if now.Before(au.nextSearch) {
+			return nil
+		}
+		began := time.Now()
+		if plan = au.consolidation(s, a, now); plan.Empty() {
+			au.nextSearch = now.Add(pauseAfterSearch(time.Since(began)))
+		}
 	} else {
 		plan = scheduler.Rebalance(au.SteadySnapshot(a, now), a.Imbalance)
 	}
@@ -67,6 +74,15 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	op.Standbys = plan.Standbys
 	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, cluster.BeginPlan{Operation: op})
 	return err
+}
+
+// pauseAfterSearch returns how long to wait after a search that found no plan. The other duties wait during a search,
+// so slow searches get at most 5% of the time.
+func pauseAfterSearch(took time.Duration) time.Duration {
+	if took < time.Second {
+		return 0
+	}
+	return 19 * took
 }
 
 // cooledDown reports whether no plan is active and the cooldown after the last one has passed.
@@ -175,7 +191,9 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		for _, host := range s.Hosts() {
 			switch host.State {
 			case cluster.HostWaking:
-				return nil // one at a time
+				if now.Sub(host.Since) < wakeTimeout { // one at a time, but a host that does not start blocks no other
+					return nil
+				}
 			case cluster.HostParked:
 				if stillShuttingDown(au.Peers, au.Timing, host, now) {
 					return nil

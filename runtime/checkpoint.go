@@ -31,8 +31,6 @@ type Checkpoint struct {
 type Pages struct {
 	// Serve implements CRIU's page server protocol. It returns after the last page. An error fails the dump.
 	Serve func(criu io.ReadWriter) error
-	// Marked lets CRIU omit the pages that the kernel has not marked as written, in the processes that Serve names.
-	Marked bool
 }
 
 // Dir is a directory in a container's root.

@@ -145,11 +145,6 @@ func (s *session) requestDump(ct runtime.Checkpoint, pid int, images string) err
 	if err := configure(o, images, ct.Lazy); err != nil {
 		return err
 	}
-	if ct.Pages != nil && ct.Pages.Marked {
-		if err := trackDirtyPages(o, images); err != nil {
-			return err
-		}
-	}
 	s.pending.first, err = s.request(rpc.CriuReqType_DUMP, o)
 	return err
 }

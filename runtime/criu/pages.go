@@ -1,11 +1,9 @@
 package criu
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -54,26 +52,6 @@ func (p *pageSocket) serve(serve func(io.ReadWriter) error) {
 // option returns the CRIU option that names its end of the socket.
 func (p *pageSocket) option() *rpc.CriuPageServerInfo {
 	return &rpc.CriuPageServerInfo{Fd: ptr(int32(pagesFD))}
-}
-
-// trackDirtyPages lets CRIU skip pages that are not soft-dirty. CRIU requires a parent dump for that, but reads only
-// its time, to detect reused PIDs. The page server already decides more precisely which processes may skip pages, so
-// the fake parent dump has the latest possible time.
-func trackDirtyPages(o *rpc.CriuOpts, images string) error {
-	const before = "before"
-	const version, uptime = 1, 8 // fields of inventory_entry
-	message := binary.AppendUvarint([]byte{version << 3, 2, uptime << 3}, math.MaxInt64)
-	image := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, inventoryMagic), uint32(len(message)))
-	dir := filepath.Join(images, before)
-	err := os.MkdirAll(dir, 0o755)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, inventoryName), append(image, message...), 0o644)
-	}
-	if err != nil {
-		return fmt.Errorf("failed to create a parent dump for criu: %w", err)
-	}
-	o.TrackMem, o.ParentImg = ptr(true), ptr(before)
-	return nil
 }
 
 // configure passes the options of a dump that a request cannot express in a file. One is the size limit for deleted files,

@@ -87,9 +87,13 @@ var emptyCategories = sync.OnceValue(func() uint64 {
 // newProtector takes over the userfaultfd of a process. It returns nil if the process cannot be tracked.
 func newProtector(pid int, uffd *os.File) tracker {
 	pagemap, regions, err := (&running{pid: pid}).open()
+	if err != nil {
+		uffd.Close()
+		return nil
+	}
 	defer pagemap.Close()
 	// A mapping that is already registered belongs to the process's own userfaultfd, or to that of an earlier migration.
-	if err != nil || slices.ContainsFunc(regions, func(r region) bool { return registered(pagemap, r) }) || enableProtection(uffd) != nil {
+	if slices.ContainsFunc(regions, func(r region) bool { return registered(pagemap, r) }) || enableProtection(uffd) != nil {
 		uffd.Close()
 		return nil
 	}

@@ -40,7 +40,9 @@ func (c Container) Fixed() time.Duration {
 	return c.scale(base + n*perProcess + n*n*perPair + time.Duration(c.Threads)*perThread + time.Duration(c.Files)*perFile)
 }
 
-func (c Container) scale(d time.Duration) time.Duration { return time.Duration(float64(d) * c.Slowness) }
+func (c Container) scale(d time.Duration) time.Duration {
+	return time.Duration(float64(d) * c.Slowness)
+}
 
 // Round holds the measurements of a pre-copy round.
 type Round struct {

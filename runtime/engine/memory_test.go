@@ -2,17 +2,23 @@ package engine_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestMemory copies a container's memory as a migration does: two rounds while it runs, the rest from CRIU's dump, and
@@ -40,8 +46,96 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	}
 	h.eventually("both hold their memory", func() bool { return file("n.1") != "" && file("n.2") != "" })
 
-	images := filepath.Join(h.dir, "images")
-	must(t, os.Mkdir(images, 0o755))
+	h.moveMemory(s, func() {})
+	for _, i := range []string{"1", "2"} {
+		h.run("touch /root/ask." + i)
+		h.eventually("process "+i+" answers", func() bool { return file("after."+i) != "" })
+		if before, after := strings.Fields(file("before."+i)), strings.Fields(file("after."+i)); before[0] != after[0] {
+			t.Errorf("the memory of process %s was %s and is %s", i, before[0], after[0])
+		}
+		n := file("n." + i)
+		h.eventually("process "+i+" resumes", func() bool { return file("n."+i) != n })
+	}
+	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
+}
+
+// sharedProgram fills anonymous shared memory. For each line on its input it checks all pages, changes one and removes
+// one, and then writes the number of the line.
+const sharedProgram = `#include <stdio.h>
+#include <sys/mman.h>
+enum { PAGES = 5000 };
+int main(void) {
+	static long want[PAGES];
+	long (*page)[512] = mmap(0, PAGES * 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+	for (int i = 0; i < PAGES; i++) page[i][7] = want[i] = i + 1;
+	for (int line = 1; getchar() != EOF; line++) {
+		for (int i = 0; i < PAGES; i++) if (page[i][7] != want[i]) return 1;
+		page[line][7] = want[line] = -1;
+		madvise(page[line * 600], 4096, MADV_REMOVE), want[line * 600] = 0;
+		dprintf(1, "%d", line);
+	}
+}`
+
+// TestSharedMemoryIsTakenFromTheStage moves anonymous shared memory twice, because the first restore turns it into a
+// memfd. A staged memfd is older than the restore.
+func TestSharedMemoryIsTakenFromTheStage(t *testing.T) {
+	h, s := newHost(t)
+	testenv.NeedPrograms(t, "gcc")
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	program := filepath.Join(t.TempDir(), "shared")
+	gcc := exec.CommandContext(t.Context(), "gcc", "-static", "-o", program, "-x", "c", "-")
+	gcc.Stdin = strings.NewReader(sharedProgram)
+	must(t, gcc.Run())
+	code, err := os.ReadFile(program)
+	must(t, err)
+	root, err := h.Lifecycle.Root(t.Context(), s)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(root, "bin/shared"), code, 0o755))
+	h.run("cd /root; mkfifo in; GLIBC_TUNABLES=glibc.pthread.rseq=0 setsid shared 0<>in >out 2>&1 &")
+	answers := ""
+	ask := func() {
+		answers += strconv.Itoa(len(answers) + 1)
+		h.run("echo 1<>/root/in")
+		h.eventually("the shared memory is intact", func() bool {
+			b, _ := os.ReadFile(filepath.Join(h.layer(), "root", "out"))
+			return string(b) == answers
+		})
+	}
+	h.eventually("the program starts", func() bool { return !sharedMemoryBirth(h).IsZero() })
+	ask()
+	for range 2 {
+		began, hasStage := h.moveMemory(s, ask)
+		ask()
+		if birth := sharedMemoryBirth(h); birth.IsZero() || hasStage && birth.After(began) {
+			t.Errorf("the shared memory was created %v after the restore began", birth.Sub(began))
+		}
+	}
+}
+
+// sharedMemoryBirth returns when the container's anonymous shared memory was created, or zero if it has none.
+func sharedMemoryBirth(h *host) time.Time {
+	pids, err := h.Migration.PIDs(101)
+	must(h.T, err)
+	for _, pid := range pids {
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/map_files/*", pid))
+		for _, link := range links {
+			if name, _ := os.Readlink(link); strings.Contains(name, "/dev/zero") {
+				var st unix.Statx_t
+				must(h.T, unix.Statx(unix.AT_FDCWD, link, 0, unix.STATX_BTIME, &st))
+				return time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))
+			}
+		}
+	}
+	return time.Time{}
+}
+
+// moveMemory dumps and restores the container through a store and its stage. It returns when the restore began, and
+// whether this kernel can stage memory.
+func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, hasStage bool) {
+	t, ctx := h.T, h.Context()
+	images, err := os.MkdirTemp(h.dir, "images")
+	must(t, err)
+	must(t, os.Chmod(images, 0o755))
 	send, read := memory.NewSender(), memory.NewReader(criu.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
 	defer read.Close()
 	var passes [3]bytes.Buffer // this host can be the target only once the source is gone
@@ -55,6 +149,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		}))
 		first = max(first, send.Stats().Bytes)
 	}
+	afterRounds()
 
 	// The restored memory must match the dump, not the earlier rounds.
 	root, err := h.Lifecycle.Root(ctx, s)
@@ -85,18 +180,9 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	if staged, err := store.Staged(); err != nil || stage.Size() > 0 && staged < 8<<20 {
 		t.Errorf("%d bytes are staged: %v", staged, err)
 	}
-	began := time.Now()
+	began = time.Now()
 	must(t, h.Migration.Restore(ctx, s, images))
 	t.Logf("restored in %v", time.Since(began))
 	must(t, h.Migration.Resume(ctx, s, func() {}))
-	for _, i := range []string{"1", "2"} {
-		h.run("touch /root/ask." + i)
-		h.eventually("process "+i+" answers", func() bool { return file("after."+i) != "" })
-		if before, after := strings.Fields(file("before."+i)), strings.Fields(file("after."+i)); before[0] != after[0] {
-			t.Errorf("the memory of process %s was %s and is %s", i, before[0], after[0])
-		}
-		n := file("n." + i)
-		h.eventually("process "+i+" resumes", func() bool { return file("n."+i) != n })
-	}
-	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
+	return began, stage.Size() > 0
 }

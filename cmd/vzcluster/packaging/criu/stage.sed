@@ -18,7 +18,6 @@
 29a #include "vz-stage.h"
 475a if (vz_stage_release(shmid)) return -1;
 494c if (vz_stage_read(&pr, shmid, vaddr, nr_pages, addr)) { ret = -1; break; }
-597c f = vz_stage_memfd(si->shmid, si->size, "", memfd_flag);
 #file criu/memfd.c
 24a #include "vz-stage.h"
 277c fd = vz_stage_memfd(mie->shmid, mie->size, mie->name, flags);

@@ -35,6 +35,9 @@
 #define CONTROL_SIZE (1UL << 30)
 #define MAGIC	     0x3165676174737a76 /* "vzstage1" */
 
+/* CRIU dumps anonymous shared memory as a memfd with this name, and a restored one keeps it. */
+#define ANONYMOUS_NAME "/dev/zero"
+
 /* The agent reads magic and fds. It writes runs, and then count. */
 static struct control {
 	uint64_t magic;
@@ -102,7 +105,7 @@ __attribute__((constructor)) static void reserve_areas(void)
 	control = (void *)VZ_CONTROL;
 	madvise(control, CONTROL_SIZE, MADV_NOHUGEPAGE);
 	for (int i = 0; i < SEGMENTS; i++) {
-		int fd = memfd_create("", MFD_CLOEXEC);
+		int fd = memfd_create(ANONYMOUS_NAME, MFD_CLOEXEC);
 
 		if (fd >= 0 && !reserve(VZ_AREA(i + 1), VZ_AREA_SIZE, MAP_SHARED, fd)) {
 			close(fd);
@@ -367,10 +370,10 @@ static int offered(unsigned long shmid)
 	return 0;
 }
 
-/* Replaces memfd_create. A staged memfd has no name and no flags, like the one that stands for anonymous memory. */
+/* Replaces memfd_create. The name and flags of a memfd cannot change, so a staged one fits only anonymous memory. */
 int vz_stage_memfd(unsigned long shmid, unsigned long size, const char *name, unsigned int flags)
 {
-	taken_area = size && !*name && !flags ? offered(shmid) : 0;
+	taken_area = size && !strcmp(name, ANONYMOUS_NAME) && !flags ? offered(shmid) : 0;
 	if (!taken_area)
 		return memfd_create(name, flags);
 	segments[taken_area].taken = true;

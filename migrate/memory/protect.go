@@ -180,8 +180,8 @@ type scanRequest struct {
 	inverted, all, any, returned     uint64 // categories
 }
 
-// scanResults is as long as the kernel's own buffer. With a longer one, the kernel may report too early an end of the
-// walk.
+// scanResults is as long as the kernel's own buffer. With a longer one, Linux 7.3 may report an end of the walk that
+// lies before its last result.
 type scanResults [512]struct{ start, end, categories uint64 }
 
 var spareResults = sync.Pool{New: func() any { return new(scanResults) }}

@@ -96,7 +96,7 @@ func verified(t *testing.T, hosts []*cluster.Host, all []Container, o Options) *
 // Every plan of generated clusters is followed step by step: nothing overcommitted, no limit broken, no budget exceeded.
 func TestEveryStepIsFeasible(t *testing.T) {
 	moves := map[string]int{}
-	for seed := range testenv.Scale[uint64](4, 12) {
+	for seed := range testenv.Scale[uint64](6, 12) {
 		hosts, containers := generate(t, seed)
 		hs, all := load(t, hosts, containers)
 		for _, policy := range cluster.Placements() {

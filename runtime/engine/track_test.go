@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -49,7 +51,13 @@ func TestOmittedMemory(t *testing.T) {
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(root, "bin/shadow"), program, 0o755))
-	// In an rseq area, the kernel would record the CPU on which each dump runs its code.
+	// In an rseq area, the kernel would record the CPU on which each dump runs its code. The processes that already have
+	// one stay on one CPU, and the workload gets none.
+	pids, err := h.Migration.PIDs(s.ID)
+	must(t, err)
+	for _, pid := range pids {
+		pinToOneCPU(pid)
+	}
 	h.run("export GLIBC_TUNABLES=glibc.pthread.rseq=0; " + shadowtest.Start)
 	repeats := 1
 	if testenv.Long() {
@@ -60,6 +68,20 @@ func TestOmittedMemory(t *testing.T) {
 	}
 	h.run(shadowtest.Check)
 	must(t, h.Lifecycle.Kill(ctx, s.ID))
+}
+
+// pinToOneCPU ignores errors, because the process may have exited.
+func pinToOneCPU(pid int) {
+	var allowed, one unix.CPUSet
+	if unix.SchedGetaffinity(pid, &allowed) != nil {
+		return
+	}
+	for cpu := 0; one.Count() == 0; cpu++ {
+		if allowed.IsSet(cpu) {
+			one.Set(cpu)
+		}
+	}
+	_ = unix.SchedSetaffinity(pid, &one)
 }
 
 func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {

@@ -2,6 +2,7 @@
 # Lets the page server read memory itself; see vz-omit.h.
 #file criu/page-xfer.c
 29a #include "vz-omit.h"
+189c ret = vz_omit_send(p, xfer->sk, left);
 224a .nr_pages = VZ_OMIT_OFFER, .vaddr = vz_omit_birth,
 247a if ((vz_omit_granted = has_parent == VZ_OMIT_GRANT)) return 0;
 #file criu/mem.c

@@ -3,6 +3,7 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
+#include <unistd.h>
 
 #include "types.h"
 #include "image.h"
@@ -14,6 +15,21 @@
 
 bool vz_omit_granted;
 uint64_t vz_omit_birth;
+
+/*
+ * Copies up to length bytes and returns their number, or -1. A splice would pass references to the process's own pages.
+ * The server reads later, and could then see the instruction that CRIU places in a page of code for a moment.
+ */
+ssize_t vz_omit_send(int pipe, int server, size_t length)
+{
+	static char buffer[128 << 10];
+	ssize_t got = read(pipe, buffer, length < sizeof(buffer) ? length : sizeof(buffer));
+
+	for (ssize_t sent = 0, n; sent < got; sent += n)
+		if ((n = write(server, buffer + sent, got - sent)) < 0)
+			return -1;
+	return got > 0 ? got : -1;
+}
 
 /* System V reuses the numbers of segments, so the number alone does not tell the server which one is meant. */
 void vz_omit_identify(int segment)

@@ -12,6 +12,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <sys/types.h>
 
 #define VZ_OMIT_OFFER 0x74696d6f
 #define VZ_OMIT_GRANT 2
@@ -23,6 +24,7 @@ struct vma_area;
 extern bool vz_omit_granted;   /* for what was opened last */
 extern uint64_t vz_omit_birth; /* in nanoseconds; 0 if unknown */
 
+ssize_t vz_omit_send(int pipe, int server, size_t length);
 void vz_omit_identify(int segment);
 int vz_omit_segment(struct page_xfer *xfer, unsigned long pages);
 bool vz_omit_wanted(struct vma_area *vma);

@@ -232,7 +232,11 @@ func (a *Agent) lock() (unlock func(), err error) {
 		f.Close()
 		return nil, fmt.Errorf("another agent is already using %s; stop it or choose another data_dir", a.cfg.DataDir)
 	}
-	return func() { f.Close() }, nil
+	return func() {
+		// Closing is not enough: a child process shares the lock from its fork until its exec.
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+		f.Close()
+	}, nil
 }
 
 func ignoreCanceled(err error) error {

@@ -12,13 +12,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // hooks installs a hook on every host that records its arguments.
 func (l *testCluster) hooks(t *testing.T) (calls func() string) {
 	dir := t.TempDir()
 	log := filepath.Join(dir, "calls")
-	must(t, os.WriteFile(filepath.Join(dir, "switch"), []byte("#!/bin/sh\necho \"$@\" >>"+log+"\n"), 0o755))
+	must(t, testenv.WriteProgram(filepath.Join(dir, "switch"), []byte("#!/bin/sh\necho \"$@\" >>"+log+"\n")))
 	l.hooksDir = dir
 	return func() string {
 		b, err := os.ReadFile(log)

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // newLeaseCluster returns hosts with short leases. A slow machine may then fence a container, so tests that assert the
@@ -205,7 +206,7 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 	t.Parallel()
 	l, hosts := newLeaseCluster(t, 3)
 	calls, works := filepath.Join(l.hooksDir, "calls"), filepath.Join(l.hooksDir, "works")
-	must(t, os.WriteFile(filepath.Join(l.hooksDir, "pdu"), fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\ntest -e %s\n", calls, works), 0o755))
+	must(t, testenv.WriteProgram(filepath.Join(l.hooksDir, "pdu"), fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\ntest -e %s\n", calls, works)))
 	for _, h := range hosts {
 		_, err := l.leader().node().store.Commit(t.Context(), cluster.SetHost{Name: h.cfg.Name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
 		must(t, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // planTimeout limits a plan of ten migrations on a busy machine.
@@ -305,7 +306,7 @@ func (f *fleet) serveHooks() {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			f.t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, "switch"), []byte(hookScript), 0o755); err != nil {
+		if err := testenv.WriteProgram(filepath.Join(dir, "switch"), []byte(hookScript)); err != nil {
 			f.t.Fatal(err)
 		}
 		asked[filepath.Join(dir, "asked")] = ""

@@ -55,7 +55,7 @@ func (k *kit) startPrometheus() func(query string, want float64) {
 		"vzcluster-alerts.yaml": k.readFile("../metrics/alerts.yaml"),
 		"prometheus":            k.readFile(program),
 	} {
-		k.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
+		k.must(testenv.WriteProgram(filepath.Join(dir, name), []byte(text)))
 	}
 	var log strings.Builder
 	exited := make(chan error)

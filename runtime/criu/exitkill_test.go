@@ -1,7 +1,6 @@
 package criu
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,7 +16,7 @@ func TestCRIUWithoutExitKillIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	noPreload := filepath.Join(t.TempDir(), "criu") // ignores LD_PRELOAD, like a static binary
-	if err := os.WriteFile(noPreload, []byte("#!/bin/sh\nunset LD_PRELOAD\nexec "+installed+` "$@"`), 0o700); err != nil {
+	if err := testenv.WriteProgram(noPreload, []byte("#!/bin/sh\nunset LD_PRELOAD\nexec "+installed+` "$@"`)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := (&Criu{Binary: noPreload}).queryVersion(); err == nil || !strings.Contains(err.Error(), "linked dynamically") {

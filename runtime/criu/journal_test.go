@@ -24,7 +24,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(root, "systemd-journald"), program, 0o755); err != nil {
+	if err := testenv.WriteProgram(filepath.Join(root, "systemd-journald"), program); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.MkdirAll(directory, 0o755); err != nil {

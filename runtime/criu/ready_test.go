@@ -5,12 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A prestarted session is used once, and is closed if it is not used.
 func TestReady(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "criu")
-	if err := os.WriteFile(binary, []byte("#!/bin/sh\ncat <&3 >/dev/null\n"), 0o700); err != nil {
+	if err := testenv.WriteProgram(binary, []byte("#!/bin/sh\ncat <&3 >/dev/null\n")); err != nil {
 		t.Fatal(err)
 	}
 	c, images := &Criu{Binary: binary}, t.TempDir()

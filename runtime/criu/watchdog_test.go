@@ -1,13 +1,13 @@
 package criu
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A CRIU that makes no progress is killed. One that works is not, even if its children do the work.
@@ -18,7 +18,7 @@ func TestStalledCRIUIsKilled(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for name, script := range scripts { // write all first: a file that is open for writing cannot be executed
-		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+		if err := testenv.WriteProgram(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n")); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // isolationProbe prints what confines a command. pivot_root fails with EPERM only if the filter or a missing capability
@@ -28,7 +29,7 @@ pivot_root /none /none; true`
 func (h *host) watchRunc() (inherited func() bool) {
 	script, status := filepath.Join(h.dir, "runc"), filepath.Join(h.dir, "runc.status")
 	text := fmt.Sprintf("#!/bin/sh\ncat /proc/self/status >%s\nexec %srunc \"$@\"\n", status, bin)
-	must(h.T, os.WriteFile(script, []byte(text), 0o755))
+	must(h.T, testenv.WriteProgram(script, []byte(text)))
 	tree, err := cgroup.OpenTree("")
 	must(h.T, err)
 	h.cfg.OCI = runc.New(runc.Config{Binary: script, State: "/run/vzengine", Bundles: h.cfg.Dir, Unified: tree.V2()})

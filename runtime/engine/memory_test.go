@@ -90,7 +90,7 @@ func TestSharedMemoryIsTakenFromTheStage(t *testing.T) {
 	must(t, err)
 	root, err := h.Lifecycle.Root(t.Context(), s)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(root, "bin/shared"), code, 0o755))
+	must(t, testenv.WriteProgram(filepath.Join(root, "bin/shared"), code))
 	h.run("cd /root; mkfifo in; GLIBC_TUNABLES=glibc.pthread.rseq=0 setsid shared 0<>in >out 2>&1 &")
 	answers := ""
 	ask := func() {

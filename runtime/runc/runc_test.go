@@ -1,10 +1,11 @@
 package runc
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // This test checks the errors for a runc that is missing, is not executable, or crashes.
@@ -17,7 +18,7 @@ func TestBrokenRunc(t *testing.T) {
 	} {
 		binary := filepath.Join(dir, name)
 		if tt.script != "" {
-			if err := os.WriteFile(binary, []byte(tt.script), 0o755); err != nil {
+			if err := testenv.WriteProgram(binary, []byte(tt.script)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -77,3 +78,11 @@ func Scale[T any](short, full T) T {
 
 // Long reports whether `make test-long` runs the test. It adds the cases and repetitions that `make test` leaves out.
 func Long() bool { return os.Getenv("VZCLUSTER_TEST_LONG") == "1" }
+
+// WriteProgram writes an executable file that the test can run at once. With os.WriteFile, a child that a parallel test
+// forks can inherit the open file, and running the file then fails with ETXTBSY.
+func WriteProgram(path string, content []byte) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(path, content, 0o755)
+}

@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -127,13 +129,25 @@ func (a *Agent) enter(ctx context.Context, req api.JoinRequest) error {
 // checkPorts checks that this host can listen on its ports, before the token is consumed.
 func (a *Agent) checkPorts() error {
 	for key, addr := range map[string]string{"listen": a.cfg.Listen, "gossip.bind": a.cfg.Gossip.Bind} {
-		ln, err := net.Listen("tcp", addr)
+		ln, err := listenTCP(addr)
 		if err != nil {
 			return fmt.Errorf("cannot listen on the address set by %s: %w", key, err)
 		}
 		ln.Close()
 	}
 	return nil
+}
+
+// listenTCP waits up to a second for a port that is in use. A child process that was forked just before the port was
+// closed holds it until its exec.
+func listenTCP(addr string) (net.Listener, error) {
+	for try := 0; ; try++ {
+		ln, err := net.Listen("tcp", addr)
+		if try == 50 || !errors.Is(err, syscall.EADDRINUSE) {
+			return ln, err
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
 }
 
 // enrollAt presents the token to a cluster host and returns the identity that the cluster issues.

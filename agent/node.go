@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -89,7 +88,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		a.runFenced(host)
 		return nil, nil
 	}
-	ln, err := net.Listen("tcp", a.cfg.Listen)
+	ln, err := listenTCP(a.cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the agent's port; check listen in the configuration: %w", err)
 	}

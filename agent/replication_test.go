@@ -68,7 +68,12 @@ func (r replicated) copies() []string {
 // write puts a text at the start of each of the owner's images.
 func (r replicated) write(text string) {
 	r.t.Helper()
-	for _, image := range r.images(r.owner) {
+	r.writeTo(r.images(r.owner), text)
+}
+
+func (r replicated) writeTo(images []string, text string) {
+	r.t.Helper()
+	for _, image := range images {
 		f, err := os.OpenFile(image, os.O_WRONLY, 0)
 		must(r.t, err)
 		_, err = f.WriteString(text + "\x00")
@@ -152,7 +157,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.write("two")
 	r.wantText(r.copies(), "two")
 
-	must(t, os.RemoveAll(r.copy().Dir))
+	must(t, os.Rename(r.copy().Dir, filepath.Join(r.standby.cfg.DataDir, "away"))) // at once, because a sync may be writing
 	if _, usable := r.standby.node().keeper.SyncedAt(r.record()); usable {
 		t.Error("a deleted copy is usable")
 	}
@@ -220,10 +225,10 @@ func TestPromotedCopyHasTheLastSync(t *testing.T) {
 	r := hosts[1].replicate("web", time.Hour)
 	r.write("synced")
 	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
-	r.write("lost")
 	c := r.record()
-	images := r.images(r.standby)
+	images, owners := r.images(r.standby), r.images(r.owner)
 	r.owner.stop()
+	r.writeTo(owners, "lost") // after the stop, because one more sync can follow SyncNow
 
 	st := l.leader().node().store
 	eventually(t, "the failover", func() (err error) {

@@ -65,11 +65,13 @@ func TestDeadlineBeforeCommitRollsBack(t *testing.T) {
 }
 
 func TestDeadlineAfterTheCommitIsReported(t *testing.T) {
-	r, err := runWithLimit(t, 300*time.Millisecond, quick(), FailpointTargetCommitted, func(*run) { <-time.After(400 * time.Millisecond) })
+	t.Parallel()
+	const limit = 3 * time.Second // the commit must come first, also on a busy machine
+	r, err := runWithLimit(t, limit, quick(), FailpointTargetCommitted, func(*run) { <-time.After(limit + 100*time.Millisecond) })
 	if err != nil || r.container().Host != "b" {
 		t.Fatalf("it is on %s: %v", r.container().Host, err)
 	}
-	if result := r.state.LastMove(ctid); result.DowntimeMS < 300 || result.MaxDowntimeMS != 300 {
+	if result := r.state.LastMove(ctid); result.DowntimeMS < 3000 || result.MaxDowntimeMS != 3000 {
 		t.Errorf("the result is %+v", result)
 	}
 }

@@ -47,6 +47,7 @@ func (s *Listener) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { s.ln.Close() })
 	defer stop()
 	defer func() {
+		s.ln.Close() // the function above may not have run yet
 		for _, l := range s.out {
 			l.Close()
 		}
@@ -55,6 +56,9 @@ func (s *Listener) Run(ctx context.Context) error {
 	for {
 		conn, err := s.ln.Accept()
 		if ctx.Err() != nil {
+			if err == nil {
+				conn.Close()
+			}
 			return nil
 		}
 		if err != nil {

@@ -32,8 +32,10 @@ func streamLimits() connlimit.Limits {
 func listen(c *memberlist.Config) error {
 	conf := &memberlist.NetTransportConfig{BindAddrs: []string{c.BindAddr}, BindPort: c.BindPort, Logger: log.New(c.LogOutput, "", 0)}
 	inner, err := memberlist.NewNetTransport(conf)
-	// A free TCP port may be taken for UDP. Memberlist does not wrap that error.
-	for try := 0; err != nil && c.BindPort == 0 && try < 10 && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()); try++ {
+	// A free TCP port may be taken for UDP, and a child of the previous agent holds its ports until the child's exec.
+	// Memberlist does not wrap that error.
+	for try := 0; err != nil && try < 50 && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()); try++ {
+		time.Sleep(20 * time.Millisecond)
 		inner, err = memberlist.NewNetTransport(conf)
 	}
 	if err != nil {

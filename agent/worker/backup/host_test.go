@@ -90,6 +90,7 @@ func (h *host) newTarget() *cluster.BackupTarget {
 
 // container has a volume on /srv/data.
 type container struct {
+	needsFlush bool // a view that a slow disk kept from being flushed is taken again
 	*host
 	spec     runtime.Spec
 	manifest *cluster.Manifest
@@ -168,9 +169,13 @@ func (c *container) sh(script string) string {
 func (c *container) take(target *cluster.BackupTarget) *captured {
 	c.t.Helper()
 	c.manifest.Backup.Time = time.Now()
-	taken, err := c.capture(c.t.Context(), target, c.manifest, c.spec)
-	must(c.t, err)
-	return taken
+	for tries := 1; ; tries++ {
+		taken, err := c.capture(c.t.Context(), target, c.manifest, c.spec)
+		if must(c.t, err); taken.view.Flushed || !c.needsFlush || tries == 20 {
+			return taken
+		}
+		must(c.t, taken.close())
+	}
 }
 
 func (c *container) backUp(target *cluster.BackupTarget) (id string, added int64) {

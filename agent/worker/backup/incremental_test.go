@@ -13,6 +13,7 @@ import (
 // withOldFiles returns a container with 16 MiB of files that its last backup on the target has as they are.
 func withOldFiles(t *testing.T) (*container, *cluster.BackupTarget) {
 	c := newHost(t).newContainer()
+	c.needsFlush = true
 	c.sh("for f in one two srv/data/three srv/data/four; do head -c 4M /dev/urandom >$f; done; ln one link; sync")
 	target := c.newTarget() // takes long enough that the files no longer count as recent
 	c.backUp(target)

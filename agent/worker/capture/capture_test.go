@@ -44,6 +44,7 @@ type container struct {
 	running       sync.Mutex
 	beforeFreeze  func()
 	neverFreezes  bool
+	needsFlush    bool // a view that a slow disk kept from being flushed is taken again
 }
 
 func (c *container) WhileFrozen(ctx context.Context, _ int, do func() error) error {
@@ -83,6 +84,17 @@ func newContainer(t *testing.T) *container {
 	return c
 }
 
+func (c *container) take(r Request) *View {
+	c.t.Helper()
+	for tries := 1; ; tries++ {
+		view, err := c.capturer.Take(c.t.Context(), r)
+		if must(c.t, err); view.Flushed || !c.needsFlush || tries == 20 {
+			return view
+		}
+		must(c.t, view.Close())
+	}
+}
+
 // backup is what a program has read from a view.
 type backup struct {
 	View
@@ -96,8 +108,7 @@ func (c *container) backUp(parent backup) backup {
 	t, r := c.t, c.request
 	t.Helper()
 	r.Known = parent.files
-	view, err := c.capturer.Take(t.Context(), r)
-	must(t, err)
+	view := c.take(r)
 	defer func() {
 		must(t, view.Close())
 		if _, err := os.Stat(r.Dir); !errors.Is(err, fs.ErrNotExist) {
@@ -176,6 +187,7 @@ func overwrite(name, text string) error {
 
 func TestKnownFilesAreNotCopied(t *testing.T) {
 	c := newContainer(t)
+	c.needsFlush = true
 	c.fill(c.upper, "a", "b", "c", "d/e")
 	c.fill(c.volume, "f", "g", "h")
 	first := c.settle()
@@ -189,10 +201,10 @@ func TestKnownFilesAreNotCopied(t *testing.T) {
 
 func TestMissingContentsCannotBeRead(t *testing.T) {
 	c := newContainer(t)
+	c.needsFlush = true
 	c.fill(c.volume, "file")
 	c.request.Known = c.settle().files
-	view, err := c.capturer.Take(t.Context(), c.request)
-	must(t, err)
+	view := c.take(c.request)
 	defer view.Close()
 	if _, err := os.ReadFile(filepath.Join(c.request.Dir, "volumes/data.1/file")); !errors.Is(err, unix.EPERM) || !view.Refused() {
 		t.Errorf("the read returned %v", err)

@@ -75,6 +75,7 @@ type Container struct {
 	Generation uint64          `json:"generation"`        // incremented by every migration commit
 	Desired    Desired         `json:"desired"`
 	Epoch      uint64          `json:"epoch"` // incremented by every requested start, stop and restart
+	Arrival    Arrival         `json:"arrival,omitzero"`
 	State      ContainerState  `json:"state"`
 	Detail     string          `json:"detail,omitempty"` // why it failed or was restarted
 	Template   string          `json:"template"`
@@ -145,4 +146,11 @@ func (c *Container) describeAsOwner() string {
 		text += fmt.Sprintf(" in the trash (delete it with 'vzcluster trash empty %d')", c.ID)
 	}
 	return text
+}
+
+// Arrival holds the generation and the epoch that a container had at its last migration commit. From it, the target
+// knows whether a restart was requested before it first saw the container.
+type Arrival struct {
+	Generation uint64 `json:"generation"`
+	Epoch      uint64 `json:"epoch"`
 }

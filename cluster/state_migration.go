@@ -90,6 +90,7 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	ct, op := *was, *old
 	ct.Host = op.To
 	ct.Generation++
+	ct.Arrival = Arrival{ct.Generation, ct.Epoch}
 	ct.Lost = "" // it runs on the target, from its memory or from disk
 	ct.Preflight = ct.Preflight.withFailure("")
 	if strings.HasPrefix(ct.Detail, failedOverFrom) {

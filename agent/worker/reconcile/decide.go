@@ -162,13 +162,22 @@ func getSuspended(c *cluster.Container, l observedState) action {
 	return report(c, cluster.Stopped, "it exited before it could be suspended")
 }
 
-// adoptMigrated leaves a migrating container to the migration. It only records a container that a commit brought here,
-// so that a restart requested right afterwards is detected.
+// adoptMigrated leaves a migrating container to the migration. It only records a container that a commit brought here.
 func adoptMigrated(host string, c *cluster.Container, l observedState) action {
 	if c != nil && c.Host == host && l.Running && l.Applied.Generation != c.Generation {
 		return action{Do: doAdopt}
 	}
 	return action{Do: doNothing}
+}
+
+// adopted returns the applied state of a container that was found running. If a migration has brought it, it has the
+// epoch of the commit, so that a restart that was requested since is still carried out.
+func adopted(c *cluster.Container, before appliedState) appliedState {
+	a := appliedState{Generation: c.Generation, Epoch: c.Epoch}
+	if c.Arrival.Generation == c.Generation && before.Generation != c.Generation && c.State == cluster.Running {
+		a.Epoch = min(c.Arrival.Epoch, c.Epoch)
+	}
+	return a
 }
 
 func keepRunning(c *cluster.Container, l observedState) action {

@@ -141,10 +141,24 @@ func TestDecideConverges(t *testing.T) {
 	}
 }
 
+func TestARestartBeforeTheAdoptionIsCarriedOut(t *testing.T) {
+	for epoch, want := range map[uint64]verb{5: doNothing, 6: doStop} {
+		c := &cluster.Container{
+			Host: "a", Generation: 2, Epoch: epoch, Arrival: cluster.Arrival{Generation: 2, Epoch: 5},
+			Desired: cluster.WantRunning, State: cluster.Running,
+		}
+		l := observedState{Running: true}
+		simulateAction(&c, &l, decide("a", c, l))
+		if got := decide("a", c, l).Do; got != want {
+			t.Errorf("in epoch %d, %s follows the adoption, want %s", epoch, got, want)
+		}
+	}
+}
+
 func simulateAction(c **cluster.Container, l *observedState, a action) {
 	switch a.Do {
 	case doAdopt:
-		l.Applied = appliedState{Generation: (*c).Generation, Epoch: (*c).Epoch}
+		l.Applied = adopted(*c, l.Applied)
 	case doStart:
 		l.Running, l.Applied = true, appliedState{Generation: (*c).Generation, Epoch: (*c).Epoch, Limits: (*c).Limits}
 	case doStop:

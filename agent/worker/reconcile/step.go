@@ -74,7 +74,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	}
 	switch a.Do {
 	case doAdopt:
-		if err := rc.record(id, appliedState{Generation: c.Generation, Epoch: c.Epoch}); err != nil {
+		if err := rc.record(id, adopted(c, l.Applied)); err != nil {
 			return false, err
 		}
 		when := cluster.ScriptPostmigrate // it was migrated here while running

@@ -12,6 +12,7 @@ const (
 	FailpointSourceCopy        Failpoint = "source.copy"
 	FailpointSourcePrepare     Failpoint = "source.prepare"
 	FailpointSourceMemory      Failpoint = "source.memory"
+	FailpointSourceRound       Failpoint = "source.round" // a memory round is sent, and writes are tracked
 	FailpointSourcePredict     Failpoint = "source.predict"
 	FailpointSourceFreeze      Failpoint = "source.freeze"
 	FailpointSourceFrozen      Failpoint = "source.frozen"

@@ -121,6 +121,9 @@ func (m *outgoing) memoryRound(ctx context.Context) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
+	if err := m.Hook.at(FailpointSourceRound, m.op.ID); err != nil {
+		return err
+	}
 	var done roundDoneMsg
 	err = m.s.Expect(msgPassDone, &done, m.op.To)
 	m.precopy.measured.Staged = done.Staged

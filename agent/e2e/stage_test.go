@@ -48,11 +48,16 @@ func TestStagedMemory(t *testing.T) {
 	}
 }
 
-// TestFaultsDuringStaging injects the faults of the crash matrix that concern the stage, and requires that they occur.
+// TestFaultsDuringStaging injects the faults of the crash matrix that concern write tracking and the stage, and
+// requires that they occur.
 func TestFaultsDuringStaging(t *testing.T) {
 	longOnly(t)
 	c := newCrashLab(t, "stage", 3)
 	for _, h := range []injection{
+		{"source", "tracer.started", 1, fault.Kill}, // the helper injects system calls
+		{"source", "tracer.started", 1, fault.Fail},
+		{"source", "source.round", 1, fault.Kill}, // pages are write-protected
+		{"source", "source.round", 2, fault.Fail},
 		{"target", "criu.staging", 1, fault.Child}, // CRIU is in the container's cgroup
 		{"target", "criu.staging", 1, fault.Kill},
 		{"target", "criu.staging", 1, fault.Fail},

@@ -27,6 +27,8 @@ type Tracer struct {
 	// died in the middle of an injected system call, so that is left to a process which outlives the agent.
 	Helper []string
 	Log    *slog.Logger
+	// Failpoint is called while the helper works, for fault injection. It may be nil.
+	Failpoint func(point string) error
 }
 
 const (
@@ -52,6 +54,11 @@ func (t Tracer) ask(ctx context.Context, pids []int, files map[int]*os.File) err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if t.Failpoint != nil {
+		if err := t.Failpoint("tracer.started"); err != nil {
+			return err
+		}
+	}
 	var failed []error
 	text, oob := make([]byte, 1024), make([]byte, unix.CmsgSpace(4))
 	for _, pid := range pids {
@@ -130,20 +137,22 @@ const settleTime = 2 * time.Second
 // read with O_DIRECT does. Such a write bypasses the page tables. Settle reports false if it cannot prove that in time.
 // It does not cover asynchronous I/O.
 func (Tracer) Settle(ctx context.Context, pids []int) bool {
-	ctx, cancel := context.WithTimeout(ctx, settleTime)
-	defer cancel()
 	busy := slices.DeleteFunc(slices.Collect(threads(pids)), thread.holdsNoPins)
 	if len(busy) == 0 {
 		return true
 	}
 	settled := make(chan error, 1)
-	go func() { settled <- runtime.OnThread(func() error { return settle(ctx, busy) }) }()
+	// A cancellation does not end the work, because a wait that was interrupted and not repaired would fail with EINTR.
+	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTime)
+	go func() {
+		settled <- runtime.OnThread(func() error { return settle(work, busy) })
+		cancel()
+	}()
 	select {
-	case err := <-settled:
-		return err == nil
-	case <-ctx.Done(): // attaching blocks while the container is paused
-		return false
+	case <-ctx.Done():
+	case <-work.Done(): // attaching blocks while the container is paused
 	}
+	return len(settled) == 1 && <-settled == nil
 }
 
 // state returns the letter of the thread's state, or "" if it has exited.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unsafe"
@@ -135,6 +136,23 @@ func (t *tracee) wait(options int) (status unix.WaitStatus, err error) {
 	return status, err
 }
 
+// nextStop waits for the next stop, unless the thread starts to exit. The last thread of a container waits in its exit
+// until its tracer has reaped the injected child, so a blocking wait for that thread would never end.
+func (t *tracee) nextStop() (unix.WaitStatus, error) {
+	const flagsField, exiting = 6, 4 // PF_EXITING
+	for pause := 10 * time.Microsecond; ; pause = min(2*pause, 10*time.Millisecond) {
+		if status, err := t.wait(unix.WNOHANG); status != 0 || err != nil {
+			return status, err
+		}
+		if f := stat(t.tid); len(f) > flagsField {
+			if flags, _ := strconv.ParseUint(f[flagsField], 10, 64); flags&exiting != 0 {
+				return 0, errThreadExited
+			}
+		}
+		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pause))), nil) // time.Sleep takes at least a millisecond
+	}
+}
+
 func ptraceEvent(status unix.WaitStatus) int { return int(status >> 16) }
 
 // interruptTime is how long a thread may take to stop, for example because it waits for a disk.
@@ -229,7 +247,7 @@ func (t *tracee) returnToSignals() error {
 			return err
 		}
 		var status unix.WaitStatus
-		if status, err = t.wait(0); ptraceEvent(status) == unix.PTRACE_EVENT_STOP {
+		if status, err = t.nextStop(); ptraceEvent(status) == unix.PTRACE_EVENT_STOP {
 			break
 		}
 		signal = int(status.StopSignal())
@@ -314,7 +332,7 @@ func (t *tracee) step() error {
 		if err := unix.PtraceSyscall(t.tid, signal); err != nil {
 			return err
 		}
-		status, err := t.wait(0)
+		status, err := t.nextStop()
 		switch signal = 0; {
 		case err != nil:
 			return err

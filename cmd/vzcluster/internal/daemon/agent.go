@@ -202,14 +202,15 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
 	}
 	var hook migrate.Hook
+	tracer := newTracer(log)
 	if injector != nil {
 		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
-		deps.Raft.Failpoint = injector.At
+		deps.Raft.Failpoint, tracer.Failpoint = injector.At, injector.At
 		deps.Images = faultyTemplates{images, injector}
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{
-			Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight, Tracer: newTracer(h.Log),
+			Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight, Tracer: tracer,
 		}, hook)
 	}
 	deps.ProcFS = newProcFS(cfg, e.Roles.Inspector, log)

@@ -10,15 +10,18 @@ import (
 )
 
 // forkedWorkers starts nine processes that share 40 MiB: a parent, four children and four grandchildren. Each changes
-// one byte. As separate copies they would not fit into 256 MiB.
+// one byte. As separate copies they would not fit into 256 MiB. After the forks, the bounds of the parent's mapping
+// differ from those in the children, as if its heap had grown.
 const forkedWorkers = `
-import os, time
-data = bytearray(os.urandom(40 << 20))
+import mmap, os, time
+data = mmap.mmap(-1, 44 << 20, mmap.MAP_PRIVATE)
+data.write(os.urandom(40 << 20))
 for i in range(4):
     if os.fork() == 0:
         data[i << 12] = os.fork() & 255
         break
 else:
+    data.resize(42 << 20)
     open("/run/workers.ready", "w").write(str(os.getpid()))
 time.sleep(999)
 `

@@ -17,10 +17,12 @@ import (
 )
 
 // CRIU restores a page as shared only between a process and its parent, if both run the same executable and have a
-// mapping with the same bounds (prepare_cow_vmas in its mem.c). Every other page of a process becomes a new page.
+// mapping with the same bounds (prepare_cow_vmas in its mem.c). The extension "share" also accepts an anonymous mapping
+// that starts inside one of the parent. Every other page of a process becomes a new page.
+const shareExtension = "share"
 
 // Sharing implements runtime.Checkpointer.
-func (*Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
+func (c *Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
 	if bound := sharingBound(pids); bound <= tolerance {
 		return runtime.Sharing{Shared: bound, Copies: bound}
 	}
@@ -30,20 +32,20 @@ func (*Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
 			spaces[pid] = s
 		}
 	}
-	c := pageCount{frames: map[uint64]uint64{}}
+	count := pageCount{frames: map[uint64]uint64{}, overlaps: c.HasExtension(shareExtension)}
 	for _, s := range spaces {
 		parent := spaces[s.parent]
 		if parent != nil && !s.inherits(parent, spaces[parent.parent] == nil) {
 			parent = nil
 		}
-		c.add(s, parent)
+		count.add(s, parent)
 	}
 	distinct := int64(0)
-	for _, set := range c.frames {
+	for _, set := range count.frames {
 		distinct += int64(bits.OnesCount64(set))
 	}
 	page := int64(os.Getpagesize())
-	return runtime.Sharing{Shared: (c.mapped - distinct) * page, Copies: max(0, c.mapped-c.inherited-distinct) * page}
+	return runtime.Sharing{Shared: (count.mapped - distinct) * page, Copies: max(0, count.mapped-count.inherited-distinct) * page}
 }
 
 // sharingBound returns an upper bound of Sharing.Shared without reading page tables: the anonymous memory of all
@@ -75,6 +77,23 @@ type addressSpace struct {
 type mapping struct {
 	start, end uint64
 	file       string // device and inode
+}
+
+// inheritedEnd returns the address up to which a child's mapping can share the pages of this process. Unlike the
+// extension, it does not leave out small overlaps, which hold at most a sixteenth of a mapping.
+func (s *addressSpace) inheritedEnd(m mapping, overlaps bool) uint64 {
+	const anonymous = "00:00 0"
+	if s.mappings[m] {
+		return m.end
+	}
+	if overlaps && m.file == anonymous {
+		for own := range s.mappings {
+			if own.file == anonymous && own.start <= m.start && m.start < own.end {
+				return min(m.end, own.end)
+			}
+		}
+	}
+	return 0
 }
 
 // readAddressSpace returns nil for a process that has exited.
@@ -134,6 +153,7 @@ type pageCount struct {
 	mapped    int64             // once for each process
 	inherited int64             // of those, how many a restore takes from the parent
 	frames    map[uint64]uint64 // a bit set of their page frames, 64 in each entry
+	overlaps  bool              // CRIU has the extension
 }
 
 // Bits of an entry of /proc/PID/pagemap.
@@ -156,11 +176,15 @@ func (c *pageCount) add(s, parent *addressSpace) {
 	defer parents.file.Close()
 	size, zero := uint64(os.Getpagesize()), zeroFrame()
 	for m := range s.mappings {
+		inherited := uint64(0)
+		if parent != nil {
+			inherited = parent.inheritedEnd(m, c.overlaps) / size
+		}
 		for page, end := m.start/size, m.end/size; page < end; page += pagemapChunk {
 			n := min(end-page, pagemapChunk)
 			var before []uint64
-			if parent != nil && parent.mappings[m] {
-				before = parents.read(page, n)
+			if page < inherited {
+				before = parents.read(page, min(n, inherited-page))
 			}
 			for i, entry := range own.read(page, n) {
 				frame := entry & pageFrame

@@ -8,8 +8,8 @@
 #   NAME.sed   inserts or replaces lines of its files. A line "#file PATH" names the file that the next commands edit.
 #              Addresses are line numbers of the unchanged file, which the checksum in programs.sh pins.
 #
-# CRIU then reports each NAME in the name field of its version. An extension does nothing unless the agent switches it
-# on. Give an extension a new name when an agent could not use its earlier form.
+# CRIU then reports each NAME in the name field of its version. Give an extension a new name when an agent could not
+# use its earlier form.
 #
 # To work on an extension, give an unchanged copy of the source as ORIGINAL. The script can then be repeated, and writes
 # only the files that change.

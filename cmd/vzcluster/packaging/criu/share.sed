@@ -1,0 +1,9 @@
+# SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
+# Calls vz-share.c.
+#file criu/cr-restore.c
+359s/$/ vz_share_overlaps();/
+#file criu/include/mem.h
+$i void vz_share_overlaps(void);
+$i void *vz_share_remap(struct vma_area *vma, void *from, unsigned long size, void *to);
+#file criu/mem.c
+981c addr = vz_share_remap(vma, paddr, size, *tgt_addr);

@@ -113,9 +113,9 @@ func witness(addr, dir string) error {
 	return <-failed
 }
 
-// The witness keeps its counter in enough pages for a migration to stage them. It stores the complement, because a page
-// of zeros must not pass for a new counter.
-const stagedPages, wordsPerPage = 768, 4096 / 8
+// The witness keeps its counter in enough pages for a migration to track and stage them. It stores the complement,
+// because a page of zeros must not pass for a new counter.
+const stagedPages, wordsPerPage = 1280, 4096 / 8
 
 // counterDigits is how long the number in the counter's file is.
 const counterDigits = 20

@@ -22,7 +22,11 @@ type stager struct {
 	end      uint64 // of the private area
 	areas    int    // shared areas in use
 	charging bool
-	buf      []byte // one region
+	size     int64 // of the stage, as of the last wait
+
+	// A new region is written in the background, because allocating its memory takes as long as receiving the next one.
+	buf, busy []byte       // one region each
+	writing   func() error // waits for the write from busy; may be nil
 
 	// The results of the last pass.
 	exact, padded []runtime.StagedRun // padded runs keep pages in memory that the checkpoint does not list
@@ -50,6 +54,15 @@ const (
 
 func (s *stager) active() bool { return s.to != nil && s.err == nil }
 
+// wait finishes the write in the background. It must precede every other use of the stage.
+func (s *stager) wait() (ok bool) {
+	if s.writing != nil {
+		s.writing, s.err = nil, cmp.Or(s.err, s.writing())
+		s.size = s.to.Size()
+	}
+	return s.err == nil
+}
+
 func (s *stager) space(space Space) *stagedSpace {
 	if s.spaces[space] == nil {
 		s.spaces[space] = &stagedSpace{offsets: map[uint64]uint64{}, copied: map[uint64]bool{}}
@@ -66,7 +79,7 @@ func (s *stager) update(r record, data []byte) {
 	for page, end := r.page, r.page+uint64(r.n); page < end && s.err == nil; {
 		region := page / regionPages
 		n := min(end, (region+1)*regionPages) - page
-		if offset, ok := in.offsets[region]; ok {
+		if offset, ok := in.offsets[region]; ok && s.wait() {
 			s.err = s.to.Write(in.area, offset+page%regionPages*PageSize, data[(page-r.page)*PageSize:][:n*PageSize])
 		} else if r.kind == recCopy && !r.space.Shared() {
 			in.copied[region] = true
@@ -77,7 +90,7 @@ func (s *stager) update(r record, data []byte) {
 
 // wants reports whether a region should be staged now.
 func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
-	if !s.active() || s.used+regionSize > s.to.Size() {
+	if !s.active() || s.used+regionSize > s.size {
 		return false
 	}
 	in, slots := s.space(space), f.slots.regions[region]
@@ -104,9 +117,9 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 		s.err = s.to.Charge(true)
 	}
 	if s.buf == nil {
-		s.buf = make([]byte, regionSize)
+		s.buf, s.busy = make([]byte, regionSize), make([]byte, regionSize)
 	}
-	if s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf)); s.err != nil {
+	if s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf)); !s.wait() {
 		return
 	}
 	in, offset := s.space(space), region*regionSize
@@ -117,12 +130,14 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 		in.area = s.areas
 	}
 	in.offsets[region], s.used = offset, s.used+regionSize
-	s.err = s.to.Write(in.area, offset, s.buf)
+	area, data := in.area, s.buf
+	s.buf, s.busy = s.busy, s.buf
+	s.writing = runtime.Async(func() error { return s.to.Write(area, offset, data) })
 }
 
 // pause ends the charging at the end of a round, so that this does not add to the downtime.
 func (s *stager) pause() {
-	if s.charging {
+	if s.wait(); s.charging {
 		s.charging, s.err = false, errors.Join(s.err, s.to.Charge(false))
 	}
 }

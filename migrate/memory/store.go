@@ -42,7 +42,7 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 // StageIn makes the store also write dense memory to a stage, and spares the last pass the sorting of the pages files.
 // Call it before the first pass. A failure of the stage fails no pass.
 func (s *Store) StageIn(stage runtime.Stage) {
-	s.scattered, s.stage = true, stager{to: stage, spaces: map[Space]*stagedSpace{}}
+	s.scattered, s.stage = true, stager{to: stage, size: stage.Size(), spaces: map[Space]*stagedSpace{}}
 }
 
 // Staged returns how many bytes are staged, or why staging has failed. After the last pass, only the bytes that were

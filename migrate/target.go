@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -434,7 +435,7 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 			return err
 		}
 	}
-	return a.cleanUp(a.op.ID)
+	return memory.RemoveGradually(a.images, func() error { return a.cleanUp(a.op.ID) })
 }
 
 // finishedBySource waits for the source to disconnect and reports whether it has finished the operation.

@@ -10,18 +10,28 @@ import (
 )
 
 // forkedWorkers starts nine processes that share 40 MiB: a parent, four children and four grandchildren. Each changes
-// one byte. As separate copies they would not fit into 256 MiB. After the forks, the bounds of the parent's mapping
-// differ from those in the children, as if its heap had grown.
+// one byte. As separate copies they would not fit into 256 MiB. After the forks, the parent changes the bounds of its
+// mapping, and rewrites or discards half of the pages. On SIGUSR1, each process reports whether its memory is intact.
 const forkedWorkers = `
-import mmap, os, time
+import mmap, os, signal, time, zlib
 data = mmap.mmap(-1, 44 << 20, mmap.MAP_PRIVATE)
 data.write(os.urandom(40 << 20))
+def report(*_):
+    with open("/run/workers.sums", "a") as f:
+        print(zlib.crc32(data) == want, file=f)
+signal.signal(signal.SIGUSR1, report)
 for i in range(4):
     if os.fork() == 0:
         data[i << 12] = os.fork() & 255
+        if i == 2:
+            data.madvise(mmap.MADV_DONTNEED, 19 << 20, 2 << 20)
+        want = zlib.crc32(data)
         break
 else:
     data.resize(42 << 20)
+    data[:16 << 20] = os.urandom(16 << 20)
+    data.madvise(mmap.MADV_DONTNEED, 16 << 20, 4 << 20)
+    want = zlib.crc32(data)
     open("/run/workers.ready", "w").write(str(os.getpid()))
 time.sleep(999)
 `
@@ -65,10 +75,20 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	if after := k.peakMemory(name); after > before+20<<20 {
 		t.Errorf("reading the memory raised its peak from %d to %d bytes", before, after)
 	}
+	before = k.memoryUse(name)
 	if r := k.migrate(name); r.OOMKills != 0 {
 		t.Errorf("the migration reports %d OOM kills", r.OOMKills)
 	}
-	alive("9")
+	if after := k.memoryUse(name); after > before+20<<20 {
+		t.Errorf("the container uses %d MiB on the source and %d MiB on the target", before>>20, after>>20)
+	}
+	k.inside(name, "pkill -USR1 -x python3")
+	k.waitFor("all workers find their memory intact", recoveryTimeout, func() error {
+		if got := k.inside(name, "cat /run/workers.sums 2>&1 || true"); strings.Count(got, "True") != 9 {
+			return fmt.Errorf("they report %q", got)
+		}
+		return nil
+	})
 	r := k.try("migrate", name, "--mode", cluster.ModePostCopy, "--check-only")
 	if r.code != 7 || !strings.Contains(r.stdout, "use --mode live") {
 		t.Errorf("post-copy is not refused: %v", r)

@@ -18,7 +18,7 @@ const (
 	perThread  = 1300 * time.Microsecond
 	perFile    = 400 * time.Microsecond
 	perMiB     = 650 * time.Microsecond // that CRIU copies into the restored processes
-	perStaged  = 40 * time.Microsecond  // MiB that CRIU only lists and moves
+	perStaged  = 10 * time.Microsecond  // MiB that CRIU only lists and moves
 )
 
 // Least is a downtime that no live migration undercuts, even on a host that is much faster than the reference machine.

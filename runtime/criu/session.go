@@ -82,7 +82,8 @@ type job struct {
 
 // start starts CRIU. It takes no context, because killing CRIU during a dump may damage the container's processes.
 func (c *Criu) start(j job) (_ *session, err error) {
-	cmd := exec.Command(c.Binary, "swrk", "3")
+	// Options in the files of another CRIU installation, such as auto-dedup, would change what the images mean.
+	cmd := exec.Command(c.Binary, "swrk", "3", "--no-default-config")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that is
 	// built with gnutls, each fork would also tear that down.

@@ -46,6 +46,16 @@ static unsigned long inheritable(struct vma_area *vma, struct vma_area *parent)
 	return fits && bytes >= vma_area_len(vma) / WORTHWHILE ? bytes : 0;
 }
 
+/* Reports whether the parent's mapping has its own flags and rights during the restore. An inherited one may not. */
+static bool has_own_attributes(struct vma_area *parent)
+{
+	struct vma_area *root = parent;
+
+	while (root->pvma && root->pvma != VMA_COW_ROOT)
+		root = root->pvma;
+	return root->e->flags == parent->e->flags && (root->e->prot | PROT_WRITE) == READ_WRITE;
+}
+
 /* Adds to sums what a child could inherit from each mapping of its parent. With pair, it uses the sums instead. */
 static void walk(struct pstree_item *child, unsigned long *sums, bool pair)
 {
@@ -62,7 +72,7 @@ static void walk(struct pstree_item *child, unsigned long *sums, bool pair)
 			if (&parent->list == &parents->vmas.h || vma_area_is(parent, VMA_AREA_GUARD))
 				return;
 		}
-		if (parent->e->start > vma->e->start || !inheritable(vma, parent))
+		if (parent->e->start > vma->e->start || !inheritable(vma, parent) || !has_own_attributes(parent))
 			continue;
 		if (!pair) {
 			*sums += inheritable(vma, parent);
@@ -221,7 +231,8 @@ int vz_share_lend(struct pstree_item *child)
 	struct page_read first, second;
 	int ret;
 
-	if (opts.lazy_pages || !child->parent || !has_paired_memory(child))
+	/* With auto-dedup in a configuration file of CRIU, a page can be read only once. */
+	if (opts.lazy_pages || opts.auto_dedup || !child->parent || !has_paired_memory(child))
 		return 0;
 	do {
 		if (next->sibling.next == &child->parent->children)

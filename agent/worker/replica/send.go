@@ -216,5 +216,8 @@ func (out *outgoing) unmountIfStopped() (fingerprint string, _ error) {
 			fingerprint = out.fingerprint()
 		}
 	}
+	if fingerprint == "" {
+		return "", errBusy // an open image was deleted; the next session reports that
+	}
 	return fingerprint, nil
 }

@@ -8,7 +8,7 @@ VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
 ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
-ROOT_TESTS += test-guests test-backup test-long
+ROOT_TESTS += test-guests test-backup test-long test-copies
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -126,6 +126,10 @@ test-plans: setup build ## run every kind of plan and kill the leader in each ro
 test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER_HA_MINUTES, 20 by default (needs root)
 	VZCLUSTER_HA=all $(GO) test -count=1 -timeout 30m ./cluster/lease/
 	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
+
+test-copies: need-go dashboard ## test the rule for copies at random for VZCLUSTER_HA_MINUTES, 20 by default, and then its planted bugs
+	$(GO) test -count=1 -v -timeout 0 -run '^TestCopies$$' ./agent/ -copies.for=$${VZCLUSTER_HA_MINUTES:-20}m -copies.jobs=6
+	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^TestCopiesFindsPlantedBugs$$' ./agent/
 
 test-access: setup build ## run the long tests of users, projects and certificates (needs root)
 	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/ ./agent/e2e/

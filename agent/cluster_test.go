@@ -65,6 +65,8 @@ type testCluster struct {
 	hooksDir          string
 	patience          time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
 	lease             time.Duration // zero means the default
+	deadHost          time.Duration // zero means a second
+	copies            *copyWorld    // see fakeMigrator
 	firstSync         time.Duration // zero means the default
 }
 
@@ -124,13 +126,13 @@ func (h *testHost) start() {
 	deps := Deps{
 		Runtime: h.engine.runtime(), Connector: h.connector, Images: h.images, Version: "test", Log: testLog(h.t),
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
-			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers}
+			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers, h.lab.copies}
 			return f, f
 		},
 		Raft: raftstore.Config{
 			HeartbeatTimeout: 600 * time.Millisecond,
 		},
-		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Restart: cmp.Or(h.lab.restartDelay, time.Hour), Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
+		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: cmp.Or(h.lab.deadHost, time.Second), Retry: 20 * time.Millisecond, Restart: cmp.Or(h.lab.restartDelay, time.Hour), Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
 	}
 	if h.lab.realTiming {
 		deps.Raft, deps.Timing = raftstore.Config{}, config.Timing{Measure: time.Hour}

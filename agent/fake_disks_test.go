@@ -23,9 +23,31 @@ func (e *fakeEngine) ImagePaths(id int, volumes []string) []string {
 	return images
 }
 
-func (e *fakeEngine) StashPath(id int) string { return filepath.Join(e.dir, fmt.Sprint(".stash-", id)) }
+func (e *fakeEngine) StashPath(id int) string { return filepath.Join(e.dir, runtime.StashedImage(id)) }
 
-func (e *fakeEngine) WriteImage(image string, size int64, _ runtime.Space) (runtime.RawImage, error) {
+func (e *fakeEngine) DropStashed(id int) error { return os.RemoveAll(e.StashPath(id)) }
+
+// Check implements worker.DiskHealth.
+func (e *fakeEngine) Check(images []string) map[string]runtime.DiskFault {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	faults := map[string]runtime.DiskFault{}
+	for _, image := range images {
+		if e.diskFault.Reason != "" {
+			faults[image] = e.diskFault
+		}
+	}
+	return faults
+}
+
+func (e *fakeEngine) WriteImage(image string, size int64, _ runtime.Space) (_ runtime.RawImage, err error) {
+	if e.set(func(e *fakeEngine) { err = e.imageErr }); err != nil {
+		return runtime.RawImage{}, err
+	}
+	return openImage(image, size)
+}
+
+func openImage(image string, size int64) (runtime.RawImage, error) {
 	f, err := os.OpenFile(image, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return runtime.RawImage{}, err
@@ -40,7 +62,7 @@ func (e *fakeEngine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (dis
 	for _, image := range e.ImagePaths(spec.ID, volumes) {
 		var f runtime.RawImage
 		if err = os.MkdirAll(filepath.Dir(image), 0o755); err == nil {
-			f, err = e.WriteImage(image, fakeImageSize, runtime.Space{})
+			f, err = openImage(image, fakeImageSize)
 		}
 		var disk runtime.Disk
 		if err = errors.Join(err, f.Close()); err == nil {

@@ -124,7 +124,7 @@ func (e *fakeEngine) createData(spec runtime.Spec) error {
 }
 
 // receive creates what the target of a migration has before the commit.
-func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation) (err error) {
+func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation, from *fakeEngine) (err error) {
 	c := s.Container(op.Container)
 	records := []cluster.OwnerRecord{s.ContainerRecord(c)}
 	for _, source := range op.Volumes {
@@ -134,7 +134,13 @@ func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation) (err error
 		r.Incoming = true
 		err = errors.Join(err, ownership.Store{Dir: e.dir}.Write(r))
 	}
-	return errors.Join(err, e.createData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+	err = errors.Join(err, e.createData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+	for i, image := range from.ImagePaths(c.ID, op.Volumes) {
+		if version, absent := os.ReadFile(filepath.Join(filepath.Dir(image), "version")); absent == nil {
+			err = errors.Join(err, os.WriteFile(filepath.Join(filepath.Dir(e.ImagePaths(c.ID, op.Volumes)[i]), "version"), version, 0o600))
+		}
+	}
+	return err
 }
 
 func absent(path string) (string, error) {

@@ -61,7 +61,10 @@ type fakeEngine struct {
 	ignoreStop       bool               // containers ignore a graceful stop
 	beans            []runtime.Bean
 	diskFullErr      error
-	cpu              map[int]int64 // CPU time per container, in microseconds
+	diskFault        runtime.DiskFault // of all images; with ReadOnly, starts fail too
+	imageErr         error             // returned by WriteImage
+	onStart          func(id int)      // called before a container starts, with the mutex held
+	cpu              map[int]int64     // CPU time per container, in microseconds
 }
 
 type fakeContainer struct {
@@ -81,7 +84,7 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, Data: e,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: e, Data: e,
 	}
 }
 
@@ -102,6 +105,9 @@ func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	if e.startErr != nil {
 		return e.startErr
 	}
+	if e.diskFault.ReadOnly {
+		return fmt.Errorf("%wfailed to mount the layer", runtime.ErrDisk)
+	}
 	if e.kills > 0 {
 		e.kills--
 		return errors.New("runc create: signal: killed")
@@ -116,6 +122,9 @@ func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 		if err := spec.Mounted(ctx, e.dir); err != nil {
 			return err
 		}
+	}
+	if e.onStart != nil {
+		e.onStart(spec.ID)
 	}
 	e.starts++
 	e.order = append(e.order, spec.Name)
@@ -590,6 +599,7 @@ type fakeMigrator struct {
 	fail           func(op *cluster.Operation) string                                 // returns the reason to abort; may be nil
 	targetBlockers func(c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker // may be nil
 	sourceBlockers func(id int) []api.Blocker                                         // may be nil
+	copies         *copyWorld                                                         // if set, it runs the migrations
 }
 
 func (f *fakeMigrator) Run(ctx context.Context) error {
@@ -623,12 +633,16 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 			return
 		}
 	}
+	if f.copies != nil {
+		f.copies.migrate(ctx, f.a, op)
+		return
+	}
 	from, to := f.engines[op.From], f.engines[op.To]
 	var spec runtime.Spec
 	running := from.runs(op.Container)
 	from.with(op.Container, func(c *fakeContainer) { spec = c.spec })
 	awaitTarget(ctx, to.agent.Load(), op)
-	if to.receive(f.a.State(), op) != nil {
+	if to.receive(f.a.State(), op, from) != nil {
 		return
 	}
 	spec.Mounted = nil // it belongs to the source's agent
@@ -668,7 +682,7 @@ func (f *fakeMigrator) IdleGuard() func(func()) bool {
 	return func(do func()) bool { do(); return true }
 }
 
-func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return nil }
+func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return f.copies.cachedOn(f.a.Config.Name) }
 
 func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 	_, _ = io.WriteString(conn, "from "+peer)

@@ -3,6 +3,7 @@ package agent
 import (
 	"fmt"
 	"path/filepath"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -21,13 +22,19 @@ func (a *Agent) wireLeases(n *node) error {
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,
-		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), Epoch: epoch, SyncedAt: n.keeper.SyncedAt,
+		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), Epoch: epoch, Copies: n.keeper,
+		Retention: a.failoverRetention(),
 	}
 	rc.Leases, n.migrator.Host.Leases, n.syncer.Arm, n.services.Fenced = n.renewer, n.renewer, n.renewer.Admit, n.renewer.Fenced
 	n.syncer.LeaseStatus = n.renewer.Status
-	rc.Takeover = reconcile.Takeover{Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote}
+	rc.Takeover = reconcile.Takeover{Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced}
 	if err := n.renewer.Open(); err != nil {
 		return err
 	}
 	return n.standby.Open()
+}
+
+// failoverRetention returns for how long a host keeps the copy that a failover leaves on it.
+func (a *Agent) failoverRetention() time.Duration {
+	return time.Duration(a.cfg.Trash.FailoverHours) * time.Hour
 }

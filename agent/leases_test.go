@@ -167,13 +167,13 @@ func TestForcedFailover(t *testing.T) {
 	_, hosts := newLeaseCluster(t, 3)
 	h, ctx := hosts[1], t.Context()
 	h.withData("plain")
-	_, err := h.Failover(ctx, "plain", api.TaskRequest{})
+	_, err := h.Failover(ctx, "plain", api.FailoverRequest{})
 	wantCode(t, err, api.CodeConflict)
 
 	r := h.replicate("web", time.Hour)
 	dir := r.copy().Dir
 	must(t, errors.Join(os.Rename(dir, dir+".away"), os.WriteFile(dir, nil, 0o600)))
-	if _, err = h.Failover(ctx, "web", api.TaskRequest{}); err == nil ||
+	if _, err = h.Failover(ctx, "web", api.FailoverRequest{}); err == nil ||
 		!strings.Contains(err.Error(), "stays on "+h.cfg.Name) && !strings.Contains(err.Error(), "lost its copy") {
 		t.Fatalf("a failover to a standby without a copy returned %v", err)
 	}
@@ -182,8 +182,10 @@ func TestForcedFailover(t *testing.T) {
 	must(t, os.Remove(dir))
 	r.waitFor("it has a new copy", func(c *cluster.Container) bool { return c.HA.Ready })
 
+	r.standby = h.lab.named(r.record().HA.Standby) // it was replaced if its syncs failed for long
+
 	r.write("the last write")
-	c, err := h.Failover(ctx, "web", api.TaskRequest{})
+	c, err := h.Failover(ctx, "web", api.FailoverRequest{})
 	if must(t, err); c.Host != r.standby.cfg.Name || c.State != cluster.Running {
 		t.Fatalf("it is %s on %s", c.State, c.Host)
 	}
@@ -197,7 +199,7 @@ func TestForcedFailover(t *testing.T) {
 	next := r.record().HA.Standby
 	r.owner.stop()
 	h.lab.leader()
-	if c, err = h.Failover(ctx, "web", api.TaskRequest{}); err != nil || c.Host != next || c.State != cluster.Stopped {
+	if c, err = h.Failover(ctx, "web", api.FailoverRequest{}); err != nil || c.Host != next || c.State != cluster.Stopped {
 		t.Errorf("it is %s on %s, want stopped on %s: %v", c.State, c.Host, next, err)
 	}
 }
@@ -214,7 +216,7 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 	r := l.followers()[0].replicate("web", time.Second)
 	_, err := r.owner.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/nfs", Shared: true}}})
 	must(t, err)
-	_, err = r.owner.Failover(t.Context(), "web", api.TaskRequest{})
+	_, err = r.owner.Failover(t.Context(), "web", api.FailoverRequest{})
 	wantCode(t, err, api.CodeRefused)
 
 	r.owner.stop()
@@ -319,7 +321,7 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 
 	must(t, os.Rename(dir+".away", dir))
 	r.waitUntil("the standby is ready again", func() bool { return st.State().Container(r.id).HA.Ready })
-	_, err := r.standby.Failover(t.Context(), "web", api.TaskRequest{})
+	_, err := r.standby.Failover(t.Context(), "web", api.FailoverRequest{})
 	must(t, err)
 	r.wantText(images, "synced")
 }
@@ -335,11 +337,6 @@ func TestFailoverFromAnOwnerWithoutItsData(t *testing.T) {
 	r.owner.engine.exit(r.id)
 	must(t, errors.Join(os.RemoveAll(dir), os.RemoveAll(filepath.Join(r.owner.cfg.RunDir, "containers"))))
 	r.owner.start()
-	r.waitFor("the error names the failover", func(c *cluster.Container) bool {
-		return c.State == cluster.Failed && strings.Contains(c.Detail, "'vzcluster failover web' ("+cluster.UnsyncedLost)
-	})
-	_, err := r.standby.Failover(t.Context(), "web", api.TaskRequest{})
-	must(t, err)
 	r = r.waitForTakeover()
 	r.wantText(r.images(r.owner), "synced")
 }

@@ -64,6 +64,7 @@ type node struct {
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
 	networks   *monitor.NetworkWatcher
+	disks      *monitor.DiskWatcher
 	usage      *monitor.UsageTracker
 	sampler    *monitor.Sampler
 	backups    *backup.Service
@@ -202,6 +203,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("limits", afterReplay(n.limits.Run))
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("network checks", afterReplay(n.networks.Run))
+	a.spawn("disk checks", afterReplay(n.disks.Run))
 	a.spawn("usage", n.usage.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

@@ -390,7 +390,7 @@ func TestReturningHostKeepsItsOldCopy(t *testing.T) {
 	expiry.Retention = 2 * time.Minute
 	for _, want := range []int{2, 2, 0} {
 		must(t, expiry.Tick(ctx))
-		if ids, err := expiry.Orphans.OrphanIDs(); err != nil || len(ids) != want {
+		if ids, err := expiry.Guard.Store.OrphanIDs(); err != nil || len(ids) != want {
 			t.Fatalf("the orphans are %v, want %d: %v", ids, want, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,12 +34,12 @@ func (h *testHost) replicate(name string, rpo time.Duration) replicated {
 	_, err := h.lab.leader().node().store.Commit(h.t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &ms})
 	must(h.t, err)
 	r.waitFor("the standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
-	for _, other := range h.lab.hosts {
-		if other.cfg.Name == r.record().HA.Standby {
-			r.standby = other
-		}
-	}
+	r.standby = h.lab.named(r.record().HA.Standby)
 	return r
+}
+
+func (l *testCluster) named(host string) *testHost {
+	return l.hosts[slices.IndexFunc(l.hosts, func(h *testHost) bool { return h.cfg.Name == host })]
 }
 
 func (r replicated) record() *cluster.Container { return r.owner.node().store.State().Container(r.id) }
@@ -158,7 +159,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.wantText(r.copies(), "two")
 
 	must(t, os.Rename(r.copy().Dir, filepath.Join(r.standby.cfg.DataDir, "away"))) // at once, because a sync may be writing
-	if _, usable := r.standby.node().keeper.SyncedAt(r.record()); usable {
+	if _, usable := r.standby.node().keeper.Describe(r.record()); usable {
 		t.Error("a deleted copy is usable")
 	}
 	r.wantText(r.copies(), "two")
@@ -183,7 +184,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	_, err := r.owner.node().store.Commit(t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &off})
 	must(t, err)
 	r.wantNoCopy()
-	r.standby.wantOrphans()
+	r.standby.wantOrphans("web", "web-data") // it was the last copy of the layer
 }
 
 func TestSessionBlocksNoOperation(t *testing.T) {
@@ -390,6 +391,7 @@ func TestLostCopyIsNeverDeleted(t *testing.T) {
 
 	_, err = st.Commit(ctx, cluster.SetContainer{ID: r.id, RPOMS: new(int64)})
 	must(t, err)
+	h.lab.removeDeadHost(h, r.owner) // until then the rest waits for a proof
 	r.wantNoCopy()
 	images, _ := filepath.Glob(filepath.Join(h.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
 	if len(images) != 1 {

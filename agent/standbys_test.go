@@ -173,7 +173,7 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 		t.Errorf("removing the owner: %v", err)
 	}
 
-	_, err = h.Failover(ctx, "web", api.TaskRequest{})
+	_, err = h.Failover(ctx, "web", api.FailoverRequest{})
 	must(t, err)
 	h.waitForHA("web", "the new owner gets a standby", func(h api.HA) bool { return h.Standby == "host1" })
 	events, err := h.Events(ctx, api.EventQuery{Container: "web"})

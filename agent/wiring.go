@@ -43,7 +43,7 @@ import (
 func (a *Agent) wireLeader(n *node) {
 	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
 	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
-	assigner := &standbys.Assigner{Store: st, Peers: peers, Placement: placer, Log: log}
+	assigner := &standbys.Assigner{Store: st, Peers: peers, Placement: placer, Log: log, Retention: a.failoverRetention()}
 	switcher := &power.Controller{Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log}
 	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
@@ -131,7 +131,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
 		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
 		Expiry: &orphans.Expiry{
-			Host: host, Store: st, Peers: peers, Log: log, Orphans: guard.Store, Retention: time.Duration(a.cfg.Trash.FailoverHours) * time.Hour,
+			Host: host, Store: st, Peers: peers, Log: log, Guard: guard, Retention: a.failoverRetention(),
 		},
 	}
 	guard.Removed, guard.OrphansChanged = n.reconciler.Remove, n.orphans.Notify

@@ -36,6 +36,7 @@ type RestoreOptions struct {
 type RestorePlan struct {
 	Start    bool  `json:"start,omitempty"`
 	RPOMS    int64 `json:"rpo_ms,omitempty"`
+	MaxLagMS int64 `json:"max_lag_ms,omitempty"`
 	Template bool  `json:"template,omitempty"` // offer the template for new containers, if its name is free
 
 	Original        int       `json:"original,omitempty"` // CTID of the container to replace
@@ -252,7 +253,7 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
 	ct.Desired, ct.State, ct.HA, ct.Placement = WantStopped, Stopped, HA{}, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
 	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, Traffic{}, 0, 0
-	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, Template: c.keepsTemplate()}
+	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, MaxLagMS: old.HA.MaxLagMS, Template: c.keepsTemplate()}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
@@ -615,9 +616,9 @@ func (r restorer) release(ct *Container, plan RestorePlan) {
 	} else if plan.Start {
 		ct.Desired, ct.Epoch = WantRunning, ct.Epoch+1
 	}
-	ct.HA.RPOMS = plan.RPOMS
+	ct.HA.RPOMS, ct.HA.MaxLagMS = plan.RPOMS, plan.MaxLagMS
 	if err := s.CheckHA(ct); err != nil {
-		ct.HA.RPOMS = 0
+		ct.HA.RPOMS, ct.HA.MaxLagMS = 0, 0
 		r.note("it is not highly available: %v", err)
 	}
 	if t := s.TemplateOf(ct, ct.Digest); plan.Template && t != nil && s.templates[t.Key()] == nil && len(t.Hosts) > 0 {

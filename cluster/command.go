@@ -175,8 +175,9 @@ type SetContainer struct {
 	Disabled  *bool             `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
 	Labels    map[string]string `json:"labels"`
 	Rules     *Rules            `json:"rules,omitempty"`
-	RPOMS     *int64            `json:"rpo_ms,omitempty"`  // see HA.RPOMS
-	Standby   *string           `json:"standby,omitempty"` // replaces the standby, as AssignStandby does
+	RPOMS     *int64            `json:"rpo_ms,omitempty"`     // see HA.RPOMS
+	MaxLagMS  *int64            `json:"max_lag_ms,omitempty"` // see HA.MaxLagMS
+	Standby   *string           `json:"standby,omitempty"`    // replaces the standby, as AssignStandby does
 
 	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
@@ -457,6 +458,18 @@ type ReportStandby struct {
 	At         time.Time `json:"at"`
 }
 
+// ReportLag is the owner's report of HA.Stale and HA.Synced, and returns the *Container. It fails with ErrStale if the
+// owner, the standby or the disk layout has changed.
+type ReportLag struct {
+	ID         int     `json:"id"`
+	Host       string  `json:"host"`
+	Generation uint64  `json:"generation"`
+	Serial     uint64  `json:"serial"`
+	Layout     string  `json:"layout"`
+	Stale      bool    `json:"stale,omitempty"`
+	Synced     Version `json:"synced,omitempty"` // empty: unchanged
+}
+
 // ReportCopy is the report of a standby that was ready: it has no usable copy, or it has one again. A loss clears
 // HA.Ready and ends a pending failover, and ReportStandby fails with ErrStale until the copy is back. ReportCopy returns
 // the *Container, and fails like ReportStandby.
@@ -477,6 +490,7 @@ type BeginFailover struct {
 	Host       string    `json:"host"`
 	Generation uint64    `json:"generation"`
 	Forced     bool      `json:"forced,omitempty"`
+	AcceptLoss bool      `json:"accept_loss,omitempty"` // only with Forced
 	At         time.Time `json:"at"`
 }
 
@@ -486,6 +500,16 @@ type AbortFailover struct {
 	ID      int    `json:"id"`
 	Host    string `json:"host"`
 	Attempt uint64 `json:"attempt"`
+}
+
+// BlockFailover is the report of Host, the standby, that it cannot or must not take over. It returns the *Container. A
+// forced failover ends. Any other stays pending, until the owner aborts it or the standby commits it after all.
+type BlockFailover struct {
+	ID      int       `json:"id"`
+	Host    string    `json:"host"`
+	Attempt uint64    `json:"attempt"`
+	Why     string    `json:"why"`
+	At      time.Time `json:"at"`
 }
 
 // ReportPowerOff records that the leader switched the owner off after it saw Failover.Expired, and returns the
@@ -503,5 +527,6 @@ type CommitFailover struct {
 	Host    string    `json:"host"`
 	Attempt uint64    `json:"attempt"`
 	Why     string    `json:"why,omitempty"`
+	LossMS  int64     `json:"loss_ms,omitempty"` // see LeftBehind
 	At      time.Time `json:"at"`
 }

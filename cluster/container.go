@@ -102,6 +102,8 @@ type Container struct {
 
 	// NetworkFault names the addresses and routes that the running container has removed; empty: none.
 	NetworkFault string `json:"network_fault,omitempty"`
+	// DiskFault is set while the container's disks cannot be used on its host.
+	DiskFault *DiskFault `json:"disk_fault,omitempty"`
 	// UserData is the input of cloud-init at the first boot. It is a secret, which no response includes.
 	UserData string `json:"user_data,omitempty"`
 

@@ -17,6 +17,7 @@ const (
 	EventLagging    = "lagging"   // the standby's lag exceeded the RPO
 	EventCopyLost   = "copy-lost" // the standby had no usable copy any more
 	EventFailedOver = "failed-over"
+	EventBlocked    = "failover-blocked" // the standby could not or must not take over
 )
 
 // Event is a placement decision after creation, with its reason. See also Container.Placement.
@@ -30,10 +31,11 @@ type Event struct {
 }
 
 // recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so
-// an earlier EventLagging or EventCopyLost goes first.
+// an earlier event about the standby goes first.
 func (c *Container) recordEvent(e Event) {
 	history := append(slices.Clone(c.History), e)
-	if i := slices.IndexFunc(c.History, func(e Event) bool { return e.What == EventLagging || e.What == EventCopyLost }); i >= 0 && len(history) > maxEvents {
+	recurs := func(e Event) bool { return e.What == EventLagging || e.What == EventCopyLost || e.What == EventBlocked }
+	if i := slices.IndexFunc(c.History, recurs); i >= 0 && len(history) > maxEvents {
 		history = slices.Delete(history, i, i+1)
 	}
 	c.History = history[max(0, len(history)-maxEvents):]

@@ -1,24 +1,35 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 )
+
+// Seconds formats the time whose writes a copy lacks. It rounds up, because that time is an upper bound.
+func Seconds(d time.Duration) string { return (d + time.Second - 1).Truncate(time.Second).String() }
 
 // UnsyncedLost is part of the error for missing data that a standby still has. A failover then sends no last sync.
 const UnsyncedLost = "the writes since the last sync are lost"
 
 // HA holds the high-availability settings and status of a container.
 type HA struct {
-	RPOMS   int64  `json:"rpo_ms,omitempty"`  // the lag that the standby should not exceed; 0: high availability is off
-	Standby string `json:"standby,omitempty"` // the host that keeps a copy of the disks; empty: none
+	RPOMS int64 `json:"rpo_ms,omitempty"` // the lag that the standby should not exceed; 0: high availability is off
+	// MaxLagMS is the lag above which a standby does not take over by itself; 0: MaxLagFactor times the RPO.
+	MaxLagMS int64  `json:"max_lag_ms,omitempty"`
+	Standby  string `json:"standby,omitempty"` // the host that keeps a copy of the disks; empty: none
 	// Serial identifies the assignment of Standby. It is incremented whenever Standby changes, and is never reset.
 	Serial uint64 `json:"serial,omitempty"`
 	// Ready means that Standby has a complete copy of the current disks, and that the owner runs the container only
 	// under a lease. Only then can a failover begin.
 	Ready   bool `json:"ready,omitempty"`
 	Lagging bool `json:"lagging,omitempty"` // the owner last reported a lag above the RPO
+	// Stale means that the lag exceeded the maximum when the owner last reported it, or when the owner's disk failed.
+	Stale bool `json:"stale,omitempty"`
+	// Synced is a recent version of the layer that the standby has confirmed. It exposes a copy on either host that was
+	// restored from a backup, also while the other host is down.
+	Synced Version `json:"synced,omitempty"`
 	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false, but
 	// the owner still runs the container only under a lease.
 	CopyLost bool `json:"copy_lost,omitempty"`
@@ -32,6 +43,23 @@ type HA struct {
 	// TakenOver is the generation that the last committed failover created. While it is the container's generation, the
 	// owner's standby copy, if it still has one, is the container's data.
 	TakenOver uint64 `json:"taken_over,omitempty"`
+	// Left describes the old copy of the last failover; zero: that failover lost no writes.
+	Left LeftBehind `json:"left_behind,omitzero"`
+}
+
+// LeftBehind describes the writes that a failover has left on the former owner.
+type LeftBehind struct {
+	Host   string    `json:"host"`
+	LossMS int64     `json:"loss_ms"` // upper bound for the time whose writes only that host has
+	At     time.Time `json:"at"`      // of the failover
+}
+
+// settings returns what the user has chosen.
+func (h HA) settings() HA { return HA{RPOMS: h.RPOMS, MaxLagMS: h.MaxLagMS} }
+
+// MaxLag returns the lag above which the standby takes over only if a user accepts the loss.
+func (h HA) MaxLag() time.Duration {
+	return time.Duration(cmp.Or(h.MaxLagMS, MaxLagFactor*h.RPOMS)) * time.Millisecond
 }
 
 // Enabled reports whether the container is to be kept highly available.
@@ -47,7 +75,13 @@ func (h HA) RPO() time.Duration { return time.Duration(h.RPOMS) * time.Milliseco
 type Failover struct {
 	Attempt uint64    `json:"attempt"`          // HA.Attempts when it was begun
 	Forced  bool      `json:"forced,omitempty"` // requested by a user: the owner gives way instead of aborting it
-	Started time.Time `json:"started"`          // for display
+	Started time.Time `json:"started"`          // when the owner was first missed
+	// AcceptLoss means that the user has accepted any lag, and DiskFailed that the owner has reported a DiskFault. With
+	// either, the owner gives way even if its last sync fails.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
+	DiskFailed bool `json:"disk_failed,omitempty"`
+	// Blocked says why the standby does not take over. The container then waits for its owner.
+	Blocked string `json:"blocked,omitempty"`
 	// Expired and PoweredOff are used only if the container writes to shared storage. Expired means that the standby
 	// would take over, and PoweredOff that the leader has since switched the owner off.
 	Expired    bool `json:"expired,omitempty"`
@@ -68,6 +102,7 @@ func (h *HA) setStandby(host string) {
 	h.Standby = host
 	h.Serial++
 	h.Ready, h.Lagging, h.CopyLost, h.Failover = false, false, false, Failover{}
+	h.Stale, h.Synced = false, ""
 }
 
 // ReplicatedVolumes returns the sorted sources of the container's managed volumes.
@@ -91,14 +126,16 @@ func (c *Container) DiskLayout() string {
 	return strings.Join(append([]string{c.Digest}, c.ReplicatedVolumes()...), " ")
 }
 
-// updateHA keeps the standby consistent with any other change from old, which may be nil, to c.
+// updateHA keeps the standby consistent with any other change from old, which may be nil, to c. The standby of a container
+// in the trash stays until the leader has seen that the owner is up.
 func (c *Container) updateHA(old *Container) {
 	switch {
 	case old == nil || c.HA.Standby == "":
-	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.InTrash() || c.Desired == WantDestroyed:
+	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.Desired == WantDestroyed:
 		c.HA.setStandby("")
 	case c.HA.Leased() && c.DiskLayout() != old.DiskLayout():
 		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, Failover{}
+		c.HA.Stale, c.HA.Synced = false, ""
 	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
 		c.HA.Failover = Failover{}
 	}
@@ -151,6 +188,23 @@ func (c ReportStandby) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
+func (c ReportLag) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if !old.HA.Leased() || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
+		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
+	}
+	ct := *old
+	ct.HA.Stale = c.Stale && (old.DiskFault == nil || old.HA.Stale) // nothing is written after a fault
+	if ct.HA.Synced = cmp.Or(c.Synced, old.HA.Synced); ct.HA == old.HA {
+		return old, nil
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
 func (c ReportCopy) apply(s *State) (any, error) {
 	old, err := s.mustContainer(c.ID)
 	switch {
@@ -180,12 +234,14 @@ func (c BeginFailover) apply(s *State) (any, error) {
 	if err := old.CheckFailover(); err != nil {
 		return nil, err
 	}
-	if f := old.HA.Failover; f.Pending() && (f.Forced || !c.Forced) {
+	if f := old.HA.Failover; f.Pending() && (f.Forced || !c.Forced) && (f.AcceptLoss || !c.AcceptLoss) {
 		return old, nil
 	}
 	ct := *old
 	ct.HA.Attempts++
-	ct.HA.Failover = Failover{Attempt: ct.HA.Attempts, Forced: c.Forced, Started: c.At}
+	ct.HA.Failover = Failover{
+		Attempt: ct.HA.Attempts, Forced: c.Forced, AcceptLoss: c.AcceptLoss, DiskFailed: old.DiskFailed(), Started: cmp.Or(old.HA.Failover.Started, c.At),
+	}
 	s.putContainer(&ct)
 	return &ct, nil
 }
@@ -229,6 +285,25 @@ func (c AbortFailover) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
+func (c BlockFailover) apply(s *State) (any, error) {
+	old, err := s.failingOver(c.ID, c.Attempt)
+	switch {
+	case err != nil:
+		return nil, err
+	case old.HA.Standby != c.Host:
+		return nil, Refuse(ErrStale, "host %q is not the standby of %s", c.Host, old.Ref())
+	case old.HA.Failover.Blocked == c.Why:
+		return old, nil
+	}
+	ct := *old
+	if ct.HA.Failover.Blocked = c.Why; ct.HA.Failover.Forced {
+		ct.HA.Failover = Failover{}
+	}
+	ct.recordEvent(Event{At: c.At, What: EventBlocked, From: ct.Host, To: c.Host, Why: c.Why})
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
 // failedOverFrom starts the Detail of a container that has failed over.
 const failedOverFrom = "failed over from "
 
@@ -255,6 +330,9 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	ct.Generation++
 	ct.HA.TakenOver = ct.Generation
 	ct.HA.setStandby("")
+	if ct.HA.Left = (LeftBehind{}); c.LossMS > 0 {
+		ct.HA.Left = LeftBehind{Host: old.Host, LossMS: c.LossMS, At: c.At}
+	}
 	ct.State, ct.Detail, ct.Lost, ct.Preflight = Stopped, failedOverFrom+old.Host, "", nil
 	ct.Snapshots = nil // they are part of the former owner's copy only
 	switch ct.Desired {

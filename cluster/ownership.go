@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"time"
 )
@@ -17,7 +16,10 @@ type Stamp struct {
 	Generation uint64    `json:"generation,omitempty"`
 	// Incoming marks the copy on the target of a migration that was not committed when the stamp was written.
 	// Generation is then the source's.
-	Incoming bool `json:"incoming,omitempty"`
+	Incoming bool     `json:"incoming,omitempty"`
+	Role     CopyRole `json:"role,omitempty"`
+	// Version is set in the stamp of a stored copy, and never in the replicated state.
+	Version Version `json:"version,omitempty"`
 }
 
 // Same reports whether two stamps name the same container or volume, in any generation.
@@ -25,7 +27,8 @@ func (st Stamp) Same(o Stamp) bool {
 	return st.Cluster == o.Cluster && st.Container == o.Container && st.Volume == o.Volume && st.Created.Equal(o.Created)
 }
 
-// SupersededBy reports whether the data that has the other stamp is proven to be at least as recent as this copy.
+// SupersededBy reports whether the state has given the data of this copy to the owner with the other stamp. Only Covers
+// says whether that owner still has it.
 func (st Stamp) SupersededBy(owner Stamp) bool {
 	return st.Same(owner) && (owner.Generation > st.Generation || st.Incoming && owner.Generation == st.Generation)
 }
@@ -55,8 +58,8 @@ func (s *State) ContainerRecord(c *Container) OwnerRecord {
 	settings.Desired, settings.State, settings.Epoch, settings.GraceMS = "", "", 0, 0
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
 	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, Traffic{}, false
-	settings.HA, settings.DNSSerial, settings.Backup = HA{RPOMS: c.HA.RPOMS}, 0, BackupStatus{}
-	settings.NetworkFault = ""
+	settings.HA, settings.DNSSerial, settings.Backup = c.HA.settings(), 0, BackupStatus{}
+	settings.NetworkFault, settings.DiskFault = "", nil
 	r := OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil {
@@ -83,8 +86,9 @@ type Disposition string
 // The dispositions.
 const (
 	KeepData   Disposition = "keep"   // the host or a migration needs it
-	DeleteData Disposition = "delete" // a user deleted it, or another host owns a newer copy
-	OrphanData Disposition = "orphan" // neither is proven
+	DeleteData Disposition = "delete" // a user deleted it, or a newer copy is proven to exist
+	OrphanData Disposition = "orphan" // it may have writes that no other copy has
+	AwaitProof Disposition = "await"  // it stays where it is until the owner proves that it has a newer copy
 )
 
 // Ruling is a disposition with its reason, for display.
@@ -92,14 +96,15 @@ type Ruling struct {
 	Disposition Disposition `json:"disposition"`
 	Reason      string      `json:"reason,omitempty"`
 	FailedOver  time.Time   `json:"failed_over,omitzero"` // see Orphan.FailedOver
+	Holder      string      `json:"holder,omitempty"`     // the host whose answer Given needs
 }
 
 const reasonNoRecord = "it has no ownership record"
 
-// Judge decides what a host does with a directory. It rules DeleteData only on proof. Act on a ruling only if the state
-// is the leader's after a barrier.
+// Judge decides what a host does with a directory. The state alone cannot prove that a newer copy exists, so such a
+// ruling names a Holder. Act on a ruling only if the state is the leader's after a barrier.
 func (s *State) Judge(host string, st Stamp) Ruling {
-	if ruling, abandoned := s.Abandoned(host, st); abandoned {
+	if ruling, abandoned := s.Abandoned(host, st); abandoned && st.Role == "" {
 		return ruling
 	}
 	switch {
@@ -126,16 +131,18 @@ func (s *State) judgeLayer(host string, st Stamp) Ruling {
 	switch {
 	case c == nil || !st.Same(s.ContainerStamp(c)):
 		return s.judgeUnknown(st)
-	case c.Host == host || c.Operation != "":
+	case st.Role == "" && (c.Host == host || c.Operation != ""):
 		return Ruling{Disposition: KeepData}
+	case c.Desired == WantDestroyed && st.Generation <= c.Generation:
+		return Ruling{Disposition: DeleteData, Reason: "a user deleted it"}
 	}
-	return judgeCopy(st, s.ContainerStamp(c), c.Host)
+	return s.judgeCopy(st, s.ContainerStamp(c), c.Host, c.HasLayer)
 }
 
 func (s *State) judgeVolume(host string, st Stamp) Ruling {
 	v, needed := s.VolumeBySource(st.Volume), len(s.StrayVolumes(host, []string{st.Volume})) == 0
 	switch {
-	case needed:
+	case needed && st.Role == "":
 		return Ruling{Disposition: KeepData}
 	case st.Cluster == "":
 		return Ruling{Disposition: OrphanData, Reason: reasonNoRecord}
@@ -146,7 +153,7 @@ func (s *State) judgeVolume(host string, st Stamp) Ruling {
 	case v.LostWith != "":
 		return Ruling{Disposition: OrphanData, Reason: "the volume was lost with host " + v.LostWith}
 	}
-	return judgeCopy(st, s.VolumeStamp(v), v.Host)
+	return s.judgeCopy(st, s.VolumeStamp(v), v.Host, v.HasData)
 }
 
 // judgeUnknown rules on data of this cluster whose container or volume is not in the state.
@@ -155,14 +162,6 @@ func (s *State) judgeUnknown(st Stamp) Ruling {
 		return Ruling{Disposition: DeleteData, Reason: "a user deleted it"}
 	}
 	return Ruling{Disposition: OrphanData, Reason: "the cluster does not know it"}
-}
-
-// judgeCopy rules on data that the state assigns to another host.
-func judgeCopy(st, owner Stamp, host string) Ruling {
-	if host != "" && st.SupersededBy(owner) {
-		return Ruling{Disposition: DeleteData, Reason: "host " + host + " has a newer copy"}
-	}
-	return Ruling{Disposition: OrphanData, Reason: fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation)}
 }
 
 // keptTombstones bounds how many deletions the state remembers. Copies of older ones become orphans.

@@ -42,7 +42,7 @@ func TestDataOwnership(t *testing.T) {
 		"the owner without a record":    {s, "h1", func(st *Stamp) { st.Cluster = "" }, KeepData},
 		"the target of a migration":     {migrating, "h2", func(st *Stamp) { st.Incoming = true }, KeepData},
 		"the target of an aborted one":  {aborted, "h2", func(st *Stamp) { st.Incoming = true }, DeleteData},
-		"the source of a finished one":  {migrated, "h1", same, DeleteData},
+		"the source of a finished one":  {migrated, "h1", same, AwaitProof},
 		"deleted by a user":             {restored, "h1", same, DeleteData},
 		"newer than what was deleted":   {remove(s), "h2", func(st *Stamp) { st.Generation++ }, OrphanData},
 		"as new as the owner's":         {s, "h2", same, OrphanData},
@@ -173,7 +173,7 @@ func TestCopyLeftByFailoverIsKept(t *testing.T) {
 		}
 	}
 	for _, st := range stamps(over) {
-		if got := migrated.Judge("h2", st); got.Disposition != DeleteData {
+		if got := migrated.Judge("h2", st); got.Holder != "h3" {
 			t.Errorf("the copy that a later migration left gets %+v", got)
 		}
 		st.Incoming = true

@@ -305,7 +305,7 @@ func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *Container,
 		}
 		return
 	}
-	if h := s.hosts[host]; h == nil || !h.State.Awake() || host == c.Host || !c.needsStandby() || c.needsPowerMethod() && !powerConstraint().Holds(h) {
+	if h := s.hosts[host]; h == nil || !h.State.Awake() || host == c.Host || !c.needsStandby() && !c.InTrash() || c.needsPowerMethod() && !powerConstraint().Holds(h) {
 		t.Errorf("container %+v has its standby on %+v", c, h)
 	}
 	if o := s.ActiveMigration(c.ID); o == nil || o.To != host {
@@ -326,6 +326,9 @@ func drawHACommand(t *rapid.T, c *Container, host string, step int) Command {
 		AbortFailover{ID: c.ID, Host: c.Host, Attempt: h.Failover.Attempt},
 		SetContainer{ID: c.ID, RPOMS: new(int64(step % 2)), Standby: &host},
 		report, report,
+		ReportLag{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Stale: step%2 == 0},
+		BlockFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt, Why: "full"},
+		ReportDiskFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: DiskFault{Reason: "errors", Epoch: c.Epoch}},
 	}
 	next := all[slices.Index([]bool{h.Enabled(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
 	return rapid.SampledFrom(append(slices.Repeat([]Command{next}, len(all)), all...)).Draw(t, "ha command")

@@ -15,6 +15,12 @@ const (
 	MaxRPO     = 24 * time.Hour
 )
 
+// The default maximum lag is MaxLagFactor times the RPO. A user may choose at most MaxLagLimit.
+const (
+	MaxLagFactor = 6
+	MaxLagLimit  = 365 * 24 * time.Hour
+)
+
 // ErrStandbyNoFit is an ErrNoFit that concerns only the standby's host, so another standby may help.
 var ErrStandbyNoFit = fmt.Errorf("the standby does not fit: %w", ErrNoFit)
 
@@ -27,7 +33,7 @@ type StandbyMove struct {
 	Why       string `json:"why"`
 }
 
-// HighlyAvailable returns the containers that should have a standby, sorted by CTID.
+// HighlyAvailable returns the containers that have a standby or should have one, sorted by CTID.
 func (s *State) HighlyAvailable() []*Container { return list(s.containers.ha.root(), 0) }
 
 // StandbysOn returns the containers whose standby is on a host, sorted by CTID.

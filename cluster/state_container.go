@@ -169,6 +169,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if c.RPOMS != nil {
 		ct.HA.RPOMS = *c.RPOMS
 	}
+	if c.MaxLagMS != nil {
+		ct.HA.MaxLagMS = *c.MaxLagMS
+	}
 	if c.OnBoot != nil {
 		ct.OnBoot = *c.OnBoot
 	}

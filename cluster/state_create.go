@@ -132,7 +132,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 		return Refuse(ErrInvalid, "the desired state of a new container must be %s or %s, not %q", WantRunning, WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
-	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, HA{RPOMS: ct.HA.RPOMS}
+	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, ct.HA.settings()
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, BackupStatus{}
 	ct.Replaced, ct.Origin, ct.RestoredFrom = false, Origin{}, ""
 	if err := s.CheckHA(ct); err != nil {

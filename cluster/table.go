@@ -146,7 +146,7 @@ func (t *table) take(k claim) {
 		t.byName.put([]byte(c.Project+"/"+c.Name), c)
 	}
 	t.byHost.put(hostKey(c.Host, c.ID), c)
-	if c.needsStandby() {
+	if c.needsStandby() || c.HA.Standby != "" {
 		t.ha.put(uint32Key(uint32(c.ID)), c)
 	}
 	for _, d := range c.digests() {
@@ -168,7 +168,7 @@ func (t *table) release(k claim) {
 		t.byName.drop([]byte(c.Project + "/" + c.Name))
 	}
 	t.byHost.drop(hostKey(c.Host, c.ID))
-	if c.needsStandby() {
+	if c.needsStandby() || c.HA.Standby != "" {
 		t.ha.drop(uint32Key(uint32(c.ID)))
 	}
 	for _, d := range c.digests() {
@@ -282,6 +282,7 @@ func (t *table) addressOwner(a netip.Addr) string {
 func (s *State) putContainer(c *Container) {
 	old := s.containers.get(c.ID)
 	c.updateHA(old)
+	c.updateDiskFault(old)
 	if c.State != Running && c.State != Migrating { // only a running container has a network
 		c.NetworkFault = ""
 	}

@@ -106,6 +106,7 @@ func containerEvents(old, c *Container) (events []TimelineEvent) {
 		if !slices.Contains(old.History, h) {
 			when(h.What == EventPlaced, TypeContainerPlaced, "got a host", joinDetail("on "+h.To, h.Why))
 			when(h.What == EventFailedOver, TypeFailoverDone, "failed over", joinDetail("from "+h.From+" to "+h.To, h.Why))
+			when(h.What == EventBlocked, TypeFailoverBlocked, "cannot fail over, and waits for its host", h.Why)
 			when(h.What == EventLagging, TypeStandbyLagging, "its standby lags behind the RPO", joinDetail("standby on "+h.To, h.Why))
 			when(h.What == EventCopyLost, TypeStandbyCopyLost, "its standby has no usable copy", "standby on "+h.To)
 		}

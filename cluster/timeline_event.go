@@ -41,11 +41,13 @@ const (
 
 	TypeFailoverStarted EventType = "failover.started"
 	TypeFailoverAborted EventType = "failover.aborted"
+	TypeFailoverBlocked EventType = "failover.blocked"
 	TypeFailoverDone    EventType = "failover.done"
 
 	TypeStandbyReady    EventType = "standby.ready"
 	TypeStandbyLagging  EventType = "standby.lagging"
 	TypeStandbyCopyLost EventType = "standby.copy-lost"
+	TypeStandbyDiverged EventType = "standby.diverged" // it had writes that the owner lacks, and became an orphan
 
 	TypePlanProposed EventType = "plan.proposed"
 	TypePlanStarted  EventType = "plan.started"
@@ -79,7 +81,8 @@ func EventTypes() []EventType {
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone, TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
 		TypeNetworkLost, TypeNetworkRestored,
-		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverDone, TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost,
+		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverBlocked, TypeFailoverDone,
+		TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost, TypeStandbyDiverged,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,
 		TypeLimitHit, TypeRequestChange, TypeRequestAccess, TypeRequestRefused, TypeRequestFailed, TypeEventsLost,

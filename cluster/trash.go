@@ -79,10 +79,13 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	}
 	ct.Trashed, ct.TrashedTick, ct.Replaced = time.Time{}, 0, false
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
-		ct.HA.RPOMS = 0
+		ct.HA.RPOMS, ct.HA.MaxLagMS = 0, 0
 	}
 	if why := Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
 		return nil, Refuse(ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
+	}
+	if err := s.checkStandbyChange(old, &ct); err != nil { // it was kept, because the owner is down
+		return nil, err
 	}
 	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports), func(p PublishedPort) bool { return s.portOwner(p, old) != nil })
 	s.assignVolumes(&ct)

@@ -17,7 +17,7 @@ type LayerStore interface {
 	Stash(ctx context.Context, id int, volumes []string) (int64, error)
 	// Unstash makes the stashed layer the layer of a container that has none.
 	Unstash(id int) error
-	// DropStashed deletes the stashed layer. It is idempotent.
+	// DropStashed gives up the stashed layer. The store deletes it once a newer copy is proven to exist. It is idempotent.
 	DropStashed(id int) error
 }
 
@@ -110,7 +110,7 @@ func (s *LayerCache) EvictFor(id int, check func(free []CachedLayer) []Blocker) 
 // memory, which may be nil. If removed is false, the container is still here.
 func (s *LayerCache) put(ctx context.Context, id int, volumes []string, memory CachedMemory) (removed bool, err error) {
 	k := &cacheEntry{memory: memory, since: time.Now()}
-	if s == nil || s.TTL <= 0 {
+	if s == nil {
 		return false, k.dropMemory()
 	}
 	s.mu.Lock()
@@ -125,7 +125,7 @@ func (s *LayerCache) put(ctx context.Context, id int, volumes []string, memory C
 		s.entries = map[int]*cacheEntry{}
 	}
 	s.entries[id] = k
-	if k.layer > s.MaxBytes {
+	if k.layer > s.MaxBytes || s.TTL <= 0 {
 		return true, s.drop(id)
 	}
 	if k.disk() > s.MaxBytes {

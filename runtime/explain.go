@@ -3,6 +3,7 @@ package runtime
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -55,4 +56,13 @@ func Explain(err error, host string) string {
 		return fmt.Sprintf("a helper program was killed on %s, perhaps because the host ran out of memory; try again", host)
 	}
 	return err.Error()
+}
+
+// IsDiskFault reports whether err comes from the host's disk, so that the same attempt could succeed on another host.
+func IsDiskFault(err error) bool {
+	own := errors.Is(err, ErrContainerDiskFull) || errors.Is(err, ErrContainerInodes)
+	// Opening a file of the host for writing fails with EPERM only if the file is immutable.
+	var path *fs.PathError
+	rejected := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, unix.EPERM)
+	return !own && (rejected || IsDiskFull(err) || errors.Is(err, ErrDisk) || errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS))
 }

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"os"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's saved directory.
@@ -13,6 +15,9 @@ const (
 	SnapshotsDir = "snapshots"
 	LayerImage   = "layer.img"
 )
+
+// StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
+func StashedImage(id int) string { return ".parked-" + strconv.Itoa(id) + ".img" }
 
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
@@ -43,6 +48,16 @@ type LayerSpace struct {
 	Used      int64
 	Available int64 // what the container can still write
 }
+
+// DiskFault describes a mounted image whose writes fail or do not complete.
+type DiskFault struct {
+	Reason   string        // a clause about the host's disk
+	ReadOnly bool          // the file system accepts no writes until it is mounted again
+	Stalled  time.Duration // for how long no request has completed; 0: requests complete
+}
+
+// ErrDisk marks an image that the kernel cannot attach or mount. Its message is empty, so that it adds nothing to the cause.
+var ErrDisk = errors.New("")
 
 // Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots
 // are disk images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.

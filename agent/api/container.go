@@ -179,8 +179,9 @@ type CreateRequest struct {
 	BootOrder int                   `json:"bootorder,omitempty"`
 	Text      string                `json:"description,omitempty"`
 
-	HA    bool   `json:"ha,omitempty"` // keep a standby; the request fails unless a second host can take it
-	RPOMS *int64 `json:"-"`            // only with HA; nil: cluster.DefaultRPO
+	HA       bool   `json:"ha,omitempty"` // keep a standby; the request fails unless a second host can take it
+	RPOMS    *int64 `json:"-"`            // only with HA; nil: cluster.DefaultRPO
+	MaxLagMS *int64 `json:"-"`            // only with HA; nil or 0: the default
 
 	Disabled bool `json:"disabled,omitempty"` // the container cannot be started
 	Start    bool `json:"-"`

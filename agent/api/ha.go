@@ -15,8 +15,9 @@ type HA struct {
 	Error       string    `json:"error,omitempty"`        // why the last sync failed
 	CopiedBytes int64     `json:"copied_bytes,omitempty"` // progress of a sync that compares all data, such as the first
 	TotalBytes  int64     `json:"total_bytes,omitempty"`
-	Lease       string    `json:"lease,omitempty"`   // "held" or "expired"; empty: the owner has no lease or did not respond
-	Warning     string    `json:"warning,omitempty"` // why the container is not protected as requested
+	Lease       string    `json:"lease,omitempty"`    // "held" or "expired"; empty: the owner has no lease or did not respond
+	Warning     string    `json:"warning,omitempty"`  // why the container is not protected as requested
+	OldCopy     string    `json:"old_copy,omitempty"` // what the last failover has left behind, where, and until when
 }
 
 // The values of HA.Lease.
@@ -53,6 +54,30 @@ func RPOOver(current int64, ha *bool, rpoMS *int64) (int64, error) {
 		return 0, Errorf(CodeUsage, "use a value from 1s to 24h", "invalid RPO of %d ms", *rpoMS)
 	}
 	return *rpoMS, nil
+}
+
+// MaxLagOver is RPOOver for the maximum lag, given the resulting RPO. All values are in milliseconds, and a maximum lag of
+// 0 stands for the default.
+func MaxLagOver(current, rpoMS int64, maxLagMS *int64) (int64, error) {
+	over(&current, maxLagMS)
+	switch {
+	case rpoMS == 0 && maxLagMS != nil && *maxLagMS != 0:
+		return 0, Errorf(CodeUsage, "use --ha together with --max-lag", "a maximum lag applies only to a highly available container")
+	case rpoMS == 0:
+		return 0, nil
+	case current < 0 || current > cluster.MaxLagLimit.Milliseconds():
+		return 0, Errorf(CodeUsage, "use a value from the RPO to one year", "invalid maximum lag of %d ms", current)
+	case current != 0 && current < rpoMS:
+		return 0, Errorf(CodeUsage, "raise --max-lag, or use --max-lag 0 for six times the RPO", "the maximum lag of %s is below the RPO of %s",
+			time.Duration(current)*time.Millisecond, time.Duration(rpoMS)*time.Millisecond)
+	}
+	return current, nil
+}
+
+// FailoverRequest asks for a failover.
+type FailoverRequest struct {
+	TaskRequest
+	Force bool `json:"force,omitempty"` // accept any loss: a standby beyond the maximum lag, or a last sync that fails
 }
 
 // HostLoss describes what would happen by itself if a host died now.

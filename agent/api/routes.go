@@ -271,6 +271,8 @@ const (
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
 	RoutePeerReplication     Route = "GET /v1/local/replication"
 	RoutePeerStandby         Route = "GET /v1/local/standbys/{id}"
+	RoutePeerStandbyCopy     Route = "GET /v1/local/standbys/{id}/copy"
+	RoutePeerProve           Route = "POST /v1/local/copies"
 )
 
 // Between agents: a container on the called host.
@@ -399,7 +401,7 @@ func Routes() []RouteInfo {
 		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, ProjectOperator, ActionRequest{}, Container{}},
 		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, ClusterOperator, MigrateRequest{}, Operation{}},
 		{RouteClone, "Clone a container; the response is the clone", ByLeader, ProjectOperator, CloneRequest{}, Container{}},
-		{RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator, TaskRequest{}, Container{}},
+		{RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator, FailoverRequest{}, Container{}},
 		{RouteReinstall, "Reinstall a container from a template", ByLeader, ProjectOperator, ReinstallRequest{}, Container{}},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
 		{RouteSnapshotCreate, "Create a snapshot", ByLeader, ProjectOperator, SnapshotRequest{}, Container{}},
@@ -508,6 +510,8 @@ func Routes() []RouteInfo {
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},
 		{RoutePeerReplication, "List the syncs that the host sends or receives (?ct=CTID adds recent syncs)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStandbyCopy, "Get the versions of the host's standby copy of a container", ByMember, PeersOnly, nil, nil},
+		{RoutePeerProve, "Get the versions of the layers and volumes that the host owns", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStandby, "Upgrade the connection to a stream of syncs from the container's owner", ByMember, PeersOnly, nil, nil},
 
 		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},

@@ -38,8 +38,9 @@ type SetRequest struct {
 	IPDel     []string               `json:"ip_del,omitempty"`
 	Firewall  *cluster.Firewall      `json:"firewall,omitempty"` // replaces all of it
 
-	HA    *bool  `json:"ha,omitempty"` // switches high availability on or off
-	RPOMS *int64 `json:"-"`            // only if it is on afterwards
+	HA       *bool  `json:"ha,omitempty"` // switches high availability on or off
+	RPOMS    *int64 `json:"-"`            // only if it is on afterwards
+	MaxLagMS *int64 `json:"-"`            // likewise; 0: the default
 
 	Delta SizeDeltas `json:"delta,omitzero"` // changes sizes by an amount instead of setting them
 

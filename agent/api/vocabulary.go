@@ -134,7 +134,8 @@ type containerJSON struct {
 	LimitFields
 	RuleFields
 	MountFields
-	RPO millis `json:"rpo,omitempty"` // how far the standby may be behind
+	RPO    millis `json:"rpo,omitempty"`     // how far the standby may be behind
+	MaxLag millis `json:"max_lag,omitempty"` // with ha: the lag above which the standby does not take over by itself; 0: six times rpo
 }
 
 type createJSON struct {
@@ -142,8 +143,9 @@ type createJSON struct {
 	LimitFields
 	RuleFields
 	MountFields
-	RPO   *millis         `json:"rpo,omitempty"`   // with ha: how far the standby may be behind
-	State cluster.Desired `json:"state,omitempty"` // running or stopped; omitted: stopped
+	RPO    *millis         `json:"rpo,omitempty"`     // with ha: how far the standby may be behind
+	MaxLag *millis         `json:"max_lag,omitempty"` // with ha: the lag above which the standby does not take over by itself; 0: six times rpo
+	State  cluster.Desired `json:"state,omitempty"`   // running or stopped; omitted: stopped
 }
 
 type setJSON struct {
@@ -152,6 +154,7 @@ type setJSON struct {
 	MountFields
 	CPUs    *Cores   `json:"cpus,omitempty"`    // CPU time in cores; 0: unlimited
 	RPO     *millis  `json:"rpo,omitempty"`     // with ha: how far the standby may be behind
+	MaxLag  *millis  `json:"max_lag,omitempty"` // with ha: the lag above which the standby does not take over by itself; 0: six times rpo
 	Feature []string `json:"feature,omitempty"` // NAME enables a feature and NAME=off disables it, at the next start
 }
 
@@ -175,7 +178,7 @@ func JSONForms() map[reflect.Type]reflect.Type {
 func (c Container) MarshalJSON() ([]byte, error) {
 	return json.Marshal(containerJSON{
 		(*ContainerFields)(&c), limitFields(&c.Limits), without(ruleFields(&c.Rules), ruleFields(&cluster.Rules{})),
-		mountFields(c.Mounts), millis(c.HA.RPOMS),
+		mountFields(c.Mounts), millis(c.HA.RPOMS), millis(c.HA.MaxLagMS),
 	})
 }
 
@@ -196,7 +199,7 @@ func (r CreateRequest) MarshalJSON() ([]byte, error) {
 	}
 	j := createJSON{
 		(*CreateFields)(&r), without(limitFields(&r.Limits), limitFields(&usual)),
-		without(ruleFields(&r.Rules), ruleFields(&cluster.Rules{})), mountFields(r.Mounts), (*millis)(r.RPOMS), "",
+		without(ruleFields(&r.Rules), ruleFields(&cluster.Rules{})), mountFields(r.Mounts), (*millis)(r.RPOMS), (*millis)(r.MaxLagMS), "",
 	}
 	if r.Start {
 		j.State = cluster.WantRunning
@@ -217,7 +220,7 @@ func (r *CreateRequest) UnmarshalJSON(b []byte) error {
 	if err := decodeSettings(fields, &j); err != nil {
 		return err
 	}
-	r.RPOMS, r.Start = (*int64)(j.RPO), j.State == cluster.WantRunning
+	r.RPOMS, r.MaxLagMS, r.Start = (*int64)(j.RPO), (*int64)(j.MaxLag), j.State == cluster.WantRunning
 	switch {
 	case j.State != "" && j.State != cluster.WantRunning && j.State != cluster.WantStopped:
 		return Errorf(CodeUsage, "use running or stopped", "invalid state %q", j.State)
@@ -230,7 +233,7 @@ func (r *CreateRequest) UnmarshalJSON(b []byte) error {
 
 // MarshalJSON implements json.Marshaler.
 func (r SetRequest) MarshalJSON() ([]byte, error) {
-	j := setJSON{SetFields: (*SetFields)(&r), MountFields: mountFields(r.MountAdd), CPUs: (*Cores)(r.MilliCPU), RPO: (*millis)(r.RPOMS)}
+	j := setJSON{SetFields: (*SetFields)(&r), MountFields: mountFields(r.MountAdd), CPUs: (*Cores)(r.MilliCPU), RPO: (*millis)(r.RPOMS), MaxLag: (*millis)(r.MaxLagMS)}
 	if r.someRules != nil {
 		j.RuleFields = *r.someRules
 	} else if r.Rules != nil {
@@ -259,7 +262,7 @@ func (r *SetRequest) UnmarshalJSON(b []byte) error {
 	if err := decodeSettings(fields, &j); err != nil {
 		return err
 	}
-	r.MilliCPU, r.RPOMS = (*int64)(j.CPUs), (*int64)(j.RPO)
+	r.MilliCPU, r.RPOMS, r.MaxLagMS = (*int64)(j.CPUs), (*int64)(j.RPO), (*int64)(j.MaxLag)
 	for _, list := range []*[]string{&r.NameServers, &r.SearchDomains} {
 		if *list != nil && len(*list) == 0 {
 			*list = []string{cluster.DefaultDNS}

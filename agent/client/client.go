@@ -344,7 +344,7 @@ func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.
 }
 
 // Failover fails a container over to its standby, and returns it when it has reached its desired state there.
-func (c *Client) Failover(ctx context.Context, ct string, r api.TaskRequest) (api.Container, error) {
+func (c *Client) Failover(ctx context.Context, ct string, r api.FailoverRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteFailover.With(ct), r)
 }
 

@@ -3,11 +3,12 @@ package e2e
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
 
-// TestHAFailover powers the owner off. It runs by default.
+// TestHAFailover powers the owner off, and then breaks the disk of the next one. It runs by default.
 func TestHAFailover(t *testing.T) {
 	h := newHALab(t, "failover", 3, "busybox", "--ram", "128M", "--disk", "100M")
 	const facts = "cat /root/kept /srv/kept /sys/class/net/eth0/address; hostname; ip -o -4 addr show eth0 | awk '{print $4}'"
@@ -32,6 +33,19 @@ func TestHAFailover(t *testing.T) {
 	}
 	if got := h.inside(h.ct.Name, facts); got != want {
 		t.Errorf("inside, it had\n%s\nand has\n%s", want, got)
+	}
+
+	// The volume's image rejects all writes, while the agent lives. The last sync saves what was written before.
+	old, before = h.ct, h.observer.reset()
+	h.inside(old.Name, "echo last > /srv/kept; sync")
+	if out, code := h.on(old.Host, "chattr +i /var/lib/vzcluster/containers/volumes/*/volume.img"); code != 0 {
+		t.Fatalf("failed to break the image: %s", out)
+	}
+	h.try("exec", old.Name, "--", "sh", "-c", "echo lost > /srv/other; sync")
+	h.waitForBoot(before)
+	h.waitProtected()
+	if got := h.inside(old.Name, "cat /srv/kept"); h.ct.Host != old.HA.Standby || strings.TrimSpace(got) != "last" {
+		t.Errorf("after the fault it is on %s, and has %q", h.ct.Host, got)
 	}
 }
 

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -219,9 +221,22 @@ func removeTree(dir string) error {
 	}
 	var all errgroup.Group
 	for _, e := range entries {
-		all.Go(func() error { return os.RemoveAll(filepath.Join(dir, e.Name())) })
+		all.Go(func() error { return removeImmutable(filepath.Join(dir, e.Name())) })
 	}
 	return errors.Join(all.Wait(), os.RemoveAll(dir))
+}
+
+// removeImmutable is os.RemoveAll that also removes immutable files, with which a test can make the writes to an image fail.
+func removeImmutable(dir string) error {
+	for last := ""; ; {
+		var failed *fs.PathError
+		err := os.RemoveAll(dir)
+		if !errors.Is(err, syscall.EPERM) || !errors.As(err, &failed) || failed.Path == last {
+			return err
+		}
+		last = failed.Path
+		_ = exec.Command("chattr", "-i", last).Run() // the next attempt reports what is left
+	}
 }
 
 // groupPrefix is the prefix of every lab's cgroup name.

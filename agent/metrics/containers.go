@@ -95,8 +95,8 @@ func (cs containerScrape) usage(u monitor.Sample) {
 func (cs containerScrape) standby() {
 	ha := cs.c.HA
 	cs.value("container_rpo_seconds", "The RPO of a highly available container.", ha.RPO().Seconds())
-	cs.value("container_standby_ready", "Whether a standby with a complete copy is on a host that could take over.",
-		oneIf(ha.Ready && cs.Peers.Follows(ha.Standby)))
+	cs.value("container_standby_ready", "Whether a standby with a complete copy within the maximum lag is on a host that could take over.",
+		oneIf(ha.Ready && !ha.Stale && cs.Peers.Follows(ha.Standby)))
 	if lag, known := cs.Worker.Lag(cs.c); known {
 		cs.value("container_replication_lag_seconds", "The age of the oldest write that the standby may lack.", lag.Seconds())
 	}

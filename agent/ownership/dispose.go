@@ -22,7 +22,7 @@ func (g *Guard) Unclaimed(s *cluster.State, id int) (bool, error) {
 
 // Dispose asks the leader about the data that this host has under a CTID, and keeps it, deletes it or makes it an
 // orphan. In the last two cases it kills the container's processes, because their addresses may now belong to another
-// container.
+// container. It returns ErrAwaitsProof, and leaves the processes to the caller, while the data cannot be judged.
 func (g *Guard) Dispose(ctx context.Context, id int) error {
 	defer g.lock(id)()
 	return g.dispose(ctx, id)
@@ -36,13 +36,15 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, r.Stamp); abandoned {
 		return g.setAside(ctx, id, nil)
 	}
-	rulings, err := g.Cluster.Judge(ctx, []cluster.Stamp{r.Stamp})
+	rulings, err := g.Rule(ctx, r.Stamp)
 	if err != nil {
-		return fmt.Errorf("failed to ask the leader who owns the data of container %d: %w", id, err)
+		return err
 	}
 	switch ruling := rulings[0]; {
 	case ruling.Disposition == cluster.KeepData:
 		return nil
+	case ruling.Disposition == cluster.AwaitProof:
+		return ErrAwaitsProof
 	case present && ruling.Disposition != cluster.DeleteData:
 		return g.orphanContainer(ctx, r, ruling)
 	case present:
@@ -67,7 +69,7 @@ func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, why 
 
 // DisposeVolumes asks the leader about volumes that this host seems not to need, and keeps each one, deletes it or
 // makes it an orphan. ifIdle calls its argument only if no migration has used a volume here in the meantime, and
-// reports whether it did.
+// reports whether it did. The error wraps ErrAwaitsProof if a volume cannot be judged yet.
 func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle func(do func()) bool) error {
 	records, stamps := make([]cluster.OwnerRecord, len(sources)), make([]cluster.Stamp, len(sources))
 	for i, source := range sources {
@@ -77,9 +79,9 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 		}
 		stamps[i] = records[i].Stamp
 	}
-	rulings, err := g.Cluster.Judge(ctx, stamps)
+	rulings, err := g.Rule(ctx, stamps...)
 	if err != nil {
-		return fmt.Errorf("failed to ask the leader who owns the volumes of this host: %w", err)
+		return err
 	}
 	for i, r := range records {
 		if !rulings[i].FailedOver.IsZero() && g.mountedByOldCopy(r.Volume) {
@@ -99,12 +101,14 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 
 // disposeVolume applies a ruling. It sets rest to the slow part of a deletion.
 func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest *func() error) error {
-	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation || !exists(g.Store.volumeDir(r.Volume)) {
+	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation || now.Version != r.Version || !exists(g.Store.volumeDir(r.Volume)) {
 		return err // an adoption or a takeover replaced it after the leader was asked
 	}
 	switch ruling.Disposition {
 	case cluster.KeepData:
 		return nil
+	case cluster.AwaitProof:
+		return ErrAwaitsProof
 	case cluster.DeleteData:
 		g.Log.Info("deleting the data of a volume", "volume", r.Volume, "reason", ruling.Reason)
 		remove, err := g.Engine.DropVolume(r.Volume)

@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,8 @@ type Engine interface {
 	Destroy(ctx context.Context, id int) error
 	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
+	// DropStashed deletes a cached layer (idempotent).
+	DropStashed(id int) error
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
 }
@@ -39,6 +42,10 @@ type Cluster interface {
 	// Judge asks the leader, after a barrier, what to do with directories of this host. It returns one ruling per
 	// stamp.
 	Judge(ctx context.Context, stamps []cluster.Stamp) ([]cluster.Ruling, error)
+	// Prove calls Guard.Prove on a host.
+	Prove(ctx context.Context, host string, disks []cluster.Stamp) ([]cluster.Stamp, error)
+	// StandbyCopy returns the stamps of the complete copy that a container's standby has, or none.
+	StandbyCopy(ctx context.Context, c *cluster.Container) ([]cluster.Stamp, error)
 }
 
 // Guard decides which data on a host may be used, must be kept as an orphan, or may be deleted. It is safe for
@@ -56,6 +63,7 @@ type Guard struct {
 
 	containers sync.Map   // CTID -> *sync.Mutex
 	volumes    sync.Mutex // taken after a container's lock
+	branches   branches
 }
 
 func (g *Guard) lock(id int) (unlock func()) {
@@ -158,7 +166,7 @@ func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
 }
 
 // Prepare makes a container of this host ready for an operation. It moves other data under the same CTID away, returns
-// a *MissingError if needed data is absent, and writes the records of a layer and volumes that do not exist yet.
+// a *MissingError if needed data is absent or an *OutdatedError if it is old, and writes the records of a layer and volumes that do not exist yet.
 func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) error {
 	defer g.lock(c.ID)()
 	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
@@ -186,13 +194,17 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	if err != nil {
 		return err
 	}
-	if r, present, err = g.readContainer(c.ID); err != nil || r.Same(want) {
+	switch r, present, err = g.readContainer(c.ID); {
+	case err != nil || r.Same(want):
+	case present:
+		err = fmt.Errorf("%s holds the data of another container; try again", g.Store.containerDir(c.ID))
+	default:
+		err = g.Store.Write(s.ContainerRecord(c))
+	}
+	if err != nil {
 		return err
 	}
-	if present {
-		return fmt.Errorf("%s holds the data of another container; try again", g.Store.containerDir(c.ID))
-	}
-	return g.Store.Write(s.ContainerRecord(c))
+	return g.open(ctx, c)
 }
 
 func (g *Guard) readContainer(id int) (r cluster.OwnerRecord, present bool, err error) {
@@ -227,6 +239,7 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 	if missing, err := g.Engine.MissingLayer(c.ID); err != nil || missing != "" {
 		return err
 	}
+	g.Advance(c, false) // a new volume had no directory for its version
 	if err := g.Store.syncLayer(c.ID); err != nil {
 		return fmt.Errorf("failed to sync the layer of %s: %w", c.Ref(), err)
 	}
@@ -274,6 +287,7 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
 		return nil // a new record would make the old copy look current
 	}
+	old.Version = ""
 	was, _ := json.Marshal(old) // records always marshal
 	if is, _ := json.Marshal(now); bytes.Equal(was, is) {
 		return nil
@@ -281,50 +295,92 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	return g.Store.rewrite(now)
 }
 
-// PrepareTarget must be called on the target of a migration before it overwrites anything. Data under the container's
-// CTID or its volumes' sources becomes an orphan unless it is an older copy. It also writes the volumes' records.
-func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container, volumes []string) error {
+// sourceCopy returns the stamps that the source of a migration has for the layer and some volumes, in that order.
+func (g *Guard) sourceCopy(ctx context.Context, c *cluster.Container, volumes []string) ([]cluster.Stamp, error) {
+	s := g.Cluster.State()
+	disks := []cluster.Stamp{s.ContainerStamp(c)}
+	for _, source := range volumes {
+		v := s.VolumeBySource(source)
+		if v == nil {
+			return nil, fmt.Errorf("%s does not know the volume %s yet; try again", g.Host, source)
+		}
+		disks = append(disks, s.VolumeStamp(v))
+	}
+	held, err := g.Cluster.Prove(ctx, c.Host, disks)
+	if err != nil {
+		return nil, fmt.Errorf("failed to ask %s for the version of %s: %w", c.Host, c.Ref(), err)
+	}
+	for i, disk := range disks {
+		disks[i].Version = find(held, disk).Version // none if the disk has never been used
+	}
+	return disks, nil
+}
+
+// replaces reports whether a migration of the copy with the stamp source may overwrite the stored copy old.
+func replaces(source, old cluster.Stamp) bool {
+	aborted := old.Incoming && old.Generation == source.Generation
+	return old.SupersededBy(source) && (aborted || source.Covers(old))
+}
+
+var reasonMigration = cluster.Ruling{Reason: "an incoming migration needed its directory, and it is not an older copy of the migrated data"}
+
+// PrepareTarget must be called on the target of a migration before it overwrites or deletes a container's directory or
+// cached layer. These become orphans unless the source's copy covers them. It also works while the source is down, for
+// the recovery of an interrupted migration.
+func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container) error {
 	defer g.lock(c.ID)()
-	if err := g.setAside(ctx, c.ID, volumes); err != nil {
+	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
 		return err
 	}
-	reason := cluster.Ruling{Reason: "an incoming migration needed its directory, and it is not an older copy of the migrated data"}
 	s := g.Cluster.State()
+	source := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
-	if err == nil && present && !r.SupersededBy(s.ContainerStamp(c)) &&
-		s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData {
-		err = g.orphanContainer(ctx, r, reason)
+	present = present && !(r.Incoming && r.SupersededBy(source)) && s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData
+	if err != nil || !present && !exists(g.Store.cachedImage(c.ID)) {
+		return err
 	}
+	if held, down := g.sourceCopy(ctx, c, nil); down == nil {
+		source, err = held[0], g.replaceCached(held[0])
+	}
+	if err == nil && present && !replaces(source, r.Stamp) {
+		err = g.orphanContainer(ctx, r, reasonMigration)
+	}
+	return err
+}
+
+// Receive writes the records and versions of the layer and the volumes that a migration is about to copy to this host.
+// Data under the volumes' sources becomes an orphan unless the source's copy covers it. Call PrepareTarget first.
+func (g *Guard) Receive(ctx context.Context, c *cluster.Container, volumes []string) error {
+	source, err := g.sourceCopy(ctx, c, volumes)
 	if err != nil {
+		return err
+	}
+	defer g.lock(c.ID)()
+	s := g.Cluster.State()
+	layer := s.ContainerRecord(c)
+	layer.Incoming, layer.Version = true, source[0].Version
+	if !exists(g.Store.cachedImage(c.ID)) { // the migration has taken it
+		err = g.Store.forgetCached(c.ID)
+	}
+	if err = errors.Join(err, g.Store.install(layer)); err != nil {
 		return err
 	}
 	g.volumes.Lock()
 	defer g.volumes.Unlock()
-	for _, source := range volumes {
-		v := s.VolumeBySource(source)
-		if v == nil {
-			return fmt.Errorf("%s does not know the volume %s yet; try again", g.Host, source)
+	for _, disk := range source[1:] {
+		r, err := g.Store.read(disk)
+		if err == nil && exists(g.Store.volumeDir(disk.Volume)) && !replaces(disk, r.Stamp) {
+			err = g.orphanVolume(r, reasonMigration)
+		}
+		v := s.VolumeBySource(disk.Volume)
+		if err != nil || v == nil {
+			return cmp.Or(err, fmt.Errorf("the volume %s no longer exists", disk.Volume))
 		}
 		incoming := s.VolumeRecord(v)
-		r, err := g.Store.read(incoming.Stamp)
-		if err == nil && exists(g.Store.volumeDir(source)) && !r.SupersededBy(incoming.Stamp) {
-			err = g.orphanVolume(r, reason)
-		}
-		if err != nil {
-			return err
-		}
-		incoming.Incoming = true
-		if err := g.Store.Write(incoming); err != nil {
+		incoming.Incoming, incoming.Version = true, disk.Version
+		if err := g.Store.install(incoming); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// Receive writes the record for the layer that a migration is about to copy to this host. Call PrepareTarget first.
-func (g *Guard) Receive(c *cluster.Container) error {
-	defer g.lock(c.ID)()
-	r := g.Cluster.State().ContainerRecord(c)
-	r.Incoming = true
-	return g.Store.Write(r)
 }

@@ -15,9 +15,10 @@ var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}
 
 // InstallLayer renames the image of a standby copy to the layer of a container that has failed over to this host. Call
 // SetAside first. Other data under the CTID becomes an orphan, unless an interrupted migration has left it.
-func (g *Guard) InstallLayer(ctx context.Context, c *cluster.Container, from, to string) error {
+func (g *Guard) InstallLayer(ctx context.Context, c *cluster.Container, version cluster.Version, from, to string) error {
 	defer g.lock(c.ID)()
 	want := g.Cluster.State().ContainerRecord(c)
+	want.Version = version
 	r, present, err := g.readContainer(c.ID)
 	switch {
 	case err != nil || !present || r.Same(want.Stamp) && !exists(to):
@@ -29,7 +30,7 @@ func (g *Guard) InstallLayer(ctx context.Context, c *cluster.Container, from, to
 		err = g.orphanContainer(ctx, r, reasonTakeover)
 	}
 	if err == nil {
-		err = g.Store.Write(want)
+		err = g.Store.install(want)
 	}
 	if err != nil {
 		return err
@@ -39,7 +40,7 @@ func (g *Guard) InstallLayer(ctx context.Context, c *cluster.Container, from, to
 
 // InstallVolume is InstallLayer for one of the container's volumes. It leaves the image where it is if the volume no
 // longer exists, or if another container has already brought it to this host.
-func (g *Guard) InstallVolume(c *cluster.Container, source, from, to string) error {
+func (g *Guard) InstallVolume(c *cluster.Container, source string, version cluster.Version, from, to string) error {
 	g.volumes.Lock()
 	defer g.volumes.Unlock()
 	s := g.Cluster.State()
@@ -48,19 +49,20 @@ func (g *Guard) InstallVolume(c *cluster.Container, source, from, to string) err
 		return nil
 	}
 	want := s.VolumeRecord(v)
+	want.Version = version
 	r, err := g.Store.read(want.Stamp)
 	shares := func(o *cluster.Container) bool { return o.ID != c.ID && slices.Contains(o.ReplicatedVolumes(), source) }
 	switch {
 	case err != nil || !exists(to):
 	case r.Same(want.Stamp) && !r.Incoming && r.Generation+1 >= v.Generation && slices.ContainsFunc(s.On(g.Host), shares):
 		return nil
-	case r.SupersededBy(want.Stamp):
+	case r.SupersededBy(want.Stamp) && (r.Incoming || want.Covers(r.Stamp)):
 		err = os.Remove(to) // cached for a migration, or left by one
 	default:
 		err = g.orphanVolume(r, reasonTakeover)
 	}
 	if err == nil {
-		err = errors.Join(makeDir(filepath.Dir(g.Store.volumeDir(source))), g.Store.Write(want))
+		err = g.Store.install(want)
 	}
 	if err != nil {
 		return err
@@ -68,7 +70,7 @@ func (g *Guard) InstallVolume(c *cluster.Container, source, from, to string) err
 	return moveImage(from, to)
 }
 
-// OrphanImage makes an orphan of an image of a standby copy. Name is the file name that such an image has when in use.
+// OrphanImage makes an orphan of an image of a standby copy or a cached one. Name is the file name that such an image has when in use.
 func (g *Guard) OrphanImage(r cluster.OwnerRecord, reason, image, name string) error {
 	id, err := g.Store.addOrphan(cluster.Orphan{Record: r, Reason: reason}, func(to string) error {
 		return moveImage(image, filepath.Join(to, name))
@@ -76,7 +78,7 @@ func (g *Guard) OrphanImage(r cluster.OwnerRecord, reason, image, name string) e
 	if err != nil {
 		return err
 	}
-	g.Log.Warn("kept a standby copy as an orphan", "container", r.Container, "volume", r.Volume, "orphan", id, "reason", reason)
+	g.Log.Warn("kept a copy as an orphan", "container", r.Container, "volume", r.Volume, "orphan", id, "reason", reason)
 	g.OrphansChanged()
 	return nil
 }
@@ -88,7 +90,7 @@ func moveImage(from, to string) error {
 		err = os.Rename(from, to)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to move a standby copy: %w", err)
+		return fmt.Errorf("failed to move a copy: %w", err)
 	}
 	return errors.Join(syncPath(filepath.Dir(to)), syncPath(filepath.Dir(from)))
 }

@@ -72,6 +72,7 @@ func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
 	if r.Container != of.Container { // somebody renamed the directory: the settings are still its own
 		r.Stamp = none.Stamp
 	}
+	r.Version = s.version(of)
 	return r, nil
 }
 
@@ -88,8 +89,21 @@ func (s Store) Write(r cluster.OwnerRecord) error {
 	return s.rewrite(r)
 }
 
+// install is Write for a copy that arrives from another host. It also stores the record's version.
+func (s Store) install(r cluster.OwnerRecord) error {
+	err := s.Write(r)
+	if err == nil && r.Volume != "" {
+		err = errors.Join(makeDir(filepath.Dir(s.volumeDir(r.Volume))), makeDir(s.volumeDir(r.Volume)))
+	}
+	if err != nil {
+		return err
+	}
+	return s.setVersion(r.Stamp)
+}
+
 // rewrite is Write for a directory that must exist.
 func (s Store) rewrite(r cluster.OwnerRecord) error {
+	r.Version = "" // it has its own file
 	if err := writeJSON(s.recordPath(r.Stamp), r); err != nil {
 		return fmt.Errorf("failed to write an ownership record: %w", err)
 	}
@@ -166,7 +180,7 @@ func (s Store) Orphans() ([]cluster.Orphan, error) {
 func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, error) {
 	suffix := make([]byte, 4)
 	_, _ = rand.Read(suffix) // never fails
-	o.Name = nameOf(o.Record)
+	o.Name, o.Record.Role = nameOf(o.Record), ""
 	o.ID, o.Since = o.Name+"-"+hex.EncodeToString(suffix), time.Now().UTC()
 	err := makeDir(filepath.Join(s.Dir, orphansDir))
 	if err == nil {

@@ -32,6 +32,31 @@ func (s *Store) Commit(ctx context.Context, c cluster.Command) (any, error) {
 	return result, nil
 }
 
+// CommitThroughAny is Commit for a host command while this host's disk may not respond. Its replica then does not know the
+// leader, so the command also goes to every other voter. Only the leader accepts it.
+func (s *Store) CommitThroughAny(ctx context.Context, c cluster.Command) error {
+	entry, err := cluster.Encode(c)
+	if err != nil {
+		return err
+	}
+	committed := errors.New("another host has committed it")
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	for _, h := range s.State().Hosts() {
+		if h.Voter && h.Name != s.host {
+			go func() {
+				if s.peers.Call(ctx, h.Name, api.RoutePeerApply, entry, nil) == nil {
+					cancel(committed)
+				}
+			}()
+		}
+	}
+	if _, err = s.Commit(ctx, c); errors.Is(context.Cause(ctx), committed) {
+		return nil
+	}
+	return err
+}
+
 // CommitAs calls Commit for a leader command and returns its result as an R.
 func CommitAs[R any](ctx context.Context, s *Store, c cluster.Command) (R, error) {
 	result, err := s.Commit(ctx, c)
@@ -122,6 +147,12 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportCopy:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ReportLag:
+		return &cluster.Container{}, c.Host == host
+	case cluster.ReportDiskFault:
+		return &cluster.Container{}, c.Host == host
+	case cluster.BlockFailover:
+		return &cluster.Container{}, c.Host == host
 	case cluster.AbortFailover:
 		return &cluster.Container{}, c.Host == host
 	case cluster.CommitFailover:
@@ -166,7 +197,8 @@ func awaitedByFollowers(c cluster.Command) bool {
 		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken, cluster.AddLoginLink, cluster.OpenSession,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
 		cluster.RemoveHost, cluster.BeginRotation, cluster.AdvanceRotation, cluster.InstallCertificate,
-		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
+		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff,
+		cluster.ReportDiskFault, cluster.BlockFailover:
 		return true
 	}
 	return false

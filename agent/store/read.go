@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -63,6 +64,22 @@ func (s *Store) judgeLocal(ctx context.Context, host string, stamps []cluster.St
 		rulings[i] = state.Judge(host, stamp)
 	}
 	return rulings, nil
+}
+
+// Prove implements ownership.Cluster.
+func (s *Store) Prove(ctx context.Context, host string, stamps []cluster.Stamp) (held []cluster.Stamp, err error) {
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	defer cancel()
+	err = s.peers.Call(ctx, host, api.RoutePeerProve, stamps, &held)
+	return held, err
+}
+
+// StandbyCopy implements ownership.Cluster.
+func (s *Store) StandbyCopy(ctx context.Context, c *cluster.Container) (held []cluster.Stamp, err error) {
+	ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
+	defer cancel()
+	err = s.peers.Call(ctx, c.HA.Standby, api.RoutePeerStandbyCopy.With(c.ID), nil, &held)
+	return held, err
 }
 
 // Handlers returns the handlers that the stores of other hosts call.

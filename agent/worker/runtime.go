@@ -34,6 +34,7 @@ type Runtime struct {
 	Fencer       Fencer
 	Stats        Stats
 	DiskStats    DiskStats
+	DiskHealth   DiskHealth
 	Data         ownership.Engine
 	// TemplateRoot returns the read-only root directory of a template that this host has.
 	TemplateRoot func(digest string) (string, error)
@@ -241,6 +242,13 @@ type Stats interface {
 	Beans(id int) ([]runtime.Bean, error)
 	// OpenFiles counts the file descriptors of all processes, and the sockets among them.
 	OpenFiles(id int) (files, sockets int64, err error)
+}
+
+// DiskHealth finds failing disks.
+type DiskHealth interface {
+	// Check returns the faults of those images that are mounted, by path. It must be called periodically with all images
+	// that are of interest, and not concurrently.
+	Check(images []string) map[string]runtime.DiskFault
 }
 
 // DiskStats measures private layers.

@@ -26,10 +26,14 @@ type Probe struct {
 }
 
 // Probed returns those of the host's containers for which a failover should begin. A host that answers but cannot get
-// a lease counts as failed too.
+// a lease counts as failed too, and so does one that has reported a disk fault.
 func (d *Detector) Probed(now time.Duration, p Probe, owned []*cluster.Container) (suspects []*cluster.Container) {
 	failing := map[int]time.Duration{}
 	for _, c := range owned {
+		if Watched(c) && !c.HA.Failover.Pending() && c.DiskFailed() && !c.WritesShared() {
+			suspects = append(suspects, c)
+			continue
+		}
 		if !Watched(c) || c.HA.Failover.Pending() || p.Answered && !slices.Contains(p.Fenced, c.ID) {
 			continue
 		}

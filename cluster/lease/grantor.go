@@ -39,6 +39,7 @@ type wait struct {
 	until            time.Duration
 	created          time.Time
 	attempt, yielded uint64
+	synced           uint64 // the last attempt for which the owner has yielded after a last sync
 }
 
 // NewGrantor returns a Grantor with the takeovers that earlier agents have stored in the same cluster epoch.
@@ -72,6 +73,10 @@ func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply
 	w := g.waitOf(v)
 	w.until, w.yielded = now+g.duration.Grant(), max(w.yielded, r.Yielded)
 	g.waits[r.ID] = w
+	if !r.Unsynced {
+		w.synced = max(w.synced, r.Yielded)
+		g.waits[r.ID] = w
+	}
 	return Reply{Granted: true, View: v}
 }
 
@@ -105,4 +110,12 @@ func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
 	}
 	g.takeovers[v.ID] = Takeover{ID: v.ID, Created: v.Created, Generation: v.Generation, Serial: v.HA.Serial, Attempt: attempt}
 	return true
+}
+
+// Waited reports whether the leases no longer delay the pending failover in v, and whether the owner has sent a last sync
+// for it. Unlike Due, it commits this host to nothing.
+func (g *Grantor) Waited(now time.Duration, v View) (over, synced bool) {
+	g.Due(now, v, false) // begins the wait
+	w, attempt := g.waitOf(v), v.HA.Failover.Attempt
+	return w.attempt == attempt && (now >= w.until || w.yielded == attempt), w.synced == attempt
 }

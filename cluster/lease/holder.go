@@ -34,6 +34,10 @@ type Lease struct {
 	Yielding  bool          `json:"yielding,omitempty"`
 	YieldedAt time.Duration `json:"yielded_at,omitempty"` // when the last sync for Attempt ended; 0: it has not
 	Refused   bool          `json:"refused,omitempty"`    // that sync failed
+	// Lossy means that the owner gives way even if that sync fails, and Unsynced that it has given way without it.
+	Lossy      bool `json:"lossy,omitempty"`
+	Unsynced   bool `json:"unsynced,omitempty"`
+	DiskFailed bool `json:"disk_failed,omitempty"` // Attempt was begun only because of a disk fault
 }
 
 // Open reports whether the container may run and send.
@@ -153,11 +157,12 @@ func (h *Holder) Observe(now time.Duration, v View) {
 
 func (l *Lease) observeFailover(v View) {
 	if l.Ended = max(l.Ended, v.ended()); l.Attempt <= l.Ended {
-		l.Attempt, l.Yielding, l.YieldedAt, l.Refused = 0, false, 0, false
+		l.Attempt, l.Yielding, l.YieldedAt, l.Refused, l.Unsynced = 0, false, 0, false, false
 	}
 	if f := v.HA.Failover; f.Attempt > l.Ended && l.Attempt == 0 {
+		l.Lossy, l.DiskFailed = f.AcceptLoss || f.DiskFailed, f.DiskFailed && !f.Forced
 		// With a writable shared mount, giving way would get this host switched off.
-		if l.Attempt, l.Yielding = f.Attempt, f.Forced && !v.Shared; l.Yielding {
+		if l.Attempt, l.Yielding = f.Attempt, (f.Forced || f.DiskFailed) && !v.Shared; l.Yielding {
 			l.Expiry = 0
 		}
 	}
@@ -168,7 +173,7 @@ func (h *Holder) Requests() (all []Request) {
 	for _, l := range h.Leases() {
 		if r := (Request{Claim: l.Claim}); l.active() {
 			if l.YieldedAt != 0 {
-				r.Yielded = l.Attempt
+				r.Yielded, r.Unsynced = l.Attempt, l.Unsynced
 			}
 			all = append(all, r)
 		}
@@ -209,17 +214,24 @@ func (h *Holder) renew(l *Lease, asked time.Duration) bool {
 // Synced records the result of the last sync for a forced failover. The kernel's fence must be closed.
 func (h *Holder) Synced(now time.Duration, id int, attempt uint64, ok bool) {
 	if l := h.leases[id]; l != nil && l.NeedsSync() && l.Attempt == attempt {
-		if l.Refused = !ok; ok {
-			l.YieldedAt = now
+		if l.Refused = !ok && !l.Lossy; !l.Refused {
+			l.YieldedAt, l.Unsynced = now, !ok
 		}
 	}
 }
 
+// Skipped is Synced for an owner that has no data to send. The standby then decides by its lag.
+func (h *Holder) Skipped(now time.Duration, id int, attempt uint64) {
+	if l := h.leases[id]; l != nil && l.NeedsSync() && l.Attempt == attempt {
+		l.YieldedAt, l.Unsynced = now, true
+	}
+}
+
 // Aborts returns the commands that end the failovers of a host that is alive. A forced failover is aborted only if the
-// last sync failed, or if the standby has not taken over in time.
+// last sync failed, or if the standby has not taken over in time. An owner whose disk has failed gains nothing by that.
 func (h *Holder) Aborts(now time.Duration) (all []cluster.AbortFailover) {
 	for _, l := range h.Leases() {
-		late := l.YieldedAt != 0 && now > l.YieldedAt+2*h.duration.Grant()
+		late := l.YieldedAt != 0 && !l.DiskFailed && now > l.YieldedAt+2*h.duration.Grant()
 		if l.active() && l.Attempt != 0 && (!l.Yielding || l.Refused || late) {
 			all = append(all, cluster.AbortFailover{ID: l.ID, Host: h.host, Attempt: l.Attempt})
 		}

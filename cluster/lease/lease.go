@@ -92,6 +92,8 @@ type Request struct {
 	Claim
 	// Yielded is a forced failover for which the holder has closed the fence and sent its last sync, or 0.
 	Yielded uint64 `json:"yielded,omitempty"`
+	// Unsynced means that the last sync for Yielded has failed or was left out.
+	Unsynced bool `json:"unsynced,omitempty"`
 }
 
 // Reply is the standby's answer to a Request.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -44,7 +45,7 @@ var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) 
 // comparison with patience.
 func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Duration) (p Pass, err error) {
 	f.sent, p.Flushed = 0, time.Now()
-	if err := f.flush(); err != nil {
+	if err := f.flushWhatFits(); err != nil {
 		return p, err
 	}
 	out := spools.Get().(*bufio.Writer)
@@ -72,7 +73,7 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		took := time.Since(start)
 		if err == nil && whole && n == 0 { // reading everything may have taken long
 			p.Flushed = time.Now()
-			err = f.flush()
+			err = f.flushWhatFits()
 		}
 		if err != nil {
 			return p, err
@@ -88,6 +89,18 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		}
 		previous = took
 	}
+}
+
+// flushWhatFits accepts disks that reject writes. Their cached data never becomes durable, and what they have is the last
+// state that can be saved.
+func (f *Follower) flushWhatFits() error {
+	for _, d := range f.disks {
+		err := d.Flush()
+		if err != nil && !errors.Is(err, syscall.EIO) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, syscall.ENOSPC) {
+			return err
+		}
+	}
+	return nil
 }
 
 // compare sends the chunks of a disk that differ from the receiver's.

@@ -52,7 +52,7 @@ type Disks interface {
 type LayerStash interface {
 	// MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 	MissingLayer(id int) (path string, err error)
-	// Stash removes a container's directory but keeps the layer's image for a later Unstash by this process. It returns
+	// Stash removes a container's directory but keeps the layer's image for a later Unstash. It returns
 	// the bytes that the layer and the named volumes take on the host.
 	Stash(id int, volumes []string) (int64, error)
 	// Unstash makes the stashed image the layer of a container that has none.

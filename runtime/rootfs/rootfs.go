@@ -34,11 +34,8 @@ import (
 // destroyed some time after its last process exits.
 const busyWait = 5 * time.Second
 
-// Name prefixes of directories that are being deleted and of stashed layers. New deletes leftovers of both.
-const (
-	removedPrefix = ".removed-"
-	stashedPrefix = ".parked-"
-)
+// removedPrefix starts the names of directories that are being deleted. New deletes leftovers.
+const removedPrefix = ".removed-"
 
 // Config configures Roots.
 type Config struct {
@@ -87,7 +84,7 @@ func New(c Config) (*Roots, error) {
 		return nil, fmt.Errorf("failed to list container roots: %w", err)
 	}
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), removedPrefix) && !strings.HasPrefix(e.Name(), stashedPrefix) {
+		if !strings.HasPrefix(e.Name(), removedPrefix) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
@@ -169,10 +168,10 @@ func (l *Layers) WriteImage(image string, size int64, limit runtime.Space) (runt
 
 // StashPath returns where the stashed image of a container is, if it exists.
 func (l *Layers) StashPath(id int) string {
-	return filepath.Join(l.roots.dir, stashedPrefix+strconv.Itoa(id)+".img")
+	return filepath.Join(l.roots.dir, runtime.StashedImage(id))
 }
 
-// Stash is like Roots.Remove but keeps the layer's image for a later Unstash by this process. It returns the bytes that
+// Stash is like Roots.Remove but keeps the layer's image for a later Unstash. It returns the bytes that
 // the layer and the named volumes take on the host.
 func (l *Layers) Stash(id int, volumes []string) (bytes int64, err error) {
 	if err := errors.Join(l.roots.Unmount(id), l.DropStashed(id)); err != nil {

@@ -2,7 +2,7 @@
 // sync, whenever the process or the host dies: a sync is written to a journal first, and the journal is replayed before
 // the images are used. The package owns the copy's directory, and knows nothing of the cluster.
 //
-// The one rule for callers: only Status and Label may be called while another call or a Writer uses the same copy.
+// The one rule for callers: only Status, Label, Touch and CheckWritable may be called while another call or a Writer uses the same copy.
 package standby
 
 import (
@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
@@ -52,10 +54,11 @@ type state struct {
 
 // Status describes a copy.
 type Status struct {
-	Complete bool      // the copy holds a whole sync, and none of its images is missing
-	Released bool      // Release was called; the copy is not complete any more
-	SyncedAt time.Time // as given to the last Commit; after a crash it may be an earlier value
-	Final    string    // as given to the last Commit
+	Complete  bool      // the copy holds a whole sync, and none of its images is missing
+	Released  bool      // Release was called; the copy is not complete any more
+	SyncedAt  time.Time // as given to the last Commit; after a crash it may be an earlier value
+	Final     string    // as given to the last Commit
+	LabeledAt time.Time // the last time of SetLabel or Touch
 }
 
 func (c Copy) path(name string) string { return filepath.Join(c.Dir, name) }
@@ -91,6 +94,9 @@ func (c Copy) load() (s state, st Status, err error) {
 		return s, st, ignoreMissing(err)
 	}
 	st = Status{Complete: !s.Released, Released: s.Released, SyncedAt: info.ModTime(), Final: s.Final}
+	if label, err := os.Stat(c.path(labelFile)); err == nil {
+		st.LabeledAt = label.ModTime()
+	}
 	for _, d := range s.Disks {
 		image, err := os.Stat(c.Image(d.Volume))
 		if ignoreMissing(err) != nil {
@@ -113,6 +119,37 @@ func (c Copy) SetLabel(value any) error {
 		}
 	}
 	return c.writeJSON(labelFile, value)
+}
+
+// Touch sets Status.LabeledAt. It needs no free space.
+func (c Copy) Touch(at time.Time) error { return os.Chtimes(c.path(labelFile), at, at) }
+
+// probeFile is written by CheckWritable, and workingSpace is what a takeover and the first writes of a boot need.
+const (
+	probeFile    = "probe"
+	workingSpace = 16 << 20 // bytes
+)
+
+// CheckWritable fails unless the images of a complete copy can be written, and their disk has space and accepts a write.
+// It may be called at any time.
+func (c Copy) CheckWritable() error {
+	s, _, err := c.load()
+	for _, d := range s.Disks {
+		err = errors.Join(err, unix.Access(c.Image(d.Volume), unix.W_OK))
+	}
+	var st unix.Statfs_t
+	if err = errors.Join(err, unix.Statfs(c.Dir, &st)); err != nil {
+		return err
+	}
+	if int64(st.Bavail)*st.Bsize < min(hostReserve, int64(st.Blocks)*st.Bsize/40)/2+workingSpace {
+		return unix.ENOSPC
+	}
+	f, err := os.OpenFile(c.path(probeFile), os.O_WRONLY|os.O_CREATE|unix.O_DSYNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(make([]byte, 4096))
+	return errors.Join(err, f.Close(), ignoreMissing(os.Remove(f.Name())))
 }
 
 // Invalidate durably makes the copy incomplete. The images stay, so that the next sync needs only the differences.

@@ -63,7 +63,11 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 	if err != nil {
 		return nil, nil, err
 	}
-	set.RPOMS = ifChanged(rpo, old.HA.RPOMS)
+	maxLag, err := api.MaxLagOver(old.HA.MaxLagMS, rpo, req.MaxLagMS)
+	if err != nil {
+		return nil, nil, err
+	}
+	set.RPOMS, set.MaxLagMS = ifChanged(rpo, old.HA.RPOMS), ifChanged(maxLag, old.HA.MaxLagMS)
 	if rpo > 0 || old.HA.Enabled() {
 		if err := cc.Standbys.Prepare(ctx, old, &set); err != nil {
 			return nil, nil, err
@@ -199,7 +203,7 @@ func inverse(old, now *cluster.Container) cluster.SetContainer {
 		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
 		Restart: ifChanged(old.Restart, now.Restart), RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
 		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
-		Application: now.Application.ChangeTo(old.Application),
+		Application: now.Application.ChangeTo(old.Application), MaxLagMS: ifChanged(old.HA.MaxLagMS, now.HA.MaxLagMS),
 	}
 	for _, gone := range Difference(now.Mounts, old.Mounts) {
 		set.MountDel = append(set.MountDel, gone.Path)

@@ -40,6 +40,8 @@ func Reached(want cluster.Desired) Condition {
 			return c.State == cluster.Suspended, nil
 		case c.State == cluster.Failed && want == cluster.WantRunning && cluster.Finished(c.State, c.Detail): // it will be restarted
 			return true, nil
+		case c.DiskFailed() && c.CheckFailover() == nil && !c.HA.Stale && !c.WritesShared():
+			return true, api.Errorf(api.CodeFailed, "it now fails over to "+c.HA.Standby+"; see 'vzcluster show "+c.Key()+"'", "%s has failed: %s", c.Ref(), c.Detail)
 		case c.State == cluster.Failed:
 			return true, api.Errorf(api.CodeFailed, "", "%s has failed: %s", c.Ref(), c.Detail)
 		}
@@ -80,7 +82,7 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 
 // errOwnerDown says what becomes of a committed request while the owner of c is down.
 func errOwnerDown(c *cluster.Container) error {
-	if c.Desired != cluster.WantRunning || c.CheckFailover() != nil {
+	if c.Desired != cluster.WantRunning || c.CheckFailover() != nil || c.HA.Stale || c.HA.Failover.Blocked != "" {
 		return rpc.ErrHostDown(c.Host)
 	}
 	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Key()+"'",

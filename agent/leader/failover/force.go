@@ -3,6 +3,7 @@ package failover
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -24,16 +25,16 @@ type Controller struct {
 
 // Force fails a container over to its standby, and returns it when it has reached its desired state there. If the owner
 // is alive, it sends a last sync first. The owner or the standby aborts a failover that cannot finish.
-func (fc *Controller) Force(ctx context.Context, ct string, req api.TaskRequest) (*cluster.Container, error) {
+func (fc *Controller) Force(ctx context.Context, ct string, req api.FailoverRequest) (*cluster.Container, error) {
 	old, err := fc.Store.Find(ctx, ct)
 	if err == nil {
-		err = fc.check(ctx, old)
+		err = fc.check(ctx, old, req.Force)
 	}
 	if err != nil {
 		return nil, err
 	}
 	begun, err := store.CommitAs[*cluster.Container](ctx, fc.Store, cluster.BeginFailover{
-		ID: old.ID, Host: old.Host, Generation: old.Generation, Forced: true, At: time.Now().UTC(),
+		ID: old.ID, Host: old.Host, Generation: old.Generation, Forced: true, AcceptLoss: req.Force, At: time.Now().UTC(),
 	})
 	if err != nil {
 		return nil, err
@@ -49,14 +50,26 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.TaskRequest)
 	case err != nil:
 		return nil, api.Errorf(api.CodeTimeout, "the failover continues; see 'vzcluster show "+old.Key()+"'", "%s has not failed over to %s yet", old.Ref(), standby)
 	case now == nil || now.HA.TakenOver <= old.Generation:
-		return nil, api.Errorf(api.CodeFailed, "see 'vzcluster show "+old.Key()+"' and the logs of both agents",
-			"%s stays on %s: its last sync failed, or %s could not take over", old.Ref(), old.Host, standby)
+		return nil, explainEnd(begun, now)
 	}
 	return fc.Containers.Wait(ctx, old.ID, containers.Reached(now.Desired))
 }
 
+// explainEnd says why a failover has ended without a takeover. Now is nil if the container is gone.
+func explainEnd(begun, now *cluster.Container) error {
+	if now != nil {
+		for _, e := range slices.Backward(now.History) {
+			if e.What == cluster.EventBlocked && !slices.Contains(begun.History, e) {
+				return api.Errorf(api.CodeRefused, "", "%s stays on %s: %s", begun.Ref(), begun.Host, e.Why)
+			}
+		}
+	}
+	return api.Errorf(api.CodeFailed, "see 'vzcluster show "+begun.Key()+"'; --force fails over without a last sync",
+		"%s stays on %s: its last sync failed, or %s could not take over", begun.Ref(), begun.Host, begun.HA.Standby)
+}
+
 // check refuses a failover that cannot work, or that would lose more than the user expects from a host that is alive.
-func (fc *Controller) check(ctx context.Context, c *cluster.Container) error {
+func (fc *Controller) check(ctx context.Context, c *cluster.Container, acceptLoss bool) error {
 	if err := c.CheckFailover(); err != nil {
 		return err
 	}
@@ -75,6 +88,10 @@ func (fc *Controller) check(ctx context.Context, c *cluster.Container) error {
 	}
 	if refusal != nil && fc.Peers.Reachable(ctx, c.Host) {
 		return refusal
+	}
+	if c.HA.Stale && !acceptLoss && !fc.Peers.Reachable(ctx, c.Host) {
+		return api.Errorf(api.CodeRefused, "wait until "+c.Host+" is back, or accept the loss with 'vzcluster failover --force "+c.Key()+"'",
+			"%s is down, and the standby of %s was more than the maximum lag of %s behind", c.Host, c.Ref(), c.HA.MaxLag())
 	}
 	return nil
 }

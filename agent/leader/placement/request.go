@@ -27,7 +27,8 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) && c.Rules.Pinned == "" {
 		c.Rules.Pinned = req.Host // the mounted directory exists only on that host
 	}
-	c.HA.RPOMS, _ = api.RPOOver(0, &req.HA, req.RPOMS) // the callers have checked it
+	c.HA.RPOMS, _ = api.RPOOver(0, &req.HA, req.RPOMS) // the callers have checked both
+	c.HA.MaxLagMS, _ = api.MaxLagOver(0, c.HA.RPOMS, req.MaxLagMS)
 	if req.Start {
 		c.Desired = cluster.WantRunning
 	}
@@ -83,7 +84,11 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if n > 1 && (req.ID != 0 || req.Hostname != "" || req.IP != "" && req.IP != "auto" && req.IP != "none") {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
 	}
-	if _, err := api.RPOOver(0, &req.HA, req.RPOMS); err != nil {
+	rpo, err := api.RPOOver(0, &req.HA, req.RPOMS)
+	if err == nil {
+		_, err = api.MaxLagOver(0, rpo, req.MaxLagMS)
+	}
+	if err != nil {
 		return err
 	}
 	want := newRecord(req, t)

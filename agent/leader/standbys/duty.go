@@ -18,6 +18,7 @@ type Duty struct {
 	Timing   config.Timing
 
 	hosts   map[string]health // owned by the running round
+	failing failures          // likewise
 	busy    atomic.Bool
 	running sync.WaitGroup
 }
@@ -62,14 +63,18 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 		d.hosts[h.Name] = l
 	}
 	all, noHost := s.HighlyAvailable(), map[int]string{}
+	d.failing.update(ctx, as, all, d.patience(), now)
 	for _, c := range all {
 		why, elsewhere := d.whyReplace(s, c, now)
-		if why == "" {
+		if why == inTrash {
+			d.assign(ctx, c, "", why)
+		}
+		if why == "" || why == inTrash {
 			continue
 		}
 		var exclude []string
 		for _, h := range s.Hosts() {
-			if elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
+			if d.failing.avoids(c, h.Name) || elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
 				exclude = append(exclude, h.Name)
 			}
 		}
@@ -83,18 +88,31 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 			}
 			continue
 		}
-		if err := as.assign(ctx, c, to.Host, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
-			as.Log.Warn("failed to assign a standby", "container", c.ID, "host", to.Host, "error", err)
+		if d.failing.why(c, d.patience()) != "" {
+			d.failing.replaced(c, now)
 		}
+		d.assign(ctx, c, to.Host, why)
 	}
 	as.noHost.Store(&noHost)
 	return len(all) > 0
 }
 
-// settled reports whether a host has been healthy, or not, for longer than an agent restart or a quick reboot takes.
+// inTrash is the reason for removing the standby of a destroyed container. The standby stays while the owner is down.
+const inTrash = "the container is in the trash"
+
+func (d *Duty) assign(ctx context.Context, c *cluster.Container, host, why string) {
+	if err := d.Assigner.assign(ctx, c, host, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+		d.Assigner.Log.Warn("failed to assign a standby", "container", c.ID, "host", host, "error", err)
+	}
+}
+
+// patience is longer than an agent restart or a quick reboot takes.
+func (d *Duty) patience() time.Duration { return 2 * d.Timing.DeadHost }
+
+// settled reports whether a host has been healthy, or not, for the patience.
 func (d *Duty) settled(host string, healthy bool, now time.Time) bool {
 	l := d.hosts[host]
-	return l.healthy == healthy && now.Sub(l.since) >= 2*d.Timing.DeadHost
+	return l.healthy == healthy && now.Sub(l.since) >= d.patience()
 }
 
 // whyReplace returns why a container needs a new standby now, or "". With otherZone, only a host in another zone than
@@ -103,10 +121,16 @@ func (d *Duty) whyReplace(s *cluster.State, c *cluster.Container, now time.Time)
 	switch standby := c.HA.Standby; {
 	case !d.Assigner.Peers.Follows(c.Host), c.HA.Failover.Pending(), s.ActiveMigration(c.ID) != nil:
 		return "", false
+	case c.DiskFault != nil && c.HA.Leased(): // the standby may have the only usable copy
+		return "", false
+	case c.InTrash():
+		return inTrash, false
 	case standby == "":
 		return "it had none", false
 	case d.settled(standby, false, now):
 		return standby + " is " + d.Assigner.Peers.Condition(standby), false
+	case d.failing.why(c, d.patience()) != "":
+		return "its syncs keep failing: " + d.failing.why(c, d.patience()), false
 	case s.Forbids(c, standby) != "":
 		return s.Forbids(c, standby), false
 	case s.Host(standby).Zone() == s.Host(c.Host).Zone():

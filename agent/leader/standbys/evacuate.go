@@ -22,8 +22,14 @@ func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string
 		if !slices.Contains(ev.Hosts, c.HA.Standby) {
 			continue
 		}
-		if c.HA.Failover.Pending() || as.checkOwner(ctx, c) != nil {
-			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: its owner %s does not respond", c.Name, c.HA.Standby, c.Host))
+		if c.HA.Failover.Pending() || c.DiskFailed() || as.checkOwner(ctx, c) != nil {
+			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: its owner %s does not respond, or cannot use its disks", c.Name, c.HA.Standby, c.Host))
+			continue
+		}
+		if c.InTrash() {
+			if err := as.assign(ctx, c, "", inTrash); err != nil {
+				return nil, err
+			}
 			continue
 		}
 		prefer := ""

@@ -22,15 +22,8 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 			hosts[c.Host], hosts[c.HA.Standby] = true, true
 		}
 	}
-	reports := map[int][]api.Replication{}
-	if len(hosts) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, peer.QueryTimeout)
-		defer cancel()
-		asked := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return !hosts[h.Name] })
-		for _, r := range peer.FanOut[api.Replication](ctx, as.Peers, asked, api.RoutePeerReplication) {
-			reports[r.Container] = append(reports[r.Container], r)
-		}
-	}
+	reports := as.ask(ctx, hosts)
+	as.addOldCopies(ctx, s, cs)
 	for i := range cs {
 		if c := s.Container(cs[i].ID); c != nil && cs[i].HA.Enabled() {
 			addReports(&cs[i], reports[c.ID])
@@ -38,6 +31,18 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 		}
 	}
 	return cs
+}
+
+// ask returns what some hosts report about their syncs, by CTID.
+func (as *Assigner) ask(ctx context.Context, hosts map[string]bool) map[int][]api.Replication {
+	ctx, cancel := context.WithTimeout(ctx, peer.QueryTimeout)
+	defer cancel()
+	reports := map[int][]api.Replication{}
+	asked := slices.DeleteFunc(as.Store.State().Hosts(), func(h *cluster.Host) bool { return !hosts[h.Name] })
+	for _, r := range peer.FanOut[api.Replication](ctx, as.Peers, asked, api.RoutePeerReplication) {
+		reports[r.Container] = append(reports[r.Container], r)
+	}
+	return reports
 }
 
 // addReports adds what the hosts of a container know about its current standby. The owner's lag wins, because only the
@@ -68,6 +73,8 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 	}
 	switch h := c.HA; {
 	case c.Waiting() || c.InTrash() || c.Desired == cluster.WantDestroyed:
+	case h.Failover.Blocked != "":
+		return fmt.Sprintf("waits for its owner %s, because %s", c.Host, h.Failover.Blocked)
 	case h.Failover.Pending():
 		return fmt.Sprintf("failing over from %s to %s", c.Host, h.Standby)
 	case h.Standby == "":
@@ -87,6 +94,8 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
 		}
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Key(), h.Standby)
+	case h.Stale:
+		return because(fmt.Sprintf("the standby is more than the maximum lag of %s behind, and would not take over by itself", h.MaxLag()), seen.Error)
 	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
 		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, h.RPO()), seen.Error)
@@ -137,6 +146,8 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 			o.Why = "its standby on " + c.HA.Standby + " reports no complete copy"
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
+		case c.HA.Stale:
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind", c.HA.MaxLag())
 		case c.Desired != cluster.WantRunning:
 			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Key(), c.HA.Standby)
 		default:

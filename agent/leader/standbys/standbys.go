@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
@@ -25,6 +26,8 @@ type Assigner struct {
 	Peers     *peer.Client
 	Placement *placement.Service
 	Log       *slog.Logger
+	// Retention is for how long a host keeps the copy that a failover leaves on it.
+	Retention time.Duration
 
 	noHost atomic.Pointer[map[int]string] // by CTID: why the duty's last round found no host for a standby
 }
@@ -108,6 +111,8 @@ func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *cl
 	c := *result.(*cluster.Container)
 	switch {
 	case !c.HA.Enabled():
+		return as.checkOwner(ctx, old)
+	case old.HA.Enabled() && misfit == nil && c.DiskLayout() != old.DiskLayout(): // the standby needs a new sync then
 		return as.checkOwner(ctx, old)
 	case c.Waiting(), old.HA.Enabled() && misfit == nil:
 		return nil

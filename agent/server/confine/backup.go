@@ -61,7 +61,7 @@ func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
 }
 
 func settingsOf(c *cluster.Container) api.CreateRequest {
-	return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS}
+	return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS, MaxLagMS: &c.HA.MaxLagMS}
 }
 
 // checkReplaced lets a replaced container leave the trash only with settings that the caller could give to a new one.

@@ -41,12 +41,12 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.CreateRequest](): {
 			anyone: "Name Project Template Limits Hostname IP Network Labels Rules Mounts Features NameServers SearchDomains NICs Publish " +
 				"Firewall UserData OnBoot Restart Text Start WaitForCapacity Count Application",
-			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
+			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "MaxLagMS": ha, "Disabled": disable},
 		},
 		reflect.TypeFor[api.SetRequest](): {
 			anyone: limits + "Hostname Name OnBoot Restart Text Labels IP IPAdd IPDel Firewall NameServers SearchDomains NICAdd NICDel " +
 				"Publish Unpublish MountAdd MountDel Features ApplicationChange",
-			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
+			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "MaxLagMS": ha, "Disabled": disable},
 		},
 		reflect.TypeFor[api.SizeDeltas](): { // checked as the values that they result in
 			anyone: "RAM Swap SoftRAM Disk SoftDisk ReadRate WriteRate Guarantee",
@@ -73,6 +73,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace"},
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
+		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},
 		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory"},
 		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory"},
 		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},

@@ -110,7 +110,7 @@ func (p *policy) checkSet(req api.SetRequest) error {
 	}
 	req.Rules = nil
 	limits := req.LimitsOver(c.Limits)
-	current := api.SetRequest{BootOrder: &c.BootOrder, Disabled: &c.Disabled, HA: new(c.HA.Enabled()), RPOMS: &c.HA.RPOMS}
+	current := api.SetRequest{BootOrder: &c.BootOrder, Disabled: &c.Disabled, HA: new(c.HA.Enabled()), RPOMS: &c.HA.RPOMS, MaxLagMS: &c.HA.MaxLagMS}
 	added := slices.DeleteFunc(slices.Clone(req.Publish), func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
 	return cmp.Or(
 		p.checkFeatures(c.Features, c.Features.With(req.Features)), p.checkPorts(added), p.checkNetworks(c.Project, req.NICAdd),

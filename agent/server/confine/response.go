@@ -140,6 +140,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 		return c
 	}
 	c.Placement, c.UIDBase, c.AdoptedFrom, c.HA.Warning, c.HA.Error = "", 0, "", "", ""
+	c.HA.OldCopy, c.HA.Failover.Blocked = "", p.filterText(c.HA.Failover.Blocked)
 	if c.Detail = p.filterText(hidePaths(c.Detail, c.Mounts)); c.Waiting() && c.Detail != "" {
 		c.Detail = NoCapacity
 	}

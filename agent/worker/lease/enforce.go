@@ -12,6 +12,7 @@ import (
 )
 
 // lastSyncTimeout limits the sync of a forced failover, during which the container is frozen.
+// A disk that has failed may not respond at all, so its sync gets only as long as a takeover from a dead host takes.
 const lastSyncTimeout = time.Minute
 
 // tasks runs work in the background, so that one container delays no other.
@@ -136,11 +137,15 @@ func (r *Renewer) thaw(ctx context.Context, l protocol.Lease, status runtime.Sta
 
 // yield sends the last sync of a forced failover. The kernel's fence is closed.
 func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
-	limited, cancel := context.WithTimeout(ctx, lastSyncTimeout)
+	timeout := lastSyncTimeout
+	if l.DiskFailed {
+		timeout = r.Duration.Grant()
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := r.Fencer.Pause(limited, l.ID)
-	if err == nil {
-		err = r.SyncNow(limited, l.ID)
+	skipped, err := false, r.Fencer.Pause(limited, l.ID)
+	if err == nil || l.DiskFailed { // the reconciler is killing it
+		skipped, err = r.SyncNow(limited, l.ID)
 	}
 	if ctx.Err() != nil {
 		return // the next agent tries again
@@ -148,7 +153,13 @@ func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 	if err != nil {
 		r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby, "error", err)
 	}
-	r.apply(func(h *protocol.Holder, now time.Duration) { h.Synced(now, l.ID, l.Attempt, err == nil) })
+	r.apply(func(h *protocol.Holder, now time.Duration) {
+		if skipped {
+			h.Skipped(now, l.ID, l.Attempt)
+		} else {
+			h.Synced(now, l.ID, l.Attempt, err == nil)
+		}
+	})
 	r.mu.Lock()
 	r.interrupted[l.ID] = true // the failover may have ended before the pause
 	r.mu.Unlock()

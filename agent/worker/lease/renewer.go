@@ -44,8 +44,8 @@ type Renewer struct {
 	Epoch  string // identifies the cluster and its epoch
 	// InUse reports whether the reconciler or a migration may still start a container here.
 	InUse func(id int) bool
-	// SyncNow returns when the standby has everything that a container has written.
-	SyncNow func(ctx context.Context, id int) error
+	// SyncNow returns when the standby has everything that a container has written, or reports that there is nothing to send.
+	SyncNow func(ctx context.Context, id int) (skipped bool, err error)
 
 	wake  chan struct{} // size 1; requests a renewal
 	tasks tasks

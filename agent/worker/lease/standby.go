@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
+// Copies gives access to the standby copies of this host.
+type Copies interface {
+	// Heard notes that the owner of a container is up now.
+	Heard(id int)
+	// Describe reports false unless this host has a complete copy of the container's current disks.
+	Describe(*cluster.Container) (protocol.Copy, bool)
+	// CheckTakeover fails if this host could not start the container from that copy.
+	CheckTakeover(*cluster.Container) error
+}
+
 // Standby grants the leases of the containers whose standby is on this host, and takes them over. Set all exported
 // fields, then call Open.
 type Standby struct {
@@ -28,17 +39,18 @@ type Standby struct {
 	Log      *slog.Logger
 	Duration protocol.Duration
 	// File holds the takeovers that this host has tried. It must survive a power failure.
-	File  string
-	Epoch string // identifies the cluster and its epoch
-	// SyncedAt returns the instant that this host's copy of a container shows, and false unless the copy is usable.
-	SyncedAt func(*cluster.Container) (time.Time, bool)
+	File   string
+	Epoch  string // identifies the cluster and its epoch
+	Copies Copies
+	// Retention is for how long a host keeps the copy that a failover leaves on it.
+	Retention time.Duration
 
 	mu      sync.Mutex
 	grantor *protocol.Grantor
 
-	tasks    tasks
-	stored   []protocol.Takeover
-	unusable map[int]uint64 // CTID -> the last attempt for which the missing copy was logged
+	tasks  tasks
+	saving sync.Mutex
+	stored []protocol.Takeover
 }
 
 // takeoverFile is the content of Standby.File.
@@ -54,7 +66,7 @@ func (sb *Standby) Open() error {
 	if file.Epoch == sb.Epoch {
 		sb.stored = file.Takeovers
 	}
-	sb.grantor, sb.unusable = protocol.NewGrantor(sb.Host, sb.Duration, sb.stored), map[int]uint64{}
+	sb.grantor = protocol.NewGrantor(sb.Host, sb.Duration, sb.stored)
 	return err
 }
 
@@ -66,6 +78,9 @@ func (sb *Standby) Handlers() rpc.Handlers {
 		s, now, replies := sb.Store.State(), runtime.BootTime(), make([]protocol.Reply, len(requests))
 		for i, request := range requests {
 			replies[i] = sb.grantor.Grant(now, rpc.Peer(r), request, protocol.ViewOf(s, request.ID))
+			if replies[i].Granted && replies[i].View.Host == rpc.Peer(r) {
+				sb.Copies.Heard(request.ID)
+			}
 		}
 		return replies, nil
 	})}
@@ -77,8 +92,8 @@ func (sb *Standby) Run(ctx context.Context) error {
 	for {
 		changed := sb.Store.Changed()
 		var again <-chan time.Time
-		if sb.step(ctx) {
-			again = time.After(sb.Duration.Renew() / 5)
+		if pause := sb.step(ctx); pause > 0 {
+			again = time.After(pause)
 		}
 		select {
 		case <-ctx.Done():
@@ -89,63 +104,86 @@ func (sb *Standby) Run(ctx context.Context) error {
 	}
 }
 
-// step commits all failovers that are due, concurrently. It reports whether any is pending.
-func (sb *Standby) step(ctx context.Context) (pending bool) {
+// step decides all failovers that no lease delays any more, concurrently. It returns the time until the next step, or 0 if
+// no failover is pending.
+func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 	s := sb.Store.State()
-	var due []cluster.CommitFailover
 	for _, c := range s.StandbysOn(sb.Host) {
-		f := c.HA.Failover
+		f, view := c.HA.Failover, protocol.ViewOf(s, c.ID)
 		if !f.Pending() {
 			continue
 		}
-		pending = true
-		synced, usable := sb.SyncedAt(c)
-		sb.mu.Lock()
-		isDue := sb.grantor.Due(runtime.BootTime(), protocol.ViewOf(s, c.ID), usable)
-		sb.mu.Unlock()
-		if !usable {
-			sb.refuse(ctx, c)
+		if f.Blocked == "" {
+			pause = sb.Duration.Renew() / 5
 		}
-		if isDue && (!f.Expired || f.PoweredOff) { // otherwise the leader is switching the owner off
-			due = append(due, cluster.CommitFailover{ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: reason(c, synced), At: time.Now().UTC()})
+		pause = cmp.Or(pause, 2*sb.Duration.Renew())
+		sb.mu.Lock()
+		over, synced := sb.grantor.Waited(runtime.BootTime(), view)
+		sb.mu.Unlock()
+		if over && (!f.Expired || f.PoweredOff) { // otherwise the leader is switching the owner off
+			sb.tasks.start("decide", c.ID, func() { sb.commit(ctx, c.ID, sb.decide(c, view, synced)) })
 		}
 	}
-	if len(due) == 0 {
-		return pending
+	return pause
+}
+
+// decide returns the command that takes a container over, or says why this host does not. It returns nil if there is
+// nothing to commit. No other code promotes a copy.
+func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool) cluster.Command {
+	f := c.HA.Failover
+	block := func(why string) cluster.Command {
+		if why == f.Blocked {
+			return nil
+		}
+		sb.Log.Error("did not take over a container", "container", c.ID, "owner", c.Host, "reason", why)
+		return cluster.BlockFailover{ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: why, At: time.Now().UTC()}
+	}
+	cp, usable := sb.Copies.Describe(c)
+	if !usable {
+		return block(sb.Host + " has no complete copy of its disks")
+	}
+	loss, refusal := protocol.Assess(c, cp, synced, time.Now(), sb.Duration)
+	if refusal != "" {
+		return block(refusal)
+	}
+	if err := sb.Copies.CheckTakeover(c); err != nil {
+		return block(err.Error())
+	}
+	sb.mu.Lock()
+	due := sb.grantor.Due(runtime.BootTime(), view, true)
+	sb.mu.Unlock()
+	if !due {
+		return nil
 	}
 	if err := sb.save(); err != nil {
-		sb.Log.Error("failed to record a takeover", "error", err)
-		return pending
+		sb.Log.Error("failed to record a takeover", "container", c.ID, "error", err)
+		return block(sb.Host + " cannot write " + sb.File)
 	}
-	for _, command := range due {
-		sb.commit(ctx, command.ID, command)
+	return cluster.CommitFailover{
+		ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: sb.reason(c, cp, loss), LossMS: loss.Milliseconds(), At: time.Now().UTC(),
 	}
-	return pending
 }
 
 // reason describes a takeover for the container's history.
-func reason(c *cluster.Container, synced time.Time) string {
+func (sb *Standby) reason(c *cluster.Container, cp protocol.Copy, loss time.Duration) string {
 	why := c.Host + " stopped renewing its lease"
-	if c.HA.Failover.Forced {
+	if f := c.HA.Failover; f.Forced {
 		why = "requested by a user"
+	} else if f.DiskFailed {
+		why = "its disks on " + c.Host + " could not be used"
 	}
-	return fmt.Sprintf("%s; the disks are as of %s", why, synced.UTC().Format(time.RFC3339))
-}
-
-// refuse handles a failover for which this host has no copy. Aborting an automatic one would only begin the next.
-func (sb *Standby) refuse(ctx context.Context, c *cluster.Container) {
-	f := c.HA.Failover
-	if sb.unusable[c.ID] != f.Attempt {
-		sb.unusable[c.ID] = f.Attempt
-		sb.Log.Error("failed to take over a container: this host has no complete copy of its disks", "container", c.ID, "owner", c.Host)
+	why += "; the disks are as of " + cp.SyncedAt.UTC().Format(time.RFC3339)
+	if loss < time.Millisecond {
+		return why + ", and no writes stayed behind"
 	}
-	if f.Forced {
-		sb.commit(ctx, c.ID, cluster.AbortFailover{ID: c.ID, Host: sb.Host, Attempt: f.Attempt})
-	}
+	return fmt.Sprintf("%s; up to %s of writes stayed behind in an orphan on %s, which keeps it for %.0f hours once it is up",
+		why, cluster.Seconds(loss), c.Host, sb.Retention.Hours())
 }
 
 // save stores the takeovers durably. Grants continue meanwhile.
 func (sb *Standby) save() error {
+	sb.saving.Lock()
+	defer sb.saving.Unlock()
 	sb.mu.Lock()
 	takeovers := sb.grantor.Takeovers()
 	sb.mu.Unlock()
@@ -162,12 +200,14 @@ func (sb *Standby) save() error {
 	return err
 }
 
+// commit accepts a nil command.
 func (sb *Standby) commit(ctx context.Context, id int, command cluster.Command) {
-	sb.tasks.start("commit", id, func() {
-		limited, cancel := context.WithTimeout(ctx, sb.Duration.Grant()/2)
-		defer cancel()
-		if _, err := sb.Store.Commit(limited, command); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
-			sb.Log.Warn("failed to end a failover", "container", id, "error", err)
-		}
-	})
+	if command == nil {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, sb.Duration.Grant()/2)
+	defer cancel()
+	if _, err := sb.Store.Commit(limited, command); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+		sb.Log.Warn("failed to end a failover", "container", id, "error", err)
+	}
 }

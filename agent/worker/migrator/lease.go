@@ -2,6 +2,7 @@ package migrator
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -23,7 +24,13 @@ func (mh *Host) receive(c *cluster.Container) error {
 	if err := mh.Leases.Expect(c); err != nil {
 		return err
 	}
-	return mh.Guard.Receive(c)
+	ctx, cancel := context.WithTimeout(context.Background(), store.ReadTimeout)
+	defer cancel()
+	var op *cluster.Operation
+	if err := mh.Store.WaitFor(ctx, func(s *cluster.State) bool { op = s.Operation(c.Operation); return op != nil }); err != nil {
+		return fmt.Errorf("the replica of %s does not show the migration of %s yet: %w", mh.Config.Name, c.Ref(), err)
+	}
+	return mh.Guard.Receive(ctx, c, op.Volumes)
 }
 
 // admit returns when a migration may start a container from disk. It asks the leader, because a reboot erases leases.

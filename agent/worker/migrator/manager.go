@@ -76,7 +76,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	}
 	dir, disk := journalDir(cfg), hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
-	cache := &migrate.LayerCache{Store: engine.Layers, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
+	cache := &migrate.LayerCache{Store: guardedLayers{engine.Layers, h.Guard}, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
 	mv := &manager{host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{}, limiter: newRateLimiter(h.rateLimit)}
 	source := &migrate.Source{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
@@ -160,7 +160,7 @@ func (k cachedMemory) Resume(images string, charge func(bytes int64) error) (mig
 }
 
 // memoryCacheDir returns the directory of cached memory. It shares a file system with the checkpoints, into which the
-// files later move. Like stashed layers, it is deleted when the agent starts.
+// files later move. It is deleted when the agent starts.
 func (mv *manager) memoryCacheDir() string {
 	return filepath.Join(mv.host.Config.DataDir, "memory")
 }
@@ -205,11 +205,7 @@ func (mv *manager) spec(ctx context.Context, ct *cluster.Container) (runtime.Spe
 		return runtime.Spec{}, err
 	}
 	if ct.Host != mv.host.Config.Name {
-		var volumes []string
-		if op := mv.host.Store.State().ActiveMigration(ct.ID); op != nil && op.Status == cluster.OpRunning && op.To == mv.host.Config.Name {
-			volumes = op.Volumes
-		}
-		if err := mv.host.Guard.PrepareTarget(ctx, ct, volumes); err != nil {
+		if err := mv.host.Guard.PrepareTarget(ctx, ct); err != nil {
 			return runtime.Spec{}, err
 		}
 	}

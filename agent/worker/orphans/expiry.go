@@ -22,7 +22,7 @@ type Expiry struct {
 	Host      string
 	Store     *store.Store
 	Peers     *peer.Client
-	Orphans   ownership.Store
+	Guard     *ownership.Guard
 	Log       *slog.Logger
 	Retention time.Duration
 }
@@ -43,14 +43,14 @@ func (e *Expiry) Run(ctx context.Context) error {
 
 // Tick deletes the orphans that have expired, and counts one minute for the others.
 func (e *Expiry) Tick(ctx context.Context) error {
-	all, err := e.Orphans.Orphans()
+	all, err := e.Guard.Store.Orphans()
 	for _, o := range all {
 		switch left, expires := e.remaining(&o); {
 		case !expires:
 		case left > 0:
-			err = errors.Join(err, e.Orphans.AddAge(o.ID, ageTick))
+			err = errors.Join(err, e.Guard.Store.AddAge(o.ID, ageTick))
 		default:
-			err = errors.Join(err, e.remove(ctx, o.ID))
+			err = errors.Join(err, e.remove(ctx, &o))
 		}
 	}
 	return err
@@ -58,13 +58,19 @@ func (e *Expiry) Tick(ctx context.Context) error {
 
 // remaining returns the time until an orphan expires. An orphan that may be the last copy of its data does not expire.
 func (e *Expiry) remaining(o *cluster.Orphan) (left time.Duration, expires bool) {
-	return e.Retention - e.Orphans.Age(o.ID), !o.FailedOver.IsZero() && e.Store.State().Accounts(o.Record.Stamp)
+	return e.Retention - e.Guard.Store.Age(o.ID), !o.FailedOver.IsZero() && e.Store.State().Accounts(o.Record.Stamp)
 }
 
-// remove deletes an orphan through the leader, which refuses if a user has just adopted it.
-func (e *Expiry) remove(ctx context.Context, id string) error {
+// remove deletes an orphan through the leader, which refuses if a user has just adopted it. The orphan stays for as long as
+// the copy that has superseded it is not proven to exist.
+func (e *Expiry) remove(ctx context.Context, o *cluster.Orphan) error {
 	ctx, cancel := context.WithTimeout(ctx, ageTick)
 	defer cancel()
-	e.Log.Info("an orphan expired", "orphan", id)
-	return e.Peers.Call(ctx, e.Host, api.RouteOrphanRemove.With(e.Host, id), nil, nil)
+	old := o.Record.Stamp
+	old.Role, old.Version = cluster.CachedCopy, "" // the writes that only it has are the accepted loss
+	if rulings, err := e.Guard.Rule(ctx, old); err != nil || rulings[0].Disposition != cluster.DeleteData {
+		return err
+	}
+	e.Log.Info("an orphan expired", "orphan", o.ID)
+	return e.Peers.Call(ctx, e.Host, api.RouteOrphanRemove.With(e.Host, o.ID), nil, nil)
 }

@@ -20,6 +20,7 @@ func (sw *Sweeper) Handlers() rpc.Handlers {
 		api.RoutePeerOrphans:       rpc.JSON(sw.handleList),
 		api.RoutePeerOrphanRemove:  rpc.JSON(sw.handleRemove),
 		api.RoutePeerOrphanAdopted: rpc.JSON(sw.handleAdopted),
+		api.RoutePeerProve:         rpc.WithBody(func(_ *http.Request, disks []cluster.Stamp) (any, error) { return sw.Guard.Prove(disks), nil }),
 	}
 }
 

@@ -6,6 +6,7 @@ package orphans
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -29,7 +30,7 @@ type Migrations interface {
 	CachedLayers() []api.CachedLayer
 }
 
-// Sweeper finishes adoptions, releases unneeded volumes and reports the number of orphans.
+// Sweeper finishes adoptions, releases unneeded volumes and cached layers, and reports the number of orphans.
 type Sweeper struct {
 	Host       string
 	Store      *store.Store
@@ -46,18 +47,22 @@ type Sweeper struct {
 // Run finishes adoptions, disposes of the volumes that this host does not need, and reports the number of orphans,
 // until ctx ends. The reconciler disposes of container directories.
 func (sw *Sweeper) Run(ctx context.Context) error {
+	tick := time.NewTicker(sweepInterval)
+	defer tick.Stop()
 	warn := func(message string, err error) {
-		if err != nil && ctx.Err() == nil {
+		if errors.Is(err, ownership.ErrAwaitsProof) {
+			tick.Reset(ownership.ProofRetry)
+		} else if err != nil && ctx.Err() == nil {
 			sw.Log.Warn(message, "error", err)
 		}
 	}
 	warn("failed to finish the deletion of an orphan", sw.Guard.FinishRemovals())
-	tick := time.NewTicker(sweepInterval)
-	defer tick.Stop()
 	for {
+		tick.Reset(sweepInterval)
 		changed := sw.Store.Changed()
 		warn("failed to finish an adoption", sw.Guard.FinishAdoptions(ctx, sw.Store.State()))
 		warn("failed to dispose of unneeded volumes", sw.disposeVolumes(ctx))
+		warn("failed to dispose of cached layers", sw.disposeCached(ctx))
 		warn("failed to report the number of orphans", sw.reportOrphans(ctx))
 		select {
 		case <-ctx.Done():
@@ -75,6 +80,21 @@ func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
 		return err
 	}
 	return sw.Guard.DisposeVolumes(ctx, stray, sw.Migrations.IdleGuard())
+}
+
+// disposeCached disposes of the layers that the cache has given up, or that an earlier agent has cached.
+func (sw *Sweeper) disposeCached(ctx context.Context) error {
+	ids, err := sw.Guard.Store.Cached() // before the cache is asked, which waits for an entry that is being added
+	if len(ids) == 0 {
+		return err
+	}
+	kept := sw.Migrations.CachedLayers()
+	for _, id := range ids {
+		if !slices.ContainsFunc(kept, func(k api.CachedLayer) bool { return k.Container == id }) {
+			err = errors.Join(err, sw.Guard.DisposeCached(ctx, id))
+		}
+	}
+	return err
 }
 
 // strayVolumes returns the volumes on this host that the replica assigns elsewhere or does not know. It omits those

@@ -38,7 +38,7 @@ type appliedState struct {
 	Guarantee    int64          `json:"guarantee,omitempty"`
 	LimitsError  string         `json:"refused,omitempty"`    // why the kernel refused Limits
 	Failed       string         `json:"failed,omitempty"`     // why it failed in this epoch
-	Missing      bool           `json:"missing,omitempty"`    // it failed because its data was absent
+	Fault        fault          `json:"fault,omitempty"`      // it failed because of its disks
 	Network      string         `json:"network,omitempty"`    // fingerprint of the applied NICs
 	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied
 	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
@@ -62,6 +62,8 @@ const (
 	doResolve     verb = "resolve"       // update its name servers
 	doReport      verb = "report"        // report the observed state
 	doReportStart verb = "report-start"  // report a start that happened without a leader
+	doFail        verb = "fail"          // kill it, because its disk has failed
+	doReportFault verb = "report-fault"  // report that its disks cannot be used
 	doDestroy     verb = "destroy"       // delete it, then its record
 	doSuspend     verb = "suspend"       // write its memory to disk and stop it
 	doCleanUp     verb = "clean-up"      // finish a teardown that a crashed agent started
@@ -111,6 +113,9 @@ func decide(host string, c *cluster.Container, l observedState) action {
 		}
 		return action{Do: doDestroy}
 	case cluster.WantRunning:
+		if a, failed := afterFault(c, l); failed {
+			return a
+		}
 		if l.Running {
 			return keepRunning(c, l)
 		}
@@ -206,10 +211,6 @@ func getRunning(c *cluster.Container, l observedState) action {
 	switch {
 	case l.BootPending && c.OnBoot == cluster.BootNo:
 		return stayOff(l)
-	case l.Applied.Missing && l.Applied.current(c) && l.Missing != "":
-		return report(c, cluster.Failed, l.Applied.Failed)
-	case l.Applied.Missing && l.Applied.current(c): // its data is back
-		return action{Do: doStart}
 	case l.Memory == runtime.Suspended:
 		return resume(c, l)
 	case l.Memory == runtime.Resuming && l.Applied.Generation == 0:

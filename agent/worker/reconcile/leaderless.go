@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -253,7 +252,7 @@ func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memo
 	}
 	if err != nil {
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
-		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
+		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(c, err)
 	}
 	done.Backoff = backoffAfterStart(rc.lastApplied(c.ID), done, uptime(), rc.Timing.Restart)
 	if err := rc.record(c.ID, done); err != nil || done.Failed != "" {

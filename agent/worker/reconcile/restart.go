@@ -40,7 +40,7 @@ func backoffAfterStart(before, done appliedState, now, first time.Duration) back
 	if before.Backoff.Due == 0 || before.Generation != done.Generation || before.Epoch != done.Epoch {
 		return b
 	}
-	if b.Delay = before.Backoff.Delay; done.Failed != "" && !done.Missing {
+	if b.Delay = before.Backoff.Delay; done.Failed != "" && done.Fault == "" {
 		return b.ended(now, first, false)
 	}
 	return b

@@ -31,7 +31,7 @@ func keepsDisks(do verb, task *cluster.Operation) bool {
 	if do == doTask {
 		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup)
 	}
-	return do == doStop || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
+	return do == doStop || do == doFail || do == doReportFault || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
 }
 
 // activeLocks reports whether one of some locks is not passive.

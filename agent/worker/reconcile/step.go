@@ -36,7 +36,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rootLocked := activeLocks(rc.locks[id])
 		rc.mu.Unlock()
 		if err := rc.Takeover.prepare(ctx, c, rootLocked); err != nil {
-			return false, err
+			_, unreported := rc.report(ctx, c, cluster.Failed, runtime.Explain(err, rc.Host))
+			return false, errors.Join(err, unreported)
 		}
 	}
 	if mine && s.ActiveMigration(id) == nil { // a migration must not wait for this write
@@ -89,6 +90,10 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return true, rc.stop(ctx, c)
 	case doHandleExit:
 		return true, rc.handleExit(ctx, c)
+	case doFail:
+		return true, fail(ctx, rc, c, l.Applied)
+	case doReportFault:
+		return false, reportFault(ctx, rc, c, l.Applied)
 	case doUpdate:
 		return true, rc.updateLimits(c, l.Applied)
 	case doConnect:
@@ -116,7 +121,10 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	case doDestroy:
 		return false, rc.destroy(ctx, c)
 	case doRelease:
-		if err := rc.Guard.Dispose(ctx, id); err != nil || !mine {
+		if err := rc.Guard.Dispose(ctx, id); errors.Is(err, ownership.ErrAwaitsProof) {
+			rc.alarms.set(id, uptime()+ownership.ProofRetry)
+			return false, rc.Lifecycle.Stop(ctx, id, 0) // its addresses belong to the owner's copy
+		} else if err != nil || !mine {
 			return false, err
 		}
 		unclaimed, err := rc.Guard.Unclaimed(s, id) // if it still is, the replica is behind and will change
@@ -245,10 +253,10 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 			return false, nil
 		}
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
-		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
+		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(now, err)
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
-	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && !done.Missing && done.Backoff.Due == 0 {
+	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && done.Fault == "" && done.Backoff.Due == 0 {
 		done.Backoff = done.Backoff.ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()
@@ -257,6 +265,9 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	}
 	if done.Backoff.Due != 0 {
 		return true, nil
+	}
+	if done.Fault != "" {
+		return false, reportFault(ctx, rc, now, done)
 	}
 	if done.Failed != "" {
 		_, err = rc.report(ctx, now, cluster.Failed, done.Failed)

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -14,12 +15,14 @@ type Leases interface {
 	Admit(ctx context.Context, c *cluster.Container) error
 }
 
-// Takeover prepares this host for a container that has failed over to it.
+// Takeover prepares this host for a container that has failed over to it, and tells another host what it would take over.
 type Takeover struct {
 	Inspector worker.Inspector
 	Lifecycle worker.Lifecycle
 	// Promote makes the standby copy the container's data. It is idempotent.
 	Promote func(*cluster.Container) error
+	// Unsynced returns the time whose writes the standby of a container of this host lacks.
+	Unsynced func(*cluster.Container) time.Duration
 }
 
 // takenOver reports whether c has failed over to its host, and nothing was applied to it there since the host booted.

@@ -9,9 +9,9 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -30,26 +30,58 @@ type Keeper struct {
 	Templates *templates.Cache
 	Disks     worker.Disks
 	Log       *slog.Logger
+	// Record adds an event to the timeline.
+	Record func(cluster.TimelineEvent)
 
+	heard  sync.Map // CTID -> when its owner last asked for a lease
 	users  sync.Map // CTID -> *user
 	errors sync.Map // CTID -> why the last session failed
 }
 
-// label says whose data a copy holds. Its records allow an adoption if the cluster forgets the container.
+// label says whose data a copy holds, and in which versions. Its records allow an adoption if the cluster forgets the
+// container.
 type label struct {
 	assignment
 	Layer   cluster.OwnerRecord            `json:"layer"`
 	Volumes map[string]cluster.OwnerRecord `json:"volumes,omitempty"` // by source
 }
 
-func labelOf(s *cluster.State, c *cluster.Container) label {
-	l := label{assignmentOf(c), s.ContainerRecord(c), map[string]cluster.OwnerRecord{}}
+// labelOf returns the label of a copy of c whose disks have the versions of some stamps.
+func labelOf(s *cluster.State, c *cluster.Container, disks []cluster.Stamp) label {
+	versioned := func(r cluster.OwnerRecord) cluster.OwnerRecord {
+		if i := slices.IndexFunc(disks, r.Same); i >= 0 {
+			r.Version = disks[i].Version
+		}
+		return r
+	}
+	l := label{assignmentOf(c), versioned(s.ContainerRecord(c)), map[string]cluster.OwnerRecord{}}
 	for _, source := range c.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
-			l.Volumes[source] = s.VolumeRecord(v)
+			l.Volumes[source] = versioned(s.VolumeRecord(v))
 		}
 	}
 	return l
+}
+
+// record returns the record of a volume, or of the layer for "".
+func (l label) record(volume string) cluster.OwnerRecord {
+	if volume == "" {
+		return l.Layer
+	}
+	return l.Volumes[volume]
+}
+
+// stamps returns the stamps of the disks, the layer first. It returns none for the zero label.
+func (l label) stamps() (all []cluster.Stamp) {
+	if l.Created == 0 {
+		return nil
+	}
+	for _, volume := range append([]string{""}, slices.Sorted(maps.Keys(l.Volumes))...) {
+		st := l.record(volume).Stamp
+		st.Role = cluster.StandbyCopy
+		all = append(all, st)
+	}
+	return all
 }
 
 func (k *Keeper) copyOf(id int) standby.Copy {
@@ -101,13 +133,6 @@ func (k *Keeper) usable(c *cluster.Container) standby.Status {
 	return st
 }
 
-// SyncedAt returns the instant that this host's copy of a container shows. It reports false unless the copy is complete
-// and belongs to the container's current standby assignment and disk layout. A takeover must not be committed then.
-func (k *Keeper) SyncedAt(c *cluster.Container) (time.Time, bool) {
-	st := k.usable(c)
-	return st.SyncedAt, st.Complete
-}
-
 // takenOver reports whether a failover has made host the owner of c in its current generation.
 func takenOver(host string, c *cluster.Container) bool {
 	return c.Host == host && c.HA.TakenOver != 0 && c.HA.TakenOver == c.Generation
@@ -142,20 +167,24 @@ func (k *Keeper) Promote(c *cluster.Container) error {
 
 func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	cp := k.copyOf(c.ID)
+	l, _, err := k.read(c.ID)
+	if err != nil {
+		return err
+	}
 	disks, err := cp.Release()
 	if err = errors.Join(err, k.Guard.SetAside(ctx, c)); err != nil {
 		return err
 	}
 	if len(disks) == 0 {
-		if err := k.orphanRest(c.ID, "a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
+		if err := k.orphanImages(c.ID, l, l.stamps(), "a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
 			return err
 		}
 	}
 	for _, d := range disks {
 		if to := k.imagePath(c.ID, d.Volume); d.Volume == "" {
-			err = k.Guard.InstallLayer(ctx, c, cp.Image(""), to)
+			err = k.Guard.InstallLayer(ctx, c, l.Layer.Version, cp.Image(""), to)
 		} else {
-			err = k.Guard.InstallVolume(c, d.Volume, cp.Image(d.Volume), to)
+			err = k.Guard.InstallVolume(c, d.Volume, l.record(d.Volume).Version, cp.Image(d.Volume), to)
 		}
 		if err != nil {
 			return err
@@ -166,25 +195,19 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	if err := cp.Empty(); err != nil {
 		return err
 	}
-	return cp.SetLabel(labelOf(k.Store.State(), c))
+	return cp.SetLabel(labelOf(k.Store.State(), c, nil))
 }
 
-// orphanRest makes an orphan of each image of an incomplete copy.
-func (k *Keeper) orphanRest(id int, reason string) error {
-	l, _, err := k.read(id)
-	if err != nil {
-		return err
-	}
-	records := map[string]cluster.OwnerRecord{"": l.Layer}
-	maps.Copy(records, l.Volumes)
-	for volume, record := range records {
-		image := k.copyOf(id).Image(volume)
+// orphanImages makes orphans of the images that some disks of a copy have.
+func (k *Keeper) orphanImages(id int, l label, disks []cluster.Stamp, reason string) error {
+	for _, disk := range disks {
+		image := k.copyOf(id).Image(disk.Volume)
 		_, err := os.Stat(image)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err == nil {
-			err = k.Guard.OrphanImage(record, "a standby copy; "+reason, image, filepath.Base(k.imagePath(id, volume)))
+			err = k.Guard.OrphanImage(l.record(disk.Volume), "a standby copy; "+reason, image, filepath.Base(k.imagePath(id, disk.Volume)))
 		}
 		if err != nil {
 			return err

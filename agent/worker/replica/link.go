@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
@@ -36,6 +37,9 @@ type link struct {
 	volumes []string
 	ctx     context.Context
 	cancel  context.CancelFunc
+	// since is the earliest time of a write that the standby may lack, according to the record when the link began. It is
+	// zero if that record does not tell.
+	since time.Time
 
 	container                atomic.Pointer[cluster.Container] // the latest record with this assignment
 	follower                 atomic.Pointer[blockcopy.Follower]
@@ -55,8 +59,28 @@ func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.progress.changed, l.progress.now.syncedAt = make(chan struct{}), time.Now()
+	if !c.HA.Lagging && !c.HA.Stale && !c.HA.CopyLost {
+		l.since = time.Now().Add(-c.HA.RPO())
+	}
 	return l
 }
+
+// unsynced returns an upper bound for the time whose writes the standby lacks. Unlike the lag, it leaves out the time for
+// which this host was down.
+func (l *link) unsynced(p progress) time.Duration {
+	switch {
+	case p.idleAt.After(p.syncedAt):
+		return time.Since(p.idleAt)
+	case p.answered && p.syncedAt.After(l.since):
+		return time.Since(p.syncedAt)
+	case l.since.IsZero():
+		return unknownLag
+	}
+	return time.Since(l.since)
+}
+
+// unknownLag exceeds every maximum lag.
+const unknownLag = cluster.MaxLagLimit + time.Hour
 
 // interval is the time between the starts of two syncs. The lag peaks at the interval plus the duration of a sync.
 func (l *link) interval() time.Duration { return l.container.Load().HA.RPO() / 2 }
@@ -93,6 +117,21 @@ func (l *link) run() {
 // errBusy means that syncs have given way to something else.
 var errBusy = errors.New("syncs wait until the container has started or its operation has ended")
 
+// ownFault marks an error that another standby would not cure.
+type ownFault struct{ error }
+
+func (e ownFault) Unwrap() error { return e.error }
+
+// faultedError is the reason of a container's disk fault.
+type faultedError string
+
+func (e faultedError) Error() string { return string(e) }
+
+// unusable reports whether err says that this host has no disks that it could send.
+func unusable(err error) bool {
+	return errors.As(err, new(*ownership.MissingError)) || errors.As(err, new(*ownership.OutdatedError)) || errors.As(err, new(faultedError))
+}
+
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
 	c, now, fingerprint := l.container.Load(), time.Now(), l.fingerprint()
@@ -100,8 +139,14 @@ func (l *link) attempt() error {
 		l.synced(now, nil)
 		return nil
 	}
+	if l.final != "" && l.final == fingerprint { // nothing was written, even if the standby does not answer now
+		l.progress.update(func(p *progress) { p.idleAt = now })
+	}
 	if c.Operation != "" || c.Waiting() {
 		return errBusy
+	}
+	if c.DiskFault != nil { // comparing all blocks would spread the damage of a disk to the only good copy
+		return ownFault{faultedError(c.DiskFault.Reason)}
 	}
 	if due, err := l.Keeper.awaitsPromotion(c); err != nil || due {
 		return errors.Join(err, errBusy)
@@ -139,6 +184,7 @@ func (l *link) synced(at time.Time, stat *api.SyncStat) {
 			p.recent = append(p.recent[max(0, len(p.recent)+1-recentSyncs):], *stat)
 		}
 		p.usable, p.lost, p.syncedAt, p.problem = true, false, at, ""
+		p.answered, p.failingSince, p.unusable = true, time.Time{}, nil
 	})
 	l.wakeReporter.ring()
 }
@@ -149,17 +195,30 @@ func (l *link) fail(err error) (news bool) {
 		news = p.problem != err.Error()
 		p.problem = err.Error()
 		p.failures++
+		if p.unusable = nil; unusable(err) {
+			p.unusable = err
+		}
+		if errors.Is(err, errBusy) || errors.As(err, new(ownFault)) {
+			p.failingSince = time.Time{}
+		} else if p.failingSince.IsZero() {
+			p.failingSince = time.Now()
+		}
 	})
 	return news
 }
 
 // progress is what the owner knows about the standby's copy.
 type progress struct {
-	usable   bool      // the standby has said that it has a complete copy
-	lost     bool      // it has said that it has none
-	syncedAt time.Time // the start of the link until the standby has answered
-	problem  string
-	recent   []api.SyncStat
+	usable       bool            // the standby has said that it has a complete copy
+	lost         bool            // it has said that it has none
+	syncedAt     time.Time       // the start of the link until the standby has answered
+	answered     bool            // syncedAt is from the standby
+	idleAt       time.Time       // when the images were last found as they were in a final sync
+	confirmed    cluster.Version // of the layer in the last sync
+	failingSince time.Time       // zero unless the last session failed because of the standby or the way to it
+	unusable     error           // why the last session found no current disks on this host, or nil
+	problem      string
+	recent       []api.SyncStat
 
 	syncs, sent, failures uint64 // counts; sent is that of the syncs with data
 }

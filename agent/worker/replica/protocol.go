@@ -22,7 +22,7 @@ import (
 //	owner                  standby
 //	hello            ->
 //	                 <-    reply; the session ends if the copy is current
-//	sizes            ->
+//	offer            ->
 //	                 <-    reply, checksums
 //	pass, commit     ->    (repeated)
 //	                 <-    reply
@@ -55,7 +55,14 @@ type hello struct {
 	Fingerprint string `json:"fingerprint"` // of the owner's images
 }
 
+// offer describes the disks that the owner has opened. It proves that a complete copy with these versions exists.
+type offer struct {
+	Sizes []int64         `json:"sizes"` // of the images, in bytes
+	Disks []cluster.Stamp `json:"disks"`
+}
+
 type commit struct {
+	Disks []cluster.Stamp `json:"disks"` // with the versions that the sync shows
 	// After is the time from the arrival of the last reply to the instant that the sync shows. It is relative, so that
 	// neither a difference of the clocks nor a delay makes the copy look newer than it is.
 	After time.Duration `json:"after"`

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -99,7 +100,7 @@ func (in *incoming) container(s *cluster.State) (*cluster.Container, error) {
 	return c, nil
 }
 
-// greet labels the copy and answers the hello. The copy is locked.
+// greet answers the hello, and goes on with the session unless the copy is current. The copy is locked.
 func (in *incoming) greet(ctx context.Context) error {
 	s, cp := in.Store.State(), in.copyOf(in.id)
 	c, err := in.container(s)
@@ -107,7 +108,7 @@ func (in *incoming) greet(ctx context.Context) error {
 		return err
 	}
 	old, st, err := in.read(in.id)
-	now := labelOf(s, c)
+	now := labelOf(s, c, old.stamps())
 	switch {
 	case err != nil:
 	case old.Created != 0 && !old.Layer.Same(now.Layer.Stamp):
@@ -115,23 +116,27 @@ func (in *incoming) greet(ctx context.Context) error {
 	case old.Generation > now.Generation || old.Serial > now.Serial:
 		err = fmt.Errorf("%s has a copy of %s from a later generation or assignment", in.Host, c.Ref())
 	case !old.sameCopy(now.assignment): // the cluster does not count the old copy as ready any more
-		st, err = standby.Status{}, cp.Invalidate()
-	}
-	if err == nil {
-		err = cp.SetLabel(now)
+		st = standby.Status{}
 	}
 	if err != nil {
 		return err
 	}
 	if st.Complete && st.Final != "" && st.Final == in.hello.Fingerprint {
 		in.errors.Delete(in.id)
-		return errors.Join(cp.Confirm(time.Now()), in.send(reply{Usable: true, Current: true}))
+		return errors.Join(cp.SetLabel(now), cp.Confirm(time.Now()), in.send(reply{Usable: true, Current: true}))
 	}
+	var offered offer
 	if err := in.send(reply{Usable: st.Complete, Lag: max(0, time.Since(st.SyncedAt))}); err != nil {
 		return err
 	}
-	disks, err := in.receiveDisks(c)
+	if err := in.receive(&offered); err != nil {
+		return err
+	}
+	disks, err := disksOf(c, offered.Sizes)
 	if err != nil {
+		return err
+	}
+	if now, err = in.makeWay(ctx, c, old, offered.Disks); err != nil {
 		return err
 	}
 	w, err := cp.Open(ctx, disks, func(volume string) *os.File { return in.openSeed(ctx, c, volume) })
@@ -139,11 +144,39 @@ func (in *incoming) greet(ctx context.Context) error {
 		return err
 	}
 	defer w.Close()
-	return in.receiveSyncs(ctx, c, w)
+	return in.receiveSyncs(ctx, c, now.stamps(), w)
 }
 
-// receiveDisks reads the sizes of the images. Everything else about them comes from the replicated state.
-func (in *incoming) receiveDisks(c *cluster.Container) ([]standby.Disk, error) {
+// makeWay labels the copy for the owner's disks. What the syncs would overwrite or delete becomes an orphan first, unless a
+// copy that is at least as new is proven to exist.
+func (in *incoming) makeWay(ctx context.Context, c *cluster.Container, old label, offered []cluster.Stamp) (label, error) {
+	var keep []cluster.Stamp
+	for _, disk := range old.stamps() {
+		covered := slices.ContainsFunc(offered, func(st cluster.Stamp) bool { return st.Covers(disk) })
+		if !slices.ContainsFunc(offered, disk.Same) { // a volume that the container no longer mounts
+			rulings, err := in.Guard.Rule(ctx, disk)
+			if err != nil {
+				return old, err
+			}
+			covered = rulings[0].Disposition == cluster.DeleteData
+		}
+		if !covered {
+			keep = append(keep, disk)
+		}
+	}
+	cp, now := in.copyOf(in.id), labelOf(in.Store.State(), c, old.stamps())
+	err := in.orphan(in.id, old, keep, "it has writes that the disks on "+in.owner+" lack")
+	if err == nil && (len(keep) > 0 || !old.sameCopy(now.assignment)) {
+		now, err = labelOf(in.Store.State(), c, nil), cp.Invalidate()
+	}
+	if err != nil {
+		return old, err
+	}
+	return now, cp.SetLabel(now)
+}
+
+// disksOf checks the sizes of the images. Everything else about them comes from the replicated state.
+func disksOf(c *cluster.Container, sizes []int64) ([]standby.Disk, error) {
 	disks := []standby.Disk{{Limit: runtime.Space{Bytes: c.Limits.Disk, Files: c.Limits.Files}}}
 	for _, source := range c.ReplicatedVolumes() {
 		d := standby.Disk{Volume: source}
@@ -153,10 +186,6 @@ func (in *incoming) receiveDisks(c *cluster.Container) ([]standby.Disk, error) {
 			}
 		}
 		disks = append(disks, d)
-	}
-	var sizes []int64
-	if err := in.receive(&sizes); err != nil {
-		return nil, err
 	}
 	if len(sizes) != len(disks) {
 		return nil, fmt.Errorf("%s has %d disks, not %d", c.Ref(), len(disks), len(sizes))
@@ -169,7 +198,7 @@ func (in *incoming) receiveDisks(c *cluster.Container) ([]standby.Disk, error) {
 	return disks, nil
 }
 
-func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, w *standby.Writer) error {
+func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, versions []cluster.Stamp, w *standby.Writer) error {
 	replied := time.Now()
 	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {
 		return err
@@ -184,8 +213,9 @@ func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container
 		}
 		s := in.Store.State()
 		c, err := in.container(s)
-		if err == nil && c != labeled {
-			labeled, err = c, in.copyOf(in.id).SetLabel(labelOf(s, c))
+		// The label goes first. After a crash, a version that is too high only protects the copy more.
+		if err == nil && (c != labeled || !slices.Equal(versions, end.Disks)) {
+			labeled, versions, err = c, end.Disks, in.copyOf(in.id).SetLabel(labelOf(s, c, end.Disks))
 		}
 		if err == nil {
 			err = w.Commit(replied.Add(min(end.After, time.Since(replied))), end.Final)

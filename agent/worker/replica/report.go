@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -21,6 +23,7 @@ const (
 // report tells the cluster when the standby becomes ready, and when its lag exceeds the RPO or has recovered.
 func (l *link) report() {
 	var lastLate time.Time
+	maxLag := lagReporter{link: l}
 	for l.ctx.Err() == nil {
 		c := l.container.Load()
 		p, _ := l.progress.get()
@@ -36,8 +39,55 @@ func (l *link) report() {
 			}
 			wait = reportRetry
 		}
-		l.wakeReporter.wait(l.ctx, wait)
+		l.wakeReporter.wait(l.ctx, min(wait, maxLag.report(c, p)))
 	}
+}
+
+// lagReporter keeps cluster.HA.Stale and cluster.HA.Synced up to date. They must be committed before a failure, because
+// afterwards the owner cannot be asked.
+type lagReporter struct {
+	*link
+	versionAt time.Time // when a version was last reported
+}
+
+// report commits what has changed, and returns the time until that may be necessary again.
+func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
+	left := c.HA.MaxLag() - r.unsynced(p)
+	stale := left < 0
+	switch {
+	case !c.HA.Leased():
+		return time.Hour
+	case p.unusable != nil && c.State != cluster.Running: // nothing is written here
+		stale = c.HA.Stale && !errors.As(p.unusable, new(*ownership.OutdatedError))
+	case !p.answered && p.failures == 0: // the standby is about to tell its lag
+		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry), c.HA.RPO())
+	}
+	wait := time.Hour
+	if left > 0 {
+		wait = left + time.Millisecond
+	}
+	command := cluster.ReportLag{ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale}
+	if p.confirmed != "" && p.confirmed != c.HA.Synced {
+		due := c.HA.MaxLag()/2 - time.Since(r.versionAt) // a busy container has a new version with every sync
+		if due > 0 {
+			wait = min(wait, due)
+		} else {
+			command.Synced = p.confirmed
+		}
+	}
+	if command.Synced == "" && (stale == c.HA.Stale || stale && c.DiskFault != nil) {
+		return wait
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, reportTimeout)
+	defer cancel()
+	_, err := r.Store.Commit(ctx, command)
+	if err == nil && command.Synced != "" {
+		r.versionAt = time.Now()
+	}
+	if err != nil && r.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {
+		r.Log.Warn("failed to report the lag of a standby", "container", r.id, "standby", r.standby, "error", err)
+	}
+	return reportRetry
 }
 
 // lagReason returns why the standby does not meet the RPO, or "" if it does.

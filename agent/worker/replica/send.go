@@ -2,8 +2,10 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"time"
 
@@ -53,13 +55,13 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	defer unlock()
 	defer context.AfterFunc(locked, func() { end(errBusy) })()
 	if err := out.openDisks(ctx); err != nil {
-		return err
+		return ownFault{err}
 	}
 	f := &blockcopy.Follower{Sender: blockcopy.NewSender(out.disks...), Pause: l.pause}
 	defer f.Close()
 	l.follower.Store(f)
 	defer l.follower.Store(nil)
-	if err := out.send(f.Sizes()); err != nil {
+	if err := out.send(offer{f.Sizes(), l.Guard.Advance(c, false)}); err != nil {
 		return err
 	}
 	if _, err := out.reply(); err != nil {
@@ -105,7 +107,7 @@ func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
 	}
 	out.progress.update(func(p *progress) {
 		if r.Usable && !p.usable {
-			p.syncedAt = time.Now().Add(-r.Lag)
+			p.syncedAt, p.answered = time.Now().Add(-r.Lag), true
 		}
 		p.usable, p.lost = r.Usable, !r.Usable
 	})
@@ -149,8 +151,13 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		start, c := time.Now(), out.container.Load()
 		out.urgent.Store(false)
 		pass, err := f.Follow(ctx, out, c.HA.RPO())
+		if errors.As(err, new(*fs.PathError)) {
+			return ownFault{err}
+		}
+		var disks []cluster.Stamp
 		if err == nil {
-			err = out.send(commit{After: pass.Flushed.Sub(replied), Final: final})
+			disks = out.Guard.Advance(c, pass.Bytes > 0)
+			err = out.send(commit{Disks: disks, After: pass.Flushed.Sub(replied), Final: final})
 		}
 		if err != nil {
 			return err
@@ -168,12 +175,13 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 				DurationMS: time.Since(start).Milliseconds(), PauseUS: pass.Pause.Microseconds(), Pauses: pass.Pauses, Bytes: pass.Bytes,
 			}
 		}
+		out.progress.update(func(p *progress) { p.confirmed = disks[0].Version.Tip() })
 		if out.synced(pass.Flushed, stat); final != "" {
 			out.final, out.probed = final, start
 			return nil
 		}
 		if final, err = out.unmountIfStopped(); err != nil {
-			return err
+			return ownFault{err}
 		}
 		wait := out.interval()
 		if stat == nil { // idle containers sync at the same instants, so that both agents wake up less often

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strconv"
@@ -15,6 +16,14 @@ import (
 func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerStandby: k.serve,
+		api.RoutePeerStandbyCopy: rpc.JSON(func(r *http.Request) (any, error) {
+			id, err := rpc.CTID(r)
+			l, st, _ := k.read(id)
+			if c := k.Store.State().Container(id); c == nil || !st.Complete || l.Layout != c.DiskLayout() {
+				return []cluster.Stamp{}, err
+			}
+			return l.stamps(), err
+		}),
 		api.RoutePeerReplication: rpc.JSON(func(r *http.Request) (any, error) {
 			only, _ := strconv.Atoi(r.URL.Query().Get("ct")) // 0: all
 			all, state := []api.Replication{}, s.Store.State()
@@ -47,11 +56,25 @@ func (s *Syncer) Lag(c *cluster.Container) (lag time.Duration, known bool) {
 	return time.Duration(r.LagMS) * time.Millisecond, r.Usable && r.Serial == c.HA.Serial
 }
 
+// Unsynced returns an upper bound for the time whose writes the standby of a container of this host lacks.
+func (s *Syncer) Unsynced(c *cluster.Container) time.Duration {
+	l := s.link(c.ID)
+	if l == nil { // the agent has just started
+		l = newLink(context.Background(), s, c)
+		defer l.cancel()
+	}
+	p, _ := l.progress.get()
+	return l.unsynced(p)
+}
+
 func (l *link) status(withRecent bool) api.Replication {
 	p, _ := l.progress.get()
 	r := api.Replication{Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem}
 	if p.usable {
 		r.SyncedAt, r.LagMS = p.syncedAt.UTC(), time.Since(p.syncedAt).Milliseconds()
+	}
+	if !p.failingSince.IsZero() {
+		r.FailingMS = time.Since(p.failingSince).Milliseconds()
 	}
 	if f := l.follower.Load(); f != nil {
 		r.CopiedBytes, r.TotalBytes = f.Progress()

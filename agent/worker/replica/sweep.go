@@ -3,12 +3,12 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -23,6 +23,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	kept := map[int]*cluster.Container{} // spares reading the labels after every change of the state
 	for {
 		changed, s := k.Store.Changed(), k.Store.State()
+		var retry <-chan time.Time
 		entries, _ := os.ReadDir(k.Dir) // it is created with the first copy
 		for _, e := range entries {
 			id, err := strconv.Atoi(e.Name())
@@ -32,12 +33,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 			}
 			if kept[id] = c; k.sweep(ctx, s, id) {
 				delete(kept, id)
+				retry = time.After(ownership.ProofRetry)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-retry:
 		case <-tick.C:
 			clear(kept)
 		}
@@ -47,100 +50,88 @@ func (k *Keeper) Run(ctx context.Context) error {
 // sweep disposes of a copy that a state does not need. It reports false if the copy stays until its container changes.
 func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
 	l, _, err := k.read(id)
-	if err == nil && judge(k.Host, s.Container(id), l).Disposition == cluster.KeepData {
+	if err == nil && needed(k.Host, s.Container(id), l) {
 		return false
 	}
 	if err == nil {
 		err = k.dispose(ctx, id, l)
 	}
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, ownership.ErrAwaitsProof) {
 		k.Log.Warn("failed to dispose of a standby copy", "container", id, "error", err)
 	}
 	return true
 }
 
-// judge decides what host does with a copy, given the container with its CTID, which may be nil. The ruling is zero if
-// the copy is not that container's.
-func judge(host string, c *cluster.Container, l label) cluster.Ruling {
+// needed reports whether host keeps a copy where it is, given the container with its CTID, which may be nil.
+func needed(host string, c *cluster.Container, l label) bool {
 	switch {
-	case l.Created == 0 && c != nil && c.HA.Standby == host: // the first session is about to label it
-		return cluster.Ruling{Disposition: cluster.KeepData}
-	case l.Created == 0 && c != nil && c.HA.LostSerial != 0: // it may have been reported as lost for its damaged label
-		return cluster.Ruling{Disposition: cluster.KeepData}
-	case l.Created == 0:
-		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "it has no label"}
-	case c == nil || c.Created.UnixNano() != l.Created:
-		return cluster.Ruling{}
-	case c.Generation < l.Generation || c.HA.Serial < l.Serial:
-		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "the cluster's state is older than the copy"}
-	case c.HA.Standby == host || takenOver(host, c):
-		return cluster.Ruling{Disposition: cluster.KeepData}
-	case c.AwaitsStandby() && c.Host != host: // it is the last copy if the owner is lost now
-		return cluster.Ruling{Disposition: cluster.KeepData}
-	case l.Serial <= c.HA.LostSerial:
-		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "it was reported as lost, and then stopped being the standby"}
+	case c == nil:
+		return false
+	case l.Created == 0: // the first session is about to label it, or it was reported as lost for its damaged label
+		return c.HA.Standby == host || c.HA.LostSerial != 0
+	case c.Created.UnixNano() != l.Created || c.Generation < l.Generation || c.HA.Serial < l.Serial:
+		return false
 	}
-	return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "the host is no longer the standby"}
+	return c.HA.Standby == host || takenOver(host, c) || c.AwaitsStandby() && c.Host != host // the last copy if the owner is lost now
 }
 
-// ask returns the leader's ruling on a copy.
-func (k *Keeper) ask(ctx context.Context, id int, l label) (cluster.Ruling, error) {
-	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
-	defer cancel()
-	c, err := k.Store.Read(ctx, id)
-	if err != nil && !errors.Is(err, cluster.ErrNotFound) {
-		return cluster.Ruling{}, err
-	}
-	if ruling := judge(k.Host, c, l); ruling != (cluster.Ruling{}) {
-		return ruling, nil
-	}
-	rulings, err := k.Store.Judge(ctx, []cluster.Stamp{l.Layer.Stamp})
-	if err != nil {
-		return cluster.Ruling{}, err
-	}
-	return rulings[0], nil
-}
-
+// dispose deletes a copy that the leader's state does not need. Its disks become orphans unless their owner has newer ones.
 func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
-	ruling, err := k.ask(ctx, id, asked)
-	if err != nil || ruling.Disposition == cluster.KeepData {
+	limited, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	c, err := k.Store.Read(limited, id)
+	if err != nil && !errors.Is(err, cluster.ErrNotFound) {
 		return err
+	}
+	if needed(k.Host, c, asked) {
+		return nil
+	}
+	rulings, err := k.Guard.Rule(ctx, asked.stamps()...)
+	if err != nil {
+		return err
+	}
+	keep, why := []cluster.Stamp{}, ""
+	for i, r := range rulings {
+		if r.Disposition == cluster.AwaitProof {
+			return ownership.ErrAwaitsProof
+		}
+		if r.Disposition != cluster.DeleteData {
+			keep, why = append(keep, asked.stamps()[i]), r.Reason
+		}
 	}
 	_, release := k.acquire(ctx, id)
 	defer release()
 	l, _, err := k.read(id)
-	if err != nil || l.assignment != asked.assignment { // a session began after the leader was asked
+	if err != nil || l.assignment != asked.assignment || !slices.Equal(l.stamps(), asked.stamps()) { // a session ran meanwhile
 		return err
 	}
-	if ruling.Disposition == cluster.OrphanData {
-		if err := k.orphan(id, l, ruling.Reason); err != nil {
-			return err
-		}
+	if err := k.orphan(id, l, keep, why); err != nil {
+		return err
 	}
-	k.Log.Info("removing a standby copy", "container", id, "reason", ruling.Reason)
+	k.Log.Info("removing a standby copy", "container", id, "orphans", len(keep))
 	k.errors.Delete(id)
+	k.heard.Delete(id)
 	return k.copyOf(id).Remove()
 }
 
-// orphan makes an orphan of each image of a copy.
-func (k *Keeper) orphan(id int, l label, reason string) error {
-	cp := k.copyOf(id)
-	disks, err := cp.Release()
+// orphan makes orphans of some disks of a locked copy. If the layer is among them, it takes all along, because the container
+// can be adopted only with its volumes. The copy is not complete afterwards.
+func (k *Keeper) orphan(id int, l label, disks []cluster.Stamp, reason string) error {
+	if len(disks) == 0 {
+		return nil
+	}
+	released, err := k.copyOf(id).Release()
 	if err != nil {
 		return err
 	}
-	if len(disks) == 0 {
-		return k.orphanRest(id, "it is incomplete; "+reason)
+	if len(released) == 0 {
+		reason = "it is incomplete; " + reason
 	}
-	for _, d := range disks {
-		record := l.Layer
-		if d.Volume != "" {
-			record = l.Volumes[d.Volume]
-		}
-		name := filepath.Base(k.imagePath(id, d.Volume))
-		if err := k.Guard.OrphanImage(record, fmt.Sprintf("a standby copy; %s", reason), cp.Image(d.Volume), name); err != nil {
-			return err
-		}
+	if c := k.Store.State().Container(id); c != nil && c.Created.UnixNano() == l.Created {
+		k.Record(c.NewEvent(cluster.TypeStandbyDiverged, "its standby's copy was kept as an orphan", reason+"; see 'vzcluster orphan ls'"))
 	}
-	return nil
+	if disks[0].Volume == "" {
+		disks = l.stamps()
+	}
+	return k.orphanImages(id, l, disks, reason)
 }

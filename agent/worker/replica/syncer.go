@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -123,17 +122,15 @@ func (s *Syncer) SyncAll(ctx context.Context) error {
 	return nil
 }
 
-// SyncForFailover is SyncNow for a forced failover. It sends nothing if the container does not run and its data is
-// missing, because the standby then has the only complete copy.
-func (s *Syncer) SyncForFailover(ctx context.Context, id int) error {
-	if c := s.Store.State().Container(id); c != nil && c.Host == s.Host {
-		status, err := s.Inspector.Status(id)
-		if err == nil && !status.Running && errors.As(s.Guard.Check(c, ownership.Everything), new(*ownership.MissingError)) {
-			s.Log.Warn("skipped the last sync of a failover, because the container's data is missing", "container", id)
-			return nil
-		}
+// SyncForFailover is SyncNow for a failover to which this host gives way. Skipped means that the container does not run and
+// that its data is missing, outdated or damaged, so the standby has the newest complete copy.
+func (s *Syncer) SyncForFailover(ctx context.Context, id int) (skipped bool, err error) {
+	err = s.SyncNow(ctx, id)
+	if status, failed := s.Inspector.Status(id); unusable(err) && failed == nil && !status.Running {
+		s.Log.Warn("skipped the last sync of a failover", "container", id, "reason", err)
+		return true, nil
 	}
-	return s.SyncNow(ctx, id)
+	return false, err
 }
 
 // syncNowTries is the number of failed sessions after which SyncNow gives up.
@@ -152,6 +149,8 @@ func (s *Syncer) SyncNow(ctx context.Context, id int) error {
 		switch {
 		case p.usable && !p.syncedAt.Before(asked):
 			return nil
+		case p.failures > first.failures && p.unusable != nil:
+			return p.unusable
 		case p.failures >= first.failures+syncNowTries:
 			return fmt.Errorf("failed to sync container %d to %s: %s", id, l.standby, p.problem)
 		}

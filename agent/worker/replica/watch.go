@@ -26,7 +26,11 @@ func (k *Keeper) Watch(ctx context.Context) error {
 			if !c.HA.Leased() {
 				continue
 			}
-			usable := k.usable(c).Complete
+			st := k.usable(c)
+			usable := st.Complete
+			if heard := k.heardAt(c.ID, st); usable && heard.Sub(st.SyncedAt) > c.HA.MaxLag() && heard.After(st.LabeledAt) {
+				_ = k.copyOf(c.ID).Touch(heard) // for the next agent; the owner reports this lag too, if it has a quorum
+			}
 			missing[c.ID] = !usable
 			lost := c.HA.Ready && !usable && missed[c.ID] // one failed read is not a loss
 			if back := c.HA.CopyLost && usable && s.ActiveMigration(c.ID) == nil; lost || back {

@@ -196,7 +196,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Setup: r.Host.Setup, Lifecycle: r.Lifecycle, Inspector: r.Inspector, Updater: r.Updater, Suspender: r.Suspender,
 			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
-			Fencer: r.Fencer, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
+			Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
 			TemplateRoot: images.Path, Volatile: e.Volatile,
 		},
 		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),

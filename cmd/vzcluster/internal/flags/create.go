@@ -73,6 +73,9 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	} else if r.Count == 1 {
 		r.Count = 0
 	}
+	if r.MaxLagMS, err = readMaxLag(c); err != nil {
+		return r, err
+	}
 	if r.RPOMS, err = readRPO(c); err != nil {
 		return r, err
 	}

@@ -109,6 +109,9 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 	if c.IsSet("ha") {
 		r.HA = new(c.Bool("ha"))
 	}
+	if r.MaxLagMS, err = readMaxLag(c); err != nil {
+		return r, err
+	}
 	if r.RPOMS, err = readRPO(c); err != nil {
 		return r, err
 	}

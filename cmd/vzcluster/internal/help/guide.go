@@ -39,7 +39,7 @@ func FlagGroups(command string) []Selection {
 			selection("Disk", "inodes io-weight read-rate write-rate read-iops write-iops"),
 			selection("Usage warnings", "disk-soft inodes-soft open-files-soft sockets-soft"),
 			selection("Placement", "constraint affinity group max-per-host max-per-zone policy priority preempt wait-for-capacity"),
-			selection("Migration and failover", "pin stay max-downtime window rpo"),
+			selection("Migration and failover", "pin stay max-downtime window rpo max-lag"),
 		}
 	case "import":
 		return []Selection{

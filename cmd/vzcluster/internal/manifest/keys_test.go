@@ -80,7 +80,7 @@ func fullContainer() api.Container {
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Out: cluster.Allow, Rules: []cluster.FirewallRule{
 		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
 	}}
-	ct.HA.RPOMS = 1500
+	ct.HA.RPOMS, ct.HA.MaxLagMS = 1500, 90_000
 	ct.Application = cluster.Application{
 		Entrypoint: []string{"sh", "-c"}, Command: []string{" a, b ", "", "80"}, Env: map[string]string{"A": " x,y=z ", "EMPTY": "", "N": "1.10"},
 		User: "app:mail", WorkDir: "/srv", StopSignal: "SIGQUIT",
@@ -126,7 +126,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 		"firewall": {r.Firewall, &cluster.Firewall{In: ct.Firewall.In, Rules: ct.Firewall.Rules}}, "ports": {r.Publish, ct.Ports}, "labels": {r.Labels, ct.Labels}, "features": {r.Features, features},
 		"name servers": {append(r.NameServers, r.SearchDomains...), append(ct.NameServers, ct.SearchDomains...)}, "texts": {*r.Text + *r.Hostname, ct.Text + ct.Hostname},
 		"application": {cluster.Application{}.With(r.ApplicationChange), ct.Application},
-		"mounts":      {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS},
+		"mounts":      {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS}, "max-lag": {*r.MaxLagMS, ct.HA.MaxLagMS},
 	} {
 		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
 			t.Errorf("%s: %+v are read back as %+v", what, pair[1], pair[0])

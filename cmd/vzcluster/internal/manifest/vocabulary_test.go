@@ -63,7 +63,7 @@ func TestOneVocabulary(t *testing.T) {
 			Template: r.Template, Limits: r.Limits, Rules: r.Rules, Mounts: r.Mounts, Features: r.Features, Hostname: r.Hostname,
 			Addresses: ct.Addresses, Network: r.Network, NICs: r.NICs, Firewall: r.Firewall, Ports: r.Publish, Labels: r.Labels,
 			NameServers: r.NameServers, SearchDomains: r.SearchDomains, OnBoot: r.OnBoot, Restart: r.Restart, BootOrder: r.BootOrder,
-			Application: r.Application, Disabled: r.Disabled, Text: r.Text, HA: api.HA{HA: cluster.HA{RPOMS: *r.RPOMS}},
+			Application: r.Application, Disabled: r.Disabled, Text: r.Text, HA: api.HA{HA: cluster.HA{RPOMS: *r.RPOMS, MaxLagMS: *r.MaxLagMS}},
 		})
 		for key := range want {
 			if !reflect.DeepEqual(got[key], want[key]) || !r.HA {

@@ -25,6 +25,8 @@ func standby(h api.HA) string {
 		return ""
 	case h.Standby == "":
 		return "none"
+	case h.Failover.Blocked != "":
+		return h.Standby + "(blocked)"
 	case h.Failover.Pending():
 		return h.Standby + "(failover)"
 	case !h.Ready:
@@ -58,7 +60,13 @@ func haPairs(h api.HA) []string {
 	if h.Failover.Pending() {
 		failover = "pending since " + Time(h.Failover.Started)
 	}
-	return []string{"standby", where, "lag", lag, "rpo", h.RPO().Round(time.Millisecond).String(), "sync error", h.Error, "failover", failover, "warning", h.Warning}
+	if h.Failover.Blocked != "" {
+		failover = "blocked since " + Time(h.Failover.Started)
+	}
+	return []string{
+		"standby", where, "lag", lag, "rpo", h.RPO().Round(time.Millisecond).String(), "max lag", h.MaxLag().String(),
+		"sync error", h.Error, "failover", failover, "warning", h.Warning, "old copy", h.OldCopy,
+	}
 }
 
 // haWarnings returns the lines of the status about highly available containers that are at risk.
@@ -67,6 +75,9 @@ func haWarnings(st api.Status) string {
 	for _, c := range st.Containers {
 		if c.HA.Warning != "" {
 			fmt.Fprintf(&b, "warning: %s: %s\n", c.Ref(), c.HA.Warning)
+		}
+		if c.HA.OldCopy != "" {
+			fmt.Fprintf(&b, "warning: %s: %s\n", c.Ref(), c.HA.OldCopy)
 		}
 	}
 	voters := slices.DeleteFunc(slices.Clone(st.Hosts), func(h api.Host) bool { return !h.Voter })

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -38,6 +39,7 @@ func Settings(ct api.Container) map[string][]string {
 
 		"hostname": {ct.Hostname}, "description": {ct.Text}, "onboot": {cmp.Or(string(ct.OnBoot), "as-before")}, "bootorder": {strconv.Itoa(ct.BootOrder)}, "disabled": {strconv.FormatBool(ct.Disabled)},
 		"ha": {strconv.FormatBool(ct.HA.Enabled())}, "rpo": {cmp.Or(ct.HA.RPO(), cluster.DefaultRPO).String()},
+		"max-lag":    {(time.Duration(ct.HA.MaxLagMS) * time.Millisecond).String()},
 		"restart":    {string(ct.Restart.OrDefault())},
 		"nameserver": ct.NameServers, "searchdomain": ct.SearchDomains,
 		"ip": {strings.Join(BareAddresses(ct.Addresses), ",")}, "nic": Strings(ct.NICs, nicText), "publish": Strings(ct.Ports, cluster.PublishedPort.String),

@@ -21,12 +21,13 @@ import { HostLink } from "./hosts/shared";
 /** Says in a word whether a container could fail over now. A project's user gets no warning from the API. */
 function protectionOf({ ha }: Container): { state: string; tone: Tone } {
   const { failover, standby, copy_lost, ready, lagging, lag_ms, rpo_ms, warning, copied_bytes, total_bytes } = ha!;
+  if (failover?.blocked) return { state: "waits for its host", tone: "bad" };
   if (failover) return { state: "failing over", tone: "info" };
   if (!standby) return { state: "no standby", tone: "bad" };
   if (copy_lost) return { state: "copy lost", tone: "bad" };
   if (!ready)
     return { state: `first sync ${total_bytes ? percent((copied_bytes ?? 0) / total_bytes) : ""}`, tone: "warn" };
-  if (warning?.startsWith("unprotected") || lag_ms == null) return { state: "unprotected", tone: "bad" };
+  if (warning?.startsWith("unprotected") || lag_ms == null || ha!.stale) return { state: "unprotected", tone: "bad" };
   if (lagging || lag_ms > rpo_ms!) return { state: "lagging", tone: "warn" };
   return warning ? { state: "at risk", tone: "warn" } : { state: "protected", tone: "good" };
 }

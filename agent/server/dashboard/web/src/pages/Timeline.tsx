@@ -14,7 +14,7 @@ const types = [
   {
     value:
       "container.failed,container.restarted,task.failed,migration.failed,failover,standby.lagging,standby.copy-lost," +
-      "backup.failed,backup.overdue," +
+      "standby.diverged,backup.failed,backup.overdue," +
       "plan.failed,host.down,host.unhealthy,limit,request.refused,request.failed,events",
     label: "Problems",
   },

@@ -5,7 +5,7 @@ import { Empty, Loaded, Panel, State, Table, Time, type Tone } from "../../kit";
 import { href } from "../../router";
 
 export function toneOfEvent({ type }: Event): Tone {
-  if (/\.(failed|down|lost|copy-lost)$/.test(type)) return "bad";
+  if (/\.(failed|down|lost|copy-lost|blocked|diverged)$/.test(type)) return "bad";
   if (/\.(refused|hit|lagging|aborted|unhealthy|restarted|paused)$|^failover/.test(type)) return "warn";
   if (/\.(done|ready|up|joined)$|^container\.started/.test(type)) return "good";
   return /^(migration|plan)/.test(type) ? "info" : "neutral";

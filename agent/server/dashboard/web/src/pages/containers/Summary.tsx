@@ -85,7 +85,7 @@ function Details({ container: c }: Props) {
 }
 
 function Standby({ container }: Props) {
-  const { standby, ready, lagging, lag_ms, rpo_ms, error, warning } = container.ha!;
+  const { standby, ready, lagging, lag_ms, rpo_ms, error, warning, old_copy } = container.ha!;
   const state = !ready ? <State state="not ready" tone="warn" /> : <State state={lagging ? "lagging" : "ready"} />;
   return (
     <Panel title="High availability">
@@ -95,6 +95,7 @@ function Standby({ container }: Props) {
           "On host": useAccess().cluster && standby,
           Lag: ready && `${duration(lag_ms ?? 0)}, with an RPO of ${duration(rpo_ms)}`,
           Problem: error || warning,
+          "Old copy": old_copy,
         }}
       />
     </Panel>

@@ -33,6 +33,7 @@ function ofContainer({ state, detail, ha, network_fault, backup }: Container, se
   return [
     state === "failed" && ["bad", because("has failed", detail)],
     state === "fenced" && ["bad", "is fenced, because its lease has expired"],
+    !!ha?.failover?.blocked && ["bad", because("waits for its host", ha.failover.blocked)],
     !!network_fault && ["bad", because("has a network fault", network_fault)],
     state === "pending" && ["warn", because("is waiting", detail)],
     state === "unknown" && !seesHosts && ["bad", "is on a host that does not answer"],

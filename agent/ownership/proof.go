@@ -1,0 +1,111 @@
+package ownership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// ErrAwaitsProof means that a copy stays where it is, because its owner has not proven that it has a newer one. The caller
+// tries again later.
+var ErrAwaitsProof = errors.New("its owner has not proven that it has a newer copy")
+
+// ProofRetry is the time after which a caller tries again after ErrAwaitsProof.
+const ProofRetry = 3 * time.Second
+
+// Rule decides whether copies that this host has may be deleted, and returns one ruling for each. It asks the leader who
+// owns them, and then the owner for the version that it has. Every deletion that no user has asked for follows such a
+// ruling.
+func (g *Guard) Rule(ctx context.Context, copies ...cluster.Stamp) ([]cluster.Ruling, error) {
+	rulings, err := g.Cluster.Judge(ctx, copies)
+	if err != nil {
+		return nil, fmt.Errorf("failed to ask the leader who owns the data on %s: %w", g.Host, err)
+	}
+	down := map[string]bool{}
+	for i, r := range rulings {
+		var held cluster.Stamp
+		if r.Holder != "" && !down[r.Holder] {
+			answer, err := g.Cluster.Prove(ctx, r.Holder, copies[i:i+1])
+			held, down[r.Holder] = find(answer, copies[i]), err != nil
+		}
+		rulings[i] = r.Given(copies[i], held)
+	}
+	return rulings, nil
+}
+
+// find returns the stamp among all that names the same disk as one, or the zero stamp.
+func find(all []cluster.Stamp, one cluster.Stamp) cluster.Stamp {
+	if i := slices.IndexFunc(all, one.Same); i >= 0 {
+		return all[i]
+	}
+	return cluster.Stamp{}
+}
+
+// Prove answers the Rule of another host with one stamp for each disk; see cluster.State.Vouch.
+func (g *Guard) Prove(disks []cluster.Stamp) []cluster.Stamp {
+	held := make([]cluster.Stamp, len(disks))
+	for i, disk := range disks {
+		s := g.Cluster.State()
+		if disk.Volume != "" && s.VolumeBySource(disk.Volume) == nil { // the name becomes a path
+			continue
+		}
+		branch := g.branches.lock(g.Store, disk) // a sync may be storing its version
+		r, unread := g.Store.read(disk)
+		branch.Unlock()
+		missing, err := g.Engine.MissingLayer(disk.Container)
+		if disk.Volume != "" {
+			missing, err = g.Engine.MissingVolume(disk.Volume)
+		}
+		if missing != "" {
+			r.Stamp = cluster.Stamp{}
+		}
+		if err == nil && unread == nil {
+			held[i] = s.Vouch(g.Host, disk, r.Stamp)
+		}
+	}
+	return held
+}
+
+// OutdatedError reports that a container's disks on its host are older than its standby's copy.
+type OutdatedError struct {
+	Container *cluster.Container
+}
+
+func (e *OutdatedError) Error() string {
+	c := e.Container
+	return fmt.Sprintf("the disks of %s on %s are older than its standby on %s, as after a restore from a backup; "+
+		"use the standby's copy with 'vzcluster failover %s', or keep these disks with 'vzcluster set %[4]s --ha=false'",
+		c.Ref(), c.Host, c.HA.Standby, c.Key())
+}
+
+// open begins a branch for each disk that this agent has not used yet. It returns an *OutdatedError instead if the standby
+// has a newer copy of such a disk. If the standby does not answer, the version that it last confirmed decides.
+func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
+	var unknown []cluster.Stamp
+	for _, disk := range disksOf(g.Cluster.State(), c) {
+		if disk.Version = g.Store.version(disk); !g.branches.isOpen(g.Store, disk) {
+			unknown = append(unknown, disk)
+		}
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	if c.HA.Leased() {
+		standby, err := g.Cluster.StandbyCopy(ctx, c)
+		if err != nil || len(standby) == 0 {
+			standby = disksOf(g.Cluster.State(), c)[:1]
+			standby[0].Version = c.HA.Synced
+		}
+		for _, disk := range unknown {
+			if disk.Version != "" && disk.Version.Compare(find(standby, disk).Version) == cluster.Older {
+				return &OutdatedError{c}
+			}
+		}
+	}
+	g.Advance(c, false)
+	return nil
+}

@@ -1,0 +1,100 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// DiskWatcher reports the running containers of this host whose disks have failed. The reconciler then stops them, and the
+// leader fails them over. It writes to no disk, because that may not respond.
+type DiskWatcher struct {
+	Host   string
+	Store  *store.Store
+	Disks  worker.Disks
+	Health worker.DiskHealth
+	Log    *slog.Logger
+	// Interval is the shortest time between two checks, and Patience how long a disk may complete no request.
+	Interval, Patience time.Duration
+	// Unsynced returns the time whose writes the standby of a container lacks.
+	Unsynced func(*cluster.Container) time.Duration
+	// Follows reports whether a host is up and follows the log.
+	Follows func(host string) bool
+
+	logged sync.Map // CTID -> its record when a fault was last logged
+}
+
+// Run checks the disks until ctx is done.
+func (dw *DiskWatcher) Run(ctx context.Context) error {
+	for took := time.Duration(0); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval)):
+		}
+		start, users := time.Now(), map[string][]*cluster.Container{}
+		var images []string
+		for _, c := range dw.Store.State().On(dw.Host) {
+			if c.State != cluster.Running || c.Desired != cluster.WantRunning {
+				continue
+			}
+			for _, image := range dw.Disks.ImagePaths(c.ID, c.ReplicatedVolumes()) {
+				if users[image] = append(users[image], c); len(users[image]) == 1 {
+					images = append(images, image)
+				}
+			}
+		}
+		faults := dw.Health.Check(images)
+		if took = time.Since(start); len(faults) > 0 {
+			took = 0
+		}
+		var reports sync.WaitGroup
+		for image, fault := range faults {
+			for _, c := range users[image] {
+				reports.Go(func() { dw.report(ctx, c, fault) })
+			}
+		}
+		reports.Wait()
+	}
+}
+
+func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault runtime.DiskFault) {
+	lag := max(0, dw.Unsynced(c)-fault.Stalled)
+	if !ends(c, fault, dw.Patience, lag <= c.HA.MaxLag() && dw.Follows(c.HA.Standby)) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	if last, _ := dw.logged.Swap(c.ID, c); last != c { // a replica on a failed disk goes on showing the container as running
+		dw.Log.Error("a disk of a container has failed", "container", c.ID, "reason", fault.Reason)
+	}
+	reason := fmt.Sprintf("its disk has failed on %s: %s; repair the host's disk, then run 'vzcluster start %s'", c.Host, fault.Reason, c.Key())
+	err := dw.Store.CommitThroughAny(ctx, cluster.ReportDiskFault{
+		ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: cluster.DiskFault{Reason: reason, Epoch: c.Epoch, LagMS: lag.Milliseconds()},
+	})
+	if err != nil && !errors.Is(err, cluster.ErrStale) {
+		dw.Log.Warn("failed to report a disk fault", "container", c.ID, "error", err)
+	}
+}
+
+// ends reports whether a fault ends the run of a container. A read-only file system always does. A disk that may recover
+// does so only if the standby can take over.
+func ends(c *cluster.Container, fault runtime.DiskFault, patience time.Duration, standbyCurrent bool) bool {
+	l := c.Limits
+	throttled := l.ReadRate != 0 || l.WriteRate != 0 || l.ReadIOPS != 0 || l.WriteIOPS != 0 // one request can then take long
+	switch {
+	case fault.ReadOnly:
+		return true
+	case !c.HA.Ready || c.WritesShared() || !standbyCurrent:
+		return false
+	}
+	return fault.Stalled == 0 || fault.Stalled >= patience && !throttled
+}

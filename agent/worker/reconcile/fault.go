@@ -1,0 +1,77 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// fault says which kind of disk fault has ended a container's run or its start.
+type fault string
+
+const (
+	faultMissing  fault = "missing"  // it is started again when its data is back
+	faultOutdated fault = "outdated" // its standby has newer disks
+	faultErrors   fault = "errors"
+)
+
+// faultOf classifies the error of a start. Without a standby, errors of the disk are left to the restart policy.
+func faultOf(c *cluster.Container, err error) fault {
+	switch {
+	case errors.As(err, new(*ownership.MissingError)):
+		return faultMissing
+	case errors.As(err, new(*ownership.OutdatedError)):
+		return faultOutdated
+	case c.HA.Ready && runtime.IsDiskFault(err) && !errors.As(err, new(ScriptError)):
+		return faultErrors
+	}
+	return ""
+}
+
+// afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false for
+// any other.
+func afterFault(c *cluster.Container, l observedState) (action, bool) {
+	switch a := l.Applied; {
+	case !a.current(c):
+		return action{}, false
+	case a.Fault == "":
+		return action{Do: doFail}, c.DiskFailed()
+	case a.Fault == faultMissing && l.Missing == "":
+		return action{Do: doStart}, true
+	case !c.DiskFailed():
+		return action{Do: doReportFault}, true
+	}
+	return action{Do: doNothing}, true
+}
+
+// fail kills a container whose disk was reported as failed while it ran. It could write nothing in a shutdown.
+func fail(ctx context.Context, rc *Reconciler, c *cluster.Container, a appliedState) error {
+	c, err := rc.Store.Read(ctx, c.ID) // the replica may still show the fault of an earlier run
+	if err != nil {
+		return err
+	}
+	if !c.DiskFailed() {
+		return errors.New("the replica shows a disk fault that has ended")
+	}
+	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
+		return err
+	}
+	a.Failed, a.Fault, a.Backoff = c.DiskFault.Reason, faultErrors, backoff{}
+	return rc.record(c.ID, a)
+}
+
+// reportFault commits the disk fault that has ended a start.
+func reportFault(ctx context.Context, rc *Reconciler, c *cluster.Container, a appliedState) error {
+	f := cluster.DiskFault{Reason: a.Failed, Epoch: a.Epoch}
+	if a.Fault != faultOutdated && c.HA.Leased() {
+		f.LagMS = rc.Takeover.Unsynced(c).Milliseconds()
+	}
+	_, err := rc.Store.Commit(ctx, cluster.ReportDiskFault{ID: c.ID, Host: rc.Host, Generation: c.Generation, Fault: f})
+	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,56 @@
+package lease
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Copy is what a standby's host knows about its complete copy. The times are readings of that host's wall clock.
+type Copy struct {
+	SyncedAt time.Time       // the instant that it shows
+	HeardAt  time.Time       // when the owner last asked for a lease, as far as known
+	Version  cluster.Version // of the layer
+	Final    bool            // the disks were not in use at the last sync
+}
+
+// Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a last
+// sync. Assess returns an upper bound for the time whose writes the copy lacks, and why it must not take over, or "".
+func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duration) (loss time.Duration, refusal string) {
+	h := c.HA
+	// The container may have written until its last lease expired.
+	end := h.Failover.Started
+	if cp.HeardAt.After(end) {
+		end = cp.HeardAt
+	}
+	loss = max(0, min(now.Sub(cp.SyncedAt), end.Add(d.Grant()).Sub(cp.SyncedAt)))
+	idle := cp.Final && (c.State == cluster.Stopped || c.State == cluster.Suspended)
+	switch {
+	case synced:
+		return 0, ""
+	case cp.Version.Compare(h.Synced) == cluster.Older:
+		refusal = fmt.Sprintf("the copy on %s is older than a sync that it has confirmed, as after a restore from a backup", h.Standby)
+	case c.DiskFault != nil:
+		if loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond); h.Stale {
+			refusal = tooFarBehind(h, loss)
+		}
+	case h.Stale, !idle && cp.HeardAt.Sub(cp.SyncedAt) > h.MaxLag():
+		refusal = tooFarBehind(h, loss)
+	case idle && !h.Lagging:
+		return 0, ""
+	default:
+		return min(loss, h.MaxLag()+d.Grant()), ""
+	}
+	if h.Failover.AcceptLoss {
+		return loss, ""
+	}
+	if refusal != "" {
+		refusal += "; 'vzcluster failover --force " + c.Key() + "' accepts that loss"
+	}
+	return loss, refusal
+}
+
+func tooFarBehind(h cluster.HA, loss time.Duration) string {
+	return fmt.Sprintf("the standby on %s lacks up to %s of writes, more than the maximum lag of %s", h.Standby, cluster.Seconds(loss), h.MaxLag())
+}

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -111,8 +112,9 @@ func pick[T any](e *episode, all ...T) T { return all[e.rand.IntN(len(all))] }
 
 func (e *episode) logf(format string, args ...any) {
 	c := e.record()
-	e.trace = append(e.trace, fmt.Sprintf("%5.1f  %-60s [%s on %s, %+v, %q]",
-		time.Since(e.began).Seconds(), fmt.Sprintf(format, args...), c.State, c.Host, c.HA, c.Detail))
+	ha, _ := json.Marshal(c.HA)
+	e.trace = append(e.trace, fmt.Sprintf("%5.1f  %-60s [%s on %s, %.60q, %s]",
+		time.Since(e.began).Seconds(), fmt.Sprintf(format, args...), c.State, c.Host, c.Detail, ha))
 }
 
 func (e *episode) running() []*testHost {
@@ -259,7 +261,9 @@ func (e *episode) on(h *testHost) {
 
 // jam makes every write to a host's standby copy fail, as a full disk does, or ends that.
 func (e *episode) jam(h *testHost, jammed bool) {
-	e.logf("the standby copy on %s is jammed: %t", h.cfg.Name, jammed)
+	if jammed {
+		e.logf("the standby copy on %s is jammed", h.cfg.Name)
+	}
 	dir := filepath.Join(h.engine.dir, runtime.Standbys, fmt.Sprint(e.world.id))
 	h.engine.set(func(f *fakeEngine) { f.imageErr = map[bool]error{true: syscall.ENOSPC}[jammed] })
 	for _, name := range []string{"journal.part", "probe"} {
@@ -273,7 +277,9 @@ func (e *episode) jam(h *testHost, jammed bool) {
 }
 
 func (e *episode) failDisk(h *testHost, failed bool) {
-	e.logf("the disk of %s has failed: %t", h.cfg.Name, failed)
+	if failed {
+		e.logf("the disk of %s fails", h.cfg.Name)
+	}
 	h.engine.set(func(f *fakeEngine) {
 		if f.diskFault = (runtime.DiskFault{}); failed {
 			f.diskFault = runtime.DiskFault{Reason: "the host's disk returns errors", ReadOnly: true}
@@ -338,6 +344,7 @@ func (e *episode) passDays() {
 }
 
 func (e *episode) repair() {
+	e.logf("all faults end")
 	for _, h := range e.lab.hosts {
 		e.jam(h, false)
 		e.failDisk(h, false)

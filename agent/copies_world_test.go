@@ -218,13 +218,16 @@ func (w *copyWorld) cachedOn(host string) []api.CachedLayer {
 // migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images itself.
 func (w *copyWorld) migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
 	defer source.Enqueue(w.id)
-	from := w.engines[op.From]
-	err := w.copyDisks(ctx, source, op)
+	from, err := w.engines[op.From], errors.New("the agent was restarted")
+	if time.Since(op.Started) < time.Second {
+		err = w.copyDisks(ctx, source, op)
+	}
 	if err == nil {
 		_, err = source.Store.Commit(ctx, cluster.CommitMigration{Operation: op.ID})
 	}
 	if err != nil {
-		if _, err = source.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: err.Error(), At: time.Now()}); err == nil {
+		_, err = source.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: err.Error(), At: time.Now()})
+		if !errors.Is(err, cluster.ErrStale) { // otherwise it was committed
 			return
 		}
 	}

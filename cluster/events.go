@@ -28,6 +28,7 @@ type Event struct {
 	To        string    `json:"to,omitempty"`
 	Why       string    `json:"why,omitempty"`
 	Operation string    `json:"operation,omitempty"`
+	DiskFailed bool `json:"disk_failed,omitempty"` // EventFailedOver: the disks on From could not be used
 }
 
 // recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so

@@ -342,7 +342,7 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	case WantSuspended:
 		ct.Desired = WantStopped
 	}
-	ct.recordEvent(Event{At: c.At, What: EventFailedOver, From: old.Host, To: c.Host, Why: c.Why})
+	ct.recordEvent(Event{At: c.At, What: EventFailedOver, From: old.Host, To: c.Host, Why: c.Why, DiskFailed: old.DiskFault != nil})
 	for _, source := range ct.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
 			moved := *v

@@ -54,14 +54,15 @@ func (s *State) ReplacedOn(host string) []*Container {
 	return slices.DeleteFunc(s.HighlyAvailable(), func(c *Container) bool { return c.HA.Replaced != host })
 }
 
-// FormerOwner returns the host from which the container last migrated or failed over, or "".
-func (c *Container) FormerOwner() string {
+// FormerOwner returns the host from which the container last migrated or failed over, or "", and whether it has left
+// because of a disk fault.
+func (c *Container) FormerOwner() (host string, diskFailed bool) {
 	for _, e := range slices.Backward(c.History) {
 		if e.What == EventMoved || e.What == EventFailedOver {
-			return e.From
+			return e.From, e.DiskFailed
 		}
 	}
-	return ""
+	return "", false
 }
 
 // powerKey matches a host's power method in a constraint. Users cannot write this key.

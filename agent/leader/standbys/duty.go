@@ -74,14 +74,14 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 		}
 		var exclude []string
 		for _, h := range s.Hosts() {
-			if d.failing.avoids(c, h.Name) || elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
+			if c.HA.Standby != "" && d.failing.avoids(c, h.Name) || elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
 				exclude = append(exclude, h.Name)
 			}
 		}
 		if len(exclude) == len(d.hosts) {
 			continue
 		}
-		to := as.choose(ctx, c, c.FormerOwner(), exclude...)
+		to := as.choose(ctx, c, "", exclude...)
 		if to.Host == "" { // a lost standby is kept, because it needs only the difference when it returns
 			if !elsewhere {
 				noHost[c.ID] = to.Why

@@ -51,9 +51,14 @@ func (as *Assigner) Lacking() *cluster.Container {
 }
 
 // choose returns the best responding host for a new standby of c, other than the current one. It prefers the given
-// host, and avoids the hosts that a plan is emptying.
+// host, or else the former owner. It avoids the hosts that a plan is emptying, and a former owner whose disk has failed.
 func (as *Assigner) choose(ctx context.Context, c *cluster.Container, prefer string, exclude ...string) scheduler.Decision {
 	req := scheduler.StandbyRequest{Container: c, Prefer: prefer}
+	if former, diskFailed := c.FormerOwner(); diskFailed {
+		req.Avoid = []string{former}
+	} else if prefer == "" {
+		req.Prefer = former
+	}
 	for _, op := range as.Store.State().Operations() {
 		if op.IsPlan() && op.Active() {
 			req.Avoid = append(req.Avoid, op.Freed...)
@@ -121,7 +126,7 @@ func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *cl
 		return err
 	}
 	c.HA.Standby = old.HA.Standby
-	d := as.choose(ctx, &c, c.FormerOwner())
+	d := as.choose(ctx, &c, "")
 	switch {
 	case d.Host != "":
 		set.Standby = &d.Host

@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 )
@@ -17,7 +20,7 @@ func (a *Agent) wireLeases(n *node) error {
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
 		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncForFailover,
-		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) },
+		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) }, Pacer: n.pacer,
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,
@@ -30,4 +33,19 @@ func (a *Agent) wireLeases(n *node) error {
 		return err
 	}
 	return n.standby.Open()
+}
+
+// paceTransfers makes the handlers that move templates, archives and files take turns.
+func paceTransfers(q *pace.Queue, all []rpc.Handlers) []rpc.Handlers {
+	for _, route := range []api.Route{
+		api.RouteTemplatePut, api.RoutePeerBlob, api.RoutePeerBackupExport, api.RoutePeerBackupImport,
+		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut,
+	} {
+		for _, handlers := range all {
+			if h := handlers[route]; h != nil {
+				handlers[route] = q.Handler(h)
+			}
+		}
+	}
+	return all
 }

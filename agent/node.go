@@ -24,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -58,6 +59,7 @@ type node struct {
 	orphans    *orphans.Sweeper
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
+	pacer      *pace.Pacer
 	renewer    *lease.Renewer
 	standby    *lease.Standby
 	migrator   *migrator.Service

@@ -15,7 +15,7 @@ func (a *Agent) wireReplication(n *node) {
 	rt, rc := a.deps.Runtime, n.reconciler
 	n.keeper = &replica.Keeper{
 		Host: a.cfg.Name, Dir: filepath.Join(a.cfg.ContainersDir(), runtime.Standbys), Store: n.store, Log: a.log,
-		Guard: rc.Guard, Templates: n.templates, Disks: rt.Disks,
+		Guard: rc.Guard, Templates: n.templates, Disks: rt.Disks, Turns: n.pacer.Copies,
 	}
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: rc.Guard, Keeper: n.keeper, Spec: rc.Spec,

@@ -29,6 +29,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
@@ -106,12 +107,14 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	builder := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}
 	specOf := func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
 	guard := &ownership.Guard{Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log}
+	n.pacer = pace.New()
 	n.templates = &templates.Cache{
 		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector, Owners: guard.Store,
+		Turns: n.pacer.Transfers,
 	}
 	n.backups = &backupdata.Service{
 		Repositories: n.repositories, Store: st, Guard: guard, Templates: n.templates, Spec: specOf, Log: log,
-		Go: func(f func(context.Context) error) { a.spawn("backup", f) },
+		Go: func(f func(context.Context) error) { a.spawn("backup", f) }, Turns: n.pacer.Copies,
 	}
 	n.reconciler = a.newReconciler(n, guard, specOf)
 	if err := n.reconciler.Open(); err != nil {
@@ -144,13 +147,13 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats, Layers: rt.Layers, DataDir: a.cfg.DataDir,
 	}
 	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
-	return []rpc.Handlers{
+	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(),
 		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
-	}, nil
+	}), nil
 }
 
 // wireWitness is wireWorker for a host that runs no containers.
@@ -164,7 +167,7 @@ func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.Spe
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
 	return &reconcile.Reconciler{
 		Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log, Dir: filepath.Join(a.cfg.RunDir, "containers"),
-		Guard: guard, Spec: specOf, Templates: n.templates, Scripts: scripts,
+		Guard: guard, Spec: specOf, Templates: n.templates, Scripts: scripts, Turns: n.pacer.Starts,
 		Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender,
 		Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
 		Go:       func(f func(context.Context) error) { a.spawn("reconciler", f) },

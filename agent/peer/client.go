@@ -36,6 +36,10 @@ const (
 	QueryTimeout = time.Second
 )
 
+// leasePool is the port in the URLs of the lease protocol. It is never dialed, but gives these requests their own idle
+// connections. A burst of other requests would take them, and a handshake on a busy host takes seconds.
+const leasePool = "1"
+
 // ErrDial marks a request that was never sent and is therefore safe to retry.
 var ErrDial = errors.New("is unreachable")
 
@@ -63,7 +67,7 @@ type Client struct {
 	log    *slog.Logger
 	faults atomic.Pointer[map[string]Fault]
 
-	handshakes handshakeGate
+	handshakes, leaseHandshakes handshakeGate
 }
 
 // NewClient returns a client that authenticates with creds.
@@ -74,7 +78,10 @@ func NewClient(creds *trust.Credentials, log *slog.Logger) *Client {
 		IdleConnTimeout:     time.Minute,
 		DisableCompression:  true,
 		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			host, _, _ := net.SplitHostPort(addr)
+			host, pool, _ := net.SplitHostPort(addr)
+			if pool == leasePool {
+				return p.dial(ctx, host, p.Address(host), ProtoHTTP, &p.leaseHandshakes, deadPeerTimeout)
+			}
 			return p.Dial(ctx, host, p.Address(host), ProtoHTTP)
 		},
 	}
@@ -84,14 +91,18 @@ func NewClient(creds *trust.Credentials, log *slog.Logger) *Client {
 // Dial opens an mTLS connection that fails when the peer becomes unreachable. An empty name accepts any host of the
 // cluster.
 func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Conn, error) {
+	return p.dial(ctx, name, address, proto, &p.handshakes, DialTimeout)
+}
+
+func (p *Client) dial(ctx context.Context, name, address, proto string, gate *handshakeGate, timeout time.Duration) (net.Conn, error) {
 	if address == "" {
 		return nil, fmt.Errorf("host %q %w: its address is unknown", name, ErrDial)
 	}
 	conf := p.Credentials.ClientTLS(name, proto)
 	conf.ServerName = cluster.EpochServerName + p.Epoch
-	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := p.handshakes.dial(ctx, address, conf)
+	conn, err := gate.dial(ctx, address, conf)
 	if err == nil && !p.Links.add(conn.(*tls.Conn)) {
 		conn.Close()
 		err = errors.New("it was removed from the cluster")
@@ -142,6 +153,9 @@ func (p *Client) Do(ctx context.Context, host string, route api.Route, header ht
 		return nil, err
 	}
 	maps.Copy(req.Header, header)
+	if route == api.RoutePeerLeaseGrant || route == api.RoutePeerLeaseRead || route == api.RoutePeerFenced {
+		req.URL.Host = net.JoinHostPort(host, leasePool)
+	}
 	res, err := p.Transport.RoundTrip(req)
 	if errors.Is(err, ErrDial) {
 		return nil, err // it names the host

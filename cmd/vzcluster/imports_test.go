@@ -148,7 +148,7 @@ func rules() []rule {
 		{"agent/proposal", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
-		{"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...", "runtime/inside", "runtime/loop", "runtime/tarfile"), "it reaches the leader only through the store, and works on files itself", nil},
+		{"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...", "runtime/blockcopy", "runtime/inside", "runtime/loop", "runtime/tarfile"), "it reaches the leader only through the store, and works on files itself", nil},
 		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/blockcopy", "runtime/rootdir", "runtime/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
 		{"agent/server/...", append(shared, "docs", "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
 		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},

@@ -85,6 +85,7 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		b.futile.Store(whole && took > shortPause)
 		if n >= 2 && (took < shortPause/4 || took > previous*3/4) { // little is left, or the writers keep up
 			b.engage(ctx)
+			ctx = WithTurns(ctx, nil)
 		}
 		previous = took
 	}
@@ -126,7 +127,7 @@ func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, writte
 			n := min(e.End-e.Start, batchSize-filled)
 			batch, filled, e.Start = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
 			if filled == batchSize {
-				if err := errors.Join(f.sendBatch(w, disk, batch), ctx.Err()); err != nil {
+				if err := errors.Join(f.sendBatch(ctx, w, disk, batch), ctx.Err()); err != nil {
 					return err
 				}
 				batch, filled = batch[:0], 0
@@ -136,11 +137,12 @@ func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, writte
 	if len(batch) == 0 {
 		return nil
 	}
-	return f.sendBatch(w, disk, batch)
+	return f.sendBatch(ctx, w, disk, batch)
 }
 
 // sendBatch sends extents of at most batchSize bytes in total.
-func (f *Follower) sendBatch(w io.Writer, disk int, batch runtime.Extents) error {
+func (f *Follower) sendBatch(ctx context.Context, w io.Writer, disk int, batch runtime.Extents) error {
+	defer takeTurn(ctx)()
 	return withBuffer(batchSize, func(buffer []byte) (err error) {
 		together, ok := f.disks[disk].(runtime.ExtentReader)
 		if ok {

@@ -40,6 +40,7 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 			return err
 		}
 		err = batches(data, r.sizes[i], func(offset int64, length int) error {
+			defer takeTurn(ctx)()
 			return withBuffer(length, func(batch []byte) error {
 				if _, err := image.ReadAt(batch, offset); err != nil {
 					return err

@@ -141,6 +141,7 @@ func (s *Sender) sendChunks(ctx context.Context, w io.Writer, disk int, changes 
 
 // read calls use with at most batchSize bytes of a disk.
 func (s *Sender) read(ctx context.Context, disk int, offset int64, length int, use func([]byte) error) error {
+	defer takeTurn(ctx)()
 	return withBuffer(length, func(batch []byte) error {
 		if _, err := s.disks[disk].ReadAt(batch, offset); err != nil {
 			return fmt.Errorf("failed to read a disk image: %w", err)

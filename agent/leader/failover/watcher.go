@@ -81,12 +81,22 @@ func (w *Watcher) watch(ctx context.Context, host string) {
 	}
 }
 
+// probe lets a late request finish. Canceling it would close its connection, and cost a busy host a handshake.
 func (w *Watcher) probe(ctx context.Context, host string) lease.Probe {
-	p := lease.Probe{Asked: runtime.BootTime()}
-	ctx, cancel := context.WithTimeout(ctx, w.Duration.Suspect())
-	defer cancel()
-	p.Answered = w.Peers.Call(ctx, host, api.RoutePeerFenced, nil, &p.Fenced) == nil
-	return p
+	asked, result := runtime.BootTime(), make(chan lease.Probe, 1)
+	w.running.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, w.Duration.Grant())
+		defer cancel()
+		p := lease.Probe{Asked: asked}
+		p.Answered = w.Peers.Call(ctx, host, api.RoutePeerFenced, nil, &p.Fenced) == nil
+		result <- p
+	})
+	select {
+	case p := <-result:
+		return p
+	case <-time.After(w.Duration.Suspect()):
+		return lease.Probe{Asked: asked}
+	}
 }
 
 func (w *Watcher) begin(ctx context.Context, c *cluster.Container) {

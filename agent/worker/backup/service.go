@@ -11,9 +11,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 // Service runs the backups and restores of this host's containers. All exported fields must be set.
@@ -24,6 +26,7 @@ type Service struct {
 	Templates    *templates.Cache
 	Spec         worker.SpecFunc
 	Log          *slog.Logger
+	Turns        *pace.Queue
 	// Go runs a function in the background until the agent stops.
 	Go func(func(context.Context) error)
 
@@ -124,7 +127,7 @@ func (s *Service) capture(ctx context.Context, op *cluster.Operation, c *cluster
 	if err := m.Check(cluster.BackupOfContainer); err != nil { // it could not be restored
 		return nil, err
 	}
-	taken, err := s.Repositories.capture(ctx, t, m, spec)
+	taken, err := s.Repositories.capture(blockcopy.WithTurns(ctx, s.Turns.Turn), t, m, spec)
 	if err != nil {
 		return nil, err
 	}

@@ -92,18 +92,22 @@ func (r *Renewer) settle(ctx context.Context, id int) error {
 
 // remove removes the kernel's lease, unless the container has a new one. With forget it also deletes the record.
 func (r *Renewer) remove(l protocol.Lease, forget bool) error {
+	r.mu.Lock()
+	if now, _ := r.holder.Lease(l.ID); now != l || r.changing[l.ID] {
+		r.mu.Unlock()
+		return nil
+	}
+	r.changing[l.ID] = true
+	delete(r.installed, l.ID) // a new lease is not in force before its filters are attached again
+	r.mu.Unlock()
+	err := r.Fencer.Release(l.ID)
 	return r.update(func(h *protocol.Holder, _ time.Duration) error {
-		if now, _ := h.Lease(l.ID); now != l {
-			return nil
-		}
-		if err := r.Fencer.Release(l.ID); err != nil {
-			return err
-		}
-		if delete(r.installed, l.ID); forget {
+		delete(r.changing, l.ID)
+		if now, _ := h.Lease(l.ID); err == nil && forget && now == l {
 			h.Forget(l.ID)
 			delete(r.interrupted, l.ID)
 		}
-		return nil
+		return err
 	})
 }
 

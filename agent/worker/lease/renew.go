@@ -3,7 +3,6 @@ package lease
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -17,7 +16,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	r.tasks.Go(func() { r.claimMissing(ctx) })
 	tick := time.NewTicker(r.Duration.Renew())
 	defer tick.Stop()
-	for renew := true; ; {
+	for due, woken := true, false; ; {
 		replicated := r.Store.Changed()
 		r.apply(func(h *protocol.Holder, now time.Duration) {
 			s := r.Store.State()
@@ -25,18 +24,20 @@ func (r *Renewer) Run(ctx context.Context) error {
 				h.Observe(now, protocol.ViewOf(s, l.ID))
 			}
 		})
-		if renew {
-			r.renew(ctx)
+		if due || woken {
+			r.renew(ctx, due)
 		}
-		changed, expires := r.enforce(ctx, renew)
-		renew = false
+		changed, expires := r.enforce(ctx, due || woken)
+		due, woken = false, false
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
-			renew = true
+		case at := <-tick.C:
+			if due = true; time.Since(at) > r.Duration.Renew()/5 && r.needed() {
+				r.late(time.Since(at))
+			}
 		case <-r.wake:
-			renew = true
+			woken = true
 		case <-replicated:
 		case <-changed:
 		case <-expires:
@@ -70,31 +71,55 @@ func (r *Renewer) apply(change func(h *protocol.Holder, now time.Duration)) {
 	}
 }
 
-// renew starts one request to each standby. It does not wait for earlier ones, so a lost message costs one interval.
-func (r *Renewer) renew(ctx context.Context) {
+// needed reports whether this host holds or grants any lease.
+func (r *Renewer) needed() bool {
+	requests, _ := r.requests()
+	return len(requests) > 0 || len(r.Store.State().StandbysOn(r.Host)) > 0
+}
+
+// late slows this host's other work. A peer that does not answer is no reason for that.
+func (r *Renewer) late(delay time.Duration) {
+	if r.Pacer.Slow(r.Duration.Grant()) {
+		r.Log.Info("slowed starts, syncs and transfers, because a lease renewal was late", "delay", delay.Round(time.Millisecond))
+	}
+}
+
+// requests returns the requests of one renewal by standby, and the time from which their grants count.
+func (r *Renewer) requests() (byStandby map[string][]protocol.Request, asked time.Duration) {
 	r.mu.Lock()
-	requests, asked := r.holder.Requests(), runtime.BootTime()
-	r.mu.Unlock()
-	byStandby := map[string][]protocol.Request{}
-	for _, request := range requests {
+	defer r.mu.Unlock()
+	byStandby = map[string][]protocol.Request{}
+	for _, request := range r.holder.Requests() {
 		byStandby[request.Standby] = append(byStandby[request.Standby], request)
 	}
+	return byStandby, runtime.BootTime()
+}
+
+// renew starts one request to each standby. A renewal that is due does not wait for earlier ones, so a lost message costs
+// one interval. The others run one at a time, so many starts share a few requests.
+func (r *Renewer) renew(ctx context.Context, due bool) {
+	byStandby, asked := r.requests()
 	for standby, requests := range byStandby {
 		r.tasks.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant()/2)
-			defer cancel()
-			r.ask(ctx, asked, standby, requests)
+			if due {
+				r.ask(ctx, asked, standby, requests)
+				return
+			}
+			r.extra.do(standby, func() {
+				if byStandby, asked := r.requests(); len(byStandby[standby]) > 0 {
+					r.ask(ctx, asked, standby, byStandby[standby])
+				}
+			})
 		})
 	}
 }
 
 // ask asks the standby, and the quorum for the leases that the standby does not renew quickly. Each request to the
-// quorum appends to the raft log.
+// quorum appends to the raft log. A request runs for as long as its grant could be valid, because canceling it closes
+// its connection.
 func (r *Renewer) ask(ctx context.Context, asked time.Duration, standby string, requests []protocol.Request) {
-	var call sync.WaitGroup
-	defer call.Wait()
 	refused := make(chan []protocol.Request, 1)
-	call.Go(func() { refused <- r.askStandby(ctx, asked, standby, slices.Clone(requests)) })
+	r.tasks.Go(func() { refused <- r.askStandby(ctx, asked, standby, slices.Clone(requests)) })
 	open := requests
 	select {
 	case open = <-refused:
@@ -107,6 +132,8 @@ func (r *Renewer) ask(ctx context.Context, asked time.Duration, standby string, 
 
 // askStandby returns the requests that did not renew a lease.
 func (r *Renewer) askStandby(ctx context.Context, asked time.Duration, standby string, requests []protocol.Request) (refused []protocol.Request) {
+	ctx, cancel := context.WithTimeout(ctx, r.Duration.Valid())
+	defer cancel()
 	var replies []protocol.Reply
 	if err := r.Peers.Call(ctx, standby, api.RoutePeerLeaseGrant, requests, &replies); err != nil || len(replies) != len(requests) {
 		r.Log.Debug("failed to ask a standby for leases", "standby", standby, "error", err)
@@ -119,10 +146,15 @@ func (r *Renewer) askStandby(ctx context.Context, asked time.Duration, standby s
 			}
 		}
 	})
+	if took := runtime.BootTime() - asked; took > r.Duration.Renew()/2 {
+		r.late(took)
+	}
 	return refused
 }
 
 func (r *Renewer) askQuorum(ctx context.Context, requests []protocol.Request) {
+	ctx, cancel := context.WithTimeout(ctx, r.Duration.Valid())
+	defer cancel()
 	ids := make([]int, len(requests))
 	for i, request := range requests {
 		ids[i] = request.ID

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -46,14 +47,19 @@ type Renewer struct {
 	InUse func(id int) bool
 	// SyncNow returns when the standby has everything that a container has written.
 	SyncNow func(ctx context.Context, id int) error
+	// Pacer is slowed while renewals are late.
+	Pacer *pace.Pacer
 
-	wake  chan struct{} // size 1; requests a renewal
-	tasks tasks
+	wake   chan struct{} // size 1; requests a renewal
+	tasks  tasks
+	extra  coalescer  // of the renewals between two intervals, by standby
+	owning sync.Mutex // held by own; taken before mu
 
-	mu          sync.Mutex
+	mu          sync.Mutex // renewals and probes need it, so it is not held while the kernel's filters change
 	holder      *protocol.Holder
 	stored      []protocol.Lease
 	installed   map[int]time.Duration // the expiry that the kernel has
+	changing    map[int]bool          // a goroutine attaches or removes the filters, and no other may set the expiry
 	interrupted map[int]bool          // the lease may have expired since the container was last resumed
 	changed     chan struct{}         // closed and replaced by update
 }
@@ -79,7 +85,7 @@ func (r *Renewer) Open() error {
 	}
 	r.holder = protocol.NewHolder(r.Host, r.Duration, file.Leases)
 	r.wake, r.changed = make(chan struct{}, 1), make(chan struct{})
-	r.installed, r.interrupted = map[int]time.Duration{}, map[int]bool{}
+	r.installed, r.changing, r.interrupted = map[int]time.Duration{}, map[int]bool{}, map[int]bool{}
 	return nil
 }
 
@@ -97,27 +103,53 @@ func readJSON(file string, to any) error {
 
 // update changes the leases, stores them, and passes them to the kernel.
 func (r *Renewer) update(change func(h *protocol.Holder, now time.Duration) error) error {
+	unarmed, err := r.updateArmed(change, true)
+	for id, at := range unarmed {
+		failed := r.Fencer.Lease(map[int]time.Duration{id: at})
+		_, later := r.updateArmed(func(*protocol.Holder, time.Duration) error { // the expiry may have changed meanwhile
+			if delete(r.changing, id); failed == nil {
+				r.installed[id] = at
+				r.notify()
+			}
+			return failed
+		}, false)
+		err = errors.Join(err, later)
+	}
+	return err
+}
+
+// updateArmed is the fast part of update. With arm, it returns the leases that the kernel does not have yet, and marks
+// them as changing.
+func (r *Renewer) updateArmed(change func(*protocol.Holder, time.Duration) error, arm bool) (unarmed map[int]time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := runtime.BootTime()
-	err := change(r.holder, now)
-	leases, expiry := r.holder.Leases(), map[int]time.Duration{}
+	err = change(r.holder, now)
+	leases, expiry, unarmed := r.holder.Leases(), map[int]time.Duration{}, map[int]time.Duration{}
 	for _, l := range leases {
 		was, known := r.installed[l.ID]
 		if was <= now {
 			r.interrupted[l.ID] = true
 		}
-		if !l.Released && (!known || was != l.Expiry) {
+		switch {
+		case l.Released || r.changing[l.ID]:
+		case !known && arm:
+			unarmed[l.ID], r.changing[l.ID] = l.Expiry, true
+		case known && was != l.Expiry:
 			expiry[l.ID] = l.Expiry
 		}
 	}
 	if len(expiry) == 0 && slices.Equal(leases, r.stored) {
-		return err
+		return unarmed, err
 	}
-	err = errors.Join(err, r.save(leases), r.install(expiry))
+	defer r.notify()
+	return unarmed, errors.Join(err, r.save(leases), r.install(expiry))
+}
+
+// notify needs mu.
+func (r *Renewer) notify() {
 	close(r.changed)
 	r.changed = make(chan struct{})
-	return err
 }
 
 func (r *Renewer) save(leases []protocol.Lease) error {
@@ -176,11 +208,13 @@ func (r *Renewer) Admit(ctx context.Context, c *cluster.Container) error {
 }
 
 func (r *Renewer) own(c *cluster.Container) error {
+	r.owning.Lock()
+	defer r.owning.Unlock()
+	status, err := r.Inspector.Status(c.ID)
+	if err != nil {
+		return err
+	}
 	return r.update(func(h *protocol.Holder, now time.Duration) error {
-		status, err := r.Inspector.Status(c.ID)
-		if err != nil {
-			return err
-		}
 		return h.Own(now, protocol.RecordView(c), status.Running)
 	})
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -41,6 +42,7 @@ type Reconciler struct {
 	Scripts      *hooks.Scripts
 	Scripted     *ScriptedLifecycle
 	Leases       Leases
+	Turns        *pace.Queue
 	Takeover     Takeover
 	Spec         worker.SpecFunc
 	Timing       config.Timing
@@ -112,6 +114,14 @@ const relistInterval = 30 * time.Second
 
 // maxStarts limits concurrent starts; more only slow each other down.
 const maxStarts = 4
+
+// startTurn waits for the turn of a start. A takeover does not wait, because its container is down.
+func startTurn(ctx context.Context, q *pace.Queue, takeover bool) (done func()) {
+	if takeover {
+		return func() {}
+	}
+	return q.Turn(ctx)
+}
 
 // job is the reconciliation of one container.
 type job struct {

@@ -227,7 +227,8 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	case <-ctx.Done():
 		return false, nil
 	}
-	free := sync.OnceFunc(func() { <-rc.starts })
+	turn := startTurn(ctx, rc.Turns, takenOver(c, l.Applied))
+	free := sync.OnceFunc(func() { turn(); <-rc.starts })
 	defer free()
 	rc.kills.take(c.ID) // discard one that is left from an earlier run
 	done := appliedState{Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee, DNS: spec.ResolverFingerprint(now)}

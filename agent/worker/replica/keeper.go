@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/standby"
@@ -23,6 +24,7 @@ import (
 
 // Keeper receives and keeps the copies for which this host is the standby. All exported fields must be set.
 type Keeper struct {
+	Turns     *pace.Queue
 	Host      string
 	Dir       string // holds one directory per copy, named by its CTID; on the file system of the layers
 	Store     *store.Store

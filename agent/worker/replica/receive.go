@@ -170,6 +170,7 @@ func (in *incoming) receiveDisks(c *cluster.Container) ([]standby.Disk, error) {
 }
 
 func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, w *standby.Writer) error {
+	ctx = paced(ctx, in.Turns, in.Store, in.id)
 	replied := time.Now()
 	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {
 		return err

@@ -25,6 +25,7 @@ type outgoing struct {
 // session sends syncs until one is final or something fails. The images had the given fingerprint at the given time.
 func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (err error) {
 	ctx, end := context.WithCancelCause(l.ctx)
+	ctx = paced(ctx, l.Keeper.Turns, l.Store, l.id)
 	defer func() {
 		if err != nil && ctx.Err() != nil { // the other errors follow from the cause
 			err = context.Cause(ctx)

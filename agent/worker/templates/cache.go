@@ -27,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -41,6 +42,7 @@ type Cache struct {
 	Peers     *peer.Client
 	Log       *slog.Logger
 	Owners    ownership.Store
+	Turns     *pace.Queue
 
 	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
 	fetching singleflight.Group
@@ -243,7 +245,7 @@ func (tc *Cache) fetchFrom(ctx context.Context, host, digest string) error {
 	}
 	defer from.Close()
 	started := time.Now()
-	if _, err := tc.Images.Fetch(ctx, digest, from); err != nil {
+	if _, err := tc.Images.Fetch(ctx, digest, tc.Turns.Reader(ctx, from)); err != nil {
 		return err
 	}
 	tc.Log.Info("fetched a template", "digest", digest, "from", host, "took", time.Since(started).Round(time.Millisecond))

@@ -37,6 +37,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/inside"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/priority"
 	"github.com/vzcluster/vzcluster/runtime/procfs"
 	"github.com/vzcluster/vzcluster/runtime/reaper"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
@@ -171,6 +172,11 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		return err
 	}
 	go new(reaper.Reaper).Run(ctx)
+	go func() {
+		if err := priority.Keep(ctx); err != nil {
+			log.Warn("failed to raise the agent's priority, so other programs can delay its lease renewals", "error", err)
+		}
+	}()
 	go renewReservations(ctx, cfg.ContainersDir(), log)
 	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
 	return a.Run(ctx)

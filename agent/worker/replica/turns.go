@@ -1,0 +1,19 @@
+package replica
+
+import (
+	"context"
+
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// paced makes the syncs of a container take turns, except the last one of a failover, for which it is frozen.
+func paced(ctx context.Context, q *pace.Queue, s *store.Store, id int) context.Context {
+	return blockcopy.WithTurns(ctx, func(ctx context.Context) (done func()) {
+		if c := s.State().Container(id); c != nil && c.HA.Failover.Pending() && c.HA.Failover.Forced {
+			return func() {}
+		}
+		return q.Turn(ctx)
+	})
+}

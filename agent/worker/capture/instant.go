@@ -34,16 +34,17 @@ type instant struct {
 // copyInstant copies the disks until the copies have the state of one instant. Each pass ends with such a state. A pass
 // that fits into one pause also contains the page cache of that instant.
 func copyInstant(ctx context.Context, local blockcopy.Local, p *pauser) (result instant, err error) {
-	follow := func() error {
+	follow := func(ctx context.Context) error {
 		pass, err := local.Follow(ctx, p.brake, patience)
 		result.bytes, result.settled = result.bytes+pass.Bytes, pass.Flushed
 		return err
 	}
 	for range flushAttempts {
-		if err := follow(); err != nil { // leaves little to do during the pause
+		if err := follow(ctx); err != nil { // leaves little to do during the pause
 			return result, err
 		}
-		if result.flushed, err = p.during(ctx, follow); err != nil || result.flushed {
+		paused := func() error { return follow(blockcopy.WithTurns(ctx, nil)) }
+		if result.flushed, err = p.during(ctx, paused); err != nil || result.flushed {
 			result.settled = result.settled.Add(-tickMargin)
 			return result, err
 		}

@@ -1,5 +1,6 @@
 // Package pace makes the bulk work of an agent take turns while its lease renewals are late. Go has no priorities for
-// goroutines, so each step of a renewal waits for all that are busy. At other times, nothing waits.
+// goroutines, so each step of a renewal waits for all that are busy. At other times, work gives
+// way only to urgent work.
 //
 // The one rule for callers: take a turn for a small piece of work, and never while a container is frozen for it.
 package pace
@@ -19,7 +20,8 @@ type Pacer struct {
 	Copies    *Queue // of disk images, for syncs and backups
 	Transfers *Queue // of templates, archives and files
 
-	until atomic.Pointer[time.Time]
+	until  atomic.Pointer[time.Time]
+	urgent atomic.Int32
 }
 
 // New returns a Pacer whose queues make nothing wait yet.
@@ -60,6 +62,20 @@ func (q *Queue) Turn(ctx context.Context) (done func()) {
 	return func() {
 		timer.Stop()
 		end()
+	}
+}
+
+// Urgent is Turn for work that must not wait, and that others give way to with Yield. Call done exactly once.
+func (q *Queue) Urgent() (done func()) {
+	q.pacer.urgent.Add(1)
+	return func() { q.pacer.urgent.Add(-1) }
+}
+
+// Yield waits for at most a second while urgent work of any queue runs, also if no renewal is late. The programs that
+// such work starts have a lower priority than the agent.
+func (q *Queue) Yield(ctx context.Context) {
+	for i := 0; i < 10 && q.pacer.urgent.Load() > 0 && ctx.Err() == nil; i++ {
+		time.Sleep(100 * time.Millisecond)
 	}
 }
 

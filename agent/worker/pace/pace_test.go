@@ -51,6 +51,19 @@ func TestTurns(t *testing.T) {
 	})
 }
 
+func TestYield(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := New()
+		time.AfterFunc(1450*time.Millisecond, p.Starts.Urgent())
+		for _, want := range []time.Duration{time.Second, 500 * time.Millisecond, 0} {
+			start := time.Now()
+			if p.Copies.Yield(t.Context()); time.Since(start) != want {
+				t.Errorf("Yield took %v, want %v", time.Since(start), want)
+			}
+		}
+	})
+}
+
 func TestStreamHasNoTurnWhileItWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New()

@@ -118,7 +118,7 @@ const maxStarts = 4
 // startTurn waits for the turn of a start. A takeover does not wait, because its container is down.
 func startTurn(ctx context.Context, q *pace.Queue, takeover bool) (done func()) {
 	if takeover {
-		return func() {}
+		return q.Urgent()
 	}
 	return q.Turn(ctx)
 }

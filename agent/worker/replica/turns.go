@@ -8,11 +8,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// paced makes the syncs of a container take turns, except the last one of a failover, for which it is frozen.
+// paced makes the syncs of a container take turns, except the last one of a failover, for which it is frozen. A first
+// sync also gives way to takeovers, each of which is followed by one.
 func paced(ctx context.Context, q *pace.Queue, s *store.Store, id int) context.Context {
 	return blockcopy.WithTurns(ctx, func(ctx context.Context) (done func()) {
-		if c := s.State().Container(id); c != nil && c.HA.Failover.Pending() && c.HA.Failover.Forced {
+		switch c := s.State().Container(id); {
+		case c == nil:
+		case c.HA.Failover.Pending() && c.HA.Failover.Forced:
 			return func() {}
+		case !c.HA.Ready:
+			q.Yield(ctx)
 		}
 		return q.Turn(ctx)
 	})

@@ -5,7 +5,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 )
@@ -18,7 +21,7 @@ func (a *Agent) wireLeases(n *node) error {
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
 		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncForFailover,
-		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) },
+		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) }, Pacer: n.pacer,
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,
@@ -37,4 +40,19 @@ func (a *Agent) wireLeases(n *node) error {
 // failoverRetention returns for how long a host keeps the copy that a failover leaves on it.
 func (a *Agent) failoverRetention() time.Duration {
 	return time.Duration(a.cfg.Trash.FailoverHours) * time.Hour
+}
+
+// paceTransfers makes the handlers that move templates, archives and files take turns.
+func paceTransfers(q *pace.Queue, all []rpc.Handlers) []rpc.Handlers {
+	for _, route := range []api.Route{
+		api.RouteTemplatePut, api.RoutePeerBlob, api.RoutePeerBackupExport, api.RoutePeerBackupImport,
+		api.RoutePeerRootPut, api.RoutePeerFiles, api.RoutePeerFilesPut,
+	} {
+		for _, handlers := range all {
+			if h := handlers[route]; h != nil {
+				handlers[route] = q.Handler(h)
+			}
+		}
+	}
+	return all
 }

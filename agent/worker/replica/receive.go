@@ -199,6 +199,7 @@ func disksOf(c *cluster.Container, sizes []int64) ([]standby.Disk, error) {
 }
 
 func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, versions []cluster.Stamp, w *standby.Writer) error {
+	ctx = paced(ctx, in.Turns, in.Store, in.id)
 	replied := time.Now()
 	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {
 		return err

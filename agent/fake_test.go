@@ -612,7 +612,7 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 	for {
 		changed, s := f.a.Changed(), f.a.State()
 		for _, op := range s.Operations() {
-			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.copies != nil && op.Active()) && op.From == f.a.Config.Name && !begun[op.ID] {
+			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.copies != nil && !op.Final()) && op.From == f.a.Config.Name && !begun[op.ID] {
 				begun[op.ID] = true
 				all.Go(func() { f.migrate(ctx, op) })
 			}

@@ -64,8 +64,8 @@ func TestMigrationOntoTheStandbyUsesItsReservation(t *testing.T) {
 			t.Errorf("after %T, h2 has %+v reserved, want %+v", c, s.Reserved("h2"), want)
 		}
 	}
-	if c := s.Container(101); c.HA.Standby != "" || c.FormerOwner() != "h1" {
-		t.Errorf("the standby is %q and the former owner %q", c.HA.Standby, c.FormerOwner())
+	if former, _ := s.Container(101).FormerOwner(); s.Container(101).HA.Standby != "" || former != "h1" {
+		t.Errorf("the standby is %q and the former owner %q", s.Container(101).HA.Standby, former)
 	}
 }
 

@@ -22,6 +22,8 @@ import (
 type Follower struct {
 	*Sender
 	Pause PauseFunc
+	// Salvage accepts disks that reject writes. Their cached data never becomes durable, so a pass then has only what was.
+	Salvage bool
 
 	compared, toCompare atomic.Int64 // values of bytesRead at the start and at the end of a comparison
 }
@@ -45,7 +47,7 @@ var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) 
 // comparison with patience.
 func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Duration) (p Pass, err error) {
 	f.sent, p.Flushed = 0, time.Now()
-	if err := f.flushWhatFits(); err != nil {
+	if err := f.flushOrSalvage(); err != nil {
 		return p, err
 	}
 	out := spools.Get().(*bufio.Writer)
@@ -73,7 +75,7 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 		took := time.Since(start)
 		if err == nil && whole && n == 0 { // reading everything may have taken long
 			p.Flushed = time.Now()
-			err = f.flushWhatFits()
+			err = f.flushOrSalvage()
 		}
 		if err != nil {
 			return p, err
@@ -92,12 +94,12 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 	}
 }
 
-// flushWhatFits accepts disks that reject writes. Their cached data never becomes durable, and what they have is the last
-// state that can be saved.
-func (f *Follower) flushWhatFits() error {
+// flushOrSalvage is flush, except for the errors that Salvage accepts.
+func (f *Follower) flushOrSalvage() error {
 	for _, d := range f.disks {
 		err := d.Flush()
-		if err != nil && !errors.Is(err, syscall.EIO) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, syscall.ENOSPC) {
+		rejected := errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC)
+		if err != nil && !(rejected && f.Salvage) {
 			return err
 		}
 	}

@@ -139,7 +139,7 @@ func (r *Renewer) thaw(ctx context.Context, l protocol.Lease, status runtime.Sta
 	return nil
 }
 
-// yield sends the last sync of a forced failover. The kernel's fence is closed.
+// yield sends the last sync of a failover to which this host gives way. The kernel's fence is closed.
 func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 	timeout := lastSyncTimeout
 	if l.DiskFailed {
@@ -147,27 +147,32 @@ func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	report := func(skipped bool, err error) {
+		if ctx.Err() != nil {
+			return // the next agent tries again
+		}
+		if err != nil {
+			r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby, "error", err)
+		}
+		r.apply(func(h *protocol.Holder, now time.Duration) {
+			if skipped {
+				h.Skipped(now, l.ID, l.Attempt)
+			} else {
+				h.Synced(now, l.ID, l.Attempt, err == nil)
+			}
+		})
+		r.renewSoon()
+	}
+	// A disk that does not respond blocks the calls below beyond their deadline. Only the first report counts.
+	defer context.AfterFunc(limited, func() { report(false, limited.Err()) })()
 	skipped, err := false, r.Fencer.Pause(limited, l.ID)
 	if err == nil || l.DiskFailed { // the reconciler is killing it
 		skipped, err = r.SyncNow(limited, l.ID)
 	}
-	if ctx.Err() != nil {
-		return // the next agent tries again
-	}
-	if err != nil {
-		r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby, "error", err)
-	}
-	r.apply(func(h *protocol.Holder, now time.Duration) {
-		if skipped {
-			h.Skipped(now, l.ID, l.Attempt)
-		} else {
-			h.Synced(now, l.ID, l.Attempt, err == nil)
-		}
-	})
 	r.mu.Lock()
 	r.interrupted[l.ID] = true // the failover may have ended before the pause
 	r.mu.Unlock()
-	r.renewSoon()
+	report(skipped, err)
 }
 
 // abort ends a failover, because this host is alive.

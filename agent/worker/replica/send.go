@@ -58,7 +58,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	if err := out.openDisks(ctx); err != nil {
 		return ownFault{err}
 	}
-	f := &blockcopy.Follower{Sender: blockcopy.NewSender(out.disks...), Pause: l.pause}
+	f := &blockcopy.Follower{Sender: blockcopy.NewSender(out.disks...), Pause: l.pause, Salvage: true}
 	defer f.Close()
 	l.follower.Store(f)
 	defer l.follower.Store(nil)

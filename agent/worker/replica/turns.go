@@ -14,7 +14,7 @@ func paced(ctx context.Context, q *pace.Queue, s *store.Store, id int) context.C
 	return blockcopy.WithTurns(ctx, func(ctx context.Context) (done func()) {
 		switch c := s.State().Container(id); {
 		case c == nil:
-		case c.HA.Failover.Pending() && c.HA.Failover.Forced:
+		case c.HA.Failover.Forced || c.HA.Failover.DiskFailed:
 			return func() {}
 		case !c.HA.Ready:
 			q.Yield(ctx)

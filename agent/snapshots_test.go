@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -220,5 +221,27 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 	}
 	if b, _ := os.ReadFile(filepath.Join(dir, "etc/motd")); string(b) != "one" {
 		t.Errorf("it has %q", b)
+	}
+}
+
+func TestReinstallUpdatesTemplate(t *testing.T) {
+	t.Parallel()
+	h, _ := oneHost(t)
+	outdated := func() bool {
+		list, err := h.List(t.Context())
+		must(t, err)
+		return list[0].Container().TemplateOutdated
+	}
+	if outdated() {
+		t.Error("the template of a new container is outdated")
+	}
+	newer, err := h.PutTemplate(t.Context(), "tiny", nil, strings.NewReader("a newer root"))
+	must(t, err)
+	if !outdated() {
+		t.Error("the list does not show the newer version")
+	}
+	now, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{})
+	if must(t, err); now.Digest != newer.Digest || now.TemplateOutdated || outdated() {
+		t.Errorf("after the reinstall it has %s, want %s", now.Digest, newer.Digest)
 	}
 }

@@ -81,6 +81,9 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		from := Container{Project: ct.Project, Template: t.Template, Digest: t.Digest}
 		if t.Template == "" {
 			from.Template, from.Digest = ct.Template, ct.Digest
+			if newer := s.NewerTemplate(ct); newer != nil {
+				from.Digest = newer.Digest
+			}
 		}
 		if err := s.resolveTemplate(&from); err != nil {
 			return err
@@ -124,7 +127,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	if c.Error != "" {
 		op.Status = OpFailed
 	}
-	var digests []string // templates that may now be unused
+	digests := []string{op.Task.Digest} // templates that may now be unused
 	s.unlock(&op, func(ct *Container) {
 		if c.Error != "" {
 			ct.recordFailure(c.CheckpointFailure)
@@ -136,9 +139,6 @@ func (c EndTask) apply(s *State) (any, error) {
 		}
 		ct.endTask(&op, c)
 	})
-	for _, d := range digests {
-		s.dropUnused(d)
-	}
 	if created := s.containers.get(op.Task.Clone); op.Kind == OpClone && created != nil && created.Operation == op.ID {
 		ct := *created
 		ct.Operation = ""
@@ -149,6 +149,9 @@ func (c EndTask) apply(s *State) (any, error) {
 		s.putContainer(&ct)
 	}
 	s.finishOperation(&op)
+	for _, d := range digests {
+		s.dropUnused(d)
+	}
 	return &op, nil
 }
 

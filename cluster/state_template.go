@@ -30,6 +30,14 @@ func (s *State) TemplateOf(c *Container, digest string) *Template {
 	return nil
 }
 
+// NewerTemplate returns the version that has replaced the template of a container under the same name, or nil.
+func (s *State) NewerTemplate(c *Container) *Template {
+	if t := s.TemplateFor(c.Project, c.Template); t != nil && t.Digest != c.Digest {
+		return t
+	}
+	return nil
+}
+
 func (t *Template) replacedKey() string { return Qualify(t.Project, t.Digest) }
 
 func (c PutTemplate) apply(s *State) (any, error) {
@@ -160,8 +168,17 @@ func (c DropTemplate) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// withoutTemplate counts the containers whose layer or snapshots use a digest for which their project has no template.
+// withoutTemplate counts the containers whose layer, snapshots or running reinstall use a digest for which their
+// project has no template.
 func (s *State) withoutTemplate(digest string) (n int) {
+	for _, op := range s.operations {
+		if op.Kind != OpReinstall || op.Final() || op.Task.Digest != digest {
+			continue
+		}
+		if c := s.containers.get(op.Container); c != nil && c.Digest != digest && s.TemplateOf(c, digest) == nil {
+			n++
+		}
+	}
 	prefix := []byte(digest + "/")
 	s.containers.digests.root().WalkPrefix(prefix, func(key []byte, users int) bool {
 		if s.TemplateOf(&Container{Project: string(key[len(prefix):])}, digest) == nil {

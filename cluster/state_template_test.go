@@ -133,3 +133,31 @@ func TestTemplateRefusals(t *testing.T) {
 		{"drop used", []Command{create(0, "h1")}, DropTemplate{"deb"}, ErrConflict, "1 containers"},
 	})
 }
+
+func TestReinstallGetsNewestVersion(t *testing.T) {
+	publish := func(version string) Command {
+		return PutTemplate{Template{Name: "deb", Digest: digest(version), Hosts: []string{"h1"}}}
+	}
+	s := must(t, must(t, NewState(), threeHosts()...), lifeCommands()...)
+	if newer := s.NewerTemplate(s.Container(101)); newer != nil {
+		t.Errorf("a new container has the newer template %+v", newer)
+	}
+	s = must(t, s, publish("b"), task("r", OpReinstall, Task{}))
+	if _, _, err := s.Apply(DropTemplate{Name: "deb"}); err == nil {
+		t.Error("the template of a running reinstall was removed")
+	}
+	s = must(t, s, publish("c")) // while the reinstall runs
+
+	done := must(t, s, EndTask{Operation: "r", At: at(5)})
+	c := done.Container(101)
+	if c.Digest != digest("b") || done.TemplateOf(c, c.Digest) == nil || done.TemplateByDigest(digest("a")) != nil {
+		t.Errorf("after the reinstall it has %s, with the record %+v", c.Digest, done.TemplateOf(c, c.Digest))
+	}
+	if newer := done.NewerTemplate(c); newer == nil || newer.Digest != digest("c") {
+		t.Errorf("the newer template is %+v", newer)
+	}
+	failed := must(t, s, EndTask{Operation: "r", Error: "the disk is full", At: at(5)})
+	if failed.Container(101).Digest != digest("a") || failed.TemplateByDigest(digest("b")) != nil {
+		t.Error("a failed reinstall has changed the template, or keeps an unused one")
+	}
+}

@@ -65,6 +65,8 @@ type Container struct {
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
 	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 
+	TemplateOutdated bool `json:"template_outdated,omitempty"` // its template has a newer version, which a reinstall installs
+
 	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
 	Notes    []string            `json:"notes,omitempty"`    // messages for the user about this request, one sentence each
 	Progress *cluster.Progress   `json:"progress,omitempty"` // of the running migration, if any
@@ -128,12 +130,16 @@ type ContainerSummary struct {
 	Ports     []cluster.PublishedPort `json:"publish,omitempty"`
 	Progress  *cluster.Progress       `json:"progress,omitempty"`
 
-	NetworkFault string `json:"network_fault,omitempty"` // as in Container
+	NetworkFault     string `json:"network_fault,omitempty"`     // as in Container
+	TemplateOutdated bool   `json:"template_outdated,omitempty"` // as in Container
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Ports, c.Progress, c.NetworkFault}
+	return ContainerSummary{
+		c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template,
+		c.Ports, c.Progress, c.NetworkFault, c.TemplateOutdated,
+	}
 }
 
 // Container returns a container that has only the fields of the summary.
@@ -141,7 +147,7 @@ func (c ContainerSummary) Container() Container {
 	return Container{
 		ID: c.ID, Name: c.Name, Project: c.Project, Host: c.Host, State: c.State, Addresses: c.Addresses, Template: c.Template,
 		Limits: cluster.Limits{RAM: c.RAM, MilliCPU: int64(c.MilliCPU)}, Ports: c.Ports, Progress: c.Progress,
-		NetworkFault: c.NetworkFault,
+		NetworkFault: c.NetworkFault, TemplateOutdated: c.TemplateOutdated,
 	}
 }
 

@@ -41,6 +41,6 @@ type CloneRequest struct {
 // ReinstallRequest resets a container's files to a template.
 type ReinstallRequest struct {
 	TaskRequest
-	Template string   `json:"template,omitempty"` // empty: its current template
+	Template string   `json:"template,omitempty"` // empty: the newest version of its template
 	Keep     []string `json:"keep,omitempty"`     // paths in the container to preserve
 }

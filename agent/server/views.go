@@ -78,7 +78,7 @@ func (vw *views) containers(r *http.Request) []api.Container {
 // container returns the wire form of c. Its state is unknown while its host is down or cannot follow the log.
 func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
-	v.LastMove = s.LastMove(c.ID)
+	v.LastMove, v.TemplateOutdated = s.LastMove(c.ID), s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)
 	}

@@ -71,7 +71,7 @@ func reinstallCommand() *cli.Command {
 	return &cli.Command{
 		Name: "reinstall", Usage: "reset a container's files to its template or another one", ArgsUsage: "CT",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the current version of its own template)"},
+			&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the newest version of its own template)"},
 			&cli.StringSliceFlag{Name: "keep", Usage: "keep the file or directory `PATH` (repeatable)"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, taskTimeoutFlag(),
 		},

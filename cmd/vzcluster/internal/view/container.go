@@ -22,6 +22,22 @@ func containerState(c api.ContainerSummary) string {
 	return string(c.State)
 }
 
+// templateName marks a template that has a newer version.
+func templateName(c *api.Container) string {
+	if c.TemplateOutdated {
+		return c.Template + " (outdated)"
+	}
+	return c.Template
+}
+
+// templateUpdate says how a container gets the newer version of its template, if there is one.
+func templateUpdate(c api.Container) string {
+	if !c.TemplateOutdated {
+		return ""
+	}
+	return "a newer version exists; 'vzcluster reinstall " + c.Key() + "' replaces the container's files with it"
+}
+
 // networkFault describes what a container has removed from its network configuration, and the remedy.
 func networkFault(c api.Container) string {
 	if c.NetworkFault == "" {
@@ -77,7 +93,7 @@ func Container(c api.Container, wide bool) View {
 	}
 	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
-		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
+		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update", templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(c.HA), limitPairs(c.Limits), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],

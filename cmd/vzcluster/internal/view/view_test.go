@@ -1,6 +1,7 @@
 package view
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -32,5 +33,15 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	}
 	if got, want := (View{Fields: []string{"text", "a\a\nhost  b"}}).Table(), "text  a\\a\n      host  b\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOutdatedTemplate(t *testing.T) {
+	for _, outdated := range []bool{false, true} {
+		c := api.Container{Name: "web", Template: "base", TemplateOutdated: outdated}
+		list, details := Containers([]api.Container{c}).Rows[0], strings.Join(Container(c, false).Fields, "\n")
+		if slices.Contains(list, "base (outdated)") != outdated || strings.Contains(details, "reinstall web") != outdated {
+			t.Errorf("outdated: %v, but the list has %q and the details have %q", outdated, list, details)
+		}
 	}
 }

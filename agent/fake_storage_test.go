@@ -37,9 +37,36 @@ func (e *fakeEngine) SaveMemory(_ context.Context, spec runtime.Spec, images str
 	return errors.Join(os.Mkdir(images, 0o755), os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
 }
 
-func (e *fakeEngine) ChangedFiles(context.Context, runtime.Spec, string) ([]string, error) {
-	return nil, nil
+// at passes a step at which a test may inject a fault.
+func (e *fakeEngine) at(ctx context.Context, step string) error {
+	var fault func(context.Context, string) error
+	if e.set(func(e *fakeEngine) { fault = e.fault }); fault == nil {
+		return nil
+	}
+	return fault(ctx, step)
 }
+
+func (e *fakeEngine) CheckOpenFiles(ctx context.Context, _ runtime.Spec, _ string) error {
+	return e.at(ctx, "check")
+}
+
+func (e *fakeEngine) RestoreHeld(ctx context.Context, _ runtime.Spec, _ string) error {
+	return e.at(ctx, "restore")
+}
+
+func (e *fakeEngine) ReplaceMemory(ctx context.Context, id int, images string) error {
+	if _, err := os.Stat(images); err != nil {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(e.MemoryDir(id)), os.Rename(images, e.MemoryDir(id)), e.at(ctx, "replaced"))
+}
+
+func (e *fakeEngine) HasNextLayer(id int) (bool, error) {
+	missing, err := absent(e.next(id))
+	return missing == "", err
+}
+
+func (e *fakeEngine) ReserveLayer(runtime.Spec) error { return e.at(context.Background(), "reserve") }
 
 func (e *fakeEngine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
 
@@ -71,7 +98,7 @@ func (e *fakeEngine) NextImage(id int) (string, error) { return e.next(id), e.Dr
 
 func (e *fakeEngine) NextLayer(ctx context.Context, spec runtime.Spec, from string) (string, error) {
 	if from != "" {
-		return e.next(spec.ID), fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true)
+		return e.next(spec.ID), errors.Join(fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true), e.at(ctx, "copy"))
 	}
 	return e.next(spec.ID), errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
 }
@@ -81,10 +108,10 @@ func (e *fakeEngine) DropNextLayer(id int) error { return os.RemoveAll(e.next(id
 func (e *fakeEngine) ExchangeLayer(spec runtime.Spec) error {
 	id := spec.ID
 	layer, err := e.Layer(id)
-	if err != nil {
+	if err := errors.Join(err, e.at(context.Background(), "exchange")); err != nil {
 		return err
 	}
-	return errors.Join(os.RemoveAll(layer), os.Rename(e.next(id), layer))
+	return errors.Join(os.RemoveAll(layer), os.Rename(e.next(id), layer), e.at(context.Background(), "exchanged"))
 }
 
 func (e *fakeEngine) VolumeSize(string) (int64, error) { return 1 << 20, nil }

@@ -44,21 +44,22 @@ type fakeEngine struct {
 
 	processes        []runtime.ProcessInfo // listed for every container
 	edits            []runtime.Edits
-	unpacking        string             // the path of the latest copy into a container
-	editErr          error              // returned by Edit
-	loggedExitReason runtime.ExitReason // returned by ExitReasonFromLog
-	order            []string           // start order
-	hostMount        string             // path mounted by MountOnHost
-	unmountErr       error              // returned by UnmountOnHost
-	rootErr          error              // returned by Root
-	hanging          int                // number of running commands that never exit
-	abandoned        []string           // sessions without a client
-	reattached       int                // number of session reattachments
-	startErr         error              // returned by Start
-	kills            int                // number of future starts whose runc is killed
-	updateErr        error              // returned by Update
-	frozen           bool               // the last Freeze had no Thaw
-	ignoreStop       bool               // containers ignore a graceful stop
+	unpacking        string                                       // the path of the latest copy into a container
+	editErr          error                                        // returned by Edit
+	loggedExitReason runtime.ExitReason                           // returned by ExitReasonFromLog
+	order            []string                                     // start order
+	hostMount        string                                       // path mounted by MountOnHost
+	unmountErr       error                                        // returned by UnmountOnHost
+	rootErr          error                                        // returned by Root
+	hanging          int                                          // number of running commands that never exit
+	abandoned        []string                                     // sessions without a client
+	reattached       int                                          // number of session reattachments
+	startErr         error                                        // returned by Start
+	kills            int                                          // number of future starts whose runc is killed
+	updateErr        error                                        // returned by Update
+	frozen           bool                                         // the last Freeze had no Thaw
+	ignoreStop       bool                                         // containers ignore a graceful stop
+	fault            func(ctx context.Context, step string) error // see at
 	beans            []runtime.Bean
 	diskFullErr      error
 	cpu              map[int]int64 // CPU time per container, in microseconds
@@ -209,7 +210,8 @@ func (e *fakeEngine) Suspend(_ context.Context, spec runtime.Spec) error {
 		return err
 	}
 	e.exit(spec.ID)
-	return os.Mkdir(e.MemoryDir(spec.ID), 0o755)
+	dir := e.MemoryDir(spec.ID)
+	return errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "pages.img"), nil, 0o600))
 }
 
 func (e *fakeEngine) Suspension(id int) (runtime.Suspension, error) {

@@ -4,12 +4,63 @@ import "time"
 
 // Snapshot is a saved state of a container. It is stored next to the private layer and migrates with it.
 type Snapshot struct {
-	Name    string    `json:"name"`
-	Text    string    `json:"description,omitempty"`
-	Memory  bool      `json:"memory,omitempty"` // includes the memory
-	Bytes   int64     `json:"bytes"`
-	Digest  string    `json:"digest"` // of the layer's template
-	Created time.Time `json:"created"`
+	Name     string        `json:"name"`
+	Text     string        `json:"description,omitempty"`
+	Memory   bool          `json:"memory,omitempty"` // includes the memory
+	Bytes    int64         `json:"bytes"`
+	Digest   string        `json:"digest"` // of the layer's template
+	Created  time.Time     `json:"created"`
+	Settings *FileSettings `json:"settings,omitempty"` // may hold secrets; nil: only the digest is known
+}
+
+// FileSettings are the settings of a container that belong to its files, because other values may not work with them.
+// A snapshot keeps them. Addresses, mounts and privileges are not among them: others may have been given those since.
+type FileSettings struct {
+	Template    string      `json:"template"`
+	Application Application `json:"application,omitzero"`
+	Hostname    string      `json:"hostname"`
+	Disk        int64       `json:"disk"` // this and the following are as in Limits
+	Files       int64       `json:"files,omitempty"`
+	SoftDisk    int64       `json:"disk_soft,omitempty"`
+	SoftFiles   int64       `json:"files_soft,omitempty"`
+}
+
+func (c *Container) fileSettings() *FileSettings {
+	return &FileSettings{
+		Template: c.Template, Application: c.Application, Hostname: c.Hostname,
+		Disk: c.Limits.Disk, Files: c.Limits.Files, SoftDisk: c.Limits.SoftDisk, SoftFiles: c.Limits.SoftFiles,
+	}
+}
+
+// AtSnapshot returns a copy of the container with the settings that belong to the files of a snapshot.
+func (c *Container) AtSnapshot(snap *Snapshot) *Container {
+	ct := *c
+	ct.Digest = snap.Digest
+	if f := snap.Settings; f != nil {
+		ct.Template, ct.Application, ct.Hostname = f.Template, f.Application, f.Hostname
+		ct.Limits.Disk, ct.Limits.Files = f.Disk, f.Files
+		ct.Limits.SoftDisk, ct.Limits.SoftFiles = f.SoftDisk, f.SoftFiles
+	}
+	return &ct
+}
+
+// checkSwitch checks that the hosts and the project of a container have capacity for the disk size of a snapshot. It
+// returns the bytes by which the disk grows.
+func (s *State) checkSwitch(old *Container, snap *Snapshot) (growth int64, err error) {
+	ct := old.AtSnapshot(snap)
+	more := ct.Need().Sub(old.Need()).Positive()
+	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
+		return 0, Refuse(ErrNoFit, "snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
+			"migrate the container first", snap.Name, ct.Ref(), Bytes(ct.Limits.Disk), ct.Host, why)
+	}
+	if err := s.checkStandbyChange(old, ct); err != nil {
+		return 0, err
+	}
+	if p := s.Project(ct.Project); p != nil && p.Quota != (Quota{}) {
+		before := s.Usage(ct.Project)
+		err = p.admit(before, before.plus(old.usage(), -1).plus(ct.usage(), 1))
+	}
+	return more.Disk, err
 }
 
 // MaxSnapshots limits the snapshots of one container.

@@ -123,7 +123,7 @@ func (s *State) Usage(project string) Usage {
 		u.Disk += size
 	}
 	for _, op := range s.operations {
-		if op.Kind != OpSnapshot || op.Final() {
+		if op.Kind != OpSnapshot && (op.Kind != OpSwitch || op.Task.Bytes == 0) || op.Final() {
 			continue
 		}
 		if c := s.containers.get(op.Container); c != nil && c.Project == project {

@@ -46,7 +46,7 @@ func (c BeginTask) apply(s *State) (any, error) {
 }
 
 // checkTask validates a task and fills in the fields that follow from the state.
-func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
+func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) (err error) {
 	switch kind {
 	case OpSnapshot:
 		if err := CheckName("snapshot", t.Snapshot); err != nil {
@@ -72,6 +72,9 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
 			return errDisabled(ct)
 		}
+		if kind == OpSwitch {
+			t.Bytes, err = s.checkSwitch(ct, snap)
+		}
 	case OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
@@ -90,7 +93,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		}
 		t.Template, t.Digest = from.Template, from.Digest
 	}
-	return nil
+	return err
 }
 
 // beginClone creates the target container of a clone, and locks it until the copy is complete.
@@ -98,7 +101,9 @@ func (s *State) beginClone(from *Container, op *Operation, as Container, ip stri
 	as.Project, as.Host, as.Template, as.Digest = from.Project, from.Host, from.Template, from.Digest
 	as.Network = ExactNetwork(as.Network)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
-		as.Digest = snap.Digest
+		hostname := as.Hostname
+		as = *as.AtSnapshot(snap)
+		as.Hostname = hostname
 	}
 	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
 	if err != nil {
@@ -162,12 +167,13 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 	case OpSnapshot:
 		c.Snapshots = append(slices.Clone(c.Snapshots), Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
+			Settings: c.fileSettings(),
 		})
 	case OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(s Snapshot) bool { return s.Name == t.Snapshot })
 	case OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
-		c.Digest = snap.Digest
+		*c = *c.AtSnapshot(snap)
 		c.resetAfterLayerChange(snap.Memory && !t.DiscardMemory)
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest

@@ -20,12 +20,15 @@ func (k OperationKind) Local() bool {
 	return slices.Contains(localKinds(), k) || k == OpBackup || k == OpRestore
 }
 
+// ProcessesEnded ends the error of a failed switch or reinstall after which the container cannot continue to run.
+const ProcessesEnded = "its processes have ended, so it boots again"
+
 // Task holds the parameters of a local operation.
 type Task struct {
 	Snapshot string   `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
 	Text     string   `json:"description,omitempty"` // snapshot: description
 	Memory   bool     `json:"memory,omitempty"`      // snapshot: include the memory
-	Bytes    int64    `json:"bytes,omitempty"`       // snapshot: expected size, which counts against the disk quota meanwhile
+	Bytes    int64    `json:"bytes,omitempty"`       // snapshot: expected size; switch: growth of the disk; counts against the disk quota meanwhile
 	Clone    int      `json:"clone,omitempty"`       // CTID of the new container
 	Digest   string   `json:"digest,omitempty"`      // reinstall: digest of the template
 	Template string   `json:"template,omitempty"`    // reinstall: name of the template

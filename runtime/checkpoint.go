@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -185,6 +186,19 @@ var ErrCopyRan = errors.New("the copy may have run for a moment")
 // ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file as
 // before. The restore must not be repeated on these files.
 var ErrFilesChanged = errors.New("files of the container changed during the restore")
+
+// ChangedFilesError lists the files in volumes and host directories that saved processes have open and that have changed
+// since. Those processes must not continue: a database would write its old pages over newer ones.
+type ChangedFilesError []string
+
+func (e ChangedFilesError) Error() string {
+	const shown = 3
+	list := strings.Join(e[:min(len(e), shown)], ", ")
+	if len(e) > shown {
+		list += fmt.Sprintf(" and %d more", len(e)-shown)
+	}
+	return "the saved processes have files open that have changed since (" + list + ")"
+}
 
 // DeletedFileImage is the name prefix of the images that hold deleted files of the root and of volumes. Their size does
 // not depend on the container's memory.

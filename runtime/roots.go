@@ -52,8 +52,13 @@ type Layers interface {
 	NextImage(id int) (string, error)
 	// DropNextLayer deletes the next layer (idempotent).
 	DropNextLayer(id int) error
-	// ExchangeLayer unmounts the root of a stopped container and replaces its layer with the next one. A crash leaves
-	// one of the two.
+	// HasNextLayer reports whether the image of a next layer exists.
+	HasNextLayer(id int) (bool, error)
+	// ReserveLayer reserves the space of an unmounted layer. With spec.OnNextLayer, it releases the unwritten space of
+	// the layer and reserves that of the next one.
+	ReserveLayer(spec Spec) error
+	// ExchangeLayer unmounts the root of a stopped container and replaces its layer with the next one. With
+	// spec.OnNextLayer, the root is mounted from the next layer and stays so. A crash leaves one of the two layers.
 	ExchangeLayer(spec Spec) error
 }
 

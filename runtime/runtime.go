@@ -85,6 +85,8 @@ type Spec struct {
 	Mounts   []DirMount // volumes and host directories
 	Devices  []string   // paths of the allowed host devices, the same inside and outside
 	Nesting  bool       // it may run containers itself
+	// OnNextLayer mounts the root from the next layer (see Layers), so that a restore leaves the layer unchanged.
+	OnNextLayer bool `json:"-"`
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -55,7 +56,7 @@ type Container struct {
 	BootOrder int                      `json:"bootorder,omitempty"`   // higher values start earlier
 	Disabled  bool                     `json:"disabled,omitempty"`    // the container is stopped and cannot be started
 	Text      string                   `json:"description,omitempty"` // the user's description
-	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`   // oldest first
+	Snapshots []Snapshot               `json:"snapshots,omitempty"`   // oldest first
 	HA        HA                       `json:"ha,omitzero"`           // zero unless the container is highly available
 	Trashed   time.Time                `json:"trashed,omitzero"`      // when it was destroyed; zero if it is not in the trash
 	Traffic   cluster.Traffic          `json:"traffic,omitzero"`      // on its previous hosts
@@ -82,7 +83,7 @@ func NewContainer(c *cluster.Container) Container {
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
-		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
+		Text: c.Text, Snapshots: newSnapshots(c.Snapshots), HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
 		Application: c.Application, HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 		NetworkFault: c.NetworkFault, UserDataDigest: cluster.UserDataDigest(c.UserData),
 	}
@@ -111,8 +112,11 @@ func (c *Container) Need() cluster.Resources {
 }
 
 // Snapshot returns the named snapshot, or nil.
-func (c *Container) Snapshot(name string) *cluster.Snapshot {
-	return (&cluster.Container{Snapshots: c.Snapshots}).Snapshot(name)
+func (c *Container) Snapshot(name string) *Snapshot {
+	if i := slices.IndexFunc(c.Snapshots, func(s Snapshot) bool { return s.Name == name }); i >= 0 {
+		return &c.Snapshots[i]
+	}
+	return nil
 }
 
 // ContainerSummary holds the fields that a container list shows. A thousand full containers are slow to encode and

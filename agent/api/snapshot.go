@@ -1,8 +1,28 @@
 package api
 
 import (
+	"time"
+
 	"github.com/vzcluster/vzcluster/cluster"
 )
+
+// Snapshot describes a saved state of a container.
+type Snapshot struct {
+	Name    string    `json:"name"`
+	Text    string    `json:"description,omitempty"`
+	Memory  bool      `json:"memory,omitempty"` // includes the memory
+	Bytes   int64     `json:"bytes"`
+	Digest  string    `json:"digest"` // of the layer's template
+	Created time.Time `json:"created"`
+}
+
+// newSnapshots omits the settings of the snapshots, which hold the values of environment variables.
+func newSnapshots(stored []cluster.Snapshot) (all []Snapshot) {
+	for _, s := range stored {
+		all = append(all, Snapshot{s.Name, s.Text, s.Memory, s.Bytes, s.Digest, s.Created})
+	}
+	return all
+}
 
 // TaskRequest says how long to wait for a disk task, such as a snapshot. The container stays locked until the task
 // finishes, even if the wait times out.

@@ -54,6 +54,7 @@ func commandCases() []commandCase {
 		{args: []string{"resume", victim}, from: cluster.Suspended, to: cluster.Running},
 		{args: []string{"snapshot", "create", victim, "new", "--memory"}, from: cluster.Running, to: cluster.Running, checkResult: (*crashLab).checkSnapshot},
 		{args: []string{"snapshot", "switch", "-y", victim, "before"}, from: cluster.Running, to: cluster.Running, note: "before"},
+		{args: []string{"snapshot", "switch", "-y", victim, "memory"}, from: cluster.Running, to: cluster.Running, note: "before"},
 		{args: []string{"clone", victim, copied}, from: cluster.Running, to: cluster.Running, checkResult: (*crashLab).checkClone},
 		{args: []string{"reinstall", "-y", victim, "--keep", "/root/note"}, from: cluster.Running, to: cluster.Running},
 		{args: []string{"destroy", "-y", "-f", victim}, from: cluster.Running, checkResult: (*crashLab).checkInTrash},
@@ -130,7 +131,8 @@ func (c *crashLab) prepare(v commandCase) {
 	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1")
 	c.inside(victim, "echo before > /root/note")
 	if slices.Contains(v.args, "switch") {
-		c.vz("snapshot", "create", victim, "before")
+		name := v.args[len(v.args)-1]
+		c.vz("snapshot", "create", victim, name, fmt.Sprint("--memory=", name == "memory"))
 	}
 	c.inside(victim, fmt.Sprintf("echo now > /root/note; head -c %d /dev/urandom > %s; sync", bigSize, bigFile))
 	switch v.from {

@@ -92,6 +92,12 @@ type Suspender interface {
 	Suspension(id int) (runtime.Suspension, error)
 	// DropMemory deletes the saved memory of a container that does not run. It is idempotent.
 	DropMemory(ctx context.Context, id int) error
+	// RestoreHeld restores the processes saved in images, and leaves them frozen with their ports closed. After an error
+	// the caller must kill the container.
+	RestoreHeld(ctx context.Context, spec runtime.Spec, images string) error
+	// ReplaceMemory makes images the saved memory of a container, which Start resumes. If the container has processes,
+	// they must come from RestoreHeld. It is idempotent.
+	ReplaceMemory(ctx context.Context, id int, images string) error
 	// EndSessions kills the processes that entered from outside, except those of Exec, which can be checkpointed.
 	EndSessions(ctx context.Context, id int) error
 }
@@ -105,8 +111,9 @@ type Checkpointer interface {
 	WhileFrozen(ctx context.Context, id int, do func() error) error
 	// SaveMemory writes the memory of a frozen container to a new directory. After runtime.ErrBroken it cannot resume.
 	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
-	// ChangedFiles lists the files in volumes and host directories that changed after the saved processes opened them.
-	ChangedFiles(ctx context.Context, spec runtime.Spec, images string) ([]string, error)
+	// CheckOpenFiles returns a runtime.ChangedFilesError if saved processes have files open in volumes or host
+	// directories that have changed since. It may leave the root mounted.
+	CheckOpenFiles(ctx context.Context, spec runtime.Spec, images string) error
 	// ClearImages deletes a directory of saved memory once it is no longer in use. It is idempotent.
 	ClearImages(ctx context.Context, images string) error
 	// MemoryDir returns the directory whose presence makes a container suspended.
@@ -154,7 +161,12 @@ type Layers interface {
 	NextImage(id int) (string, error)
 	// DropNextLayer deletes the next layer. It is idempotent.
 	DropNextLayer(id int) error
-	// ExchangeLayer atomically replaces the layer of a container that does not run with the next layer.
+	// HasNextLayer reports whether the image of a next layer exists.
+	HasNextLayer(id int) (bool, error)
+	// ReserveLayer reserves the space of an unmounted layer. With spec.OnNextLayer, the next layer gets it instead.
+	ReserveLayer(spec runtime.Spec) error
+	// ExchangeLayer atomically replaces the layer with the next layer. The container must not run, unless
+	// spec.OnNextLayer is set.
 	ExchangeLayer(spec runtime.Spec) error
 }
 

@@ -13,14 +13,13 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func completionAgent(t *testing.T) *clitest.Agent {
 	web, hostile := clitest.Web(), clitest.DB()
-	web.Snapshots, hostile.Name = []cluster.Snapshot{{Name: "clean"}}, "d;id"
+	web.Snapshots, hostile.Name = []api.Snapshot{{Name: "clean"}}, "d;id"
 	return newAgent(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web, clitest.DB(), hostile}, api.RouteContainer: web,
 		api.RouteTemplates: []api.Template{{Name: "busybox"}}, api.RouteHosts: []api.Host{{Name: "host1"}, {Name: "host2"}},

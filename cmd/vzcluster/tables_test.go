@@ -28,7 +28,7 @@ func largeCluster() map[api.Route]any {
 	ct.Name, ct.Project, ct.Host, ct.Digest, ct.Placement, ct.Text = longName, project, longHost, digest, longText, longText
 	ct.Addresses, ct.Trashed = []string{"192.168.100.200/24", longAddress}, at
 	ct.Ports = []cluster.PublishedPort{{Host: 18080, Container: 8080, Proto: "tcp"}, {Host: 10053, Container: 53, Proto: "udp"}}
-	ct.Snapshots = []cluster.Snapshot{{Name: "before-the-upgrade-to-17", Created: at, Bytes: size, Text: longText}}
+	ct.Snapshots = []api.Snapshot{{Name: "before-the-upgrade-to-17", Created: at, Bytes: size, Text: longText}}
 	ct.Firewall = &cluster.Firewall{Rules: []cluster.FirewallRule{{Action: cluster.Allow, Peer: longAddress}}}
 	cs, hosts := []api.Container{ct, clitest.DB()}, clitest.Hosts()
 	hosts[0].Name, hosts[0].Unhealthy = longHost, longText

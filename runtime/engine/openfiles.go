@@ -38,23 +38,27 @@ func (c *Checkpointer) writeOpenFiles(s runtime.Spec, root, images string) error
 	return os.WriteFile(filepath.Join(images, openFilesImage), b, 0o600)
 }
 
-// ChangedFiles returns the paths of the files in volumes and host directories that the processes of a checkpoint had
-// open and that have changed since. The container must be frozen or not running.
-func (c *Checkpointer) ChangedFiles(ctx context.Context, s runtime.Spec, images string) ([]string, error) {
+// CheckOpenFiles returns a runtime.ChangedFilesError if the processes of a checkpoint have files open in volumes or host
+// directories that have changed since. The result holds only while no process writes to them.
+func (c *Checkpointer) CheckOpenFiles(ctx context.Context, s runtime.Spec, images string) error {
 	var versions map[string]openfiles.Version
 	b, err := os.ReadFile(filepath.Join(images, openFilesImage))
 	if err == nil {
 		err = json.Unmarshal(b, &versions)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to read the open files of a checkpoint: %w", err)
+		return fmt.Errorf("failed to read the open files of a checkpoint: %w", err)
 	}
 	if len(versions) == 0 {
-		return nil, nil
+		return nil
 	}
 	root, err := c.rootFS.mount(ctx, s)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return openfiles.Changed(versions, mountsOf(s, root))
+	changed, err := openfiles.Changed(versions, mountsOf(s, root))
+	if len(changed) > 0 {
+		return runtime.ChangedFilesError(changed)
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 // counting starts a counter in a file of the container and returns a function that reads it.
@@ -169,4 +170,77 @@ type failing struct{ runtime.Checkpointer }
 
 func (failing) Dump(runtime.Checkpoint, int, string, func()) error {
 	return errors.New("no space left on device")
+}
+
+func TestResumeNoticesChangedFiles(t *testing.T) {
+	h, s := newHost(t)
+	ctx, data := t.Context(), filepath.Join(h.dir, "data")
+	must(t, os.Mkdir(data, 0o755))
+	s.Mounts = []runtime.DirMount{{Source: data, Path: "/data"}}
+	must(t, h.Lifecycle.Start(ctx, s))
+	h.run("echo one | tee /data/db /data/log /data/closed; setsid sleep 999 <>/data/db >>/data/log 2>&1 &")
+	h.eventually("opening the files", func() bool { return h.run("ls -l /proc/*/fd 2>&1 | grep -c /data/ || true") == "3" })
+	change := func(name string) { must(t, os.WriteFile(filepath.Join(data, name), []byte("two\n"), 0o644)) }
+
+	must(t, h.Suspender.Suspend(ctx, s))
+	change("closed")
+	change("log")
+	must(t, h.Lifecycle.Start(ctx, s))
+
+	must(t, h.Suspender.Suspend(ctx, s))
+	change("db") // its size stays the same, so CRIU would accept it
+	var changed runtime.ChangedFilesError
+	if err := h.Lifecycle.Start(ctx, s); !errors.As(err, &changed) || len(changed) != 1 || changed[0] != "/data/db" {
+		t.Errorf("the resume returns %v", err)
+	}
+	if h.running() || h.suspension() != runtime.Suspended {
+		t.Errorf("it runs: %v, is kept: %q", h.running(), h.suspension())
+	}
+}
+
+// A restore on the next layer can be abandoned, which leaves the container's own files and memory, or be kept.
+func TestRestoreOnNextLayer(t *testing.T) {
+	h, s := newHost(t)
+	ctx := t.Context()
+	s.Limits.Disk.Bytes = 32 << 20
+	must(t, h.Lifecycle.Start(ctx, s))
+	state := func(name string) { h.run("echo " + name + " | tee /root/file; hostname " + name) }
+	want := func(name string) {
+		t.Helper()
+		if got := h.run("cat /root/file; hostname"); got != name+"\n"+name {
+			t.Errorf("its files and its memory have %q, want %s", got, name)
+		}
+	}
+	state("old")
+	image, images := filepath.Join(h.dir, "old.img"), filepath.Join(h.Snapshots.SavedDir(101), "memory.switch")
+	must(t, h.Suspender.Suspend(ctx, s))
+	c, err := h.layers.CopyLayer(s, image, true)
+	must(t, err)
+	must(t, errors.Join(c.Pass(ctx, true), c.Finish(), c.Close()))
+	must(t, blockcopy.CopyTree(ctx, h.Checkpointer.MemoryDir(101), images))
+	must(t, h.Lifecycle.Start(ctx, s))
+	state("new")
+
+	next := s
+	next.OnNextLayer = true
+	restore := func() {
+		_, err := h.layers.NextLayer(ctx, s, image)
+		must(t, errors.Join(err, h.Suspender.Suspend(ctx, s), h.layers.ReserveLayer(next)))
+		must(t, h.Suspender.RestoreHeld(ctx, next, images))
+	}
+	restore()
+	must(t, errors.Join(h.Lifecycle.Kill(ctx, 101), h.layers.DropNextLayer(101), h.Lifecycle.Start(ctx, s)))
+	want("new")
+
+	restore()
+	held := h.pid()
+	must(t, errors.Join(h.layers.ExchangeLayer(next), h.Suspender.ReplaceMemory(ctx, 101, images), h.Lifecycle.Start(ctx, s)))
+	if want("old"); h.pid() != held || h.suspension() != "" {
+		t.Errorf("it was restored again, or has the saved memory %q", h.suspension())
+	}
+	h.run("echo later > /root/file")
+	must(t, errors.Join(h.Lifecycle.Kill(ctx, 101), h.Lifecycle.Start(ctx, s)))
+	if got := h.run("cat /root/file"); got != "later" {
+		t.Errorf("after a restart it has %q", got)
+	}
 }

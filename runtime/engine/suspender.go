@@ -76,28 +76,54 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
 		return err
 	}
-	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
-	if err := errors.Join(err, memoryError(footprint)); err != nil {
-		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
-	}
-	err = su.restoreFrozen(ctx, s, images)
-	// CRIU loses a rare race with systemd's inotify watches.
-	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrFilesChanged) {
-		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.WaitForCRIU(ctx, images)); err == nil {
-			err = su.restoreFrozen(ctx, s, images)
+	if err := su.RestoreHeld(ctx, s, images); err != nil {
+		if errors.As(err, new(runtime.ChangedFilesError)) {
+			err = fmt.Errorf("%w; discard the memory with 'vzcluster stop --force %d'", err, s.ID)
 		}
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err), su.criu.WaitForCRIU(ctx, images))
-	}
-	if err := su.criu.WaitForCRIU(ctx, images); err != nil {
-		return err
+		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
 	}
 	// From now on it may have run, and must never be restored from the same memory again.
 	if err := renameSynced(images, old); err != nil {
 		return err
 	}
 	return su.finishResume(ctx, s)
+}
+
+// RestoreHeld restores the processes of a checkpoint on this host's disk, and leaves them frozen with their ports
+// closed. The container must not run. After an error the caller must release its resources.
+func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images string) error {
+	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
+		return err
+	}
+	err = su.restoreFrozen(ctx, s, images)
+	// CRIU loses a rare race with systemd's inotify watches.
+	final := errors.Is(err, runtime.ErrFilesChanged) || errors.As(err, new(runtime.ChangedFilesError))
+	if err != nil && ctx.Err() == nil && !final {
+		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.WaitForCRIU(ctx, images)); err == nil {
+			err = su.restoreFrozen(ctx, s, images)
+		}
+	}
+	return errors.Join(err, su.criu.WaitForCRIU(ctx, images))
+}
+
+// ReplaceMemory makes a checkpoint the saved memory of a container (idempotent). If RestoreHeld has restored it, the next
+// Start only thaws the processes.
+func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) error {
+	if _, err := os.Lstat(images); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	st, err := su.checkpointer.inspector.Status(id)
+	if err == nil {
+		err = su.DropMemory(ctx, id)
+	}
+	if err != nil {
+		return err
+	}
+	if st.Running {
+		return renameSynced(images, filepath.Join(su.dir.saved(id), memoryOld))
+	}
+	return renameSynced(images, filepath.Join(su.dir.saved(id), memory))
 }
 
 // devicePatience is how long a restore from disk waits for the device number of its root.
@@ -115,6 +141,9 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 		root, err = su.rootFS.mount(ctx, s)
 	}
 	if err != nil {
+		return err
+	}
+	if err := su.checkpointer.CheckOpenFiles(ctx, s, images); err != nil {
 		return err
 	}
 	if err := su.resources.prepareRestore(ctx, s, root); err != nil {

@@ -1,7 +1,7 @@
 // Package openfiles records the files that processes have open in mounted directories, and detects later changes to
-// them. It does not copy files. A snapshot holds no volumes, so its memory is valid only while those files are unchanged.
+// them. It does not copy files. Saved memory is valid only while those files are unchanged.
 //
-// The one rule for callers: the processes must be frozen during Record and Changed.
+// The one rule for callers: the processes must be frozen during Record, and during a Changed that permits a restore.
 package openfiles
 
 import (

@@ -184,6 +184,27 @@ func (l *Layers) DropNextLayer(id int) error {
 	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(l.roots.path(id, nextImage)))
 }
 
+// HasNextLayer implements runtime.Layers.
+func (l *Layers) HasNextLayer(id int) (bool, error) {
+	absent, err := missing(l.roots.path(id, nextImage))
+	return absent == "", err
+}
+
+// ReserveLayer implements runtime.Layers.
+func (l *Layers) ReserveLayer(spec runtime.Spec) (err error) {
+	image := l.roots.path(spec.ID, runtime.LayerImage)
+	if spec.OnNextLayer {
+		image, err = l.roots.path(spec.ID, nextImage), l.storage.Unreserve(image)
+	}
+	if err == nil {
+		err = l.reserve(image, spec.Limits.Disk)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to reserve the disk of container %d: %w", spec.ID, err)
+	}
+	return nil
+}
+
 // ExchangeLayer implements runtime.Layers.
 func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 	if err := l.exchange(spec); err != nil {
@@ -194,6 +215,9 @@ func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 
 func (l *Layers) exchange(spec runtime.Spec) error {
 	layer, next := l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage)
+	if spec.OnNextLayer { // its loop device keeps the image open under any name
+		return errors.Join(os.Rename(next, layer), syncDir(l.roots.path(spec.ID)))
+	}
 	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
 	}

@@ -345,6 +345,9 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 
 // openLayer creates the private layer if needed and mounts it.
 func (r *Roots) openLayer(spec runtime.Spec) error {
+	if spec.OnNextLayer {
+		return r.mountImage(r.path(spec.ID, nextImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
+	}
 	if err := r.createLayer(spec); err != nil {
 		return err
 	}

@@ -104,7 +104,8 @@ func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container,
 	return cc.Peers.Call(ctx, c.Host, api.RoutePeerKill.With(c.ID), nil, nil) // kills only the exec sessions
 }
 
-// checkRestore refuses a resume or a snapshot switch whose memory would exceed the container's limit.
+// checkRestore refuses a resume or a snapshot switch whose memory would exceed the container's limit, and a resume
+// whose open files have changed.
 func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, snapshot string) error {
 	if cc.Peers.Down(ctx, c.Host) {
 		return nil // the owner checks again before it restores

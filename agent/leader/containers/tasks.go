@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -146,6 +147,9 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(wait))
 	defer cancel()
 	if err := cc.AwaitTask(ctx, op); err != nil {
+		if api.CodeOf(err) == api.CodeFailed && kind == cluster.OpSwitch {
+			cc.awaitRecovery(ctx, c)
+		}
 		return nil, err
 	}
 	id := c.ID
@@ -160,6 +164,16 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 		return nil, err
 	}
 	return now, nil
+}
+
+// awaitRecovery waits until a container that ran before a failed task runs again, or until it is clear that it does not.
+func (cc *Controller) awaitRecovery(ctx context.Context, c *cluster.Container) {
+	if c.State != cluster.Running || c.Desired != cluster.WantRunning {
+		return
+	}
+	if cc.Peers.Call(ctx, c.Host, api.RoutePeerSync.With(c.ID), peer.SyncRequest{Epoch: c.Epoch}, nil) == nil {
+		_, _ = cc.Wait(ctx, c.ID, Reached(c.Desired)) // the caller reports the error of the task
+	}
 }
 
 // AwaitTask waits until a task has ended, and returns an error if it failed. It returns rpc.Accepted at once if the
@@ -179,7 +193,11 @@ func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) erro
 		late.Operation = op.ID
 		return late
 	case ended.Status == cluster.OpFailed:
-		return api.Errorf(api.CodeFailed, "nothing was changed", "the %s of %s failed: %s", op.Kind, ref, ended.Error)
+		hint := "nothing was changed"
+		if strings.HasSuffix(ended.Error, cluster.ProcessesEnded) {
+			hint = "its files and settings were not changed"
+		}
+		return api.Errorf(api.CodeFailed, hint, "the %s of %s failed: %s", op.Kind, ref, ended.Error)
 	}
 	return nil
 }

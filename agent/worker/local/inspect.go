@@ -3,6 +3,7 @@ package local
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"io"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
@@ -244,7 +246,34 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	if what, remedy := f.Problem(false); what != "" {
 		return nil, api.Errorf(api.CodeRefused, remedy, "cannot %s container %d: %s", action, id, what)
 	}
+	if err == nil && req.Snapshot == "" {
+		err = ca.checkOpenFiles(r.Context(), id, images)
+	}
 	return struct{}{}, err
+}
+
+// checkOpenFiles refuses to resume processes whose open files have changed while they were suspended.
+func (ca *ContainerAPI) checkOpenFiles(ctx context.Context, id int, images string) error {
+	c, err := ca.Store.Owned(ctx, id)
+	if err != nil || len(c.Mounts) == 0 {
+		return err
+	}
+	ctx, done, err := ca.Reconciler.LockRoot(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer done()
+	spec, err := ca.Spec(c)
+	if err := errors.Join(err, ca.Guard.Check(c, ownership.Everything)); err != nil { // a mount would create what is missing
+		return err
+	}
+	err = ca.Checkpointer.CheckOpenFiles(ctx, spec, images)
+	unmountErr := ca.RootFS.Unmount(id)
+	if errors.As(err, new(runtime.ChangedFilesError)) {
+		hint := "discard its memory with 'vzcluster stop --force " + c.Key() + "', and then start it"
+		return api.Errorf(api.CodeRefused, hint, "cannot resume %s: %v", c.Ref(), err)
+	}
+	return errors.Join(err, unmountErr)
 }
 
 // handleHostname sets a container's hostname. The request carries the name because the local state may lag.

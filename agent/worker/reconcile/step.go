@@ -235,7 +235,8 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.DNS = unknownDNS
 	}
 	started := time.Now()
-	done.Network, err = rc.startContainer(ctx, now, l.Memory == runtime.Suspended)
+	resuming := l.Memory == runtime.Suspended || l.Running
+	done.Network, err = rc.startContainer(ctx, now, resuming)
 	if runtime.IsKilled(err) && l.Memory == "" && ctx.Err() == nil { // by the OOM killer; memory may be free by now
 		rc.Log.Warn("a process was killed while starting a container; retrying once", "container", c.ID, "error", err)
 		done.Network, err = rc.startContainer(ctx, now, false)
@@ -248,7 +249,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
-	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && !done.Missing && done.Backoff.Due == 0 {
+	if resuming && done.Failed != "" && !done.Missing && done.Backoff.Due == 0 {
 		done.Backoff = done.Backoff.ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()
@@ -263,7 +264,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		return false, err
 	}
 	rc.watchExit(c.ID)
-	if l.Memory != runtime.Suspended { // the script runs inside and may be slow, so the start slot is already released
+	if !resuming { // the script runs inside and may be slow, so the start slot is already released
 		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))

@@ -2,8 +2,11 @@ package reconcile
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -25,10 +28,18 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 	if ctx.Err() != nil {
 		return ctx.Err() // the next agent starts over
 	}
+	if errors.Is(err, tasks.ErrUnfinished) {
+		return err
+	}
 	if err != nil {
 		rc.Log.Error("a task failed", "container", c.ID, "operation", op.ID, "error", err)
-		end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
+		if op.Kind != cluster.OpSwitch { // it restores other processes than the container's
+			end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
+		}
 		end.Error = runtime.Explain(err, rc.Host)
+		if errors.Is(err, tasks.ErrProcessesEnded) {
+			end.Error = strings.TrimSuffix(end.Error, "\n"+cluster.ProcessesEnded) + "; " + cluster.ProcessesEnded
+		}
 		if err := rc.RecoverAfterTask(ctx, op.Kind, c); err != nil {
 			return err
 		}
@@ -37,6 +48,7 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 	if _, err := rc.Store.Commit(ctx, end); err != nil {
 		return err
 	}
+	rc.Tasks.Forget(c.ID)
 	return rc.waitTaskEnded(ctx, c)
 }
 

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -41,11 +42,27 @@ type Backups interface {
 }
 
 // Run runs op on c and returns the size in bytes of a new snapshot. It refuses an operation whose
-// data is missing, and records the ownership of the layers that it creates.
+// data is missing, and records the ownership of the layers that it creates. After an error other than ErrUnfinished,
+// the container has the files that it had before.
 func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
 	if op.Backup != nil {
 		return 0, tr.Backups.RunTask(ctx, op, c)
 	}
+	if op.Kind != cluster.OpSwitch && op.Kind != cluster.OpReinstall {
+		return tr.runGuarded(ctx, op, c)
+	}
+	return 0, replacement{tr, op, c}.run(ctx, func() error {
+		_, err := tr.runGuarded(ctx, op, c)
+		return err
+	})
+}
+
+// Forget deletes the record of a task's progress. Call it once the result is committed.
+func (tr *Runner) Forget(id int) {
+	_ = os.Remove(markerPath(tr.Snapshots, id)) // a marker that stays names an operation that never runs again
+}
+
+func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
 	if err := tr.Guard.Prepare(ctx, c, requiredData(op)); err != nil {
 		return 0, err
 	}
@@ -99,11 +116,14 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 	case cluster.OpDropSnapshot:
 		return 0, t.deleteSnapshot(ctx)
 	case cluster.OpSwitch:
-		snap := c.Snapshot(op.Task.Snapshot)
-		if err := tr.Templates.Ensure(ctx, snap.Digest); err != nil {
+		next, err := tr.Spec(c.AtSnapshot(c.Snapshot(op.Task.Snapshot)))
+		if err == nil {
+			err = tr.Templates.Ensure(ctx, next.Template)
+		}
+		if err != nil {
 			return 0, err
 		}
-		return 0, t.switchTo(ctx, snap.Memory && !op.Task.DiscardMemory)
+		return 0, t.switchTo(ctx, replacement{tr, op, c}, next)
 	case cluster.OpClone:
 		clone, err := tr.Store.Read(ctx, op.Task.Clone)
 		if err != nil {
@@ -118,7 +138,7 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 		if err := tr.Templates.Ensure(ctx, op.Task.Digest); err != nil {
 			return 0, err
 		}
-		return 0, t.reinstall(ctx)
+		return 0, t.reinstall(ctx, replacement{tr, op, c})
 	}
 	return 0, fmt.Errorf("this host does not support %s operations; upgrade its agent", op.Kind)
 }

@@ -166,44 +166,39 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 	return nil
 }
 
-// switchTo kills the container and atomically replaces its layer with a copy of the snapshot's. The old layer stays
-// intact until then.
-func (t *task) switchTo(ctx context.Context, memory bool) error {
+// switchTo replaces the layer with a copy of the snapshot's. Next has the settings of the snapshot.
+func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) error {
 	dir := t.snapshotDir(t.params.Snapshot)
-	images := filepath.Join(t.runner.Snapshots.SavedDir(t.spec.ID), worker.SnapshotMemory+".switch")
-	if err := t.runner.Checkpointer.ClearImages(ctx, images); err != nil {
+	if err := t.runner.Checkpointer.ClearImages(ctx, r.images()); err != nil {
 		return err
 	}
-	_, err := t.runner.Layers.NextLayer(ctx, t.spec, filepath.Join(dir, runtime.LayerImage))
-	if err == nil && memory {
-		err = blockcopy.CopyTree(ctx, filepath.Join(dir, worker.SnapshotMemory), images)
-	}
-	if err == nil && memory {
-		err = t.freezeFor(ctx, func() error { return t.checkMounts(ctx, images) })
-	}
-	if err != nil {
-		return errors.Join(err, t.runner.Checkpointer.ClearImages(context.WithoutCancel(ctx), images), t.runner.Layers.DropNextLayer(t.spec.ID))
-	}
-	if err := errors.Join(t.runner.Lifecycle.Kill(ctx, t.spec.ID), t.runner.Suspender.DropMemory(ctx, t.spec.ID)); err != nil {
+	if _, err := t.runner.Layers.NextLayer(ctx, next, filepath.Join(dir, runtime.LayerImage)); err != nil {
 		return err
 	}
-	if err := t.runner.Layers.ExchangeLayer(t.spec); err != nil {
+	if !r.withMemory() {
+		return r.exchange(ctx, next)
+	}
+	if err := blockcopy.CopyTree(ctx, filepath.Join(dir, worker.SnapshotMemory), r.images()); err != nil {
 		return err
 	}
-	if memory {
-		return renameDurably(images, t.runner.Checkpointer.MemoryDir(t.spec.ID))
+	if err := syncFS(r.images()); err != nil {
+		return err
 	}
-	return nil
+	// The restore checks the files too, but this refusal does not interrupt the container.
+	if err := t.checkMounts(ctx, r.images()); err != nil {
+		return err
+	}
+	return r.exchangeWithMemory(ctx, t.spec, next)
 }
 
 // checkMounts refuses memory that no longer matches the volumes: a database would write its old pages over newer ones.
 func (t *task) checkMounts(ctx context.Context, images string) error {
-	changed, err := t.runner.Checkpointer.ChangedFiles(ctx, t.spec, images)
-	if err != nil || len(changed) == 0 {
-		return err
+	err := t.runner.Checkpointer.CheckOpenFiles(ctx, t.spec, images)
+	if errors.As(err, new(runtime.ChangedFilesError)) {
+		return fmt.Errorf("a snapshot holds no volumes or host directories, and %w; "+
+			"use --discard-memory to boot from the snapshot's disk", err)
 	}
-	return fmt.Errorf("a snapshot holds no volumes or host directories, and its processes have files open there that have changed since (%s); "+
-		"use --discard-memory to boot from the snapshot's disk", strings.Join(changed[:min(len(changed), 3)], ", "))
+	return err
 }
 
 // freezeFor calls do while no process of the container runs. The container stays frozen unless there is an error.
@@ -250,18 +245,15 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 }
 
 // reinstall replaces the layer with one that holds only the paths to keep. The old layer stays intact until then.
-func (t *task) reinstall(ctx context.Context) error {
+func (t *task) reinstall(ctx context.Context, r replacement) error {
 	fresh, err := t.runner.Layers.NextLayer(ctx, t.spec, "")
 	if err == nil && len(t.params.Keep) > 0 {
 		err = t.freezeFor(ctx, func() error { return t.keep(ctx, fresh) })
 	}
 	if err != nil {
-		return errors.Join(err, t.runner.Layers.DropNextLayer(t.spec.ID))
-	}
-	if err := errors.Join(t.runner.Lifecycle.Kill(ctx, t.spec.ID), t.runner.Suspender.DropMemory(ctx, t.spec.ID)); err != nil {
 		return err
 	}
-	return t.runner.Layers.ExchangeLayer(t.spec)
+	return r.exchange(ctx, t.spec)
 }
 
 // keep copies the paths to keep into the layer fresh. The container must be frozen or stopped.

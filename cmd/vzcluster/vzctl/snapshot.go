@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // snapshotArgs holds the options of the snapshot commands. OpenVZ's snapshot ID is the snapshot's name in the cluster.
@@ -111,16 +110,16 @@ func (t *tool) snapshotDelete(ctx context.Context, ct string, args []string) err
 }
 
 // snapshotFields returns the columns of snapshot-list.
-func snapshotFields() []column[cluster.Snapshot] {
-	braced := func(s cluster.Snapshot) string { return "{" + s.Name + "}" }
-	return []column[cluster.Snapshot]{
-		{"parent_uuid", "PARENT_UUID", 38, func(cluster.Snapshot) string { return "" }},
-		{"current", "C", 1, func(cluster.Snapshot) string { return "" }},
+func snapshotFields() []column[api.Snapshot] {
+	braced := func(s api.Snapshot) string { return "{" + s.Name + "}" }
+	return []column[api.Snapshot]{
+		{"parent_uuid", "PARENT_UUID", 38, func(api.Snapshot) string { return "" }},
+		{"current", "C", 1, func(api.Snapshot) string { return "" }},
 		{"uuid", "UUID", 38, braced},
 		{"id", "UUID", 38, braced},
-		{"date", "DATE", 19, func(s cluster.Snapshot) string { return s.Created.Local().Format("2006-01-02 15:04:05") }},
-		{"name", "NAME", 1, func(s cluster.Snapshot) string { return s.Text }},
-		{"description", "DESC", 1, func(s cluster.Snapshot) string { return s.Text }},
+		{"date", "DATE", 19, func(s api.Snapshot) string { return s.Created.Local().Format("2006-01-02 15:04:05") }},
+		{"name", "NAME", 1, func(s api.Snapshot) string { return s.Text }},
+		{"description", "DESC", 1, func(s api.Snapshot) string { return s.Text }},
 	}
 }
 
@@ -139,9 +138,9 @@ func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error
 	if s.output == "" {
 		s.output = "parent_uuid,current,uuid,date,name"
 	}
-	var columns []column[cluster.Snapshot]
+	var columns []column[api.Snapshot]
 	for _, name := range strings.Split(s.output, ",") {
-		i := slices.IndexFunc(snapshotFields(), func(f column[cluster.Snapshot]) bool { return f.name == name })
+		i := slices.IndexFunc(snapshotFields(), func(f column[api.Snapshot]) bool { return f.name == name })
 		if i < 0 {
 			return fail(codeSnapshotsList, "Unknown field: %s", name)
 		}
@@ -151,7 +150,7 @@ func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error
 	if err != nil {
 		return err
 	}
-	line := func(value func(f column[cluster.Snapshot]) string) {
+	line := func(value func(f column[api.Snapshot]) string) {
 		var words []string
 		for _, f := range columns {
 			words = append(words, fmt.Sprintf("%-*s", f.width, api.Printable(value(f))))
@@ -159,11 +158,11 @@ func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error
 		fmt.Fprintln(t.Stdout, strings.TrimRight(strings.Join(words, " "), " "))
 	}
 	if !s.noHeader {
-		line(func(f column[cluster.Snapshot]) string { return f.head })
+		line(func(f column[api.Snapshot]) string { return f.head })
 	}
 	for _, snap := range c.Snapshots {
 		if s.id == "" || s.id == snap.Name {
-			line(func(f column[cluster.Snapshot]) string { return f.value(snap) })
+			line(func(f column[api.Snapshot]) string { return f.value(snap) })
 		}
 	}
 	return nil

@@ -160,12 +160,12 @@ func (a *fakeAgent) routes() http.Handler {
 	handle(api.RouteSnapshotCreate, a.withContainer(func(c *api.Container, r *http.Request) any {
 		var q api.SnapshotRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
-		c.Snapshots = append(c.Snapshots, cluster.Snapshot{Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)})
+		c.Snapshots = append(c.Snapshots, api.Snapshot{Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)})
 		return c
 	}))
 	handle(api.RouteSnapshotSwitch, a.withContainer(func(c *api.Container, _ *http.Request) any { return c }))
 	handle(api.RouteSnapshotDelete, a.withContainer(func(c *api.Container, r *http.Request) any {
-		c.Snapshots = slices.DeleteFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Name == r.PathValue("name") })
+		c.Snapshots = slices.DeleteFunc(c.Snapshots, func(s api.Snapshot) bool { return s.Name == r.PathValue("name") })
 		return c
 	}))
 	handle(api.RouteMigrate, a.withContainer(a.migrate))

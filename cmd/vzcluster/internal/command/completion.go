@@ -14,7 +14,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/help"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -253,7 +252,7 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 	case "SNAPSHOT":
 		if len(args) > 0 {
 			ct, _ := cl.Container(ctx, args[0])
-			return view.Strings(ct.Snapshots, func(s cluster.Snapshot) string { return s.Name })
+			return view.Strings(ct.Snapshots, func(s api.Snapshot) string { return s.Name })
 		}
 	}
 	return nil

@@ -58,8 +58,8 @@ Example:
 					&cli.BoolFlag{Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory"}, taskTimeoutFlag(),
 				},
 				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
-where they were. Otherwise the container boots if it was running. Volumes and host
-directories are not restored.
+where they were. Otherwise the container boots if it was running. Its template, command,
+variables, hostname and disk size are restored too. Volumes and host directories are not.
 
 Example:
   vzcluster snapshot switch -y web before-upgrade`,
@@ -140,7 +140,7 @@ func warnAboutMounts(e *command.Env, ct api.Container, what string) {
 	}
 }
 
-func snapshotView(ss []cluster.Snapshot) view.View {
+func snapshotView(ss []api.Snapshot) view.View {
 	v := view.View{Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}, Optional: []string{"DESCRIPTION"}}
 	for _, s := range ss {
 		v.Names = append(v.Names, s.Name)

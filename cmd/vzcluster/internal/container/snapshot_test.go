@@ -11,7 +11,7 @@ import (
 
 func TestSnapshotCommands(t *testing.T) {
 	c := clitest.Web()
-	c.Snapshots = []cluster.Snapshot{{Name: "before", Created: clitest.At(1), Bytes: 3 << 20, Memory: true}}
+	c.Snapshots = []api.Snapshot{{Name: "before", Created: clitest.At(1), Bytes: 3 << 20, Memory: true}}
 	f := newAgent(t, map[api.Route]any{
 		api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c, api.RouteSnapshotDelete: c, api.RouteClone: clitest.DB(), api.RouteReinstall: c, api.RouteContainer: c,
 	})

@@ -21,7 +21,7 @@ func TestBundle(t *testing.T) {
 	web := api.Container{
 		Application: cluster.Application{Env: map[string]string{"name": "hush"}, Command: []string{"hush"}},
 		Name:        "web", Text: "hush", Labels: map[string]string{"hush": "hush"}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
-		Detail: "the start script failed" + api.OutputMarker + "hush\nhush", Snapshots: []cluster.Snapshot{{Name: "monday", Text: "hush"}},
+		Detail: "the start script failed" + api.OutputMarker + "hush\nhush", Snapshots: []api.Snapshot{{Name: "monday", Text: "hush"}},
 	}
 	agent := clitest.NewAgent(t, map[api.Route]any{
 		api.RouteStatus: api.Status{Host: "up", Joined: true, Hosts: hosts, Containers: []api.Container{web}},

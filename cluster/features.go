@@ -12,6 +12,8 @@ const (
 	FeatureNesting = "nesting" // nested containers
 	FeatureTUN     = "tun"     // /dev/net/tun
 	FeatureFUSE    = "fuse"    // /dev/fuse
+
+	FeatureDHCPServer = "dhcp-server" // the host passes its DHCP replies and relayed requests
 )
 
 // maxFeatures limits the features of one container.
@@ -53,7 +55,9 @@ func (f Features) Devices() (out []string) {
 func FeatureWarning(feature string) string {
 	switch feature {
 	case FeatureNesting:
-		return "it exposes more of the kernel (keyrings, pivot_root, TUN), /proc shows the host's values, and a running nested container blocks live migration"
+		return "it exposes more of the kernel (keyrings, pivot_root, TUN), /proc and /sys show the host's values and the disks of other containers, and a running nested container blocks live migration"
+	case FeatureDHCPServer:
+		return "it can give other machines in its networks an address, a gateway and name servers"
 	case FeatureTUN, FeatureFUSE:
 		return "no live migration while a process has it open"
 	}
@@ -66,18 +70,19 @@ func (f Features) check() error {
 	}
 	for _, name := range f {
 		switch {
-		case name == FeatureNesting, name == FeatureTUN, name == FeatureFUSE:
+		case name == FeatureNesting, name == FeatureTUN, name == FeatureFUSE, name == FeatureDHCPServer:
 		case name == "nfs", name == "nfsd":
 			return Refuse(ErrInvalid, "cannot enable %s: Linux does not let a user namespace mount or serve NFS; mount it on the hosts and use --bind DIR:PATH:shared", name)
 		case strings.HasPrefix(name, "/dev/") && path.Clean(name) == name && len(name) <= 256 && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }):
 		default:
-			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, or a device such as /dev/ttyUSB0", name, FeatureNesting, FeatureTUN, FeatureFUSE)
+			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, %s, or a device such as /dev/ttyUSB0",
+				name, FeatureNesting, FeatureTUN, FeatureFUSE, FeatureDHCPServer)
 		}
 	}
 	return nil
 }
 
-// setFeatures changes a container's features from its next start on.
+// setFeatures changes a container's features. All but FeatureDHCPServer apply from its next start on.
 func (c SetContainer) setFeatures(ct *Container) error {
 	old := ct.Features
 	ct.Features = old.With(c.Features)

@@ -19,6 +19,8 @@ type NIC struct {
 	Segment   Segment
 	Rates     Rates
 	Firewall  *Firewall // nil: all traffic is allowed
+
+	ServesDHCP bool `json:",omitempty"` // it may act as a DHCP server or relay
 }
 
 // Segment is a network that connects NICs across hosts. The zero value is the host's configured bridge.

@@ -61,7 +61,7 @@ type SetRequest struct {
 
 	cluster.ApplicationChange // takes effect at the next start
 
-	Features map[string]bool `json:"-"` // true enables a feature, false disables it; takes effect at the next start
+	Features map[string]bool `json:"-"` // true enables a feature, false disables it; all but dhcp-server apply at the next start
 }
 
 // LimitsOver returns old with the request's changes applied.

@@ -152,7 +152,7 @@ type setJSON struct {
 	MountFields
 	CPUs    *Cores   `json:"cpus,omitempty"`    // CPU time in cores; 0: unlimited
 	RPO     *millis  `json:"rpo,omitempty"`     // with ha: how far the standby may be behind
-	Feature []string `json:"feature,omitempty"` // NAME enables a feature and NAME=off disables it, at the next start
+	Feature []string `json:"feature,omitempty"` // NAME enables a feature and NAME=off disables it; all but dhcp-server apply at the next start
 }
 
 type cloneJSON struct {

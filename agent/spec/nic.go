@@ -27,6 +27,7 @@ func NICs(s *cluster.State, c *cluster.Container) ([]runtime.NIC, error) {
 			return nil, fmt.Errorf("network %s of container %d: %w", n.Network, c.ID, cluster.ErrNotFound)
 		}
 		nic := runtime.NIC{Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall, Segment: runtime.Segment{Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI, Routed: network.Kind == cluster.NetworkRouted}}
+		nic.ServesDHCP = slices.Contains(c.Features, cluster.FeatureDHCPServer)
 		has := map[bool]bool{}
 		for _, a := range n.Addresses {
 			p, err := netip.ParsePrefix(a)

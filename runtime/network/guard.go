@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"syscall"
@@ -79,6 +78,7 @@ func setupGuard() error {
 		return err
 	}
 	c.AddTable(guardTable())
+	addSharedChains(c)
 	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300, expr.MetaKeyIIFNAME); err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (n *Network) installRules(port string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic.Addresses), addCounters(c, port, nic.Rates.Out))
+	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic), addCounters(c, port, nic.Rates.Out))
 	if err != nil {
 		return err
 	}
@@ -161,11 +161,11 @@ func isAbsent(err error) bool {
 }
 
 // addGuard restricts a port to its own MAC and addresses as source.
-func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip.Prefix) error {
+func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, nic runtime.NIC) error {
 	t := guardTable()
 	ch := c.AddChain(&nftables.Chain{Name: port, Table: t})
 	c.FlushChain(ch)
-	for _, r := range guardRules(mac, addrs, goTo(port+filterDirections()[1].suffix)) {
+	for _, r := range guardRules(mac, nic, goTo(port+filterDirections()[1].suffix)) {
 		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
 	}
 	return c.SetAddElements(portMap(guardMap), []nftables.SetElement{{
@@ -185,13 +185,17 @@ func removeGuard(c *nftables.Conn, port string) error {
 }
 
 // guardRules passes frames to next if their source is the container's MAC and one of its addresses, including the IPv6
-// link-local address of that MAC. A container cannot claim another address or advertise itself as a router.
-func guardRules(mac net.HardwareAddr, addrs []netip.Prefix, next []expr.Any) [][]expr.Any {
+// link-local address of that MAC. A container cannot claim another address or advertise itself as a router, nor
+// as a DHCP server unless the NIC allows that.
+func guardRules(mac net.HardwareAddr, nic runtime.NIC, next []expr.Any) [][]expr.Any {
 	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
 	rules := [][]expr.Any{join(link(etherSource, mac, expr.CmpOpNeq), drop)}
+	if !nic.ServesDHCP {
+		rules = append(rules, join(protocol(unix.IPPROTO_UDP), jump(dhcpChain)))
+	}
 	arp := join(frameType(unix.ETH_P_ARP), header(arpSenderMAC, mac))
 	var own6 [][]byte
-	for _, p := range addrs {
+	for _, p := range nic.Addresses {
 		a := p.Addr().AsSlice()
 		if p.Addr().Is4() {
 			rules = append(rules, join(arp, header(arpSenderAddr, a), accept), join(frameType(unix.ETH_P_IP), header(ip4Source, a), next))
@@ -220,7 +224,9 @@ func guardRules6(own [][]byte, next []expr.Any) [][]expr.Any {
 	icmpType := func(message byte) []expr.Any {
 		return join(v6, protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}))
 	}
-	rules := [][]expr.Any{join(icmpType(routerAdvertisement), drop), join(icmpType(redirect6), drop)}
+	rules := [][]expr.Any{
+		join(v6, jump(headersChain)), join(icmpType(routerAdvertisement), drop), join(icmpType(redirect6), drop),
+	}
 	for _, a := range own {
 		for _, from := range own {
 			rules = append(rules, join(icmpType(neighbourAdvertisement), transport(8, a), header(ip6Source, from), accept))

@@ -254,23 +254,7 @@ func TestOpenAnnouncesAddresses(t *testing.T) {
 // listenForAnnouncements returns a function that waits for the announcements of another container.
 func (m testContainer) listenForAnnouncements(t *testing.T) (received func(of testContainer)) {
 	t.Helper()
-	var s int
-	if err := InNamespace(m.pid, func() error {
-		l, err := netlink.LinkByName("eth0")
-		if err != nil {
-			return err
-		}
-		if s, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW, int(htons(unix.ETH_P_ALL))); err != nil {
-			return err
-		}
-		return unix.Bind(s, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: l.Attrs().Index})
-	}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { unix.Close(s) })
-	if err := unix.SetsockoptTimeval(s, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 2}); err != nil {
-		t.Fatal(err)
-	}
+	s := m.packetSocket(t)
 	return func(of testContainer) {
 		t.Helper()
 		mac, _ := net.ParseMAC(of.nic.MAC)

@@ -7,6 +7,6 @@ import (
 func featureFlag() cli.Flag {
 	return &cli.StringSliceFlag{
 		Name:  "feature",
-		Usage: "enable `FEATURE`: nesting, tun, fuse or a device such as /dev/ttyUSB0; FEATURE=off disables it (repeatable)",
+		Usage: "enable `FEATURE`: nesting, tun, fuse, dhcp-server or a device such as /dev/ttyUSB0; FEATURE=off disables it (repeatable)",
 	}
 }

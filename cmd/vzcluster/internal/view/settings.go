@@ -138,7 +138,11 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 	}
 	var atNextStart []string
 	if after.State != cluster.Stopped && after.State != cluster.Failed {
-		atNextStart = []string{"bind", "volume", "feature", "entrypoint", "command", "user", "workdir", "stop-signal"}
+		atNextStart = []string{"bind", "volume", "entrypoint", "command", "user", "workdir", "stop-signal"}
+		atOnce := map[string]bool{cluster.FeatureDHCPServer: false}
+		if !slices.Equal(before.Features.With(atOnce), after.Features.With(atOnce)) {
+			atNextStart = append(atNextStart, "feature")
+		}
 	}
 	done = append(envChanges(before.Application, after.Application), done...)
 	was, is, text := settings(before), settings(after), ""

@@ -142,7 +142,7 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	t.Cleanup(func() {
 		must(t, h.Directories.Destroy(context.Background(), 101))
 		must(t, tree.Remove(context.Background(), "/"+parent))
-		_ = unix.Unmount(filepath.Join(containers, ".cgroup"), unix.MNT_DETACH)
+		_ = unix.Unmount(filepath.Join(containers, ".covers"), unix.MNT_DETACH)
 		must(t, images.Close())
 	})
 	return h, runtime.Spec{

@@ -47,7 +47,7 @@ type Runc struct {
 	cfg     Config
 	memlock unix.Rlimit // the original RLIMIT_MEMLOCK
 
-	mu    sync.Mutex          // also held while cgroupTop is mounted
+	mu    sync.Mutex          // also held while the covers are mounted
 	cache map[int]cachedState // cache of runc's records
 }
 
@@ -124,7 +124,7 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string,
 			spec.Linux.UIDMappings, spec.Linux.GIDMappings = nil, nil // runc reads them from the namespace
 		}
 	}
-	if err := errors.Join(r.mountCgroupTop(), r.mountTerminals(s)); err != nil {
+	if err := errors.Join(r.mountCovers(), r.mountTerminals(s)); err != nil {
 		return "", nil, err
 	}
 	dir := r.bundle(s.ID)

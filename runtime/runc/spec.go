@@ -1,6 +1,7 @@
 package runc
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/moby/profiles/seccomp"
-	"github.com/moby/sys/mountinfo"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
@@ -24,9 +24,8 @@ var capabilities = []string{
 	"CAP_SYS_BOOT", "CAP_SYS_CHROOT", "CAP_SYS_NICE", "CAP_SYS_PTRACE", "CAP_SYS_TTY_CONFIG",
 }
 
-// maskedFiles are hidden behind /dev/null. Directories are not masked: each would cost a tmpfs mount at every
-// checkpoint, and their contents belong to the host's root, which is not mapped into the container.
-var maskedFiles = []string{"/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list"}
+// maskedFiles are hidden behind /dev/null. For directories, see covers.
+var maskedFiles = []string{"/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/partitions", "/proc/timer_list"}
 
 // spec builds the OCI specification of a container.
 func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
@@ -40,7 +39,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 				Bounding: capabilities, Effective: capabilities, Permitted: capabilities,
 			},
 		},
-		Mounts: slices.Concat(r.mounts(s.ID, root, cgroup), r.procMounts(s), dirMounts(s, root)),
+		Mounts: slices.Concat(r.mounts(s, root, cgroup), r.procMounts(s), dirMounts(s, root)),
 		Linux: &specs.Linux{
 			CgroupsPath: cgroup,
 			UIDMappings: ids,
@@ -58,6 +57,9 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 			TimeOffsets: bootOffsets(),
 			MaskedPaths: masked(s),
 		},
+	}
+	if !s.Nesting {
+		spec.Linux.MaskedPaths = append(spec.Linux.MaskedPaths, procFSDir)
 	}
 	setInit(spec, s, r.cfg.Unified)
 	profile, err := seccomp.GetDefaultProfile(spec)
@@ -137,7 +139,7 @@ func initArgs(s runtime.Spec, unified bool) []string {
 // mounts avoids tmpfs, which costs 6 to 20 ms per mount at a checkpoint and again at a restore. Where systemd needs a
 // mount point, a directory of the root is bound over itself. On cgroup v1 hosts the container sees only its part of
 // systemd's hierarchy. systemd insists on a tmpfs there, so all containers share a read-only one.
-func (r *Runc) mounts(id int, root, cgroup string) []specs.Mount {
+func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	bind := func(dest, source string, options ...string) specs.Mount {
 		return specs.Mount{Destination: dest, Type: "bind", Source: filepath.Join(root, source), Options: append([]string{"bind"}, options...)}
@@ -145,18 +147,19 @@ func (r *Runc) mounts(id int, root, cgroup string) []specs.Mount {
 	ms := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
 		bind("/dev", "dev", "nosuid"),
-		{Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(id), Options: []string{"bind", "nosuid", "noexec"}},
+		{Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(s.ID), Options: []string{"bind", "nosuid", "noexec"}},
 		bind("/dev/shm", "dev/shm", safe...),
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
 		bind("/run", "run", "nosuid", "nodev"),
 		bind("/run/lock", "run/lock", safe...),
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: append(slices.Clone(safe), "ro")},
 	}
+	ms = append(ms, r.coverMounts(s)...) // before /sys/fs/cgroup, which lies on one of them
 	if r.cfg.Unified {
 		return append(ms, specs.Mount{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: append(slices.Clone(safe), "rw")})
 	}
 	return append(ms,
-		specs.Mount{Destination: "/sys/fs/cgroup", Type: "bind", Source: r.cgroupTop(), Options: append([]string{"bind", "ro"}, safe...)},
+		specs.Mount{Destination: "/sys/fs/cgroup", Type: "bind", Source: r.cover(cgroupTop), Options: append([]string{"bind", "ro"}, safe...)},
 		specs.Mount{Destination: "/sys/fs/cgroup/systemd", Type: "bind", Source: "/sys/fs/cgroup/systemd" + cgroup, Options: append([]string{"bind"}, safe...)},
 	)
 }
@@ -168,11 +171,9 @@ func (r *Runc) procMounts(s runtime.Spec) (ms []specs.Mount) {
 		return nil
 	}
 	for _, f := range r.cfg.ProcFS.Files {
-		source := filepath.Join(r.cfg.ProcFS.Dir, f)
-		if _, err := os.Stat(source); r.cfg.ProcFS.Dir == "" || err != nil {
-			continue
+		if source := r.served(f); source != "" {
+			ms = append(ms, readOnlyBind(f, source))
 		}
-		ms = append(ms, specs.Mount{Destination: f, Type: "bind", Source: source, Options: []string{"bind", "ro", "nosuid", "nodev", "noexec"}})
 	}
 	return ms
 }
@@ -194,41 +195,17 @@ func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
 }
 
 // procBinds describes procMounts for a checkpoint. If this host does not serve a file, a restored container sees the
-// host's own.
+// host's own, or a cover.
 func (r *Runc) procBinds(s runtime.Spec) (bs []runtime.Bind) {
 	if s.Nesting {
 		return nil
 	}
 	for _, f := range r.cfg.ProcFS.Files {
-		source := filepath.Join(r.cfg.ProcFS.Dir, f)
-		if _, err := os.Stat(source); r.cfg.ProcFS.Dir == "" || err != nil {
-			source = f
+		if source := r.served(f); source != "" || f != diskStats {
+			bs = append(bs, runtime.Bind{Path: f, Source: cmp.Or(source, f)})
 		}
-		bs = append(bs, runtime.Bind{Path: f, Source: source})
 	}
 	return bs
-}
-
-// cgroupTop returns the directory that containers see as /sys/fs/cgroup on cgroup v1 hosts.
-func (r *Runc) cgroupTop() string { return filepath.Join(r.cfg.Bundles, ".cgroup") }
-
-// mountCgroupTop mounts cgroupTop once per boot of the host.
-func (r *Runc) mountCgroupTop() error {
-	if r.cfg.Unified {
-		return nil
-	}
-	r.mu.Lock() // the first containers may start concurrently
-	defer r.mu.Unlock()
-	dir := r.cgroupTop()
-	if mounted, err := mountinfo.Mounted(dir); err != nil || !mounted {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("failed to create the containers' /sys/fs/cgroup: %w", err)
-		}
-		if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=755,size=64k"); err != nil {
-			return fmt.Errorf("failed to mount the containers' /sys/fs/cgroup: %w", err)
-		}
-	}
-	return os.MkdirAll(filepath.Join(dir, "systemd"), 0o755) // also if an agent died right after the mount
 }
 
 // Volatile implements runtime.OCI. These directories replace the usual tmpfs mounts.
@@ -248,8 +225,8 @@ func masked(s runtime.Spec) []string {
 
 // Checkpoint implements runtime.OCI.
 func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, []string) {
-	var binds []runtime.Bind
-	for _, m := range r.mounts(s.ID, root, cgroup) {
+	binds := []runtime.Bind{{Path: procFSDir, Source: r.cover(emptyDir)}}
+	for _, m := range r.mounts(s, root, cgroup) {
 		if m.Type == "bind" {
 			binds = append(binds, runtime.Bind{Path: m.Destination, Source: m.Source})
 		}

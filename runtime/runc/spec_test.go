@@ -73,7 +73,7 @@ func TestMountsCheckpointFast(t *testing.T) {
 		for _, b := range binds {
 			known[b.Path] = b.Source
 		}
-		for _, m := range r.mounts(0, "/ct/101/root", "/vz/101") {
+		for _, m := range r.mounts(runtime.Spec{}, "/ct/101/root", "/vz/101") {
 			if m.Type == "tmpfs" {
 				t.Errorf("%s is a tmpfs", m.Destination)
 			}
@@ -153,25 +153,25 @@ func TestStatusOfMissingContainer(t *testing.T) {
 	}
 }
 
-// The first containers of a host share one directory of hierarchies, even if they start concurrently.
+// The first containers of a host share one tmpfs of covers, even if they start concurrently.
 func TestConcurrentFirstContainers(t *testing.T) {
 	testenv.NeedRoot(t)
 	r := New(Config{Bundles: t.TempDir()})
 	t.Cleanup(func() {
-		for unix.Unmount(r.cgroupTop(), unix.MNT_DETACH) == nil {
+		for unix.Unmount(r.cover(""), unix.MNT_DETACH) == nil {
 		}
 	})
 	var all errgroup.Group
 	for range 16 {
-		all.Go(r.mountCgroupTop)
+		all.Go(r.mountCovers)
 	}
 	if err := all.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Unmount(r.cgroupTop(), unix.MNT_DETACH); err != nil {
+	if err := unix.Unmount(r.cover(""), unix.MNT_DETACH); err != nil {
 		t.Fatal(err)
 	}
-	if mounted, err := mountinfo.Mounted(r.cgroupTop()); err != nil || mounted {
+	if mounted, err := mountinfo.Mounted(r.cover("")); err != nil || mounted {
 		t.Errorf("it was mounted more than once: %v", err)
 	}
 }

@@ -1,0 +1,65 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/fault"
+)
+
+// A switch to a snapshot with memory leaves the files, the processes and the settings all as they were, or all as in the
+// snapshot.
+func TestSwitchIsAllOrNothing(t *testing.T) {
+	longOnly(t)
+	c := newCrashLab(t, "switch", 1)
+	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--hostname", "old")
+	c.inside(victim, "echo old > /root/note; hostname old-memory")
+	c.vz("snapshot", "create", victim, "old", "--memory")
+	change := func() {
+		c.vz("set", victim, "--hostname", "new", "--disk", "20M")
+		c.inside(victim, "echo new > /root/note; hostname new-memory")
+	}
+	want := func(what, state string, disk int64) {
+		t.Helper()
+		c.waitFor(what, recoveryTimeout, func() error {
+			ct, err := c.victim()
+			if err != nil || ct.Operation != "" {
+				return fmt.Errorf("the operation has not ended: %w", err)
+			}
+			r := c.try("exec", victim, "--", "sh", "-c", "cat /root/note; hostname")
+			if r.stdout != state+"\n"+state+"-memory\n" || ct.Hostname != state || ct.Limits.Disk != disk {
+				return fmt.Errorf("it has the hostname %s, a disk of %d bytes, and %v", ct.Hostname, ct.Limits.Disk, r)
+			}
+			return c.checkNoLeftovers(*ct)
+		})
+	}
+	switchWith := func(point string, action fault.Action) result {
+		c.arm(roles{localRole: c.entryHost()}, injection{role: localRole, point: point, action: action})
+		defer c.disarm()
+		return c.try("snapshot", "switch", "-y", victim, "old")
+	}
+	for point, action := range map[string]fault.Action{"runc.adopt": fault.Kill, "roots.exchange": fault.Kill, "cgroup.kill": fault.Fail} {
+		change()
+		switchWith(point, action)
+		want(fmt.Sprint(action, " at ", point), "old", 24<<20)
+	}
+
+	change()
+	ct, err := c.victim()
+	if err == nil {
+		image := fmt.Sprintf("/var/lib/vzcluster/containers/%d/saved/snapshots/old/memory/inventory.img", ct.ID)
+		err = os.Truncate(c.hostPath(ct.Host, image), 0)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := c.try("snapshot", "switch", "-y", victim, "old")
+	c.checkFailure(r, 1, []string{"--discard-memory", "nothing was changed"}, "a switch to damaged memory")
+	if got := c.inside(victim, "hostname"); got != "new-memory" {
+		t.Errorf("right after the failure it has the hostname %q", got)
+	}
+	want("damaged memory", "new", 20<<20)
+	switchWith("runc.prepare", fault.Kill)
+	want("damaged memory and a killed agent", "new", 20<<20)
+}

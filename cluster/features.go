@@ -36,6 +36,12 @@ func (f Features) With(change map[string]bool) Features {
 	return slices.Sorted(maps.Keys(out))
 }
 
+// NeedRestart reports whether a running container gets the change from old to f only at its next start.
+func (f Features) NeedRestart(old Features) bool {
+	atOnce := map[string]bool{FeatureDHCPServer: false}
+	return !slices.Equal(f.With(atOnce), old.With(atOnce))
+}
+
 // Devices are the device files that the features give a container.
 func (f Features) Devices() (out []string) {
 	for _, name := range f {

@@ -27,3 +27,10 @@ func TestFeatures(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOnlyDHCPServerAppliesAtOnce(t *testing.T) {
+	old := Features{FeatureTUN}
+	if (Features{FeatureDHCPServer, FeatureTUN}).NeedRestart(old) || !(Features{FeatureDHCPServer}).NeedRestart(old) {
+		t.Error("want a restart for tun, and none for dhcp-server")
+	}
+}

@@ -167,7 +167,7 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 			notes = append(notes, fmt.Sprintf("the hostname %s needs a restart: %v", now.Hostname, err))
 		}
 	}
-	if !slices.Equal(now.Features, old.Features) {
+	if now.Features.NeedRestart(old.Features) {
 		notes = append(notes, "the change of features needs a restart")
 	}
 	if !now.Application.Equal(old.Application) {

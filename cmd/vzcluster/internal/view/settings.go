@@ -139,8 +139,7 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 	var atNextStart []string
 	if after.State != cluster.Stopped && after.State != cluster.Failed {
 		atNextStart = []string{"bind", "volume", "entrypoint", "command", "user", "workdir", "stop-signal"}
-		atOnce := map[string]bool{cluster.FeatureDHCPServer: false}
-		if !slices.Equal(before.Features.With(atOnce), after.Features.With(atOnce)) {
+		if after.Features.NeedRestart(before.Features) {
 			atNextStart = append(atNextStart, "feature")
 		}
 	}

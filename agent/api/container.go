@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -55,7 +56,7 @@ type Container struct {
 	BootOrder int                      `json:"bootorder,omitempty"`   // higher values start earlier
 	Disabled  bool                     `json:"disabled,omitempty"`    // the container is stopped and cannot be started
 	Text      string                   `json:"description,omitempty"` // the user's description
-	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`   // oldest first
+	Snapshots []Snapshot               `json:"snapshots,omitempty"`   // oldest first
 	HA        HA                       `json:"ha,omitzero"`           // zero unless the container is highly available
 	Trashed   time.Time                `json:"trashed,omitzero"`      // when it was destroyed; zero if it is not in the trash
 	Traffic   cluster.Traffic          `json:"traffic,omitzero"`      // on its previous hosts
@@ -64,6 +65,8 @@ type Container struct {
 	HasLayer    bool   `json:"has_layer,omitempty"`    // the private layer was created
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
 	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
+
+	TemplateOutdated bool `json:"template_outdated,omitempty"` // its template has a newer version, which a reinstall installs
 
 	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
 	Notes    []string            `json:"notes,omitempty"`    // messages for the user about this request, one sentence each
@@ -80,7 +83,7 @@ func NewContainer(c *cluster.Container) Container {
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
-		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
+		Text: c.Text, Snapshots: newSnapshots(c.Snapshots), HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
 		Application: c.Application, HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 		NetworkFault: c.NetworkFault, UserDataDigest: cluster.UserDataDigest(c.UserData),
 	}
@@ -109,8 +112,11 @@ func (c *Container) Need() cluster.Resources {
 }
 
 // Snapshot returns the named snapshot, or nil.
-func (c *Container) Snapshot(name string) *cluster.Snapshot {
-	return (&cluster.Container{Snapshots: c.Snapshots}).Snapshot(name)
+func (c *Container) Snapshot(name string) *Snapshot {
+	if i := slices.IndexFunc(c.Snapshots, func(s Snapshot) bool { return s.Name == name }); i >= 0 {
+		return &c.Snapshots[i]
+	}
+	return nil
 }
 
 // ContainerSummary holds the fields that a container list shows. A thousand full containers are slow to encode and
@@ -128,12 +134,16 @@ type ContainerSummary struct {
 	Ports     []cluster.PublishedPort `json:"publish,omitempty"`
 	Progress  *cluster.Progress       `json:"progress,omitempty"`
 
-	NetworkFault string `json:"network_fault,omitempty"` // as in Container
+	NetworkFault     string `json:"network_fault,omitempty"`     // as in Container
+	TemplateOutdated bool   `json:"template_outdated,omitempty"` // as in Container
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Ports, c.Progress, c.NetworkFault}
+	return ContainerSummary{
+		c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template,
+		c.Ports, c.Progress, c.NetworkFault, c.TemplateOutdated,
+	}
 }
 
 // Container returns a container that has only the fields of the summary.
@@ -141,7 +151,7 @@ func (c ContainerSummary) Container() Container {
 	return Container{
 		ID: c.ID, Name: c.Name, Project: c.Project, Host: c.Host, State: c.State, Addresses: c.Addresses, Template: c.Template,
 		Limits: cluster.Limits{RAM: c.RAM, MilliCPU: int64(c.MilliCPU)}, Ports: c.Ports, Progress: c.Progress,
-		NetworkFault: c.NetworkFault,
+		NetworkFault: c.NetworkFault, TemplateOutdated: c.TemplateOutdated,
 	}
 }
 

@@ -244,7 +244,8 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.DNS = unknownDNS
 	}
 	started := time.Now()
-	done.Network, err = rc.startContainer(ctx, now, l.Memory == runtime.Suspended)
+	resuming := l.Memory == runtime.Suspended || l.Running
+	done.Network, err = rc.startContainer(ctx, now, resuming)
 	if runtime.IsKilled(err) && l.Memory == "" && ctx.Err() == nil { // by the OOM killer; memory may be free by now
 		rc.Log.Warn("a process was killed while starting a container; retrying once", "container", c.ID, "error", err)
 		done.Network, err = rc.startContainer(ctx, now, false)
@@ -257,7 +258,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(now, err)
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
-	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && done.Fault == "" && done.Backoff.Due == 0 {
+	if resuming && done.Failed != "" && done.Fault == "" && done.Backoff.Due == 0 {
 		done.Backoff = done.Backoff.ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()
@@ -275,7 +276,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		return false, err
 	}
 	rc.watchExit(c.ID)
-	if l.Memory != runtime.Suspended { // the script runs inside and may be slow, so the start slot is already released
+	if !resuming { // the script runs inside and may be slow, so the start slot is already released
 		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))

@@ -140,7 +140,10 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 	}
 	var atNextStart []string
 	if after.State != cluster.Stopped && after.State != cluster.Failed {
-		atNextStart = []string{"bind", "volume", "feature", "entrypoint", "command", "user", "workdir", "stop-signal"}
+		atNextStart = []string{"bind", "volume", "entrypoint", "command", "user", "workdir", "stop-signal"}
+		if after.Features.NeedRestart(before.Features) {
+			atNextStart = append(atNextStart, "feature")
+		}
 	}
 	done = append(envChanges(before.Application, after.Application), done...)
 	was, is, text := settings(before), settings(after), ""

@@ -25,7 +25,7 @@ func TestFiles(t *testing.T) {
 		if stopped {
 			h.act("web", "stop", api.ActionRequest{})
 		}
-		must(t, h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("an archive"), true, true))
+		must(t, errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("an archive"), true, true)))
 		if text, err := get("/etc/a"); err != nil || text != "an archive" {
 			t.Errorf("it reads %q: %v", text, err)
 		}
@@ -34,17 +34,17 @@ func TestFiles(t *testing.T) {
 	wantError(t, err, api.CodeNotFound, "/etc/none")
 	_, err = get("etc/a")
 	wantError(t, err, api.CodeUsage, "not an absolute path")
-	must(t, h.PutFiles(t.Context(), "web", "/broken", strings.NewReader("x"), false, false))
+	must(t, errorOf(h.PutFiles(t.Context(), "web", "/broken", strings.NewReader("x"), false, false)))
 	_, err = get("/broken")
 	wantError(t, err, api.CodeFailed, "incomplete: the disk is broken")
 	h.act("web", "start", api.ActionRequest{})
 	h.act("web", "suspend", api.ActionRequest{})
-	wantError(t, h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false), api.CodeConflict, "suspended")
+	wantError(t, errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false)), api.CodeConflict, "suspended")
 	h.act("web", "resume", api.ActionRequest{})
 	// A file copy does not block stopping the container.
 	r, w := io.Pipe()
 	put := make(chan error, 1)
-	go func() { put <- h.PutFiles(t.Context(), "web", "/slow", r, false, false) }()
+	go func() { put <- errorOf(h.PutFiles(t.Context(), "web", "/slow", r, false, false)) }()
 	_, err = io.WriteString(w, "begun")
 	must(t, err)
 	eventually(t, "the copy has begun", func() (err error) {
@@ -69,7 +69,7 @@ func TestFilesInTheMountsOfAStoppedContainer(t *testing.T) {
 	t.Parallel()
 	h, c := oneHost(t)
 	put := func(path string) error {
-		return h.PutFiles(t.Context(), "web", path, strings.NewReader("an archive"), true, true)
+		return errorOf(h.PutFiles(t.Context(), "web", path, strings.NewReader("an archive"), true, true))
 	}
 	h.act("web", "stop", api.ActionRequest{})
 	_, err := h.node().store.Commit(t.Context(), cluster.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
@@ -112,3 +112,5 @@ func TestCustomizeNewContainer(t *testing.T) {
 		must(t, leader.Customize(t.Context(), c.Name, api.CustomizeRequest{TimeZone: "UTC"}))
 	}
 }
+
+func errorOf(_ api.FilesReply, err error) error { return err }

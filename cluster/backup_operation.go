@@ -343,7 +343,7 @@ func (b Backups) endTask(old *Operation, end EndTask) (any, error) {
 		b.s.unlock(old, func(*Container) {})
 	case old.Status == OpRunning:
 		op := old.edit()
-		op.Status = OpCommitted
+		op.Status, op.Backup.Notes = OpCommitted, append(op.Backup.Notes, end.Notes...)
 		b.record(op)
 	}
 	return b.s.operations[old.ID], nil

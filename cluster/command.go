@@ -340,7 +340,8 @@ type BeginTask struct {
 type EndTask struct {
 	Operation string    `json:"operation"`
 	Error     string    `json:"error"`
-	Bytes     int64     `json:"bytes"` // of a snapshot
+	Bytes     int64     `json:"bytes"`           // of a snapshot
+	Notes     []string  `json:"notes,omitempty"` // what a restore has dropped
 	At        time.Time `json:"at"`
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:"checkpoint_failure,omitempty"`

@@ -139,6 +139,12 @@ func MountPoint(root string, index int) string {
 	return filepath.Join(filepath.Dir(root), "folders", strconv.Itoa(index))
 }
 
+// DevDir is the directory next to a mounted root on which the root's /dev is mounted. Device files work only there.
+const DevDir = "dev"
+
+// DevMountPoint returns the DevDir of a mounted root.
+func DevMountPoint(root string) string { return filepath.Join(filepath.Dir(root), DevDir) }
+
 // Status is the state of a container according to the kernel.
 type Status struct {
 	Running bool
@@ -333,6 +339,8 @@ type ProcessInfo struct {
 type UnpackOptions struct {
 	Rename bool // if path is not a directory, it is the new name of the archive's top entry
 	AsRoot bool // root owns all extracted files
+	// Dropped, if not nil, gets one sentence for each kind of device file or attribute that was not extracted.
+	Dropped func(note string)
 }
 
 // OCI creates containers and starts processes in them.

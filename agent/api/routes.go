@@ -411,7 +411,7 @@ func Routes() []RouteInfo {
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
 		{RouteLogs, "Get the boot log or the output of the application (?follow=1, ?tail=LINES, ?offset=BYTES)", ByMember, ProjectViewer, nil, MediaText},
 		{RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
-		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
+		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, FilesReply{}},
 		{RouteRootPut, "Upload the root file system of a container without files; the archive may be compressed", ByMember, ProjectOperator, MediaTar, RootReply{}},
 		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
 		{RouteMount, "Mount the root file system or a snapshot; the mount is on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},

@@ -31,6 +31,11 @@ func NewTemplate(t *cluster.Template) Template {
 	}
 }
 
+// FilesReply describes an upload of files into a container.
+type FilesReply struct {
+	Notes []string `json:"notes,omitempty"` // the device files and attributes that were dropped, one sentence each
+}
+
 // RootReply describes the files that an imported container has received.
 type RootReply struct {
 	Prepared []string `json:"prepared"` // changes made to them, one sentence each

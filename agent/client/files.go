@@ -39,7 +39,9 @@ func (c *Client) Customize(ctx context.Context, ct string, r api.CustomizeReques
 
 // PutFiles unpacks a tar archive into a directory of a container. With rename, a path that is not a directory becomes
 // the new name of the archive's top entry. With asRoot, the container's root user owns all files.
-func (c *Client) PutFiles(ctx context.Context, ct, path string, archive io.Reader, rename, asRoot bool) error {
+func (c *Client) PutFiles(
+	ctx context.Context, ct, path string, archive io.Reader, rename, asRoot bool,
+) (api.FilesReply, error) {
 	q := url.Values{"path": {path}}
 	if rename {
 		q.Set("rename", "1")
@@ -47,5 +49,7 @@ func (c *Client) PutFiles(ctx context.Context, ct, path string, archive io.Reade
 	if asRoot {
 		q.Set("root", "1")
 	}
-	return c.send(ctx, api.RouteFilesPut.With(ct).Query(q), api.MediaTar, archive, nil)
+	var out api.FilesReply
+	err := c.send(ctx, api.RouteFilesPut.With(ct).Query(q), api.MediaTar, archive, &out)
+	return out, err
 }

@@ -202,9 +202,10 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	o.LazyPages = ptr(ct.Lazy)
 	// Masked files are covered with the container's own /dev/null, as at a normal start. Its user namespace may not
 	// change the mount flags of the host's /dev, which systemd mounts with strictatime.
-	null := runtime.Bind{Path: os.DevNull, Source: filepath.Join(ct.Root, os.DevNull)}
+	dev := runtime.DevMountPoint(ct.Root)
+	null := runtime.Bind{Path: os.DevNull, Source: filepath.Join(dev, "null")}
 	for _, b := range append(slices.Clone(ct.Binds), null) {
-		if err := checkNoSymlinks(ct.Root, b.Source); err != nil {
+		if err := errors.Join(checkNoSymlinks(ct.Root, b.Source), checkNoSymlinks(dev, b.Source)); err != nil {
 			return 0, err
 		}
 		o.ExtMnt = append(o.ExtMnt, &rpc.ExtMountMap{Key: ptr(b.Path), Val: ptr(b.Source)})

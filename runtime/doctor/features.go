@@ -149,7 +149,7 @@ func overlay(dir string) (err error) {
 			return err
 		}
 	}
-	options["index"], options["nfs_export"], options["redirect_dir"] = "on", "on", "nofollow"
+	options["index"], options["nfs_export"], options["redirect_dir"] = "on", "on", "on"
 	fs, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return err

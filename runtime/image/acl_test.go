@@ -29,7 +29,8 @@ func unpacked(t *testing.T, archive []byte) (string, error) {
 	parent := t.TempDir()
 	tartest.Shell(t, parent, nil, "setfacl -m d:u:99:rwx .") // must not be inherited
 	tree := filepath.Join(parent, "tree")
-	return tree, unpack(bytes.NewReader(archive), tree, ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+	_, err := unpack(bytes.NewReader(archive), tree, ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
+	return tree, err
 }
 
 // importImage returns the tree of a template made of an image with these layers.
@@ -162,7 +163,7 @@ func TestKeptPathsHaveABudget(t *testing.T) {
 		must(t, w.WriteHeader(&tar.Header{Name: "a", PAXRecords: acl}))
 		must(t, w.WriteHeader(&c.last))
 		must(t, w.Close())
-		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 		must(t, err)
 		l.paths = maxPathBytes - pathOverhead - len("a")
 		for in, i := newReader(&archive), 0; i < 2; i++ {

@@ -46,7 +46,7 @@ func FuzzLayers(f *testing.F) {
 	f.Fuzz(func(t *testing.T, layer []byte) {
 		needRoot(t)
 		top := t.TempDir()
-		l, err := newLayerUnpacker(filepath.Join(top, "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+		l, err := newLayerUnpacker(filepath.Join(top, "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 		must(t, err)
 		defer l.close()
 		in := newReader(bytes.NewReader(imagetest.Tiny()))

@@ -59,8 +59,9 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err != nil {
 		return info, err
 	}
-	info.Digest, info.Size, err = copyArchive(ctx, r, tmp, o)
-	if err != nil {
+	large := &spool{dir: tmp}
+	defer large.close()
+	if info, err = copyArchive(ctx, r, tmp, o, large); err != nil {
 		return info, err
 	}
 	if want != "" && info.Digest != want {
@@ -77,7 +78,7 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err := resetNewTimes(filepath.Join(tmp, treeDir), empty.ModTime()); err != nil {
 		return info, err
 	}
-	if err := pack(ctx, tmp); err != nil {
+	if err := pack(ctx, tmp, large); err != nil {
 		return info, err
 	}
 	return info, s.publish(tmp, info)
@@ -100,39 +101,41 @@ func refuseForeign(tree string) error {
 }
 
 // copyArchive unpacks the archive into a directory and stores a compressed copy there, in one pass.
-func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions) (digest string, size int64, err error) {
+func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, large *spool) (info Info, err error) {
 	plain, closePlain, err := decompress(contextReader{ctx, r})
 	if err != nil {
-		return "", 0, err
+		return info, err
 	}
 	defer closePlain()
 	kept, err := os.OpenFile(filepath.Join(tmp, archiveFile), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
-		return "", 0, err
+		return info, err
 	}
 	defer func() { err = errors.Join(err, kept.Close()) }()
 	packed, err := zstd.NewWriter(kept, zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
-		return "", 0, err
+		return info, err
 	}
 	defer func() { err = errors.Join(err, packed.Close()) }()
 	sum, tail := sha256.New(), &tail{}
 	seen := &limitReader{r: plain, left: o.MaxBytes}
 	all := bufio.NewReaderSize(io.TeeReader(seen, io.MultiWriter(sum, packed, tail)), 256<<10)
 
-	err = unpack(all, filepath.Join(tmp, treeDir), o)
+	dropped, err := unpack(all, filepath.Join(tmp, treeDir), o, large)
 	if err == nil {
 		_, err = io.Copy(io.Discard, all) // the padding is part of the digest
 	}
 	switch {
 	case ctx.Err() != nil:
-		return "", 0, ctx.Err()
+		return info, ctx.Err()
 	case errors.Is(err, io.ErrUnexpectedEOF), err == nil && !tail.zero():
-		return "", 0, fmt.Errorf("the archive is truncated after %d bytes; download or copy it again", seen.n)
+		return info, fmt.Errorf("the archive is truncated after %d bytes; download or copy it again", seen.n)
 	case err != nil:
-		return "", 0, err
+		return info, err
 	}
-	return "sha256:" + hex.EncodeToString(sum.Sum(nil)), seen.n, nil
+	info.Digest, info.Size = "sha256:"+hex.EncodeToString(sum.Sum(nil)), seen.n
+	info.recordDropped(dropped)
+	return info, nil
 }
 
 // tail tracks whether a stream ends with a block of zeros, as every complete tar archive does. Otherwise an archive

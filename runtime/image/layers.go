@@ -24,14 +24,16 @@ import (
 )
 
 // layerUnpacker unpacks the layers of an OCI image on top of each other. Layers are untrusted like any archive: the
-// unpacker writes their entries, and whiteouts remove files only inside the tree.
+// unpacker writes their entries, and whiteouts remove files only inside the tree. The result is what an overlay of the
+// layers would show, so it does not depend on where in its layer a whiteout is.
 type layerUnpacker struct {
 	*unpacker
-	tree *os.Root
-	own  map[string]bool // names in the current layer, including their parents
+	tree   *os.Root
+	own    map[string]bool // names in the current layer, including their parents
+	hidden map[string]bool // directories among those that have nothing of lower layers left
 }
 
-func newLayerUnpacker(tree string, limits ImportOptions) (*layerUnpacker, error) {
+func newLayerUnpacker(tree string, limits ImportOptions, large *spool) (*layerUnpacker, error) {
 	f, err := makeTree(tree)
 	if err != nil {
 		return nil, err
@@ -41,8 +43,8 @@ func newLayerUnpacker(tree string, limits ImportOptions) (*layerUnpacker, error)
 		f.Close()
 		return nil, err
 	}
-	u := &unpacker{root: f, dirs: map[string]time.Time{}, limits: limits}
-	return &layerUnpacker{unpacker: u, tree: root, own: map[string]bool{}}, nil
+	u := &unpacker{root: f, dirs: map[string]time.Time{}, limits: limits, large: large}
+	return &layerUnpacker{unpacker: u, tree: root, own: map[string]bool{}, hidden: map[string]bool{}}, nil
 }
 
 func (l *layerUnpacker) close() {
@@ -53,7 +55,7 @@ func (l *layerUnpacker) close() {
 
 // apply unpacks one layer and verifies the digest of its uncompressed archive.
 func (l *layerUnpacker) apply(r io.Reader, digest string) error {
-	l.own = map[string]bool{}
+	l.own, l.hidden = map[string]bool{}, map[string]bool{}
 	sum := sha256.New()
 	all := bufio.NewReaderSize(io.TeeReader(&limitReader{r: r, left: l.limits.MaxBytes}, sum), 256<<10)
 	for in := newReader(all); ; {
@@ -85,107 +87,109 @@ func (l *layerUnpacker) layerEntry(h *tar.Header, r *tarfile.Reader) error {
 	if strings.HasPrefix(path.Base(name), whiteout) {
 		return l.applyWhiteout(name)
 	}
-	if name != "." && !strings.HasPrefix(name, "dev/") {
-		if err := l.removeReplaced(name, h.Typeflag == tar.TypeDir); err != nil {
-			return err
+	if h.Typeflag != tar.TypeXGlobalHeader && !strings.HasPrefix(name, "dev/") {
+		if err := l.claim(name, h.Typeflag == tar.TypeDir); err != nil {
+			return fmt.Errorf("entry %q: %w", h.Name, err)
 		}
-	}
-	for up := name; up != "." && !l.own[up]; up = path.Dir(up) {
-		if err := l.keep(up); err != nil {
-			return err
-		}
-		l.own[up] = true
 	}
 	return l.write(name, h, r)
 }
 
-// removeReplaced removes a directory of a lower layer that an entry of another type replaces.
-func (l *layerUnpacker) removeReplaced(name string, dir bool) error {
-	if l.own[name] {
+// claim makes a name and its parents part of the current layer. It removes what a lower layer has there, unless both
+// are directories. A parent without an entry of its own therefore replaces a link too.
+func (l *layerUnpacker) claim(name string, dir bool) error {
+	if name == "." || l.own[name] {
 		return nil // same layer: the rules for plain archives apply
 	}
-	st, err := l.lstat(name)
-	if errors.Is(err, unix.ENOENT) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("entry %q: %w", name, err)
-	}
-	if is := st.Mode&unix.S_IFMT == unix.S_IFDIR; is && !dir {
-		return l.remove(name)
-	}
-	return nil
-}
-
-// lstat stats a name without following any symlink.
-func (l *layerUnpacker) lstat(name string) (st unix.Stat_t, err error) {
-	dir, err := openBeneath(l.root, path.Dir(name))
-	if err != nil {
-		return st, err
-	}
-	defer dir.Close()
-	return st, unix.Fstatat(int(dir.Fd()), path.Base(name), &st, unix.AT_SYMLINK_NOFOLLOW)
-}
-
-// applyWhiteout removes the files that a whiteout entry hides. Missing files are not an error.
-func (l *layerUnpacker) applyWhiteout(entry string) error {
-	dir, name, all := parseWhiteout(entry)
-	if name != "" {
-		return l.remove(path.Join(dir, name))
-	}
-	if !all {
-		return nil // a private marker of an image builder
-	}
-	f, err := openBeneath(l.root, dir)
-	if errors.Is(err, unix.ENOENT) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("the path of whiteout %q goes through a link or a file", entry)
-	}
-	names, err := f.Readdirnames(-1)
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(l.claim(path.Dir(name), true), l.keep(name)); err != nil {
 		return err
 	}
-	for _, n := range names {
-		if n = path.Join(dir, n); !l.own[n] {
-			if err := l.remove(n); err != nil {
-				return err
-			}
-		}
+	l.own[name] = true
+	kind, err := l.kind(name)
+	if err != nil || kind == 0 || dir && kind == unix.S_IFDIR {
+		return err
+	}
+	return l.remove(name)
+}
+
+// kind returns the type of a file without following any symlink, or 0 if it is missing. A name below a link or a file
+// is missing: following the link would reach files that the layer does not mean.
+func (l *layerUnpacker) kind(name string) (uint32, error) {
+	f, err := openNoLinks(l.root, name, unix.O_PATH|unix.O_NOFOLLOW)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	var st unix.Stat_t
+	err = unix.Fstat(int(f.Fd()), &st)
+	return st.Mode & unix.S_IFMT, err
+}
+
+// applyWhiteout removes the files of lower layers that a whiteout entry hides. Missing files are not an error.
+func (l *layerUnpacker) applyWhiteout(entry string) (err error) {
+	switch dir, name, all := parseWhiteout(entry); {
+	case name != "":
+		err = l.hide(path.Join(dir, name), false)
+	case all:
+		err = l.hide(dir, true)
+	} // otherwise it is a private marker of an image builder
+	if err != nil {
+		return fmt.Errorf("entry %q: %w", entry, err)
 	}
 	return nil
 }
 
-// remove deletes a name recursively. It stays inside the tree and follows no symlink.
-func (l *layerUnpacker) remove(name string) error {
-	_, err := l.lstat(name)
-	if errors.Is(err, unix.ENOENT) {
+// hide removes what lower layers have below a name, and at the name itself unless onlyBelow is set.
+func (l *layerUnpacker) hide(name string, onlyBelow bool) error {
+	kind, err := l.kind(name)
+	switch {
+	case err != nil || kind == 0:
+		return err
+	case !onlyBelow && !l.own[name]:
+		return l.remove(name)
+	case kind != unix.S_IFDIR || l.hidden[name]:
 		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("the path of the whiteout of %q goes through a link or a file", name)
+	if l.own[name] || name == "." {
+		l.hidden[name] = true
 	}
+	f, err := openBeneath(l.root, name)
+	if err != nil {
+		return err
+	}
+	names, err := f.Readdirnames(-1)
+	err = errors.Join(err, f.Close())
+	for i := 0; err == nil && i < len(names); i++ {
+		err = l.hide(path.Join(name, names[i]), false)
+	}
+	return err
+}
+
+// remove deletes a name recursively. Call it only if kind has found the name, which rules out links on the way.
+func (l *layerUnpacker) remove(name string) error {
 	l.closeParent()
 	return l.tree.RemoveAll(name)
 }
 
-func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportOptions) error {
+// unpackLayers merges the layers of an image in a new directory, and returns notes on what it has dropped.
+func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportOptions, large *spool) ([]string, error) {
 	layers, err := img.Layers()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	config, err := img.ConfigFile()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	want := config.RootFS.DiffIDs
 	if len(layers) == 0 || len(layers) != len(want) || len(layers) > maxLayers {
-		return fmt.Errorf("the image has %d layers and %d layer digests", len(layers), len(want))
+		return nil, fmt.Errorf("the image has %d layers and %d layer digests", len(layers), len(want))
 	}
-	l, err := newLayerUnpacker(tree, limits)
+	l, err := newLayerUnpacker(tree, limits, large)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer l.close()
 	for i, layer := range layers {
@@ -195,10 +199,10 @@ func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportO
 			err = errors.Join(err, r.Close())
 		}
 		if err != nil {
-			return fmt.Errorf("layer %d: %w", i+1, err)
+			return nil, fmt.Errorf("layer %d: %w", i+1, err)
 		}
 	}
-	return l.finish()
+	return l.policy.Notes(), l.finish()
 }
 
 // maxLayers is far above the layer count of real images.

@@ -241,7 +241,7 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 		return nil, err
 	}
 	defer f.Close()
-	if err := unpack(f, dir, limits); err != nil {
+	if _, err := unpack(f, dir, limits, nil); err != nil {
 		return nil, fmt.Errorf("failed to read the OCI layout: %w", err)
 	}
 	left := limits.MaxBytes // holes count here, because the files are read in full
@@ -326,15 +326,22 @@ func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, e
 	if err != nil {
 		return nil, err
 	}
-	if err = unpackLayers(ctx, img, filepath.Join(dir, "tree"), o.limits()); err == nil {
-		err = writeConfig(img, filepath.Join(dir, "tree"))
+	tree, large := filepath.Join(dir, "tree"), &spool{dir: dir}
+	dropped, err := unpackLayers(ctx, img, tree, o.limits(), large)
+	if err == nil {
+		err = writeConfig(img, tree)
 	}
 	if err != nil {
+		large.close()
 		return nil, errors.Join(fmt.Errorf("failed to read the image: %w", err), os.RemoveAll(dir))
+	}
+	for i := 0; o.Notef != nil && i < len(dropped); i++ {
+		o.Notef("%s", dropped[i])
 	}
 	r, w := io.Pipe()
 	go func() {
-		err := TarDir(ctx, filepath.Join(dir, "tree"), w)
+		err := tarDir(ctx, tree, w, large)
+		large.close()
 		w.CloseWithError(errors.Join(err, os.RemoveAll(dir)))
 	}()
 	return r, nil

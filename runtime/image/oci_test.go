@@ -159,8 +159,8 @@ func TestHostileLayers(t *testing.T) {
 	for what, layer := range layers {
 		dir, err := os.MkdirTemp(top, "x")
 		must(t, err)
-		err = unpackLayers(t.Context(), layersOf(t, imagetest.Tiny(), layer), filepath.Join(dir, "tree"), OpenOptions{MaxBytes: 1 << 30}.limits())
-		if err == nil && what != "whiteout of dots" {
+		_, err = unpackLayers(t.Context(), layersOf(t, imagetest.Tiny(), layer), filepath.Join(dir, "tree"), OpenOptions{MaxBytes: 1 << 30}.limits(), nil)
+		if skipped := strings.HasPrefix(what, "whiteout ") || strings.HasPrefix(what, "opaque "); err == nil && !skipped {
 			t.Errorf("%s: it was taken", what)
 		}
 		if got := entries(t, outside); !slices.Equal(got, []string{"secret"}) {
@@ -172,7 +172,7 @@ func TestHostileLayers(t *testing.T) {
 // A layer that does not match the digest in the image's configuration is rejected.
 func TestLayerDigest(t *testing.T) {
 	needRoot(t)
-	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 	must(t, err)
 	defer l.close()
 	if err := l.apply(bytes.NewReader(imagetest.Tiny()), "sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrDigest) {

@@ -30,7 +30,8 @@ func UnpackRoot(ctx context.Context, r io.Reader, dir string) (info Info, err er
 	}
 	end := &tail{}
 	all := bufio.NewReaderSize(io.TeeReader(plain, end), 256<<10)
-	if err = unpack(all, dir, ImportOptions{MaxBytes: math.MaxInt64, MaxEntries: math.MaxInt}); err == nil {
+	dropped, err := unpack(all, dir, ImportOptions{MaxBytes: math.MaxInt64, MaxEntries: math.MaxInt}, nil)
+	if err == nil {
 		_, err = io.Copy(io.Discard, all)
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) || err == nil && !end.zero() {
@@ -38,6 +39,7 @@ func UnpackRoot(ctx context.Context, r io.Reader, dir string) (info Info, err er
 	} else if err != nil {
 		return info, err
 	}
+	info.recordDropped(dropped)
 	return info, prepareRoot(dir, &info)
 }
 

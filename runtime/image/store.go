@@ -56,6 +56,13 @@ type Info struct {
 	Used time.Time `json:"-"` // time of the import or of the last Touch
 }
 
+// recordDropped adds the notes of a tarfile.Policy to Prepared.
+func (i *Info) recordDropped(notes []string) {
+	for _, note := range notes {
+		i.Prepared = append(i.Prepared, strings.ToUpper(note[:1])+note[1:]+".")
+	}
+}
+
 // Store implements runtime.Images. It is safe for concurrent use; one process at a time may have a directory open.
 type Store struct {
 	dir string

@@ -2,7 +2,6 @@ package image
 
 import (
 	"archive/tar"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -20,9 +20,12 @@ import (
 )
 
 // TarDir writes a local directory as a tar archive for Import. It keeps numeric owners, extended attributes, ACLs,
-// holes and hard links, and skips devices and sockets. The output is deterministic. If the tree changes meanwhile,
-// TarDir fails and does not write the end-of-archive marker.
-func TarDir(ctx context.Context, dir string, w io.Writer) error {
+// holes and hard links, and skips sockets. It also writes the devices and attributes that an import drops, so that the
+// import reports them. The output is deterministic. If the tree changes meanwhile, TarDir fails and does not write the
+// end-of-archive marker.
+func TarDir(ctx context.Context, dir string, w io.Writer) error { return tarDir(ctx, dir, w, nil) }
+
+func tarDir(ctx context.Context, dir string, w io.Writer, large *spool) error {
 	out := tarfile.NewWriter(w)
 	first := map[[2]uint64]string{} // first name of each hard-linked file, by device and inode
 	read := stamps{}
@@ -38,7 +41,7 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 			name = ""
 		}
 		if err == nil {
-			err = tarEntry(out, p, "./"+name, first)
+			err = tarEntry(out, p, "./"+name, first, large)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return errChanged(p)
@@ -57,12 +60,12 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 	return nil
 }
 
-func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) error {
+func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string, large *spool) error {
 	info, err := os.Lstat(p)
 	if err != nil {
 		return err
 	}
-	if info.Mode()&(fs.ModeDevice|fs.ModeSocket) != 0 {
+	if info.Mode()&fs.ModeSocket != 0 {
 		return nil
 	}
 	link := ""
@@ -88,7 +91,7 @@ func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) e
 		}
 		first[id] = name
 	}
-	if err := tarXattrs(h, p); err != nil {
+	if err := tarXattrs(h, p, large); err != nil {
 		return err
 	}
 	if err := tarfile.AddACLs(h, p); err != nil {
@@ -110,19 +113,18 @@ func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) e
 	return nil
 }
 
-// tarXattrs adds the extended attributes that unpack accepts.
-func tarXattrs(h *tar.Header, p string) error {
-	n, err := unix.Llistxattr(p, nil)
-	if err != nil || n == 0 {
-		return nil // a file system without extended attributes
-	}
-	list := make([]byte, n)
-	if n, err = unix.Llistxattr(p, list); err != nil {
+// tarXattrs adds the extended attributes of a file, apart from its ACLs and those that only this machine gives it.
+func tarXattrs(h *tar.Header, p string, large *spool) error {
+	spooled, err := large.get(p)
+	names, err2 := listXattrs(p)
+	if err := errors.Join(err, err2); err != nil {
 		return fmt.Errorf("failed to list the attributes of %s: %w", p, err)
 	}
-	for _, raw := range bytes.Split(list[:n], []byte{0}) {
-		name := string(raw)
-		if name != "security.capability" && !strings.HasPrefix(name, "user.") {
+	spooled.AddTo(h)
+	for _, name := range names {
+		namespace, _, _ := strings.Cut(name, ".")
+		if !slices.Contains([]string{"user", "trusted", "security"}, namespace) ||
+			name == "security.selinux" || name == spoolXattr {
 			continue
 		}
 		value := make([]byte, maxXattr)
@@ -130,10 +132,20 @@ func tarXattrs(h *tar.Header, p string) error {
 		if err != nil {
 			return fmt.Errorf("failed to read attribute %s of %s: %w", name, p, err)
 		}
-		if h.PAXRecords == nil {
-			h.PAXRecords = map[string]string{}
-		}
-		h.PAXRecords["SCHILY.xattr."+name] = string(value[:n])
+		tarfile.Xattrs{name: string(value[:n])}.AddTo(h)
 	}
 	return nil
+}
+
+// listXattrs does not follow a symbolic link.
+func listXattrs(p string) ([]string, error) {
+	n, err := unix.Llistxattr(p, nil)
+	if err != nil || n == 0 {
+		return nil, nil // a file system without extended attributes
+	}
+	list := make([]byte, n)
+	if n, err = unix.Llistxattr(p, list); err != nil {
+		return nil, err
+	}
+	return strings.FieldsFunc(string(list[:n]), func(r rune) bool { return r == 0 }), nil
 }

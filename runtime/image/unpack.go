@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -18,11 +17,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
-)
-
-// Limits for the extended attributes of one entry.
-const (
-	maxXattrs = 64
 )
 
 // maxPathBytes limits the memory for the paths that an import keeps until its end. Each path counts with pathOverhead.
@@ -36,20 +30,22 @@ type unpacker struct {
 	parent  *os.File             // the last parent that was opened; entries come sorted by directory
 	name    string               // of parent
 	acls    pendingACLs
-	bytes   int64 // of data; holes do not count
+	policy  tarfile.Policy
+	large   *spool // may be nil
+	bytes   int64  // of data; holes do not count
 	entries int
 	paths   int // bytes; see maxPathBytes
 	limits  ImportOptions
 }
 
-// unpack reads a tar archive to its end into a new directory.
-func unpack(r io.Reader, tree string, o ImportOptions) error {
+// unpack reads a tar archive to its end into a new directory, and returns notes on what it has dropped.
+func unpack(r io.Reader, tree string, o ImportOptions, large *spool) (dropped []string, err error) {
 	root, err := makeTree(tree)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer root.Close()
-	u := &unpacker{root: root, dirs: map[string]time.Time{}, limits: o}
+	u := &unpacker{root: root, dirs: map[string]time.Time{}, limits: o, large: large}
 	defer u.closeParent()
 	in := newReader(r)
 	for {
@@ -58,19 +54,19 @@ func unpack(r io.Reader, tree string, o ImportOptions) error {
 			break
 		}
 		if errors.Is(err, tar.ErrHeader) {
-			return fmt.Errorf("the archive is damaged after %d entries: %w", u.entries, err)
+			return nil, fmt.Errorf("the archive is damaged after %d entries: %w", u.entries, err)
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := u.entry(h, in); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if u.entries == 0 {
-		return errors.New("the archive contains no files")
+		return nil, errors.New("the archive contains no files")
 	}
-	return u.finish()
+	return u.policy.Notes(), u.finish()
 }
 
 // makeTree creates and opens an empty directory that inherits neither the umask nor a default ACL.
@@ -115,10 +111,10 @@ func (u *unpacker) entry(h *tar.Header, r *tarfile.Reader) error {
 
 // write writes an entry that has passed check.
 func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
-	switch {
-	case h.Typeflag == tar.TypeXGlobalHeader, strings.HasPrefix(name, "dev/"): // prepare creates /dev
+	if h.Typeflag == tar.TypeXGlobalHeader || !u.policy.Admit(tarfile.Files, path.Join("/", name), h) {
 		return nil
-	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock: // archives of real machines contain devices, which a container must not have
+	}
+	if strings.HasPrefix(name, "dev/") { // prepare creates /dev
 		return nil
 	}
 	if err := u.acls.record(name, h); err != nil {
@@ -134,7 +130,10 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 			return errors.New("the archive's root is not a directory")
 		}
 		u.dirs["."] = h.ModTime
-		return attributes(u.root, h)
+		if err := errors.Join(removeXattrs(u.root), u.attributes(u.root, h)); err != nil {
+			return fmt.Errorf("entry %q: %w", h.Name, err)
+		}
+		return nil
 	}
 	dir, base, err := u.open(name)
 	if err != nil {
@@ -247,7 +246,7 @@ func (u *unpacker) create(dir *os.File, base string, h *tar.Header, r *tarfile.R
 	}
 	switch h.Typeflag {
 	case tar.TypeReg:
-		return regular(dir, base, h, r)
+		return u.regular(dir, base, h, r)
 	case tar.TypeLink:
 		return u.hardlink(dir, base, h.Linkname)
 	case tar.TypeSymlink:
@@ -273,7 +272,8 @@ func (u *unpacker) create(dir *os.File, base string, h *tar.Header, r *tarfile.R
 func (u *unpacker) directory(dir *os.File, base string, h *tar.Header) error {
 	at := int(dir.Fd())
 	err := unix.Mkdirat(at, base, 0o700)
-	if err != nil && !errors.Is(err, unix.EEXIST) {
+	existed := errors.Is(err, unix.EEXIST)
+	if err != nil && !existed {
 		return err
 	}
 	f, err := openBeneath(dir, base)
@@ -286,12 +286,17 @@ func (u *unpacker) directory(dir *os.File, base string, h *tar.Header) error {
 		return err
 	}
 	defer f.Close()
+	if existed {
+		if err := removeXattrs(f); err != nil {
+			return err
+		}
+	}
 	u.dirs[strings.Clone(path.Clean(h.Name))] = h.ModTime
-	return attributes(f, h)
+	return u.attributes(f, h)
 }
 
 // regular writes a file with its data.
-func regular(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
+func (u *unpacker) regular(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
 	fd, err := unix.Openat(int(dir.Fd()), base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return err
@@ -299,7 +304,7 @@ func regular(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error 
 	f := os.NewFile(uintptr(fd), base)
 	err = r.Extract(f)
 	if err == nil {
-		err = attributes(f, h)
+		err = u.attributes(f, h)
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
@@ -326,28 +331,25 @@ func (u *unpacker) hardlink(dir *os.File, base, target string) error {
 }
 
 // attributes sets owner, mode and extended attributes. The order matters: chown clears set-uid bits and capabilities.
-func attributes(f *os.File, h *tar.Header) error {
+func (u *unpacker) attributes(f *os.File, h *tar.Header) error {
 	if err := unix.Fchown(int(f.Fd()), h.Uid, h.Gid); err != nil {
 		return err
 	}
 	if err := unix.Fchmod(int(f.Fd()), uint32(h.Mode&0o7777)); err != nil {
 		return err
 	}
-	n := 0
-	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
-		name, ok := strings.CutPrefix(key, "SCHILY.xattr.")
-		if !ok || name != "security.capability" && !strings.HasPrefix(name, "user.") {
-			continue
-		}
-		value := h.PAXRecords[key]
-		if n++; n > maxXattrs || len(value) > maxXattr || len(name) > 255 {
-			return errors.New("it has too many or too large extended attributes")
-		}
-		if err := unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0); err != nil {
-			return fmt.Errorf("failed to set attribute %s: %w", name, err)
+	return u.large.set(f, tarfile.HeaderXattrs(h))
+}
+
+// removeXattrs removes the attributes that an earlier entry has given a directory.
+func removeXattrs(dir *os.File) error {
+	names, err := listXattrs(fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()))
+	for _, name := range names {
+		if strings.HasPrefix(name, "user.") || name == tarfile.CapabilityXattr || name == spoolXattr {
+			err = errors.Join(err, unix.Fremovexattr(int(dir.Fd()), name))
 		}
 	}
-	return nil
+	return err
 }
 
 // setDirTimes sets the modification times of directories. It runs last, because creating entries changes them.

@@ -13,8 +13,10 @@ import (
 // Other systems only read archives and directories, for the client commands.
 var errNeedsLinux = errors.New("unpacking an image needs Linux")
 
-func unpack(io.Reader, string, ImportOptions) error { return errNeedsLinux }
+func unpack(io.Reader, string, ImportOptions, *spool) ([]string, error) { return nil, errNeedsLinux }
 
-func unpackLayers(context.Context, v1.Image, string, ImportOptions) error { return errNeedsLinux }
+func unpackLayers(context.Context, v1.Image, string, ImportOptions, *spool) ([]string, error) {
+	return nil, errNeedsLinux
+}
 
 func writeConfig(v1.Image, string) error { return errNeedsLinux }

@@ -129,8 +129,10 @@ func TestUnpackAndPack(t *testing.T) {
 	if err := r.Find("/etc/nothing"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("nothing is found: %v", err)
 	}
-	if err := r.Unpack("/etc", pack(t, entry{"disk", "", tar.TypeBlock, 0o600, 0}), runtime.UnpackOptions{}); err == nil {
-		t.Error("a device was made")
+	var notes string
+	must(t, r.Unpack("/etc", pack(t, entry{"disk", "", tar.TypeBlock, 0o600, 0}), runtime.UnpackOptions{Dropped: func(note string) { notes += note }}))
+	if err := r.Find("/etc/disk"); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(notes, "/etc/disk") {
+		t.Errorf("a device gives %v and the notes %q", err, notes)
 	}
 }
 

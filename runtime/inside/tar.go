@@ -153,7 +153,8 @@ func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 
 // Unpack implements runtime.Inside. The directory must exist, unless o.Rename is set: then the archive's top entry gets
 // the last element of name. Existing files are replaced, but a directory only by a directory. Every entry gets exactly
-// the ACLs that it has in the archive, and its times, user attributes and capabilities.
+// the ACLs that it has in the archive, and its times, user attributes and capabilities. tarfile.Policy decides what
+// is dropped.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top, first := clean(name), ""
 	if st, err := r.open(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
@@ -176,22 +177,28 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 	}
 	tr, ids := tarfile.NewReader(archive), r.hostIDs()
 	var dirs openDirs
+	var policy tarfile.Policy
 	for {
 		h, err := tr.Next()
 		if err == io.EOF {
+			for _, note := range policy.Notes() {
+				if o.Dropped != nil {
+					o.Dropped(note)
+				}
+			}
 			return dirs.leave(r, "")
 		}
 		if err != nil {
 			return fmt.Errorf("failed to read the archive: %w", err)
 		}
-		if clean(h.Name) == "." {
+		at := place(h.Name)
+		if clean(h.Name) == "." || !policy.Admit(tarfile.Files, "/"+at, h) {
 			continue
 		}
 		if o.AsRoot {
 			h.Uid, h.Gid = 0, 0
 		}
 		h.Linkname = linkTarget(h, place)
-		at := place(h.Name)
 		if err := dirs.leave(r, at); err != nil {
 			return err
 		}
@@ -271,7 +278,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			defer old.Close()
 			return unix.Linkat(int(old.Fd()), path.Base(h.Linkname), fd, tmp, 0)
 		default:
-			return errors.New("devices and other special files cannot be copied into a container")
+			return fmt.Errorf("its type %q is unknown", h.Typeflag)
 		}
 		if err != nil {
 			return err

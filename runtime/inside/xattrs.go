@@ -11,43 +11,29 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// setXattrs gives an open file the user attributes and the capabilities of its entry. Call it after chown, which removes
-// capabilities. The container could set no other attribute, apart from ACLs.
+// setXattrs gives an open file the attributes of an entry that the policy has admitted.
 func (r *Root) setXattrs(f *os.File, h *tar.Header) error {
-	for key, text := range h.PAXRecords {
-		name, ok := strings.CutPrefix(key, "SCHILY.xattr.")
-		value, err := []byte(text), error(nil)
-		if ok && name == "security.capability" {
-			value, err = r.confineCapabilities(value)
-		} else if !ok || !strings.HasPrefix(name, "user.") {
-			continue
-		}
-		if err == nil {
-			err = unix.Setxattr(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), name, value, 0)
-		}
-		if err != nil {
-			return fmt.Errorf("failed to set the extended attribute %q: %w", name, err)
-		}
+	x := tarfile.HeaderXattrs(h)
+	if value, has := x[tarfile.CapabilityXattr]; has {
+		x[tarfile.CapabilityXattr] = string(r.confineCapabilities([]byte(value)))
 	}
-	return nil
+	return x.Apply(f)
 }
 
-// confineCapabilities converts a value of security.capability to revision 3, which names the host's ID of the root
-// user that it is valid for; see capabilities(7).
-func (r *Root) confineCapabilities(value []byte) ([]byte, error) {
-	const revision2, revision3 = 20, 24 // sizes
+// confineCapabilities converts a valid value of security.capability to revision 3, which names the host's ID of the
+// root user that it is valid for; see capabilities(7).
+func (r *Root) confineCapabilities(value []byte) []byte {
+	const revision2 = 20 // bytes
 	root := 0
-	switch len(value) {
-	case revision2:
-	case revision3:
+	if len(value) > revision2 {
 		root = int(binary.LittleEndian.Uint32(value[revision2:]))
-	default:
-		return nil, errors.New("its format is unknown")
 	}
 	value[3] = 3
-	return binary.LittleEndian.AppendUint32(value[:revision2], uint32(r.hostID(root))), nil
+	return binary.LittleEndian.AppendUint32(value[:revision2], uint32(r.hostID(root)))
 }
 
 // touch sets the times of a name in an open directory, or of the open file itself if the name is empty.

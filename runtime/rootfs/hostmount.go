@@ -72,7 +72,8 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 	}
 	err := r.storage.Mount(image, at, 0, runtime.Space{})
 	if err == nil {
-		options := "lowerdir=" + escape(filepath.Join(at, upperDir)) + ":" + escape(template)
+		options := fmt.Sprintf("lowerdir=%s:%s,redirect_dir=follow,metacopy=off",
+			escape(filepath.Join(at, upperDir)), escape(template))
 		err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_RDONLY, options)
 	}
 	return errors.Join(err, r.storage.Unmount(at), r.removeHostMountPoint(id, name))

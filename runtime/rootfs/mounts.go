@@ -16,10 +16,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-// mountDirs mounts the volumes and host directories next to the root (idempotent). They are idmapped, so that the
+// mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that the
 // container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is mounted
 // unmapped.
 func (r *Roots) mountDirs(spec runtime.Spec) error {
+	if err := r.mountDev(spec.ID); err != nil {
+		return fmt.Errorf("failed to mount /dev for container %d: %w", spec.ID, err)
+	}
 	for i, f := range spec.Mounts {
 		to := runtime.MountPoint(r.path(spec.ID, "root"), i)
 		if err := r.mountDir(spec, f, to); err != nil {
@@ -27,6 +30,22 @@ func (r *Roots) mountDirs(spec runtime.Spec) error {
 		}
 	}
 	return nil
+}
+
+// mountDev binds the root's /dev without nodev, a flag that the container's user namespace could not clear.
+func (r *Roots) mountDev(id int) error {
+	to := r.path(id, runtime.DevDir)
+	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
+		return err
+	}
+	dev, err := os.OpenFile(r.path(id, "root", "dev"), unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		return nil // the container cannot start, but its files stay accessible
+	} else if err != nil {
+		return err
+	}
+	defer dev.Close()
+	return bind(below(dev, "."), to, unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_NODEV})
 }
 
 func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error {
@@ -92,6 +111,9 @@ func mountsChanged(f runtime.DirMount) error {
 // unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the
 // container.
 func (r *Roots) unmountDirs(id int) error {
+	if err := loop.Unmount(r.path(id, runtime.DevDir)); err != nil {
+		return err
+	}
 	top := r.path(id, "folders")
 	entries, err := os.ReadDir(top)
 	if errors.Is(err, fs.ErrNotExist) {

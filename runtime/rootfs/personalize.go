@@ -26,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/guest"
 	"github.com/vzcluster/vzcluster/runtime/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -145,7 +146,6 @@ func (p personalizer) removeStaleDevices(dir string) error {
 
 // removeStaleDevice removes a device file that is neither granted nor a standard memory or terminal device.
 func (p personalizer) removeStaleDevice(name string, e fs.DirEntry) error {
-	const memory, terminals = 1, 5
 	if slices.Contains(p.spec.Devices, "/"+name) {
 		return nil
 	}
@@ -153,7 +153,8 @@ func (p personalizer) removeStaleDevice(name string, e fs.DirEntry) error {
 	if err != nil {
 		return err
 	}
-	if major := unix.Major(uint64(info.Sys().(*syscall.Stat_t).Rdev)); major == memory || major == terminals {
+	number := uint64(info.Sys().(*syscall.Stat_t).Rdev)
+	if e.Type()&fs.ModeCharDevice != 0 && tarfile.StandardDevice(int64(unix.Major(number)), int64(unix.Minor(number))) {
 		return nil
 	}
 	return p.Remove(name)

@@ -107,7 +107,8 @@ func (r *Roots) path(id int, part ...string) string {
 
 // Create implements runtime.Roots.
 func (r *Roots) Create(id int) error {
-	err := makeDirs(r.path(id), dir{"", 0o700}, dir{"root", 0o755}, dir{"lower", 0o755}, dir{"up", 0o755}, dir{layerDir, 0o700})
+	err := makeDirs(r.path(id), dir{"", 0o700}, dir{"root", 0o755}, dir{"lower", 0o755}, dir{"up", 0o755},
+		dir{runtime.DevDir, 0o755}, dir{layerDir, 0o700})
 	if err != nil {
 		return fmt.Errorf("failed to create the directory of container %d: %w", id, err)
 	}
@@ -226,8 +227,8 @@ func (r *Roots) unbind(id int) error {
 
 // overlayOptions are the same at every mount of a layer. The index and nfs_export make file handles stable, which CRIU
 // needs for inotify watches. With xino every file reports the overlay's device number and keeps its inode number when
-// it is copied up.
-const overlayOptions = "index=on,nfs_export=on,redirect_dir=nofollow,xino=on"
+// it is copied up. With redirect_dir a directory of the template can be renamed.
+const overlayOptions = "index=on,nfs_export=on,redirect_dir=on,metacopy=off,xino=on"
 
 // escape quotes a path for the options of an overlay.
 func escape(path string) string {
@@ -245,7 +246,9 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
 	}
 	deadline, reindexed := time.Now().Add(busyWait), false
 	for {
-		err := r.devices.Mount(id, minor, required, root, func() error { return unix.Mount("overlay", root, "overlay", 0, options) })
+		err := r.devices.Mount(id, minor, required, root, func() error {
+			return unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options)
+		})
 		switch {
 		case err == nil:
 			return nil

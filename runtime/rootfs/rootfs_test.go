@@ -87,6 +87,26 @@ func read(t *testing.T, p string) string {
 	return string(b)
 }
 
+func TestDevicesWorkOnlyInDev(t *testing.T) {
+	r, template := fixture(t)
+	must(t, os.Mkdir(filepath.Join(template, "dev"), 0o755))
+	for _, name := range []string{"dev/null", "bin/null"} {
+		must(t, unix.Mknod(filepath.Join(template, name), unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3))))
+	}
+	root := mount(t, r, spec(101), template)
+	read(t, filepath.Join(runtime.DevMountPoint(root), "null"))
+	if _, err := os.ReadFile(filepath.Join(root, "bin/null")); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("a device outside of /dev: %v", err)
+	}
+
+	// A link in place of /dev must not lead to a directory of the host.
+	linked := t.TempDir()
+	must(t, os.Symlink(filepath.Join(template, "dev"), filepath.Join(linked, "dev")))
+	if mounted, err := mountinfo.Mounted(runtime.DevMountPoint(mount(t, r, spec(102), linked))); mounted || err != nil {
+		t.Errorf("the link was followed: %v", err)
+	}
+}
+
 func TestMountShiftsAndLayersStayUnshifted(t *testing.T) {
 	r, template := fixture(t)
 	root := mount(t, r, spec(101), template)

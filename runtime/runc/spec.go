@@ -144,7 +144,7 @@ func (r *Runc) mounts(id int, root, cgroup string) []specs.Mount {
 	}
 	ms := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
-		bind("/dev", "dev", "nosuid"),
+		{Destination: "/dev", Type: "bind", Source: runtime.DevMountPoint(root), Options: []string{"bind", "nosuid"}},
 		{Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(id), Options: []string{"bind", "nosuid", "noexec"}},
 		bind("/dev/shm", "dev/shm", safe...),
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},

@@ -29,7 +29,7 @@ const (
 // features is explicit, because the defaults of mkfs.ext4 change with its version and every host must be able to
 // mount and check every image.
 const features = "none,has_journal,ext_attr,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file," +
-	"dir_nlink,extra_isize,metadata_csum"
+	"dir_nlink,extra_isize,metadata_csum,ea_inode"
 
 // Programs returns the programs that this package runs.
 func Programs() []string { return []string{"mkfs.ext4", "resize2fs", "e2fsck"} }

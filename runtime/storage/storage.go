@@ -101,7 +101,7 @@ func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) erro
 		return err
 	}
 	defer dev.Close()
-	if err := unix.Mount(dev.Name(), dir, "ext4", 0, mountOptions(image)); err != nil {
+	if err := unix.Mount(dev.Name(), dir, "ext4", unix.MS_NODEV, mountOptions(image)); err != nil {
 		return explainMount(image, err)
 	}
 	if err := enforce(dir, limit.Bytes); err != nil {

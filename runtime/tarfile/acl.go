@@ -11,11 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	xattrRecord = "SCHILY.xattr."
-	maxXattr    = 64 << 10 // the kernel's limit, in bytes
-)
-
 // aclKinds names the access ACL and the default ACL: as an extended attribute, and as a PAX record with text.
 var aclKinds = [2]struct{ xattr, record string }{
 	{"system.posix_acl_access", "SCHILY.acl.access"},
@@ -45,7 +40,7 @@ func HeaderACLs(h *tar.Header) (ACLs, error) {
 	for i, kind := range aclKinds {
 		// The attribute has the ids that were on disk. The text may have names of the host that made the archive.
 		// The clones let a caller keep the result without keeping the whole header.
-		if a.encoded[i].binary = strings.Clone(h.PAXRecords[xattrRecord+kind.xattr]); a.encoded[i].binary == "" {
+		if a.encoded[i].binary = strings.Clone(h.PAXRecords[XattrRecord+kind.xattr]); a.encoded[i].binary == "" {
 			a.encoded[i].text = strings.Clone(h.PAXRecords[kind.record])
 		}
 	}
@@ -91,7 +86,7 @@ func (a ACLs) AddTo(h *tar.Header, ids IDs) error {
 		if h.PAXRecords == nil {
 			h.PAXRecords = map[string]string{}
 		}
-		h.PAXRecords[xattrRecord+kind.xattr] = string(formatBinary(entries))
+		h.PAXRecords[XattrRecord+kind.xattr] = string(formatBinary(entries))
 		h.PAXRecords[kind.record] = formatText(entries)
 	}
 	return nil
@@ -110,7 +105,7 @@ func (a ACLs) Apply(f *os.File, ids IDs) error {
 				err = unix.EOPNOTSUPP
 			}
 		} else if entries != nil {
-			err = unix.Setxattr(fdPath(f), kind.xattr, formatBinary(entries), 0)
+			err = setXattr(f, kind.xattr, formatBinary(entries))
 		} else if _, err = unix.Getxattr(fdPath(f), kind.xattr, nil); err == nil {
 			err = unix.Removexattr(fdPath(f), kind.xattr)
 		} else if absent(err) {

@@ -1,9 +1,9 @@
 // Package tarfile adds sparse files and POSIX ACLs to archive/tar. The standard reader returns holes as zeros and
 // limits the number of holes, and the standard writer cannot describe them. Here the cost of a file depends only on its
-// data.
+// data. The package also has the Policy for the device files and extended attributes of all untrusted archives.
 //
-// The one rule for callers: names, links and owners in a header are not checked, so the caller decides where an entry
-// may be written.
+// The one rule for callers: pass every entry to a Policy, and decide where it may be written, because names, links and
+// owners in a header are not checked.
 package tarfile
 
 import (

@@ -48,6 +48,10 @@ func (r *Reader) Next() (*tar.Header, error) {
 		return nil, err
 	}
 	h, err := tar.NewReader(io.MultiReader(bytes.NewReader(headers), r.r)).Next()
+	if errors.Is(err, tar.ErrFieldTooLong) { // only the short name in the last block is known
+		name, _, _ := bytes.Cut(headers[len(headers)-blockSize:][:100], []byte{0})
+		return nil, fmt.Errorf("entry %q: %w", name, errHeaderSize)
+	}
 	if err != nil {
 		return nil, err
 	}

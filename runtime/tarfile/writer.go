@@ -25,6 +25,17 @@ type Writer struct {
 // NewWriter returns a Writer that writes to w.
 func NewWriter(w io.Writer) *Writer { return &Writer{tar.NewWriter(w), w} }
 
+// WriteHeader is that of tar.Writer, but returns ErrXattr for an entry whose attributes are too large.
+func (w *Writer) WriteHeader(h *tar.Header) error { return writeHeader(w.Writer, h, h.Name) }
+
+func writeHeader(w *tar.Writer, h *tar.Header, name string) error {
+	err := w.WriteHeader(h)
+	if errors.Is(err, tar.ErrFieldTooLong) {
+		return fmt.Errorf("entry %q: %w", name, errHeaderSize)
+	}
+	return err
+}
+
 // WriteFile writes the header h and the first h.Size bytes of the regular file f. A file with holes is written in GNU's
 // sparse format 1.0, which GNU tar, bsdtar and archive/tar read. After an error the archive is incomplete.
 func (w *Writer) WriteFile(h *tar.Header, f *os.File) error {
@@ -100,7 +111,7 @@ func (w *Writer) writeSparse(h tar.Header, extents []extent, writeData func() er
 // sparseHeaders encodes h and adds the PAX records of a sparse file, which archive/tar refuses to write.
 func sparseHeaders(h *tar.Header, name string, size int64) ([]byte, error) {
 	var encoded bytes.Buffer
-	if err := tar.NewWriter(&encoded).WriteHeader(h); err != nil {
+	if err := writeHeader(tar.NewWriter(&encoded), h, name); err != nil {
 		return nil, err
 	}
 	raw := encoded.Bytes()

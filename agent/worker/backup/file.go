@@ -108,6 +108,8 @@ func damaged(err error) error {
 	switch {
 	case err == nil, runtime.IsDiskFull(err), errors.Is(err, context.Canceled):
 		return err
+	case errors.Is(err, tarfile.ErrXattr):
+		return cluster.Refuse(cluster.ErrInvalid, "%s", err)
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return cluster.Refuse(cluster.ErrInvalid, "the backup file is truncated; copy or export it again")
 	}
@@ -134,36 +136,36 @@ func (f *file) manifest(context.Context) (*manifest, error) {
 	return m, m.check()
 }
 
-func (f *file) template(ctx context.Context, m *manifest) (err error) {
+func (f *file) template(ctx context.Context, m *manifest) (prepared []string, err error) {
 	h, err := f.entries.Next()
 	if err == nil && (h.Name != templateFile || h.Typeflag != tar.TypeReg) {
 		err = errors.New("it has no template")
 	}
 	if err != nil {
-		return damaged(err)
+		return nil, damaged(err)
 	}
 	dir, err := f.repositories.newWorkDir()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
 	archive, err := os.Create(filepath.Join(dir, templateFile))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer archive.Close()
 	const overhead = 1 << 20 // compression hardly enlarges anything
 	if h.Size > m.Template.Size+m.Template.Size/64+overhead {
-		return errDamagedManifest
+		return nil, errDamagedManifest
 	}
 	if err = f.entries.Extract(archive); err == nil {
 		err = checkTemplate(m.Template, io.NewSectionReader(archive, 0, h.Size))
 	}
 	if err != nil {
-		return damaged(err)
+		return nil, damaged(err)
 	}
-	_, err = f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
-	return err
+	info, err := f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
+	return info.Prepared, err
 }
 
 // checkTemplate compares an archive with the digest and the size in a manifest. That is needed even if the host has the

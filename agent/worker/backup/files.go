@@ -38,7 +38,7 @@ func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, 
 	defer release()
 	x := excerpt{from: stored{rs, t, id}}
 	if x.manifest, err = x.from.manifest(ctx); err == nil {
-		err = x.from.template(ctx, x.manifest)
+		_, err = x.from.template(ctx, x.manifest)
 	}
 	if err == nil {
 		x.template, err = rs.Runtime.TemplateRoot(x.manifest.Template.Digest)
@@ -101,7 +101,8 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 		return false, err
 	}
 	defer func() { err = errors.Join(err, removeWorkDir(dir)) }()
-	files, root := tree.Tree{Dir: filepath.Join(dir, "tree"), Template: x.template}, filepath.Join(dir, "root")
+	root := filepath.Join(dir, "root")
+	files := tree.Tree{Dir: filepath.Join(dir, "tree"), Template: x.template, Policy: &tarfile.Policy{}}
 	var host unix.Statfs_t
 	if err := unix.Statfs(dir, &host); err != nil {
 		return false, os.NewSyscallError("statfs", err)
@@ -206,9 +207,9 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 		return nil, err
 	}
 	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`).Replace
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,index=off,redirect_dir=nofollow,metacopy=off",
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,index=off,redirect_dir=on,metacopy=off",
 		escape(files.Template), escape(filepath.Join(files.Dir, tree.Upper)), escape(work))
-	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
+	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
 		return nil, os.NewSyscallError("mount", err)
 	}
 	if err := tree.Confine(root); err != nil {
@@ -255,7 +256,7 @@ func (x *excerpt) pack(ctx context.Context, root, name string, w io.Writer) erro
 	if _, err := os.Lstat(at); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
 		return cluster.Refuse(cluster.ErrNotFound, "backup %s has no file %s", x.from.id, name)
 	}
-	p := tree.Packer{To: tarfile.NewWriter(w), NoDevices: true}
+	p := tree.Packer{To: tarfile.NewWriter(w), Alone: true}
 	dir, top := filepath.Split(at)
 	if at == root {
 		dir, top = root, "."

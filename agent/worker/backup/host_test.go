@@ -108,6 +108,8 @@ func (h *host) newContainer() *container {
 	dir, file, link := imagetest.Dir, imagetest.File, imagetest.Hardlink
 	private := dir("opt/private")
 	private.Mode, private.Uid = 0o710, 33
+	private2 := private
+	private2.Name = "lib/a/private"
 	random := make([]byte, 256<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // the same on every host
 	info, err := h.images.Import(h.t.Context(), bytes.NewReader(imagetest.Tiny(
@@ -117,6 +119,8 @@ func (h *host) newContainer() *container {
 		file("opt/a1", "a"), link("opt/a2", "opt/a1"), link("opt/private/a3", "opt/a1"), link("opt/replaced/a4", "opt/a1"),
 		file("opt/b1", "b"), link("opt/private/b2", "opt/b1"), link("opt/private/b3", "opt/b1"),
 		file("opt/c1", "c"), link("opt/c2", "opt/c1"), file("bin/program", string(random)),
+		dir("lib/a"), dir("lib/a/inner"), private2, dir("lib/b"), file("lib/a/gone", "template"), file("lib/a/inner/f", "inner"),
+		file("lib/b/f", "b"), link("lib/a/private/a5", "opt/a1"), link("lib/a/inner/a6", "opt/a1"),
 	)), image.ImportOptions{})
 	must(h.t, err)
 	c := h.container(101, &cluster.Manifest{

@@ -8,10 +8,17 @@ import (
 	restic "github.com/vzcluster/vzcluster/runtime/backup"
 )
 
-// progress holds the stages of an operation. It is safe for concurrent use.
+// progress holds the stages of an operation, and its notes for the user. It is safe for concurrent use.
 type progress struct {
 	mu     sync.Mutex
 	stages []cluster.Stage
+	notes  []string
+}
+
+func (p *progress) note(notes ...string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.notes = append(p.notes, notes...)
 }
 
 // begin starts a stage, and returns the function that updates it.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -14,14 +15,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	restic "github.com/vzcluster/vzcluster/runtime/backup"
 	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // source is a backup that is being read, from a repository or from a file. Its methods are called in this order.
 type source interface {
 	// manifest returns the manifest, which it has checked.
 	manifest(ctx context.Context) (*manifest, error)
-	// template makes sure that this host has the template.
-	template(ctx context.Context, m *manifest) error
+	// template makes sure that this host has the template. If it had to import that, it returns what the import changed.
+	template(ctx context.Context, m *manifest) (prepared []string, err error)
 	// extract writes the details and those disks that the tree has.
 	extract(ctx context.Context, to tree.Tree, progress restic.Progress) error
 	// inflates reports whether extract fills some holes of files, and so needs more space than they took.
@@ -43,9 +45,9 @@ func (s stored) manifest(ctx context.Context) (*manifest, error) {
 	return m, m.check()
 }
 
-func (s stored) template(ctx context.Context, m *manifest) error {
+func (s stored) template(ctx context.Context, m *manifest) ([]string, error) {
 	if s.Templates.Has(m.Template.Digest) {
-		return nil
+		return nil, nil
 	}
 	in, out := io.Pipe()
 	dumped := make(chan struct{})
@@ -53,10 +55,10 @@ func (s stored) template(ctx context.Context, m *manifest) error {
 		defer close(dumped)
 		out.CloseWithError(s.failedOn(s.target, s.repository(s.target).Dump(ctx, s.id, templateFile, out)))
 	}()
-	_, err := s.Templates.Fetch(ctx, m.Template.Digest, in)
+	info, err := s.Templates.Fetch(ctx, m.Template.Digest, in)
 	in.Close()
 	<-dumped
-	return err
+	return info.Prepared, err
 }
 
 func (s stored) extract(ctx context.Context, to tree.Tree, progress restic.Progress) error {
@@ -92,7 +94,8 @@ func (d newDisk) initialSize() runtime.Space {
 }
 
 // restore fills the layer of a container that has no data, and its volumes. These map the name of a volume in the backup
-// to the source of a new one; other volumes are skipped. After an error the container still has no layer.
+// to the source of a new one; other volumes are skipped. After an error the container still has no layer. What the
+// restore drops is noted in p.
 func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.Spec, volumes map[string]string, p *progress) (err error) {
 	m, err := from.manifest(ctx)
 	if err != nil {
@@ -102,8 +105,14 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 		return errors.New("the backup is not the one that the restore was started with")
 	}
 	p.begin("template")
-	if err := from.template(ctx, m); err != nil {
+	prepared, err := from.template(ctx, m)
+	if err != nil {
 		return err
+	}
+	for _, change := range prepared {
+		if !slices.Contains(m.Template.Prepared, change) { // the first import of the template has reported the others
+			p.note("its template was changed: " + change)
+		}
 	}
 	disks, err := rs.planDisks(m, spec, volumes)
 	if err != nil {
@@ -170,7 +179,7 @@ func (rs *Repositories) planDisks(m *manifest, spec runtime.Spec, volumes map[st
 
 // fill creates the images, writes the files into them, and unmounts them.
 func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disks []newDisk, p *progress) (err error) {
-	files := tree.Tree{}
+	files := tree.Tree{Policy: &tarfile.Policy{}}
 	if files.Template, err = rs.Runtime.TemplateRoot(m.Template.Digest); err != nil {
 		return err
 	}
@@ -197,6 +206,7 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	if err = from.extract(ctx, files, report); err == nil {
 		p.begin("finish")
 		err = files.Repair(ctx, nil)
+		p.note(files.Policy.Notes()...)
 	}
 	for _, d := range disks {
 		err = d.check(filepath.Join(files.Dir, d.Dir), err)

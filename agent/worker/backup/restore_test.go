@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -24,6 +25,7 @@ import (
 const changeTemplate = `
 	echo more >>opt/changed; rm -r opt/gone opt/deleted opt/replaced; mkdir opt/replaced; echo new >opt/replaced/new
 	mv opt/moved opt/here
+	mv lib/a lib/renamed; rm lib/renamed/gone; mkdir moved; mv lib/renamed/inner lib/b moved; mv moved/b lib/a
 	echo more >>opt/a1
 	echo more >>opt/b1; rm opt/b1
 	echo 0123456789abcdef0123456789abcdef >etc/machine-id; echo 1 >run/pid`
@@ -52,9 +54,13 @@ func (c *container) populate() {
 		for name, value := range map[string]string{"user.text": "text", "user.empty": "", "user.binary": "\x00\xff\n"} {
 			must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "attributes"), name, []byte(value), 0))
 		}
+		must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "attributes"), "user.large", bytes.Repeat([]byte("x"), 6000), 0))
 		for _, name := range []string{"user.\xff", "user.a=b"} {
 			must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "empty"), name, []byte("odd"), 0))
 		}
+	}
+	for i := range 13 { // more than an entry of an archive holds for certain
+		must(c.t, unix.Setxattr(filepath.Join(c.root, "lib"), fmt.Sprint("user.", i), bytes.Repeat([]byte{byte(i)}, 64<<10), 0))
 	}
 	// Only a mapped user may create files in the container.
 	must(c.t, c.command("perl", "-MSocket", "-e", `socket(S, AF_UNIX, SOCK_STREAM, 0); bind(S, pack_sockaddr_un("files/socket")) or die`).Run())
@@ -118,6 +124,12 @@ func TestSingleFiles(t *testing.T) {
 		"opt/private/a3 opt/private/b2=bmore\n opt/private/b3 opt/replaced/ opt/replaced/new=new\n"
 	if got := list(t, archive); got != want {
 		t.Errorf("the archive has\n%q, want\n%q", got, want)
+	}
+
+	// The directory is in one that was renamed, and has a hard link to a changed file.
+	archive, err = download(t, "/lib/renamed/private")
+	if got := list(t, archive); err != nil || got != "private/ private/a5=amore\n" {
+		t.Errorf("the archive has %q: %v", got, err)
 	}
 
 	// The directory is in the template, and the files are in a volume.

@@ -43,28 +43,30 @@ func (s *Service) job(operation string) *job {
 }
 
 // RunTask runs the part of an OpBackup or OpRestore that locks its container. A backup then continues in the background.
-func (s *Service) RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) error {
+// It returns notes on what a restore has dropped.
+func (s *Service) RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) ([]string, error) {
 	j := &job{transfers: make(chan *transfer)}
 	if _, exists := s.jobs.LoadOrStore(op.ID, j); exists { // only the report of the capture has failed
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := s.whileActive(ctx, op.ID)
 	defer cancel()
 	if op.Kind == cluster.OpRestore {
 		defer s.jobs.Delete(op.ID)
-		return s.restore(ctx, op, c, j)
+		err := s.restore(ctx, op, c, j)
+		return j.notes, err
 	}
 	taken, err := s.capture(ctx, op, c, j)
 	if err != nil {
 		s.jobs.Delete(op.ID)
-		return err
+		return nil, err
 	}
 	s.Go(func(ctx context.Context) error {
 		defer s.jobs.Delete(op.ID)
 		s.finishBackup(ctx, op, taken, j)
 		return nil
 	})
-	return nil
+	return nil, nil
 }
 
 // whileActive returns a context that ends with an operation, which the leader may end early.

@@ -97,14 +97,19 @@ func (ca *ContainerAPI) handleFilesGet(w http.ResponseWriter, r *http.Request) {
 
 // handleFilesPut unpacks a tar archive in a container of this host.
 func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
+	var reply api.FilesReply
+	options := runtime.UnpackOptions{
+		Rename: rpc.Flag(r, "rename"), AsRoot: rpc.Flag(r, "root"),
+		Dropped: func(note string) { reply.Notes = append(reply.Notes, note) },
+	}
 	err := ca.withPath(w, r, true, func(root runtime.Inside, name string) error {
-		if err := root.Unpack(name, r.Body, runtime.UnpackOptions{Rename: rpc.Flag(r, "rename"), AsRoot: rpc.Flag(r, "root")}); err != nil {
+		if err := root.Unpack(name, r.Body, options); err != nil {
 			return err
 		}
 		_, err := io.Copy(io.Discard, r.Body) // drain the data after the archive
 		return err
 	})
-	rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
+	rpc.Respond(w, reply, rpc.FilterError(r.Context(), err))
 }
 
 // withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler

@@ -21,7 +21,11 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 	}
 	rc.Log.Info("started a task", "container", c.ID, "operation", op.ID, "kind", op.Kind)
 	end := cluster.EndTask{Operation: op.ID}
-	end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+	if op.Backup != nil {
+		end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
+	} else {
+		end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+	}
 	if ctx.Err() != nil {
 		return ctx.Err() // the next agent starts over
 	}

@@ -13,8 +13,6 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // lookup reports whether a directory or regular file exists below top, and returns the existing directories above it.
@@ -44,23 +42,6 @@ func lookup(top, name string) (parents []string, found bool, err error) {
 	return parents, true, nil
 }
 
-// keepPath copies a file or directory, if it exists, from one layer into another. It returns the directories above it,
-// which it creates without their attributes.
-func keepPath(ctx context.Context, from, to, name string) (parents []string, found bool, err error) {
-	if parents, found, err = lookup(from, name); err != nil || !found {
-		return nil, false, err
-	}
-	fresh, err := os.OpenRoot(to)
-	if err != nil {
-		return nil, false, err
-	}
-	defer fresh.Close()
-	if err := fresh.MkdirAll(path.Dir(name), 0o700); err != nil {
-		return nil, false, err
-	}
-	return parents, true, copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
-}
-
 // copyFiles copies a file or a directory between two layers, with owners, times, hard links, holes, ACLs and extended
 // attributes. It follows no symbolic link.
 func copyFiles(ctx context.Context, from, to string) error {
@@ -71,7 +52,7 @@ func copyFiles(ctx context.Context, from, to string) error {
 		first, _, _ := strings.Cut(string(out), "\n")
 		return fmt.Errorf("%w: %s", err, first)
 	}
-	return runtime.DropOverlayOrigins(to)
+	return nil
 }
 
 // copyAttributes gives a directory the owner, the mode and the ACLs of another one.

@@ -37,15 +37,12 @@ type Runner struct {
 
 // Backups runs the tasks of backups and restores; see package backup.
 type Backups interface {
-	RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) error
+	RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) (notes []string, err error)
 }
 
 // Run runs op on c and returns the size in bytes of a new snapshot. It refuses an operation whose
 // data is missing, and records the ownership of the layers that it creates.
 func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
-	if op.Backup != nil {
-		return 0, tr.Backups.RunTask(ctx, op, c)
-	}
 	if err := tr.Guard.Prepare(ctx, c, requiredData(op)); err != nil {
 		return 0, err
 	}

@@ -272,40 +272,19 @@ func (t *task) keep(ctx context.Context, fresh string) error {
 	} else if err != nil {
 		return err
 	}
-	var dirs []string
+	k := keeper{old: old, fresh: fresh, base: t.spec.UIDBase}
+	k.root = func() (string, error) { return t.runner.Lifecycle.Root(ctx, t.spec) }
+	defer k.close()
 	for _, path := range t.params.Keep {
 		if slices.ContainsFunc(t.params.Keep, func(outer string) bool { return strings.HasPrefix(path, outer+"/") }) {
 			continue
 		}
-		name := strings.TrimPrefix(path, "/")
-		parents, found, err := keepPath(ctx, old, fresh, name)
-		if err == nil && !found {
-			err = t.checkInTemplate(ctx, name)
-		}
-		if err != nil {
+		if err := k.keep(ctx, strings.TrimPrefix(path, "/")); err != nil {
 			return fmt.Errorf("failed to keep %s: %w", path, t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err))
 		}
-		dirs = append(dirs, parents...)
 	}
-	// This comes last, because a copy would inherit the set-group-ID bit and the default ACL of its parent.
-	for _, dir := range dirs {
-		if err := copyAttributes(filepath.Join(old, dir), filepath.Join(fresh, dir)); err != nil {
-			return fmt.Errorf("failed to keep /%s: %w", dir, t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err))
-		}
+	if err := k.finish(); err != nil {
+		return t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err)
 	}
 	return syncFS(fresh)
-}
-
-// checkInTemplate accepts a path that is missing from the layer only if the container has it from its template. A
-// misspelled path, or one through a link of the template, would otherwise keep nothing without an error.
-func (t *task) checkInTemplate(ctx context.Context, name string) error {
-	root, err := t.runner.Lifecycle.Root(ctx, t.spec)
-	if err != nil {
-		return err
-	}
-	_, found, err := lookup(root, name)
-	if err == nil && !found {
-		return errors.New("the container's root has no such path; correct or omit it (volumes are always kept)")
-	}
-	return err
 }

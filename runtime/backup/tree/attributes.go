@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // attributes is the metadata of a file.
@@ -23,6 +26,14 @@ type attributes struct {
 
 type xattrValues map[name][]byte
 
+func (x xattrValues) plain() tarfile.Xattrs {
+	plain := tarfile.Xattrs{}
+	for xattr, value := range x {
+		plain[string(xattr)] = string(value)
+	}
+	return plain
+}
+
 // MarshalJSON encodes the names itself, because package json ignores MarshalText for keys that are strings.
 func (x xattrValues) MarshalJSON() ([]byte, error) {
 	encoded := map[string][]byte{}
@@ -33,15 +44,14 @@ func (x xattrValues) MarshalJSON() ([]byte, error) {
 	return json.Marshal(encoded)
 }
 
-const (
-	overlayPrefix = "trusted.overlay."
-	opaqueXattr   = overlayPrefix + "opaque" // the directory hides that of the template
-)
-
-// portable reports whether an extended attribute belongs in a copy. The overlay's others refer to inode numbers.
-func portable(xattr string) bool {
-	return xattr == opaqueXattr || !strings.HasPrefix(xattr, overlayPrefix)
+// ofHost reports whether an extended attribute is valid only where it was made, so that a copy omits it without a loss:
+// the label of a security module, and what the overlay records about inodes.
+func ofHost(xattr string) bool {
+	kind, overlay := strings.CutPrefix(xattr, tarfile.OverlayPrefix)
+	return xattr == securityLabel || overlay && slices.Contains([]string{"origin", "upper", "nlink", "impure", "uuid"}, kind)
 }
+
+const securityLabel = "security.selinux"
 
 // sized calls a system call that reports the size that it needs when it gets no buffer.
 func sized(call func([]byte) (int, error)) ([]byte, error) {
@@ -74,7 +84,7 @@ func (e *entry) attributes() (*attributes, error) {
 	a := &attributes{Mode: e.Mode, UID: e.Uid, GID: e.Gid, Times: e.times(), Xattrs: map[name][]byte{}}
 	xattrs, err := listXattrs(e.path)
 	for i := 0; err == nil && i < len(xattrs); i++ {
-		if portable(xattrs[i]) {
+		if !ofHost(xattrs[i]) {
 			a.Xattrs[name(xattrs[i])], err = getXattr(e.path, xattrs[i])
 		}
 	}
@@ -94,7 +104,8 @@ func (a *attributes) survivesCopy() bool {
 			return false
 		}
 	}
-	return a.Mode&unix.S_IFMT != unix.S_IFSOCK && max(a.Times[0][0], a.Times[1][0]) < latest
+	return a.Mode&unix.S_IFMT != unix.S_IFSOCK && max(a.Times[0][0], a.Times[1][0]) < latest &&
+		a.Xattrs.plain().Size() <= tarfile.MaxXattrs
 }
 
 // apply gives a file exactly these attributes. The owner comes first, because changing it clears capabilities and the
@@ -104,8 +115,11 @@ func (a *attributes) apply(path string) error {
 		return pathError("chown", path, err)
 	}
 	err := removeXattrs(path, func(xattr string) bool { _, keep := a.Xattrs[name(xattr)]; return !keep })
-	for xattr, value := range a.Xattrs {
-		err = errors.Join(err, pathError(fmt.Sprintf("setxattr %q", xattr), path, unix.Lsetxattr(path, string(xattr), value, 0)))
+	if err == nil && len(a.Xattrs) > 0 {
+		var f *os.File
+		if f, err = os.OpenFile(path, unix.O_PATH|unix.O_NOFOLLOW, 0); err == nil {
+			err = errors.Join(a.Xattrs.plain().Apply(f), f.Close())
+		}
 	}
 	if a.Mode&unix.S_IFMT != unix.S_IFLNK {
 		err = errors.Join(err, pathError("chmod", path, unix.Chmod(path, a.Mode&0o7777)))
@@ -113,10 +127,19 @@ func (a *attributes) apply(path string) error {
 	return errors.Join(err, setTimes(path, a.Times))
 }
 
+// applyTo is apply for a name in a tree.
+func (a *attributes) applyTo(t Tree, file string) error {
+	err := a.apply(t.path(file))
+	if _, shown := place(file); errors.Is(err, tarfile.ErrXattr) {
+		return fmt.Errorf("file %.200q: %w", shown, err)
+	}
+	return err
+}
+
 // removeXattrs keeps the label that a security module of the host may have given the file.
 func removeXattrs(path string, unwanted func(string) bool) error {
 	xattrs, err := listXattrs(path)
-	for _, xattr := range slices.DeleteFunc(xattrs, func(x string) bool { return x == "security.selinux" || !unwanted(x) }) {
+	for _, xattr := range slices.DeleteFunc(xattrs, func(x string) bool { return x == securityLabel || !unwanted(x) }) {
 		err = errors.Join(err, pathError("removexattr", path, unix.Lremovexattr(path, xattr)))
 	}
 	return err

@@ -8,9 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // templateLink is a name of a template file that the container has changed through another of its hard links. The upper
@@ -23,14 +24,15 @@ type templateLink struct {
 // handleOffset is where the file handle begins in the overlay's reference to a template file (struct ovl_fb).
 const handleOffset = 21
 
-// templateLinks returns the names that only the overlay's index connects with their files.
-func (t Tree) templateLinks(ctx context.Context) (links []templateLink, err error) {
+// templateLinks returns the names that only the overlay's index connects with their files. Renamed has the directories
+// of Upper that were renamed, by their paths in the template.
+func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (links []templateLink, err error) {
 	changed, err := t.indexedLinks()
 	if err != nil || len(changed) == 0 {
 		return nil, err
 	}
 	root, err := handle(t.Template)
-	if origin, _ := getXattr(t.path(Upper), overlayPrefix+"origin"); err != nil || !bytes.HasSuffix(origin, root) {
+	if origin, _ := getXattr(t.path(Upper), tarfile.OverlayPrefix+"origin"); err != nil || !bytes.HasSuffix(origin, root) {
 		return nil, err // the template has other inode numbers now, so the next mount drops the index too
 	}
 	err = walk(ctx, t.Template, ".", nil, func(e *entry) error {
@@ -38,8 +40,10 @@ func (t Tree) templateLinks(ctx context.Context) (links []templateLink, err erro
 			return nil
 		}
 		h, err := handle(e.path)
-		if file := changed[string(h)]; file != nil && !t.hides(e.name) {
-			links = append(links, templateLink{path.Join(Upper, e.name), file})
+		if file := changed[string(h)]; file != nil {
+			if name := t.currentName(e.name, renamed); name != "" {
+				links = append(links, templateLink{name, file})
+			}
 		}
 		return err
 	})
@@ -64,7 +68,7 @@ func (t Tree) indexedLinks() (map[string]*entry, error) {
 			return nil, err
 		}
 		// "U-1" says that the container sees all links of the file, except the one in the index.
-		if count, _ := getXattr(e.path, overlayPrefix+"nlink"); !e.isWhiteout() && string(count) != "U-1" {
+		if count, _ := getXattr(e.path, tarfile.OverlayPrefix+"nlink"); !e.isWhiteout() && string(count) != "U-1" {
 			files[string(reference[handleOffset:])] = e
 		}
 	}
@@ -82,20 +86,44 @@ func handle(file string) ([]byte, error) {
 // isWhiteout reports whether the entry marks a deleted file of the template.
 func (e *entry) isWhiteout() bool { return e.kind() == unix.S_IFCHR && e.Rdev == 0 }
 
-// hides reports whether the upper directory replaces or deletes a file of the template.
-func (t Tree) hides(file string) bool {
-	at := Upper
-	for part := range strings.SplitSeq(file, "/") {
-		at = path.Join(at, part)
-		e, err := lookup(t.Dir, at)
-		if err != nil {
-			return false
+// inTemplate returns the path in the template that the overlay shows at a name in Upper, or merges with it. It returns
+// "" if there is none. It resolves renamed directories as the kernel does.
+func (t Tree) inTemplate(name string) string {
+	if name == Upper {
+		return "."
+	}
+	entryName := path.Base(name)
+	if e, err := lookup(t.Dir, name); err == nil {
+		if opaque, _ := getXattr(e.path, tarfile.OpaqueXattr); e.kind() != unix.S_IFDIR || string(opaque) == "y" {
+			return ""
 		}
-		if opaque, _ := getXattr(e.path, opaqueXattr); e.kind() != unix.S_IFDIR || string(opaque) == "y" {
-			return true
+		if redirect, _ := getXattr(e.path, tarfile.RedirectXattr); tarfile.ValidRedirect(string(redirect)) {
+			entryName = string(redirect)
 		}
 	}
-	return true
+	if path.IsAbs(entryName) {
+		return entryName[1:]
+	}
+	if parent := t.inTemplate(path.Dir(name)); parent != "" {
+		return path.Join(parent, entryName)
+	}
+	return ""
+}
+
+// currentName returns the name in Upper at which the overlay shows a file of the template, or "" if that was replaced
+// or deleted.
+func (t Tree) currentName(file string, renamed map[string]string) string {
+	name := path.Join(Upper, file)
+	for dir := path.Dir(file); dir != "."; dir = path.Dir(dir) {
+		if now := renamed[dir]; now != "" {
+			name = now + file[len(dir):]
+			break
+		}
+	}
+	if _, err := lookup(t.Dir, name); err == nil || t.inTemplate(name) != file {
+		return ""
+	}
+	return name
 }
 
 // copyUp creates a missing directory in Upper with the attributes that it has in the template, as the overlay would.
@@ -108,7 +136,7 @@ func (t Tree) copyUp(dir string) error {
 		return err
 	}
 	defer template.Close()
-	f, err := template.OpenFile(strings.TrimPrefix(dir, Upper+"/"), unix.O_DIRECTORY, 0)
+	f, err := template.OpenFile(t.inTemplate(dir), unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}

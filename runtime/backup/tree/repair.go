@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -17,8 +18,8 @@ import (
 )
 
 // Repair applies Details to a copy of a tree. It then removes what no container can have made: the overlay's index,
-// references to inode numbers, devices, and unknown files next to the container's. If only a part of the tree was
-// copied, selected reports which paths that part has; otherwise it is nil.
+// references to inode numbers, unknown files next to the container's, and what the policy drops. If only a part of the
+// tree was copied, selected reports which paths that part has; otherwise it is nil.
 func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error {
 	r := repairer{Tree: t, sparse: map[fileID]bool{}}
 	err := t.readDetails(func(d detail) error {
@@ -108,9 +109,18 @@ func (r *repairer) apply(d detail) error {
 		err = e.setExtents(d.Extents)
 	}
 	if err == nil && d.Attributes != nil {
-		err = d.Attributes.apply(e.path)
+		maps.DeleteFunc(d.Attributes.Xattrs, func(xattr name, value []byte) bool {
+			return !r.admits(e, string(xattr), value)
+		})
+		err = d.Attributes.applyTo(r.Tree, file)
 	}
 	return err
+}
+
+// admits asks the policy whether a file may have an extended attribute.
+func (t Tree) admits(e *entry, xattr string, value []byte) bool {
+	to, shown := place(e.name)
+	return t.Policy.Xattr(to, shown, tarTypes[e.kind()], xattr, string(value))
 }
 
 // create removes a name and calls do to make it again. The directory keeps its times.
@@ -150,10 +160,18 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 }
 
 func (r *repairer) clean(e *entry) error {
-	if kind := e.kind(); (kind == unix.S_IFBLK || kind == unix.S_IFCHR) && !e.isHarmlessDevice() {
+	to, shown := place(e.name)
+	if kind := e.kind(); (kind == unix.S_IFBLK || kind == unix.S_IFCHR) &&
+		!r.Policy.Device(to, shown, tarTypes[kind], int64(unix.Major(e.Rdev)), int64(unix.Minor(e.Rdev))) {
 		return r.create(e.name, func(string) error { return nil }) // a start creates the devices that it is granted
 	}
-	err := removeXattrs(e.path, func(xattr string) bool { return !portable(xattr) })
+	var unread error
+	err := removeXattrs(e.path, func(xattr string) bool {
+		value, err := getXattr(e.path, xattr)
+		unread = errors.Join(unread, err)
+		return ofHost(xattr) || !r.admits(e, xattr, value)
+	})
+	err = errors.Join(err, unread)
 	if err != nil || e.kind() != unix.S_IFREG {
 		return err
 	}
@@ -165,12 +183,6 @@ func (r *repairer) clean(e *entry) error {
 		err = errors.Join(err, pathError("chmod", e.name, unix.Chmod(e.path, e.Mode&0o7777&^privileged)))
 	}
 	return err
-}
-
-// isHarmlessDevice accepts whiteouts, and null, zero, full, random, urandom, tty, console and ptmx.
-func (e *entry) isHarmlessDevice() bool {
-	minors := map[uint32][]uint32{0: {0}, 1: {3, 5, 7, 8, 9}, 5: {0, 1, 2}}
-	return e.kind() == unix.S_IFCHR && slices.Contains(minors[unix.Major(e.Rdev)], unix.Minor(e.Rdev))
 }
 
 // opened returns a path to an open directory.

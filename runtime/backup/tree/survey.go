@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // Inventory lists what a copy of a tree must contain. Its paths are relative to the tree.
@@ -37,7 +38,7 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 	defer f.Close()
 	out := bufio.NewWriter(f)
 	s := surveyor{
-		Tree: t, out: out, first: map[fileID]string{},
+		Tree: t, out: out, first: map[fileID]string{}, renamed: map[string]string{}, large: map[string]int{},
 		found: Inventory{Paths: []string{Details}, Files: 1, Needs: map[string]runtime.Space{}},
 	}
 	for _, dir := range volatile {
@@ -62,6 +63,8 @@ type surveyor struct {
 	out     *bufio.Writer
 	written int               // bytes
 	first   map[fileID]string // the first name of each file that has several
+	renamed map[string]string // the directories that were renamed, by their paths in the template
+	large   map[string]int    // bytes of large extended attributes, by directory
 	found   Inventory
 }
 
@@ -69,7 +72,7 @@ func (s *surveyor) layer(ctx context.Context) error {
 	if err := s.add(ctx, Upper); err != nil {
 		return err
 	}
-	links, err := s.templateLinks(ctx)
+	links, err := s.templateLinks(ctx, s.renamed)
 	for _, l := range links {
 		if err == nil && s.first[l.file.id()] == "" { // the container has deleted the names that it had changed
 			err = s.add(ctx, l.file.name)
@@ -121,6 +124,12 @@ func (s *surveyor) visit(e *entry) error {
 	if err != nil {
 		return err
 	}
+	if _, is := a.Xattrs[tarfile.RedirectXattr]; is && isBelow(e.name, Upper) {
+		s.renamed[s.inTemplate(e.name)] = e.name
+	}
+	if err := s.countXattrs(e.name, a.Xattrs.plain().Size()); err != nil {
+		return err
+	}
 	if !a.survivesCopy() {
 		d.Attributes = a
 	}
@@ -141,6 +150,22 @@ func (s *surveyor) visit(e *entry) error {
 		return nil
 	}
 	return s.record(d)
+}
+
+// countXattrs bounds the memory of restic, which holds the attributes of a whole directory. The disk's limit does not,
+// because ext4 stores equal large values once.
+func (s *surveyor) countXattrs(file string, bytes int) error {
+	const most = 128 << 20
+	if bytes <= blockSize {
+		return nil
+	}
+	dir := path.Dir(file)
+	if s.large[dir] += bytes; s.large[dir] > most {
+		_, shown := place(dir)
+		return fmt.Errorf("the files in %.200q have more than %d MiB of extended attributes; move some to other directories",
+			shown, most>>20)
+	}
+	return nil
 }
 
 // record fails rather than write what could not be restored.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -17,8 +18,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-const xattrRecord = "SCHILY.xattr."
-
 // tarTypes maps the types of files to those of entries. Tar has none for sockets.
 var tarTypes = map[uint32]byte{
 	unix.S_IFREG: tar.TypeReg, unix.S_IFDIR: tar.TypeDir, unix.S_IFLNK: tar.TypeSymlink,
@@ -27,11 +26,11 @@ var tarTypes = map[uint32]byte{
 
 // Packer writes files to a tar archive, with their owners, times, hard links, holes and extended attributes.
 type Packer struct {
-	To        *tarfile.Writer
-	Emptied   []string          // directories that are written without their contents
-	Omitted   []string          // files that are not written
-	NoDevices bool              // omit device files
-	Packed    func(bytes int64) // is called with the space that each file takes; may be nil
+	To      *tarfile.Writer
+	Emptied []string          // directories that are written without their contents
+	Omitted []string          // files that are not written
+	Alone   bool              // the archive has no Details: omit device files, and fail for attributes that it cannot hold
+	Packed  func(bytes int64) // is called with the space that each file takes; may be nil
 
 	first map[fileID]string
 }
@@ -46,7 +45,7 @@ func (p *Packer) Pack(ctx context.Context, dir, name string) error {
 
 func (p *Packer) pack(e *entry) error {
 	kind, supported := tarTypes[e.kind()]
-	if !supported || e.name == "." || slices.Contains(p.Omitted, e.name) || p.NoDevices && (kind == tar.TypeChar || kind == tar.TypeBlock) {
+	if !supported || e.name == "." || slices.Contains(p.Omitted, e.name) || p.Alone && (kind == tar.TypeChar || kind == tar.TypeBlock) {
 		return nil
 	}
 	a, err := e.attributes()
@@ -65,10 +64,9 @@ func (p *Packer) pack(e *entry) error {
 	if kind != tar.TypeDir && e.Nlink > 1 {
 		p.first[e.id()] = e.name
 	}
-	for xattr, value := range a.Xattrs {
-		if !unusualName(xattr) {
-			h.PAXRecords[xattrRecord+string(xattr)] = string(value)
-		}
+	maps.DeleteFunc(a.Xattrs, func(xattr name, _ []byte) bool { return unusualName(xattr) })
+	if x := a.Xattrs.plain(); p.Alone || x.Size() <= tarfile.MaxXattrs {
+		x.AddTo(h)
 	}
 	if p.Packed != nil {
 		defer p.Packed(e.Blocks * 512)
@@ -104,7 +102,8 @@ type openDir struct {
 	*attributes
 }
 
-// Unpack writes the current entry of an archive. It refuses every name except Details and those on the disks.
+// Unpack writes the current entry of an archive. It refuses every name except Details and those on the disks, and
+// omits what the tree's policy drops.
 func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	file := strings.TrimSuffix(h.Name, "/")
 	if file != Details && !u.Tree.holds(name(file)) || h.Typeflag == tar.TypeLink && !u.Tree.holds(name(h.Linkname)) {
@@ -112,6 +111,9 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	}
 	if err := u.leave(file); err != nil {
 		return err
+	}
+	if to, shown := place(file); !u.Tree.Policy.Admit(to, shown, h) {
+		return nil
 	}
 	at := u.Tree.path(file)
 	if path.Dir(file) == Index {
@@ -124,7 +126,7 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 		a.Times[i] = [2]int64{t.Unix(), int64(t.Nanosecond())}
 	}
 	for key, value := range h.PAXRecords {
-		if xattr, ok := strings.CutPrefix(key, xattrRecord); ok {
+		if xattr, ok := strings.CutPrefix(key, tarfile.XattrRecord); ok {
 			a.Xattrs[name(xattr)] = []byte(value)
 		}
 	}
@@ -155,7 +157,7 @@ func (u *Unpacker) Unpack(h *tar.Header, content *tarfile.Reader) error {
 	if err != nil {
 		return err
 	}
-	return a.apply(at)
+	return a.applyTo(u.Tree, file)
 }
 
 // Finish must be called after the last entry.
@@ -167,7 +169,7 @@ func (u *Unpacker) leave(next string) error {
 	for n := len(u.open); n > 0 && !isBelow(next, u.open[n-1].name); n-- {
 		dir := u.open[n-1]
 		u.open = u.open[:n-1]
-		if err := dir.apply(u.Tree.path(dir.name)); err != nil {
+		if err := dir.applyTo(u.Tree, dir.name); err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // Names in a tree.
@@ -53,9 +55,22 @@ type Tree struct {
 	Dir      string
 	Disks    []string // their mount points, relative to Dir
 	Template string   // the root directory of the container's template
+	// Policy decides which devices and attributes a copy keeps, and records the others. Unpacker and Repair need it.
+	Policy *tarfile.Policy
 }
 
 func (t Tree) path(name string) string { return filepath.Join(t.Dir, name) }
+
+// place returns what a name in the tree is for the policy, and its path for the user.
+func place(file string) (tarfile.Destination, string) {
+	if rest, is := strings.CutPrefix(file+"/", Upper+"/"); is {
+		return tarfile.Layer, path.Clean("/" + rest)
+	}
+	if isBelow(file, Volumes) {
+		return tarfile.Volume, file
+	}
+	return tarfile.Files, file
+}
 
 // Confine makes a mount safe for untrusted files: the kernel follows no symbolic link in it, opens no device and runs
 // no program. It also keeps access times unchanged.

@@ -31,6 +31,7 @@ type dump struct {
 	bytes    int64  // of disk space that the files need
 	entries  int64
 	acls     aclNames
+	policy   tarfile.Policy // the host applies it again
 
 	links   map[string]string   // the targets of all symbolic links, by name
 	inits   map[string]bool     // the regular files that are called init
@@ -94,11 +95,11 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	case !validOwner(h.Uid) || !validOwner(h.Gid):
 		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; change its owner and export the container again",
 			name, h.Uid, h.Gid, maxID)
-	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock, strings.HasPrefix(name, "dev/"),
-		h.Typeflag == tar.TypeLink && d.omitted[path.Clean(h.Linkname)]:
-		if d.omitted[entry] = true; !strings.HasPrefix(name, "dev/") {
-			d.lose("device files outside /dev; give a container a device with --feature", name)
-		} else if h.Typeflag == tar.TypeReg && h.Size > 0 {
+	case !d.policy.Admit(tarfile.Files, path.Join("/", name), h):
+		d.omitted[entry] = true
+		return nil
+	case strings.HasPrefix(name, "dev/"), h.Typeflag == tar.TypeLink && d.omitted[path.Clean(h.Linkname)]:
+		if d.omitted[entry] = true; h.Typeflag == tar.TypeLink && !strings.HasPrefix(name, "dev/") || h.Size > 0 {
 			d.lose("files in /dev, which holds only devices", name)
 		}
 		return nil
@@ -113,10 +114,15 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	case path.Base(name) == "init" && h.Typeflag != tar.TypeDir:
 		d.inits[name] = true
 	}
-	d.checkAttributes(name, h)
+	d.checkACLs(name, h)
 	size, err := in.CountData()
 	if d.entries++; h.Typeflag == tar.TypeDir {
 		size = 4096
+	}
+	for _, value := range tarfile.HeaderXattrs(h) {
+		if len(value) > 1024 { // it may need blocks and an inode of its own
+			size, d.entries = size+int64(len(value)+4095)&^4095, d.entries+1
+		}
 	}
 	d.bytes += size
 	return err
@@ -142,14 +148,8 @@ func (d *dump) visitVzdump(name string, h *tar.Header, in *tarfile.Reader) (err 
 	return err
 }
 
-// checkAttributes records the extended attributes and ACL entries that may not arrive as they were.
-func (d *dump) checkAttributes(name string, h *tar.Header) {
-	for key := range h.PAXRecords {
-		attribute, is := strings.CutPrefix(key, "SCHILY.xattr.")
-		if is && attribute != "security.capability" && !strings.HasPrefix(attribute, "user.") && !strings.HasPrefix(attribute, "system.posix_acl_") {
-			d.lose("the extended attribute "+attribute+", which a container cannot have", name)
-		}
-	}
+// checkACLs records the ACL entries that may not arrive as they were.
+func (d *dump) checkACLs(name string, h *tar.Header) {
 	if named := d.acls.number(h, d.proxmox != nil); named {
 		d.lose("the IDs of the accounts that their ACLs name; the container's accounts with those names are used unless --acl-id is given", name)
 	}
@@ -171,13 +171,14 @@ func (d *dump) losses() (notes []string) {
 		}
 		notes = append(notes, notMapped+examples+": "+what)
 	}
-	return notes
+	return append(notes, d.policy.Notes()...)
 }
 
 // files returns the root file system as an archive.
 func (d *dump) files(ctx context.Context) io.ReadCloser {
+	var again tarfile.Policy // the host then has nothing to report a second time
 	return image.Subtree(ctx, d.source, d.root, func(name string, h *tar.Header, in *tarfile.Reader) error {
-		if d.omitted[name] {
+		if d.omitted[name] || !again.Admit(tarfile.Files, name, h) {
 			return image.ErrSkip
 		}
 		d.acls.number(h, d.proxmox != nil)

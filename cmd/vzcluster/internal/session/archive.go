@@ -34,7 +34,7 @@ func packTree(from string, w io.Writer) error {
 	return tw.Close()
 }
 
-// packEntry writes one entry. It skips sockets and devices.
+// packEntry writes one entry. It skips sockets. The host drops devices and reports them.
 func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 	info, err := d.Info()
 	if err != nil {
@@ -46,7 +46,7 @@ func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 			return err
 		}
 	}
-	if info.Mode()&(fs.ModeSocket|fs.ModeDevice) != 0 {
+	if info.Mode()&fs.ModeSocket != 0 {
 		return nil
 	}
 	h, err := tar.FileInfoHeader(info, link)

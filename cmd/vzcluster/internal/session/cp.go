@@ -69,7 +69,9 @@ type Download func(read func(archive io.Reader) error) error
 // their owners.
 func Receive(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, download Download, to string) error {
 	if ct, path, in := splitContainerPath(to); in {
-		return download(func(archive io.Reader) error { return cl.PutFiles(ctx, ct, path, io.NopCloser(archive), true, false) })
+		return download(func(archive io.Reader) error {
+			return put(ctx, e, cl, ct, path, io.NopCloser(archive), true, false)
+		})
 	}
 	return copyOut(e, c, download, to)
 }
@@ -96,9 +98,20 @@ func copyOut(e *command.Env, c *cli.Context, download Download, to string) error
 	return download(func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
 }
 
+// put uploads an archive, and prints what the host has dropped from it.
+func put(
+	ctx context.Context, e *command.Env, cl *client.Client, ct, path string, archive io.Reader, rename, asRoot bool,
+) error {
+	reply, err := cl.PutFiles(ctx, ct, path, archive, rename, asRoot)
+	for _, note := range reply.Notes {
+		e.Progressf("warning: %s", note)
+	}
+	return err
+}
+
 func copyIn(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, from, ct, path string) error {
 	if from == "-" {
-		return cl.PutFiles(ctx, ct, path, e.Stdin, false, false)
+		return put(ctx, e, cl, ct, path, e.Stdin, false, false)
 	}
 	if _, err := os.Lstat(from); err != nil {
 		return command.Usagef(c, "cannot read the source: %v", err)
@@ -110,7 +123,7 @@ func copyIn(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 		w.CloseWithError(err)
 		packed <- err
 	}()
-	err := cl.PutFiles(ctx, ct, path, archive, true, !c.Bool("archive"))
+	err := put(ctx, e, cl, ct, path, archive, true, !c.Bool("archive"))
 	archive.CloseWithError(io.ErrClosedPipe) // the agent may have refused before it has read all
 	if why := <-packed; why != nil && !errors.Is(why, io.ErrClosedPipe) {
 		return api.Errorf(api.CodeFailed, "", "the copy is incomplete: %v", why)

@@ -52,25 +52,24 @@ const (
 // Admit reports whether an entry may be written, and removes the attributes that it may not have from its header. File
 // is its path for the user. A hard link to a dropped entry is dropped too.
 func (p *Policy) Admit(to Destination, file string, h *tar.Header) bool {
-	switch h.Typeflag {
-	case tar.TypeChar, tar.TypeBlock:
-		if p.Device(to, file, h.Typeflag, h.Devmajor, h.Devminor) {
-			break
-		}
+	entry, admitted := path.Clean(h.Name), true
+	switch {
+	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock:
+		admitted = p.Device(to, file, h.Typeflag, h.Devmajor, h.Devminor)
+	case h.Typeflag == tar.TypeLink && p.Dropped(h.Linkname):
+		p.lose(lostDevice, file)
+		admitted = false
+	}
+	if !admitted {
 		if p.devices == nil {
 			p.devices = map[string]bool{}
 		}
-		if name := path.Clean(h.Name); len(p.devices) < maxDevices && len(name) <= maxPath {
-			p.devices[strings.Clone(name)] = true
+		if len(p.devices) < maxDevices && len(entry) <= maxPath {
+			p.devices[strings.Clone(entry)] = true
 		}
 		return false
-	case tar.TypeLink:
-		if p.devices[path.Clean(h.Linkname)] {
-			p.lose(lostDevice, file)
-			return false
-		}
 	}
-	delete(p.devices, path.Clean(h.Name))
+	delete(p.devices, entry)
 	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
 		if name, is := strings.CutPrefix(key, XattrRecord); is && !p.Xattr(to, file, h.Typeflag, name, h.PAXRecords[key]) {
 			delete(h.PAXRecords, key)
@@ -78,6 +77,9 @@ func (p *Policy) Admit(to Destination, file string, h *tar.Header) bool {
 	}
 	return true
 }
+
+// Dropped reports whether Admit has refused the entry with a name.
+func (p *Policy) Dropped(entry string) bool { return p.devices[path.Clean(entry)] }
 
 const lostDevice = "device files were dropped, because only the host creates the devices of a container"
 

@@ -74,13 +74,15 @@ func TestRestoreDropsWhatNoContainerCanMake(t *testing.T) {
 		t.Errorf("an attribute that is too large: %v", err)
 	}
 
-	// restic writes everything that the host's root has put on the disks.
+	// A backup has everything that the host's root has put on the disks.
 	c.sh("mkdir marked srv/data/marked")
 	for _, dir := range []string{"marked", "srv/data/marked"} {
 		must(t, unix.Setxattr(filepath.Join(c.root, dir), "trusted.note", []byte("x"), 0))
 	}
 	must(t, unix.Mknod(filepath.Join(c.root, "../layer/upper/disk"), unix.S_IFBLK, int(unix.Mkdev(7, 0))))
+	must(t, os.Link(filepath.Join(c.root, "../layer/upper/disk"), filepath.Join(c.root, "../layer/upper/disk2")))
+	h.container(105, c.manifest).checkDropped(open(c.export()), `"/disk2"`)
 	target := c.newTarget()
 	id, _ := c.backUp(target)
-	h.container(104, c.manifest).checkDropped(stored{h.Repositories, target, id})
+	h.container(104, c.manifest).checkDropped(stored{h.Repositories, target, id}, `"/disk2"`)
 }

@@ -89,6 +89,9 @@ func (r *repairer) apply(d detail) error {
 		return fmt.Errorf("%s names %.200q, which is not a file of the container", Details, d.Path)
 	}
 	file := string(d.Path)
+	if r.Policy.Dropped(file) {
+		return nil
+	}
 	if d.LinkTo != "" {
 		if _, err := lookup(r.Dir, string(d.LinkTo)); err != nil {
 			return err

@@ -44,7 +44,7 @@ func everyCommand() []Command {
 		SetPolicy{Policy{Placement: Pack, RAMPercent: 150, Survive: true}},
 		SetHost{Name: "h1", Reserve: &Resources{RAM: gib}, Labels: map[string]string{"rack": "7"}, Power: &Power{Method: PowerWOL, MAC: "02:00:00:00:00:01"}},
 		BeginTask{Operation: Operation{ID: "t", Kind: OpSnapshot, Task: &Task{Snapshot: "a"}}, IP: "none"},
-		EndTask{"t", "why", 7, at(3), "failed"},
+		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed"},
 		TrashContainer{101, at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
 		CreateContainers{Specs: []Container{{Template: "deb", Limits: limits}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},

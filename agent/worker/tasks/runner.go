@@ -38,16 +38,13 @@ type Runner struct {
 
 // Backups runs the tasks of backups and restores; see package backup.
 type Backups interface {
-	RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) error
+	RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) (notes []string, err error)
 }
 
 // Run runs op on c and returns the size in bytes of a new snapshot. It refuses an operation whose
 // data is missing, and records the ownership of the layers that it creates. After an error other than ErrUnfinished,
 // the container has the files that it had before.
 func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
-	if op.Backup != nil {
-		return 0, tr.Backups.RunTask(ctx, op, c)
-	}
 	if op.Kind != cluster.OpSwitch && op.Kind != cluster.OpReinstall {
 		return tr.runGuarded(ctx, op, c)
 	}

@@ -14,7 +14,7 @@ var switchClasses = map[string]string{
 	"restored": "Template Digest Application Hostname Limits.Disk Limits.Files Limits.SoftDisk Limits.SoftFiles",
 
 	"cannot change": "ID Project MAC UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
-	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault Operation Restarted Lost " +
+	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features Scripts " +
 		"Firewall Disabled",

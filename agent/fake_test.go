@@ -56,6 +56,7 @@ type fakeEngine struct {
 	reattached       int                // number of session reattachments
 	startErr         error              // returned by Start
 	kills            int                // number of future starts whose runc is killed
+	resizeErr        error              // returned by Check, and reported by Start for the layer
 	updateErr        error              // returned by Update
 	frozen           bool               // the last Freeze had no Thaw
 	ignoreStop       bool               // containers ignore a graceful stop
@@ -111,6 +112,9 @@ func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	}
 	if err := e.createData(spec); err != nil {
 		return err
+	}
+	if e.resizeErr != nil {
+		spec.NotResized(runtime.DiskError{Err: e.resizeErr})
 	}
 	if spec.Mounted != nil {
 		if err := spec.Mounted(ctx, e.dir); err != nil {
@@ -250,6 +254,12 @@ func (e *fakeEngine) Update(id int, l runtime.Limits) error {
 	}
 	e.cts[id].limits = l
 	return nil
+}
+
+func (e *fakeEngine) Check(int, runtime.Change) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.resizeErr
 }
 
 func (e *fakeEngine) SetRoutes(runtime.Routes) error { return nil }

@@ -102,7 +102,8 @@ type Backup struct {
 	Container      int       `json:"container,omitempty"` // CTID
 	Created        time.Time `json:"created,omitzero"`
 	Host           string    `json:"host,omitempty"`
-	Digest         string    `json:"digest,omitempty"` // of the template
+	Digest         string    `json:"digest,omitempty"`         // of the template
+	TemplateBytes  int64     `json:"template_bytes,omitempty"` // of the template's archive
 	Origin         Origin    `json:"origin,omitzero"`
 	RestoredFrom   string    `json:"restored_from,omitempty"` // see Container
 }

@@ -241,6 +241,9 @@ func (b Backups) lock(op *Operation) error {
 	if err := b.s.checkUnlocked(old); err != nil {
 		return err
 	}
+	if err := b.admitCopy(op, old); err != nil {
+		return err
+	}
 	job := op.Backup
 	job.Project, job.Name = ProjectName(old.Project), old.Key()
 	for _, m := range old.Mounts {

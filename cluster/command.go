@@ -219,6 +219,10 @@ type ReportContainer struct {
 	Earlier    int            `json:"earlier,omitempty"` // with Restarted: restarts before this one that could not be reported
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
+	// LayerSpace is the Limits.DiskSpace that a boot has resized the private layer to; 0: it has not, or has no limit.
+	LayerSpace int64 `json:"layer_space,omitempty"`
+	// SavedMemory is the size of the memory of a suspended container, in bytes; 0: unknown.
+	SavedMemory int64 `json:"saved_memory,omitempty"`
 }
 
 // RemoveContainer records that the owner deleted a container that was being destroyed.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -38,7 +39,7 @@ const (
 // space of its private layer.
 func (c *Container) Need() Resources {
 	need := c.Limits.Resources()
-	if c.InTrash() {
+	if need.Disk = c.LayerSpace(); c.InTrash() {
 		return Resources{Disk: need.Disk, Cores: need.Cores}
 	}
 	need.Guaranteed = c.Rules.Guarantee
@@ -130,10 +131,25 @@ type Container struct {
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
 	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 
+	// FormerSpace is the Limits.DiskSpace that the private layer keeps until a boot has shrunk it; 0: it has its size.
+	FormerSpace int64 `json:"former_space,omitempty"`
+	SavedMemory int64 `json:"saved_memory,omitempty"` // bytes that its host last reported for its suspended memory
+
 	Replaced bool   `json:"replaced,omitempty"` // it is in the trash because a restored container took its place
 	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none
 
 	RestoredFrom string `json:"restored_from,omitempty"` // ID of the backup of its origin that it was restored from
+}
+
+// StartedBut begins the part of Container.Detail that names the disks that a start could not resize or reserve.
+const StartedBut = "it has started, but "
+
+// StartWarning returns that part of the detail of a running container, or "".
+func (c *Container) StartWarning() string {
+	if i := strings.Index(c.Detail, StartedBut); i >= 0 && c.State == Running {
+		return c.Detail[i:]
+	}
+	return ""
 }
 
 // Ref returns "name (CTID)" for use in messages.

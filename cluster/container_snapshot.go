@@ -10,6 +10,8 @@ type Snapshot struct {
 	Bytes   int64     `json:"bytes"`
 	Digest  string    `json:"digest"` // of the layer's template
 	Created time.Time `json:"created"`
+	// FormerSpace is that of the container when the snapshot was created.
+	FormerSpace int64 `json:"former_space,omitempty"`
 }
 
 // MaxSnapshots limits the snapshots of one container.

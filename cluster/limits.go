@@ -41,7 +41,21 @@ const AllCPUs = "all"
 
 // Resources returns what these limits reserve on a host, not counting rules or volumes.
 func (l Limits) Resources() Resources {
-	return Resources{MilliCPU: l.MilliCPU, RAM: l.RAM, Disk: l.Disk, Network: l.Network, Containers: 1, Cores: l.MilliCPU}
+	return Resources{MilliCPU: l.MilliCPU, RAM: l.RAM, Disk: l.DiskSpace(), Network: l.Network, Containers: 1, Cores: l.MilliCPU}
+}
+
+// The inodes of a private layer.
+const (
+	inodeSize        = 256     // bytes on the host
+	bytesPerInode    = 8 << 10 // of Disk, unless Files is set
+	minBytesPerInode = 1 << 10
+	maxFiles         = 1 << 30
+)
+
+// DiskSpace returns the bytes that a private layer with these limits counts on its host and in quotas: Disk, and the
+// tables of the inodes beyond the usual number.
+func (l Limits) DiskSpace() int64 {
+	return min(l.Disk, maxLimit) + max(0, min(l.Files, maxFiles)-l.Disk/bytesPerInode)*inodeSize
 }
 
 // VisibleCPUs returns how many CPUs the container sees. Zero means all CPUs, or those of its mask.
@@ -82,6 +96,10 @@ func (l Limits) Check() error {
 		return Refuse(ErrInvalid, "the disk size cannot be negative; use 0 for no disk limit")
 	case l.Files < 0 || l.Files > 0 && l.Files < MinFiles:
 		return Refuse(ErrInvalid, "a container needs at least %d inodes; use 0 for no limit", MinFiles)
+	case l.Files > maxFiles:
+		return Refuse(ErrInvalid, "a container can have at most %d inodes", maxFiles)
+	case l.Disk > 0 && l.Files > l.Disk/minBytesPerInode:
+		return Refuse(ErrInvalid, "a disk of %s can have at most %d inodes; lower --inodes or raise --disk", Bytes(l.Disk), l.Disk/minBytesPerInode)
 	case l.CPUUnits < MinCPUUnits || l.CPUUnits > MaxCPUUnits:
 		return Refuse(ErrInvalid, "cpu units must be between %d and %d, 1024 is normal", MinCPUUnits, MaxCPUUnits)
 	case l.Network < 0:

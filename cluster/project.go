@@ -14,7 +14,15 @@ type Project struct {
 	Name    string    `json:"name"`
 	Quota   Quota     `json:"quota,omitzero"`
 	Ports   HostPorts `json:"ports,omitempty"`
+	Backups int64     `json:"backups,omitempty"` // see BackupQuota
 	Created time.Time `json:"created,omitzero"`
+}
+
+func (p *Project) check() error {
+	if p.Backups < 0 {
+		return Refuse(ErrInvalid, "the backup quota cannot be negative; use 0 for the default")
+	}
+	return cmp.Or(p.Quota.check(), p.Ports.check())
 }
 
 // Qualify returns the name that identifies an object in the whole cluster: "acme/web", or only "web" in the default
@@ -105,7 +113,7 @@ type AddProject struct {
 
 func (c AddProject) apply(s *State) (any, error) {
 	p := c.Project
-	if err := cmp.Or(CheckName("project", p.Name), p.Quota.check(), p.Ports.check()); err != nil {
+	if err := cmp.Or(CheckName("project", p.Name), p.check()); err != nil {
 		return nil, err
 	}
 	if strings.Contains(p.Name, ".") { // it is one label of DNS names
@@ -125,7 +133,8 @@ func (c AddProject) apply(s *State) (any, error) {
 type SetQuota struct {
 	Project string      `json:"project"`
 	Change  QuotaChange `json:"change"`
-	Ports   *HostPorts  `json:"ports,omitempty"` // nil: unchanged; ports that are already published stay
+	Ports   *HostPorts  `json:"ports,omitempty"`   // nil: unchanged; ports that are already published stay
+	Backups *int64      `json:"backups,omitempty"` // nil: unchanged
 }
 
 func (c SetQuota) apply(s *State) (any, error) {
@@ -135,7 +144,8 @@ func (c SetQuota) apply(s *State) (any, error) {
 	}
 	p := *old
 	p.Quota, p.Ports = c.Change.Over(p.Quota), *cmp.Or(c.Ports, &p.Ports)
-	if err := cmp.Or(p.Quota.check(), p.Ports.check()); err != nil {
+	p.Backups = *cmp.Or(c.Backups, &p.Backups)
+	if err := p.check(); err != nil {
 		return nil, err
 	}
 	if p != *old {

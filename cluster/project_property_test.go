@@ -101,6 +101,9 @@ func countedUsage(s *State, project string) (n [7]int64) {
 			continue
 		}
 		limit(3, 6, c.Limits.Disk)
+		if n[3] += c.LayerSpace() - c.Limits.Disk; c.Desired == WantSuspended || c.State == Suspended {
+			n[3] += c.Limits.RAM + c.Limits.Swap
+		}
 		for _, snap := range c.Snapshots {
 			n[3] += snap.Bytes
 		}
@@ -127,10 +130,13 @@ func countedUsage(s *State, project string) (n [7]int64) {
 	return n
 }
 
-// checkQuotas checks that no command but the end of a snapshot lets usage grow beyond a quota, and that no report of a
+// checkQuotas checks that no command but the end of a snapshot or a suspend lets usage grow beyond a quota, and that no report of a
 // host is refused because of a quota.
 func checkQuotas(t *rapid.T, c Command, err error, old, s *State) {
 	_, ended := c.(EndTask)
+	if report, ok := c.(ReportContainer); ok {
+		ended = report.State == Suspended
+	}
 	name := fmt.Sprintf("%T", c)
 	if errors.Is(err, ErrQuota) && (ended || strings.Contains(name, "Report") || strings.Contains(name, "Migration") || strings.Contains(name, "Failover")) {
 		t.Errorf("%T was refused: %v", c, err)

@@ -10,7 +10,7 @@ type Quota struct {
 	Containers int64 `json:"containers"` // outside the trash
 	MilliCPU   int64 `json:"milli_cpu"`  // millicores
 	RAM        int64 `json:"ram"`        // bytes, including swap
-	Disk       int64 `json:"disk"`       // bytes of private layers, snapshots, volumes and templates, including the trash
+	Disk       int64 `json:"disk"`       // bytes of private layers, snapshots, suspended memory, volumes and templates, including the trash
 	Addresses  int64 `json:"addresses"`  // IP addresses, including the trash
 }
 
@@ -67,9 +67,10 @@ func (u Usage) plus(o Usage, sign int64) Usage {
 	}
 }
 
-// usage returns what a container counts, without its volumes. In the trash it keeps its files and addresses.
+// usage returns what a container counts, without its volumes. In the trash it keeps its files, its
+// suspended memory and its addresses.
 func (c *Container) usage() (u Usage) {
-	if u.Disk = charge(c.Limits.Disk); u.Disk == 0 {
+	if u.Disk = charge(c.LayerSpace()) + c.memorySpace(); c.Limits.Disk == 0 {
 		u.NoDiskLimit = 1
 	}
 	for _, snap := range c.Snapshots {
@@ -115,7 +116,7 @@ func (s *State) Usage(project string) Usage {
 	for _, m := range []map[string]*Template{s.templates, s.replaced} {
 		for _, t := range m {
 			if t.Project == project {
-				sizes[t.Digest] = max(sizes[t.Digest], charge(t.Size))
+				sizes[t.Digest] = max(sizes[t.Digest], t.Space())
 			}
 		}
 	}
@@ -182,7 +183,7 @@ func (s *State) HasDiskQuota(project string) bool {
 // recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
 func recordsFact(c Command) bool {
 	switch c := c.(type) {
-	case EndTask, EndBackup, FinishRestore:
+	case EndTask, EndBackup, FinishRestore, ReportContainer:
 		return true
 	case BeginClusterRestore: // a project may have been above its quota
 		return true

@@ -200,7 +200,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 		}
 	}
 	if c.Limits != nil {
-		ct.Limits = *c.Limits
+		ct.setLimits(*c.Limits, c.Rollback)
 	}
 	if c.Rules != nil {
 		ct.Rules = *c.Rules
@@ -343,10 +343,13 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	}
 	want := c.desiredAfter(old)
 	same := old.Detail == c.Detail || c.State == Running && c.Detail == "" // keep the restart reason until the next start
+	former, memory := c.spaceAfter(old)
+	same = same && former == old.FormerSpace && memory == old.SavedMemory
 	if old.State == c.State && same && old.Lost == lost && !count && want == old.Desired {
 		return old, nil
 	}
 	ct := *old
+	ct.FormerSpace, ct.SavedMemory = former, memory
 	ct.State, ct.Detail, ct.Lost = c.State, c.Detail, lost
 	if c.State != Running {
 		ct.Preflight = nil

@@ -102,7 +102,9 @@ func (s *State) beginClone(from *Container, op *Operation, as Container, ip stri
 		return err
 	}
 	ct := *created.(*Container)
-	ct.Operation = op.ID
+	if ct.Operation = op.ID; from.LayerSpace() > from.Limits.DiskSpace() { // it gets the larger disk image
+		ct.FormerSpace = from.LayerSpace()
+	}
 	op.Task.Clone = ct.ID
 	s.putContainer(&ct)
 	return nil
@@ -159,12 +161,13 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 	case OpSnapshot:
 		c.Snapshots = append(slices.Clone(c.Snapshots), Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
+			FormerSpace: c.FormerSpace,
 		})
 	case OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(s Snapshot) bool { return s.Name == t.Snapshot })
 	case OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
-		c.Digest = snap.Digest
+		c.Digest, c.FormerSpace = snap.Digest, snap.FormerSpace
 		c.resetAfterLayerChange(snap.Memory && !t.DiscardMemory)
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest

@@ -53,7 +53,7 @@ func TestSnapshotAndSwitch(t *testing.T) {
 	s = must(t, s, EndTask{Operation: "s", Bytes: 7, At: at(5)})
 	unchanged(t, s, EndTask{Operation: "s", Error: "late", At: at(6)})
 	c := s.Container(101)
-	if len(c.Snapshots) != 1 || c.Snapshots[0] != (Snapshot{"one", "before", true, 7, digest("a"), at(5)}) || c.Operation != "" || s.Operation("s").Status != OpDone {
+	if len(c.Snapshots) != 1 || c.Snapshots[0] != (Snapshot{"one", "before", true, 7, digest("a"), at(5), 0}) || c.Operation != "" || s.Operation("s").Status != OpDone {
 		t.Fatalf("it is %+v", c)
 	}
 	// The template's name now refers to a new tree, but the snapshot still needs the old one.

@@ -25,7 +25,7 @@ type Task struct {
 	Snapshot string   `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
 	Text     string   `json:"description,omitempty"` // snapshot: description
 	Memory   bool     `json:"memory,omitempty"`      // snapshot: include the memory
-	Bytes    int64    `json:"bytes,omitempty"`       // snapshot: expected size, which counts against the disk quota meanwhile
+	Bytes    int64    `json:"bytes,omitempty"`       // snapshot, backup: expected size, which the disk quota limits meanwhile
 	Clone    int      `json:"clone,omitempty"`       // CTID of the new container
 	Digest   string   `json:"digest,omitempty"`      // reinstall: digest of the template
 	Template string   `json:"template,omitempty"`    // reinstall: name of the template

@@ -14,7 +14,8 @@ type Template struct {
 	Hosts    []string  `json:"hosts"`              // hosts that have a copy
 	Created  time.Time `json:"created"`
 
-	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
+	Unpacked  int64 `json:"unpacked,omitempty"`   // bytes of its disk image on a host
+	CloudInit bool  `json:"cloud_init,omitempty"` // it runs cloud-init at boot
 
 	Image Application `json:"image,omitzero"` // from the configuration of an OCI image
 }

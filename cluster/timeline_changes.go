@@ -118,7 +118,7 @@ func containerEvents(old, c *Container) (events []TimelineEvent) {
 		when(c.NetworkFault == "", TypeNetworkRestored, "has its network configuration again", "")
 	}
 	if c.State != old.State {
-		when(c.State == Running && old.State != Migrating, TypeContainerStarted, "started", "")
+		when(c.State == Running && old.State != Migrating, TypeContainerStarted, "started", c.StartWarning())
 		when(c.State == Stopped && old.State != Pending, TypeContainerStopped, "stopped", c.Detail)
 		when(c.State == Suspended, TypeContainerSuspended, "was suspended", "")
 		when(c.State == Failed, TypeContainerFailed, "failed", c.Detail)

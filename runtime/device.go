@@ -1,7 +1,10 @@
 package runtime
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,4 +27,16 @@ func FindDevice(file string) (DeviceNode, error) {
 		return DeviceNode{}, UnsupportedError(fmt.Sprintf("this host has no device %s; is the module of its driver loaded?", file))
 	}
 	return DeviceNode{kind == unix.S_IFBLK, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev))}, nil
+}
+
+// FindDir returns a directory of this host that a container is to mount.
+func FindDir(path string) (fs.FileInfo, error) {
+	st, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, UnsupportedError("this host has no directory " + path)
+	case err == nil && !st.IsDir():
+		return nil, UnsupportedError(path + " is not a directory")
+	}
+	return st, err
 }

@@ -44,6 +44,7 @@ const UIDs = 65536
 
 // Limits holds the resource limits of a container. Zero means no limit, except for CPUUnits, where it means 1024.
 type Limits struct {
+	KeepDisk  bool   // a change of the limits leaves the private layer as it is
 	RAM       int64  // bytes
 	Swap      int64  // bytes beyond RAM
 	Guarantee int64  // bytes of RAM that are never reclaimed for other containers
@@ -88,10 +89,22 @@ type Spec struct {
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
-	DNS     []string                                     // name servers
-	Search  []string                                     // DNS search domains
+	// NotResized, if not nil, is called during a boot for each disk that does not get its size or its reservation. The
+	// boot goes on.
+	NotResized func(DiskError) `json:"-"`
+	DNS        []string        // name servers
+	Search     []string        // DNS search domains
 
 	UserData string `json:"-"` // for cloud-init; a secret
+
+	MaxSavedMemory int64 `json:"-"` // bytes that its memory may take on disk; 0: no limit
+}
+
+// Change holds the new settings of a container that take effect at its next start and depend on its host.
+type Change struct {
+	Limits  *Limits    `json:"limits,omitempty"` // nil: unchanged
+	Mounts  []DirMount `json:"mounts,omitempty"` // those that are new or have a new size
+	Devices []string   `json:"devices,omitempty"`
 }
 
 // ResolvConf returns the content of the container's /etc/resolv.conf.

@@ -26,6 +26,22 @@ const MinDisk = 16 << 20
 // ErrDeviceTaken reports that another file system of this kernel has the requested device number.
 var ErrDeviceTaken = errors.New("the device number is in use")
 
+// ErrNotReserved reports that a disk image has the requested size, but not its reservation.
+var ErrNotReserved = errors.New("its space is not reserved")
+
+// DiskError is an error of the private layer or of a volume.
+type DiskError struct {
+	Volume string // DirMount.Source; empty: the private layer
+	Err    error
+}
+
+// Shortfall holds the bytes of disk images that should be reserved and are not, by cause.
+type Shortfall struct {
+	Missing     int64 // they have no blocks
+	Shared      int64 // they share their blocks with a copy or a snapshot
+	CopyOnWrite int64 // their images lack the no-copy-on-write flag of btrfs
+}
+
 // Space is an amount of disk space.
 type Space struct {
 	Bytes int64
@@ -61,8 +77,10 @@ type Storage interface {
 	Device(image string) uint32
 	// DeviceFree reports whether the loop device with this minor number is unused.
 	DeviceFree(minor uint32) bool
+	// CheckResize returns an UnsupportedError if the image could not get a limit now, were it not in use.
+	CheckResize(image string, limit Space) error
 	// Resize changes the limit. Live means that a container uses the image. A limit that cannot be applied is refused
-	// with an UnsupportedError and changes nothing.
+	// with an UnsupportedError. After any error but ErrNotReserved, the file system has its former size.
 	Resize(image string, limit Space, live bool) error
 	// Unreserve returns to the host the space that an image has reserved and not written.
 	Unreserve(image string) error

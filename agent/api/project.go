@@ -28,7 +28,8 @@ func newAmounts(q cluster.Quota) Amounts {
 type Project struct {
 	Name    string            `json:"name"`
 	Amounts                   // the quotas; 0 for none
-	Ports   cluster.HostPorts `json:"ports,omitempty"` // of the hosts, which the project's users may publish
+	Ports   cluster.HostPorts `json:"ports,omitempty"`   // of the hosts, which the project's users may publish
+	Backups int64             `json:"backups,omitempty"` // bytes of backups in each target; 0: three times the disk quota
 	Usage   ProjectUsage      `json:"usage"`
 	Created time.Time         `json:"created,omitzero"`
 }
@@ -42,7 +43,7 @@ type ProjectUsage struct {
 
 // NewProject converts a stored project and its usage.
 func NewProject(p *cluster.Project, u cluster.Usage) Project {
-	return Project{p.Name, newAmounts(p.Quota), p.Ports, ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
+	return Project{p.Name, newAmounts(p.Quota), p.Ports, p.Backups, ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
 }
 
 // ProjectRequest creates a project.
@@ -62,6 +63,8 @@ type QuotaRequest struct {
 	DiskDelta  int64  `json:"disk_delta,omitempty"` // like ram_delta
 	// Ports are the ports of the hosts that the project's users may publish, such as "20000-20099"; empty for none.
 	Ports *cluster.HostPorts `json:"ports,omitempty"`
+	// Backups limits the bytes of backups that the project's users make in each target; 0 for three times the disk quota.
+	Backups *int64 `json:"backups,omitempty"`
 }
 
 // Change converts r to its stored form.

@@ -278,6 +278,7 @@ const (
 	RoutePeerSync         Route = "POST /v1/local/containers/{id}/sync"
 	RoutePeerKill         Route = "POST /v1/local/containers/{id}/kill"
 	RoutePeerHostname     Route = "POST /v1/local/containers/{id}/hostname"
+	RoutePeerCheckChange  Route = "POST /v1/local/containers/{id}/check-change"
 	RoutePeerRestorable   Route = "POST /v1/local/containers/{id}/restorable"
 	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
 	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
@@ -513,6 +514,7 @@ func Routes() []RouteInfo {
 		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
 		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},
 		{RoutePeerHostname, "Set the hostname of a running container", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCheckChange, "Check that the host could start the container with new settings", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRestorable, "Check that saved memory fits the RAM limit", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},

@@ -158,7 +158,7 @@ func (k *kit) killAgent(host string) {
 // TestBindMounts tests a directory that all hosts share, and one that belongs to a single host.
 func TestBindMounts(t *testing.T) { sharedLab(t).checkBindMounts() }
 
-// TestDiskRates checks that the limit is on the devices of the layer and of a volume: a direct write waits for it.
+// TestDiskRates checks that a direct write to the layer or to a volume waits for the limit.
 func TestDiskRates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("volume", "create", "slow")

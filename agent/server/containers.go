@@ -61,7 +61,15 @@ func (ca *containerAPI) reply(c *cluster.Container, err error) (any, error) {
 }
 
 func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (any, error) {
-	return ca.reply(ca.Containers.Act(r.Context(), r.PathValue("ct"), r.PathValue("action"), req))
+	c, err := ca.Containers.Act(r.Context(), r.PathValue("ct"), r.PathValue("action"), req)
+	if err != nil {
+		return nil, err
+	}
+	v := ca.views.container(ca.Store.State(), c)
+	if warning := c.StartWarning(); warning != "" {
+		v.Notes = append(v.Notes, warning)
+	}
+	return v, nil
 }
 
 func (ca *containerAPI) handleDestroy(r *http.Request) (any, error) {

@@ -55,6 +55,9 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 	if req.Ports != nil {
 		p.Ports = *req.Ports
 	}
+	if req.Backups != nil {
+		p.Backups = *req.Backups
+	}
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.AddProject{Project: p}))
 }
 
@@ -71,7 +74,7 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if req, err = req.WithSizes(p.Quota); err != nil {
 		return nil, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -60,7 +61,13 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 	if err := placement.CheckDiskSize("a volume", *size); err != nil {
 		return nil, err
 	}
-	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, cluster.ResizeVolume{Name: key, Size: *size})
+	s, resize := ra.Store.State(), cluster.ResizeVolume{Name: key, Size: *size}
+	if v := s.Volume(key); v != nil && v.Host != "" {
+		if err := containers.CheckNextStart(r.Context(), ra.Peers, s, resize, s.On(v.Host)...); err != nil {
+			return nil, err
+		}
+	}
+	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, resize)
 	return toWire(api.NewVolume)(v, err)
 }
 

@@ -33,7 +33,7 @@ func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, er
 		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
-	spec.UserData = c.UserData
+	spec.UserData, spec.MaxSavedMemory = c.UserData, s.MaxSavedMemory(c)
 	app := c.Application.Over(t.Image)
 	if spec.Env = app.Environment(); len(app.Args()) > 0 {
 		spec.Systemd = false

@@ -75,6 +75,8 @@ type Inspector interface {
 
 // Updater changes running containers.
 type Updater interface {
+	// Check returns a runtime.UnsupportedError if this host could not start a container with new settings.
+	Check(id int, c runtime.Change) error
 	// Update applies all limits or none.
 	Update(id int, l runtime.Limits) error
 	// Connect sets the network interfaces. It is idempotent, and keeps the changes made before an error.

@@ -15,6 +15,7 @@ const (
 	fsIocFiemap     = 0xc020660b
 	fiemapLast      = 0x1
 	fiemapUnwritten = 0x800
+	fiemapShared    = 0x2000
 )
 
 type fiemapExtent struct {
@@ -33,26 +34,50 @@ type fiemapRequest struct {
 // FileBlocks returns where the contents of a regular file lie on its device, including preallocated blocks. Complete
 // is false if some contents may lie elsewhere, for example because they have not been written to the device yet.
 func FileBlocks(f *os.File) (blocks runtime.Extents, complete bool) {
+	complete = true
+	mapped := eachExtent(f, func(e fiemapExtent) {
+		if e.flags&^(fiemapLast|fiemapUnwritten) != 0 { // any other flag means that the position is not exact
+			complete = false
+			return
+		}
+		blocks = append(blocks, runtime.Extent{Start: int64(e.physical), End: int64(e.physical + e.length)})
+	})
+	return blocks, complete && mapped
+}
+
+// Unowned returns the parts of the first size bytes of a file that have no blocks, and those that share their blocks
+// with another file or a snapshot. If the file system does not tell, a file that lacks any block is one hole.
+func Unowned(f *os.File, size int64) (holes, shared runtime.Extents) {
+	var blocks runtime.Extents
+	mapped := eachExtent(f, func(e fiemapExtent) {
+		part := runtime.Extent{Start: int64(e.logical), End: min(size, int64(e.logical+e.length))}
+		if part.Start >= part.End {
+			return
+		}
+		if blocks = append(blocks, part); e.flags&fiemapShared != 0 {
+			shared = append(shared, part)
+		}
+	})
+	if st := new(unix.Stat_t); !mapped && unix.Fstat(int(f.Fd()), st) == nil && st.Blocks*512 >= size {
+		return nil, nil
+	}
+	return runtime.Extents{{End: size}}.Without(blocks), shared
+}
+
+// eachExtent calls do for the extents of a file, and reports whether it has seen all of them.
+func eachExtent(f *os.File, do func(fiemapExtent)) bool {
 	q := &fiemapRequest{length: math.MaxInt64}
-	q.count, complete = uint32(len(q.extents)), true
+	q.count = uint32(len(q.extents))
 	for {
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), fsIocFiemap, uintptr(unsafe.Pointer(q))); errno != 0 {
-			return blocks, false
-		}
-		if q.mapped == 0 {
-			return blocks, complete
+			return false
 		}
 		for _, e := range q.extents[:q.mapped] {
-			if e.flags&^(fiemapLast|fiemapUnwritten) != 0 { // any other flag means that the position is not exact
-				complete = false
-				continue
-			}
-			blocks = append(blocks, runtime.Extent{Start: int64(e.physical), End: int64(e.physical + e.length)})
+			do(e)
+			q.start = e.logical + e.length
 		}
-		last := q.extents[q.mapped-1]
-		if last.flags&fiemapLast != 0 {
-			return blocks, complete
+		if q.mapped == 0 || q.extents[q.mapped-1].flags&fiemapLast != 0 {
+			return true
 		}
-		q.start = last.logical + last.length
 	}
 }

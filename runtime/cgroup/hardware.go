@@ -39,20 +39,32 @@ func (m *Manager) hardware(id int, l runtime.Limits) (on hardware, err error) {
 		}
 	}
 	limited := l.ReadRate > 0 || l.WriteRate > 0 || l.ReadIOPS > 0 || l.WriteIOPS > 0
-	dirs := []string{m.disk}
 	if !limited {
-		on.disks, dirs = m.limitedDisks(id), nil
-	} else if m.mounts != nil {
-		dirs = append(dirs, m.mounts(id)...)
+		on.disks = m.limitedDisks(id)
+		return on, nil
 	}
-	for _, dir := range dirs {
-		disk, err := backingDisk(dir)
-		if err != nil {
-			return on, runtime.UnsupportedError("cannot limit I/O on this host: " + err.Error())
+	disk, err := backingDisk(m.disk)
+	if err != nil {
+		return on, runtime.UnsupportedError("cannot limit I/O on this host: " + err.Error())
+	}
+	on.disks = []string{disk}
+	if m.mounts == nil {
+		return on, nil
+	}
+	// A loop device with direct I/O passes each request to the disk in the container's cgroup. A limit on both devices
+	// would make the request wait twice. Through the page cache, the disk does not always learn who has written.
+	for _, dir := range m.mounts(id) {
+		if loop, err := backingDisk(dir); err == nil && !isDirect(loop) {
+			on.disks = append(on.disks, loop)
 		}
-		on.disks = slices.Compact(append(on.disks, disk))
 	}
 	return on, nil
+}
+
+// isDirect reports whether a loop device bypasses the page cache of its file.
+func isDirect(device string) bool {
+	n, _ := readNumber("/sys/dev/block/" + device + "/loop/dio")
+	return n == 1
 }
 
 // limitedDisks returns the disks on which a container currently has an I/O limit.

@@ -5,6 +5,8 @@
 // The one rule for callers: only a finding that is neither OK nor a Warning makes a host unusable.
 package doctor
 
+import "github.com/vzcluster/vzcluster/runtime"
+
 // Finding is the result of one check.
 type Finding struct {
 	Name    string
@@ -58,8 +60,8 @@ type Facts struct {
 
 	MissingExtensions []string // of CRIU
 	// Storage.
-	NoLoop     bool   // the kernel has no loop devices
-	Shortfall  int64  // bytes that should be reserved for disk images but are not
+	NoLoop     bool // the kernel has no loop devices
+	Shortfall  runtime.Shortfall
 	TraceError string // why writes to disk images cannot be traced; empty if they can
 }
 

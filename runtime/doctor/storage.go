@@ -5,15 +5,17 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Storage describes how the agent stores the disk images of containers.
 type Storage struct {
 	Programs     []string // programs that the storage driver runs
 	Thin         bool
-	SharedKernel bool         // device numbers are not reserved
-	Shortfall    func() int64 // as in Facts; may be nil
-	Tracing      func() error // returns why writes cannot be traced; may be nil
+	SharedKernel bool                     // device numbers are not reserved
+	Shortfall    func() runtime.Shortfall // as in Facts; may be nil
+	Tracing      func() error             // returns why writes cannot be traced; may be nil
 }
 
 func (s Storage) probe(f *Facts) {
@@ -32,14 +34,23 @@ func (s Storage) probe(f *Facts) {
 func storage(c Config, f Facts) Finding {
 	const name = "storage"
 	missing := slices.DeleteFunc(slices.Clone(c.Storage.Programs), func(p string) bool { return !slices.Contains(f.Missing, p) })
+	unreserved := func(bytes int64, why, remedy string) Finding {
+		return warn(name, fmt.Sprintf("%d MiB that containers may write are not reserved for them%s", bytes>>20, why),
+			"their writes fail if the host's disk fills up", remedy)
+	}
 	switch {
 	case len(missing) > 0:
 		return bad(name, strings.Join(missing, ", ")+" is not installed", "containers and templates", setup)
 	case f.NoLoop:
 		return bad(name, "/dev/loop-control is missing", "containers and templates: they are disk images", "modprobe loop")
-	case f.Shortfall > 0:
-		return warn(name, fmt.Sprintf("%d MiB that containers may write are not reserved for them", f.Shortfall>>20),
-			"their writes fail if the host's disk fills up", "free that much disk space; the agent reserves it within ten minutes")
+	case f.Shortfall.CopyOnWrite > 0:
+		return unreserved(f.Shortfall.CopyOnWrite, ", because btrfs copies their disk images on write",
+			"restart the containers that were here before data_dir was moved; a start rewrites their images")
+	case f.Shortfall.Missing > 0:
+		return unreserved(f.Shortfall.Missing, "", "free that much disk space; the agent reserves it within ten minutes")
+	case f.Shortfall.Shared > 0:
+		return unreserved(f.Shortfall.Shared, ", because their disk images share blocks with a copy or a snapshot",
+			"keep that much disk space free, and take no snapshots or reflinked copies of data_dir")
 	}
 	found := "ext4 images; --disk is enforced and reserved"
 	if c.Storage.Thin {

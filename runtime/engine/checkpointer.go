@@ -57,6 +57,10 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := errors.Join(err, memoryError(footprint)); err != nil {
 		return err
 	}
+	if size := footprint.Restored(true); s.MaxSavedMemory > 0 && size > s.MaxSavedMemory {
+		return runtime.UnsupportedError(fmt.Sprintf("its memory needs %d MiB on disk, because pages that processes share are saved "+
+			"for each of them, and the disk quota leaves %d MiB; free some of the quota", size>>20, s.MaxSavedMemory>>20))
+	}
 	root, err := c.rootFS.mount(ctx, s)
 	if err != nil {
 		return err

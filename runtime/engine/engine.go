@@ -44,6 +44,8 @@ type Disks interface {
 	WithHeadroom(id int, do func() error) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
+	// CheckResize returns why the layer or a volume could not get a new size.
+	CheckResize(id int, c runtime.Change) error
 	// Resize applies the limits of the layer and the volumes before a boot. It may change inode numbers.
 	Resize(spec runtime.Spec) error
 }

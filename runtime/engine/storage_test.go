@@ -63,6 +63,41 @@ func TestDiskLimit(t *testing.T) {
 	}
 }
 
+// Check refuses what a start could not apply. A start goes on without a resize that it cannot carry out.
+func TestSettingsThatTheHostCannotApply(t *testing.T) {
+	h, s := newHost(t)
+	s.Limits.Disk.Bytes = 64 << 20
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	h.run("dd if=/dev/zero of=/root/big bs=1M count=20 conv=fsync 2>/dev/null")
+	s.MaxSavedMemory = 1
+	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "disk quota") {
+		t.Errorf("a suspend beyond the quota: %v", err)
+	}
+	must(t, errors.Join(h.Lifecycle.Stop(t.Context(), 101, 0), h.Updater.Check(101, runtime.Change{Limits: &s.Limits})))
+	tooSmall, otherInodes := runtime.Space{Bytes: 16 << 20}, runtime.Space{Bytes: 64 << 20, Files: 60_000}
+	for _, c := range []runtime.Change{
+		{Limits: &runtime.Limits{Disk: tooSmall}},
+		{Limits: &runtime.Limits{Disk: otherInodes}},
+		{Limits: &runtime.Limits{KeepDisk: true, CPUMask: "4000"}},
+		{Limits: &runtime.Limits{KeepDisk: true, NUMANodes: "900"}},
+		{Mounts: []runtime.DirMount{{Source: filepath.Join(h.dir, "missing"), Path: "/srv"}}},
+		{Devices: []string{"/dev/missing"}},
+	} {
+		if err := h.Updater.Check(101, c); !errors.As(err, new(runtime.UnsupportedError)) {
+			t.Errorf("%+v with the limits %+v: %v", c, c.Limits, err)
+		}
+	}
+	for _, s.Limits.Disk = range []runtime.Space{tooSmall, otherInodes} {
+		var told []runtime.DiskError
+		s.NotResized = func(e runtime.DiskError) { told = append(told, e) }
+		must(t, h.Lifecycle.Start(t.Context(), s))
+		if size := h.run("wc -c < /root/big"); len(told) != 1 || size != strconv.Itoa(20<<20) {
+			t.Errorf("with %+v, the file has %s bytes, and the start reported %v", s.Limits.Disk, size, told)
+		}
+		must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
+	}
+}
+
 // A container is thawed by the next agent if this one dies while it has the container frozen for a copy.
 func TestNextAgentThawsContainer(t *testing.T) {
 	h, s := newHost(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -17,6 +18,36 @@ type Updater struct {
 	network runtime.Ports
 	disks   Disks
 	rootFS  *RootFS
+
+	probe sync.Mutex // held while the cgroup of probeID exists
+}
+
+// probeID is the CTID of an empty cgroup on which limits are tried. No container has it.
+const probeID = 0
+
+// Check returns a runtime.UnsupportedError if this host could not start a container with new settings.
+func (u *Updater) Check(id int, c runtime.Change) error {
+	for _, f := range c.Mounts {
+		if f.IsLocalVolume() {
+			continue
+		}
+		if _, err := runtime.FindDir(f.Source); err != nil {
+			return err
+		}
+	}
+	for _, file := range c.Devices {
+		if _, err := runtime.FindDevice(file); err != nil {
+			return err
+		}
+	}
+	if err := u.disks.CheckResize(id, c); err != nil || c.Limits == nil {
+		return err
+	}
+	u.probe.Lock()
+	defer u.probe.Unlock()
+	limits := *c.Limits
+	limits.Guarantee = 0 // the parent cgroup would keep it
+	return errors.Join(u.cgroups.Create(probeID, limits, 0), u.cgroups.Remove(probeID))
 }
 
 // Update changes the limits, all or nothing. A stopped container gets them at its next start.
@@ -28,7 +59,9 @@ func (u *Updater) Update(id int, l runtime.Limits) error {
 	if err != nil {
 		return err
 	}
-	err = u.disks.SetLimit(id, l.Disk) // if the rest fails, a larger disk remains until the next start
+	if !l.KeepDisk {
+		err = u.disks.SetLimit(id, l.Disk) // if the rest fails, a larger disk remains until the next start
+	}
 	if err == nil {
 		err = u.cgroups.Update(id, l)
 	}

@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 
 	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sys/unix"
 )
 
 // ErrDigest means that an archive does not have the expected digest.
@@ -80,6 +81,11 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 	if err := pack(ctx, tmp); err != nil {
 		return info, err
 	}
+	var st unix.Stat_t
+	if err := unix.Stat(filepath.Join(tmp, imageFile), &st); err != nil {
+		return info, os.NewSyscallError("stat", err)
+	}
+	info.Unpacked = st.Blocks * 512
 	return info, s.publish(tmp, info)
 }
 

@@ -46,6 +46,7 @@ const (
 type Info struct {
 	Digest   string   `json:"digest"`             // "sha256:" and hex, of the uncompressed archive
 	Size     int64    `json:"size"`               // bytes of the uncompressed archive
+	Unpacked int64    `json:"unpacked"`           // bytes that its disk image takes
 	Init     []string `json:"init"`               // command for PID 1
 	Systemd  bool     `json:"systemd"`            // PID 1 is systemd
 	Prepared []string `json:"prepared,omitempty"` // what was changed in the tree, one sentence each

@@ -191,6 +191,9 @@ func (u *unpacker) open(name string) (*os.File, string, error) {
 		if err2 != nil {
 			return nil, "", err2
 		}
+		if u.entries++; u.entries > u.limits.MaxEntries {
+			return nil, "", fmt.Errorf("the archive contains more than %d entries", u.limits.MaxEntries)
+		}
 		if err := unix.Mkdirat(int(above.Fd()), last, 0o755); err != nil {
 			return nil, "", fmt.Errorf("entry %q: failed to create its directory: %w", name, err)
 		}

@@ -143,17 +143,48 @@ func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 	return nil
 }
 
+// CheckResize returns why the layer or a volume could not get a new size. It skips images that do not exist yet.
+func (l *Layers) CheckResize(id int, c runtime.Change) error {
+	check := func(image string, limit runtime.Space) error {
+		if err := l.storage.CheckResize(image, limit); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	var err error
+	if c.Limits != nil && !c.Limits.KeepDisk {
+		err = check(l.roots.path(id, runtime.LayerImage), c.Limits.Disk)
+	}
+	for _, f := range c.Mounts {
+		if err == nil && f.IsLocalVolume() {
+			err = check(l.volumes.image(f.Source), runtime.Space{Bytes: f.Size})
+		}
+	}
+	return err
+}
+
 // Resize applies the limits of the layer and the volumes before a boot. It skips images that do not exist yet, and may
-// change inode numbers.
+// change inode numbers. A disk that cannot be resized stays usable, so that is only reported to spec.NotResized.
 func (l *Layers) Resize(spec runtime.Spec) error {
 	if err := l.roots.refuseHostMount(spec.ID); err != nil {
 		return err
 	}
-	err := l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("failed to resize the disk of container %d: %w", spec.ID, err)
+	report := func(volume string, err error) {
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			return
+		}
+		l.log.Warn("failed to resize or reserve a disk", "container", spec.ID, "volume", volume, "error", err)
+		if spec.NotResized != nil {
+			spec.NotResized(runtime.DiskError{Volume: volume, Err: err})
+		}
 	}
-	return l.volumes.resize(spec.Mounts)
+	report("", l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false))
+	for _, f := range spec.Mounts {
+		if f.IsLocalVolume() {
+			report(f.Source, l.volumes.resize(f))
+		}
+	}
+	return nil
 }
 
 // NextImage implements runtime.Layers.

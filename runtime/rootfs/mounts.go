@@ -33,15 +33,9 @@ func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error
 	if f.IsLocalVolume() {
 		return r.mountVolume(spec, f, to)
 	}
-	st, err := os.Stat(f.Source)
-	if errors.Is(err, fs.ErrNotExist) {
-		return runtime.UnsupportedError("this host has no directory " + f.Source)
-	}
+	st, err := runtime.FindDir(f.Source)
 	if err != nil {
 		return err
-	}
-	if !st.IsDir() {
-		return runtime.UnsupportedError(f.Source + " is not a directory")
 	}
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, checkSameDir(to, f, st))

@@ -51,7 +51,7 @@ func volume(name, path string) runtime.DirMount {
 
 func (s *seeding) boot(ctx context.Context) error {
 	must(s.t, s.roots.Unmount(101))
-	must(s.t, s.roots.volumes.resize(s.spec.Mounts))
+	must(s.t, NewLayers(s.roots, nil).Resize(s.spec))
 	s.root = mount(s.t, s.roots, s.spec, s.template)
 	return s.roots.volumes.Seed(ctx, s.spec, s.root)
 }

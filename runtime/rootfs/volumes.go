@@ -96,21 +96,12 @@ func (v *Volumes) MoveVolumeOut(name, to string) error {
 	return nil
 }
 
-// resize applies the limits of those volumes that exist.
-func (v *Volumes) resize(mounts []runtime.DirMount) error {
+// resize applies the limit of a volume.
+func (v *Volumes) resize(f runtime.DirMount) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, f := range mounts {
-		if !f.IsLocalVolume() {
-			continue
-		}
-		image := v.image(f.Source)
-		err := v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0) // another container may use it
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("failed to resize the volume %s: %w", f.Source, err)
-		}
-	}
-	return nil
+	image := v.image(f.Source)
+	return v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0) // another container may use it
 }
 
 // VolumeSize returns the bytes that the files of a volume take, or 0 if this host does not have the volume.

@@ -32,7 +32,7 @@ const features = "none,has_journal,ext_attr,dir_index,filetype,extent,64bit,flex
 	"dir_nlink,extra_isize,metadata_csum"
 
 // Programs returns the programs that this package runs.
-func Programs() []string { return []string{"mkfs.ext4", "resize2fs", "e2fsck"} }
+func Programs() []string { return []string{"mkfs.ext4", "resize2fs", "e2fsck", "e2image"} }
 
 func capacity(limit runtime.Space) int64 {
 	if limit.Bytes == 0 {
@@ -44,17 +44,6 @@ func capacity(limit runtime.Space) int64 {
 // journalSize is small because the target of a migration replays the journal during the downtime.
 func journalSize(limit runtime.Space) int64 { return min(max(capacity(limit)/128/mib, 4), 32) * mib }
 
-// imageSize returns the size of an image that holds the limit plus the file system's own structures.
-func imageSize(limit runtime.Space) int64 {
-	size := capacity(limit) + journalSize(limit)
-	inodeTables := size / (bytesPerInode/inodeSize - 1)
-	if limit.Files > 0 {
-		inodeTables = limit.Files * inodeSize
-	}
-	bitmaps := size / 16384
-	return (size + inodeTables + bitmaps + mib - 1) / mib * mib
-}
-
 func checkMinimum(limit runtime.Space) error {
 	if capacity(limit) < runtime.MinDisk {
 		return runtime.UnsupportedError(fmt.Sprintf("a disk needs at least %s; give it a larger size", amount(runtime.MinDisk)))
@@ -64,11 +53,8 @@ func checkMinimum(limit runtime.Space) error {
 
 // format creates the file system in a file that contains only zeros. The label records the limit of files.
 func format(file string, limit runtime.Space) error {
-	inodes := []string{"-i", strconv.Itoa(bytesPerInode)}
-	if limit.Files > 0 {
-		inodes = []string{"-N", strconv.FormatInt(limit.Files, 10)}
-	}
-	return run("mkfs.ext4", append(inodes, "-q", "-F", "-T", "default", "-O", features, "-m", "0",
+	inodes := newLayout(limit).options(limit)
+	return run("mkfs.ext4", append(inodes, "-q", "-F", "-T", "default", "-O", features+",meta_bg", "-m", "0",
 		"-b", strconv.Itoa(blockSize), "-I", strconv.Itoa(inodeSize), "-L", strconv.FormatInt(limit.Files, 10),
 		"-J", fmt.Sprintf("size=%d", journalSize(limit)/mib),
 		"-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard,root_owner=0:0", file)...)
@@ -133,7 +119,8 @@ func (Images) WithHeadroom(dir string, do func() error) error {
 // superblock holds the fields that this package needs (the kernel's Documentation/filesystems/ext4/super.rst).
 type superblock struct {
 	size      int64 // bytes
-	inodes    int64
+	layout    layout
+	metaBG    bool // the group descriptors are spread over the groups, so growth moves no blocks
 	used      runtime.Space
 	fileLimit int64
 	hasErrors bool
@@ -150,13 +137,17 @@ func readSuperblock(image string) (sb superblock, err error) {
 		return sb, err
 	}
 	defer unix.Munmap(block)
-	b := block[1024:]
-	if _, err := f.ReadAt(block, 0); err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {
+	b := block[superblockSize:]
+	if _, err = f.ReadAt(block, 0); isSpare(block) { // see guarded
+		b = block
+	}
+	if err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {
 		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", image), err)
 	}
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
 	blocks, free, overhead := u32(0x04)|u32(0x150)<<32, u32(0x0c)|u32(0x158)<<32, u32(0x248)
-	sb = superblock{size: blocks * blockSize, inodes: u32(0), hasErrors: b[0x3a]&2 != 0}
+	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
+	sb.layout = layout{groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c)}
 	sb.used = runtime.Space{Bytes: max(0, blocks-free-overhead) * blockSize, Files: u32(0) - u32(0x10)}
 	sb.fileLimit, _ = strconv.ParseInt(string(bytes.TrimRight(b[0x78:0x88], "\x00")), 10, 64) // another label: no limit
 	return sb, nil
@@ -171,7 +162,7 @@ func openDirect(image string) (*os.File, error) {
 	return f, err
 }
 
-// repair runs e2fsck on an image that is not mounted and in which the kernel has recorded errors.
+// repair runs e2fsck on an image that is not mounted and in which errors are recorded.
 func repair(image string) error {
 	dev, err := loop.Find(image)
 	if dev != nil {
@@ -188,7 +179,7 @@ func repair(image string) error {
 		return err
 	}
 	defer f.Close()
-	return check(image)
+	return guarded(f, check)
 }
 
 // check repairs what e2fsck can repair without asking.

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // An image with a limit reserves all of its blocks on the host. Otherwise its file system could accept a write for
@@ -31,11 +33,59 @@ func openOrCreate(name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	var st unix.Statfs_t
-	if unix.Fstatfs(int(f.Fd()), &st) == nil && st.Type == unix.BTRFS_SUPER_MAGIC {
+	if copiesOnWrite(f) {
 		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, noCOW) // has no effect on a file with data
 	}
 	return f, nil
+}
+
+// copiesOnWrite reports whether btrfs needs new blocks for every write to a file.
+func copiesOnWrite(f *os.File) bool {
+	var st unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &st) != nil || st.Type != unix.BTRFS_SUPER_MAGIC {
+		return false
+	}
+	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	return err != nil || flags&noCOW == 0
+}
+
+// stopCopyOnWrite replaces an unused image that btrfs copies on write with an equal one that it overwrites in place.
+// Programs that copy files drop that flag, and only an empty file can get it. The new image is not reserved yet.
+func stopCopyOnWrite(image string) error {
+	old, err := os.OpenFile(image, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer old.Close()
+	if !copiesOnWrite(old) {
+		return nil
+	}
+	if err := loop.Lock(old); err != nil {
+		return err
+	}
+	data, err := blockcopy.DataExtents(old)
+	if err == nil {
+		err = needSpace(image, length(data))
+	}
+	if err != nil {
+		return err
+	}
+	return replace(image, func(f *os.File) error {
+		if copiesOnWrite(f) {
+			return runtime.UnsupportedError("btrfs does not switch off copy-on-write for new disk images; " +
+				"remove the compression attribute from the directories in data_dir with 'chattr -R -c'")
+		}
+		return run("cp", "--reflink=never", "--sparse=always", "--preserve=xattr", image, f.Name())
+	})
+}
+
+func length(extents runtime.Extents) (bytes int64) {
+	for _, e := range extents {
+		bytes += e.End - e.Start
+	}
+	return bytes
 }
 
 // available returns the bytes that images may still take in the file system of dir.
@@ -52,7 +102,7 @@ func needSpace(image string, bytes int64) error {
 	free, err := available(filepath.Dir(image))
 	if err == nil && bytes > free {
 		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: the container's disk needs %s more and %s is available; "+
-			"free some space, or give the container a smaller --disk", amount(bytes), amount(free)))}
+			"free some space, or choose a smaller size", amount(bytes), amount(free)))}
 	}
 	return err
 }
@@ -69,6 +119,8 @@ func amount(n int64) string {
 	return fmt.Sprintf("%.1fG", float64(n)/(1<<30))
 }
 
+func (s Images) reserves(limit runtime.Space) bool { return !s.Thin && limit.Bytes > 0 }
+
 // allocate sets the size of an image, and reserves its blocks if it has a limit and the storage is not thin. After an
 // error the image has its former size.
 func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
@@ -76,7 +128,7 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return err
 	}
-	if s.Thin || limit.Bytes == 0 {
+	if !s.reserves(limit) {
 		if size == st.Size {
 			return unreserve(f)
 		}
@@ -85,17 +137,11 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 		}
 		return errors.Join(f.Truncate(size), unreserve(f))
 	}
-	if missing := size - st.Blocks*512; missing > 0 || size > st.Size {
-		if err := needSpace(f.Name(), missing); err != nil {
-			return err
-		}
-		for at := int64(0); at < size; at += allocateStep {
-			if err := fallocate(f, 0, at, min(allocateStep, size-at)); err != nil { // another writer took the space
-				return errors.Join(fmt.Errorf("failed to reserve space for %s: %w", f.Name(), err), f.Truncate(st.Size))
-			}
-		}
+	holes, _ := blockcopy.Unowned(f, size)
+	if err := reserveExtents(f, 0, holes); err != nil {
+		return errors.Join(err, f.Truncate(st.Size))
 	}
-	if size < st.Size {
+	if size != st.Size {
 		if err := f.Truncate(size); err != nil {
 			return err
 		}
@@ -104,6 +150,22 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 		return nil
 	}
 	return os.NewSyscallError("fsetxattr", unix.Fsetxattr(int(f.Fd()), reservedMark, []byte{'y'}, 0))
+}
+
+// reserveExtents allocates parts of an image and keeps its size. The parts must not have blocks of their own, because
+// XFS asks for free space for the whole range of a call.
+func reserveExtents(f *os.File, mode uint32, extents runtime.Extents) error {
+	if err := needSpace(f.Name(), length(extents)); err != nil {
+		return err
+	}
+	for _, e := range extents {
+		for at := e.Start; at < e.End; at += allocateStep {
+			if err := fallocate(f, mode|unix.FALLOC_FL_KEEP_SIZE, at, min(allocateStep, e.End-at)); err != nil {
+				return fmt.Errorf("failed to reserve space for %s: %w", f.Name(), err)
+			}
+		}
+	}
+	return nil
 }
 
 func fallocate(f *os.File, mode uint32, offset, length int64) error {
@@ -181,44 +243,65 @@ func Capacity(dir string) (int64, error) {
 }
 
 // Shortfall returns the bytes that the images below dir should have reserved and have not. A copy of the directory
-// loses reservations, and so does fstrim.
-func Shortfall(dir string) (bytes int64) {
+// loses reservations, and so do fstrim and a snapshot of the host's file system.
+func Shortfall(dir string) (s runtime.Shortfall) {
 	for _, image := range imagesIn(dir) {
-		bytes += shortfall(image)
+		one := shortfall(image)
+		s.Missing += one.Missing
+		s.Shared += one.Shared
+		s.CopyOnWrite += one.CopyOnWrite
 	}
-	return bytes
+	return s
 }
 
-func shortfall(image string) int64 {
-	var st unix.Stat_t
-	if unix.Stat(image, &st) != nil || !isReserved(image) {
-		return 0
+func shortfall(image string) runtime.Shortfall {
+	f, size := openReserved(image, os.O_RDONLY)
+	if f == nil {
+		return runtime.Shortfall{}
 	}
-	return max(0, st.Size-st.Blocks*512)
+	defer f.Close()
+	if copiesOnWrite(f) {
+		return runtime.Shortfall{CopyOnWrite: size}
+	}
+	holes, shared := blockcopy.Unowned(f, size)
+	return runtime.Shortfall{Missing: length(holes), Shared: length(shared)}
 }
 
-// RenewReservations reserves what Shortfall counts. It may be called while the images are in use.
+// openReserved opens an image that should be reserved and returns its size. It returns nil for any other.
+func openReserved(image string, flag int) (*os.File, int64) {
+	info, err := os.Stat(image)
+	if err != nil || !isReserved(image) {
+		return nil, 0
+	}
+	f, _ := os.OpenFile(image, flag, 0)
+	return f, info.Size()
+}
+
+// RenewReservations reserves what Shortfall counts, as far as that is possible while the images are in use.
 func RenewReservations(dir string) (err error) {
 	for _, image := range imagesIn(dir) {
-		if missing := shortfall(image); missing > 0 {
-			err = errors.Join(err, renew(image, missing))
+		if failed := renew(image); failed != nil {
+			err = errors.Join(err, fmt.Errorf("failed to reserve space for %s: %w", image, failed))
 		}
 	}
 	return err
 }
 
-func renew(image string, missing int64) error {
-	if err := needSpace(image, missing); err != nil {
-		return fmt.Errorf("failed to reserve space for %s: %w", image, err)
-	}
-	f, err := os.OpenFile(image, os.O_RDWR, 0)
-	if err != nil {
-		return err
+func renew(image string) error {
+	f, size := openReserved(image, os.O_RDWR)
+	if f == nil {
+		return nil
 	}
 	defer f.Close()
-	info, err := f.Stat()
-	for at := int64(0); err == nil && at < info.Size(); at += allocateStep {
-		err = fallocate(f, unix.FALLOC_FL_KEEP_SIZE, at, min(allocateStep, info.Size()-at))
+	if copiesOnWrite(f) { // stopCopyOnWrite needs the space
+		return nil
 	}
-	return err
+	holes, shared := blockcopy.Unowned(f, size)
+	if err := reserveExtents(f, 0, holes); err != nil {
+		return err
+	}
+	if err := reserveExtents(f, unix.FALLOC_FL_UNSHARE_RANGE, shared); !errors.Is(err, unix.EOPNOTSUPP) { // only XFS can
+		return err
+	}
+	return nil
 }

@@ -12,141 +12,194 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-const (
-	ext4IocResizeFS = 0x40086610
-	// unusedTail is the most that ext4 leaves unused at the end of an image: it drops a block group that is too small.
-	unusedTail = 16 * mib
-)
+const ext4IocResizeFS = 0x40086610
+
+// resize is a change of an image to a new limit.
+type resize struct {
+	Images
+	image    string
+	limit    runtime.Space
+	sb       superblock
+	from, to int64 // sizes of the image in bytes
+}
+
+// planResize refuses a limit that the image cannot have.
+func (s Images) planResize(image string, limit runtime.Space) (r resize, err error) {
+	info, err := os.Stat(image)
+	if err != nil {
+		return r, err
+	}
+	sb, err := readSuperblock(image)
+	if err == nil {
+		err = errors.Join(checkMinimum(limit), sb.layout.checkFiles(sb.fileLimit, limit))
+	}
+	if err != nil {
+		return r, err
+	}
+	return resize{Images: s, image: image, limit: limit, sb: sb, from: info.Size(), to: sb.layout.size(limit)}, nil
+}
+
+// grows is also true if a crash has interrupted the growth.
+func (r resize) grows() bool { return r.to > r.sb.size }
+
+// checkUse refuses to shrink an image below the size of its files.
+func (r resize) checkUse() error {
+	if r.to >= r.from {
+		return nil
+	}
+	u, err := r.Usage(r.image)
+	if err == nil && u.Bytes > capacity(r.limit) {
+		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
+			amount(u.Bytes), amount(r.limit.Bytes)))
+	}
+	return err
+}
+
+// CheckResize implements runtime.Storage.
+func (s Images) CheckResize(image string, limit runtime.Space) error {
+	r, err := s.planResize(image, limit)
+	if err != nil {
+		return err
+	}
+	if r.to > r.from && s.reserves(limit) {
+		return needSpace(image, r.to-r.from)
+	}
+	return r.checkUse()
+}
 
 // Resize implements runtime.Storage. A mounted file system grows at once. A smaller limit is enforced at once too, but
 // the file system itself, and the size that df shows, shrink only while it is not mounted.
 func (s Images) Resize(image string, limit runtime.Space, live bool) error {
-	info, err := os.Stat(image)
-	if err != nil {
-		return err
-	}
-	sb, err := readSuperblock(image)
-	if err == nil {
-		err = errors.Join(checkMinimum(limit), checkFiles(sb, limit.Files))
-	}
-	if err != nil {
-		return err
-	}
-	size := imageSize(limit)
-	grow := size > info.Size() || size > sb.size+unusedTail // a crash may have interrupted the growth
+	r, err := s.planResize(image, limit)
 	switch {
+	case err != nil:
+		return err
 	case live:
-		return s.resizeMounted(image, info.Size(), limit, grow)
-	case grow:
-		return s.resizeUnmounted(image, size, limit)
-	case size < info.Size():
-		if err := s.resizeUnmounted(image, size, limit); err != nil { // Mount enforces the limit anyway
-			s.log().Warn("failed to shrink a disk image to its limit", "image", image, "error", err)
-		}
-		return nil
-	}
-	s.reserveAgain(image, size, limit)
-	return nil
-}
-
-// reserveAgain follows a change of the setting Thin. An image without its reservation is still usable.
-func (s Images) reserveAgain(image string, size int64, limit runtime.Space) {
-	f, err := os.OpenFile(image, os.O_RDWR, 0)
-	if err == nil {
-		err = errors.Join(s.allocate(f, size, limit), f.Close())
+		return r.mounted()
+	case r.grows() && r.sb.metaBG:
+		err = r.growInPlace()
+	case r.grows(), r.to < r.from:
+		err = r.onCopy()
 	}
 	if err != nil {
-		s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
+		return err
 	}
-}
-
-// checkFiles refuses a limit of files that the image cannot enforce. The number of inodes is fixed by mkfs.ext4,
-// which rounds it up, and grows with the file system.
-func checkFiles(sb superblock, limit int64) error {
-	if limit != sb.fileLimit && (limit > sb.inodes || limit > 0 && limit < sb.inodes-sb.inodes/4-4096) {
-		return runtime.UnsupportedError(fmt.Sprintf("its disk has %d inodes, and that number is fixed when the disk is created; set --inodes %d",
-			sb.inodes, sb.fileLimit))
+	if err := r.reserve(); err != nil {
+		return fmt.Errorf("%w: %w", runtime.ErrNotReserved, err)
 	}
 	return nil
 }
 
-func (s Images) resizeMounted(image string, oldSize int64, limit runtime.Space, grow bool) error {
-	dev, err := loop.Attach(image, loop.Options{})
+// reserve completes a resize, and follows a change of the setting Thin or a copy of the data directory.
+func (r resize) reserve() error {
+	if r.reserves(r.limit) {
+		if err := stopCopyOnWrite(r.image); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(r.image, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.allocate(f, r.to, r.limit), f.Close())
+}
+
+func (r resize) mounted() error {
+	if err := r.checkUse(); err != nil {
+		return err
+	}
+	dev, err := loop.Attach(r.image, loop.Options{})
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	root, err := loop.OpenRoot(dev, mountOptions(image))
+	root, err := loop.OpenRoot(dev, mountOptions(r.image))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(root.Fd()), &st); err != nil {
-		return err
-	}
-	if used := int64(st.Blocks-st.Bfree) * st.Bsize; imageSize(limit) < oldSize && used > capacity(limit) {
-		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
-			amount(used), amount(limit.Bytes)))
-	}
-	if grow {
-		if err := s.growMounted(image, dev, root, oldSize, limit); err != nil {
+	if r.grows() {
+		if err := r.growMounted(dev, root); err != nil {
 			return err
 		}
 	}
-	return enforce(fmt.Sprintf("/proc/self/fd/%d", root.Fd()), limit.Bytes)
+	return enforce(fmt.Sprintf("/proc/self/fd/%d", root.Fd()), r.limit.Bytes)
 }
 
-func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, limit runtime.Space) error {
-	f, err := os.OpenFile(image, os.O_RDWR, 0)
+func (r resize) growMounted(dev, root *os.File) error {
+	f, err := os.OpenFile(r.image, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	size := imageSize(limit)
-	if err := s.allocate(f, max(size, oldSize), limit); err != nil {
+	if err := r.allocate(f, max(r.to, r.from), r.limit); err != nil {
 		return err
 	}
 	setCapacity := func() error { return unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0) }
 	if err := errors.Join(f.Sync(), setCapacity()); err != nil {
-		return fmt.Errorf("failed to grow %s: %w", image, err)
+		return fmt.Errorf("failed to grow %s: %w", r.image, err)
 	}
-	blocks := uint64(size / blockSize)
+	blocks := uint64(r.to / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
 	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
 		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
-			"which it lacks on this host; stop the container first"), f.Truncate(oldSize), setCapacity())
+			"which it lacks on this host; stop the container first"), f.Truncate(r.from), setCapacity())
 	case err != nil:
-		return fmt.Errorf("failed to grow the file system of %s: %w", image, err)
+		return fmt.Errorf("failed to grow the file system of %s: %w", r.image, err)
 	}
 	return nil
 }
 
-// resizeUnmounted works on a copy, because an interrupted resize2fs damages the file system.
-func (s Images) resizeUnmounted(image string, size int64, limit runtime.Space) error {
-	old, err := openLocked(image)
+// growInPlace needs only the added space. With meta_bg, resize2fs moves no blocks. If it is interrupted, the old file
+// system remains, and the next mount repairs its bitmaps and counts.
+func (r resize) growInPlace() error {
+	f, err := openLocked(r.image)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := guarded(f, check); err != nil {
+		return err
+	}
+	if err := r.allocate(f, max(r.to, r.from), r.limit); err != nil {
+		return err
+	}
+	return guarded(f, func(file string) error { return run("resize2fs", file, fmt.Sprintf("%dK", r.to>>10)) })
+}
+
+// onCopy resizes a copy of the blocks in use, because resize2fs damages the file system if it is interrupted while it
+// moves blocks. The copy reserves nothing until it has replaced the image.
+func (r resize) onCopy() error {
+	old, err := openLocked(r.image)
 	if err != nil {
 		return err
 	}
 	defer old.Close()
-	sb, err := readSuperblock(image)
-	if err != nil {
+	if err := guarded(old, check); err != nil {
 		return err
 	}
-	if err := needSpace(image, sb.used.Bytes+journalSize(limit)+minFree); err != nil {
+	if r.sb, err = readSuperblock(r.image); err != nil { // the counts are current now
 		return err
 	}
-	return replace(image, func(f *os.File) error {
-		if err := run("cp", "--reflink=never", "--sparse=always", image, f.Name()); err != nil {
+	if err := r.checkUse(); err != nil {
+		return err
+	}
+	// A block that moves takes space in both places.
+	if err := needSpace(r.image, 2*r.sb.used.Bytes+r.sb.layout.journal+minFree); err != nil {
+		return err
+	}
+	return replace(r.image, func(f *os.File) error {
+		if err := run("e2image", "-ra", r.image, f.Name()); err != nil {
 			return err
 		}
-		if err := check(f.Name()); err != nil {
+		// Without -f, resize2fs refuses sizes below an estimate that is far too high for a large, almost empty disk.
+		if err := run("resize2fs", "-f", f.Name(), fmt.Sprintf("%dK", r.to>>10)); err != nil {
 			return err
 		}
-		if err := run("resize2fs", f.Name(), fmt.Sprintf("%dK", size>>10)); err != nil {
+		if err := f.Truncate(r.to); err != nil {
 			return err
 		}
-		return s.allocate(f, size, limit)
+		return check(f.Name())
 	})
 }
 

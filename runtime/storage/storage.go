@@ -50,7 +50,7 @@ func (s Images) Create(image string, limit runtime.Space) error {
 		return err
 	}
 	return replace(image, func(f *os.File) error {
-		if err := s.allocate(f, imageSize(limit), limit); err != nil {
+		if err := s.allocate(f, newLayout(limit).size(limit), limit); err != nil {
 			return err
 		}
 		return format(f.Name(), limit)
@@ -197,6 +197,11 @@ func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
 func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
 	if size <= 0 || size%mib != 0 {
 		return runtime.RawImage{}, fmt.Errorf("%d bytes is not a valid size for the disk image %s", size, image)
+	}
+	if s.reserves(limit) {
+		if err := stopCopyOnWrite(image); err != nil { // Shortfall reports it
+			s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
+		}
 	}
 	f, err := openOrCreate(image)
 	if err != nil {

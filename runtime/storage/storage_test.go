@@ -111,8 +111,8 @@ func TestResize(t *testing.T) {
 	for _, n := range []int64{300, 40} {
 		must(t, errors.Join(s.Unmount(dir), s.Resize(image, limit(n), false), s.Mount(image, dir, 0, limit(n))))
 		got, err := os.ReadFile(filepath.Join(dir, "kept"))
-		if size, _ := df(t, dir); size < n*mib*95/100 || size > n*mib*110/100 || !bytes.Equal(got, kept) || shortfall(image) > 0 || !isReserved(image) {
-			t.Errorf("resized to %d MiB, df shows %d MiB and %d bytes are not reserved: %v", n, size/mib, shortfall(image), err)
+		if size, _ := df(t, dir); size < n*mib*95/100 || size > n*mib*110/100 || !bytes.Equal(got, kept) || !fullyReserved(image) {
+			t.Errorf("resized to %d MiB, df shows %d MiB and %+v is not reserved: %v", n, size/mib, shortfall(image), err)
 		}
 	}
 }
@@ -191,11 +191,11 @@ func TestReservationIsRenewedAndReleased(t *testing.T) {
 	image := filepath.Join(dir, "101", "layer.img")
 	must(t, errors.Join(os.Mkdir(filepath.Dir(image), 0o700), s.Create(image+".old", limit(64))))
 	must(t, run("cp", "-a", "--sparse=always", image+".old", image))
-	if Shortfall(dir) < 60*mib {
-		t.Errorf("a sparse copy lacks %d bytes", Shortfall(dir))
+	if Shortfall(dir).Missing < 60*mib {
+		t.Errorf("a sparse copy lacks %+v", Shortfall(dir))
 	}
-	if must(t, RenewReservations(dir)); Shortfall(dir) != 0 {
-		t.Errorf("%d bytes are still not reserved", Shortfall(dir))
+	if must(t, RenewReservations(dir)); !fullyReserved(image) {
+		t.Errorf("%+v is still not reserved", Shortfall(dir))
 	}
 	must(t, s.Unreserve(image))
 	if u, err := s.Usage(image); err != nil || u.Own > 8*mib || u.Bytes > mib {

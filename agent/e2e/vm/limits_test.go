@@ -45,13 +45,16 @@ func TestWriteRateHolds(t *testing.T) {
 	c := k.run("slow", "busybox")
 	k.vz("set", "slow", "--write-rate", "1M", "--read-iops", "400")
 	holds := func(host string) {
-		if got := k.on(host, fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/io.max", c.ID)); !strings.Contains(got, "wbps=1048576 riops=400") {
-			t.Errorf("on %s the limits are %q", host, got)
+		if got := k.on(host, fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/io.max", c.ID)); strings.Count(got, "wbps=1048576 riops=400") != 1 {
+			t.Errorf("on %s the limits are %q; on a second device, they would halve the rate", host, got)
 		}
-		began := time.Now()
-		k.vz("exec", "slow", "--", "sh", "-c", "dd if=/dev/zero of=/file bs=64k count=96 conv=fsync && rm /file")
-		if took := time.Since(began); took < 4*time.Second {
-			t.Errorf("on %s 6 MiB were written in %v, at 1 MiB a second", host, took)
+		for _, how := range []string{"bs=64k count=96 conv=fsync", "bs=1M count=6 oflag=direct"} {
+			began := time.Now()
+			k.inside("slow", "dd if=/dev/zero of=/file "+how+" && rm /file")
+			took := time.Since(began)
+			if t.Logf("on %s, dd %s took %v", host, how, took); took < 4*time.Second {
+				t.Errorf("on %s 6 MiB were written in %v, at 1 MiB a second", host, took)
+			}
 		}
 	}
 	holds(c.Host)

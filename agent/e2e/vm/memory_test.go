@@ -33,7 +33,8 @@ func TestStorageOnMachines(t *testing.T) {
 	}
 }
 
-// runTestBinary runs tests of another package on the first machine, and returns their output.
+// runTestBinary runs tests of another package on the first machine, and returns their output. It leaves out
+// those that need programs which the machines lack.
 func (k *kit) runTestBinary(program, which string) string {
 	k.t.Helper()
 	f, err := os.Open(program)
@@ -43,7 +44,7 @@ func (k *kit) runTestBinary(program, which string) string {
 	defer f.Close()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 2*timeout)
 	defer cancel()
-	out, err := k.lab.Machines()[0].Run(ctx, `cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
+	out, err := k.lab.Machines()[0].Run(ctx, `cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.skip "OnXFS|OnBtrfs|Interrupted" -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
 	if err != nil {
 		k.t.Fatalf("%v\n%s", err, out)
 	}

@@ -117,33 +117,6 @@ func hostLost(op *cluster.Operation) string {
 	return "host " + op.From + " went down or left the cluster; try again"
 }
 
-// allowance is the number of backups, for each container of a project, up to which its users may make more in a target.
-// No quota covers a target, and a full one would stop the backups of all projects.
-const allowance = 20
-
-func (c *Controller) checkAllowance(ctx context.Context, t *cluster.BackupTarget, more int) error {
-	caller := rpc.CallerOf(ctx)
-	if !caller.Confined {
-		return nil
-	}
-	all, err := c.List(ctx, t.Name, "")
-	if err != nil {
-		return err
-	}
-	s := c.Store.State()
-	count := len(slices.DeleteFunc(all, func(e Entry) bool { return e.Schedule != "" }))
-	for _, op := range s.Backups().Active() {
-		if job := op.Backup; job.Project == caller.Project && job.Schedule == "" && op.Parent == "" {
-			count += max(len(job.Items), 1)
-		}
-	}
-	if limit := allowance * int(max(s.Usage(caller.Project).Containers, 1)); count+more > limit {
-		return api.Errorf(api.CodeQuota, "have an administrator of the project delete some with 'vzcluster backup rm'",
-			"project %s has %d backups in %s besides those of schedules, and may have %d", caller.Project, count, t.Name, limit)
-	}
-	return nil
-}
-
 // Remove starts to delete backups.
 func (c *Controller) Remove(ctx context.Context, req api.BackupRemoveRequest) (*cluster.Operation, error) {
 	if len(req.IDs) == 0 {

@@ -69,6 +69,11 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 			return nil, nil, err
 		}
 	}
+	if set.Limits != nil || len(set.MountAdd)+len(set.Features) > 0 {
+		if err := CheckNextStart(ctx, cc.Peers, cc.Store.State(), set, old); err != nil {
+			return nil, nil, err
+		}
+	}
 	now, err = store.CommitAs[*cluster.Container](ctx, cc.Store, set)
 	if err != nil {
 		return nil, nil, err

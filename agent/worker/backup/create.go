@@ -176,7 +176,7 @@ func (c *captured) result() cluster.BackupResult {
 // upload stores a captured backup on a target, and returns its ID and the bytes that it added.
 func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress) (id string, added int64, err error) {
 	b, in := c.manifest.Backup, c.inventory
-	b.Bytes = in.Bytes
+	b.Bytes, b.TemplateBytes = in.Bytes, c.manifest.Template.Size
 	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent}, progress)
 	if err != nil && c.parent != "" && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable) {
 		all, failed := rs.List(ctx, t)

@@ -162,7 +162,10 @@ func (f *file) template(ctx context.Context, m *manifest) (err error) {
 	if err != nil {
 		return damaged(err)
 	}
-	_, err = f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
+	info, err := f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
+	if counted := m.Template.Space(); err == nil && info.Unpacked > counted+counted/4+overhead { // hosts differ a little
+		return errDamagedManifest
+	}
 	return err
 }
 

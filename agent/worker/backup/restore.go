@@ -124,7 +124,7 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 	}
 	for _, d := range disks {
 		if d.initialSize() != d.limit {
-			err = errors.Join(err, rs.Runtime.Images.Resize(d.image, d.limit, false))
+			_ = rs.Runtime.Images.Resize(d.image, d.limit, false) // the limit holds anyway, and the first start tries again
 		}
 	}
 	for _, d := range disks[1:] {

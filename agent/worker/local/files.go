@@ -60,18 +60,19 @@ type ContainerAPI struct {
 // Handlers returns the handlers of the routes that ca serves.
 func (ca *ContainerAPI) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerFiles:      ca.handleFilesGet,
-		api.RoutePeerFilesPut:   ca.handleFilesPut,
-		api.RoutePeerRootPut:    ca.handleRootPut,
-		api.RoutePeerCustomize:  rpc.JSON(ca.handleCustomize),
-		api.RoutePeerMount:      rpc.JSON(ca.handleMount),
-		api.RoutePeerUnmount:    rpc.JSON(ca.handleUnmount),
-		api.RoutePeerLogs:       ca.handleLogs,
-		api.RoutePeerProcesses:  rpc.JSON(ca.handleProcesses),
-		api.RouteProcessOwner:   rpc.JSON(ca.handleProcessOwner),
-		api.RoutePeerDisk:       rpc.JSON(ca.handleDisk),
-		api.RoutePeerRestorable: rpc.WithBody(ca.handleRestorable),
-		api.RoutePeerHostname:   rpc.WithBody(ca.handleHostname),
+		api.RoutePeerFiles:       ca.handleFilesGet,
+		api.RoutePeerFilesPut:    ca.handleFilesPut,
+		api.RoutePeerRootPut:     ca.handleRootPut,
+		api.RoutePeerCustomize:   rpc.JSON(ca.handleCustomize),
+		api.RoutePeerMount:       rpc.JSON(ca.handleMount),
+		api.RoutePeerUnmount:     rpc.JSON(ca.handleUnmount),
+		api.RoutePeerLogs:        ca.handleLogs,
+		api.RoutePeerProcesses:   rpc.JSON(ca.handleProcesses),
+		api.RouteProcessOwner:    rpc.JSON(ca.handleProcessOwner),
+		api.RoutePeerDisk:        rpc.JSON(ca.handleDisk),
+		api.RoutePeerCheckChange: rpc.WithBody(ca.handleCheckChange),
+		api.RoutePeerRestorable:  rpc.WithBody(ca.handleRestorable),
+		api.RoutePeerHostname:    rpc.WithBody(ca.handleHostname),
 	}
 }
 

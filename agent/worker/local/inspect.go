@@ -247,6 +247,20 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	return struct{}{}, err
 }
 
+// handleCheckChange refuses settings that this host could not apply at the container's next start. Other errors say
+// nothing about the settings.
+func (ca *ContainerAPI) handleCheckChange(r *http.Request, req runtime.Change) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	err = ca.Updater.Check(id, req)
+	if errors.As(err, new(runtime.UnsupportedError)) {
+		return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", runtime.Explain(err, ca.Host))
+	}
+	return struct{}{}, err
+}
+
 // handleHostname sets a container's hostname. The request carries the name because the local state may lag.
 func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest) (any, error) {
 	id, err := rpc.CTID(r)

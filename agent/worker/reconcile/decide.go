@@ -45,6 +45,7 @@ type appliedState struct {
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
 
 	Unreported unreportedStart `json:"unreported,omitzero"`
+	Disks      bootedDisks     `json:"disks,omitzero"`
 	Backoff    backoff         `json:"backoff,omitzero"`
 }
 

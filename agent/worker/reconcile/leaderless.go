@@ -247,7 +247,7 @@ func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memo
 	if memory != "" {
 		done.DNS = unknownDNS
 	}
-	done.Network, err = rc.startContainer(ctx, c, memory == runtime.Suspended)
+	done.Network, err = rc.startContainer(ctx, c, memory == runtime.Suspended, &done.Disks)
 	if ctx.Err() != nil && err != nil {
 		return err
 	}
@@ -287,6 +287,7 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	if err := rc.record(c.ID, a); err != nil || !l.Running {
 		return err
 	}
-	_, err = rc.report(ctx, now, cluster.Running, now.Detail)
+	running := cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	_, err = rc.commitReport(ctx, a.Disks.completed(running))
 	return err
 }

@@ -186,6 +186,10 @@ func (rc *Reconciler) report(ctx context.Context, c *cluster.Container, s cluste
 }
 
 func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportContainer) (*cluster.Container, error) {
+	if report.State == cluster.Suspended {
+		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0) // without it, the memory limit counts
+		report.SavedMemory = saved.Restored(true)
+	}
 	if rc.lastApplied(report.ID).restarting() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rc.Timing.Quorum)
@@ -235,10 +239,10 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.DNS = unknownDNS
 	}
 	started := time.Now()
-	done.Network, err = rc.startContainer(ctx, now, l.Memory == runtime.Suspended)
+	done.Network, err = rc.startContainer(ctx, now, l.Memory == runtime.Suspended, &done.Disks)
 	if runtime.IsKilled(err) && l.Memory == "" && ctx.Err() == nil { // by the OOM killer; memory may be free by now
 		rc.Log.Warn("a process was killed while starting a container; retrying once", "container", c.ID, "error", err)
-		done.Network, err = rc.startContainer(ctx, now, false)
+		done.Network, err = rc.startContainer(ctx, now, false, &done.Disks)
 	}
 	if err != nil {
 		if ctx.Err() != nil {
@@ -246,6 +250,9 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		}
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
+	}
+	if l.Running { // it has not booted
+		done.Disks = bootedDisks{}
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
 	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && !done.Missing && done.Backoff.Due == 0 {
@@ -267,12 +274,13 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))
-	_, err = rc.report(ctx, now, cluster.Running, now.Detail)
+	running := cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	_, err = rc.commitReport(ctx, done.Disks.completed(running))
 	return false, err
 }
 
 // startContainer fetches the template if needed and starts or resumes c. It returns the fingerprint of the NICs.
-func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool) (network string, err error) {
+func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool, disks *bootedDisks) (network string, err error) {
 	if err := rc.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
 		return "", err
 	}
@@ -289,6 +297,8 @@ func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, 
 	if suspended {
 		return spec.Fingerprint(want.NICs), rc.Lifecycle.Start(ctx, want)
 	}
+	*disks = bootedDisks{LayerSpace: c.Limits.DiskSpace()}
+	want.NotResized = func(e runtime.DiskError) { disks.add(c, e) }
 	return spec.Fingerprint(want.NICs), rc.Scripted.Start(ctx, c, want)
 }
 

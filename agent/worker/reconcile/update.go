@@ -15,10 +15,13 @@ import (
 
 // updateLimits applies changed limits. It records a failure for handleSync.
 func (rc *Reconciler) updateLimits(c *cluster.Container, a appliedState) error {
+	limits := spec.Limits(c)
+	// A resize that the start could not carry out must not block other changes.
+	limits.KeepDisk = a.Limits != cluster.Limits{} && a.Limits.Disk == c.Limits.Disk && a.Limits.Files == c.Limits.Files
 	a.Limits, a.Guarantee, a.LimitsError = c.Limits, c.Rules.Guarantee, ""
 	if err := rc.Guard.Check(c, ownership.Layer); err != nil { // the update would create an empty layer
 		a.LimitsError = err.Error()
-	} else if err := rc.Updater.Update(c.ID, spec.Limits(c)); err != nil {
+	} else if err := rc.Updater.Update(c.ID, limits); err != nil {
 		a.LimitsError = explainRefusal(c, err)
 		rc.Log.Warn("failed to update the limits of a container", "container", c.ID, "error", err)
 	}

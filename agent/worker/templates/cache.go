@@ -45,6 +45,7 @@ type Cache struct {
 	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
 	fetching singleflight.Group
 	uploads  sync.Map // of *projectUploads, by project
+	removed  sync.Map // the digests that have left the state and that Sweep has yet to delete
 }
 
 // Handlers returns the handlers of the routes that tc serves.
@@ -112,6 +113,9 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
 	o := image.ImportOptions{MaxBytes: allowance(tc.Store.State(), t)}
+	if o.MaxBytes > 0 { // a file or directory takes a block, however little of the archive it takes
+		o.MaxEntries = int(min(o.MaxBytes/4096+1024, image.DefaultMaxEntries))
+	}
 	if init := r.URL.Query().Get("init"); init != "" {
 		o.Init = strings.Fields(init)
 	}
@@ -125,7 +129,8 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
-	t.CloudInit = info.CloudInit
+	t.CloudInit, t.Unpacked = info.CloudInit, info.Unpacked
+	tc.removed.Delete(info.Digest)
 	t.Image = cluster.Application(info.Image)
 	put := cluster.PutTemplate{Template: *t}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&put); err != nil {

@@ -111,29 +111,28 @@ func (tc *Cache) removeCopy(ctx context.Context, digest string) error {
 // Sweep deletes the templates that are in state old but not in state now. Absence from now alone proves nothing,
 // because this host's replica may lag.
 func (tc *Cache) Sweep(old, now *cluster.State) {
-	if len(now.Templates()) >= len(old.Templates()) && now.Count() >= old.Count() {
+	for _, digest := range now.DigestsRemovedSince(old) {
+		tc.removed.Store(digest, true)
+	}
+	for key := range tc.removed.Range {
+		if !tc.mu.TryLock() {
+			return // a transfer is in progress; the next call tries again
+		}
+		if digest := key.(string); tc.removed.CompareAndDelete(key, true) && now.TemplateByDigest(digest) == nil {
+			tc.deleteRemoved(digest)
+		}
+		tc.mu.Unlock()
+	}
+}
+
+func (tc *Cache) deleteRemoved(digest string) {
+	if !tc.Images.Has(digest) {
 		return
 	}
-	if !tc.mu.TryLock() {
-		return // a transfer is in progress; a leftover only costs disk space
-	}
-	defer tc.mu.Unlock()
-	images, err := tc.Images.List()
-	if err != nil {
-		tc.Log.Warn("failed to list local templates", "error", err)
-		return
-	}
-	for _, i := range images {
-		if old.TemplateByDigest(i.Digest) == nil || now.TemplateByDigest(i.Digest) != nil {
-			continue
-		}
-		if user, err := templateUser(tc.Owners); err != nil || user(i.Digest) != "" {
-			tc.Log.Info("keeping a removed template that a local layer may need", "digest", i.Digest, "error", err)
-			continue
-		}
-		if err := tc.Images.Remove(i.Digest); err != nil {
-			tc.Log.Warn("failed to delete a removed template", "digest", i.Digest, "error", err)
-		}
+	if user, err := templateUser(tc.Owners); err != nil || user(digest) != "" {
+		tc.Log.Info("keeping a removed template that a local layer may need", "digest", digest, "error", err)
+	} else if err := tc.Images.Remove(digest); err != nil {
+		tc.Log.Warn("failed to delete a removed template", "digest", digest, "error", err)
 	}
 }
 

@@ -51,7 +51,8 @@ func quotaFlags() []cli.Flag {
 		&cli.StringFlag{Name: "containers", Usage: "allow `N` containers (0: no quota)"},
 		&cli.StringFlag{Name: "cpus", Usage: "allow CPU limits of `N` cores in total (0: no quota)"},
 		&cli.StringFlag{Name: "ram", Usage: "allow memory and swap limits of `SIZE` in total (0: no quota)"},
-		&cli.StringFlag{Name: "disk", Usage: "allow `SIZE` for disks, volumes, snapshots, templates and the trash (0: no quota)"},
+		&cli.StringFlag{Name: "disk", Usage: "allow `SIZE` for disks, volumes, snapshots, suspended memory, templates and the trash (0: no quota)"},
+		&cli.StringFlag{Name: "backups", Usage: "let the project's users make backups of `SIZE` in each target (0: three times --disk)"},
 		&cli.StringFlag{Name: "addresses", Usage: "allow `N` IP addresses (0: no quota)"},
 		&cli.StringFlag{Name: "ports", Usage: "let the project's users publish the hosts' ports `FIRST-LAST` (empty: none, the default)"},
 	}
@@ -59,6 +60,7 @@ func quotaFlags() []cli.Flag {
 
 func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 	var q cluster.QuotaChange
+	var backups *int64
 	for _, f := range []struct {
 		name  string
 		to    **int64
@@ -67,6 +69,7 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 		{"containers", &q.Containers, parseQuotaCount},
 		{"cpus", &q.MilliCPU, flags.ParseCPUs},
 		{"addresses", &q.Addresses, parseQuotaCount},
+		{"backups", &backups, flags.ParseSize},
 	} {
 		if !c.IsSet(f.name) {
 			continue
@@ -78,6 +81,7 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 		*f.to = &n
 	}
 	req := api.NewQuotaRequest(q)
+	req.Backups = backups
 	if ports := cluster.HostPorts(c.String("ports")); c.IsSet("ports") {
 		req.Ports = &ports
 	}
@@ -123,10 +127,14 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		}
 		return fmt.Sprintf(", and %d without a limit", n)
 	}
+	backups := ""
+	if n := (&cluster.Project{Quota: cluster.Quota{Disk: p.Disk}, Backups: p.Backups}).BackupQuota(); n > 0 {
+		backups = "up to " + cluster.Bytes(n) + " in each target"
+	}
 	return e.Show(c, p, view.View{Names: []string{p.Name}, Fields: []string{
 		"name", p.Name, "containers", row[1], "cpus", row[2] + unlimited(p.Usage.NoCPULimit), "ram", row[3],
 		"disk", row[4] + unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
-		"created", view.Time(p.Created),
+		"backups", backups, "created", view.Time(p.Created),
 	}})
 }
 
@@ -171,7 +179,7 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 func quotas(p api.Project) map[string]string {
 	m := map[string]string{
 		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)), "ram": view.ExactSize(p.RAM),
-		"disk": view.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10),
+		"disk": view.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10), "backups": view.ExactSize(p.Backups),
 	}
 	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
 	m["ports"] = string(p.Ports)

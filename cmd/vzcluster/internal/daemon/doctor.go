@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
@@ -79,7 +80,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU, Restic: cfg.Runtime.Restic,
 		Storage: doctor.Storage{
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
-			Shortfall: func() int64 { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,
+			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
 		NAT:     cfg.Network.NAT, Group: cfg.Group,

@@ -28,7 +28,7 @@ func limitFlags() []limitFlag {
 		{"numa", "use memory and CPUs of the NUMA nodes in `LIST` (none: any node)", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
 		{"pids", "allow at most `N` processes and threads (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
 		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.Disk, &r.Delta.Disk })},
-		{"inodes", "allow about `N` files in the private layer; fixed at the first start (0: one per 8K of --disk)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
+		{"inodes", "allow about `N` files in the private layer; the first start fixes their ratio to --disk (0: one per 8K of --disk)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
 		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.SoftDisk, &r.Delta.SoftDisk })},
 		{"inodes-soft", "record an event when the private layer has more than `N` files (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
 		{"open-files-soft", "record an event when more than `N` files are open (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},

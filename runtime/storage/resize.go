@@ -192,9 +192,16 @@ func (r resize) onCopy() error {
 		if err := run("e2image", "-ra", r.image, f.Name()); err != nil {
 			return err
 		}
-		// Without -f, resize2fs refuses sizes below an estimate that is far too high for a large, almost empty disk.
-		if err := run("resize2fs", "-f", f.Name(), fmt.Sprintf("%dK", r.to>>10)); err != nil {
-			return err
+		// resize2fs cannot use the space that it frees, and the first group holds the inode tables of 16 groups. A first
+		// step frees most of them. Without -f, it refuses sizes below an estimate that includes them.
+		steps := []int64{r.to}
+		if first := r.sb.layout.size(runtime.Space{Bytes: capacity(r.limit) + 16*r.sb.layout.overhead()}); first < r.sb.size {
+			steps = []int64{first, r.to}
+		}
+		for _, size := range steps {
+			if err := run("resize2fs", "-f", f.Name(), fmt.Sprintf("%dK", size>>10)); err != nil {
+				return err
+			}
 		}
 		if err := f.Truncate(r.to); err != nil {
 			return err

@@ -69,6 +69,13 @@ func TestResizedDiskIsLikeANewOne(t *testing.T) {
 	}
 }
 
+func TestLargeDiskShrinksToItsData(t *testing.T) {
+	s, image := Images{Thin: true}, filepath.Join(tempDir(t), "image")
+	verify := withFile(t, s, image, limit(10<<10), 45*mib)
+	must(t, s.Resize(image, limit(52), false))
+	verify(limit(52))
+}
+
 // mkfs.ext4 uses all of an image and creates the inodes that the layout predicts.
 func TestLayoutPredictsMkfs(t *testing.T) {
 	dir := tempDir(t)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
@@ -100,6 +102,10 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err := l.volumes.Seed(ctx, s, root); err != nil { // after Personalize, whose files a volume may cover
 		return err
 	}
+	limits := s.Limits
+	if limits.RAM > 0 {
+		s.Limits.RAM = max(limits.RAM, runcRAM)
+	}
 	if err := l.resources.createCgroup(s); err != nil {
 		return err
 	}
@@ -118,10 +124,28 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err := l.cgroups.Update(s.ID, s.Limits); err != nil {
 		return err
 	}
-	if err := l.oci.Start(ctx, s.ID); err != nil || s.Application == nil {
+	err = l.oci.Start(ctx, s.ID)
+	if err == nil && limits != s.Limits {
+		err = l.lowerMemory(s.ID, limits)
+	}
+	if err != nil || s.Application == nil {
 		return err
 	}
 	return awaitApplication(ctx, l.oci, l.disks, s)
+}
+
+// runcRAM is the lowest memory limit during a boot, in bytes. runc needs more than a small init.
+const runcRAM = 16 << 20
+
+// lowerMemory applies a memory limit below runcRAM. It waits a little for init to replace runc.
+func (l *Lifecycle) lowerMemory(id int, limits runtime.Limits) error {
+	for deadline := time.Now().Add(2 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+		if err := l.cgroups.Update(id, limits); !errors.Is(err, unix.EBUSY) {
+			return err
+		} else if time.Now().After(deadline) {
+			return runtime.UnsupportedError("its processes need more than its memory limit; raise --ram")
+		}
+	}
 }
 
 // resetVolatile empties the volatile directories and creates a new boot log. It runs before the container does, and

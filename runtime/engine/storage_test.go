@@ -98,6 +98,19 @@ func TestSettingsThatTheHostCannotApply(t *testing.T) {
 	}
 }
 
+func TestStartsWithTheLowestLimits(t *testing.T) {
+	h, s := newHost(t)
+	s.Limits.RAM, s.Limits.Swap, s.Limits.PIDs = 4<<20, 0, 8
+	for range 3 {
+		must(t, h.Lifecycle.Start(t.Context(), s))
+		beans, err := h.Stats.Beans(101)
+		if i := slices.IndexFunc(beans, func(b runtime.Bean) bool { return b.Name == "physpages" }); i < 0 || beans[i].Limit != 1024 {
+			t.Errorf("its limits are %+v: %v", beans, err)
+		}
+		must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
+	}
+}
+
 // A container is thawed by the next agent if this one dies while it has the container frozen for a copy.
 func TestNextAgentThawsContainer(t *testing.T) {
 	h, s := newHost(t)

@@ -112,9 +112,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	alive("8")
 	k.vz("set", name, "--ram", "256M")
 	k.vz("suspend", name)
-	k.vz("set", name, "--ram", "160M")
-	k.mustFail(7, []string{"cannot resume", "as copies"}, "resume", name)
-	k.vz("set", name, "--ram", "256M")
+	k.mustFail(7, []string{"cannot resume", "as copies"}, "set", name, "--ram", "160M")
 	k.vz("resume", name)
 	alive("8")
 }

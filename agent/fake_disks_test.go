@@ -27,8 +27,10 @@ func (e *fakeEngine) StashPath(id int) string { return filepath.Join(e.dir, runt
 
 func (e *fakeEngine) DropStashed(id int) error { return os.RemoveAll(e.StashPath(id)) }
 
-// Check implements worker.DiskHealth.
-func (e *fakeEngine) Check(images []string) map[string]runtime.DiskFault {
+// fakeHealth implements worker.DiskHealth.
+type fakeHealth struct{ *fakeEngine }
+
+func (e fakeHealth) Check(images []string) map[string]runtime.DiskFault {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	faults := map[string]runtime.DiskFault{}

@@ -60,6 +60,7 @@ type fakeEngine struct {
 	frozen           bool                                         // the last Freeze had no Thaw
 	ignoreStop       bool                                         // containers ignore a graceful stop
 	fault            func(ctx context.Context, step string) error // see at
+	resizeErr        error                                        // returned by Check, and reported by Start for the layer
 	beans            []runtime.Bean
 	diskFullErr      error
 	diskFault        runtime.DiskFault // of all images; with ReadOnly, starts fail too
@@ -85,7 +86,7 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: e, Data: e,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
 	}
 }
 
@@ -118,6 +119,9 @@ func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	}
 	if err := e.createData(spec); err != nil {
 		return err
+	}
+	if e.resizeErr != nil {
+		spec.NotResized(runtime.DiskError{Err: e.resizeErr})
 	}
 	if spec.Mounted != nil {
 		if err := spec.Mounted(ctx, e.dir); err != nil {
@@ -261,6 +265,12 @@ func (e *fakeEngine) Update(id int, l runtime.Limits) error {
 	}
 	e.cts[id].limits = l
 	return nil
+}
+
+func (e *fakeEngine) Check(int, runtime.Change) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.resizeErr
 }
 
 func (e *fakeEngine) SetRoutes(runtime.Routes) error { return nil }

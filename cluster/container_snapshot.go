@@ -11,6 +11,8 @@ type Snapshot struct {
 	Digest   string        `json:"digest"` // of the layer's template
 	Created  time.Time     `json:"created"`
 	Settings *FileSettings `json:"settings,omitempty"` // may hold secrets; nil: only the digest is known
+	// FormerSpace is that of the container when the snapshot was created.
+	FormerSpace int64 `json:"former_space,omitempty"`
 }
 
 // FileSettings are the settings of a container that belong to its files, because other values may not work with them.

@@ -22,13 +22,13 @@ const (
 
 // Event is a placement decision after creation, with its reason. See also Container.Placement.
 type Event struct {
-	At        time.Time `json:"at"`
-	What      string    `json:"what"`
-	From      string    `json:"from,omitempty"`
-	To        string    `json:"to,omitempty"`
-	Why       string    `json:"why,omitempty"`
-	Operation string    `json:"operation,omitempty"`
-	DiskFailed bool `json:"disk_failed,omitempty"` // EventFailedOver: the disks on From could not be used
+	At         time.Time `json:"at"`
+	What       string    `json:"what"`
+	From       string    `json:"from,omitempty"`
+	To         string    `json:"to,omitempty"`
+	Why        string    `json:"why,omitempty"`
+	Operation  string    `json:"operation,omitempty"`
+	DiskFailed bool      `json:"disk_failed,omitempty"` // EventFailedOver: the disks on From could not be used
 }
 
 // recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so

@@ -165,6 +165,9 @@ func (f *file) template(ctx context.Context, m *manifest) (prepared []string, er
 		return nil, damaged(err)
 	}
 	info, err := f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
+	if counted := m.Template.Space(); err == nil && info.Unpacked > counted+counted/4+overhead { // hosts differ a little
+		return nil, errDamagedManifest
+	}
 	return info.Prepared, err
 }
 

@@ -46,8 +46,9 @@ func (c ReportDiskFault) apply(s *State) (any, error) {
 }
 
 // updateDiskFault ends the fault, and the failover that it has caused, after any change from old to c that disproves it.
+// Old is nil for a record from a snapshot of the state.
 func (c *Container) updateDiskFault(old *Container) {
-	if old == nil || c.Host != old.Host || c.State == Running {
+	if old != nil && c.Host != old.Host || c.State == Running {
 		c.DiskFault = nil
 	}
 	if f := c.HA.Failover; f.DiskFailed && !f.Forced && !c.DiskFailed() {

@@ -134,7 +134,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, ct.HA.settings()
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, BackupStatus{}
-	ct.Replaced, ct.Origin, ct.RestoredFrom = false, Origin{}, ""
+	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, Origin{}, "", nil
 	if err := s.CheckHA(ct); err != nil {
 		return err
 	}

@@ -272,7 +272,7 @@ func TestDeadlineMeansUnknown(t *testing.T) {
 	stores := threeReplicas(t, n, t.TempDir())
 	leader := leaderOf(t, stores...)
 	n.isolate("h1", "h2", "h3")
-	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond) // it must not pass before the call
 	defer cancel()
 	if _, err := leader.Apply(ctx, tokenCommand("t")); !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("a command whose time ran out: %v", err)

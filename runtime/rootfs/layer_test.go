@@ -64,8 +64,8 @@ func TestStash(t *testing.T) {
 	}
 	_, err := l.Stash(101, nil)
 	must(t, err)
-	if NewLayers(open(t, r.dir), nil).Unstash(101) == nil {
-		t.Error("a parked layer has outlived its process")
+	if err := NewLayers(open(t, r.dir), nil).Unstash(101); err != nil { // it may be the last copy
+		t.Errorf("a new process has deleted a parked layer: %v", err)
 	}
 }
 

@@ -266,9 +266,14 @@ func TestFailoverAfterRecover(t *testing.T) {
 	t.Parallel()
 	_, hosts := newLeaseCluster(t, 3)
 	r := hosts[0].replicate("web", time.Second)
+	_, err := r.owner.Set(t.Context(), "web", api.SetRequest{MaxLagMS: new(int64(1000))})
+	must(t, err)
 	r.write("synced")
 	r.wantText(r.copies(), "synced")
 	eventually(t, "the standby's replica shows it as ready", func() error {
+		if c := r.standby.node().store.State().Container(r.id); c.HA.MaxLagMS == 0 {
+			return errors.New("it is behind")
+		}
 		return r.standby.node().store.State().Container(r.id).CheckFailover()
 	})
 	for _, h := range hosts {
@@ -283,6 +288,9 @@ func TestFailoverAfterRecover(t *testing.T) {
 	})
 	r.standby.waitForHA("web", "the warning advises a recovery", func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster recover") })
 	r.standby.recover()
+	r.standby.waitForHA("web", "the lag is unknown", func(h api.HA) bool { return strings.Contains(h.Warning, "the cluster was recovered") })
+	_, err = r.standby.Failover(t.Context(), "web", api.FailoverRequest{Force: true})
+	must(t, err)
 	r = r.waitForTakeover()
 	r.wantText(r.images(r.owner), "synced")
 

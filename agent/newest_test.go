@@ -149,6 +149,34 @@ func TestNewerStandbyBecomesAnOrphan(t *testing.T) {
 	images, _ := filepath.Glob(filepath.Join(r.standby.engine.dir, "orphans", "*", "data", "*.img"))
 	r.wantText(images, "new")
 	r.standby.act("web", "start", api.ActionRequest{})
+	found := r.standby.wantOrphans("web", "web-data")
+	adopted, err := r.standby.AdoptOrphan(t.Context(), "host1", found[0].ID, cluster.AdoptOptions{Name: "newer"})
+	if must(t, err); len(adopted.Volumes) != 1 || adopted.Volumes[0].Name == "web-data" {
+		t.Errorf("it was adopted with the volumes %+v", adopted.Volumes)
+	}
+}
+
+func TestRestoredVolumeIsNoticedWithoutTheStandby(t *testing.T) {
+	t.Parallel()
+	l, hosts := newLeaseCluster(t, 3)
+	r := hosts[0].replicate("web", time.Second)
+	r.sync("old")
+	file := filepath.Join(filepath.Dir(r.images(r.owner)[1]), "version")
+	old, err := os.ReadFile(file)
+	must(t, err)
+	r.sync("new")
+	r.waitFor("the new version is committed", func(c *cluster.Container) bool {
+		return cluster.Version(old).Compare(c.HA.Synced.At(1)) == cluster.Older
+	})
+	r.owner.act("web", "stop", api.ActionRequest{})
+	for _, h := range hosts { // so that the standby is not replaced
+		_, err := l.leader().node().store.Commit(t.Context(), cluster.SetHostState{Name: h.cfg.Name, State: cluster.HostCordoned})
+		must(t, err)
+	}
+	r.standby.stop()
+	must(t, os.WriteFile(file, old, 0o600))
+	l.leader()
+	r.owner.wantRejected("web", "start", api.ActionRequest{}, api.CodeFailed, "older than its standby")
 }
 
 // A disk without a version cannot be ordered, so the owner goes on and the standby's copy is kept.

@@ -16,7 +16,7 @@ func (a *Agent) wireReplication(n *node) {
 	rt, rc := a.deps.Runtime, n.reconciler
 	n.keeper = &replica.Keeper{
 		Host: a.cfg.Name, Dir: filepath.Join(a.cfg.ContainersDir(), runtime.Standbys), Store: n.store, Log: a.log,
-		Guard: rc.Guard, Templates: n.templates, Disks: rt.Disks, Record: n.events.Record, Turns: n.pacer.Copies,
+		Guard: rc.Guard, Templates: n.templates, Disks: rt.Disks, Record: n.events.Record, Turns: n.pacer.Copies, Epoch: n.peers.Epoch,
 	}
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: rc.Guard, Keeper: n.keeper, Spec: rc.Spec,

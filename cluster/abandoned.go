@@ -28,7 +28,7 @@ func (s *State) abandon(c *Container, to string, at time.Time) {
 		// Data that the cluster does not know becomes an orphan without a record.
 		return a.Host == c.Host && slices.ContainsFunc(stamps, a.Stamp.Same) || !s.Accounts(a.Stamp)
 	})
-	why := fmt.Sprintf("%s failed over to %s; this copy has what was written after the last sync", c.Ref(), to)
+	why := fmt.Sprintf("%s failed over to %s; this copy has its snapshots, and any writes after the last sync", c.Ref(), to)
 	for _, st := range stamps {
 		s.abandoned = append(s.abandoned, abandonedCopy{st, c.Host, why, at})
 	}

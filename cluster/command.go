@@ -466,13 +466,13 @@ type ReportStandby struct {
 // ReportLag is the owner's report of HA.Stale and HA.Synced, and returns the *Container. It fails with ErrStale if the
 // owner, the standby or the disk layout has changed.
 type ReportLag struct {
-	ID         int     `json:"id"`
-	Host       string  `json:"host"`
-	Generation uint64  `json:"generation"`
-	Serial     uint64  `json:"serial"`
-	Layout     string  `json:"layout"`
-	Stale      bool    `json:"stale,omitempty"`
-	Synced     Version `json:"synced,omitempty"` // empty: unchanged
+	ID         int    `json:"id"`
+	Host       string `json:"host"`
+	Generation uint64 `json:"generation"`
+	Serial     uint64 `json:"serial"`
+	Layout     string `json:"layout"`
+	Stale      bool   `json:"stale,omitempty"`
+	Synced     Tips   `json:"synced,omitempty"` // empty: unchanged
 }
 
 // ReportCopy is the report of a standby that was ready: it has no usable copy, or it has one again. A loss clears

@@ -27,9 +27,9 @@ type HA struct {
 	Lagging bool `json:"lagging,omitempty"` // the owner last reported a lag above the RPO
 	// Stale means that the lag exceeded the maximum when the owner last reported it, or when the owner's disk failed.
 	Stale bool `json:"stale,omitempty"`
-	// Synced is a recent version of the layer that the standby has confirmed. It exposes a copy on either host that was
+	// Synced holds recent versions of the disks that the standby has confirmed. It exposes a copy on either host that was
 	// restored from a backup, also while the other host is down.
-	Synced Version `json:"synced,omitempty"`
+	Synced Tips `json:"synced,omitempty"`
 	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false, but
 	// the owner still runs the container only under a lease.
 	CopyLost bool `json:"copy_lost,omitempty"`

@@ -95,10 +95,10 @@ func (a *adopter) addNote(format string, args ...any) {
 	a.result.Notes = append(a.result.Notes, fmt.Sprintf(format, args...))
 }
 
-// duplicate reports whether a failover left an orphaned volume behind, and the volume lives on.
+// duplicate reports whether an orphan is another copy of a volume that lives on.
 func (a *adopter) duplicate(o *Orphan) bool {
 	live := a.s.VolumeBySource(o.Record.Volume)
-	return !o.FailedOver.IsZero() && live != nil && live.LostWith == ""
+	return live != nil && live.LostWith == "" && (!o.FailedOver.IsZero() || o.Record.Same(a.s.VolumeStamp(live)))
 }
 
 // volumeName returns the default name of an orphaned volume: its former one, or for a duplicate the orphan's ID.
@@ -121,7 +121,7 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 	}
 	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Key() != key) {
 		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
-			"copy what you need from it, then delete it and its files with 'vzcluster volume rm %s'", o.ID, same.Key(), same.Key())
+			"mount the orphan's image to read it, or first delete the existing volume and its files with 'vzcluster volume rm %s'", o.ID, same.Key(), same.Key())
 	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
 		a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
 	}
@@ -166,7 +166,7 @@ func (a *adopter) container() error {
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
 	}
-	if live := s.containers.get(old.ID); live != nil && !o.FailedOver.IsZero() {
+	if live := s.containers.get(old.ID); live != nil && (!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
 		ct.HA, ct.Rules, ct.OnBoot, ct.Labels = HA{}, Rules{}, BootNo, nil
 		if ct.Hostname == live.Hostname {

@@ -117,7 +117,9 @@ func TestAdoptOrphan(t *testing.T) {
 	noTemplate.Present = nil
 	refused(empty, noTemplate, ErrNotFound, "no host has the template deb")
 
-	crowded := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), SetContainer{ID: 101, Publish: was.Ports})
+	another := create(101, "h1")
+	another.Container.Created = at(99)
+	crowded := must(t, must(t, NewState(), threeHosts()...), another, SetContainer{ID: 101, Publish: was.Ports})
 	refused(crowded, adopt, ErrConflict, "--discard-memory")
 	adopt.DiscardMemory = true
 	s, got = apply[*Adoption](t, crowded, adopt)

@@ -212,7 +212,10 @@ func (s *State) checkPowerMethod(old, h *Host) error {
 func (s *State) CheckNoneCanFailOver(host string) error {
 	var errs []error
 	for _, c := range s.HighlyAvailable() {
-		if c.Host == host && c.HA.Ready {
+		if c.Host == host && c.HA.Ready && c.InTrash() {
+			errs = append(errs, Refuse(ErrConflict, "%s is in the trash, and has a standby on %s; restore it with 'vzcluster trash restore %d' and fail it over, "+
+				"or delete it with 'vzcluster trash empty %[3]d'", c.Ref(), c.HA.Standby, c.ID))
+		} else if c.Host == host && c.HA.Ready {
 			errs = append(errs, Refuse(ErrConflict, "%s has a standby on %s and would be lost with host %s; run 'vzcluster failover %s' first, or remove %[2]s first if it is also lost",
 				c.Ref(), c.HA.Standby, host, c.Name))
 		}

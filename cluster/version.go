@@ -108,3 +108,23 @@ func (h history) includes(other history) (included, known bool) {
 	}
 	return h.branches[at].id == tip.id && h.branches[at].count >= tip.count, true
 }
+
+// Tips holds the Tip of each disk of a container: that of the layer, and then those of Container.ReplicatedVolumes.
+type Tips string
+
+// TipsOf returns the tips of some disks.
+func TipsOf(disks []Stamp) Tips {
+	tips := make([]string, len(disks))
+	for i, disk := range disks {
+		tips[i] = string(disk.Version.Tip())
+	}
+	return Tips(strings.Join(tips, ","))
+}
+
+// At returns the tip of the disk with an index, or "" if there is none.
+func (t Tips) At(i int) Version {
+	if tips := strings.Split(string(t), ","); i < len(tips) {
+		return Version(tips[i])
+	}
+	return ""
+}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
@@ -179,7 +180,7 @@ func (c *crashLab) leftTemplates(host string) (left []string) {
 	return left
 }
 
-// TestFullDiskOfTheOnlyHost lets a container fill the disk of the only voter and keep writing. Commands that free space
+// TestFullDiskOfTheOnlyHost lets a container fill the disk of the only voter, until it fails. Commands that free space
 // must still work.
 func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k := ownLab(t, "only", 1)
@@ -188,11 +189,17 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k.run("modest", "busybox")
 	k.inside("modest", "head -c 5000000 /dev/urandom > /root/big")
 	k.vz("snapshot", "create", "modest", "old")
-	k.inside("greedy", "cat /dev/zero > /big; sync; (while :; do cat /dev/zero; done >> /big) > /dev/null 2>&1 &")
+	k.waitFor("greedy has failed", time.Minute, func() error {
+		k.try("exec", "greedy", "--", "sh", "-c", "cat /dev/zero >> /big; sync")
+		if c := k.show("greedy"); c.State != cluster.Failed || !strings.Contains(c.Detail, "the host's disk is full") {
+			return fmt.Errorf("it is %s: %s", c.State, c.Detail)
+		}
+		return nil
+	})
 	k.killAgent("host1")
 	k.waitForMembers(k.lab.Hosts())
 	k.mustFail(1, []string{"no space is left", "host1"}, "snapshot", "create", "modest", "new")
-	k.vz("snapshot", "rm", "modest", "old") // greedy takes the freed space at once
+	k.vz("snapshot", "rm", "modest", "old")
 	k.vz("stop", "--force", "modest")
 	k.vz("destroy", "-y", "-f", "--now", "greedy")
 	k.vz("start", "modest")

@@ -78,7 +78,7 @@ type OutdatedError struct {
 func (e *OutdatedError) Error() string {
 	c := e.Container
 	return fmt.Sprintf("the disks of %s on %s are older than its standby on %s, as after a restore from a backup; "+
-		"use the standby's copy with 'vzcluster failover %s', or keep these disks with 'vzcluster set %[4]s --ha=false'",
+		"use the standby's copy with 'vzcluster failover %s', or keep these disks with 'vzcluster set %[4]s --ha=false' and 'vzcluster start %[4]s'",
 		c.Ref(), c.Host, c.HA.Standby, c.Key())
 }
 
@@ -97,8 +97,10 @@ func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
 	if c.HA.Leased() {
 		standby, err := g.Cluster.StandbyCopy(ctx, c)
 		if err != nil || len(standby) == 0 {
-			standby = disksOf(g.Cluster.State(), c)[:1]
-			standby[0].Version = c.HA.Synced
+			standby = disksOf(g.Cluster.State(), c)
+			for i := range standby {
+				standby[i].Version = c.HA.Synced.At(i)
+			}
 		}
 		for _, disk := range unknown {
 			if disk.Version != "" && disk.Version.Compare(find(standby, disk).Version) == cluster.Older {

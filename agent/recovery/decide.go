@@ -148,7 +148,7 @@ func affected(state *cluster.State, p api.RecoverPlan, survivors []report) []api
 			case c.InTrash():
 				continue
 			case c.CheckFailover() == nil && slices.Contains(p.Survivors, c.HA.Standby):
-				outcome = "fails over to " + c.HA.Standby
+				outcome = "fails over to " + c.HA.Standby + ", or waits for 'vzcluster failover --force' if the last sync is older than its maximum lag"
 			case slices.Contains(p.Kept, host):
 				outcome = "unavailable until its host is back"
 			}

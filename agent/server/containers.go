@@ -274,6 +274,7 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	}
 	v := ca.views.container(ca.Store.State(), now)
 	switch {
+	case now.HA.Ready: // it has kept its standby
 	case now.HA.Enabled():
 		v.Notes = append(v.Notes, "the container gets a new standby, and cannot fail over until the first sync has finished")
 	case c.HA.Enabled():

@@ -13,6 +13,8 @@ type Copy struct {
 	HeardAt  time.Time       // when the owner last asked for a lease, as far as known
 	Version  cluster.Version // of the layer
 	Final    bool            // the disks were not in use at the last sync
+	// Recovered means that the last sync was before a recovery of the cluster, which may have lost the owner's reports.
+	Recovered bool
 }
 
 // Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a last
@@ -29,8 +31,12 @@ func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duratio
 	switch {
 	case synced:
 		return 0, ""
-	case cp.Version.Compare(h.Synced) == cluster.Older:
+	case cp.Version.Compare(h.Synced.At(0)) == cluster.Older:
 		refusal = fmt.Sprintf("the copy on %s is older than a sync that it has confirmed, as after a restore from a backup", h.Standby)
+	case cp.Recovered:
+		if h.Stale || loss > h.MaxLag()+d.Grant() {
+			refusal = fmt.Sprintf("the cluster was recovered, and the standby on %s may lack up to %s of writes", h.Standby, cluster.Seconds(loss))
+		}
 	case c.DiskFault != nil:
 		if loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond); h.Stale {
 			refusal = tooFarBehind(h, loss)

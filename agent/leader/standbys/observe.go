@@ -77,6 +77,8 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 		return fmt.Sprintf("waits for its owner %s, because %s", c.Host, h.Failover.Blocked)
 	case h.Failover.Pending():
 		return fmt.Sprintf("failing over from %s to %s", c.Host, h.Standby)
+	case c.DiskFailed():
+		return c.Detail
 	case h.Standby == "":
 		return because("unprotected without a standby", noHost)
 	case !as.Peers.Follows(h.Standby):
@@ -92,6 +94,9 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 	case !as.Peers.Alive(c.Host):
 		if leader, _ := as.Store.Leader(); leader == "" {
 			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
+		}
+		if h.Stale {
+			return fmt.Sprintf("its owner %s is down, and its standby was more than the maximum lag behind; 'vzcluster failover --force %s' accepts that loss", c.Host, c.Key())
 		}
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Key(), h.Standby)
 	case h.Stale:

@@ -26,6 +26,7 @@ import (
 type Keeper struct {
 	Turns     *pace.Queue
 	Host      string
+	Epoch     string // the ID of the cluster epoch
 	Dir       string // holds one directory per copy, named by its CTID; on the file system of the layers
 	Store     *store.Store
 	Guard     *ownership.Guard
@@ -44,19 +45,20 @@ type Keeper struct {
 // container.
 type label struct {
 	assignment
+	Epoch   string                         `json:"epoch,omitempty"` // of the cluster
 	Layer   cluster.OwnerRecord            `json:"layer"`
 	Volumes map[string]cluster.OwnerRecord `json:"volumes,omitempty"` // by source
 }
 
 // labelOf returns the label of a copy of c whose disks have the versions of some stamps.
-func labelOf(s *cluster.State, c *cluster.Container, disks []cluster.Stamp) label {
+func (k *Keeper) labelOf(s *cluster.State, c *cluster.Container, disks []cluster.Stamp) label {
 	versioned := func(r cluster.OwnerRecord) cluster.OwnerRecord {
 		if i := slices.IndexFunc(disks, r.Same); i >= 0 {
 			r.Version = disks[i].Version
 		}
 		return r
 	}
-	l := label{assignmentOf(c), versioned(s.ContainerRecord(c)), map[string]cluster.OwnerRecord{}}
+	l := label{assignmentOf(c), k.Epoch, versioned(s.ContainerRecord(c)), map[string]cluster.OwnerRecord{}}
 	for _, source := range c.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
 			l.Volumes[source] = versioned(s.VolumeRecord(v))
@@ -197,7 +199,7 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	if err := cp.Empty(); err != nil {
 		return err
 	}
-	return cp.SetLabel(labelOf(k.Store.State(), c, nil))
+	return cp.SetLabel(k.labelOf(k.Store.State(), c, nil))
 }
 
 // orphanImages makes orphans of the images that some disks of a copy have.

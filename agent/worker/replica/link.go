@@ -209,14 +209,14 @@ func (l *link) fail(err error) (news bool) {
 
 // progress is what the owner knows about the standby's copy.
 type progress struct {
-	usable       bool            // the standby has said that it has a complete copy
-	lost         bool            // it has said that it has none
-	syncedAt     time.Time       // the start of the link until the standby has answered
-	answered     bool            // syncedAt is from the standby
-	idleAt       time.Time       // when the images were last found as they were in a final sync
-	confirmed    cluster.Version // of the layer in the last sync
-	failingSince time.Time       // zero unless the last session failed because of the standby or the way to it
-	unusable     error           // why the last session found no current disks on this host, or nil
+	usable       bool         // the standby has said that it has a complete copy
+	lost         bool         // it has said that it has none
+	syncedAt     time.Time    // the start of the link until the standby has answered
+	answered     bool         // syncedAt is from the standby
+	idleAt       time.Time    // when the images were last found as they were in a final sync
+	confirmed    cluster.Tips // of the last sync
+	failingSince time.Time    // zero unless the last session failed because of the standby or the way to it
+	unusable     error        // why the last session found no current disks on this host, or nil
 	problem      string
 	recent       []api.SyncStat
 

@@ -108,7 +108,7 @@ func (in *incoming) greet(ctx context.Context) error {
 		return err
 	}
 	old, st, err := in.read(in.id)
-	now := labelOf(s, c, old.stamps())
+	now := in.labelOf(s, c, old.stamps())
 	switch {
 	case err != nil:
 	case old.Created != 0 && !old.Layer.Same(now.Layer.Stamp):
@@ -164,10 +164,10 @@ func (in *incoming) makeWay(ctx context.Context, c *cluster.Container, old label
 			keep = append(keep, disk)
 		}
 	}
-	cp, now := in.copyOf(in.id), labelOf(in.Store.State(), c, old.stamps())
+	cp, now := in.copyOf(in.id), in.labelOf(in.Store.State(), c, old.stamps())
 	err := in.orphan(in.id, old, keep, "it has writes that the disks on "+in.owner+" lack")
 	if err == nil && (len(keep) > 0 || !old.sameCopy(now.assignment)) {
-		now, err = labelOf(in.Store.State(), c, nil), cp.Invalidate()
+		now, err = in.labelOf(in.Store.State(), c, nil), cp.Invalidate()
 	}
 	if err != nil {
 		return old, err
@@ -216,7 +216,7 @@ func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container
 		c, err := in.container(s)
 		// The label goes first. After a crash, a version that is too high only protects the copy more.
 		if err == nil && (c != labeled || !slices.Equal(versions, end.Disks)) {
-			labeled, versions, err = c, end.Disks, in.copyOf(in.id).SetLabel(labelOf(s, c, end.Disks))
+			labeled, versions, err = c, end.Disks, in.copyOf(in.id).SetLabel(in.labelOf(s, c, end.Disks))
 		}
 		if err == nil {
 			err = w.Commit(replied.Add(min(end.After, time.Since(replied))), end.Final)

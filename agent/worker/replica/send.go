@@ -176,7 +176,7 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 				DurationMS: time.Since(start).Milliseconds(), PauseUS: pass.Pause.Microseconds(), Pauses: pass.Pauses, Bytes: pass.Bytes,
 			}
 		}
-		out.progress.update(func(p *progress) { p.confirmed = disks[0].Version.Tip() })
+		out.progress.update(func(p *progress) { p.confirmed = cluster.TipsOf(disks) })
 		if out.synced(pass.Flushed, stat); final != "" {
 			out.final, out.probed = final, start
 			return nil

@@ -31,7 +31,9 @@ func (k *Keeper) Describe(c *cluster.Container) (lease.Copy, bool) {
 	if err != nil || !st.Complete || !l.sameCopy(assignmentOf(c)) {
 		return lease.Copy{}, false
 	}
-	return lease.Copy{SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != ""}, true
+	return lease.Copy{
+		SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != "", Recovered: l.Epoch != k.Epoch,
+	}, true
 }
 
 // CheckTakeover fails if this host could not start a container from its complete copy.

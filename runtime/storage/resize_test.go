@@ -189,8 +189,10 @@ func TestInterruptedGrowthLosesNothing(t *testing.T) {
 func writesOnAFullHost(t *testing.T, host, image string) {
 	t.Helper()
 	dir := mounted(t, Images{}, image, limit(64))
-	free, err := available(host)
-	must(t, errors.Join(err, run("fallocate", "-l", fmt.Sprint(free+12*mib), filepath.Join(host, "filler"))))
+	filler := fillHost(t, host) // Btrfs only estimates its free space
+	info, err := os.Stat(filler)
+	must(t, err)
+	must(t, errors.Join(os.Truncate(filler, info.Size()-8*mib), run("sync", "--file-system", host)))
 	f, err := os.OpenFile(filepath.Join(dir, "kept"), os.O_WRONLY, 0)
 	must(t, err)
 	_, err = f.Write(noise(55 * mib))

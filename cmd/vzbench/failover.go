@@ -40,8 +40,8 @@ func failover(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if run%4 == 0 && c.Host != leader {
-			if _, err := b.migrate(ctx, c.ID, leader, cluster.ModeLive); err != nil {
+		if to := ownerFor(run, c, leader, b.lab.Hosts()); to != c.Host {
+			if _, err := b.migrate(ctx, c.ID, to, cluster.ModeLive); err != nil {
 				return nil, err
 			}
 		}
@@ -58,6 +58,18 @@ func failover(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		absolute("failover", "s", down, goalFailover), quantile("failover-worst", "s", down, 100, goalWorstFailover),
 		quantile("lost-writes-worst", "s", lost, 100, goalLostWrites),
 	}, nil
+}
+
+// ownerFor returns the host that a run powers off. An election adds more than a second, so it must not depend on the
+// previous election how many runs have one.
+func ownerFor(run int, c api.Container, leader string, hosts []string) string {
+	switch {
+	case run%4 == 0:
+		return leader
+	case c.Host != leader:
+		return c.Host
+	}
+	return hosts[slices.IndexFunc(hosts, func(h string) bool { return h != leader })]
 }
 
 // quantile is like absolute, but the goal applies to percentile p.

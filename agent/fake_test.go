@@ -86,9 +86,17 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: noFlows{}, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
 	}
 }
+
+// noFlows is a host that tracks nothing.
+type noFlows struct{ runtime.Flows }
+
+func (noFlows) Flows() ([]runtime.Flow, error)              { return nil, nil }
+func (noFlows) Anchors() ([]runtime.Anchor, error)          { return nil, nil }
+func (noFlows) Probe([]runtime.FlowEnd) error               { return nil }
+func (noFlows) Reset(context.Context, []runtime.Flow) error { return nil }
 
 func (c *fakeContainer) running() bool {
 	select {

@@ -41,7 +41,8 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 			"otherwise recover those writes with 'vzcluster orphan ls' when this host is back"
 		err = api.Errorf(api.CodeOf(err), hint, "%v; a failover would lose the writes since the previous sync", errors.Join(err, unsynced))
 	}
-	return api.ShutdownReply{Containers: count}, err
+	reset, failed := n.translator.Release(context.WithoutCancel(r.Context()), true)
+	return api.ShutdownReply{Containers: count, Reset: reset}, errors.Join(err, failed)
 }
 
 func (a *Agent) handleDoctor(r *http.Request) (any, error) { return a.findings(r.Context()), nil }

@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -56,6 +57,8 @@ type node struct {
 	reconciler *reconcile.Reconciler
 	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
+	translator *nat.Translator
+	anchors    *nat.Anchors
 	orphans    *orphans.Sweeper
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
@@ -195,6 +198,8 @@ func (a *Agent) runNode(n *node, key string) {
 		}
 		return n.routes.Run(ctx)
 	})
+	a.spawn("flows", afterReplay(n.translator.Run))
+	a.spawn("anchors", afterReplay(n.anchors.Run))
 	a.spawn("takeovers", afterReplay(n.standby.Run))
 	a.spawn("backups", afterReplay(n.backups.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))

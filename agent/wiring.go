@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/nat"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -124,6 +125,11 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	n.services.Observe = n.boot.Observe
 	n.routes = &reconcile.RouteSyncer{Config: a.cfg, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
 	rt.Network.BeforeConnect(n.routes.SeparateProjects)
+	n.translator = &nat.Translator{
+		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,
+		Wait: time.Duration(a.cfg.Network.DrainSeconds) * time.Second,
+	}
+	n.anchors = &nat.Anchors{Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log}
 	a.wireMigrator(n)
 	a.wireMonitor(n)
 	a.wireReplication(n)
@@ -150,7 +156,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
-		n.renewer.Handlers(), n.standby.Handlers(),
+		n.renewer.Handlers(), n.standby.Handlers(), n.translator.Handlers(), n.anchors.Handlers(),
 		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
 	}), nil

@@ -37,10 +37,11 @@ type Maintenance struct {
 	Hosts       []string         `json:"hosts"`
 	CurrentHost int              `json:"turn"` // index into Hosts
 	Stage       MaintenanceStage `json:"stage"`
-	Hook        string           `json:"hook,omitempty"` // runs on the host while it is empty
-	Boot        string           `json:"boot,omitempty"` // the host's boot ID before the hook
-	First       int              `json:"first"`          // index of the first plan step that drains the host
-	State       HostState        `json:"state"`          // the host's state before its maintenance
+	Hook        string           `json:"hook,omitempty"`  // runs on the host while it is empty
+	Boot        string           `json:"boot,omitempty"`  // the host's boot ID before the hook
+	First       int              `json:"first"`           // index of the first plan step that drains the host
+	State       HostState        `json:"state"`           // the host's state before its maintenance
+	Notes       []string         `json:"notes,omitempty"` // for the user, from the hosts so far
 }
 
 // MaintenanceStage is the current stage of one host's maintenance.

@@ -43,6 +43,8 @@ func Router(v4 bool) netip.Addr {
 type Routes struct {
 	Overlays map[int][]RemoteNIC // NICs on other hosts, by VNI
 	Hosts    []netip.Addr        // the other hosts, from which overlay frames are accepted
+	Self     Gateway             // this host
+	Gateways []Gateway           // the other hosts, if an overlay has NAT
 	Forwards []Forward
 	Routed   []netip.Prefix // addresses that are resolved on the LAN unless they are local
 	Exits    []Egress
@@ -57,6 +59,8 @@ type Egress struct {
 	Pool        netip.Prefix
 	First, Last netip.Addr // the range that only containers use
 	Gateway     netip.Addr
+	// Exit is the Gateway.MAC of the host that translates all outgoing flows of an overlay; empty: each container's host.
+	Exit string `json:",omitempty"`
 }
 
 // RemoteNIC is a NIC in an overlay on another host.
@@ -72,8 +76,8 @@ type Forward struct {
 	Proto byte
 	Port  uint16
 	To    netip.AddrPort
-	// Link is set if the container sends everything outside of this prefix through this host. Clients outside of it
-	// then keep their address.
+	// Link is set if a container on the LAN sends everything outside of this prefix through this host. Clients outside
+	// of it then keep their address.
 	Link netip.Prefix
 }
 
@@ -189,7 +193,7 @@ type NetworkTransfer interface {
 // adapter. A nil field is unknown.
 type NetworkState struct {
 	Settings []byte // sysctls
-	Layout   []byte // interfaces, addresses, routing, and what iptables keeps outside of nftables
+	Layout   []byte // interfaces, addresses, routing, anchors, and what iptables keeps outside of nftables
 	Firewall []byte // nftables
 }
 

@@ -76,6 +76,7 @@ type ShutdownRequest struct {
 // ShutdownReply holds the number of affected containers.
 type ShutdownReply struct {
 	Containers int `json:"containers"`
+	Reset      int `json:"reset,omitempty"` // connections through the host's NAT that did not close in time
 }
 
 // Finding is the result of one doctor check.

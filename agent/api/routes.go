@@ -254,6 +254,10 @@ const (
 	RoutePeerDiskFull        Route = "GET /v1/local/full"
 	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
 	RoutePeerMaintenanceHook Route = "POST /v1/local/turn"
+	RoutePeerFlows           Route = "GET /v1/local/flows"
+	RoutePeerReleaseFlows    Route = "POST /v1/local/flows/release"
+	RoutePeerLostFlows       Route = "POST /v1/local/flows/lost"
+	RoutePeerUnanchor        Route = "POST /v1/local/flows/unanchor"
 	RoutePeerLeave           Route = "POST /v1/local/leave"
 	RoutePeerBlob            Route = "GET /v1/blobs/{digest}"
 	RoutePeerTemplateGC      Route = "POST /v1/local/templates/gc"
@@ -495,6 +499,10 @@ func Routes() []RouteInfo {
 		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},
 		{RoutePeerMaintenanceHook, "Run a maintenance hook", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFlows, "Count the connections through NAT that depend on the host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerReleaseFlows, "Wait for the connections through NAT, and reset the others", ByMember, PeersOnly, nil, nil},
+		{RoutePeerLostFlows, "Find the flows that the host no longer tracks", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUnanchor, "Stop sending flows to the host that translated them", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBlob, "Download a template archive (zstd)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},

@@ -92,6 +92,8 @@ type Network struct {
 	NAT       bool     `yaml:"nat" doc:"masquerade container traffic that leaves the pool"`
 	Near      []string `yaml:"near" doc:"networks whose traffic counts as local, in addition to the pool; empty: the private ranges"`
 	DNS       []string `yaml:"dns" doc:"upstream name servers of the cluster's DNS server; empty: those in /etc/resolv.conf"`
+
+	DrainSeconds int `yaml:"drain_seconds" doc:"how long a drain or shutdown waits for the connections through this host's NAT before it resets them"`
 }
 
 // Attached reports whether the configuration decides how the bridge reaches the LAN. Otherwise init or join does.
@@ -119,6 +121,9 @@ const (
 	ShutdownStop    = "stop"
 )
 
+// maxDrainSeconds leaves a shutdown half of the time that its unit allows.
+const maxDrainSeconds = 300
+
 const defaultHooksDir = "/etc/vzcluster/hooks"
 
 // Default returns the default configuration. Resolve fills in the fields that depend on the machine.
@@ -133,7 +138,7 @@ func Default() Config {
 		Keep:  Keep{Minutes: 10, Disk: 8 << 30},
 		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
 		Storage:  Storage{DeviceNumbers: 4096},
-		Network:  Network{Bridge: "vzbr0", Near: []string{}, DNS: []string{}},
+		Network:  Network{Bridge: "vzbr0", Near: []string{}, DNS: []string{}, DrainSeconds: 30},
 		Runtime:  Runtime{CgroupParent: "vz"},
 		Log:      Log{Level: "info", Format: "text"},
 		HooksDir: defaultHooksDir,
@@ -292,6 +297,9 @@ func (c Config) Validate() error {
 	}
 	if n := c.Storage.DeviceNumbers; n != 0 && (n < anondev.MinSize || n > anondev.MaxSize) {
 		return fmt.Errorf("storage.device_numbers: %d is neither 0 nor between %d and %d", n, anondev.MinSize, anondev.MaxSize)
+	}
+	if s := c.Network.DrainSeconds; s < 0 || s > maxDrainSeconds {
+		return fmt.Errorf("network.drain_seconds: %d is not between 0 and %d", s, maxDrainSeconds)
 	}
 	if c.Keep.Minutes < 0 || c.Keep.Disk < 0 {
 		return errors.New("keep: values must not be negative")

@@ -40,6 +40,17 @@ type HookRequest struct {
 	Boot string `json:"boot"` // boot ID when the host's maintenance started; another ID means the hook has run
 }
 
+// FlowCount holds the number of open flows through NAT that depend on a host, and how long that host waits for them.
+type FlowCount struct {
+	Open        int     `json:"open"`
+	WaitSeconds float64 `json:"wait_seconds"`
+}
+
+// ReleaseRequest asks a host to end its flows through NAT. The response is the number of those that were still open.
+type ReleaseRequest struct {
+	Off bool `json:"off"` // the host is about to go off, so it keeps none
+}
+
 // UsageReport is the resource usage that a host sends to the leader.
 type UsageReport struct {
 	Uses     map[int]scheduler.Use `json:"uses"` // only containers whose usage changed

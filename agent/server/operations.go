@@ -80,6 +80,8 @@ func (oa *operationAPI) handleOperation(r *http.Request) (any, error) {
 	v := api.NewOperation(op)
 	if rpc.Flag(r, "progress") && op.Backup != nil {
 		v.Progress = oa.Backups.Progress(r.Context(), op)
+	} else if rpc.Flag(r, "progress") && op.IsPlan() {
+		v.Progress = oa.Planner.Progress(op.ID)
 	} else if rpc.Flag(r, "progress") {
 		v.Progress = oa.Migrations.Progress(r.Context(), op)
 	}

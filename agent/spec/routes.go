@@ -37,6 +37,7 @@ func Routes(s *cluster.State, cfg config.Config) runtime.Routes {
 			r.Hosts = append(r.Hosts, at)
 		}
 	}
+	r.Self, r.Gateways = gateways(s, host, r.Exits)
 	for _, c := range s.Containers() {
 		r.Forwards = append(r.Forwards, forwardsTo(s, c, host)...)
 		if c.Host == host || len(r.Overlays) == 0 {
@@ -72,52 +73,43 @@ func egress(vni int, prefix netip.Prefix, pool cluster.AddressPool) runtime.Egre
 	return e
 }
 
-// forwardsTo returns the port forwards from host to the first reachable IPv4 and IPv6 address of c. Only the
-// container's own host forwards into an overlay, as its gateway. Other hosts forward to the same port on that host.
-func forwardsTo(s *cluster.State, c *cluster.Container, host string) []runtime.Forward {
+// forwardsTo returns the port forwards from host to the first reachable IPv4 and IPv6 address of c, which it prefers
+// outside of overlays. They do not depend on where c runs.
+func forwardsTo(s *cluster.State, c *cluster.Container, host string) (all []runtime.Forward) {
 	if len(c.Ports) == 0 || c.InTrash() {
 		return nil
 	}
-	var all []runtime.Forward
-	done := map[bool]bool{}
-	addForwards := func(to netip.Addr, viaHost bool) {
-		if done[to.Is4()] {
-			return
-		}
-		done[to.Is4()] = true
-		for _, p := range c.Ports {
-			f := runtime.Forward{Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Host)}
-			if !viaHost {
-				f.To, f.Link = netip.AddrPortFrom(to, p.Container), linkBehind(s, c, host, to)
-			}
-			all = append(all, f)
-		}
-	}
-	var overlayAddrs []netip.Addr
+	var direct, inOverlays []netip.Addr
 	for _, n := range c.AllNICs() {
 		switch network := s.Network(n.Network); {
 		case !network.AllowsPublishedPorts():
 		case network.Kind == cluster.NetworkOverlay:
-			overlayAddrs = append(overlayAddrs, addrs(n.Addresses)...)
+			inOverlays = append(inOverlays, addrs(n.Addresses)...)
 		default:
-			for _, a := range addrs(n.Addresses) {
-				addForwards(a, false)
-			}
+			direct = append(direct, addrs(n.Addresses)...)
 		}
 	}
-	at, known := hostAddress(s, c.Host)
-	for _, a := range overlayAddrs {
-		if c.Host == host {
-			addForwards(a, false)
-		} else if known && at.Is4() == a.Is4() {
-			addForwards(at, true)
+	for _, to := range firstOfEachVersion(append(direct, inOverlays...)) {
+		for _, p := range c.Ports {
+			all = append(all, runtime.Forward{
+				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container), Link: linkBehind(s, c, host, to),
+			})
 		}
 	}
 	return all
 }
 
-// linkBehind returns the pool of an address of c if host is the only way from c to everything else. Replies then pass
-// that host without source NAT. A routed container does not qualify, because its replies would bypass the host after a
+func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
+	for _, a := range all {
+		if !slices.ContainsFunc(first, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+			first = append(first, a)
+		}
+	}
+	return first
+}
+
+// linkBehind returns the pool of an address of c on the LAN if host is the only way from c to everything else. Replies
+// then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the host after a
 // migration.
 func linkBehind(s *cluster.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
 	n, h := s.Network(c.Network), s.Host(host)
@@ -126,7 +118,7 @@ func linkBehind(s *cluster.State, c *cluster.Container, host string, a netip.Add
 	}
 	for _, pool := range n.Pools {
 		p, _ := netip.ParsePrefix(pool.Prefix)
-		if p.Contains(a) && (n.NAT || n.Kind == cluster.NetworkLAN && slices.Contains(h.Addresses, pool.Gateway)) {
+		if p.Contains(a) && n.Kind == cluster.NetworkLAN && slices.Contains(h.Addresses, pool.Gateway) {
 			return p
 		}
 	}

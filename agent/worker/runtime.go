@@ -31,6 +31,7 @@ type Runtime struct {
 	Snapshots    Snapshots
 	Volumes      Volumes
 	Network      Network
+	Flows        runtime.Flows
 	Fencer       Fencer
 	Stats        Stats
 	DiskStats    DiskStats

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
 // announce sends gratuitous ARP and unsolicited neighbour advertisements, so that bridges and switches learn the
@@ -109,7 +110,7 @@ func advertisement(mac net.HardwareAddr, a netip.Addr) []byte {
 func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp []byte) []byte {
 	pseudo := append(source.AsSlice(), destination.AsSlice()...)
 	pseudo = append(pseudo, 0, 0, 0, byte(len(icmp)), 0, 0, 0, unix.IPPROTO_ICMPV6)
-	binary.BigEndian.PutUint16(icmp[2:], checksum(append(pseudo, icmp...)))
+	binary.BigEndian.PutUint16(icmp[2:], flows.Checksum(append(pseudo, icmp...)))
 
 	f := append(append([]byte{}, to...), from...)
 	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
@@ -117,16 +118,4 @@ func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp [
 	f = append(f, source.AsSlice()...)
 	f = append(f, destination.AsSlice()...)
 	return append(f, icmp...)
-}
-
-// checksum returns the Internet checksum of an even number of bytes.
-func checksum(b []byte) uint16 {
-	var sum uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
 }

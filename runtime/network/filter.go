@@ -54,8 +54,8 @@ func setupFilter() error {
 	return c.Flush()
 }
 
-// flows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
-func flows(t *nftables.Table, port string, v6 bool) *nftables.Set {
+// udpFlows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
+func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 	set := &nftables.Set{Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTimeout, Concatenation: true, Size: 1 << 16}
 	set.KeyType = nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService, nftables.TypeInetService)
 	if v6 {
@@ -69,7 +69,7 @@ func flows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 func addFilter(c *nftables.Conn, port string, f *runtime.Firewall) error {
 	t := guardTable()
 	for _, v6 := range []bool{false, true} {
-		if err := c.AddSet(flows(t, port, v6), nil); err != nil {
+		if err := c.AddSet(udpFlows(t, port, v6), nil); err != nil {
 			return err
 		}
 	}
@@ -96,7 +96,7 @@ func removeFilter(c *nftables.Conn, port string) error {
 		c.DelChain(ch)
 	}
 	for _, v6 := range []bool{false, true} {
-		c.DelSet(flows(t, port, v6))
+		c.DelSet(udpFlows(t, port, v6))
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}), accept))
 	}
 	for _, v6 := range []bool{false, true} {
-		key, set := w.flow(v6), flows(guardTable(), port, v6)
+		key, set := w.flow(v6), udpFlows(guardTable(), port, v6)
 		rules = append(rules, join(key, []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name}}, accept))
 	}
 	for _, r := range f.Rules {
@@ -157,7 +157,7 @@ func (w filterDirection) ruleFor(port string, r runtime.FirewallRule, match []ex
 		r := r
 		r.Proto = unix.IPPROTO_UDP
 		for _, v6 := range []bool{false, true} {
-			keep := &expr.Dynset{SrcRegKey: 1, SetName: flows(guardTable(), port, v6).Name, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout}
+			keep := &expr.Dynset{SrcRegKey: 1, SetName: udpFlows(guardTable(), port, v6).Name, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout}
 			rules = append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any {
 				return join(about, match, w.flow(v6), []expr.Any{keep}, verdict(expr.VerdictAccept))
 			})...)

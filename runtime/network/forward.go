@@ -1,6 +1,7 @@
 package network
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,14 +10,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
 // forwardTable is the table for published ports. Every change rebuilds it.
@@ -51,29 +53,27 @@ func (n *Network) forward(all []runtime.Forward, pools []runtime.AddressRange) e
 	}
 	gone := slices.DeleteFunc(n.forwards, func(f runtime.Forward) bool { return slices.Contains(all, f) })
 	n.mayHaveForwards, n.forwards = len(all) > 0, all
-	return flushConntrack(gone)
+	return endFlows(gone)
 }
 
-// flushConntrack deletes the conntrack entries of removed forwards, so that further packets match the new rules.
-func flushConntrack(gone []runtime.Forward) error {
+// endFlows resets the connections of removed forwards and deletes their conntrack entries, so that further packets
+// match the new rules.
+func endFlows(gone []runtime.Forward) error {
 	if len(gone) == 0 {
 		return nil
 	}
-	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
-		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, forwardFilter(gone)); err != nil {
-			return fmt.Errorf("cannot delete the connections of changed published ports: %w", err)
-		}
+	all, err := flows.List()
+	all = slices.DeleteFunc(all, func(f runtime.Flow) bool {
+		return !f.Translated() || !slices.Contains(gone, runtime.Forward{Proto: f.Ends[0].Proto, Port: f.Ends[0].To.Port(), To: f.Ends[1].From})
+	})
+	open := slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open })
+	// The answers of a destroyed container never come, and the other routes must not wait for them.
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+	defer cancel()
+	if err := errors.Join(err, flows.Reset(ctx, open), flows.Untrack(all)); err != nil {
+		return fmt.Errorf("cannot end the connections of changed published ports: %w", err)
 	}
 	return nil
-}
-
-// forwardFilter matches the connections that these forwards have translated.
-type forwardFilter []runtime.Forward
-
-func (l forwardFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	to, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
-	f := runtime.Forward{Proto: flow.Forward.Protocol, Port: flow.Forward.DstPort, To: netip.AddrPortFrom(to.Unmap(), flow.Reverse.SrcPort)}
-	return slices.Contains(l, f)
 }
 
 func (n *Network) installForwards(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error {
@@ -118,7 +118,10 @@ func (n *Network) installForwards(all []runtime.Forward, pools []runtime.Address
 	for _, ch := range []*nftables.Chain{in, own} {
 		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(v.toLoopback(), verdict(expr.VerdictAccept))})
 	}
-	c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(v.toLoopback(), verdict(expr.VerdictAccept))})
+	intoOverlay := through(expr.MetaKeyOIFNAME, expr.CmpOpEq, []byte(overlayBridge)) // sourceRules decides
+	for _, other := range [][]expr.Any{v.toLoopback(), intoOverlay} {
+		c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(other, verdict(expr.VerdictAccept))})
+	}
 	for _, f := range all {
 		for _, ch := range []*nftables.Chain{in, own} {
 			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(toThisHost(), service(f.Proto, f.Port), dnat(f, uint32(family)))})

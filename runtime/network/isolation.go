@@ -131,9 +131,9 @@ func versionOf(a netip.Addr) ipVersion {
 
 // set returns a set of the addresses that have this version.
 func (v ipVersion) set(addrs []netip.Addr) set {
-	s := set{v.key, map[string]string{}}
+	s := set{key: v.key, elements: map[string]string{}}
 	for _, a := range addrs {
-		if a.BitLen() == 8*int(v.key.Bytes) {
+		if v.has(a) {
 			s.elements[string(a.AsSlice())] = ""
 		}
 	}
@@ -201,7 +201,10 @@ func frameRules(i runtime.Isolation) (table, error) {
 			return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name}}
 		}
 		sent.rules = append(sent.rules, byPort(expr.MetaKeyIIFNAME, "sent"))
-		t.chains = append(t.chains, chain{"postrouting", nftables.ChainHookPostrouting, priority, append([][]expr.Any{byPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...)})
+		t.chains = append(t.chains, chain{
+			name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority,
+			rules: append([][]expr.Any{byPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),
+		})
 		if err := t.addGroups(i.Groups); err != nil {
 			return t, err
 		}
@@ -237,7 +240,9 @@ func (t *table) addGroups(groups []runtime.Group) error {
 		members[g.Name], all = g.Members, append(all, g.Members...)
 	}
 	err := t.addMembers(containerSet, all)
-	t.sets["sent"], t.sets["received"] = set{nftables.TypeIFName, map[string]string{}}, set{nftables.TypeIFName, map[string]string{}}
+	for _, name := range []string{"sent", "received"} {
+		t.sets[name] = set{key: nftables.TypeIFName, elements: map[string]string{}}
+	}
 	for _, g := range groups {
 		name, allowed := "group-"+g.Name+"-", slices.Clone(g.Members)
 		for _, peer := range g.Peers {
@@ -265,7 +270,7 @@ func (t *table) addGroups(groups []runtime.Group) error {
 
 // addMembers adds the sets of the members' MAC, IPv4 and IPv6 addresses.
 func (t *table) addMembers(name string, members []runtime.Member) error {
-	macs := set{nftables.TypeEtherAddr, map[string]string{}}
+	macs := set{key: nftables.TypeEtherAddr, elements: map[string]string{}}
 	var addrs []netip.Addr
 	for _, m := range members {
 		mac, err := net.ParseMAC(m.MAC)
@@ -372,7 +377,7 @@ func clientChains(filters []runtime.PortFilter) []chain {
 		in.rules = append(in.rules, join(checked, v.in(v.destination, hostSet), accept), join(checked, v.in(v.destination, containerSet), accept))
 	}
 	in.rules = append(in.rules, goTo(check.name))
-	all := []chain{in, {"output", nftables.ChainHookOutput, priority, [][]expr.Any{goTo(check.name)}}}
+	all := []chain{in, {name: "output", hook: nftables.ChainHookOutput, priority: priority, rules: [][]expr.Any{goTo(check.name)}}}
 	for i, f := range filters {
 		clients := chain{name: "clients-" + strconv.Itoa(i)}
 		for _, r := range f.Clients {

@@ -53,10 +53,12 @@ type Network struct {
 	fence   *fence.Fence
 
 	isolator      *isolator
+	steering      *steering
 	beforeConnect atomic.Pointer[func() error]
 
 	idle     chan *nftables.Conn // pool of unused connections; never closed
 	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
+	known    sync.Map            // CTID to the []learned of a restored container, until Open
 
 	routesMu        sync.Mutex                       // guards the next five fields and the rules that they describe
 	mayHaveForwards bool                             // forwarding rules may exist
@@ -66,6 +68,7 @@ type Network struct {
 	admitted        string                           // the overlays and hosts that admit has installed
 	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
 
+	overlayPools      atomic.Value   // the last Routes.OverlayPools, as text
 	flushed           atomic.Bool    // the rules were missing, and Flushed has not reported it yet
 	incomplete        atomic.Bool    // reinstalling the rules failed part way
 	forwardingEnabled [2]atomic.Bool // we have enabled forwarding, for IPv4 and IPv6
@@ -87,7 +90,7 @@ func New(c Config) (*Network, error) {
 		}
 	}
 	n := &Network{
-		isolator: newIsolator(), relays: relays{},
+		isolator: newIsolator(), steering: newSteering(), relays: relays{},
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
@@ -218,6 +221,10 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	if err := netlink.LinkAdd(veth); err != nil {
 		return fmt.Errorf("cannot create NIC %s: %w", insideName(nic), err)
 	}
+	// Outside of the bridge, the host would answer the container's ARP requests and then route its packets.
+	if err := netlink.LinkSetARPOff(veth); err != nil {
+		return fmt.Errorf("cannot disable ARP on %s: %w", port, err)
+	}
 	if err := n.fence.Guard(id, veth); err != nil {
 		return err
 	}
@@ -237,7 +244,15 @@ func (n *Network) Open(id int, nics []runtime.NIC) error {
 			return fmt.Errorf("cannot open NIC %s of container %d: %w", insideName(nic), id, err)
 		}
 	}
-	return n.addRoutes(id, nics)
+	if err := errors.Join(n.addRoutes(id, nics), n.steering.setPresent(id, nics)); err != nil {
+		return err
+	}
+	if known, ok := n.known.LoadAndDelete(id); ok {
+		if err := introduce(id, nics, known.([]learned)); err != nil { // the container asks again after a second
+			n.log.Warn("failed to restore the neighbours of a container", "container", id, "error", err)
+		}
+	}
+	return nil
 }
 
 func (n *Network) open(id int, nic runtime.NIC) error {
@@ -280,6 +295,9 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 
 // Close removes the ports from their bridges. The kernel drops their forwarding entries.
 func (n *Network) Close(id int) error {
+	if err := n.steering.setPresent(id, nil); err != nil {
+		return err
+	}
 	for _, name := range ports(id) {
 		port, err := find(name)
 		if err != nil {
@@ -347,7 +365,8 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 // Unplug removes the NICs and their firewall rules.
 func (n *Network) Unplug(id int) error {
 	n.prepared.Delete(id)
-	if err := n.forPorts(id, unplug); err != nil {
+	n.known.Delete(id)
+	if err := errors.Join(n.steering.setPresent(id, nil), n.forPorts(id, unplug)); err != nil {
 		return err
 	}
 	if err := n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id }); err != nil {

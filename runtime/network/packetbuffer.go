@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -54,12 +55,18 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 		if uplink == "" {
 			continue
 		}
-		h, err := n.bufferNIC(nic, uplink)
-		if err != nil {
-			all.Close()
-			return nil, err
+		sources := []string{uplink}
+		if nic.Segment.VNI != 0 { // the bridge does not flood what this host routes to the container
+			sources = append(sources, overlayBridge+strconv.Itoa(nic.Segment.VNI))
 		}
-		all = append(all, h)
+		for _, source := range sources {
+			h, err := n.bufferNIC(nic, source)
+			if err != nil {
+				all.Close()
+				return nil, err
+			}
+			all = append(all, h)
+		}
 	}
 	return all, nil
 }

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -205,18 +207,29 @@ func attach(bridge netlink.Link, l netlink.Link) error {
 
 // SetRoutes implements runtime.Network.
 func (n *Network) SetRoutes(r runtime.Routes) error {
-	// Egress comes first: a bridge that becomes a gateway changes its MAC, which flushes its neighbours.
-	failed := []error{n.routePoolsToLAN(r.Routed), n.forward(r.Forwards, r.Pools), n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r)}
-	for vni, remote := range r.Overlays {
-		if err := n.syncOverlay(vni, remote); err != nil {
-			failed = append(failed, fmt.Errorf("overlay %d: %w", vni, err))
+	syncOverlays := func() (err error) {
+		for vni, remote := range r.Overlays {
+			if failed := n.syncOverlay(vni, remote, r); failed != nil {
+				err = errors.Join(err, fmt.Errorf("overlay %d: %w", vni, failed))
+			}
 		}
+		return err
 	}
-	return errors.Join(failed...)
+	rules := func() error {
+		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.setRoutes(r), n.forward(r.Forwards, r.Pools),
+			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r))
+	}
+	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its
+	// first pool changes its MAC, which flushes its neighbours.
+	if pools := fmt.Sprint(r.OverlayPools); n.overlayPools.Swap(pools) != pools {
+		return errors.Join(rules(), syncOverlays())
+	}
+	return errors.Join(syncOverlays(), rules())
 }
 
-// syncOverlay updates an overlay's entries for NICs on other hosts.
-func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC) error {
+// syncOverlay updates an overlay's entries for NICs on other hosts. With NAT, the hosts are in the overlay too: a bridge
+// takes the frames for the MAC of a port as its own, so the VXLAN interface has this host's.
+func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Routes) error {
 	if err := n.dropMovedEndpoint(vni); err != nil {
 		return err
 	}
@@ -227,6 +240,18 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC) error {
 	vxlan, err := netlink.LinkByName(n.uplink(runtime.Segment{VNI: vni}))
 	if err != nil {
 		return err
+	}
+	if own, err := net.ParseMAC(r.Self.MAC); err == nil && slices.ContainsFunc(r.Exits, func(e runtime.Egress) bool { return e.VNI == vni }) {
+		if !bytes.Equal(own, vxlan.Attrs().HardwareAddr) {
+			if err := netlink.LinkSetHardwareAddr(vxlan, own); err != nil {
+				return fmt.Errorf("cannot set the MAC address of %s: %w", vxlan.Attrs().Name, err)
+			}
+			vxlan.Attrs().HardwareAddr = own
+		}
+		remote = slices.Clip(remote)
+		for _, g := range r.Gateways {
+			remote = append(remote, runtime.RemoteNIC{MAC: g.MAC, Host: g.Endpoint})
+		}
 	}
 	wanted := map[string]bool{}
 	for _, f := range remote {

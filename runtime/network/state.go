@@ -24,6 +24,8 @@ type layout struct {
 	Listed     map[string][][]byte // by listing name
 	IPSets     []ipset
 	Legacy     []legacyTable
+	Neighbours []learned
+	Anchors    []runtime.Anchor
 }
 
 // configHash hashes the NIC settings that are visible inside the container.
@@ -51,9 +53,12 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 }
 
 // SaveState implements runtime.Network.
-func (*Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
+func (n *Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
 	var rules []statement
+	if l.Anchors, err = n.anchorsOf(nics); err != nil {
+		return own, fmt.Errorf("failed to list the connections through NAT of process %d: %w", pid, err)
+	}
 	err = InNamespace(pid, func() (err error) {
 		if rules, err = readRuleset(); err != nil {
 			return err
@@ -78,6 +83,9 @@ func (l *layout) read() (err error) {
 			return err
 		}
 	}
+	if l.Neighbours, err = readNeighbours(); err != nil {
+		return err
+	}
 	if l.IPSets, err = readIPSets(true); err != nil {
 		return err
 	}
@@ -95,6 +103,10 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
+	if err := n.steering.replace(nics, l.Anchors); err != nil {
+		return err
+	}
+	n.known.Store(id, l.Neighbours)
 	return InNamespace(pid, func() error {
 		lost := errors.Join(l.write(set, nics), l.writeFirewall(rules, pid))
 		if lost != nil && whole {

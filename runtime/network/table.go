@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -19,9 +20,10 @@ type table struct {
 	sets   map[string]set
 }
 
-// chain is a filter chain. It is a base chain if it has a hook.
+// chain is a base chain if it has a hook.
 type chain struct {
 	name     string
+	nat      bool // false: it filters
 	hook     *nftables.ChainHook
 	priority nftables.ChainPriority
 	rules    [][]expr.Any
@@ -30,6 +32,8 @@ type chain struct {
 // set holds keys. In a set of interface names, each key has a chain to jump to.
 type set struct {
 	key      nftables.SetDatatype
+	value    nftables.SetDatatype // zero: the keys have no values
+	timeout  time.Duration        // not zero: rules add the elements, which expire
 	elements map[string]string
 }
 
@@ -37,20 +41,26 @@ func (s set) in(t *nftables.Table, name string) *nftables.Set {
 	if s.key == nftables.TypeIFName {
 		return &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: true, DataType: nftables.TypeVerdict}
 	}
-	return &nftables.Set{Table: t, Name: name, KeyType: s.key}
+	out := &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: s.value.Bytes > 0, DataType: s.value}
+	if s.timeout > 0 {
+		out.Dynamic, out.HasTimeout, out.Timeout, out.Size = true, true, s.timeout, 1<<16
+	}
+	return out
 }
 
 // without returns the elements that o does not have, in batches that fit into a netlink attribute.
-func (s set) without(o set, verdicts bool) [][]nftables.SetElement {
+func (s set) without(o set, values bool) [][]nftables.SetElement {
 	const batch = 256
 	var all []nftables.SetElement
-	for key, chain := range s.elements {
-		if other, has := o.elements[key]; has && other == chain {
+	for key, value := range s.elements {
+		if other, has := o.elements[key]; has && other == value {
 			continue
 		}
 		e := nftables.SetElement{Key: []byte(key)}
-		if verdicts && chain != "" {
-			e.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}
+		if values && s.value.Bytes > 0 {
+			e.Val = []byte(value)
+		} else if values && value != "" {
+			e.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: value}
 		}
 		all = append(all, e)
 	}
@@ -101,6 +111,15 @@ func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err er
 	return replaced, nil
 }
 
+// elements returns the elements that a set has in the kernel, or none if it does not exist.
+func (w *tableWriter) elements(c *nftables.Conn, name string) ([]nftables.SetElement, error) {
+	all, err := c.GetSetElements(&nftables.Set{Table: &nftables.Table{Family: w.family, Name: w.name}, Name: name})
+	if isAbsent(err) {
+		return nil, nil
+	}
+	return all, err
+}
+
 // create adds the table with its rules and empty sets.
 func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
 	if len(want.chains) == 0 {
@@ -114,6 +133,9 @@ func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
 		added := &nftables.Chain{Name: ch.name, Table: t}
 		if ch.hook != nil {
 			added.Type, added.Hooknum, added.Priority = nftables.ChainTypeFilter, ch.hook, &ch.priority
+		}
+		if ch.nat {
+			added.Type = nftables.ChainTypeNAT
 		}
 		c.AddChain(added)
 	}

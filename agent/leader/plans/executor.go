@@ -318,7 +318,11 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+strings.Join(notes, "; "))
 	case len(left) > 0:
 		return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))
-	case plan.Leave:
+	}
+	if notes = append(notes, ex.releaseFlows(ctx, plan.ID, plan.Host, plan.Leave)...); !ex.isRunning(plan.ID) || ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	if plan.Leave {
 		return ex.removeHost(ctx, plan)
 	}
 	return false, ex.finish(ctx, plan, notes)

@@ -40,7 +40,7 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 	}
 	maint.CurrentHost++
 	if maint.CurrentHost == len(maint.Hosts) {
-		return false, ex.end(ctx, plan.ID, cluster.OpDone, describeSkipped(plan))
+		return false, ex.finish(ctx, plan, maint.Notes)
 	}
 	next := ex.Store.State().Host(maint.Hosts[maint.CurrentHost])
 	if next == nil {
@@ -75,6 +75,11 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 	if !ex.Store.QuorumWithout(h.Name) {
 		return false, ex.pause(ctx, plan, "another voter is down: without "+h.Name+" there would be no quorum")
 	}
+	ended := ex.releaseFlows(ctx, plan.ID, h.Name, maint.Hook != "")
+	if !ex.isRunning(plan.ID) || ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	notes, maint.Notes = append(notes, ended...), slices.Concat(maint.Notes, ended)
 	if maint.Hook == "" {
 		maint.Stage = cluster.MaintenanceWait
 		if err := ex.extend(ctx, plan, nil, &maint); err != nil {

@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -27,6 +28,8 @@ type Planner struct {
 	Peers     *peer.Client
 	Placement *placement.Service
 	Power     *power.Controller
+
+	waiting sync.Map // plan ID -> the sentence of Progress
 }
 
 // Drain cordons a host and starts a plan that empties it. With leave set, the host then leaves the cluster.
@@ -180,6 +183,9 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
 	}
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
+	if op.Kind == cluster.OpDrain && plan.Empty() && !req.DryRun && !req.Save {
+		waits = waits || pl.flowsOn(ctx, op.Host).Open > 0
+	}
 	if req.DryRun || plan.Empty() && !op.Leave && !waits {
 		op.ID, op.Error = "", plan.Why
 		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty

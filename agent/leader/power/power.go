@@ -140,6 +140,18 @@ func (pc *Controller) Tick(ctx context.Context, _ time.Time) error {
 	return nil
 }
 
+// ReleaseFlows makes a host wait for the connections through NAT that depend on it, and reset those that stay open. It
+// returns their number. off says that the host is about to go off. A host that is down has none.
+func (pc *Controller) ReleaseFlows(ctx context.Context, host string, off bool) (ended int, err error) {
+	if h := pc.Store.State().Host(host); h == nil || h.Witness || !pc.Peers.Alive(host) {
+		return 0, nil
+	}
+	if err := pc.Peers.Call(ctx, host, api.RoutePeerReleaseFlows, peer.ReleaseRequest{Off: off}, &ended); err != nil {
+		return 0, fmt.Errorf("failed to end the connections through NAT on %s: %w", host, err)
+	}
+	return ended, nil
+}
+
 // startSwitch powers a host off or on in the background.
 func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool) {
 	if last, ok := pc.woken.Load(h.Name); on && ok && time.Since(last.(time.Time)) < WakeInterval {
@@ -150,6 +162,19 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 	}
 	pc.running.Go(func() {
 		defer pc.switching.Delete(h.Name)
+		if !on {
+			ended, err := pc.ReleaseFlows(ctx, h.Name, true)
+			if err != nil {
+				pc.Log.Warn("parking a host that may have connections through NAT", "host", h.Name, "error", err)
+			}
+			if now := pc.Store.State().Host(h.Name); now == nil || now.State != h.State { // a user woke it during the wait
+				return
+			}
+			if ended > 0 {
+				parked := *h
+				parked.Detail, h = fmt.Sprintf("%s; connections through NAT that were reset: %d", h.Detail, ended), &parked
+			}
+		}
 		err := pc.switchPower(ctx, h, on)
 		switch {
 		case on:

@@ -202,7 +202,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Setup: r.Host.Setup, Lifecycle: r.Lifecycle, Inspector: r.Inspector, Updater: r.Updater, Suspender: r.Suspender,
 			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
-			Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
+			Flows: e.Flows, Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
 			TemplateRoot: images.Path, Volatile: e.Volatile,
 		},
 		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
@@ -246,6 +246,7 @@ type hostRuntime struct {
 	DiskStats *rootfs.Layers
 	Volumes   *rootfs.Volumes
 	Network   runtime.HostNetwork
+	Flows     runtime.Flows
 	Connector agent.Connector
 	Volatile  []runtime.Dir
 }
@@ -285,7 +286,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 	}
-	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics, Volatile: oci.Volatile()}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Flows: nics.Flows(), Connector: nics, Volatile: oci.Volatile()}
 	if injector != nil {
 		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
 		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}

@@ -22,6 +22,7 @@ func shutdownCommand() *cli.Command {
 order go first. They are resumed or started when the host boots or its agent restarts.
 If the last sync of a container with --ha fails, the containers are still shut down,
 but the command fails and names it.
+Connections through this host's NAT get network.drain_seconds to close, and are then reset.
 The unit vzcluster-shutdown.service runs this command.`,
 		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest
@@ -37,7 +38,11 @@ The unit vzcluster-shutdown.service runs this command.`,
 			if err != nil {
 				return err
 			}
-			return e.Show(c, done, view.View{Text: "shut down " + view.Count(done.Containers, "container") + "\n"})
+			text := "shut down " + view.Count(done.Containers, "container")
+			if done.Reset > 0 {
+				text += ", and reset " + view.Count(done.Reset, "connection") + " through NAT"
+			}
+			return e.Show(c, done, view.View{Text: text + "\n"})
 		}),
 	}
 }

@@ -141,8 +141,9 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 
 // FollowPlan waits for a plan and prints each change of a step, with its downtime.
 func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation) (api.Operation, error) {
-	seen := map[int]string{}
-	return Follow(ctx, e, cl, op, func(op api.Operation) {
+	seen, waiting := map[int]string{}, ""
+	ask := func() (api.Operation, error) { return cl.Watch(ctx, op.ID, time.Second) }
+	return poll(ctx, e, op, ask, func(op api.Operation) {
 		for i, s := range op.Steps {
 			if s.Status == "" || seen[i] == s.Status {
 				continue
@@ -158,6 +159,10 @@ func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.O
 				result += ", " + s.Reason
 			}
 			e.Progressf("[%d/%d] %s: %s -> %s: %s%s", i+1, len(op.Steps), s.Name, s.From, s.To, s.Status, result)
+		}
+		if p := op.Progress; p != nil && len(p.Stages) > 0 && p.Stages[0].Name != waiting {
+			waiting = p.Stages[0].Name
+			e.Progressf("%s", waiting)
 		}
 	})
 }

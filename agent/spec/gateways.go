@@ -1,0 +1,49 @@
+package spec
+
+import (
+	"crypto/sha256"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// GatewayMAC returns the MAC address that only this host has in the overlays with NAT. It does not depend on the
+// host's IP address, and its first byte differs from that of containers.
+func GatewayMAC(host string) string {
+	sum := sha256.Sum256([]byte(host))
+	return net.HardwareAddr(append([]byte{6}, sum[:5]...)).String()
+}
+
+// gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway must
+// identify it, so the one on which its agent listens is preferred.
+func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runtime.Gateway, others []runtime.Gateway) {
+	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
+		return self, nil
+	}
+	users := map[netip.Addr]int{}
+	for _, h := range s.Hosts() {
+		for _, a := range parseAddrs(h.Addresses) {
+			users[a]++
+		}
+	}
+	shared := func(a netip.Addr) bool {
+		return users[a] > 1 || slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 && e.Pool.Contains(a) })
+	}
+	for _, h := range s.Workers() {
+		g := runtime.Gateway{MAC: GatewayMAC(h.Name)}
+		g.Endpoint, _ = hostAddress(s, h.Name)
+		own := slices.DeleteFunc(parseAddrs(h.Addresses), shared)
+		if g.Endpoint.IsGlobalUnicast() {
+			own = slices.Insert(own, 0, g.Endpoint)
+		}
+		if g.Addresses = firstOfEachVersion(own); h.Name == host {
+			self = g
+		} else if g.Endpoint.IsValid() {
+			others = append(others, g)
+		}
+	}
+	return self, others
+}

@@ -1,0 +1,230 @@
+package network
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/flows"
+)
+
+// steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the
+// anchors, and the addresses whose clients need no source NAT. Both are read back from the kernel after a restart.
+type steering struct {
+	mu           sync.Mutex
+	conn         *nftables.Conn // nil: not connected
+	bridge, inet tableWriter
+	routes       *runtime.Routes            // nil: not known yet, so the tables stay as they are
+	anchors      map[runtime.FlowEnd]string // to the bytes of a MAC; nil: not read yet
+	present      map[netip.Addr]int         // to the CTID
+}
+
+func newSteering() *steering {
+	return &steering{
+		bridge: tableWriter{family: nftables.TableFamilyBridge, name: steeringTable},
+		inet:   tableWriter{family: nftables.TableFamilyINet, name: steeringTable},
+	}
+}
+
+// update calls change, and writes the tables if it returns true.
+func (s *steering) update(change func() bool) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn == nil {
+		if s.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers)); err != nil {
+			return err
+		}
+	}
+	defer func() {
+		if err != nil { // the connection may hold unread replies
+			err = fmt.Errorf("cannot steer the connections through NAT: %w", errors.Join(err, s.conn.CloseLasting()))
+			s.conn = nil
+		}
+	}()
+	if s.anchors == nil {
+		if err := s.read(); err != nil {
+			return err
+		}
+	}
+	if !change() || s.routes == nil {
+		return nil
+	}
+	if _, err := s.inet.write(s.conn, sourceRules(*s.routes, s.anchors, s.present)); err != nil {
+		return err
+	}
+	_, err = s.bridge.write(s.conn, steeringRules(*s.routes, s.anchors))
+	return err
+}
+
+// read loads what an earlier agent has left in the kernel.
+func (s *steering) read() error {
+	anchors, present := map[runtime.FlowEnd]string{}, map[netip.Addr]int{}
+	for _, v := range ipVersions() {
+		list, err := s.bridge.elements(s.conn, anchorSet+v.suffix)
+		if err != nil {
+			return err
+		}
+		for _, e := range list {
+			anchors[parseFlowKey(e.Key)] = string(e.Val)
+		}
+		if list, err = s.inet.elements(s.conn, presentSet+v.suffix); err != nil {
+			return err
+		}
+		for _, e := range list {
+			a, _ := netip.AddrFromSlice(e.Key)
+			present[a] = int(native(e.Val))
+		}
+	}
+	s.anchors, s.present = anchors, present
+	return nil
+}
+
+func (s *steering) setRoutes(r runtime.Routes) error {
+	return s.update(func() bool { s.routes = &r; return true })
+}
+
+// setPresent records the NICs of a container whose ports are open, or none. A container with a second NIC may answer
+// its clients through that one.
+func (s *steering) setPresent(id int, nics []runtime.NIC) error {
+	return s.update(func() bool {
+		was := maps.Clone(s.present)
+		maps.DeleteFunc(s.present, func(_ netip.Addr, owner int) bool { return owner == id })
+		if len(nics) == 1 {
+			for _, a := range behindGateway(nics) {
+				s.present[a] = id
+			}
+		}
+		return !maps.Equal(was, s.present)
+	})
+}
+
+// behindGateway returns the addresses of NICs in overlays.
+func behindGateway(nics []runtime.NIC) (all []netip.Addr) {
+	for _, nic := range nics {
+		for _, p := range nic.Addresses {
+			if nic.Segment.VNI != 0 {
+				all = append(all, p.Addr())
+			}
+		}
+	}
+	return all
+}
+
+// list returns all anchors.
+func (s *steering) list() (all []runtime.Anchor, err error) {
+	err = s.update(func() bool {
+		for end, mac := range s.anchors {
+			all = append(all, runtime.Anchor{FlowEnd: end, Gateway: net.HardwareAddr(mac).String()})
+		}
+		return false
+	})
+	return all, err
+}
+
+// replace replaces the anchors of a container's NICs. It ignores those of other addresses, because they come from a
+// checkpoint.
+func (s *steering) replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
+	own := behindGateway(nics)
+	return s.update(func() bool {
+		before := len(s.anchors)
+		maps.DeleteFunc(s.anchors, func(e runtime.FlowEnd, _ string) bool { return slices.Contains(own, e.From.Addr()) })
+		changed := len(s.anchors) != before
+		for _, a := range anchors {
+			mac, _ := net.ParseMAC(a.Gateway)
+			if len(mac) == 6 && slices.Contains(own, a.From.Addr()) && a.To.Addr().BitLen() == a.From.Addr().BitLen() {
+				s.anchors[a.FlowEnd], changed = string(mac), true
+			}
+		}
+		return changed
+	})
+}
+
+func (s *steering) remove(anchors []runtime.Anchor) error {
+	return s.update(func() bool {
+		for _, a := range anchors {
+			if net.HardwareAddr(s.anchors[a.FlowEnd]).String() == a.Gateway {
+				delete(s.anchors, a.FlowEnd)
+			}
+		}
+		return len(anchors) > 0
+	})
+}
+
+// anchorsOf returns the anchors that a container needs on another host: those that it has, and one for each flow that
+// this host tracks. The list is complete only while the ports are closed.
+func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error) {
+	own := behindGateway(nics)
+	if len(own) == 0 {
+		return nil, nil
+	}
+	if all, err = n.steering.list(); err != nil {
+		return nil, err
+	}
+	all = slices.DeleteFunc(all, func(a runtime.Anchor) bool { return !slices.Contains(own, a.From.Addr()) })
+	anchored := map[runtime.FlowEnd]bool{}
+	for _, a := range all {
+		anchored[a.FlowEnd] = true
+	}
+	for _, nic := range nics {
+		if nic.Segment.VNI == 0 {
+			continue
+		}
+		vxlan, err := find(n.uplink(nic.Segment))
+		if err != nil || vxlan == nil {
+			return nil, errors.Join(err, fmt.Errorf("overlay %d has no interface", nic.Segment.VNI))
+		}
+		for _, p := range nic.Addresses {
+			ends, err := flows.From(p.Addr())
+			if err != nil {
+				return nil, err
+			}
+			for _, e := range ends {
+				if !anchored[e] && n.needsAnchor(nic, p, e) {
+					all = append(all, runtime.Anchor{FlowEnd: e, Gateway: vxlan.Attrs().HardwareAddr.String()})
+				}
+			}
+		}
+	}
+	return all, nil
+}
+
+// needsAnchor is false for flows that do not pass a gateway, that are steered by their address, or that any host answers.
+func (n *Network) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.FlowEnd) bool {
+	to := e.To.Addr()
+	if pool.Contains(to) { // with br_netfilter, conntrack sees bridged packets too
+		return slices.Contains(nic.Gateways, to)
+	}
+	return !n.steering.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
+}
+
+func (s *steering) steersByAddress(to netip.Addr) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.routes != nil && slices.Contains(s.routes.Self.Addresses, to)
+}
+
+// flowKey encodes an end as the rules load it. Each field is padded to a multiple of four bytes.
+func flowKey(e runtime.FlowEnd) string {
+	key := slices.Concat(e.From.Addr().AsSlice(), e.To.Addr().AsSlice(), []byte{e.Proto, 0, 0, 0})
+	key = binary.BigEndian.AppendUint32(key, uint32(e.From.Port())<<16)
+	return string(binary.BigEndian.AppendUint32(key, uint32(e.To.Port())<<16))
+}
+
+func parseFlowKey(key []byte) runtime.FlowEnd {
+	addresses, rest := key[:len(key)-12], key[len(key)-12:]
+	from, _ := netip.AddrFromSlice(addresses[:len(addresses)/2])
+	to, _ := netip.AddrFromSlice(addresses[len(addresses)/2:])
+	return runtime.FlowEnd{
+		Proto: rest[0],
+		From:  netip.AddrPortFrom(from, binary.BigEndian.Uint16(rest[4:])), To: netip.AddrPortFrom(to, binary.BigEndian.Uint16(rest[8:])),
+	}
+}

@@ -174,7 +174,7 @@ type NetworkTransfer interface {
 	// Settings returns the sysctls that a container has changed in the network namespace of process pid. It reads
 	// hundreds of them and may be called while the container runs. SaveState returns the rest of the state.
 	Settings(pid int, nics []NIC) ([]byte, error)
-	SaveState(pid int, nics []NIC) (NetworkState, error)
+	SaveState(id, pid int, nics []NIC) (NetworkState, error)
 	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface wg0 (wireguard)".
 	Immovable(id, pid int) ([]string, error)
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a

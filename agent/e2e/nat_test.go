@@ -73,7 +73,8 @@ func newNATLab(t *testing.T) *natLab {
 	}
 	k.vz("network", "create", "inner", "--overlay", "--nat", "--pool", "10.30.0.0/24")
 	k.vz("network", "add-pool", "inner", "fd30::/64")
-	k.run("echo", "busybox", "--host", "host1", "--network", "inner", "--publish", "7007:7", "--publish", "7007:7/udp")
+	k.run("echo", "busybox", "--host", "host1", "--network", "inner", "--publish", "7007:7", "--publish", "7007:7/udp",
+		"--firewall", "allow tcp/7", "--firewall", "allow udp/7", "--firewall", "deny else")
 	k.vz("cp", testProgram(t, "echo"), "echo:/echo")
 	k.startEcho()
 	for _, host := range k.lab.Hosts() {

@@ -105,8 +105,10 @@ func agentConfig(m *machine, s *state) config.Config {
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
 	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0}
 	c.Keep.Memory = s.KeepMemory
-	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, gateway
-	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
+	if !s.NAT {
+		c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, gateway
+		c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
+	}
 	return c
 }
 

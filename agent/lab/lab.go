@@ -46,6 +46,7 @@ type Options struct {
 	Disk       int64    // bytes that each host offers; 0: its share
 	Reserve    bool     // hosts reserve the disk space of their containers, as real hosts do
 	KeepMemory bool     // hosts cache the memory of containers that migrated away
+	NAT        bool     // the default network is the one that init proposes, instead of the LAN
 	Binary     string   // the vzcluster binary that the hosts run; empty: the running program
 	Faults     bool     // enable fault injection through the files in FaultDir
 	Agent      []string // command that each host runs; empty: the real agent, and Up forms a cluster

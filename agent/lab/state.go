@@ -32,6 +32,7 @@ type state struct {
 	RAM        int64      `json:"ram"`
 	Disk       int64      `json:"disk"`
 	Reserve    bool       `json:"reserve,omitempty"`
+	NAT        bool       `json:"nat,omitempty"`
 	KeepMemory bool       `json:"keep_memory,omitempty"`
 	LAN        proc       `json:"lan"`
 	Machines   []*machine `json:"machines"`
@@ -97,7 +98,7 @@ func procStat(pid int) (start uint64, status string, err error) {
 func newState(dir string, o Options) (*state, error) {
 	s := &state{
 		Name: o.Name, Root: o.Dir, Binary: o.Binary, Agent: o.Agent, Faults: o.Faults, CPUs: o.CPUs, RAM: o.RAM, Disk: o.Disk, Reserve: o.Reserve, dir: dir,
-		KeepMemory: o.KeepMemory,
+		KeepMemory: o.KeepMemory, NAT: o.NAT,
 	}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, err

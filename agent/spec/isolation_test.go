@@ -137,8 +137,8 @@ func TestPublishedPortClients(t *testing.T) {
 	if rules := nics[0].Firewall.Rules; len(rules) != 6 || rules[0] != (runtime.FirewallRule{Hosts: true, Proto: unix.IPPROTO_TCP, First: 80, Last: 80}) {
 		t.Errorf("the container's rules are %+v", rules)
 	}
-	if f := Routes(s, h1).Forwards; f[0].Link.IsValid() || f[2].Link.String() != "10.10.0.0/24" {
-		t.Errorf("only the overlay should keep the client's address: %+v", f)
+	if f := Routes(s, h1).Forwards; f[0].Link.IsValid() {
+		t.Errorf("a host that is not the gateway of the LAN should replace the client's address: %+v", f)
 	}
 	if f := Routes(commit(t, s, cluster.UpdateHost{Name: "h1", Addresses: []string{"10.77.0.1"}}), h1).Forwards; !f[0].Link.IsValid() {
 		t.Errorf("the gateway of the LAN should keep the client's address: %+v", f)

@@ -35,7 +35,7 @@ func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) 
 	if err := c.saveSysctls(s, pid, images); err != nil {
 		return err
 	}
-	own, err := c.network.SaveState(pid, s.NICs)
+	own, err := c.network.SaveState(s.ID, pid, s.NICs)
 	if err != nil {
 		return err
 	}

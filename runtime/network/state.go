@@ -26,6 +26,7 @@ type layout struct {
 	Legacy     []legacyTable
 	Neighbours []learned
 	Anchors    []runtime.Anchor
+	Exchanges  map[string][][]byte // keys of udpFlows, by the MAC of the NIC
 }
 
 // configHash hashes the NIC settings that are visible inside the container.
@@ -53,11 +54,14 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 }
 
 // SaveState implements runtime.Network.
-func (n *Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
+func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
 	var rules []statement
 	if l.Anchors, err = n.anchorsOf(nics); err != nil {
-		return own, fmt.Errorf("failed to list the connections through NAT of process %d: %w", pid, err)
+		return own, fmt.Errorf("failed to list the connections through NAT of container %d: %w", id, err)
+	}
+	if l.Exchanges, err = n.readExchanges(id, nics); err != nil {
+		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
 	}
 	err = InNamespace(pid, func() (err error) {
 		if rules, err = readRuleset(); err != nil {
@@ -103,7 +107,7 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
-	if err := n.steering.replace(nics, l.Anchors); err != nil {
+	if err := errors.Join(n.steering.replace(nics, l.Anchors), n.writeExchanges(id, nics, l.Exchanges)); err != nil {
 		return err
 	}
 	n.known.Store(id, l.Neighbours)

@@ -78,7 +78,7 @@ func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer)
 
 func (m testContainer) networkState(t *testing.T, n *Network) runtime.NetworkState {
 	t.Helper()
-	own, err := n.SaveState(m.pid, []runtime.NIC{m.nic})
+	own, err := n.SaveState(101, m.pid, []runtime.NIC{m.nic})
 	if err == nil {
 		own.Settings, err = n.Settings(m.pid, []runtime.NIC{m.nic})
 	}

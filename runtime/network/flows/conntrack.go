@@ -30,8 +30,8 @@ func List() (all []runtime.Flow, err error) {
 
 // From returns the ends of flows that send from an address.
 func From(a netip.Addr) (ends []runtime.FlowEnd, err error) {
-	// The kernel's filter saves decoding the other entries of a busy host during a container's downtime. For IPv6
-	// addresses it returns the entries that do not match (findings/conntrack-ipv6-filter.sh).
+	// The kernel's filter saves decoding the other entries of a busy host during a container's downtime. For IPv6,
+	// older kernels return the entries that do not match (ctnetlink_filter_match_tuple); Linux 7.3 is right.
 	filters := [][]byte{nil}
 	if a.Is4() {
 		filters = [][]byte{sourceFilter(a, nl.CTA_TUPLE_ORIG), sourceFilter(a, nl.CTA_TUPLE_REPLY)}
@@ -61,7 +61,8 @@ func Tracked(ends []runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) {
 	all := map[runtime.FlowEnd]runtime.Flow{}
 	return all, withTable(func(t table) error {
 		for _, e := range ends { // the kernel finds an entry by either of its tuples
-			found, err := t.request(nl.IPCTNL_MSG_CT_GET, 0, family(e.From.Addr()), tuple(e))
+			// Only the acknowledgement ends the reply.
+			found, err := t.request(nl.IPCTNL_MSG_CT_GET, netlink.Acknowledge, family(e.From.Addr()), tuple(e))
 			if err != nil && !errors.Is(err, unix.ENOENT) {
 				return err
 			}

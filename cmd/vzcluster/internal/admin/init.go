@@ -85,8 +85,8 @@ func describeProposal(p api.NetworkProposal) string {
 		kind, p.Pool.Prefix, p.Pool.First, p.Pool.Last, view.Dash(p.Pool.Gateway), host)
 	if p.NAT {
 		return text + "Traffic between containers on different hosts is not encrypted.\n" +
-			"A migration closes the container's connections to and from the outside.\n" +
-			"To keep them, put containers on the LAN instead: name its free addresses with\n--pool-first and --pool-last.\n"
+			"Other machines reach containers through published ports.\n" +
+			"To put containers on the LAN instead, name its free addresses with\n--pool-first and --pool-last.\n"
 	}
 	return text + "No other machine or DHCP server may use these addresses.\n"
 }

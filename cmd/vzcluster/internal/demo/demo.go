@@ -145,7 +145,8 @@ func (d *demo) labUp(ctx context.Context) error {
 	}
 	start := time.Now()
 	l, err := lab.Up(ctx, lab.Options{
-		Name: labName, Hosts: hostCount, CPUs: hostCPUs, RAM: hostRAM, Progress: func(s string) { d.log.line("%s", s) },
+		Name: labName, Hosts: hostCount, CPUs: hostCPUs, RAM: hostRAM, NAT: true,
+		Progress: func(s string) { d.log.line("%s", s) },
 	})
 	if err != nil {
 		return err
@@ -158,6 +159,7 @@ func (d *demo) labUp(ctx context.Context) error {
 	d.result.LabSeconds = time.Since(start).Seconds()
 	d.log.line("%s formed a cluster of voters with %s as the leader in %.1f s", joinNames(l.Hosts()), st.Leader, d.result.LabSeconds)
 	d.log.line("each host offers %d cores and %s to containers; the hosts share a LAN but no files", hostCPUs, view.Size(hostRAM))
+	d.log.line("the containers get the network that init proposes: private addresses behind NAT, with published ports")
 	return nil
 }
 

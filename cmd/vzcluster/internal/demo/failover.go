@@ -27,11 +27,11 @@ func (d *demo) failOver(ctx context.Context) error {
 		return err
 	}
 	d.log.line("powered %s off; its other containers have no standby and stay down until it returns", old.Host)
-	if _, err := d.runOutside(ctx, "vzcluster", "demo-client", "http", address(old)); err != nil {
+	if _, err := d.runOutside(ctx, "vzcluster", "demo-client", "http", d.pageAt(old.HA.Standby, old)); err != nil {
 		return err
 	}
 	d.result.Failover = failoverResult{From: old.Host, To: old.HA.Standby, Seconds: time.Since(start).Seconds()}
-	d.log.line("%s serves HTTP again after %.1f s", address(old), d.result.Failover.Seconds)
+	d.log.line("%s serves HTTP again after %.1f s", name, d.result.Failover.Seconds)
 	if err := d.lab.Start(ctx, old.Host); err != nil {
 		return err
 	}

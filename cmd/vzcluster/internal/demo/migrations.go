@@ -177,7 +177,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 		return err
 	}
 	d.log.line("killed the agent of the leader, %s", leader)
-	ct, err := d.createWithRetry(ctx, rest[0], "late")
+	ct, err := d.createWithRetry(ctx, rest[0], lateName)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +22,9 @@ import (
 
 // containerCount is how many there are, the one with the counter included.
 const containerCount = 9
+
+// lateName is the container that is created after the loss of the leader.
+const lateName = "late"
 
 // withClient calls f with a client of a host's agent.
 func (d *demo) withClient(host string, f func(*client.Client) error) error {
@@ -118,10 +122,18 @@ func containerNames() []string {
 	return names
 }
 
+// The published ports. Each container has its own for HTTP, from firstHTTPPort up.
+const firstHTTPPort, redisPort, sshPort = 8000, 6379, 2222
+
 // createRequest returns the request to create and start a small container on any host.
 func createRequest(name string) api.CreateRequest {
+	number := slices.Index(append(containerNames(), lateName), name)
+	ports := []cluster.PublishedPort{{Host: uint16(firstHTTPPort + number), Container: 80, Proto: "tcp"}}
+	if number == 0 {
+		ports = append(ports, cluster.PublishedPort{Host: redisPort, Container: 6379, Proto: "tcp"}, cluster.PublishedPort{Host: sshPort, Container: 22, Proto: "tcp"})
+	}
 	return api.CreateRequest{
-		Name: name, Template: recipe, Start: true,
+		Name: name, Template: recipe, Start: true, Publish: ports,
 		Limits: cluster.Limits{RAM: 256 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 512 << 20},
 	}
 }
@@ -180,11 +192,16 @@ func address(ct api.Container) string {
 	return addr
 }
 
+// pageAt returns the address at which a host serves the page of a container.
+func (d *demo) pageAt(host string, ct api.Container) string {
+	return fmt.Sprint(d.lab.Address(host), ":", createRequest(ct.Name).Publish[0].Host)
+}
+
 // checkHTTP has the machine outside fetch a page from each container.
 func (d *demo) checkHTTP(ctx context.Context) error {
 	args := []string{"vzcluster", "demo-client", "http"}
 	for _, ct := range d.containers {
-		args = append(args, address(ct))
+		args = append(args, d.pageAt(ct.Host, ct))
 	}
 	_, err := d.runOutside(ctx, args...)
 	return err
@@ -207,12 +224,13 @@ func (d *demo) connect(ctx context.Context) error {
 	if _, err := d.runIn(ctx, ct.Name, prepare, public); err != nil {
 		return err
 	}
+	at := d.lab.Address(ct.Host) // the container leaves this host, and the clients stay
 	sessions, stop := context.WithCancel(ctx)
 	d.stop = stop
-	if d.count, err = d.startCounter(sessions, address(ct)); err != nil {
+	if d.count, err = d.startCounter(sessions, at); err != nil {
 		return err
 	}
-	d.shell = d.startShell(sessions, key, address(ct))
+	d.shell = d.startShell(sessions, key, at)
 	r, err := d.count.waitFor(ctx, d.e, 0, 1000)
 	if err != nil {
 		return err
@@ -221,8 +239,8 @@ func (d *demo) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.log.line("%s -> %s:6379 (%s on %s): sending INCR and checking each reply; %d so far", r.Client, address(ct), ct.Name, ct.Host, r.Acked)
-	d.log.line("ssh root@%s prints a numbered line every 20 ms; %d so far", address(ct), lines)
+	d.log.line("%s -> %s:%d (%s on %s): sending INCR and checking each reply; %d so far", r.Client, at, redisPort, ct.Name, ct.Host, r.Acked)
+	d.log.line("ssh -p %d root@%s prints a numbered line every 20 ms; %d so far", sshPort, at, lines)
 	return nil
 }
 

@@ -1,0 +1,32 @@
+package nat
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// A reset must never reach a connection that a container may still have.
+func TestFateOfSockets(t *testing.T) {
+	was := cluster.Container{Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1}
+	for name, c := range map[string]struct {
+		change func(*cluster.Container)
+		want   fate
+	}{
+		"migrated":       {func(c *cluster.Container) { c.Host, c.Generation = "b", 2 }, kept},
+		"suspended":      {func(c *cluster.Container) { c.State, c.Epoch = cluster.Suspended, 2 }, kept},
+		"about to start": {func(c *cluster.Container) { c.State, c.Epoch = cluster.Stopped, 2 }, kept},
+		"restarted":      {func(c *cluster.Container) { c.Epoch = 2 }, doubted},
+		"failed over":    {func(c *cluster.Container) { c.Host, c.Restarted = "b", 1 }, doubted},
+		"stopped":        {func(c *cluster.Container) { c.State, c.Desired = cluster.Stopped, cluster.WantStopped }, lost},
+		"failed":         {func(c *cluster.Container) { c.State = cluster.Failed }, lost},
+	} {
+		now := was
+		if c.change(&now); fateOf(&was, &now) != c.want {
+			t.Errorf("%s: got %d, want %d", name, fateOf(&was, &now), c.want)
+		}
+	}
+	if got := fateOf(&was, nil); got != lost {
+		t.Errorf("destroyed: got %d", got)
+	}
+}

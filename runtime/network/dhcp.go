@@ -36,15 +36,11 @@ func addSharedChains(c *nftables.Conn) {
 // permits. No rule could tell what that packet is. The first fragment of an IPv4 packet always has the header.
 func headerRules() [][]expr.Any {
 	pass, drop := verdict(expr.VerdictReturn), verdict(expr.VerdictDrop)
-	laterFragment := []expr.Any{
-		&expr.Exthdr{Op: expr.ExthdrOpIpv6, Type: unix.IPPROTO_FRAGMENT, Offset: 2, Len: 2, DestRegister: 1},
-		&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: []byte{0, 8}}, // the last three bits are flags
-	}
 	knownProtocol := []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}}
 	return [][]expr.Any{
 		join(hasTransportByte(udpHeaderSize-1), protocol(unix.IPPROTO_UDP), pass),
 		join(hasTransportByte(3), protocol(unix.IPPROTO_ICMPV6), pass),
-		join(laterFragment, pass),
+		join(laterFragment6(), pass),
 		join(protocol(unix.IPPROTO_UDP), drop),
 		join(protocol(unix.IPPROTO_ICMPV6), drop),
 		join(knownProtocol, pass),

@@ -110,6 +110,7 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 	rules := [][]expr.Any{
 		join(ether(unix.ETH_P_ARP), accept),
 		join(ether(unix.ETH_P_IP), laterFragment(), accept),
+		join(ether(unix.ETH_P_IPV6), laterFragment6(), accept),
 		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
 	}
 	for _, m := range w.icmp4 {
@@ -211,6 +212,25 @@ func within(offset uint32, addr []byte, bits int) []expr.Any {
 // the first.
 func laterFragment() []expr.Any {
 	return masked(expr.PayloadBaseNetworkHeader, 6, []byte{0x1f, 0xff}, []byte{0, 0}, expr.CmpOpNeq)
+}
+
+// laterFragment6 is laterFragment for IPv6.
+func laterFragment6() []expr.Any {
+	return anyBit(fragmentOffset6(), 0xfff8)
+}
+
+// fragmentOffset6 loads the offset of an IPv6 fragment and its flags. It ends the rule for other packets.
+func fragmentOffset6() expr.Any {
+	return &expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Offset: 2, Len: 2}
+}
+
+// anyBit matches if a field of two bytes has one of these bits.
+func anyBit(load expr.Any, bits uint16) []expr.Any {
+	return []expr.Any{
+		load,
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 2, Mask: binaryutil.BigEndian.PutUint16(bits), Xor: []byte{0, 0}},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0, 0}},
+	}
 }
 
 // notSYN matches TCP segments that do not open a connection.

@@ -86,31 +86,22 @@ func (v ipVersion) steer() chain {
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: v.source, Len: v.key.Bytes},
 		&expr.Payload{DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: v.destination, Len: v.key.Bytes},
 	}
-	var offset expr.Any // of the fragment, with the flag "more fragments"
-	var offsetBits, moreBit uint16
+	later, more := laterFragment6(), anyBit(fragmentOffset6(), 1)
+	var id expr.Any = &expr.Exthdr{DestRegister: first + 2*words, Type: unix.IPPROTO_FRAGMENT, Offset: 4, Len: 4}
 	if v.family == unix.NFPROTO_IPV4 {
-		offset, offsetBits, moreBit = &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x1fff, 0x2000
-		datagram = append(datagram, &expr.Payload{DestRegister: first + 2*words, Base: expr.PayloadBaseNetworkHeader, Offset: 4, Len: 2})
-	} else {
-		offset, offsetBits, moreBit = &expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Offset: 2, Len: 2}, 0xfff8, 1
-		datagram = append(datagram, &expr.Exthdr{DestRegister: first + 2*words, Type: unix.IPPROTO_FRAGMENT, Offset: 4, Len: 4})
+		later, more = laterFragment(), anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
+		id = &expr.Payload{DestRegister: first + 2*words, Base: expr.PayloadBaseNetworkHeader, Offset: 4, Len: 2}
 	}
-	has := func(bits uint16) []expr.Any {
-		return []expr.Any{
-			offset,
-			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 2, Mask: binaryutil.BigEndian.PutUint16(bits), Xor: []byte{0, 0}},
-			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0, 0}},
-		}
-	}
+	datagram = append(datagram, id)
 	remember := []expr.Any{
 		&expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Len: 6},
 		&expr.Dynset{SrcRegKey: 1, SrcRegData: 4, SetName: fragmentSet + v.suffix, Operation: unix.NFT_DYNSET_OP_UPDATE},
 	}
 	return chain{name: "steer" + v.suffix, rules: [][]expr.Any{
 		join(v.load(v.destination), to(hostSet), accept),
-		join(has(offsetBits), datagram, to(fragmentSet), accept),
-		join(has(offsetBits), accept),
-		join(v.loadFlow(false), to(anchorSet), has(moreBit), datagram, remember),
+		join(later, datagram, to(fragmentSet), accept),
+		join(later, accept),
+		join(v.loadFlow(false), to(anchorSet), more, datagram, remember),
 	}}
 }
 

@@ -280,6 +280,9 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 			return fmt.Errorf("cannot join bridge %s: %w", bridge.Attrs().Name, err)
 		}
 	}
+	if err := netlink.LinkSetARPOn(port); err != nil { // or an overlay's bridge does not answer for remote NICs
+		return fmt.Errorf("cannot enable ARP on %s: %w", name, err)
+	}
 	if err := waitForwarding(name); err != nil {
 		return err
 	}
@@ -307,7 +310,7 @@ func (n *Network) Close(id int) error {
 			continue
 		}
 		// The NICs disappear when the container exits, which can happen at any time.
-		if err := netlink.LinkSetNoMaster(port); err != nil && !errors.Is(err, unix.ENODEV) {
+		if err := errors.Join(netlink.LinkSetARPOff(port), netlink.LinkSetNoMaster(port)); err != nil && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("cannot close port %s of container %d: %w", name, id, err)
 		}
 	}

@@ -36,8 +36,8 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 	return api.ReconnectReply{Host: name, Address: address}, err
 }
 
-// updateHostRecord commits this host's capacity, labels, version and boot if its record differs. It then keeps the
-// addresses in the record current until ctx is done, because the replica may have been behind at first.
+// updateHostRecord commits this host's capacity, labels, version, CPU class and boot if its record differs. It then
+// keeps the addresses in the record current until ctx is done, because the replica may have been behind at first.
 func (a *Agent) updateHostRecord(ctx context.Context) error {
 	n := a.node.Load()
 	want := cluster.UpdateHost{
@@ -45,14 +45,14 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 		Labels: map[string]string{}, // nil would mean unchanged
 	}
 	if !n.witness {
-		want.Capacity, want.Boot = a.cfg.Capacity.Resources(), n.reconciler.BootToken()
+		want.Capacity, want.Boot, want.CPUClass = a.cfg.Capacity.Resources(), n.reconciler.BootToken(), a.deps.CPUClass
 	}
 	maps.Copy(want.Labels, a.cfg.Labels)
 	// A separate command: containers must start even if the addresses are refused.
 	moved := cluster.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
 	h := n.store.State().Host(want.Name)
 	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity || want.Boot != "" && h.Boot != want.Boot ||
-		!maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
+		h.CPUClass != want.CPUClass || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
 		if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
 			a.log.Error("failed to update this host's record", "error", err)
 		}

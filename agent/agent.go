@@ -64,6 +64,7 @@ type Deps struct {
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
 	Log       *slog.Logger                     // nil: discarded
 	Version   string
+	CPUClass  string           // its name
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
 }

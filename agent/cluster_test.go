@@ -68,6 +68,7 @@ type testCluster struct {
 	deadHost          time.Duration // zero means a second
 	copies            *copyWorld    // see fakeMigrator
 	firstSync         time.Duration // zero means the default
+	cpuClasses        map[string]string
 }
 
 func (l *testCluster) host(name string) *testHost {
@@ -125,6 +126,7 @@ func (h *testHost) start() {
 	h.t.Helper()
 	deps := Deps{
 		Runtime: h.engine.runtime(), Connector: h.connector, Images: h.images, Version: "test", Log: testLog(h.t),
+		CPUClass: h.lab.cpuClasses[h.cfg.Name],
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers, h.lab.copies}
 			return f, f

@@ -50,6 +50,8 @@ func (e *fakeEngine) CheckOpenFiles(ctx context.Context, _ runtime.Spec, _ strin
 	return e.at(ctx, "check")
 }
 
+func (e *fakeEngine) CheckCPU(string) error { return nil }
+
 func (e *fakeEngine) RestoreHeld(ctx context.Context, _ runtime.Spec, _ string) error {
 	return e.at(ctx, "restore")
 }

@@ -160,9 +160,14 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	if err != nil {
 		return nil, nil, err
 	}
+	class := a.deps.CPUClass
+	if req.Witness {
+		class = ""
+	}
 	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{
 		Token: req.Token, Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, CSR: csr,
 		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version, Witness: req.Witness,
+		CPUClass: class,
 	})
 	if err != nil {
 		return nil, nil, err

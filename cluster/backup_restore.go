@@ -253,7 +253,7 @@ func (c *BeginRestore) settings(r restorer, original *Container) Container {
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
 	ct.Desired, ct.State, ct.HA, ct.Placement = WantStopped, Stopped, HA{}, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
 	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, Traffic{}, 0, 0
-	ct.FormerSpace, ct.SavedMemory = 0, 0
+	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass = 0, 0, ""
 	plan := &RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, MaxLagMS: old.HA.MaxLagMS, Template: c.keepsTemplate()}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name

@@ -36,6 +36,7 @@ type UpdateHost struct {
 	Boot      string            `json:"boot,omitempty"`      // the agent's ID for this boot of the machine
 	Orphans   *int              `json:"orphans,omitempty"`   // number of orphans
 	Addresses []string          `json:"addresses,omitempty"` // as in Host
+	CPUClass  string            `json:"cpu_class,omitempty"`
 }
 
 // SetHostState cordons, activates, parks or wakes a host, and returns the *Host. Parking a host that has containers
@@ -224,6 +225,8 @@ type ReportContainer struct {
 	LayerSpace int64 `json:"layer_space,omitempty"`
 	// SavedMemory is the size of the memory of a suspended container, in bytes; 0: unknown.
 	SavedMemory int64 `json:"saved_memory,omitempty"`
+	// SavedCPUClass is the CPU class of that memory; empty: there is none, or it is unknown.
+	SavedCPUClass string `json:"saved_cpu_class,omitempty"`
 }
 
 // RemoveContainer records that the owner deleted a container that was being destroyed.

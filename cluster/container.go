@@ -136,6 +136,8 @@ type Container struct {
 	// FormerSpace is the Limits.DiskSpace that the private layer keeps until a boot has shrunk it; 0: it has its size.
 	FormerSpace int64 `json:"former_space,omitempty"`
 	SavedMemory int64 `json:"saved_memory,omitempty"` // bytes that its host last reported for its suspended memory
+	// SavedCPUClass is the CPU class of that memory. A running container has the class of its host.
+	SavedCPUClass string `json:"saved_cpu_class,omitempty"`
 
 	Replaced bool   `json:"replaced,omitempty"` // it is in the trash because a restored container took its place
 	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none

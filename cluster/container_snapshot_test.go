@@ -15,7 +15,7 @@ var switchClasses = map[string]string{
 
 	"cannot change": "ID Project MAC UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation Restarted Lost " +
-		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced FormerSpace SavedMemory",
+		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced FormerSpace SavedMemory SavedCPUClass",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features Scripts " +
 		"Firewall Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",

@@ -42,6 +42,7 @@ type Host struct {
 	Certificate   HostCertificate   `json:"certificate,omitzero"`
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
+	CPUClass      string            `json:"cpu_class,omitempty"` // processes can move only between hosts of one class
 	Boot          string            `json:"boot,omitempty"`      // changes at every boot; a replica that has this value has applied all earlier entries
 	Orphans       int               `json:"orphans,omitempty"`   // last reported count
 	Addresses     []string          `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones

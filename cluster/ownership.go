@@ -59,7 +59,7 @@ func (s *State) ContainerRecord(c *Container) OwnerRecord {
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
 	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, Traffic{}, false
 	settings.HA, settings.DNSSerial, settings.Backup = c.HA.settings(), 0, BackupStatus{}
-	settings.NetworkFault, settings.DiskFault, settings.SavedMemory = "", nil, 0
+	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
 	r := OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil {

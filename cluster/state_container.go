@@ -347,12 +347,12 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	want := c.desiredAfter(old)
 	same := old.Detail == c.Detail || c.State == Running && c.Detail == "" // keep the restart reason until the next start
 	former, memory := c.spaceAfter(old)
-	same = same && former == old.FormerSpace && memory == old.SavedMemory
+	same = same && former == old.FormerSpace && memory == old.SavedMemory && c.SavedCPUClass == old.SavedCPUClass
 	if old.State == c.State && same && old.Lost == lost && !count && want == old.Desired {
 		return old, nil
 	}
 	ct := *old
-	ct.FormerSpace, ct.SavedMemory = former, memory
+	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass = former, memory, c.SavedCPUClass
 	ct.State, ct.Detail, ct.Lost = c.State, c.Detail, lost
 	if c.State != Running {
 		ct.Preflight = nil

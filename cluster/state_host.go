@@ -143,6 +143,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	setNonZero(&h.Version, c.Version)
 	setNonZero(&h.Capacity, c.Capacity)
 	setNonZero(&h.Boot, c.Boot)
+	setNonZero(&h.CPUClass, c.CPUClass)
 	if c.Orphans != nil {
 		h.Orphans = *c.Orphans
 	}
@@ -159,7 +160,8 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version && slices.Equal(h.Addresses, old.Addresses) &&
-		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans && maps.Equal(h.Labels, old.Labels)
+		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans && maps.Equal(h.Labels, old.Labels) &&
+		h.CPUClass == old.CPUClass
 	if same {
 		return old, nil
 	}

@@ -686,7 +686,7 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	r.conn = ours
 	target, src := r.target(r.agents["b"]), r.source(r.agents["a"])
 	src.Describe = func(_ int, live bool) (SourceInfo, error) {
-		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: []string{"avx2"}}}, nil
+		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Features: []string{"avx2"}}}}, nil
 	}
 	target.Check = func(_ context.Context, _ *cluster.Container, o SourceInfo) []Blocker {
 		return CheckTarget(o, TargetInfo{Host: "b", Facts: runtime.Facts{CRIU: 40201}})

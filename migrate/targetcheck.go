@@ -76,6 +76,7 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	for _, lacks := range kernelLacks(o.Need, p.Facts) {
 		add("load its module there (modprobe), or choose another host", "the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
 	}
+	out = append(out, checkCPU(o, p)...)
 	if !o.Live {
 		return out
 	}
@@ -118,6 +119,24 @@ func kernelLacks(need runtime.Requirements, kernel runtime.Facts) []string {
 	return out
 }
 
+// checkCPU refuses a target on which the container's processes, running or suspended, are not known to continue.
+func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
+	class, whose, remedy := o.Facts.CPU, o.Host+" has", "migrate the container with --offline, which restarts it"
+	if o.Need.SavedCPU != nil {
+		class, whose, remedy = *o.Need.SavedCPU, "its memory was saved on", "discard the memory with 'vzcluster stop --force'"
+	} else if !o.Live {
+		return nil
+	}
+	what := class.Differences(p.Facts.CPU)
+	if what == "" {
+		return nil
+	}
+	return []Blocker{{
+		What:   fmt.Sprintf("%s CPU class %s, and %s has %s (%s)", whose, class.Name(), p.Host, p.Facts.CPU.Name(), what),
+		Remedy: "choose a host of the same class ('vzcluster host ls'), or " + remedy,
+	}}
+}
+
 // checkCompatible checks what two hosts must have in common for a live migration.
 func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 	var out []Blocker
@@ -137,9 +156,6 @@ func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 	}
 	if p.Facts.CRIU >= oldestCRIU && p.Facts.CRIU/100 < o.Facts.CRIU/100 {
 		add("install the current vzcluster package there", "%s has CRIU %s, older than %s of %s", p.Host, criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
-	}
-	if missing := without(usable(o.Facts.CPU), p.Facts.CPU); len(missing) > 0 {
-		add("choose a host with these CPU features", "the CPU of %s lacks features that the container may use: %s", p.Host, strings.Join(missing, ", "))
 	}
 	if missing := without(o.Facts.Cgroups, p.Facts.Cgroups); len(missing) > 0 {
 		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host, strings.Join(hierarchyNames(missing), ", "))
@@ -172,23 +188,4 @@ func hierarchyNames(hierarchies []string) []string {
 		}
 	}
 	return out
-}
-
-// kernelOnly lists the x86 CPU flags that programs cannot use. Hosts may differ in them.
-const kernelOnly = `
- acpi amd_lbr_v2 amd_ppin aperfmperf apic arat arch_capabilities arch_lbr arch_perfmon autoibrs avic bpext bts bus_lock_detect cat_l2 cat_l3
- cdp_l2 cdp_l3 cmp_legacy constant_tsc cpb cpuid cqm cqm_llc cqm_mbm_local cqm_mbm_total cqm_occup_llc cr8_legacy dca de debug_swap decodeassists
- ds_cpl dtes64 dtherm dts epb ept ept_ad est extapic extd_apicid flexpriority flush_l1d flushbyasid hfi hw_pstate hwp hwp_act_window hwp_epp
- hwp_notify hwp_pkg_req hypervisor ibpb ibrs ibrs_enhanced ibs ida intel_pt intel_ppin invpcid invpcid_single irperf la57 lbrv lm lwp mba mca mce
- md_clear monitor msr mtrr nodeid_msr nonstop_tsc nopl npt nrip_save nx overflow_recov pae pat pausefilter pbe pcid pconfig pdcm pdpe1gb
- pebs perfctr_core perfctr_llc perfctr_nb perfmon_v2 pfthreshold pge pln proc_feedback pse pse36 pti ptsc pts rdt_a rep_good sbpb sev sev_es
- sev_snp skinit smap smca sme smep smx spec_ctrl split_lock_detect ss ssbd stibp succor svm svm_lock tm tm2 tme topoext tpr_shadow
- tsc_adjust tsc_deadline_timer tsc_known_freq tsc_reliable tsc_scale v_spec_ctrl v_vmsave_vmload vgif virt_ssbd vmcb_clean vme vmmcall vmx vnmi
- vpid wbnoinvd wdt x2apic x2avic xsaves xtopology xtpr
-`
-
-// usable returns the CPU flags that a program may rely on.
-func usable(flags []string) []string {
-	kernel := strings.Fields(kernelOnly)
-	return slices.DeleteFunc(slices.Clone(flags), func(f string) bool { return slices.Contains(kernel, f) })
 }

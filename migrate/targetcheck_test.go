@@ -8,8 +8,9 @@ import (
 )
 
 func TestCheckTarget(t *testing.T) {
+	class := runtime.CPUClass{Kind: "amd", Features: []string{"aes", "avx2"}, XSaveSize: 832, XSaveMask: 7}
 	facts := runtime.Facts{
-		CRIU: 40201, CPU: []string{"fpu", "sse2", "avx2"}, Cgroups: []string{"", "cpu,cpuacct"}, Time: true,
+		CRIU: 40201, CPU: class, Cgroups: []string{"", "cpu,cpuacct"}, Time: true,
 		Devices: []string{"char 1 mem", "char 10:229 fuse", "char 4 /dev/vc/0", "char 4 ttyS"}, FileSystems: []string{"fuse", "proc", "xfs"},
 	}
 	tests := []struct {
@@ -45,11 +46,17 @@ func TestCheckTarget(t *testing.T) {
 		{"CRIU of Debian 12", func(_ *SourceInfo, p *TargetInfo) { p.Facts.CRIU = 31701 }, "b has CRIU 3.17.1, 4.2 is needed", true},
 		{"an older CRIU there", func(o *SourceInfo, _ *TargetInfo) { o.Facts.CRIU = 40300 }, "b has CRIU 4.2.1, older than 4.3 of a", true},
 		{"a newer CRIU there", func(_ *SourceInfo, p *TargetInfo) { p.Facts.CRIU = 50000 }, "", true},
-		{"an older CPU there", func(o *SourceInfo, _ *TargetInfo) {
-			o.Facts.CPU = append(o.Facts.CPU[:3:3], "avx512f", "vmx", "amx_tile")
-		}, "lacks features that the container may use: avx512f, amx_tile", true},
-		{"only the kernel notices", func(o *SourceInfo, _ *TargetInfo) { o.Facts.CPU = append(o.Facts.CPU[:3:3], "vmx", "smep") }, "", true},
-		{"a newer CPU there", func(_ *SourceInfo, p *TargetInfo) { p.Facts.CPU = append(p.Facts.CPU[:3:3], "avx512f") }, "", true},
+		{"an older CPU there", func(_ *SourceInfo, p *TargetInfo) { p.Facts.CPU.Features = []string{"aes"} }, "it lacks avx2", true},
+		{"a newer CPU there", func(o *SourceInfo, _ *TargetInfo) { o.Facts.CPU.Features = []string{"aes"} }, "it adds avx2", true},
+		{"post-copy to another XSAVE area", func(o *SourceInfo, p *TargetInfo) {
+			o.PostCopy, p.Facts.Userfault, p.Facts.CPU.XSaveSize = true, true, 2696
+		}, "has 2696 bytes with mask 0x7, not 832", true},
+		{"suspended on another CPU", func(o *SourceInfo, _ *TargetInfo) {
+			o.Live, o.Need.SavedCPU = false, &runtime.CPUClass{Kind: "intel"}
+		}, "its memory was saved on CPU class intel-", false},
+		{"suspended before its host's CPU changed", func(o *SourceInfo, _ *TargetInfo) {
+			o.Facts.CPU, o.Need.SavedCPU = runtime.CPUClass{Kind: "intel"}, &class
+		}, "", false},
 		{"pure version 2 there", func(_ *SourceInfo, p *TargetInfo) { p.Facts.Cgroups = []string{""} }, "lacks cgroup hierarchies of a: cpu,cpuacct", true},
 		{"no FUSE there", func(_ *SourceInfo, p *TargetInfo) {
 			p.Facts.Devices = []string{"char 1 mem", "char 4 tty", "char 4 ttyS"}

@@ -5,8 +5,8 @@ type Facts struct {
 	Kernel  string   `json:"kernel"`          // the boot id; the hosts of a lab have the same one
 	CRIU    int      `json:"criu"`            // 10000*major + 100*minor + patch; 0: it cannot be used
 	Fault   string   `json:"fault,omitempty"` // why CRIU cannot be used
-	CPU     []string `json:"cpu"`             // CPU flags from /proc/cpuinfo
-	Cgroups []string `json:"cgroups"`         // the hierarchies, by their controllers; "" is version 2
+	CPU     CPUClass `json:"cpu"`
+	Cgroups []string `json:"cgroups"` // the hierarchies, by their controllers; "" is version 2
 	// Userfault reports whether userfaultfd is allowed in user namespaces, which post-copy migration needs.
 	Userfault bool `json:"userfault,omitempty"`
 	Time      bool `json:"time"` // the kernel has time namespaces
@@ -27,6 +27,7 @@ type Requirements struct {
 	Capacity
 	Memory      Footprint `json:"memory,omitzero"`        // of a running container
 	Saved       int64     `json:"saved,omitempty"`        // bytes of Disk that are snapshots and suspended memory
+	SavedCPU    *CPUClass `json:"saved_cpu,omitempty"`    // of its suspended memory
 	Identity    *Identity `json:"identity,omitempty"`     // of a running container
 	Devices     []Device  `json:"devices,omitempty"`      // in its private layer, or open
 	FileSystems []string  `json:"file_systems,omitempty"` // mounted in the container

@@ -208,13 +208,16 @@ func displace(m *Model, it *Item, skip int) (Step, bool) {
 		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
 			continue
 		}
+		if m.leavesClass(it, h) {
+			continue
+		}
 		for _, j := range m.hostItems[h] {
 			other := &m.items[j]
 			if other.fixed || other.ha || m.size(other) >= m.size(it) || !m.free[h].Add(other.Need).Fits(it.Need) {
 				continue
 			}
 			m.Take(int(j))
-			to := m.best(other, func(x int) bool { return x == h || x == skip }, true).host
+			to := m.best(other, func(x int) bool { return x == h || x == skip || m.leavesClass(other, x) }, true).host
 			if to >= 0 && m.groupAllows(it.Rules, h) {
 				m.Put(int(j), to)
 				return Step{int(j), h, to}, true

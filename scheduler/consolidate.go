@@ -20,7 +20,16 @@ import (
 // combined beyond a host's cores. A host is freed only if its standbys fit elsewhere, apart from their containers.
 func Consolidate(snap Snapshot, limit int) Plan {
 	snap.keepApart = true
-	return snap.extractStandbys(consolidateAtPeak(snap.withStandbysAsContainers(), limit))
+	plan := snap.restartIfBetter(
+		func(s Snapshot) Plan {
+			return s.extractStandbys(consolidateAtPeak(s.withStandbysAsContainers(), limit))
+		},
+		func(with, without Plan) bool { return with.Gain > without.Gain },
+	)
+	if plan.Empty() {
+		plan.Why += snap.classNote()
+	}
+	return plan
 }
 
 func consolidateAtPeak(snap Snapshot, limit int) Plan {

@@ -61,7 +61,9 @@ func (m *Model) withoutHost(host int, do func(protected []int)) {
 	for _, i := range all {
 		m.Take(int(i))
 	}
+	m.failingOver = true
 	do(protected)
+	m.failingOver = false
 	for _, i := range all {
 		if m.Host(int(i)) >= 0 {
 			m.Take(int(i))

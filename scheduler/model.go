@@ -31,6 +31,7 @@ type Model struct {
 	demand      cluster.Resources // sum of the placed items
 	work        int               // number of calls of Put; searches use it as a deterministic clock
 	survival    *survival         // nil if the policy does not require surviving a host loss
+	failingOver bool              // the search is for failover targets
 
 	wasteTable *wasteTable
 	waste      []float64 // per host, from the current waste table
@@ -47,6 +48,7 @@ type Item struct {
 	cores int64   // CPU limit in millicores; Need.Cores is capped at the current host's cores
 	fixed bool    // must not be migrated
 	price float64 // of a migration, in percentage points
+	class classRule
 
 	ha      bool        // highly available, or a standby
 	standby int32       // 1 + the host on which its standby reserves capacity; 0: none
@@ -303,7 +305,8 @@ func (m *Model) eligibleHosts(r *cluster.Rules) []bool {
 	return ok
 }
 
-// Check returns why an unplaced item cannot be placed on a host, or "". It uses the same predicate as the state.
+// Check returns why an unplaced item cannot be placed on a host, or "". It uses the same predicate as the state,
+// and also checks the CPU class.
 func (m *Model) Check(item, host int) string {
 	if m.unavailable[host] != "" {
 		return "is " + m.unavailable[host]
@@ -316,7 +319,11 @@ func (m *Model) Check(item, host int) string {
 	if it.hasStandbyOn(host) {
 		site.Free = site.Free.Add(it.Need)
 	}
-	return cluster.Admit(site, it.Rules, it.Need)
+	why := cluster.Admit(site, it.Rules, it.Need)
+	if why == "" && !m.classAllows(it, host) { // last, because it tells the user that a restart would help
+		return it.class.refusal()
+	}
+	return why
 }
 
 func (m *Model) candidate(r *cluster.Rules, host int) cluster.Candidate {

@@ -108,7 +108,7 @@ func detourHosts(m *Model, item int, requested map[int]bool) []int {
 	var hosts []int
 	need := m.items[item].Need
 	for h := range m.hosts {
-		if m.unavailable[h] == "" && m.free[h].Fits(need) {
+		if m.unavailable[h] == "" && m.free[h].Fits(need) && !m.leavesClass(&m.items[item], h) {
 			hosts = append(hosts, h)
 		}
 	}

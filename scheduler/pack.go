@@ -31,7 +31,7 @@ type packing struct {
 	model  *Model
 	hosts  []int
 	budget int  // placements left
-	plain  bool // no item has rules, so hosts with equal capacity are interchangeable
+	plain  bool // no item has rules, so hosts with equal capacity and CPU class are interchangeable
 }
 
 func (p *packing) place(items []int) bool {
@@ -63,12 +63,14 @@ func (p *packing) place(items []int) bool {
 func (p *packing) candidates(item int) (cs []scoredHost) {
 	m, need := p.model, &p.model.items[item].Need
 	for _, h := range p.hosts {
-		same := func(c scoredHost) bool { return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] }
+		same := func(c scoredHost) bool {
+			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] && m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
+		}
 		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) || !m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
 			continue
 		}
 		left, _ := freeShare(m.free[h].Sub(*need), m.capacity[h])
-		cs = append(cs, scoredHost{h, left})
+		cs = append(cs, scoredHost{h, left + m.classPenalty(&m.items[item], h)})
 	}
 	slices.SortFunc(cs, func(x, y scoredHost) int { return cmp.Or(cmp.Compare(x.score, y.score), m.byRank(x.host, y.host)) })
 	return cs

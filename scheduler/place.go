@@ -23,6 +23,7 @@ type Request struct {
 	HA       bool   // a new container also needs a host for its standby
 
 	cores     int64                  // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
+	class     classRule              // of an existing container
 	standby   string                 // the host of its current standby
 	isStandby bool                   // the request is for a new standby, not for the container
 	adjust    func(host int) float64 // added to the score; may be nil
@@ -62,7 +63,9 @@ func Place(snap Snapshot, req Request) Decision {
 			free := m.free[host]
 			m.Take(i)
 			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HA.Enabled(), cs[i].HA.Standby
-			m.free[host] = free // its capacity stays reserved until it has left
+			req.class = m.items[i].class
+			req.class.mayLeave = true // the hosts refuse such a migration if it keeps the processes, and say what differs
+			m.free[host] = free       // its capacity stays reserved until it has left
 		}
 	}
 	m.trackSurvival()
@@ -75,7 +78,7 @@ func Place(snap Snapshot, req Request) Decision {
 
 func place(m *Model, views []HostView, req Request) Decision {
 	d := Decision{}
-	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA})
+	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA, class: req.class})
 	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
 		m.items[item].standby, req.adjust = int32(standby+1), m.apartFromStandby(standby)
 	}
@@ -129,7 +132,8 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 
 // advantage describes why the chosen host is better than the others.
 func advantage(m *Model, req *Request) string {
-	if len(req.Rules.Affinities) > 0 || req.adjust != nil {
+	otherClass := func(h *cluster.Host) bool { return req.class.name != "" && h.CPUClass != req.class.name }
+	if len(req.Rules.Affinities) > 0 || req.adjust != nil || req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass) {
 		return "is the best match"
 	}
 	switch m.placement(&req.Rules) {
@@ -178,6 +182,10 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		}
 		if req.adjust != nil {
 			r.Score += req.adjust(host)
+		}
+		if m.leavesClass(&m.items[item], host) {
+			r.Score -= restartPenalty
+			r.Reason += ", has another CPU class"
 		}
 		if h.HasTemplate {
 			bonus := templateBonus

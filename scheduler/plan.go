@@ -33,7 +33,15 @@ type Unplaced struct {
 // Drain plans to migrate every container off a host, largest first, each by its own policy. If some do not fit, it
 // packs them tightly instead, and lists those that still do not fit. If the policy requires surviving a host loss,
 // every move preserves that. The standbys on the host get the capacity that is left, and are removed if there is none.
+// Containers stay within their CPU class, unless the snapshot allows restarts and more of them can leave that way.
 func Drain(snap Snapshot, host string) Plan {
+	return snap.restartIfBetter(
+		func(s Snapshot) Plan { return drain(s, host) },
+		func(with, without Plan) bool { return len(with.Unplaced) < len(without.Unplaced) },
+	)
+}
+
+func drain(snap Snapshot, host string) Plan {
 	var plan Plan
 	at := slices.IndexFunc(snap.Hosts, func(h HostView) bool { return h.Name == host })
 	if at < 0 {
@@ -59,6 +67,9 @@ func Drain(snap Snapshot, host string) Plan {
 	switch {
 	case len(plan.Unplaced) > 0:
 		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"), describeUnplaced(plan.Unplaced))
+		if slices.ContainsFunc(plan.Unplaced, func(u Unplaced) bool { return strings.Contains(u.Why, NeedsRestart) }) {
+			plan.Why += "; --offline allows restarts"
+		}
 	case plan.Empty():
 		plan.Why = host + " has no containers"
 	case !totalNeed(slices.Concat(snap.containersOn(host), snap.standbysOn(host))).Fits(snap.Hosts[at].Reserved):
@@ -135,7 +146,7 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 	for _, i := range moving {
 		c := p.containers[i]
 		p.model.unassign(i)
-		d := place(p.model, views, Request{Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HA.Enabled(), standby: c.HA.Standby, cores: p.model.items[i].cores})
+		d := place(p.model, views, Request{Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HA.Enabled(), standby: c.HA.Standby, cores: p.model.items[i].cores, class: p.model.items[i].class})
 		if d.Host == "" {
 			p.model.assign(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})

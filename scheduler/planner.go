@@ -154,6 +154,7 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 	for _, s := range stuck {
 		plan.Unplaced = append(plan.Unplaced, Unplaced{p.containers[s.Item].ID, p.containers[s.Item].Name, p.whyStuck(s)})
 	}
+	snap.markRestarts(plan.Moves)
 	return plan
 }
 

@@ -19,10 +19,11 @@ func Rebalance(snap Snapshot, points int) Plan {
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		r := &rebalancing{planner: newPlanner(s), maxGap: float64(points) / 100}
 		r.model.trackSurvival()
-		for len(r.moves) < maxRebalanceMoves && r.relieve() {
+		for len(r.moves) < maxRebalanceMoves && (r.relieve(false) || s.MayRestart && r.relieve(true)) {
 		}
 		return r.moves
 	})
+	snap.markRestarts(moves)
 	end := &rebalancing{planner: newPlanner(snap.after(moves)), maxGap: float64(points) / 100}
 	gap := end.gap() * 100
 	plan := Plan{Moves: moves, Kept: end.skipped()}
@@ -30,7 +31,7 @@ func Rebalance(snap Snapshot, points int) Plan {
 	case len(moves) == 0 && gap <= float64(points):
 		plan.Why = fmt.Sprintf("host loads are within %.0f points of each other", gap)
 	case len(moves) == 0:
-		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no migration would gain more than it costs", gap)
+		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no migration would gain more than it costs", gap) + snap.classNote()
 	default:
 		plan.Why = fmt.Sprintf("%s bring hosts within %.0f points of each other", plural(len(moves), "move"), gap)
 	}
@@ -66,8 +67,9 @@ func (r *rebalancing) gap() float64 {
 	return r.pressure(hosts[0]) - r.pressure(hosts[len(hosts)-1])
 }
 
-// relieve applies the best move or swap for the fullest host that has one.
-func (r *rebalancing) relieve() bool {
+// relieve applies the best move or swap for the fullest host that has one. With restart, a move may go to another CPU
+// class.
+func (r *rebalancing) relieve(restart bool) bool {
 	hosts := r.byPressure()
 	if len(hosts) == 0 {
 		return false
@@ -78,7 +80,7 @@ func (r *rebalancing) relieve() bool {
 			if r.pressure(src)-least <= r.maxGap {
 				break
 			}
-			if exchange && r.swap(src, hosts) || !exchange && r.moveOne(src, hosts) {
+			if exchange && r.swap(src, hosts) || !exchange && r.moveOne(src, hosts, restart) {
 				return true
 			}
 		}
@@ -116,7 +118,7 @@ func (r *rebalancing) gain(src, dst int, gives, gets *Item) float64 {
 }
 
 // moveOne moves one container off a host.
-func (r *rebalancing) moveOne(src int, hosts []int) bool {
+func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
 	var all []option
 	for _, i := range r.model.hostItems[src] {
 		it := &r.model.items[i]
@@ -125,7 +127,7 @@ func (r *rebalancing) moveOne(src int, hosts []int) bool {
 		}
 		cost := price(r.snap.cost(r.containers[i]))
 		for _, dst := range hosts {
-			if dst != src && r.model.free[dst].Fits(it.Need) {
+			if dst != src && r.model.free[dst].Fits(it.Need) && (restart && it.class.mayLeave || !r.model.leavesClass(it, dst)) {
 				gain := r.gain(src, dst, it, &Item{})
 				all = append(all, option{int(i), -1, dst, gain, gain - cost})
 			}
@@ -162,7 +164,7 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 		for _, i := range r.model.hostItems[src] {
 			for _, j := range r.model.hostItems[dst] {
 				x, y := &r.model.items[i], &r.model.items[j]
-				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use {
+				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use || r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)

@@ -61,10 +61,10 @@ func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip 
 	ok, need := m.eligibleHosts(it.Rules), &it.Need
 	affinity := len(it.Rules.Affinities) > 0
 	for _, h := range hosts {
-		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] {
+		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.classAllows(it, h) {
 			continue
 		}
-		c := scoredHost{h, m.score(h, need, policy)}
+		c := scoredHost{h, m.score(h, need, policy) - m.classPenalty(it, h)}
 		if affinity {
 			c.score += m.affinityScore(it.Rules, h)
 		}
@@ -138,7 +138,11 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) || ok != nil && !ok[h] {
 			continue
 		}
+		if !m.classAllows(it, h) {
+			continue
+		}
 		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
+		left += m.classPenalty(it, h)
 		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) && m.staysApart(it, h) {
 			best, least = h, left
 		}

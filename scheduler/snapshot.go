@@ -19,6 +19,7 @@ type HostView struct {
 	Unhealthy      bool // alive, but cannot follow the log; its containers cannot be migrated
 	DiskFull       bool // accepts nothing, but its containers can be migrated
 	Labels         map[string]string
+	CPUClass       string
 	Power          cluster.PowerMethod
 	Watts          int64             // power draw; 0: not given
 	Capacity       cluster.Resources // see cluster.Policy.Offer
@@ -63,6 +64,7 @@ type Snapshot struct {
 	Policy     cluster.Policy
 	Seed       uint64        // breaks ties between hosts; 0: by name
 	Uses       map[int]Use   // measured use by CTID; a missing container counts as idle
+	MayRestart bool          // a plan may restart containers to move them to another CPU class, as a last resort
 	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
 	keepApart  bool          // see Model.keepApart
 
@@ -106,7 +108,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	views := s.sortedHosts()
 	hosts := make([]*cluster.Host, len(views))
 	for i, v := range views {
-		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, Power: cluster.Power{Method: v.Power}}
+		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass, Power: cluster.Power{Method: v.Power}}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)
 	for i, v := range views {
@@ -124,6 +126,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HA.Enabled(), standby: int32(m.Find(cs[i].HA.Standby) + 1)})
 		if h := m.Find(cs[i].Host); h >= 0 {
 			m.Put(i, h)
+			m.items[i].class = s.classRuleOf(&cs[i], hosts[h].CPUClass)
 		}
 	}
 	for i, v := range views {

@@ -166,7 +166,9 @@ func (s *survival) extend(host, item int) failover {
 		for x, load := range gone {
 			m.free[x] = m.free[x].Sub(load)
 		}
+		m.failingOver = true
 		to := m.bestFit(&m.items[item], host)
+		m.failingOver = false
 		for x, load := range gone {
 			m.free[x] = m.free[x].Add(load)
 		}

@@ -67,6 +67,7 @@ type EnrollRequest struct {
 	Capacity cluster.Resources `json:"capacity"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Version  string            `json:"version"`
+	CPUClass string            `json:"cpu_class,omitempty"`
 	DryRun   bool              `json:"dry_run,omitempty"` // keep the token valid, and return only the network
 }
 

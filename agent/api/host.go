@@ -26,8 +26,9 @@ type Host struct {
 	Key           string            `json:"key"` // SHA-256 of the host's pinned public key
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
-	Boot          string            `json:"boot,omitempty"`    // changes when the host boots
-	Orphans       int               `json:"orphans,omitempty"` // number last reported
+	CPUClass      string            `json:"cpu_class,omitempty"` // live migration needs the same class on both hosts
+	Boot          string            `json:"boot,omitempty"`      // changes when the host boots
+	Orphans       int               `json:"orphans,omitempty"`   // number last reported
 
 	Leader      bool              `json:"leader"`
 	Alive       bool              `json:"alive"`
@@ -48,7 +49,7 @@ func NewHost(h *cluster.Host) Host {
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
-		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts,
+		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass,
 	}
 }
 

@@ -36,6 +36,7 @@ type Config struct {
 	Group        string            `yaml:"socket_group" doc:"group that may use agent.sock, in addition to root"`
 	Labels       map[string]string `yaml:"labels" doc:"labels of this host; voters are spread over the values of the zone label"`
 	Capacity     Capacity          `yaml:"capacity" doc:"resources that this host offers to containers"`
+	CPUTag       string            `yaml:"cpu_tag" doc:"any text; hosts with different tags are in different CPU classes, even if their CPUs are equal"`
 	TrackWrites  bool              `yaml:"track_writes" doc:"track the pages that a container writes during a migration, so that only those are read while it is frozen"`
 	Keep         Keep              `yaml:"keep" doc:"cache of the private layers of containers that migrated away, to speed up their return"`
 	HooksDir     string            `yaml:"hooks_dir" doc:"directory for power and maintenance hooks and their password files"`

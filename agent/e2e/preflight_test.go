@@ -202,27 +202,6 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	}
 }
 
-// A target whose CPU lacks features that the container may use is refused before the migration starts.
-func TestAnOlderCPUIsRefused(t *testing.T) {
-	k := sharedLab(t)
-	c := k.run("modern", "busybox")
-	to := k.otherHost(c.Host)
-	if out, code := k.on(to, "sed 's/\\bsse4_2\\b//' /proc/cpuinfo > /run/cpuinfo && mount --bind /run/cpuinfo /proc/cpuinfo"); code != 0 {
-		t.Fatal(out)
-	}
-	defer func() {
-		if out, code := k.on(to, "umount /proc/cpuinfo"); code != 0 {
-			t.Error(out)
-		}
-	}()
-	k.mustFail(7, []string{"the CPU of " + to, "sse4_2"}, "migrate", "modern", to)
-	r := k.try("migrate", "modern", to, "--check-only", "-o", "json")
-	if r.code != 7 || !strings.Contains(r.stdout, "sse4_2") {
-		t.Errorf("the check says %v", r)
-	}
-	k.migrate("modern", k.otherHost(c.Host, to))
-}
-
 // startProgram copies a program into a container and runs it there as a child of init.
 func (k *kit) startProgram(c api.Container, path string, args ...string) {
 	k.t.Helper()

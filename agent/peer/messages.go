@@ -29,8 +29,9 @@ type HostnameRequest struct {
 
 // RestorableRequest asks a container's host whether it can restore saved memory.
 type RestorableRequest struct {
-	Snapshot string `json:"snapshot,omitempty"` // "": the memory of the suspended container
-	RAM      int64  `json:"ram"`                // the limit in bytes; the owner's replica may lag behind
+	Snapshot string `json:"snapshot,omitempty"`  // "": the memory of the suspended container
+	RAM      int64  `json:"ram"`                 // the limit in bytes; the owner's replica may lag behind
+	NewLimit bool   `json:"new_limit,omitempty"` // the request checks a lower limit, and no restore follows
 }
 
 // HookRequest asks a host to run a maintenance hook exactly once.

@@ -51,7 +51,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.AddHost{
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
-			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness,
+			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness, CPUClass: req.CPUClass,
 		},
 		TokenID: token.ID, At: now,
 	})

@@ -114,6 +114,7 @@ func rules() []rule {
 		{"runtime/blocktrace", []string{"runtime"}, library, nil},
 		{"runtime/standby", []string{"runtime", "runtime/blockcopy", "runtime/atomicfile"}, library, nil},
 		{"runtime/anondev", []string{"runtime"}, library, nil},
+		{"runtime/cpu", []string{"runtime"}, "it only describes the CPU", nil},
 		{"runtime/openfiles", nil, library, nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/guest", []string{"runtime"}, library, nil},

@@ -31,6 +31,7 @@ type Config struct {
 	NoLAN   bool   // the default network is an overlay, or is not chosen yet
 	NAT     bool
 	Group   string // of the local socket
+	CPU     runtime.CPUClass
 
 	NoTracking   bool                   // writes to memory are not tracked during a migration
 	HasExtension func(name string) bool // asks CRIU; may be nil
@@ -133,6 +134,7 @@ func Evaluate(c Config, f Facts) []Finding {
 	var all []Finding
 	all = append(all, privileges(f)...)
 	all = append(all, kernel(f)...)
+	all = append(all, cpuClass(c.CPU))
 	all = append(all, memoryTracking(c, f), criu(f), criuCheckFinding(f), runc(f), restic(f))
 	all = append(all, criuExtensions(f)...)
 	all = append(all, programs(f)...)

@@ -23,7 +23,9 @@ func healthyHost() (Config, Facts) {
 	for _, l := range limits() {
 		f.Sysctls[l.key] = l.min
 	}
-	return Config{File: "/etc/agent.yaml", DataDir: "/var/lib/vzcluster", Bridge: "vzbr0", Uplink: "eth0", Group: "vzcluster"}, f
+	c := Config{File: "/etc/agent.yaml", DataDir: "/var/lib/vzcluster", Bridge: "vzbr0", Uplink: "eth0", Group: "vzcluster"}
+	c.CPU.Kind = "amd-x86-64-v3"
+	return c, f
 }
 
 func TestHealthyHost(t *testing.T) {
@@ -51,6 +53,7 @@ func TestFindings(t *testing.T) {
 		{"kernel", func(_ *Config, f *Facts) { f.Release = "5.15.0-91" }, "kernel", false, "5.19 or newer is needed", "apt-get install linux-image"},
 		{"kernel without a number", func(_ *Config, f *Facts) { f.Release = "unknown" }, "kernel", false, "unknown", "linux-image"},
 		{"no SYS_RESOURCE", func(_ *Config, f *Facts) { f.Caps &^= 1 << 24 }, "CAP_SYS_RESOURCE", true, "does not have it", "give CAP_SYS_RESOURCE"},
+		{"no CPU class", func(c *Config, _ *Facts) { c.CPU.Kind = "" }, "cpu class", false, "unknown", "/proc"},
 		{"no overlayfs", func(_ *Config, f *Facts) { f.Features[Overlay] = "not supported by this kernel" }, "overlayfs", false, "not supported", "modprobe overlay"},
 		{"no idmap", func(_ *Config, f *Facts) { f.Features[IDMap] = "not on nfs" }, "idmapped mounts", false, "not on nfs", "data_dir"},
 		{"no userns", func(_ *Config, f *Facts) { f.Features[UserNamespace] = "no" }, "user namespaces", false, "no", "max_user_namespaces"},

@@ -3,6 +3,8 @@ package doctor
 import (
 	"fmt"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 const newKernel = "apt-get install linux-image-$(dpkg --print-architecture), then reboot"
@@ -58,6 +60,20 @@ func kernel(f Facts) []Finding {
 		}
 	}
 	return all
+}
+
+func cpuClass(c runtime.CPUClass) Finding {
+	if c.Name() == "" {
+		return bad("cpu class", "unknown", "containers", "mount /proc")
+	}
+	found := c.Name()
+	if c.XSaveSize > 0 {
+		found += "; XSAVE area of " + c.XSave()
+	}
+	if c.Tag != "" {
+		found += "; cpu_tag " + c.Tag
+	}
+	return good("cpu class", found+"; "+strings.Join(c.Features, " "))
 }
 
 func cgroups(f Facts) Finding {

@@ -29,6 +29,7 @@ type Checkpointer struct {
 	rootFS     *RootFS
 	resources  *resources
 	sessions   *session.Manager
+	cpu        runtime.CPUClass
 	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 
 	pauses  pauses
@@ -90,6 +91,15 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
 // the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
+
+// CheckCPU returns a runtime.CPUClassError unless the processes of a checkpoint can continue on this host's CPU. It
+// returns nil if there is no such checkpoint.
+func (c *Checkpointer) CheckCPU(images string) error {
+	if !exists(images) {
+		return nil
+	}
+	return c.cpu.CheckRestore(images)
+}
 
 // ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
 func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
@@ -223,7 +233,8 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 		return err
 	}
 	saved := runtime.Async(func() error {
-		return errors.Join(c.saveNetworkState(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.save(s, images, false))
+		return errors.Join(c.saveNetworkState(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.save(s, images, false),
+			c.cpu.Save(images))
 	})
 	err = c.criu.Dump(ct, pid, images, func() {
 		if saved() == nil && ready != nil {

@@ -28,6 +28,7 @@ type Config struct {
 	Cgroups     runtime.Cgroups
 	OCI         runtime.OCI
 	Checkpoints runtime.Checkpointer
+	CPU         runtime.CPUClass
 	OpenRoot    func(root string, uidBase uint32) (runtime.Inside, error)
 }
 
@@ -121,11 +122,11 @@ func New(c Config) (e Engine) {
 	e.Checkpointer = &Checkpointer{
 		dir: dir, oci: c.OCI, cgroups: freezer, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
 		scanner: scanner, identities: identities, rootFS: e.RootFS, resources: resources, sessions: sessions,
-		waits: waits,
+		waits: waits, cpu: c.CPU,
 	}
 	restorer := &restorer{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, rootFS: e.RootFS,
-		resources: resources,
+		resources: resources, cpu: c.CPU,
 	}
 	e.Suspender = &Suspender{
 		dir: dir, disks: c.Disks, criu: c.Checkpoints, snapshots: e.Snapshots, rootFS: e.RootFS,
@@ -137,7 +138,7 @@ func New(c Config) (e Engine) {
 	}
 	e.Preflight = &Preflight{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
-		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities,
+		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, cpu: c.CPU,
 	}
 	e.Migration = &Migration{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, cgroups: c.Cgroups,

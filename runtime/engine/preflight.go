@@ -28,6 +28,7 @@ type Preflight struct {
 	criu       runtime.Checkpointer
 	scanner    *scanner
 	identities *identities
+	cpu        runtime.CPUClass
 }
 
 // Requirements returns what a container needs on a target: space for its layer and the given volumes, and drivers for
@@ -66,6 +67,9 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	}
 	scan, err := p.scanner.Scan(id)
 	if errors.Is(err, runtime.ErrNotRunning) {
+		if saved, err := runtime.LoadCPUClass(filepath.Join(p.dir.saved(id), memory)); err == nil {
+			n.SavedCPU = &saved
+		}
 		return n, nil
 	}
 	if err != nil {
@@ -146,16 +150,12 @@ func diskUsage(dir string) (n int64, err error) {
 
 // Facts returns the properties of this host that a migration compares.
 func (p *Preflight) Facts() (runtime.Facts, error) {
-	f := runtime.Facts{Kernel: runtime.KernelID()}
-	cpu, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return f, fmt.Errorf("failed to read the CPU flags: %w", err)
-	}
+	f := runtime.Facts{Kernel: runtime.KernelID(), CPU: p.cpu}
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return f, fmt.Errorf("failed to read the cgroup hierarchies: %w", err)
 	}
-	f.CPU, f.Cgroups = cpuFlags(string(cpu)), hierarchies(string(groups))
+	f.Cgroups = hierarchies(string(groups))
 	_, err = os.Stat("/proc/self/ns/time")
 	f.Time = err == nil
 	allowed, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
@@ -165,17 +165,6 @@ func (p *Preflight) Facts() (runtime.Facts, error) {
 		f.CRIU, f.Fault = 0, err.Error()
 	}
 	return f, nil
-}
-
-// cpuFlags returns the flags of the first processor: "flags" on x86, "Features" on ARM.
-func cpuFlags(cpuinfo string) []string {
-	for line := range strings.Lines(cpuinfo) {
-		key, value, _ := strings.Cut(line, ":")
-		if key = strings.TrimSpace(key); key == "flags" || key == "Features" {
-			return strings.Fields(value)
-		}
-	}
-	return nil
 }
 
 // hierarchies parses /proc/PID/cgroup and names each hierarchy by its controllers.

@@ -16,9 +16,13 @@ type restorer struct {
 	criu      runtime.Checkpointer
 	rootFS    *RootFS
 	resources *resources
+	cpu       runtime.CPUClass
 }
 
 func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, opts restoreOptions) (err error) {
+	if err := r.cpu.CheckRestore(images); err != nil { // callers check earlier, but every restore passes here
+		return err
+	}
 	var plug background
 	kills := r.oomKills(s.ID)
 	defer func() {

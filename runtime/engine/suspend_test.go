@@ -198,6 +198,30 @@ func TestResumeNoticesChangedFiles(t *testing.T) {
 	}
 }
 
+// The engine itself refuses memory of another CPU class, as it must when a host resumes its containers at boot.
+func TestResumeOnAnotherCPU(t *testing.T) {
+	h, s := newHost(t)
+	ctx := t.Context()
+	must(t, h.Lifecycle.Start(ctx, s))
+	h.run("hostname remembered")
+	must(t, h.Suspender.Suspend(ctx, s))
+
+	h.cfg.CPU.XSaveSize++
+	h.rewire()
+	for _, err := range []error{h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID))} {
+		if !errors.As(err, new(runtime.CPUClassError)) || h.running() || h.suspension() != runtime.Suspended {
+			t.Errorf("the restore returns %v; it runs: %v, is kept: %q", err, h.running(), h.suspension())
+		}
+	}
+
+	h.cfg.CPU.XSaveSize--
+	h.rewire()
+	must(t, h.Lifecycle.Start(ctx, s))
+	if h.run("hostname") != "remembered" {
+		t.Error("it has lost its memory")
+	}
+}
+
 // A restore on the next layer can be abandoned, which leaves the container's own files and memory, or be kept.
 func TestRestoreOnNextLayer(t *testing.T) {
 	h, s := newHost(t)

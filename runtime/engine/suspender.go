@@ -77,7 +77,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	if err := su.RestoreHeld(ctx, s, images); err != nil {
-		if errors.As(err, new(runtime.ChangedFilesError)) {
+		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.CPUClassError)) {
 			err = fmt.Errorf("%w; discard the memory with 'vzcluster stop --force %d'", err, s.ID)
 		}
 		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
@@ -93,7 +93,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 // closed. The container must not run. After an error the caller must release its resources.
 func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images string) error {
 	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
-	if err := errors.Join(err, memoryError(footprint)); err != nil {
+	if err := errors.Join(err, memoryError(footprint), su.checkpointer.CheckCPU(images)); err != nil {
 		return err
 	}
 	err = su.restoreFrozen(ctx, s, images)

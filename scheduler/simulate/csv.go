@@ -154,7 +154,7 @@ func (t *table) resources() (r cluster.Resources, err error) {
 
 // ReadHosts reads hosts.csv. Errors name the file, line and column.
 func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
-	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone", "watts"})
+	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone", "watts", "cpu_class"})
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +168,7 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 		if !more {
 			return hosts, nil
 		}
-		h := &cluster.Host{State: cluster.HostActive}
+		h := &cluster.Host{State: cluster.HostActive, CPUClass: strings.Clone(t.text("cpu_class"))}
 		if h.Name, err = t.label("name"); err != nil {
 			return nil, err
 		}

@@ -118,6 +118,7 @@ func (r *run) placeAssigned() error {
 
 func (r *run) put(i, host int) {
 	r.model.Put(i, host)
+	r.model.KeepClass(i)
 	r.where[i] = host
 	r.result.Placed++
 }
@@ -319,6 +320,7 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 	for _, h := range r.hosts {
 		snap.Hosts = append(snap.Hosts, scheduler.HostView{
 			Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts, Capacity: snap.Policy.Offer(h),
+			CPUClass: h.CPUClass,
 		})
 	}
 	for i, c := range r.containers {

@@ -26,6 +26,7 @@ type Options struct {
 
 	Cache    string            // of the image; empty: DefaultCache
 	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
+	CPUs     []CPU             // of each host; may be shorter than Hosts
 	Progress func(step string) // called before each step; may be nil
 }
 
@@ -105,6 +106,9 @@ func up(ctx context.Context, o Options, copies, texts map[string]string, image f
 		m.dir = filepath.Join(l.dir, m.Name)
 		if n <= len(o.Ahead) {
 			m.ahead = o.Ahead[n-1]
+		}
+		if n <= len(o.CPUs) {
+			m.cpu = o.CPUs[n-1]
 		}
 		if err := os.Mkdir(m.dir, 0o700); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ type Machine struct {
 	dir          string
 	index        int
 	ahead        time.Duration // offset of its wall clock
+	cpu          CPU
 	qemu         *exec.Cmd
 	exited       chan struct{} // closed when QEMU has exited
 	ssh          *exec.Cmd     // the master connection, which carries all commands and the agent's socket
@@ -29,6 +31,12 @@ type Machine struct {
 // cpuModel disables instructions that are fast in hardware but slow in emulation. Without AES, Go's TLS uses ChaCha20.
 // Without ERMS and FSRM, the kernel copies eight bytes at a time instead of one.
 const cpuModel = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
+
+// CPU describes the processor of a machine. The zero value is the default.
+type CPU struct {
+	Model      string // as in QEMU's -cpu option
+	KernelArgs string // added to the kernel's command line
+}
 
 // boot starts QEMU. It does not wait until the machine is reachable.
 func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error {
@@ -40,12 +48,13 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 	args := []string{
 		// Use one CPU. The kernel has crashed when it patched its own code while another emulated CPU ran it, and few
 		// hosts have cores to spare.
-		"-name", m.Name, "-accel", "tcg", "-cpu", cpuModel, "-smp", "1", "-m", strconv.FormatInt(memory>>20, 10),
+		"-name", m.Name, "-accel", "tcg", "-cpu", cmp.Or(m.cpu.Model, cpuModel), "-smp", "1", "-m", strconv.FormatInt(memory>>20, 10),
 		"-display", "none", "-nodefaults", "-serial", "file:" + m.Console(), "-monitor", "none",
 		"-qmp", "unix:" + m.qmpSocket() + ",server=on,wait=off",
 		"-rtc", "base=" + time.Now().Add(m.ahead).UTC().Format("2006-01-02T15:04:05"),
 		"-kernel", image.Kernel, "-initrd", image.Initrd,
-		"-append", "console=ttyS0 quiet no_timer_check systemd.show_status=1 lab.name=" + m.Name + " lab.address=" + m.Address + " lab.gateway=" + Gateway,
+		"-append", "console=ttyS0 quiet no_timer_check systemd.show_status=1 lab.name=" + m.Name + " lab.address=" + m.Address + " lab.gateway=" + Gateway +
+			" " + m.cpu.KernelArgs,
 		"-drive", "if=virtio,format=raw,snapshot=on,file=" + image.Root,
 		"-drive", "if=virtio,format=raw,readonly=on,file=" + payload,
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + tap, "-device", "virtio-net-pci,netdev=lan,mac=" + mac,

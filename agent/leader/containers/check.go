@@ -41,7 +41,7 @@ func askHost(ctx context.Context, peers *peer.Client, old, now *cluster.Containe
 		err = peers.Call(ctx, old.Host, api.RoutePeerCheckChange.With(old.ID), change, nil)
 	}
 	if err == nil && change.Limits != nil && now.Limits.RAM < old.Limits.RAM { // it may have saved memory
-		err = peers.Call(ctx, old.Host, api.RoutePeerRestorable.With(old.ID), peer.RestorableRequest{RAM: now.Limits.RAM}, nil)
+		err = peers.Call(ctx, old.Host, api.RoutePeerRestorable.With(old.ID), peer.RestorableRequest{RAM: now.Limits.RAM, NewLimit: true}, nil)
 	}
 	switch {
 	case err == nil, api.CodeOf(err) == api.CodeRefused:

@@ -85,7 +85,7 @@ func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
 		views = append(views, scheduler.HostView{
 			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
-			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows,
+			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 		})
 	}
 	return views

@@ -1,6 +1,7 @@
 package plans
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -188,8 +189,16 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return move.From + ", the source host, is " + ex.Peers.Condition(move.From)
 	case !ex.Peers.Healthy(move.To):
 		return move.To + " is " + ex.Peers.Condition(move.To)
+	case ct.State == cluster.Running && cluster.IsLiveMode(cmp.Or(move.Mode, cluster.ModeLive)) && !sameClass(ex.Store.State(), move):
+		return scheduler.NeedsRestart + " on " + move.To
 	}
 	return ""
+}
+
+// sameClass reports whether both hosts of a move have one CPU class.
+func sameClass(s *cluster.State, move cluster.Move) bool {
+	from, to := s.Host(move.From), s.Host(move.To)
+	return from == nil || to == nil || from.CPUClass == to.CPUClass // the commit reports a missing host
 }
 
 // migrate starts the migration of step i, unless the step is obsolete, and waits for its outcome.
@@ -300,7 +309,7 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	var notes []string
 	left := ex.Store.State().On(plan.Host)
 	if len(left) > 0 {
-		again := replanDrain(ex.Placement.Snapshot(""), plan)
+		again := planDrain(ex.Placement.Snapshot(""), plan.Host, plan.Offline)
 		if len(again.Moves) > 0 && replans(plan) < maxReplans {
 			return true, ex.extend(ctx, plan, again.Moves, nil)
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/scheduler"
 )
 
 // nextMaintenanceStage advances a maintenance plan whose steps have finished.
@@ -59,7 +58,7 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 		return false, err
 	}
 	if left := ex.Store.State().On(h.Name); len(left) > 0 {
-		drain := scheduler.Drain(ex.Placement.Snapshot(""), h.Name)
+		drain := planDrain(ex.Placement.Snapshot(""), h.Name, plan.Offline)
 		if len(drain.Unplaced) > 0 || len(drain.Moves) == 0 || replans(plan) > maxReplans*len(maint.Hosts) {
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, drain.Why+"; it stays cordoned")
 		}
@@ -166,7 +165,11 @@ func (ex *Executor) returnSteps(plan *cluster.Operation, maint cluster.Maintenan
 	var moves []cluster.Move
 	for _, id := range order {
 		if c := s.Container(id); c != nil && c.Host == last[id].To {
-			moves = append(moves, cluster.Move{Container: id, Name: c.Name, From: c.Host, To: host, Why: host + " is back from its maintenance", Mode: last[id].Mode})
+			move := cluster.Move{Container: id, Name: c.Name, From: c.Host, To: host, Why: host + " is back from its maintenance"}
+			if sameClass(s, move) { // otherwise the step is withdrawn: the way back is not worth a restart
+				move.Mode = last[id].Mode
+			}
+			moves = append(moves, move)
 		}
 	}
 	return moves

@@ -76,6 +76,7 @@ func (pl *Planner) create(ctx context.Context, op cluster.Operation, req api.Pla
 		return nil, err
 	}
 	snap := pl.Placement.Snapshot("")
+	snap.MayRestart = req.Offline
 	blocked := map[int]string{}
 	if req.Offline {
 		blocked = allowOffline(snap)
@@ -117,13 +118,13 @@ func allowOffline(snap scheduler.Snapshot) map[int]string {
 	return blocked
 }
 
-// replanDrain plans a running drain again, for the containers that are still on its host.
-func replanDrain(snap scheduler.Snapshot, drain *cluster.Operation) scheduler.Plan {
+// planDrain plans a drain for the containers that are on a host now. With offline, it may restart them.
+func planDrain(snap scheduler.Snapshot, host string, offline bool) scheduler.Plan {
 	var blocked map[int]string
-	if drain.Offline {
+	if snap.MayRestart = offline; offline {
 		blocked = allowOffline(snap)
 	}
-	plan := scheduler.Drain(snap, drain.Host)
+	plan := scheduler.Drain(snap, host)
 	markOffline(plan.Moves, blocked)
 	return plan
 }
@@ -282,7 +283,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		if s.Host(host) == nil {
 			return nil, rpc.NotFound("host", host, "vzcluster host ls")
 		}
-		drain := scheduler.Drain(pl.Placement.Snapshot(""), host)
+		drain := planDrain(pl.Placement.Snapshot(""), host, req.Offline)
 		plan.Unplaced = append(plan.Unplaced, drain.Unplaced...)
 		if len(drain.Unplaced) > 0 {
 			why = append(why, drain.Why)
@@ -307,6 +308,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 	op := cluster.Operation{
 		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Parallel: parallel, Why: plan.Why, Steps: plan.Moves, Standbys: plan.Standbys,
 		Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
+		Offline:     req.Offline,
 	}
 	if req.DryRun {
 		op.ID, op.Error = "", plan.Why

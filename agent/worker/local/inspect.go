@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -239,8 +240,14 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 		return nil, api.Errorf(api.CodeUsage, "", "invalid CTID %q or snapshot %q", r.PathValue("id"), req.Snapshot)
 	}
 	images, action := ca.Checkpointer.MemoryDir(id), "resume"
+	discard := fmt.Sprintf("discard its memory with 'vzcluster stop --force %d'", id)
 	if req.Snapshot != "" {
 		images, action = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot), worker.SnapshotMemory), "switch"
+		discard = "use --discard-memory to boot from the snapshot's disk"
+	}
+	if err := ca.Checkpointer.CheckCPU(images); err != nil && !req.NewLimit {
+		hint := "migrate the container to a host of the saved class ('vzcluster host ls'), or " + discard
+		return nil, api.Errorf(api.CodeRefused, hint, "cannot %s container %d on %s: %v", action, id, ca.Host, err)
 	}
 	f, err := runtime.LoadFootprint(images, req.RAM)
 	if what, remedy := f.Problem(false); what != "" {

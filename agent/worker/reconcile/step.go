@@ -198,6 +198,10 @@ func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportCon
 		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0) // without it, the memory limit counts
 		report.SavedMemory = saved.Restored(true)
 	}
+	if report.State == cluster.Suspended || report.State == cluster.Failed {
+		class, _ := runtime.LoadCPUClass(rc.Checkpointer.MemoryDir(report.ID)) // the scheduler can do without it
+		report.SavedCPUClass = class.Name()
+	}
 	if rc.lastApplied(report.ID).restarting() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rc.Timing.Quorum)

@@ -169,6 +169,9 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 // switchTo replaces the layer with a copy of the snapshot's. Next has the settings of the snapshot.
 func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) error {
 	dir := t.snapshotDir(t.params.Snapshot)
+	if err := t.runner.Checkpointer.CheckCPU(filepath.Join(dir, worker.SnapshotMemory)); err != nil && r.withMemory() {
+		return fmt.Errorf("%w; use --discard-memory to boot from the snapshot's disk", err)
+	}
 	if err := t.runner.Checkpointer.ClearImages(ctx, r.images()); err != nil {
 		return err
 	}

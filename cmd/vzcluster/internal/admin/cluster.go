@@ -37,6 +37,9 @@ program.`,
 				return err
 			}
 			e.Progressf("%s joined the cluster, which now has %s", st.Host, view.Count(len(st.Hosts), "host"))
+			if classes := view.CPUClasses(st.Hosts, st.Host); classes != "" {
+				e.Progressf("%s", classes)
+			}
 			return showStatus(e, c, st)
 		}),
 	}

@@ -19,6 +19,11 @@ func TestJoinTokens(t *testing.T) {
 	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 || f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
 		t.Errorf("join: %+v, sent %s", r, f.LastBody())
 	}
+	classes := "host1 has CPU class amd-x86-64-v3-5f0c2a; a container needs a restart to migrate between classes:\n" +
+		"  amd-x86-64-v3-5f0c2a: host1\n  amd-x86-64-v4-933548: host2\n"
+	if r := f.Run("join", "host1:7443", "--token", token); !strings.Contains(r.Stderr, classes) {
+		t.Errorf("join does not list the CPU classes: %+v", r)
+	}
 	// Only the token goes to stdout, so that TOKEN=$(vzcluster token create) works.
 	if r := f.Run("token", "create", "--ttl", "90"); r.Stdout != "vz1.a.b.c\n" || f.LastBody() != `{"ttl":"1m30s"}` {
 		t.Errorf("token create: %+v, sent %s", r, f.LastBody())

@@ -39,12 +39,12 @@ func Hosts() []api.Host {
 		{
 			Name: "host1", Address: "10.0.0.1:7443", Gossip: "10.0.0.1:7946", State: cluster.HostActive, Voter: true, Capacity: capacity,
 			Leader: true, Alive: true, Reserved: cluster.Resources{RAM: 2 << 30}, OfferedCPU: 4000, Containers: 1,
-			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk,
+			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk, CPUClass: "amd-x86-64-v3-5f0c2a",
 		},
 		{
 			Name: "host2", Address: "10.0.0.2:7443", State: cluster.HostCordoned, Voter: true, Capacity: capacity,
 			Reserved: cluster.Resources{MilliCPU: 1500, RAM: 512 << 20, Disk: 2 << 30}, OfferedCPU: 8000, Containers: 1,
-			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk,
+			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk, CPUClass: "amd-x86-64-v4-933548",
 		},
 	}
 }

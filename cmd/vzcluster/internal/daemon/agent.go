@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/anondev"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/cpu"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/fault"
@@ -205,7 +206,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
 			TemplateRoot: images.Path, Volatile: e.Volatile,
 		},
-		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
+		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log), CPUClass: e.CPU.Name(),
 	}
 	var hook migrate.Hook
 	tracer := newTracer(log)
@@ -248,6 +249,7 @@ type hostRuntime struct {
 	Network   runtime.HostNetwork
 	Connector agent.Connector
 	Volatile  []runtime.Dir
+	CPU       runtime.CPUClass
 }
 
 // newHostRuntime connects the adapters of this host.
@@ -275,6 +277,10 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 	if err != nil {
 		return nil, err
 	}
+	class, err := cpu.Class(cfg.CPUTag)
+	if err != nil {
+		return nil, err
+	}
 	oci := runc.New(runc.Config{
 		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
 		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()}, ExpectCommand: cgroups.ExpectCommand,
@@ -284,8 +290,9 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
 		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+		CPU:      class,
 	}
-	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics, Volatile: oci.Volatile()}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics, Volatile: oci.Volatile(), CPU: class}
 	if injector != nil {
 		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
 		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/cpu"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
@@ -87,6 +88,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 
 		NoTracking: !cfg.TrackWrites, HasExtension: (&criu.Criu{Binary: cfg.Runtime.CRIU}).HasExtension,
 	}
+	c.CPU, _ = cpu.Class(cfg.CPUTag) // the finding reports a class that is unknown
 	return func(ctx context.Context) []api.Finding {
 		c := c
 		at, lan := agent.Connection(cfg)

@@ -34,7 +34,7 @@ described in docs/simulate.md.
 Example:
   vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone][,watts]", Required: true},
+			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone][,watts][,cpu_class]", Required: true},
 			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib; optional columns are disk_mib, group, max_per_host, host, arrive_s and depart_s", Required: true},
 			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
 			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},

@@ -2,8 +2,10 @@ package view
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -23,6 +25,16 @@ func Hosts(hs []api.Host) View {
 			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
 		}
 	}
+	at := len(v.Header) - v.WideColumns
+	v.Header = slices.Insert(v.Header, at, "CPU CLASS")
+	for i, h := range hs {
+		v.Rows[i] = slices.Insert(v.Rows[i], at, Dash(h.CPUClass))
+	}
+	if len(hostsByClass(hs)) < 2 { // otherwise the column is the last one that a narrow terminal drops
+		v.Optional = slices.Insert(v.Optional, 0, "CPU CLASS")
+	} else {
+		v.Optional = append(v.Optional, "CPU CLASS")
+	}
 	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) { // the last column of the narrow table
 		at := len(v.Header) - v.WideColumns
 		v.Header = slices.Insert(v.Header, at, "REASON")
@@ -31,6 +43,36 @@ func Hosts(hs []api.Host) View {
 		}
 	}
 	return v
+}
+
+// hostsByClass returns the names of the hosts of each CPU class.
+func hostsByClass(hs []api.Host) map[string][]string {
+	classes := map[string][]string{}
+	for _, h := range hs {
+		if h.CPUClass != "" {
+			classes[h.CPUClass] = append(classes[h.CPUClass], h.Name)
+		}
+	}
+	return classes
+}
+
+// CPUClasses says which class a host has, and lists the hosts of all classes if there are several. It returns "" for
+// a witness.
+func CPUClasses(hs []api.Host, host string) string {
+	classes, text := hostsByClass(hs), ""
+	for class, names := range classes {
+		if slices.Contains(names, host) {
+			text = host + " has CPU class " + class
+		}
+	}
+	if text == "" || len(classes) == 1 {
+		return text
+	}
+	text += "; a container needs a restart to migrate between classes:"
+	for _, class := range slices.Sorted(maps.Keys(classes)) {
+		text += "\n  " + class + ": " + strings.Join(classes[class], ", ")
+	}
+	return text
 }
 
 // HostUsage lists the load of hosts.
@@ -54,7 +96,7 @@ func Host(h api.Host) View {
 	}
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
-		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "containers", strconv.Itoa(h.Containers),
+		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "cpu class", h.CPUClass, "containers", strconv.Itoa(h.Containers),
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram", cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
 		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined", Time(h.Joined),
 	}}

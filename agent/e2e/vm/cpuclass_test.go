@@ -1,0 +1,57 @@
+package vm
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// labWithCPUs creates a lab for one test, with one machine for each CPU.
+func labWithCPUs(t *testing.T, cpus ...vm.CPU) *kit {
+	t.Helper()
+	longOnly(t)
+	needMachines(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
+	defer cancel()
+	l, err := vm.Up(ctx, vm.Options{Hosts: len(cpus), Binary: shared.vzcluster, Memory: 768 << 20, CPUs: cpus})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := l.Down(); err != nil {
+			t.Error(err)
+		}
+	})
+	k := &kit{t, l}
+	t.Cleanup(k.logAgentsOnFailure)
+	return k
+}
+
+// The second CPU has all features of the first, and more registers. Processes move in neither direction.
+func TestOtherCPUIsRefused(t *testing.T) {
+	const model = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
+	k := labWithCPUs(t, vm.CPU{Model: model + ",pku=off,mpx=off"}, vm.CPU{Model: model})
+	refused := func(exit, why string, args ...string) {
+		t.Helper()
+		before := vzJSON[api.Container](k, "show", "web")
+		_, err := k.try(nil, args...)
+		if err == nil || !strings.Contains(err.Error(), "exit status "+exit) || !strings.Contains(err.Error(), why) {
+			t.Fatalf("%v: want a refusal with %q, got %v", args, why, err)
+		}
+		t.Log(err)
+		if c := vzJSON[api.Container](k, "show", "web"); c.Host != before.Host || c.State != cluster.Running {
+			t.Fatalf("after %v, it is %s on %s", args, c.State, c.Host)
+		}
+	}
+	k.run("web", "busybox", "--host", "host1")
+	k.vz("snapshot", "create", "web", "s", "--memory")
+	refused("7", "it adds mpx, pku; its XSAVE area has", "migrate", "web")
+	refused("4", "needs a restart", "host", "drain", "host1")
+	k.vz("migrate", "web", "--mode", "auto")
+	refused("7", "it lacks mpx, pku; its XSAVE area has", "migrate", "web")
+	refused("7", "--discard-memory", "snapshot", "switch", "-y", "web", "s")
+}

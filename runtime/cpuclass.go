@@ -1,0 +1,105 @@
+package runtime
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// CPUClass is what a program may learn about the CPU at its start and rely on until it exits. Processes continue only
+// within one class. Additional features are no exception: a container's new processes would use them, and its old ones
+// have sized their buffers for the former XSAVE area. A running container therefore always has the class of its host.
+type CPUClass struct {
+	Kind      string   `json:"kind"`                 // the vendor and the architecture, such as "amd-x86-64-v3"
+	Features  []string `json:"features"`             // sorted
+	XSaveSize uint32   `json:"xsave_size,omitempty"` // bytes of the register state on x86; 0 without XSAVE
+	XSaveMask uint64   `json:"xsave_mask,omitempty"` // the kinds of registers that the kernel has enabled (XCR0)
+	Tag       string   `json:"tag,omitempty"`        // set by an administrator to separate hosts with equal CPUs
+}
+
+// Name returns the name of the class, such as "amd-x86-64-v3-5f0c2a", or "" for the zero value. Use Differences to
+// decide whether a restore is safe.
+func (c CPUClass) Name() string {
+	if c.Kind == "" {
+		return ""
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %x %s", c.Features, c.XSaveSize, c.XSaveMask, c.Tag))
+	return fmt.Sprintf("%s-%x", c.Kind, sum[:3])
+}
+
+// Differences says how the class to differs from c, or returns "" if processes of c can continue there.
+func (c CPUClass) Differences(to CPUClass) string {
+	var parts []string
+	onlyIn := func(verb string, a, b []string) {
+		const shown = 8
+		names := slices.DeleteFunc(slices.Clone(a), func(f string) bool { return slices.Contains(b, f) })
+		if more := len(names) - shown; more > 0 {
+			parts = append(parts, fmt.Sprintf("%s %s and %d more", verb, strings.Join(names[:shown], ", "), more))
+		} else if len(names) > 0 {
+			parts = append(parts, verb+" "+strings.Join(names, ", "))
+		}
+	}
+	if c.Kind != to.Kind {
+		parts = append(parts, fmt.Sprintf("it is %s, not %s", to.Kind, c.Kind))
+	}
+	onlyIn("it lacks", c.Features, to.Features)
+	onlyIn("it adds", to.Features, c.Features)
+	if c.XSaveSize != to.XSaveSize || c.XSaveMask != to.XSaveMask {
+		parts = append(parts, fmt.Sprintf("its XSAVE area has %s, not %s", to.XSave(), c.XSave()))
+	}
+	if c.Tag != to.Tag {
+		parts = append(parts, fmt.Sprintf("its cpu_tag is %q, not %q", to.Tag, c.Tag))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// XSave describes the XSAVE area.
+func (c CPUClass) XSave() string {
+	return fmt.Sprintf("%d bytes with mask %#x", c.XSaveSize, c.XSaveMask)
+}
+
+// cpuImage is the file of a checkpoint that holds the CPU class of its processes.
+const cpuImage = "vz-cpu.img"
+
+// Save records the class in a checkpoint directory.
+func (c CPUClass) Save(images string) error {
+	b, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(images, cpuImage), b, 0o600)
+}
+
+// LoadCPUClass returns the class that Save has recorded in a checkpoint directory.
+func LoadCPUClass(images string) (c CPUClass, err error) {
+	f, err := os.Open(filepath.Join(images, cpuImage))
+	if err != nil {
+		return c, err
+	}
+	defer f.Close()
+	err = json.NewDecoder(io.LimitReader(f, 1<<16)).Decode(&c)
+	return c, err
+}
+
+// CPUClassError says why saved processes cannot continue on this host's CPU.
+type CPUClassError string
+
+func (e CPUClassError) Error() string { return string(e) }
+
+// CheckRestore returns a CPUClassError unless the processes of a checkpoint are known to be of class c.
+func (c CPUClass) CheckRestore(images string) error {
+	saved, err := LoadCPUClass(images)
+	if err != nil {
+		return CPUClassError("the CPU class of the saved memory is unknown: " + err.Error())
+	}
+	if what := saved.Differences(c); what != "" {
+		return CPUClassError(fmt.Sprintf("the memory was saved on CPU class %s, and the host has %s (%s)",
+			saved.Name(), c.Name(), what))
+	}
+	return nil
+}

@@ -86,7 +86,9 @@ func (a *Agent) reportAddresses(ctx context.Context) error {
 		own, err = a.deps.Addresses()
 		report := cluster.UpdateHost{Name: a.cfg.Name}
 		for _, address := range own {
-			report.Addresses = append(report.Addresses, address.String())
+			if st.State().FloatingAt(address) == nil {
+				report.Addresses = append(report.Addresses, address.String())
+			}
 		}
 		if h := st.State().Host(report.Name); len(own) > 0 && h != nil && !slices.Equal(h.Addresses, report.Addresses) {
 			_, err = st.Commit(ctx, report)

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"maps"
+	"net/netip"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -46,3 +47,17 @@ func (f *fakeFence) setPaused(id int, paused bool) error {
 	}
 	return nil
 }
+
+// fakeFloating is a host that can hold any floating address, and has no connections.
+type fakeFloating struct{}
+
+func (fakeFloating) Addresses() ([]netip.Addr, error)                  { return nil, nil }
+func (fakeFloating) Probe(context.Context, netip.Addr) (string, error) { return "", nil }
+func (fakeFloating) Check([]netip.Addr) error                          { return nil }
+func (fakeFloating) Lease([]netip.Addr, time.Duration) error           { return nil }
+func (fakeFloating) Raise([]netip.Addr) error                          { return nil }
+func (fakeFloating) Lower([]netip.Addr) error                          { return nil }
+func (fakeFloating) Flows([]netip.Addr, bool) ([]byte, error)          { return []byte{}, nil }
+func (fakeFloating) SetFlows([]netip.Addr, []byte) error               { return nil }
+func (fakeFloating) Reset([]netip.Addr) error                          { return nil }
+func (fakeFloating) Nudge(int) error                                   { return nil }

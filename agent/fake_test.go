@@ -86,7 +86,7 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
 	}
 }
 

@@ -35,7 +35,9 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 	if how != config.ShutdownSuspend && how != config.ShutdownStop {
 		return nil, api.Errorf(api.CodeUsage, "use suspend or stop", "invalid shutdown action %q", how)
 	}
+	stays := n.floating.Leave(r.Context())
 	count, err := n.reconciler.Shutdown(r.Context(), how)
+	err = cmp.Or(err, stays)
 	if unsynced := n.syncer.SyncAll(context.WithoutCancel(r.Context())); unsynced != nil { // the standbys take over once this host is off
 		const hint = "repair the standby's host and run 'vzcluster shutdown' again before you power off; " +
 			"otherwise recover those writes with 'vzcluster orphan ls' when this host is back"

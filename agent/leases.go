@@ -7,10 +7,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // wireLeases creates the components that hold and grant leases, and connects them to those that start containers.
@@ -34,7 +36,23 @@ func (a *Agent) wireLeases(n *node) error {
 	if err := n.renewer.Open(); err != nil {
 		return err
 	}
+	n.floating = &floating.Service{
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration, Now: runtime.BootTime,
+		ClaimFile: filepath.Join(a.cfg.RunDir, "floating.json"), TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
+		Epoch: epoch, BootID: rc.BootID(),
+	}
+	if err := n.floating.Open(); err != nil {
+		return err
+	}
 	return n.standby.Open()
+}
+
+// releaseFloating gives up the floating addresses of a host that is no longer part of its cluster.
+func (a *Agent) releaseFloating() error {
+	if a.deps.NoRuntime != nil {
+		return nil
+	}
+	return floating.Release(a.deps.Runtime.Floating)
 }
 
 // failoverRetention returns for how long a host keeps the copy that a failover leaves on it.

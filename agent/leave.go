@@ -133,6 +133,9 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 			return fmt.Errorf("failed to stop container %d after leaving the cluster: %w", id, err)
 		}
 	}
+	if err := a.releaseFloating(); err != nil {
+		return err
+	}
 	a.reportStopped(ctx, text)
 	paths := a.recoveryPaths()
 	for _, dir := range []string{paths.Identity, paths.Raft, paths.Replaced(), paths.Applied, a.eventSpoolPath(), a.leaveMarkerPath()} {

@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker/backup"
+	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
@@ -62,6 +63,7 @@ type node struct {
 	pacer      *pace.Pacer
 	renewer    *lease.Renewer
 	standby    *lease.Standby
+	floating   *floating.Service
 	migrator   *migrator.Service
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
@@ -89,7 +91,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	if host.Disk.Fenced() {
 		a.runFenced(host)
-		return nil, nil
+		return nil, a.releaseFloating()
 	}
 	ln, err := listenTCP(a.cfg.Listen)
 	if err != nil {
@@ -186,6 +188,7 @@ func (a *Agent) runNode(n *node, key string) {
 		return
 	}
 	a.spawn("leases", n.renewer.Run)
+	a.spawn("floating addresses", n.floating.Run)
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("boot without a leader", n.boot.Run)
 	a.spawn("restarts without a leader", reconcile.LeaderlessRestart{Boot: n.boot}.Run)

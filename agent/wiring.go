@@ -150,7 +150,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
-		n.renewer.Handlers(), n.standby.Handlers(),
+		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(),
 		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
 	}), nil

@@ -128,7 +128,7 @@ func (s *State) checkHostAddress(h *Host) error {
 			return Refuse(ErrConflict, "the address %s of host %q is used by %s; give the host another address", ap.Addr(), h.Name, who)
 		}
 	}
-	return nil
+	return s.checkNotFloating(fmt.Sprintf("the address of host %q", h.Name), func(a netip.Addr) bool { return hasAddress(h, a) })
 }
 
 // checkNewHostAddress also refuses the address of another host. A member may take such an address, because the other

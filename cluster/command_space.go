@@ -6,7 +6,8 @@ func FreesSpace(c Command) bool {
 	switch c := c.(type) {
 	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer, ReportPreflight, AddTemplateCopy, UpdateHost,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
-		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser, ReportCertificate, AdvanceRotation:
+		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser, ReportCertificate, AdvanceRotation,
+		ClaimFloating:
 		return true
 	case SetDesired:
 		return c.Desired == WantStopped || c.Desired == WantDestroyed

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"net/netip"
 	"reflect"
 	"regexp"
 	"strings"
@@ -115,6 +116,8 @@ func everyCommand() []Command {
 		BeginRestore{Manifest: Manifest{Version: 1}, Options: RestoreOptions{Name: "web"}},
 		FinishRestore{Operation: "r", At: at(2)},
 		BeginClusterRestore{Manifest: Manifest{Version: 1}},
+		SetFloating{"inner", []string{"192.0.2.9"}},
+		ClaimFloating{"inner", 1, []netip.Addr{netip.MustParseAddr("192.0.2.9")}, "h1", "h2", true},
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 	}
 }
@@ -149,7 +152,7 @@ func TestEncodeDecode(t *testing.T) {
 // Every stored field needs an explicit JSON name, so that renaming it in Go cannot change a stored format.
 func TestStoredFieldsHaveJSONTags(t *testing.T) {
 	validName := regexp.MustCompile(`^([a-z][a-z0-9_]*|-)$`)
-	seen := map[reflect.Type]bool{reflect.TypeFor[time.Time](): true}
+	seen := map[reflect.Type]bool{reflect.TypeFor[time.Time](): true, reflect.TypeFor[netip.Addr](): true}
 	var check func(reflect.Type)
 	check = func(typ reflect.Type) {
 		if seen[typ] {

@@ -105,6 +105,9 @@ var commandTypes = map[Kind]reflect.Type{
 	129: reflect.TypeFor[FinishRestore](),
 	130: reflect.TypeFor[BeginClusterRestore](),
 
+	140: reflect.TypeFor[SetFloating](),
+	141: reflect.TypeFor[ClaimFloating](),
+
 	145: reflect.TypeFor[ReportNetworkFault](),
 }
 

@@ -253,6 +253,7 @@ func (c DropNetwork) apply(s *State) (any, error) {
 		}
 	}
 	drop(s, &s.networks, c.Name)
+	s.requestFloating(c.Name, nil)
 	return nil, nil
 }
 
@@ -317,7 +318,7 @@ func (s *State) checkPool(n *Network, a AddressPool) (*addressPool, error) {
 			}
 		}
 	}
-	return pool, nil
+	return pool, s.checkNotFloating("the pool "+a.Prefix, func(f netip.Addr) bool { return pool.excludes(n, f) })
 }
 
 // setNetwork applies the command's changes to interfaces, DNS, firewall and published ports.

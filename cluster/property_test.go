@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -243,6 +244,11 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetHost{Name: host, MaxContainers: &capacity, Reserve: &Resources{RAM: capacity * 100 * mib}},
 		AddNetwork{Network{Name: "inner", Kind: NetworkOverlay, Pools: []AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
 		DropNetwork{"inner"},
+		[]Command{
+			AddNetwork{Network{Name: "inner", Kind: NetworkOverlay, NAT: true, Pools: []AddressPool{{"10.9.0.0/24", "10.9.0.2", "10.9.0.9", "10.9.0.1"}}}},
+			SetFloating{"inner", []string{"192.0.2.9"}[step/3%2:]},
+			ClaimFloating{Network: "inner", Term: uint64(1 + step/3%2), Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}, Host: host},
+		}[step%3],
 		AddVolume{[]Volume{{Name: "data", Source: "/srv/data", Host: host}, {Name: "site", Source: "/mnt/site"}, {Name: "own", Source: "own.1", Size: 100 * mib}}[step%3]},
 		DropVolume{[]string{"data", "own"}[step%2]},
 		ResizeVolume{"own", int64(step%3) << 28},

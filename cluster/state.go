@@ -32,6 +32,9 @@ type State struct {
 
 	automation *Automation // nil: none
 
+	floating     map[string]*Floating // by network
+	floatingTerm uint64               // the highest term that a floating address ever had
+
 	backupTargets   map[string]*BackupTarget
 	backupSchedules map[string]*BackupSchedule
 
@@ -69,6 +72,7 @@ func NewState() *State {
 		apiTokens:  map[string]*APIToken{},
 		moves:      map[int]*MoveResult{},
 		networks:   map[string]*Network{},
+		floating:   map[string]*Floating{},
 		volumes:    map[string]*Volume{},
 		projects:   map[string]*Project{},
 		nextID:     FirstCTID,

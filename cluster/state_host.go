@@ -314,6 +314,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	}
 	s.dropStandbys(c.Name)
 	drop(s, &s.hosts, c.Name)
+	s.freeFloating()
 	s.dropInvalidLogins()
 	s.hostsChanged()
 	s.changeSettings(func(set *Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true }) // the host knows the secrets

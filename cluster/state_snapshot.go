@@ -41,6 +41,9 @@ type snapshot struct {
 	BackupTargets   []*BackupTarget   `json:"backup_targets,omitempty"`
 	BackupSchedules []*BackupSchedule `json:"backup_schedules,omitempty"`
 
+	Floating     []*Floating `json:"floating,omitempty"`
+	FloatingTerm uint64      `json:"floating_term,omitempty"`
+
 	Timeline storedTimeline `json:"timeline,omitzero"`
 }
 
@@ -75,6 +78,9 @@ func (s *State) Snapshot(w io.Writer) error {
 
 		BackupTargets:   s.Backups().Targets(),
 		BackupSchedules: s.Backups().Schedules(),
+
+		Floating:     s.FloatingAddresses(),
+		FloatingTerm: s.floatingTerm,
 
 		Timeline: s.timeline.stored(),
 	})
@@ -117,6 +123,7 @@ func ReadState(r io.Reader) (*State, error) {
 	maps.Copy(s.moves, snap.Moves)
 	s.policy, s.automation = snap.Policy, snap.Automation
 	fill(s.networks, snap.Networks, func(n *Network) string { return n.Key() })
+	fill(s.floating, snap.Floating, func(f *Floating) string { return f.Network })
 	fill(s.volumes, snap.Volumes, func(v *Volume) string { return v.Key() })
 	fill(s.projects, snap.Projects, func(p *Project) string { return p.Name })
 	fill(s.backupTargets, snap.BackupTargets, func(t *BackupTarget) string { return t.Name })
@@ -124,7 +131,7 @@ func ReadState(r io.Reader) (*State, error) {
 	s.hostsChanged()
 	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation
-	s.tombstones, s.abandoned, s.trashClock = snap.Tombstones, snap.Abandoned, snap.TrashClock
+	s.tombstones, s.abandoned, s.trashClock, s.floatingTerm = snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *Receipt) bool { return r == nil })
 	return s, nil
 }

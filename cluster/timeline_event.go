@@ -27,6 +27,9 @@ const (
 	TypeNetworkLost     EventType = "network.lost" // a container removed an address or its default route
 	TypeNetworkRestored EventType = "network.restored"
 
+	TypeFloatingMoved     EventType = "floating.moved"
+	TypeFloatingTakenOver EventType = "floating.taken-over"
+
 	TypeTaskDone   EventType = "task.done"
 	TypeTaskFailed EventType = "task.failed"
 
@@ -80,7 +83,7 @@ func EventTypes() []EventType {
 		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed, TypeContainerRestored,
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone, TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
-		TypeNetworkLost, TypeNetworkRestored,
+		TypeNetworkLost, TypeNetworkRestored, TypeFloatingMoved, TypeFloatingTakenOver,
 		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverBlocked, TypeFailoverDone,
 		TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost, TypeStandbyDiverged,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,

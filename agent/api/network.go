@@ -14,6 +14,32 @@ type Network struct {
 	VNI     int                   `json:"vni,omitempty"`    // for kind overlay: the VXLAN ID
 	NAT     bool                  `json:"nat,omitempty"`    // for kind overlay: each host is the gateway and masquerades
 	Pools   []cluster.AddressPool `json:"pools"`            // at most one each for IPv4 and IPv6
+
+	Floating *Floating `json:"floating,omitempty"` // with NAT
+}
+
+// Floating is the address on the hosts' LAN at which a NAT network's published ports answer, and from which its
+// outgoing connections come. One host holds it at a time.
+type Floating struct {
+	Addresses []string `json:"addresses"`         // at most one each for IPv4 and IPv6
+	Host      string   `json:"host,omitempty"`    // holds them; ignored in a request
+	Standby   string   `json:"standby,omitempty"` // takes over if that host fails; ignored in a request
+}
+
+// FloatingRequest replaces the floating addresses of a network.
+type FloatingRequest struct {
+	Addresses []string `json:"addresses"` // empty: remove them
+}
+
+// WithFloating returns n with the floating address f, which may be nil.
+func (n Network) WithFloating(f *cluster.Floating) Network {
+	if f != nil && len(f.Addresses) > 0 {
+		n.Floating = &Floating{Host: f.Holder, Standby: f.Standby}
+		for _, a := range f.Addresses {
+			n.Floating.Addresses = append(n.Floating.Addresses, a.String())
+		}
+	}
+	return n
 }
 
 // NewNetwork converts a stored network.

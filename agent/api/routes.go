@@ -204,6 +204,12 @@ const (
 	RouteNetworkCreate  Route = "POST /v1/networks"
 	RouteNetworkDelete  Route = "DELETE /v1/networks/{name}"
 	RouteNetworkAddPool Route = "POST /v1/networks/{name}/pools"
+
+	RouteNetworkFloating Route = "PUT /v1/networks/{name}/floating"
+
+	RoutePeerFloatingCheck Route = "POST /v1/local/floating/check"
+	RoutePeerFloatingGrant Route = "POST /v1/local/floating/lease"
+	RoutePeerFloatingFlows Route = "PUT /v1/local/floating/flows"
 	RouteOrphans        Route = "GET /v1/orphans"
 	RouteOrphanAdopt    Route = "POST /v1/orphans/{host}/{id}/adopt"
 	RouteOrphanRemove   Route = "DELETE /v1/orphans/{host}/{id}"
@@ -454,6 +460,7 @@ func Routes() []RouteInfo {
 		{RouteNetworkCreate, "Create a network", ByLeader, ClusterAdmin, Network{}, Network{}},
 		{RouteNetworkDelete, "Delete a network", ByLeader, ClusterAdmin, nil, nil},
 		{RouteNetworkAddPool, "Add an address pool to a network", ByLeader, ClusterAdmin, cluster.AddressPool{}, Network{}},
+		{RouteNetworkFloating, "Replace or remove the floating address of a NAT network", ByLeader, ClusterAdmin, FloatingRequest{}, Network{}},
 		{RouteOrphans, "List orphans", ByLeader, ClusterViewer, nil, OrphanList{}},
 		{RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, ClusterAdmin, cluster.AdoptOptions{}, Adoption{}},
 		{RouteOrphanRemove, "Delete an orphan", ByLeader, ClusterAdmin, nil, nil},
@@ -489,6 +496,9 @@ func Routes() []RouteInfo {
 		{RoutePeerPing, "Check that the agent is reachable", ByMember, PeersOnly, nil, nil},
 		{RoutePeerAddresses, "Exchange the addresses of hosts", ByMember, HostCertificate, nil, nil},
 		{RoutePeerLeaseGrant, "Renew leases with the host of their standby", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFloatingCheck, "Check that the host can hold a new floating address", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFloatingGrant, "Renew the lease of a floating address with its standby", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFloatingFlows, "Send the connections of a floating address, and optionally hand it over", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFenced, "List the containers whose lease has expired on the host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCommitted, "Get the index of the last committed log entry", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},

@@ -467,6 +467,11 @@ func (c *Client) DeleteNetwork(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteNetworkDelete.With(name), nil, nil)
 }
 
+// SetFloating replaces the floating addresses of a NAT network. Without addresses it removes them.
+func (c *Client) SetFloating(ctx context.Context, network string, addresses ...string) (api.Network, error) {
+	return call[api.Network](ctx, c, api.RouteNetworkFloating.With(network), api.FloatingRequest{Addresses: addresses})
+}
+
 // AddPool adds an address pool to a network. Empty fields get defaults.
 func (c *Client) AddPool(ctx context.Context, network string, p cluster.AddressPool) (api.Network, error) {
 	return call[api.Network](ctx, c, api.RouteNetworkAddPool.With(network), p)

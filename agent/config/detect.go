@@ -95,12 +95,18 @@ func interfaceAddress(name string) string {
 	if err != nil {
 		return ""
 	}
+	single := "" // a floating address has no subnet, and the kernel lists the newest IPv6 address first
 	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+		n, ok := a.(*net.IPNet)
+		if !ok || !n.IP.IsGlobalUnicast() {
+			continue
+		}
+		if ones, bits := n.Mask.Size(); ones < bits || n.IP.To4() != nil {
 			return n.IP.String()
 		}
+		single = n.IP.String()
 	}
-	return ""
+	return single
 }
 
 // systemNameServers returns the name servers in /etc/resolv.conf.

@@ -153,7 +153,8 @@ func (p *Client) Do(ctx context.Context, host string, route api.Route, header ht
 		return nil, err
 	}
 	maps.Copy(req.Header, header)
-	if route == api.RoutePeerLeaseGrant || route == api.RoutePeerLeaseRead || route == api.RoutePeerFenced {
+	switch route {
+	case api.RoutePeerLeaseGrant, api.RoutePeerLeaseRead, api.RoutePeerFenced, api.RoutePeerFloatingGrant:
 		req.URL.Host = net.JoinHostPort(host, leasePool)
 	}
 	res, err := p.Transport.RoundTrip(req)

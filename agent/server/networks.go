@@ -1,6 +1,8 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"net/netip"
 
@@ -12,7 +14,11 @@ import (
 )
 
 func (ra *resourceAPI) handleNetworks(r *http.Request) (any, error) {
-	return api.ConvertAll(usable(r, ra.Store.State().Networks(), func(n *cluster.Network) string { return n.Project }), api.NewNetwork), nil
+	return api.ConvertAll(usable(r, ra.Store.State().Networks(), func(n *cluster.Network) string { return n.Project }), ra.network), nil
+}
+
+func (ra *resourceAPI) network(n *cluster.Network) api.Network {
+	return api.NewNetwork(n).WithFloating(ra.Store.State().Floating(n.Key()))
 }
 
 func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (any, error) {
@@ -26,8 +32,69 @@ func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (an
 			return nil, err
 		}
 	}
-	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, cluster.AddNetwork{Network: n})
-	return toWire(api.NewNetwork)(created, err)
+	add, float := cluster.AddNetwork{Network: n}, cluster.SetFloating{Network: n.Key()}
+	if req.Floating != nil {
+		float.Addresses = req.Floating.Addresses
+		if err := ra.checkFloating(r.Context(), float, add); err != nil {
+			return nil, err
+		}
+	}
+	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, add)
+	if err == nil && req.Floating != nil {
+		return ra.setFloating(r.Context(), float)
+	}
+	return toWire(ra.network)(created, err)
+}
+
+func (ra *resourceAPI) handleNetworkFloating(r *http.Request, req api.FloatingRequest) (any, error) {
+	key, err := keyOf(r, "network")
+	if err != nil {
+		return nil, err
+	}
+	set := cluster.SetFloating{Network: key, Addresses: req.Addresses}
+	if err := ra.checkFloating(r.Context(), set); err != nil {
+		return nil, err
+	}
+	return ra.setFloating(r.Context(), set)
+}
+
+// checkFloating checks that set would succeed after other commands, and that an active host could hold the addresses.
+func (ra *resourceAPI) checkFloating(ctx context.Context, set cluster.SetFloating, before ...cluster.Command) (err error) {
+	s := ra.Store.State()
+	next := s
+	for _, c := range append(before, set) {
+		if next, _, err = next.Apply(c); err != nil {
+			return err
+		}
+	}
+	if len(set.Addresses) == 0 {
+		return nil
+	}
+	f := *next.Floating(next.Network(set.Network).Key())
+	err = api.Errorf(api.CodeRefused, "see 'vzcluster host ls'", "no host is active and up, so none can hold %s", &f)
+	for _, h := range s.Hosts() {
+		if h.TakesFloating() && ra.Peers.Follows(h.Name) {
+			if err = ra.Peers.Call(ctx, h.Name, api.RoutePeerFloatingCheck, f, nil); err == nil || errors.Is(err, cluster.ErrConflict) {
+				break
+			}
+		}
+	}
+	return err
+}
+
+// setFloating commits the addresses, and waits until a host has them.
+func (ra *resourceAPI) setFloating(ctx context.Context, set cluster.SetFloating) (any, error) {
+	n, err := store.CommitAs[*cluster.Network](ctx, ra.Store, set)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait/2)
+	defer cancel()
+	if ra.Store.WaitFor(ctx, func(s *cluster.State) bool { f := s.Floating(n.Key()); return f == nil || f.Settled() }) != nil {
+		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster network show "+n.Key()+"' and the log of its host",
+			"the change of the floating address is stored, but no host has applied it yet")
+	}
+	return ra.network(n), nil
 }
 
 func (ra *resourceAPI) handleNetworkDelete(r *http.Request) (any, error) {
@@ -52,7 +119,7 @@ func (ra *resourceAPI) handleNetworkPool(r *http.Request, pool cluster.AddressPo
 		return nil, err
 	}
 	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, cluster.AddPool{Network: key, Pool: pool})
-	return toWire(api.NewNetwork)(created, err)
+	return toWire(ra.network)(created, err)
 }
 
 // fillPool sets the defaults of a pool. Containers get the upper half of the prefix, or all of it in a routed network.

@@ -35,6 +35,8 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 		api.RouteNetworkCreate:  rpc.WithBody(ra.handleNetworkCreate),
 		api.RouteNetworkDelete:  rpc.JSON(ra.handleNetworkDelete),
 		api.RouteNetworkAddPool: rpc.WithBody(ra.handleNetworkPool),
+
+		api.RouteNetworkFloating: rpc.WithBody(ra.handleNetworkFloating),
 	}
 }
 

@@ -97,6 +97,9 @@ func hostAddresses(s *cluster.State) (all []netip.Addr) {
 			}
 		}
 	}
+	for _, f := range s.FloatingAddresses() {
+		all = append(all, f.Reserved()...)
+	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool { return s.ContainerAt(a) != nil })
 }

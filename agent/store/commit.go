@@ -157,6 +157,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.CommitFailover:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ClaimFloating:
+		return &cluster.Floating{}, c.Host == host
 	case cluster.ReportCertificate:
 		return &struct{}{}, c.Host == host
 	case cluster.ReportData:
@@ -195,7 +197,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 		cluster.BeginBackup, cluster.EndBackup, cluster.BeginRestore, cluster.FinishRestore, cluster.AddBackupTarget,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
 		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken, cluster.AddLoginLink, cluster.OpenSession,
-		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
+		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork, cluster.SetFloating, cluster.ClaimFloating,
 		cluster.RemoveHost, cluster.BeginRotation, cluster.AdvanceRotation, cluster.InstallCertificate,
 		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff,
 		cluster.ReportDiskFault, cluster.BlockFailover:

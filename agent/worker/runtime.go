@@ -32,6 +32,7 @@ type Runtime struct {
 	Volumes      Volumes
 	Network      Network
 	Fencer       Fencer
+	Floating     runtime.FloatingHost
 	Stats        Stats
 	DiskStats    DiskStats
 	DiskHealth   DiskHealth

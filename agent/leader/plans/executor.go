@@ -308,6 +308,14 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+notes[0])
 		}
 	}
+	switch stays, err := ex.waitForFloating(ctx, plan.Host); {
+	case err != nil || !ex.isRunning(plan.ID):
+		return false, err
+	case stays != "" && (!plan.Partial || plan.Leave):
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed, stays)
+	case stays != "":
+		notes = append(notes, stays)
+	}
 	said, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
 	switch notes = append(notes, said...); {
 	case err != nil || !ex.isRunning(plan.ID):

@@ -65,6 +65,11 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 		}
 		return true, ex.extend(ctx, plan, drain.Moves, nil)
 	}
+	if stays, err := ex.waitForFloating(ctx, h.Name); err != nil || !ex.isRunning(plan.ID) {
+		return false, err
+	} else if stays != "" {
+		return false, ex.pause(ctx, plan, stays)
+	}
 	notes, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: []string{h.Name}, Drop: true})
 	if err != nil || !ex.isRunning(plan.ID) {
 		return false, err

@@ -180,6 +180,7 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
 	}
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
+	waits = waits || op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil
 	if req.DryRun || plan.Empty() && !op.Leave && !waits {
 		op.ID, op.Error = "", plan.Why
 		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty

@@ -39,6 +39,9 @@ func (pc *Controller) Wait() { pc.running.Wait() }
 // WakeInterval is the time between attempts to wake a host.
 const WakeInterval = 2 * time.Minute
 
+// handOverTimeout limits how long parking waits for a floating address to leave the host.
+const handOverTimeout = 30 * time.Second
+
 // switchPower powers a host off or on with its configured method.
 func (pc *Controller) switchPower(ctx context.Context, h *cluster.Host, on bool) error {
 	verb := map[bool]string{false: "park", true: "wake"}[on]
@@ -118,10 +121,16 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 }
 
 // Tick advances the hosts that are being parked or woken. Power switches run in the background, one per host.
-func (pc *Controller) Tick(ctx context.Context, _ time.Time) error {
+func (pc *Controller) Tick(ctx context.Context, now time.Time) error {
 	for _, h := range pc.Store.State().Hosts() {
 		switch h.State {
 		case cluster.HostParking:
+			if f := pc.Store.State().FloatingOn(h.Name); f != nil { // its holder moves it
+				if now.Sub(h.Since) > handOverTimeout {
+					pc.recordState(ctx, h, cluster.HostActive, fmt.Sprintf("failed to park: %s depends on it", f))
+				}
+				continue
+			}
 			if h.Name == pc.Host { // the next leader powers this host off
 				_ = pc.Store.Raft.StepDown()
 				return nil

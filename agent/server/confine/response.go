@@ -70,6 +70,9 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 	case []api.Network:
 		return each(v, func(n api.Network) api.Network {
 			n.VLAN, n.Bridge, n.VNI = 0, "", 0
+			if n.Floating != nil {
+				n.Floating = &api.Floating{Addresses: n.Floating.Addresses}
+			}
 			return n
 		}), nil
 	case []api.Process:

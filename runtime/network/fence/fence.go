@@ -1,6 +1,7 @@
 // Package fence makes the kernel enforce the leases of containers. A lease is an absolute time in a table that the
 // agent shares with the kernel. A tc filter on each port of a leased container compares it with the clock for every
-// frame. A filter on the bridge does the same for what the host says about the container's addresses.
+// frame. A filter on the bridge does the same for what the host says about the container's addresses. Gate does
+// it for floating addresses.
 //
 // The one rule for callers: call Guard for a port before it joins a bridge, and Claim for an address before the host
 // announces it or answers for it.
@@ -222,15 +223,15 @@ func (f *Fence) open() (*table, error) {
 }
 
 func findTable(bridge netlink.Link) (*table, error) {
-	program, err := attached(bridge, egress)
+	program, err := fenceFilter().attached(bridge, egress)
 	if program == 0 {
 		return nil, err
 	}
-	slots, claims, err := mapsOf(program)
+	used, err := mapsOf(program, 2)
 	if err != nil {
 		return nil, err
 	}
-	return mapTable(slots, claims)
+	return mapTable(used[1], used[0])
 }
 
 func createTable() (*table, error) {
@@ -302,7 +303,7 @@ func (t *table) guard(id int, port netlink.Link) error {
 	if !leased || t.guarded[port.Attrs().Index] == id {
 		return nil
 	}
-	if err := attach(port, portProgram(t.slotMap, n), ingress, egress); err != nil {
+	if err := fenceFilter().attach(port, portProgram(t.slotMap, n), ingress, egress); err != nil {
 		return ignoreGone(err)
 	}
 	t.guarded[port.Attrs().Index] = id
@@ -311,7 +312,7 @@ func (t *table) guard(id int, port netlink.Link) error {
 
 func (t *table) claim(n uint32, bridge netlink.Link, addresses []netip.Prefix) error {
 	if _, done := t.guarded[bridge.Attrs().Index]; !done {
-		if err := attach(bridge, bridgeProgram(t.slotMap, t.claims), egress); err != nil {
+		if err := fenceFilter().attach(bridge, bridgeProgram(t.slotMap, t.claims), egress); err != nil {
 			return err
 		}
 		t.guarded[bridge.Attrs().Index] = 0

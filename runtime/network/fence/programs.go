@@ -34,8 +34,12 @@ const (
 // checkExpiry ends a program. It drops the frame if the lease in the slot at slotAt has expired. The label "pass"
 // leaves the frame to the next filter.
 func checkExpiry(slots *ebpf.Map) asm.Instructions {
-	return slices.Concat(lookup(slots, slotAt), asm.Instructions{
-		asm.JEq.Imm(asm.R0, 0, "drop"),
+	return slices.Concat(lookup(slots, slotAt), asm.Instructions{asm.JEq.Imm(asm.R0, 0, "drop")}, compareClock())
+}
+
+// compareClock is the end of checkExpiry, for the expiry that R0 points to.
+func compareClock() asm.Instructions {
+	return asm.Instructions{
 		asm.LoadMem(asm.R6, asm.R0, 0, asm.DWord),
 		asm.FnKtimeGetBootNs.Call(),
 		asm.JSLT.Reg(asm.R0, asm.R6, "pass"),
@@ -43,7 +47,7 @@ func checkExpiry(slots *ebpf.Map) asm.Instructions {
 		asm.Return(),
 		asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_UNSPEC)).WithSymbol("pass"),
 		asm.Return(),
-	})
+	}
 }
 
 // lookup leaves in R0 a pointer to the value whose key is on the stack, or 0.
@@ -104,16 +108,22 @@ func requireByte(offset, value int32) asm.Instructions {
 	return append(copyBytes(offset, byteAt, 1), asm.LoadMem(asm.R0, asm.RFP, byteAt, asm.Byte), asm.JNE.Imm(asm.R0, value, "pass"))
 }
 
-// The name and the handle of our filters.
-const filterName, filterHandle = "vzcluster_fence", 0x767a
+// filterID identifies one kind of our filters on an interface.
+type filterID struct {
+	name     string
+	handle   uint32
+	priority uint16
+}
+
+func fenceFilter() filterID { return filterID{"vzcluster_fence", 0x767a, 1} }
 
 // The directions of a filter, as seen from the host.
 const ingress, egress uint32 = netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS
 
-func filter(link netlink.Link, direction uint32, program int) *netlink.BpfFilter {
+func (id filterID) filter(link netlink.Link, direction uint32, program int) *netlink.BpfFilter {
 	return &netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{LinkIndex: link.Attrs().Index, Parent: direction, Handle: filterHandle, Priority: 1, Protocol: unix.ETH_P_ALL},
-		Fd:          program, Name: filterName, DirectAction: true,
+		FilterAttrs: netlink.FilterAttrs{LinkIndex: link.Attrs().Index, Parent: direction, Handle: id.handle, Priority: id.priority, Protocol: unix.ETH_P_ALL},
+		Fd:          program, Name: id.name, DirectAction: true,
 	}
 }
 
@@ -122,8 +132,8 @@ func clsact(link netlink.Link) netlink.Qdisc {
 }
 
 // attach makes code the filter of an interface. It replaces an earlier one atomically. The filter outlives the process.
-func attach(link netlink.Link, code asm.Instructions, directions ...uint32) error {
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: filterName, Type: ebpf.SchedCLS, Instructions: code})
+func (id filterID) attach(link netlink.Link, code asm.Instructions, directions ...uint32) error {
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: id.name, Type: ebpf.SchedCLS, Instructions: code})
 	if err != nil {
 		return fmt.Errorf("failed to load the fence: %w", err)
 	}
@@ -133,7 +143,7 @@ func attach(link netlink.Link, code asm.Instructions, directions ...uint32) erro
 	}
 	for _, d := range directions {
 		if err == nil {
-			err = netlink.FilterReplace(filter(link, d, program.FD()))
+			err = netlink.FilterReplace(id.filter(link, d, program.FD()))
 		}
 	}
 	if err != nil {
@@ -143,10 +153,10 @@ func attach(link netlink.Link, code asm.Instructions, directions ...uint32) erro
 }
 
 // attached returns the ID of the program of our filter, or 0.
-func attached(link netlink.Link, direction uint32) (ebpf.ProgramID, error) {
+func (id filterID) attached(link netlink.Link, direction uint32) (ebpf.ProgramID, error) {
 	filters, err := netlink.FilterList(link, direction)
 	for _, f := range filters {
-		if f, ok := f.(*netlink.BpfFilter); ok && f.Handle == filterHandle && f.Name == filterName {
+		if f, ok := f.(*netlink.BpfFilter); ok && f.Handle == id.handle && f.Name == id.name {
 			return ebpf.ProgramID(f.Id), nil
 		}
 	}
@@ -155,7 +165,7 @@ func attached(link netlink.Link, direction uint32) (ebpf.ProgramID, error) {
 
 // detach removes the filters of a port. It is idempotent.
 func detach(port netlink.Link) error {
-	id, err := attached(port, ingress)
+	id, err := fenceFilter().attached(port, ingress)
 	if id != 0 {
 		err = netlink.QdiscDel(clsact(port))
 	}
@@ -170,26 +180,30 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// mapsOf opens the maps of a bridge's program.
-func mapsOf(id ebpf.ProgramID) (slots, claims *ebpf.Map, err error) {
+// mapsOf opens the maps of a program, in the order of their use. It fails unless there are count of them.
+func mapsOf(id ebpf.ProgramID, count int) (all []*ebpf.Map, err error) {
 	program, err := ebpf.NewProgramFromID(id)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer program.Close()
 	info, err := program.Info()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	ids, _ := info.MapIDs()
-	if len(ids) != 2 {
-		return nil, nil, fmt.Errorf("BPF program %d has %d maps instead of 2", id, len(ids))
+	if len(ids) != count {
+		return nil, fmt.Errorf("BPF program %d has %d maps instead of %d", id, len(ids), count)
 	}
-	if claims, err = ebpf.NewMapFromID(ids[0]); err != nil { // they are listed in the order of use
-		return nil, nil, err
+	for _, id := range ids {
+		m, err := ebpf.NewMapFromID(id)
+		if err != nil {
+			for _, opened := range all {
+				err = errors.Join(err, opened.Close())
+			}
+			return nil, err
+		}
+		all = append(all, m)
 	}
-	if slots, err = ebpf.NewMapFromID(ids[1]); err != nil {
-		return nil, nil, errors.Join(err, claims.Close())
-	}
-	return slots, claims, nil
+	return all, nil
 }

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -21,6 +22,7 @@ func networkCommand() *cli.Command {
 		&cli.StringFlag{Name: "last", Usage: "last `ADDR` that containers may use (default: the end of the pool)"},
 		&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 	}
+	floating := &cli.StringFlag{Name: "floating", Usage: "with NAT: the floating `ADDR` on the hosts' LAN, or one of each address family, separated by a comma"}
 	return &cli.Command{
 		Name: "network", Usage: "manage container networks and address pools",
 		Subcommands: []*cli.Command{
@@ -36,12 +38,22 @@ func networkCommand() *cli.Command {
 					&cli.StringFlag{Name: "bridge", Usage: "use the bridge `NAME`, which must exist on every host"},
 					&cli.BoolFlag{Name: "routed", Usage: "route individual addresses through each container's host, like OpenVZ venet"},
 					&cli.StringFlag{Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)"},
+					floating,
 				}, poolFlags...),
 				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed.
 
 Example:
   vzcluster network create inner --overlay --nat --pool 10.9.0.0/24`,
 				Action: command.WithClient(1, 1, createNetwork),
+			},
+			{
+				Name: "set", Usage: "set or remove the floating address of a NAT network", ArgsUsage: "NAME", Flags: []cli.Flag{floating},
+				Description: `Published ports answer at the floating address, and outgoing connections come from it.
+It moves with its connections when its host is drained or fails. '--floating none' removes it.
+
+Example:
+  vzcluster network set default --floating 192.168.1.50`,
+				Action: command.WithClient(1, 1, setNetwork),
 			},
 			{Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeNetwork)},
 			{
@@ -96,11 +108,32 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if c.IsSet("pool") {
 		n.Pools = []cluster.AddressPool{{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")}}
 	}
+	if addresses := floatingAddresses(c); addresses != nil {
+		n.Floating = &api.Floating{Addresses: addresses}
+	}
 	made, err := cl.CreateNetwork(ctx, n)
 	if err != nil {
 		return err
 	}
 	return e.Show(c, made, networkView([]api.Network{made}))
+}
+
+func setNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if !c.IsSet("floating") {
+		return command.Usagef(c, "give --floating with an address, or with none")
+	}
+	n, err := cl.SetFloating(ctx, c.Args().First(), floatingAddresses(c)...)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, n, networkView([]api.Network{n}))
+}
+
+func floatingAddresses(c *cli.Context) []string {
+	if !c.IsSet("floating") || c.String("floating") == "none" {
+		return nil
+	}
+	return strings.Split(c.String("floating"), ",")
 }
 
 func removeNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -123,6 +156,11 @@ func addPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 
 func networkView(ns []api.Network) view.View {
 	v := view.View{Header: []string{"NAME", "KIND", "ID", "POOLS", "GATEWAYS", "NAT", "ADDRESSES"}, WideColumns: 1, Optional: []string{"ID", "GATEWAYS"}}
+	floating := slices.ContainsFunc(ns, func(n api.Network) bool { return n.Floating != nil })
+	if floating {
+		v.Header = slices.Insert(v.Header, len(v.Header)-1, "FLOATING", "HOST", "STANDBY")
+		v.WideColumns++
+	}
 	for _, n := range ns {
 		var pools, ranges, gateways []string
 		for _, p := range n.Pools {
@@ -132,10 +170,13 @@ func networkView(ns []api.Network) view.View {
 			}
 		}
 		v.Names = append(v.Names, cluster.Qualify(n.Project, n.Name))
-		v.Rows = append(v.Rows, []string{
+		row := []string{
 			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
-			view.Dash(strings.Join(ranges, ",")),
-		})
+		}
+		if f := cmp.Or(n.Floating, &api.Floating{}); floating {
+			row = append(row, view.Dash(strings.Join(f.Addresses, ",")), view.Dash(f.Host), view.Dash(f.Standby))
+		}
+		v.Rows = append(v.Rows, append(row, view.Dash(strings.Join(ranges, ","))))
 	}
 	return v.WithProjects()
 }

@@ -1,0 +1,216 @@
+package floating
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// hold takes a step on the host that f names as the holder.
+func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error {
+	if k.claim == nil {
+		if f.Standby != "" && !k.yielded { // this host has rebooted, and only the standby knows the connections
+			return k.handOver(ctx, f, f.Standby)
+		}
+		if fit {
+			return k.commit(ctx, f, "", false)
+		}
+	} else if err := k.tend(f); err != nil {
+		return err
+	}
+	k.mu.Lock()
+	unfit, lost := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect(), k.refused || k.Now()-k.renewed > k.Duration.Suspect()
+	k.mu.Unlock()
+	if leader, _ := k.Store.Leader(); leader == "" {
+		return nil
+	}
+	if (unfit || k.willing() != nil) && len(f.Addresses) > 0 && k.Now() >= k.retryAt {
+		if to, _ := k.candidate(ctx, f); to != "" {
+			return k.handOver(ctx, f, to)
+		}
+	}
+	state := k.Store.State()
+	switch c := k.claim; {
+	case c == nil || !fit:
+		return nil
+	case !f.Settled() || !slices.Equal(c.Addresses, f.Addresses) || c.Standby != f.Standby,
+		c.Standby != "" && (lost || !state.Host(c.Standby).TakesFloating() || onlyVoter(state, k.Host)):
+		return k.commit(ctx, f, "", false)
+	case c.Standby == "" && !onlyVoter(state, k.Host):
+		return k.addStandby(ctx, f)
+	}
+	return nil
+}
+
+// onlyVoter reports whether no other host could commit a takeover while host is down.
+func onlyVoter(s *cluster.State, host string) bool {
+	return !slices.ContainsFunc(s.Hosts(), func(h *cluster.Host) bool { return h.Voter && h.Name != host })
+}
+
+// tend does what a holder can do without other hosts.
+func (k *keeper) tend(f *cluster.Floating) error {
+	c := *k.claim
+	if removed := without(c.Addresses, f.Addresses); len(removed) > 0 {
+		if err := k.Network.Reset(removed); err != nil {
+			k.Log.Warn("failed to reset the connections of a removed floating address", "network", k.network, "error", err)
+		}
+		k.mu.Lock()
+		c.Addresses = without(c.Addresses, removed)
+		err := k.Network.Lease(removed, 0)
+		if err == nil {
+			k.claim = &claim{c.Term, c.Addresses, c.Standby}
+		}
+		k.mu.Unlock()
+		if err = errors.Join(err, k.Network.Lower(removed), k.claims.put(k.network, &c)); err != nil {
+			return err
+		}
+	}
+	// The standby was dropped, but the answer was lost. That host may have been the only voter, and be off by now.
+	if f.Term > c.Term && f.Standby == "" && c.Standby != "" {
+		if err := k.setClaim(&claim{f.Term, c.Addresses, ""}); err != nil {
+			return err
+		}
+	}
+	var err error
+	k.mu.Lock()
+	if k.claim.Standby == "" {
+		err = k.Network.Lease(c.Addresses, forever) // an earlier agent may have crashed before this call
+	} else if k.Now() > k.renewed+k.Duration.Valid() {
+		k.raises = 0
+	}
+	k.mu.Unlock()
+	if err = errors.Join(err, k.raise()); err != nil { // checkFitness finds a lasting cause
+		k.Log.Debug("failed to announce a floating address", "network", k.network, "error", err)
+	}
+	return nil
+}
+
+// raise announces the addresses in the first steps, because a frame may be lost. It repeats that now and then, which also
+// restores an address that a network manager has removed.
+func (k *keeper) raise() error {
+	if k.raises++; k.raises > 4 && k.raises%10 != 0 {
+		return nil
+	}
+	return k.Network.Raise(k.claim.Addresses)
+}
+
+// candidate returns a host that is ready for the addresses, or "". It prefers the standby. The host has granted a lease
+// for a request that was sent at the returned time.
+func (k *keeper) candidate(ctx context.Context, f *cluster.Floating) (host string, asked time.Duration) {
+	state := k.Store.State()
+	for _, h := range append([]*cluster.Host{state.Host(f.Standby)}, state.Hosts()...) {
+		if !k.isCandidate(h) {
+			continue
+		}
+		asked = k.Now()
+		if reply, err := k.ask(ctx, h.Name, f.Term, k.Duration.Suspect()); err == nil && reply.Unfit == "" {
+			return h.Name, asked
+		}
+	}
+	return "", 0
+}
+
+func (k *keeper) ask(ctx context.Context, host string, term uint64, timeout time.Duration) (reply grantReply, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = k.Peers.Call(ctx, host, api.RoutePeerFloatingGrant, grantRequest{k.network, term}, &reply)
+	return reply, err
+}
+
+// addStandby limits the lease to the grants of a host, and only then lets that host take over.
+func (k *keeper) addStandby(ctx context.Context, f *cluster.Floating) error {
+	standby, asked := k.candidate(ctx, f)
+	if standby == "" {
+		return nil
+	}
+	k.mu.Lock()
+	k.renewed = asked
+	k.mu.Unlock()
+	if err := k.setClaim(&claim{f.Term, f.Addresses, standby}); err != nil {
+		return err
+	}
+	return k.commit(ctx, f, standby, false)
+}
+
+// handOver stops using the addresses and lets another host claim them, with their connections. If that fails, this host
+// claims them again. The state accepts only one of the two.
+func (k *keeper) handOver(ctx context.Context, f *cluster.Floating, to string) (err error) {
+	req := flowsRequest{Network: k.network, Yield: f}
+	k.yielded = true
+	if c := k.claim; c == nil {
+		err = k.claims.put(k.network, nil) // an earlier deletion may have failed
+	} else {
+		if err = k.stop(); err == nil {
+			req.Flows, err = k.Network.Flows(c.Addresses, true)
+		}
+		defer func() {
+			if k.claim == nil {
+				err = errors.Join(err, k.Network.Lower(c.Addresses))
+			}
+		}()
+	}
+	if err == nil {
+		call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
+		defer cancel()
+		if err = k.Peers.Call(call, to, api.RoutePeerFloatingFlows, req, nil); err == nil {
+			k.known, k.yielded = &cluster.Floating{Network: k.network, Addresses: f.Addresses, Holder: to, Term: f.Term + 1}, false
+			return nil
+		}
+	}
+	k.retryAt = k.Now() + k.Duration.Grant()
+	if k.Network.Check(f.Addresses) == nil {
+		err = errors.Join(err, k.commit(ctx, f, "", false))
+	}
+	return fmt.Errorf("failed to hand it over to %s: %w", to, err)
+}
+
+func (k *keeper) current() *claim {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.claim
+}
+
+// renew extends the lease with the standby's grants. It needs neither a leader nor the replica.
+func (k *keeper) renew(ctx context.Context) {
+	for next := true; next; next = sleep(ctx, k.Duration.Renew()) {
+		c, asked := k.current(), k.Now()
+		if c == nil || c.Standby == "" {
+			continue
+		}
+		reply, err := k.ask(ctx, c.Standby, c.Term, k.Duration.Valid()/2)
+		k.mu.Lock()
+		if err == nil && k.claim == c {
+			k.renewed, k.refused = asked, reply.Unfit != ""
+			if err := k.Network.Lease(c.Addresses, asked+k.Duration.Valid()); err != nil {
+				k.Log.Warn("failed to renew the lease of a floating address", "network", k.network, "error", err)
+			}
+		}
+		k.mu.Unlock()
+	}
+}
+
+// sync sends the open connections to the standby, so that they survive a takeover.
+func (k *keeper) sync(ctx context.Context) {
+	const pausePerWork = 50 // a host with many connections sends them less often
+	for took := time.Duration(0); sleep(ctx, max(4*k.Duration.Renew(), pausePerWork*took)); {
+		c, began := cmp.Or(k.current(), &claim{}), k.Now()
+		if took = 0; c.Standby == "" {
+			continue
+		}
+		flows, err := k.Network.Flows(c.Addresses, false)
+		if took = min(k.Now()-began, k.Duration.Renew()); err == nil {
+			call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
+			err = k.Peers.Call(call, c.Standby, api.RoutePeerFloatingFlows, flowsRequest{Network: k.network, Flows: flows}, nil)
+			cancel()
+		}
+		if err != nil {
+			k.Log.Debug("failed to send the connections of a floating address", "network", k.network, "to", c.Standby, "error", err)
+		}
+	}
+}

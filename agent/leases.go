@@ -40,6 +40,7 @@ func (a *Agent) wireLeases(n *node) error {
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration, Now: runtime.BootTime,
 		ClaimFile: filepath.Join(a.cfg.RunDir, "floating.json"), TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
 		Epoch: epoch, BootID: rc.BootID(),
+		PID: func(id int) int { status, _ := rt.Inspector.Status(id); return status.PID },
 	}
 	if err := n.floating.Open(); err != nil {
 		return err

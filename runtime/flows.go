@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"net/netip"
+	"slices"
 )
 
 // Gateway is a host in its role as a gateway of the overlays with NAT. All hosts share the gateway's IP and MAC
@@ -29,6 +30,11 @@ type Flow struct {
 // Translated reports whether the host replaces an address or a port of the flow.
 func (f Flow) Translated() bool {
 	return f.Ends[0].From != f.Ends[1].To || f.Ends[0].To != f.Ends[1].From
+}
+
+// Uses reports whether an end of the flow sends to one of the addresses.
+func (f Flow) Uses(addresses ...netip.Addr) bool {
+	return slices.Contains(addresses, f.Ends[0].To.Addr()) || slices.Contains(addresses, f.Ends[1].To.Addr())
 }
 
 // Anchor sends a container's packets of one flow to the host that tracks the flow, wherever the container runs.

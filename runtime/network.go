@@ -48,6 +48,7 @@ type Routes struct {
 	Forwards []Forward
 	Routed   []netip.Prefix // addresses that are resolved on the LAN unless they are local
 	Exits    []Egress
+	Floating []Floating     `json:",omitempty"`
 	Pools    []AddressRange // the addresses of containers, whom a published port always masquerades
 	// OverlayPools holds the pools in which the host answers at Resolver, by VNI.
 	OverlayPools map[int][]netip.Prefix

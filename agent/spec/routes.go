@@ -58,9 +58,11 @@ func Routes(s *cluster.State, cfg config.Config) runtime.Routes {
 		}
 	}
 	reserved := clusterPorts(s, cfg, true) // a host may have begun to use a port after it was published
-	r.Forwards = slices.DeleteFunc(r.Forwards, func(f runtime.Forward) bool {
+	isReserved := func(f runtime.Forward) bool {
 		return slices.Contains(reserved, runtime.Port{Proto: f.Proto, Number: f.Port})
-	})
+	}
+	r.Forwards = slices.DeleteFunc(r.Forwards, isReserved)
+	addFloating(&r, s, isReserved)
 	return r
 }
 

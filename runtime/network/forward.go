@@ -77,9 +77,9 @@ func endFlows(gone []runtime.Forward) error {
 }
 
 func (n *Network) installForwards(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error {
-	family, bridged := nftables.TableFamilyIPv4, "/proc/sys/net/bridge/bridge-nf-call-iptables"
+	family := nftables.TableFamilyIPv4
 	if v6 {
-		family, bridged = nftables.TableFamilyIPv6, "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
+		family = nftables.TableFamilyIPv6
 	}
 	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
 	if err != nil {
@@ -95,8 +95,8 @@ func (n *Network) installForwards(all []runtime.Forward, pools []runtime.Address
 	}
 	// With br_netfilter, DNAT would happen inside the bridge, which never sends a frame back out of the port that it
 	// came from.
-	if err := os.WriteFile(bridged, []byte("0"), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot disable netfilter for bridged packets: %w", err)
+	if err := disableBridgeNetfilter(v6); err != nil {
+		return err
 	}
 	t = c.AddTable(&nftables.Table{Family: family, Name: forwardTable})
 	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) *nftables.Chain {
@@ -134,6 +134,17 @@ func (n *Network) installForwards(all []runtime.Forward, pools []runtime.Address
 		c.AddRule(&nftables.Rule{Table: t, Chain: quiet, Exprs: join(protocol(unix.IPPROTO_ICMP), transport(0, []byte{redirect}), verdict(expr.VerdictDrop))})
 	}
 	return c.Flush()
+}
+
+func disableBridgeNetfilter(v6 bool) error {
+	sysctl := "/proc/sys/net/bridge/bridge-nf-call-iptables"
+	if v6 {
+		sysctl = "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
+	}
+	if err := os.WriteFile(sysctl, []byte("0"), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("cannot disable netfilter for bridged packets: %w", err)
+	}
+	return nil
 }
 
 // keepsAddress matches the packets of a forward that need no source NAT. Those of containers always do, because the

@@ -54,6 +54,7 @@ type Network struct {
 
 	isolator      *isolator
 	steering      *steering
+	floating      *floating
 	beforeConnect atomic.Pointer[func() error]
 
 	idle     chan *nftables.Conn // pool of unused connections; never closed
@@ -90,7 +91,7 @@ func New(c Config) (*Network, error) {
 		}
 	}
 	n := &Network{
-		isolator: newIsolator(), steering: newSteering(), relays: relays{},
+		isolator: newIsolator(), steering: newSteering(), floating: newFloating(), relays: relays{},
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
 	}
 	n.fence = fence.New(fencedHost{&n.conf})

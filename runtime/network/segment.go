@@ -217,7 +217,7 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 	}
 	rules := func() error {
 		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.setRoutes(r), n.forward(r.Forwards, r.Pools),
-			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r))
+			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r), n.floating.setRoutes(r))
 	}
 	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its
 	// first pool changes its MAC, which flushes its neighbours.

@@ -89,7 +89,39 @@ func (s *steering) read() error {
 }
 
 func (s *steering) setRoutes(r runtime.Routes) error {
-	return s.update(func() bool { s.routes = &r; return true })
+	var failed error
+	err := s.update(func() bool {
+		failed, s.routes = s.anchorOpenFlows(r), &r
+		return true
+	})
+	return errors.Join(err, failed)
+}
+
+// anchorOpenFlows keeps on this host what it translates for its own containers, if their pool is about to get an exit.
+func (s *steering) anchorOpenFlows(r runtime.Routes) error {
+	var floating []netip.Addr
+	for _, f := range r.Floating {
+		floating = append(floating, f.Reserved...)
+	}
+	own, _ := net.ParseMAC(r.Self.MAC)
+	gained := slices.DeleteFunc(slices.Clone(r.Exits), func(e runtime.Egress) bool {
+		had := func(old runtime.Egress) bool { return old.Pool == e.Pool && old.Exit != "" }
+		return e.Exit == "" || s.routes == nil || slices.ContainsFunc(s.routes.Exits, had)
+	})
+	if len(gained) == 0 || own == nil {
+		return nil
+	}
+	all, err := flows.List()
+	for _, f := range all {
+		for _, e := range f.Ends {
+			leaves := func(x runtime.Egress) bool { return x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr()) }
+			if _, has := s.anchors[e]; !has && f.Open && f.Translated() && !f.Uses(floating...) && slices.ContainsFunc(gained, leaves) &&
+				!slices.Contains(r.Self.Addresses, e.To.Addr()) {
+				s.anchors[e] = string(own)
+			}
+		}
+	}
+	return err
 }
 
 // setPresent records the NICs of a container whose ports are open, or none. A container with a second NIC may answer
@@ -170,6 +202,10 @@ func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error
 		return nil, err
 	}
 	all = slices.DeleteFunc(all, func(a runtime.Anchor) bool { return !slices.Contains(own, a.From.Addr()) })
+	floating, err := n.floating.Addresses() // their flows follow them
+	if err != nil {
+		return nil, err
+	}
 	anchored := map[runtime.FlowEnd]bool{}
 	for _, a := range all {
 		anchored[a.FlowEnd] = true
@@ -183,7 +219,7 @@ func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error
 			return nil, errors.Join(err, fmt.Errorf("overlay %d has no interface", nic.Segment.VNI))
 		}
 		for _, p := range nic.Addresses {
-			ends, err := flows.From(p.Addr())
+			ends, err := flows.From(p.Addr(), floating...)
 			if err != nil {
 				return nil, err
 			}

@@ -90,6 +90,9 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 	all, err := tr.Flows.Flows()
 	s := tr.Store.State()
 	return slices.DeleteFunc(all, func(f runtime.Flow) bool {
+		if s.FloatingAt(f.Ends[0].To.Addr()) != nil || s.FloatingAt(f.Ends[1].To.Addr()) != nil { // it moves with that address
+			return true
+		}
 		cs := containersOf(s, f)
 		local := slices.ContainsFunc(cs, func(c *cluster.Container) bool { return c.Host == tr.Host })
 		return len(cs) == 0 || !off && (local || openedBy(s.Host(tr.Host), f))

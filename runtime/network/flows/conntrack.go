@@ -28,8 +28,8 @@ func List() (all []runtime.Flow, err error) {
 	return all, err
 }
 
-// From returns the ends of flows that send from an address.
-func From(a netip.Addr) (ends []runtime.FlowEnd, err error) {
+// From returns the ends of flows that send from an address. It leaves out the flows that use a floating address.
+func From(a netip.Addr, floating ...netip.Addr) (ends []runtime.FlowEnd, err error) {
 	// The kernel's filter saves decoding the other entries of a busy host during a container's downtime. For IPv6
 	// addresses it returns the entries that do not match (findings/conntrack-ipv6-filter.sh).
 	filters := [][]byte{nil}
@@ -45,7 +45,7 @@ func From(a netip.Addr) (ends []runtime.FlowEnd, err error) {
 			}
 			for _, f := range found {
 				for _, e := range f.Ends {
-					if e.From.Addr() == a && !seen[e] {
+					if e.From.Addr() == a && !seen[e] && !f.Uses(floating...) {
 						ends, seen[e] = append(ends, e), true
 					}
 				}
@@ -94,6 +94,10 @@ func withTable(do func(table) error) error {
 	if count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count"); errors.Is(err, os.ErrNotExist) || string(count) == "0\n" {
 		return nil
 	}
+	return open(do)
+}
+
+func open(do func(table) error) error {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err == nil {
 		err = do(table{conn})
@@ -106,6 +110,12 @@ func withTable(do func(table) error) error {
 }
 
 func (t table) request(kind int, flags netlink.HeaderFlags, family byte, attributes []byte) (all []runtime.Flow, err error) {
+	err = t.each(kind, flags, family, attributes, func(f runtime.Flow, _ []byte) { all = append(all, f) })
+	return all, err
+}
+
+// each sends a request, and calls found with each flow of the answer and its attributes.
+func (t table) each(kind int, flags netlink.HeaderFlags, family byte, attributes []byte, found func(runtime.Flow, []byte)) error {
 	replies, err := t.conn.Execute(netlink.Message{
 		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_CTNETLINK<<8 | kind), Flags: netlink.Request | flags},
 		Data:   append([]byte{family, unix.NFNETLINK_V0, 0, 0}, attributes...),
@@ -113,11 +123,11 @@ func (t table) request(kind int, flags netlink.HeaderFlags, family byte, attribu
 	for _, m := range replies {
 		if m.Header.Type != netlink.Error && len(m.Data) > 4 {
 			if f, ok := decode(m.Data[4:]); ok {
-				all = append(all, f)
+				found(f, m.Data[4:])
 			}
 		}
 	}
-	return all, err
+	return err
 }
 
 // States of a TCP connection in the conntrack table, and a bit of an entry's status.
@@ -143,7 +153,7 @@ func decode(b []byte) (f runtime.Flow, ok bool) {
 	}
 	switch f.Ends[0].Proto {
 	case unix.IPPROTO_TCP: // in LAST_ACK both ends have sent a FIN, but the data before the second may not have arrived
-		state := number(find(find(find(b, nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
+		state := tcpState(b)
 		f.Open = synReceived <= state && state <= lastACK
 	case unix.IPPROTO_UDP:
 		f.Open = number(find(b, nl.CTA_STATUS))&assured != 0
@@ -151,6 +161,10 @@ func decode(b []byte) (f runtime.Flow, ok bool) {
 		return f, false
 	}
 	return f, find(b, nl.CTA_ZONE) == nil
+}
+
+func tcpState(entry []byte) uint32 {
+	return number(find(find(find(entry, nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE))
 }
 
 // find returns the data of an attribute, or nil. It allocates nothing, because a table may have a million entries.

@@ -203,7 +203,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
 			Flows: e.Flows, Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
-			TemplateRoot: images.Path, Volatile: e.Volatile,
+			TemplateRoot: images.Path, Volatile: e.Volatile, Floating: e.Floating,
 		},
 		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
 	}
@@ -247,6 +247,7 @@ type hostRuntime struct {
 	Volumes   *rootfs.Volumes
 	Network   runtime.HostNetwork
 	Flows     runtime.Flows
+	Floating  runtime.FloatingHost
 	Connector agent.Connector
 	Volatile  []runtime.Dir
 }
@@ -292,7 +293,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}
 		h.Layers = injector.Layers(layers)
 	}
-	h.Roles, h.Network = engine.New(c), c.Network
+	h.Roles, h.Network, h.Floating = engine.New(c), c.Network, nics.Floating()
 	return h, nil
 }
 

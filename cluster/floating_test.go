@@ -101,6 +101,9 @@ func TestFloatingStaysReservedUntilItsHolderGivesItUp(t *testing.T) {
 
 func TestFloatingOfRemovedHosts(t *testing.T) {
 	s := floatingState(t)
+	if _, _, err := applyAll(t, s, claimOn(s, "h1", "")).Apply(RemoveHost{Name: "h1"}); !errors.Is(err, ErrConflict) {
+		t.Errorf("a holder with an endless lease was removed without force: %v", err)
+	}
 	s = applyAll(t, s, claimOn(s, "h1", "h2"), RemoveHost{Name: "h1", Force: true})
 	if f := s.Floating("a"); f.Holder != "h1" {
 		t.Fatalf("the standby must wait for the lease of a removed holder: %+v", f)

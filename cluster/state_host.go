@@ -312,6 +312,11 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	if err := s.checkLeaving(h); err != nil {
 		return nil, err
 	}
+	for _, f := range s.FloatingAddresses() {
+		if f.Holder == c.Name && f.Standby == "" && !c.Force { // its lease has no end
+			return nil, Refuse(ErrConflict, "host %q has %s; drain it first with 'vzcluster host drain %s'", c.Name, f, c.Name)
+		}
+	}
 	s.dropStandbys(c.Name)
 	drop(s, &s.hosts, c.Name)
 	s.freeFloating()

@@ -28,7 +28,7 @@ type Floating struct {
 
 // FloatingRequest replaces the floating addresses of a network.
 type FloatingRequest struct {
-	Addresses []string `json:"addresses"` // empty: remove them
+	Addresses []string `json:"addresses,omitempty"` // empty: remove them
 }
 
 // WithFloating returns n with the floating address f, which may be nil.

@@ -210,9 +210,9 @@ const (
 	RoutePeerFloatingCheck Route = "POST /v1/local/floating/check"
 	RoutePeerFloatingGrant Route = "POST /v1/local/floating/lease"
 	RoutePeerFloatingFlows Route = "PUT /v1/local/floating/flows"
-	RouteOrphans        Route = "GET /v1/orphans"
-	RouteOrphanAdopt    Route = "POST /v1/orphans/{host}/{id}/adopt"
-	RouteOrphanRemove   Route = "DELETE /v1/orphans/{host}/{id}"
+	RouteOrphans           Route = "GET /v1/orphans"
+	RouteOrphanAdopt       Route = "POST /v1/orphans/{host}/{id}/adopt"
+	RouteOrphanRemove      Route = "DELETE /v1/orphans/{host}/{id}"
 )
 
 // Backups.

@@ -3,6 +3,7 @@ package plans
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -10,10 +11,14 @@ import (
 // waitForFloating waits until no floating address depends on a host that is no longer active. The holder of an address
 // acts on that by itself. If one still does after some time, the result says so for the user.
 func (ex *Executor) waitForFloating(ctx context.Context, host string) (stays string, err error) {
-	limited, cancel := context.WithTimeout(ctx, 4*ex.Timing.Lease)
+	limited, cancel := context.WithTimeout(ctx, 8*ex.Timing.Lease)
 	defer cancel()
 	var f *cluster.Floating
-	if ex.Store.WaitFor(limited, func(s *cluster.State) bool { f = s.FloatingOn(host); return f == nil }) == nil || ctx.Err() != nil {
+	_ = ex.Store.WaitFor(limited, func(s *cluster.State) bool {
+		f = s.FloatingOn(host)
+		return f == nil || f.Holder == host && !slices.ContainsFunc(s.Hosts(), (*cluster.Host).TakesFloating)
+	})
+	if f == nil || ctx.Err() != nil {
 		return "", ctx.Err()
 	}
 	if f.Holder != host {

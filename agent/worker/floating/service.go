@@ -141,7 +141,7 @@ func (s *Service) Run(ctx context.Context) error {
 // new role until its agent restarts. Leave does not wait for an address that no other host is up to take.
 func (s *Service) Leave(ctx context.Context) error {
 	s.leaving.Store(true)
-	ctx, cancel := context.WithTimeout(ctx, 3*s.Duration.Grant())
+	ctx, cancel := context.WithTimeout(ctx, 2*s.Duration.Grant())
 	defer cancel()
 	for {
 		changed, state := s.Store.Changed(), s.Store.State()

@@ -1,0 +1,72 @@
+package agent
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// The hosts have no containers, so only the floating address makes the commands wait.
+func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
+	calls := l.hooks(t)
+	l.grow(4)
+	first, ctx := l.hosts[0], t.Context()
+	_, err := first.CreateNetwork(ctx, api.Network{
+		Name: "inner", Kind: cluster.NetworkOverlay, NAT: true, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24"}},
+		Floating: &api.Floating{Addresses: []string{"192.0.2.50"}},
+	})
+	must(t, err)
+	roles := func() *cluster.Floating { return l.leader().node().store.State().Floating("inner") }
+	checkLeft := func(host, after string) {
+		t.Helper()
+		if f := roles(); f.Holder == host || f.Standby == host {
+			t.Fatalf("after the %s of %s: %+v", after, host, f)
+		}
+	}
+	drain := func(host string) api.Operation {
+		op, err := first.Drain(ctx, host, api.PlanRequest{})
+		if must(t, err); op.ID == "" {
+			t.Fatalf("the drain of %s waits for nothing", host)
+		}
+		return first.finished(op.ID)
+	}
+
+	drained := roles().Holder
+	if op := drain(drained); op.Status != cluster.OpDone {
+		t.Fatalf("the drain is %s: %s", op.Status, op.Error)
+	}
+	checkLeft(drained, "drain")
+
+	parked := roles().Holder
+	_, err = first.SetHost(ctx, parked, api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
+	must(t, err)
+	_, err = first.SetHostState(ctx, parked, cluster.HostParking)
+	must(t, err)
+	eventually(t, parked+" is switched off", func() error {
+		if !strings.Contains(calls(), "park "+parked) {
+			return fmt.Errorf("the hook was called with %q", calls())
+		}
+		return nil
+	})
+	checkLeft(parked, "parking")
+
+	stopped := roles().Holder
+	_, err = l.host(stopped).Shutdown(ctx, api.ShutdownRequest{})
+	must(t, err)
+	checkLeft(stopped, "shutdown")
+	_, err = first.SetHostState(ctx, stopped, cluster.HostCordoned)
+	must(t, err)
+
+	last := roles().Holder
+	if op := drain(last); op.Status != cluster.OpFailed || !strings.Contains(op.Error, "192.0.2.50 of network inner stays on "+last) {
+		t.Errorf("the drain of the last host is %s: %s", op.Status, op.Error)
+	}
+	if n, err := first.SetFloating(ctx, "inner"); err != nil || n.Floating != nil || roles() != nil {
+		t.Errorf("after the removal: %+v, %v", n, err)
+	}
+}

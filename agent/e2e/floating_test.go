@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -104,8 +105,16 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 				f.runNginx("web", "--network", "inner", "--publish", "8080:80")
 				clients = append(clients, f.webClients(floatingAddress+":8080"))
 			}
-			if op := vzJSON[api.Operation](f.kit, "maintain", "--hook", "switch", "--yes"); op.Error != "" {
-				t.Errorf("the maintenance reports: %s", op.Error)
+			f.try("maintain", "--hook", "switch", "--yes") // it loses its host, but the plan continues
+			var plans string
+			f.waitFor("the maintenance ends", failoverTimeout, func() error {
+				if plans = f.try("events", "--type", "plan.done,plan.failed,plan.paused").stdout; !strings.Contains(plans, "maintain") {
+					return errors.New(plans)
+				}
+				return nil
+			})
+			if !strings.Contains(plans, "plan.done") || strings.Contains(plans, "reset") {
+				t.Errorf("the maintenance has ended with\n%s", plans)
 			}
 			f.checkOutgoing()
 			for _, c := range clients {

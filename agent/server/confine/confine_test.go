@@ -63,7 +63,7 @@ func TestUnclassifiedFieldsAreRefused(t *testing.T) {
 func TestEveryResponseIsReviewed(t *testing.T) {
 	reviewed := map[string]int{
 		"Status": 15, "Identity": 6, "Operation": 35, "Container": 55, "ContainerSummary": 13, "Created": 8, "Process": 7, "Stats": 20,
-		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 11, "Project": 6, "Volume": 13, "Network": 8,
+		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 11, "Project": 6, "Volume": 13, "Network": 9,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
 	}
 	for _, info := range api.Routes() {

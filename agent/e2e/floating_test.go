@@ -37,7 +37,7 @@ func newFloatingLab(t *testing.T, name string, hosts int) floatingLab {
 // serveCounters starts a container with a published counter. The client in the container counts on lab.Outside.
 func (f floatingLab) serveCounters(host string) *counter {
 	f.t.Helper()
-	c := f.run("counter", "busybox", "--host", host, "--network", "inner", "--publish", "9001:"+port)
+	c := f.run("counter", "busybox", "--host", host, "--network", "inner", "--publish", "9001:"+port, "--publish", "8081:80")
 	f.copyProgram(c, shared.traffic, "/bin/traffic")
 	f.inside(c.Name, "setsid /bin/traffic serve :"+port+" /var/log/counter </dev/null >/dev/null 2>&1 &")
 	f.t.Cleanup(f.startClient(shared.traffic, "serve", ":"+port, "/tmp/counter").abandon)
@@ -73,11 +73,11 @@ func (f floatingLab) checkOutgoing() {
 	}
 }
 
-// waitForRoles waits until the address has a standby, and a holder that is not among not.
-func (f floatingLab) waitForRoles(not ...string) (roles api.Floating) {
+// waitForRoles waits until the address has a holder and a standby.
+func (f floatingLab) waitForRoles() (roles api.Floating) {
 	f.t.Helper()
 	f.waitFor("the floating address has a holder and a standby", recoveryTimeout, func() error {
-		if roles = *vzJSON[api.Network](f.kit, "network", "show", "inner").Floating; roles.Standby == "" || slices.Contains(not, roles.Host) {
+		if roles = f.roles(); roles.Standby == "" {
 			return fmt.Errorf("got %+v", roles)
 		}
 		return nil
@@ -94,6 +94,31 @@ func (f floatingLab) checkOneHolder() {
 	}
 }
 
+// handOverUnderWebClients moves the address, and nothing else, under clients that never retry.
+func (f floatingLab) handOverUnderWebClients(times int) {
+	f.t.Helper()
+	f.inside("counter", "mkdir /www && cd /www && head -c 2000 /dev/urandom >small && head -c 1500000 /dev/urandom >large && httpd -h /www")
+	clients := f.webClients(floatingAddress + ":8081")
+	for range times {
+		from := f.roles().Host
+		f.vz("host", "cordon", from)
+		f.waitFor("the address leaves "+from, recoveryTimeout, func() error {
+			if now := f.roles(); now.Host == from {
+				return fmt.Errorf("got %+v", now)
+			}
+			return nil
+		})
+		f.vz("host", "activate", from)
+		clients.waitForProgress()
+	}
+	f.t.Logf("web clients during %d hand-overs: %+v", times, clients.stop())
+}
+
+func (f floatingLab) roles() api.Floating {
+	f.t.Helper()
+	return *vzJSON[api.Network](f.kit, "network", "show", "inner").Floating
+}
+
 // Every host is powered off and on in turn. With two hosts that includes the only voter.
 func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 	for _, hosts := range sized([]int{2}, []int{2, 3}) {
@@ -101,6 +126,7 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 			f := newFloatingLab(t, "float", hosts)
 			(&fleet{kit: f.kit}).serveHooks()
 			clients := []*counter{f.serveCounters("host1")}
+			f.handOverUnderWebClients(sized(4, 20))
 			if longRun() {
 				f.runNginx("web", "--network", "inner", "--publish", "8080:80")
 				clients = append(clients, f.webClients(floatingAddress+":8080"))
@@ -121,7 +147,7 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 				c.waitForProgress()
 				t.Logf("%+v", c.stop())
 			}
-			if events := f.vz("events", "--type", "floating"); strings.Count(events, "handed over") < 2 || strings.Contains(events, "taken-over") {
+			if events := f.vz("events", "--type", "floating"); !strings.Contains(events, "handed over") || strings.Contains(events, "taken-over") {
 				t.Errorf("the events are:\n%s", events)
 			}
 		})

@@ -29,6 +29,7 @@ type Controller struct {
 	Log   *slog.Logger
 
 	woken     sync.Map // host -> time.Time of the last attempt to wake it
+	handing   sync.Map // host -> time.Time since when its parking waits for a floating address
 	switching sync.Map // set of the hosts whose power is being switched
 	running   sync.WaitGroup
 }
@@ -123,10 +124,13 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 // Tick advances the hosts that are being parked or woken. Power switches run in the background, one per host.
 func (pc *Controller) Tick(ctx context.Context, now time.Time) error {
 	for _, h := range pc.Store.State().Hosts() {
+		if h.State != cluster.HostParking {
+			pc.handing.Delete(h.Name)
+		}
 		switch h.State {
 		case cluster.HostParking:
 			if f := pc.Store.State().FloatingOn(h.Name); f != nil { // its holder moves it
-				if now.Sub(h.Since) > handOverTimeout {
+				if since, _ := pc.handing.LoadOrStore(h.Name, now); now.Sub(since.(time.Time)) > handOverTimeout {
 					pc.recordState(ctx, h, cluster.HostActive, fmt.Sprintf("failed to park: %s depends on it", f))
 				}
 				continue

@@ -90,6 +90,16 @@ func (k *keeper) latest() *cluster.Floating {
 	return f
 }
 
+// hasRole reports whether this host is, or may be, the holder or the standby.
+func (k *keeper) hasRole(ctx context.Context) bool {
+	if k.acting.Acquire(ctx, 1) != nil {
+		return true
+	}
+	defer k.acting.Release(1)
+	f := k.latest()
+	return f != nil && (f.Holder == k.Host || f.Standby == k.Host)
+}
+
 func (k *keeper) step(ctx context.Context) error {
 	if err := k.acting.Acquire(ctx, 1); err != nil {
 		return err

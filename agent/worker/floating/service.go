@@ -143,18 +143,14 @@ func (s *Service) Leave(ctx context.Context) error {
 	s.leaving.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, 2*s.Duration.Grant())
 	defer cancel()
-	for {
-		changed, state := s.Store.Changed(), s.Store.State()
-		f := state.FloatingOn(s.Host)
-		if f == nil || !slices.ContainsFunc(state.Hosts(), s.isCandidate) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("%s still depends on this host, so its connections may end; see 'vzcluster network show %s'", f, f.Network)
+	for _, f := range s.Store.State().FloatingAddresses() {
+		for s.keeper(f.Network).hasRole(ctx) && slices.ContainsFunc(s.Store.State().Hosts(), s.isCandidate) {
+			if !sleep(ctx, s.Duration.Renew()/10) {
+				return fmt.Errorf("%s still depends on this host, so its connections may end; see 'vzcluster network show %s'", f, f.Network)
+			}
 		}
 	}
+	return nil
 }
 
 func (s *Service) isCandidate(h *cluster.Host) bool {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -25,7 +26,7 @@ func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
 	checkLeft := func(host, after string) {
 		t.Helper()
 		if f := roles(); f.Holder == host || f.Standby == host {
-			t.Fatalf("after the %s of %s: %+v", after, host, f)
+			t.Fatalf("after the %s of %s, the holder is %q and the standby %q", after, host, f.Holder, f.Standby)
 		}
 	}
 	drain := func(host string) api.Operation {
@@ -55,6 +56,12 @@ func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
 	})
 	checkLeft(parked, "parking")
 
+	eventually(t, "the holder knows another host", func() error {
+		if roles().Standby == "" {
+			return errors.New("there is no standby")
+		}
+		return nil
+	})
 	stopped := roles().Holder
 	_, err = l.host(stopped).Shutdown(ctx, api.ShutdownRequest{})
 	must(t, err)

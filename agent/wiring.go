@@ -2,6 +2,8 @@ package agent
 
 import (
 	"context"
+	"crypto/rand"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -152,7 +154,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 		Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
 		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats, Layers: rt.Layers, DataDir: a.cfg.DataDir,
 	}
-	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
+	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID() + a.bootMark()}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
@@ -164,7 +166,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 
 // wireWitness is wireWorker for a host that runs no containers.
 func (a *Agent) wireWitness(n *node) ([]rpc.Handlers, error) {
-	hostAPI := &local.HostAPI{Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID()}
+	hostAPI := &local.HostAPI{Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID() + a.bootMark()}
 	return []rpc.Handlers{(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers()}, nil
 }
 
@@ -220,6 +222,15 @@ func (a *Agent) wireMonitor(n *node) {
 	}
 	n.usage.Open()
 	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats, rt.DiskStats)
+}
+
+// bootMark returns a value that changes whenever run_dir is emptied. It tells the boots of a host apart that shares its
+// kernel, as in the lab. The only voter would otherwise run its maintenance hook again after each reboot.
+func (a *Agent) bootMark() string {
+	path := filepath.Join(a.cfg.RunDir, "boot-mark")
+	_ = os.Symlink(rand.Text(), path) // it exists unless this is the first agent of the boot
+	mark, _ := os.Readlink(path)
+	return mark
 }
 
 func (a *Agent) eventSpoolPath() string { return filepath.Join(a.cfg.DataDir, "events.json") }

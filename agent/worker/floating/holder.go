@@ -30,7 +30,8 @@ func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error 
 	if leader, _ := k.Store.Leader(); leader == "" {
 		return nil
 	}
-	if (unfit || k.willing() != nil) && len(f.Addresses) > 0 && k.Now() >= k.retryAt {
+	expiring := lost && k.claim != nil && k.claim.Standby != "" && fit // the search for a candidate could outlast the lease
+	if (unfit || k.willing() != nil) && len(f.Addresses) > 0 && k.Now() >= k.retryAt && !expiring {
 		if to, _ := k.candidate(ctx, f); to != "" {
 			return k.handOver(ctx, f, to)
 		}

@@ -3,6 +3,7 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,7 +64,7 @@ func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
 		return nil
 	})
 	stopped := roles().Holder
-	_, err = l.host(stopped).Shutdown(ctx, api.ShutdownRequest{})
+	_, err = l.hosts[slices.IndexFunc(l.hosts, func(h *testHost) bool { return h.cfg.Name == stopped })].Shutdown(ctx, api.ShutdownRequest{})
 	must(t, err)
 	checkLeft(stopped, "shutdown")
 	_, err = first.SetHostState(ctx, stopped, cluster.HostCordoned)

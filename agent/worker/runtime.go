@@ -33,6 +33,7 @@ type Runtime struct {
 	Network      Network
 	Flows        runtime.Flows
 	Fencer       Fencer
+	Floating     runtime.FloatingHost
 	Stats        Stats
 	DiskStats    DiskStats
 	DiskHealth   DiskHealth

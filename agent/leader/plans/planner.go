@@ -184,6 +184,7 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
 	}
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
+	waits = waits || op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil
 	if op.Kind == cluster.OpDrain && plan.Empty() && !req.DryRun && !req.Save {
 		waits = waits || pl.flowsOn(ctx, op.Host).Open > 0
 	}

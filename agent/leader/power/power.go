@@ -29,6 +29,7 @@ type Controller struct {
 	Log   *slog.Logger
 
 	woken     sync.Map // host -> time.Time of the last attempt to wake it
+	handing   sync.Map // host -> time.Time since when its parking waits for a floating address
 	switching sync.Map // set of the hosts whose power is being switched
 	running   sync.WaitGroup
 }
@@ -38,6 +39,9 @@ func (pc *Controller) Wait() { pc.running.Wait() }
 
 // WakeInterval is the time between attempts to wake a host.
 const WakeInterval = 2 * time.Minute
+
+// handOverTimeout limits how long parking waits for a floating address to leave the host.
+const handOverTimeout = 30 * time.Second
 
 // switchPower powers a host off or on with its configured method.
 func (pc *Controller) switchPower(ctx context.Context, h *cluster.Host, on bool) error {
@@ -118,10 +122,19 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 }
 
 // Tick advances the hosts that are being parked or woken. Power switches run in the background, one per host.
-func (pc *Controller) Tick(ctx context.Context, _ time.Time) error {
+func (pc *Controller) Tick(ctx context.Context, now time.Time) error {
 	for _, h := range pc.Store.State().Hosts() {
+		if h.State != cluster.HostParking {
+			pc.handing.Delete(h.Name)
+		}
 		switch h.State {
 		case cluster.HostParking:
+			if f := pc.Store.State().FloatingOn(h.Name); f != nil { // its holder moves it
+				if since, _ := pc.handing.LoadOrStore(h.Name, now); now.Sub(since.(time.Time)) > handOverTimeout {
+					pc.recordState(ctx, h, cluster.HostActive, fmt.Sprintf("failed to park: %s depends on it", f))
+				}
+				continue
+			}
 			if h.Name == pc.Host { // the next leader powers this host off
 				_ = pc.Store.Raft.StepDown()
 				return nil

@@ -29,6 +29,8 @@ type MoveResult struct {
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
 	OOMKills   int64   `json:"oom_kills,omitempty"` // container processes that the OOM killer killed during the migration
 
+	DroppedDatagrams int64 `json:"dropped_datagrams,omitempty"` // datagrams that were queued in the container and are lost
+
 	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // downtime predicted just before the freeze
 	FixedMS       float64 `json:"fixed_ms,omitempty"`        // part of the downtime that is independent of memory size
 	MemoryMS      float64 `json:"memory_ms,omitempty"`       // downtime due to memory size and dirty pages, which post-copy avoids

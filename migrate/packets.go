@@ -19,7 +19,8 @@ type PacketReplayer interface {
 	Replay(s runtime.Spec, packets [][]byte) error
 }
 
-// bufferPackets starts to buffer packets. Without it, senders would have to wait for their retransmission timers.
+// bufferPackets starts to buffer the packets that open connections. Without a buffer, senders would have to wait for
+// their retransmission timers.
 func (m *outgoing) bufferPackets() {
 	h, ok := m.Host.(PacketBuffer)
 	if !ok {
@@ -31,6 +32,16 @@ func (m *outgoing) bufferPackets() {
 		return
 	}
 	m.packets = held
+}
+
+// bufferAllPackets buffers all packets from now on. The container's ports must be closed.
+func (m *outgoing) bufferAllPackets() {
+	if m.packets == nil {
+		return
+	}
+	if err := m.packets.HoldAll(); err != nil {
+		m.Log.Warn("failed to buffer packets during the downtime", "container", m.spec.ID, "error", err)
+	}
 }
 
 // sendBuffered sends the buffered packets once the target's copy is connected.

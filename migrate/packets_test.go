@@ -14,11 +14,12 @@ type packets [][]byte
 
 func (f packets) Take() [][]byte { return f }
 func (f packets) Close()         {}
+func (f packets) HoldAll() error { return nil }
 
 func (a *agent) Hold(runtime.Spec) (runtime.BufferedPackets, error) {
 	defer a.enter()()
-	if !a.here().frozen {
-		a.w.t.Error("packets are buffered for a running container")
+	if a.here().frozen {
+		a.w.t.Error("the SYNs that arrive as the ports are closed are not buffered")
 	}
 	return a.w.packets, nil
 }

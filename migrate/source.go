@@ -324,6 +324,7 @@ func (m *outgoing) freeze(ctx context.Context) error {
 		if err := m.beginCheckpoint(ctx); err != nil {
 			return err
 		}
+		m.bufferPackets()
 	}
 	m.frozen = time.Now()
 	m.unthrottle()
@@ -332,7 +333,7 @@ func (m *outgoing) freeze(ctx context.Context) error {
 		m.progress.stage(0, "frozen, sending the last changes")
 		err := m.Host.Freeze(ctx, m.spec.ID)
 		if err == nil {
-			m.bufferPackets()
+			m.bufferAllPackets()
 		}
 		return err
 	}
@@ -495,6 +496,7 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("clean-up")
 	result := m.result(resumed)
 	result.Traffic, result.OOMKills = traffic, kills+done.OOMKills
+	result.DroppedDatagrams = runtime.DroppedDatagrams(m.images)
 	if err := m.Hook.at(FailpointSourceFinish, m.op.ID); err != nil {
 		return err
 	}

@@ -53,6 +53,8 @@ type RestoreHooks struct {
 	Namespaces func(pid int) error
 	// Connected is called before connections are restored. It must wait until the NICs exist.
 	Connected func() error
+	// Firewall is called when all sockets exist and before they send. It must restore the container's own firewall.
+	Firewall func(pid int) error
 	// Restored is called when everything is restored and nothing runs yet. It must freeze the cgroup. CRIU does not
 	// reliably act on its error, so the caller must check the frozen state afterwards.
 	Restored func(pid int) error
@@ -168,9 +170,6 @@ type Scan struct {
 	Network   []string // network objects that cannot be migrated
 	Memory    Footprint
 	Queues    []string // names of its POSIX message queues
-	// Waiting, if not nil, counts the connections that no process has accepted yet and those with an incomplete
-	// handshake. It makes the kernel walk all sockets of the host.
-	Waiting func() (unaccepted, halfOpen int)
 }
 
 // Mount is a file system mounted inside a container.

@@ -176,8 +176,9 @@ type NetworkTransfer interface {
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
 	// part, that is an error with whole set, and is logged otherwise.
 	RestoreState(id, pid int, nics []NIC, own NetworkState, whole bool) error
-	// Hold buffers the frames for NICs whose ports are closed, including address queries, until the NICs are announced
-	// on another host.
+	// RestoreFirewall does the same for NetworkState.Firewall, which RestoreState ignores.
+	RestoreFirewall(id, pid int, saved []byte, whole bool) error
+	// Hold starts to buffer the TCP SYNs for NICs whose ports are about to be closed.
 	Hold(nics []NIC) (BufferedPackets, error)
 	// Replay delivers buffered frames to a container whose ports are open.
 	Replay(id int, nics []NIC, frames [][]byte) error
@@ -189,12 +190,15 @@ type NetworkTransfer interface {
 // adapter. A nil field is unknown.
 type NetworkState struct {
 	Settings []byte // sysctls
-	Layout   []byte // interfaces, addresses, routing, and what iptables keeps outside of nftables
-	Firewall []byte // nftables
+	Layout   []byte // interfaces, addresses and routing
+	Firewall []byte // nftables, iptables, ipsets and conntrack entries
 }
 
 // BufferedPackets is a bounded buffer of the frames that arrive for a container during its downtime.
 type BufferedPackets interface {
+	// HoldAll must be called once the ports are closed. All frames are then buffered, including address queries, until
+	// the NICs are announced on another host.
+	HoldAll() error
 	// Take returns the frames that have arrived since the last call.
 	Take() [][]byte
 	Close()

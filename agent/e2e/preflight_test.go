@@ -154,9 +154,6 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			if (kind == "inotify") != strings.Contains(strings.Join(notes, ""), "inotify") {
 				t.Errorf("the notes about queued inotify events are %q", notes)
 			}
-			if kind == "waiting" && !strings.Contains(strings.Join(notes, ""), "no process has accepted") {
-				t.Errorf("the notes do not mention the unaccepted connection")
-			}
 		})
 	}
 }

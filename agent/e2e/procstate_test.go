@@ -73,6 +73,14 @@ func TestProcessStateIsKept(t *testing.T) {
 
 	k := sharedLab(t)
 	c := k.runSelfState("selfstate")
+	k.startSelfState(c, "firewall", "hold firewall") // only to find the network namespace
+	const firewall = `table inet own {
+		chain redirects { type nat hook output priority -100; tcp dport 5079 redirect to 5080; }
+		chain stateful { type filter hook input priority 0; ct state invalid drop; tcp flags != syn ct state new drop; }
+	}`
+	if out, code := k.on(c.Host, "nsenter -n -t $(pgrep -of 'selfstate.py hold [f]irewall') nft '"+firewall+"'"); code != 0 {
+		t.Fatal(out)
+	}
 	k.startSelfState(c, "ready", "serve")
 	before := k.askSelfState(c, "record")
 	for _, property := range []string{"main udp4 member/membership in 232.1.2.3", "main udp6 member/membership in ff35::8"} {
@@ -84,9 +92,19 @@ func TestProcessStateIsKept(t *testing.T) {
 		name string
 		do   func()
 	}{
-		{"a live migration", func() { k.migrate(c.Name) }},
+		{"a live migration", func() {
+			if dropped := k.migrate(c.Name).DroppedDatagrams; dropped != 4 {
+				t.Errorf("the migration reports %d dropped datagrams, not the 4 that were unread", dropped)
+			}
+		}},
 		{"a post-copy migration", func() { k.migrate(c.Name, "--mode", "post-copy") }},
-		{"suspend and resume", func() { k.vz("suspend", c.Name); k.vz("resume", c.Name) }},
+		{"suspend and resume", func() {
+			k.inside(c.Name, "bash -c 'echo >/dev/udp/127.0.0.1/5014'")
+			if r := k.try("suspend", c.Name); r.code != 0 || !strings.Contains(r.stderr, "dropped 1 of the datagrams") {
+				t.Errorf("suspend: %v", r)
+			}
+			k.vz("resume", c.Name)
+		}},
 		{"a memory snapshot", func() { k.vz("snapshot", "create", c.Name, "s", "--memory") }},
 		{"the return to the snapshot", func() { k.vz("snapshot", "restore", c.Name, "s", "-y") }},
 	} {
@@ -119,10 +137,34 @@ func TestProcessStateIsKept(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", what, got[what], want)
 		}
 	}
+	checkInFlight(t, got["in_flight"])
 	// These commands use restored connections: D-Bus, nginx's channels to its workers, and the journal's streams.
 	k.inside(c.Name, "busctl --timeout=20 status org.freedesktop.systemd1 && systemctl restart systemd-journald nginx && "+
 		"runuser -u postgres -- psql -c 'select 1'")
 	k.waitForSystemd(c.Name)
+}
+
+// checkInFlight checks what became of the data and errors that were pending on sockets.
+func checkInFlight(t *testing.T, report json.RawMessage) {
+	want := map[string]string{"unix reset": `["", "ECONNRESET"]`, "descriptor": `"content"`}
+	const answer, request = `["the answer", "end"]`, `["request", "end"]`
+	for name, result := range map[string]string{
+		"closed": answer, "shut down": answer, "unsent": answer, "corked": `["corked", "end"]`,
+		"unaccepted": request, "abandoned": request, "half-open": request, "connecting": request, "redirected": request,
+		"reset": `["part", "ECONNRESET", 0]`, "reset after FIN": `["part", "end", 32]`, "refused": `"ECONNREFUSED"`,
+		"datagrams": `"EAGAIN"`,
+	} {
+		want[name+" 4"], want[name+" 6"] = result, result
+	}
+	var got map[string]json.RawMessage
+	if err := json.Unmarshal(report, &got); err != nil {
+		t.Fatal(err)
+	}
+	for name, result := range want {
+		if string(got[name]) != result {
+			t.Errorf("in flight, %s: got %s, want %s", name, got[name], result)
+		}
+	}
 }
 
 // State that no checkpoint can keep is refused by the preflight, and by a suspend, which checks the frozen container.
@@ -135,6 +177,9 @@ func TestProcessStateIsRefused(t *testing.T) {
 		"landlock": "Landlock", "key": "kernel keyring", "md5": "TCP-MD5", "datagram": "sender address",
 		"socket": "a socket that was sent", "lock": "a locked file that was sent", "mapping": "only through a memory mapping",
 		"lease": "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V", "owner": "socket owners",
+		"early": "sent data over a unix connection", "abandoned": "whose client has closed it", "unixurgent": "urgent data on a unix",
+		"urgent": "TCP connection with urgent data", "zerocopy": "MSG_ZEROCOPY", "errorqueue": "error queue", "corked": "part of a datagram",
+		"unixreset": "unix connection that was reset",
 	}
 	for kind := range refusals {
 		k.startSelfState(c, kind, "hold "+kind)

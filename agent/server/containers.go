@@ -69,6 +69,9 @@ func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (an
 	if warning := c.StartWarning(); warning != "" {
 		v.Notes = append(v.Notes, warning)
 	}
+	if r.PathValue("action") == "suspend" && c.State == cluster.Suspended && c.Detail != "" {
+		v.Notes = append(v.Notes, c.Detail)
+	}
 	return v, nil
 }
 

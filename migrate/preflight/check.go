@@ -257,15 +257,5 @@ func Notes(scan runtime.Scan) []string {
 			out = append(out, fmt.Sprintf("process %d %s has unread inotify events; they are lost unless it reads them before the migration", p.PID, p.Name))
 		}
 	}
-	if scan.Waiting == nil {
-		return out
-	}
-	unaccepted, halfOpen := scan.Waiting()
-	if unaccepted > 0 {
-		out = append(out, fmt.Sprintf("%d connections that no process has accepted yet would be closed; their peers must connect again", unaccepted))
-	}
-	if halfOpen > 0 {
-		out = append(out, fmt.Sprintf("%d half-open connections would be dropped; their peers retry automatically", halfOpen))
-	}
 	return out
 }

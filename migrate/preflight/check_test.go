@@ -68,10 +68,3 @@ func TestCheck(t *testing.T) {
 		})
 	}
 }
-
-func TestNotesReportLostConnections(t *testing.T) {
-	notes := Notes(runtime.Scan{Waiting: func() (unaccepted, halfOpen int) { return 2, 3 }})
-	if len(notes) != 2 || !strings.HasPrefix(notes[0], "2 connections that no process") || !strings.HasPrefix(notes[1], "3 half-open connections") {
-		t.Errorf("the notes are %q", notes)
-	}
-}

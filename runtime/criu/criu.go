@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/inflight"
 	"github.com/vzcluster/vzcluster/runtime/criu/procstate"
 )
 
@@ -48,6 +49,8 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	defer func() { _ = recorded() }() // it writes to the images directory
 	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
+	inFlight := runtime.Async(func() error { return inflight.Save(pid, images) })
+	defer func() { _ = inFlight() }() // and this
 	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before) })
 	saved := runtime.Async(func() error {
 		if err := inspected(); err != nil {
@@ -64,12 +67,12 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 				return err
 			}
 			s.external = s.files.deleted.keys()
-			return errors.Join(recorded(), capture.Ready())
+			return errors.Join(recorded(), capture.Ready(), inFlight())
 		case "post-dump":
 			if err := errors.Join(recorded(), capture.Wait(), saved()); err != nil {
 				return err
 			}
-			if err := s.files.editImages(images); err != nil {
+			if err := errors.Join(s.files.editImages(images), dropConntrackImages(images)); err != nil {
 				return err
 			}
 			if own != nil {
@@ -224,13 +227,15 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	defer func() { err = errors.Join(err, deletedFiles.finish(err == nil)) }()
 	var saved procstate.Saved
 	loaded := runtime.Async(func() (err error) { saved, err = procstate.Load(images); return err })
+	var tcp connections
+	defer tcp.close()
 	fixed := make(chan error, 1)
 	ready := runtime.Async(func() error { return restartWaits(images) })
 	defer func() { _ = ready() }() // it writes to the images directory
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
 		switch script {
 		case "pre-restore": // CRIU reads the thread images next
-			return errors.Join(ready(), loaded())
+			return errors.Join(tcp.load(images), ready(), loaded())
 		case "setup-namespaces":
 			s.init.Store(int32(pid))
 			if err := checkOwner(pid, ct.UID); err != nil {
@@ -238,14 +243,15 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			}
 			return h.Namespaces(pid)
 		case "post-setup-namespaces": // init is in its cgroup; the other processes and the sockets come next
-			return errors.Join(limit(), h.Connected())
+			return errors.Join(limit(), tcp.begin(int(s.init.Load()), saved.NeedsLock()), h.Connected())
 		case "post-restore":
 			pids, err := ct.PIDs()
 			if err != nil {
 				return err
 			}
 			counted := runtime.Async(func() error { return restoreLastPID(pids) })
-			if err := saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}); err != nil {
+			apply := func() error { return saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}) }
+			if err := tcp.finish(apply, func() error { return h.Firewall(int(s.init.Load())) }); err != nil {
 				return errors.Join(err, counted())
 			}
 			go func() { fixed <- errors.Join(restoreFDState(pids, images), counted()) }()

@@ -110,39 +110,6 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	}
 }
 
-// Unaccepted connections are counted for a container with a listener. For others, the table is not read.
-func TestScanSeesWaitingConnections(t *testing.T) {
-	testenv.NeedRoot(t)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	client, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	other := exec.Command("sleep", "60")
-	if err := other.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = other.Process.Kill(); _ = other.Wait() })
-	for pid, want := range map[int]bool{os.Getpid(): true, other.Process.Pid: false} {
-		scan, err := (&Criu{}).Scan(pid, []int{pid})
-		if err != nil {
-			t.Fatal(err)
-		}
-		unaccepted := 0
-		if scan.Waiting != nil {
-			unaccepted, _ = scan.Waiting()
-		}
-		if got := unaccepted > 0; got != want {
-			t.Errorf("process %d: %d connections wait", pid, unaccepted)
-		}
-	}
-}
-
 func TestCgroupRoots(t *testing.T) {
 	roots, err := cgroupRoots("/vz/101")
 	if err != nil || len(roots) == 0 {

@@ -202,31 +202,8 @@ func fdinfoInt(info, key string) int {
 	return -1
 }
 
-// pendingConnections implements runtime.Scan.Waiting for the network namespace of a process.
-func pendingConnections(pid int) (unaccepted, halfOpen int) {
-	for _, table := range []string{"tcp", "tcp6"} {
-		for f := range rows(fmt.Sprintf("/proc/%d/net/%s", pid, table)) {
-			if len(f) < 5 {
-				continue
-			}
-			const synRecv, listen = "03", "0A"
-			switch _, queue, _ := strings.Cut(f[4], ":"); f[3] {
-			case listen:
-				n, _ := strconv.ParseInt(queue, 16, 64)
-				unaccepted += int(n)
-			case synRecv:
-				halfOpen++
-			}
-		}
-	}
-	return unaccepted, halfOpen
-}
-
 // connections inspects the sockets in init's network namespace, for the protocols that are in use.
 func (s *scanner) connections(init int) {
-	if s.holds("TCP") {
-		s.scan.Waiting = func() (int, int) { return pendingConnections(init) }
-	}
 	if s.holds("UNIX") {
 		s.markUnreadUnix()
 	}

@@ -30,7 +30,7 @@ type Migration struct {
 	restorer     *restorer
 }
 
-// Hold starts buffering the frames that arrive for a frozen container.
+// Hold starts buffering the frames that arrive for a container that is about to be frozen.
 func (m *Migration) Hold(s runtime.Spec) (runtime.BufferedPackets, error) {
 	return m.network.Hold(s.NICs)
 }

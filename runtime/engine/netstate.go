@@ -52,12 +52,21 @@ func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole 
 		return err
 	}
 	var own runtime.NetworkState
-	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
+	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout} {
 		if *to, err = readImageFile(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
 			return err
 		}
 	}
 	return r.network.RestoreState(s.ID, pid, s.NICs, own, whole)
+}
+
+// restoreFirewall applies the saved firewall of a container and the connections that it tracks.
+func (r *restorer) restoreFirewall(s runtime.Spec, pid int, images string, whole bool) error {
+	saved, err := readImageFile(images, firewallImage)
+	if err != nil {
+		return err
+	}
+	return r.network.RestoreFirewall(s.ID, pid, saved, whole)
 }
 
 func readImageFile(images, name string) ([]byte, error) {

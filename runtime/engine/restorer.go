@@ -53,6 +53,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 			return nil
 		},
 		Connected: plug.wait,
+		Firewall:  func(pid int) error { return r.restoreFirewall(s, pid, images, !opts.resumed) },
 		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
 	if err := errors.Join(err, plug.wait()); err != nil {

@@ -179,4 +179,22 @@ func TestBufferedPacketsAndFirewall(t *testing.T) {
 	if got := framesFor(nic, [][]byte{syn, ack}); len(got) != 1 || !bytes.Equal(got[0], ack) {
 		t.Errorf("behind a firewall %d frames are handed over, want the one of a connection that is there", len(got))
 	}
+	copy(syn[vnetHeader+26:], []byte{192, 0, 2, 1})
+	syn[vnetHeader+37] = 80
+	web := runtime.FirewallRule{Proto: unix.IPPROTO_TCP, First: 80, Last: 80}
+	for i, c := range []struct {
+		rules []runtime.FirewallRule
+		want  int
+	}{
+		{[]runtime.FirewallRule{web}, 1},
+		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.3.0/24")}, web}, 1},
+		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.2.0/24")}, web}, 0},
+		{[]runtime.FirewallRule{{Deny: true, Hosts: true}, web}, 0},
+		{[]runtime.FirewallRule{{Hosts: true}, {Out: true}, {Proto: unix.IPPROTO_UDP}, {Proto: unix.IPPROTO_TCP, First: 81, Last: 90}}, 0},
+	} {
+		nic.Firewall.Rules = c.rules
+		if got := framesFor(nic, [][]byte{syn}); len(got) != c.want {
+			t.Errorf("case %d: %d SYNs are replayed, want %d", i, len(got), c.want)
+		}
+	}
 }

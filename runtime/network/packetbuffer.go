@@ -106,15 +106,15 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 	return h, nil
 }
 
-// listenFor binds the socket with a BPF filter, so that the other frames of a busy host stay in the kernel.
-func listenFor(fd int, mac net.HardwareAddr, index int) error {
+// frameFilter returns a BPF filter for the frames that concern a MAC, so that the others of a busy host stay in the kernel.
+func frameFilter(mac net.HardwareAddr) []unix.SockFilter {
 	high, low := uint32(binary.BigEndian.Uint16(mac)), binary.BigEndian.Uint32(mac[2:])
 	const (
 		word = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		half = unix.BPF_LD | unix.BPF_H | unix.BPF_ABS
 		is   = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 	)
-	filter := []unix.SockFilter{
+	return []unix.SockFilter{
 		{Code: word, K: 2},
 		{Code: is, K: low, Jf: 2},
 		{Code: half, K: 0},
@@ -131,7 +131,10 @@ func listenFor(fd int, mac net.HardwareAddr, index int) error {
 		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 18},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
 	}
-	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
+}
+
+func listenFor(fd int, mac net.HardwareAddr, index int) error {
+	if err := attachFilter(fd, openingFilter(mac)); err != nil {
 		return err
 	}
 	if err := unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1); err != nil {
@@ -190,6 +193,18 @@ func isARP(frame []byte) bool {
 // packetBuffer holds the buffers of all NICs of a container.
 type packetBuffer []*nicBuffer
 
+// HoldAll implements runtime.BufferedPackets.
+func (all packetBuffer) HoldAll() (err error) {
+	for _, h := range all {
+		raw, failed := h.f.SyscallConn()
+		if failed == nil {
+			failed = raw.Control(func(fd uintptr) { err = cmp.Or(err, attachFilter(int(fd), frameFilter(h.mac))) })
+		}
+		err = cmp.Or(err, failed)
+	}
+	return err
+}
+
 // Take implements runtime.BufferedPackets.
 func (all packetBuffer) Take() [][]byte {
 	var frames [][]byte
@@ -244,7 +259,7 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 	}
 	var mine [][]byte
 	for _, b := range frames {
-		if len(b) >= vnetHeader+14 && (bytes.Equal(b[vnetHeader:vnetHeader+6], mac) || asksFor(b[vnetHeader:], nic.Addresses)) && (nic.Firewall == nil || harmless(b[vnetHeader:])) {
+		if len(b) >= vnetHeader+14 && (bytes.Equal(b[vnetHeader:vnetHeader+6], mac) || asksFor(b[vnetHeader:], nic.Addresses)) && (nic.Firewall == nil || harmless(b[vnetHeader:]) || admits(nic.Firewall, b[vnetHeader:])) {
 			mine = append(mine, b)
 		}
 	}
@@ -252,7 +267,7 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 }
 
 // harmless reports whether a frame may bypass the firewall: it is an address resolution request or belongs to an
-// established TCP connection. Other frames are not replayed; their senders retransmit them if necessary.
+// established TCP connection. The senders of other frames retransmit them if necessary.
 func harmless(frame []byte) bool {
 	if isARP(frame) {
 		return true

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"testing"
@@ -51,6 +52,20 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
+	held, err := n.Hold([]runtime.NIC{ct.nic})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	take := func() (frames [][]byte) {
+		for end := time.Now().Add(10 * time.Second); len(frames) == 0; frames = held.Take() {
+			if time.Now().After(end) {
+				t.Fatal("nothing was held")
+			}
+			time.Sleep(time.Millisecond)
+		}
+		return frames
+	}
 	var c net.Conn
 	if err := InNamespace(lan.pid, func() error { c, err = net.Dial("tcp", net.JoinHostPort(ct.addr(), "7")); return err }); err != nil {
 		t.Fatal(err)
@@ -62,14 +77,14 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	}
 	defer server.Close()
 
-	if err := n.Close(101); err != nil {
+	for _, frame := range take() {
+		if harmless(frame[vnetHeader:]) {
+			t.Errorf("a frame other than the SYN was held while the port was open: %x", frame)
+		}
+	}
+	if err := errors.Join(n.Close(101), held.HoldAll()); err != nil {
 		t.Fatal(err)
 	}
-	held, err := n.Hold([]runtime.NIC{ct.nic})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
 	if err := InNamespace(ct.pid, func() error { // as after a restore
 		l, err := netlink.LinkByName("eth0")
 		if err != nil {
@@ -83,14 +98,7 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	if _, err := c.Write(sent); err != nil {
 		t.Fatal(err)
 	}
-	var frames [][]byte
-	for end := time.Now().Add(10 * time.Second); len(frames) == 0; frames = held.Take() {
-		if time.Now().After(end) {
-			t.Fatal("nothing was held")
-		}
-		time.Sleep(time.Millisecond)
-	}
-	if err := n.Replay(101, []runtime.NIC{ct.nic}, frames); err != nil {
+	if err := n.Replay(101, []runtime.NIC{ct.nic}, take()); err != nil {
 		t.Fatal(err)
 	}
 	// The port is still closed: what arrives was replayed.

@@ -103,6 +103,9 @@ func TestRouted(t *testing.T) {
 		t.Fatal(err)
 	}
 	held, err := n.Hold([]runtime.NIC{a.nic})
+	if err == nil {
+		err = held.HoldAll()
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

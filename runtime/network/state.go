@@ -17,13 +17,19 @@ import (
 // A checkpoint does not contain the network configuration that a container has made itself, because a restored
 // container gets a new network namespace. This file reads and recreates that configuration.
 
-// layout is a container's network state except for sysctls and nftables.
+// layout is a container's network state except for sysctls and its firewall.
 type layout struct {
 	ConfigHash string // configHash of the NICs that the cluster had configured
 	Interfaces []iface
 	Listed     map[string][][]byte // by listing name
-	IPSets     []ipset
-	Legacy     []legacyTable
+}
+
+// ownFirewall is the firewall that a container has made itself.
+type ownFirewall struct {
+	Rules   []statement
+	IPSets  []ipset
+	Legacy  []legacyTable
+	Tracked [][]byte // requests that create its conntrack entries
 }
 
 // configHash hashes the NIC settings that are visible inside the container.
@@ -53,18 +59,13 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 // SaveState implements runtime.Network.
 func (*Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
-	var rules []statement
-	err = InNamespace(pid, func() (err error) {
-		if rules, err = readRuleset(); err != nil {
-			return err
-		}
-		return l.read()
-	})
+	var f ownFirewall
+	err = InNamespace(pid, func() error { return errors.Join(f.read(), l.read()) })
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)
 	}
 	if own.Layout, err = json.Marshal(l); err == nil {
-		own.Firewall, err = json.Marshal(rules)
+		own.Firewall, err = json.Marshal(f)
 	}
 	return own, err
 }
@@ -78,10 +79,20 @@ func (l *layout) read() (err error) {
 			return err
 		}
 	}
-	if l.IPSets, err = readIPSets(true); err != nil {
+	return nil
+}
+
+func (f *ownFirewall) read() (err error) {
+	if f.Rules, err = readRuleset(); err != nil {
 		return err
 	}
-	l.Legacy, err = readLegacy()
+	if f.IPSets, err = readIPSets(true); err != nil {
+		return err
+	}
+	if f.Legacy, err = readLegacy(); err != nil {
+		return err
+	}
+	f.Tracked, err = readTracked()
 	return err
 }
 
@@ -89,25 +100,40 @@ func (l *layout) read() (err error) {
 func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
 	var set map[string]string
 	var l layout
-	var rules []statement
-	for b, to := range map[*[]byte]any{&own.Settings: &set, &own.Layout: &l, &own.Firewall: &rules} {
+	for b, to := range map[*[]byte]any{&own.Settings: &set, &own.Layout: &l} {
 		if err := json.Unmarshal(*b, to); err != nil && *b != nil {
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
 	return InNamespace(pid, func() error {
-		lost := errors.Join(l.write(set, nics), l.writeFirewall(rules, pid))
-		if lost != nil && whole {
-			return fmt.Errorf("cannot restore the network configuration that container %d made itself; remove it, or migrate with --offline: %w", id, lost)
-		}
-		if lost != nil {
-			n.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
+		if err := n.reportLost(id, l.write(set, nics), whole); err != nil {
+			return err
 		}
 		if l.ConfigHash != "" && l.ConfigHash != configHash(nics) { // the NICs changed while it was suspended
 			return configure(nics)
 		}
 		return nil
 	})
+}
+
+// RestoreFirewall implements runtime.Network.
+func (n *Network) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
+	var f ownFirewall
+	if err := json.Unmarshal(saved, &f); err != nil {
+		return fmt.Errorf("failed to decode the firewall of container %d: %w", id, err)
+	}
+	return InNamespace(pid, func() error { return n.reportLost(id, f.write(pid), whole) })
+}
+
+// reportLost returns an error for a part of the state that was not restored if whole is set, and logs it otherwise.
+func (n *Network) reportLost(id int, lost error, whole bool) error {
+	if lost != nil && whole {
+		return fmt.Errorf("cannot restore the network configuration that container %d made itself; remove it, or migrate with --offline: %w", id, lost)
+	}
+	if lost != nil {
+		n.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
+	}
+	return nil
 }
 
 // write recreates interfaces, sysctls and routing in a namespace that already has its NICs. It continues after errors.
@@ -126,15 +152,15 @@ func (l layout) write(sysctls map[string]string, nics []runtime.NIC) error {
 	return err
 }
 
-// writeFirewall recreates as many tables as it can. It must run in the network namespace of process pid.
-func (l layout) writeFirewall(rules []statement, pid int) error {
-	failed := writeIPSets(l.IPSets)
-	for _, t := range l.Legacy {
+// write recreates as many tables as it can. It must run in the network namespace of process pid.
+func (f ownFirewall) write(pid int) error {
+	failed := writeIPSets(f.IPSets)
+	for _, t := range f.Legacy {
 		if err := t.write(); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("failed to create iptables table %s: %w", text(t.Info.Name[:]), err))
 		}
 	}
-	for _, table := range byTable(rules) {
+	for _, table := range byTable(f.Rules) {
 		if same := withHandles(table); same != nil && writeRuleset(same, pid) == nil {
 			continue
 		}
@@ -142,7 +168,7 @@ func (l layout) writeFirewall(rules []statement, pid int) error {
 			failed = errors.Join(failed, fmt.Errorf("failed to create nftables table %s: %w", table[0].table(), err))
 		}
 	}
-	return failed
+	return errors.Join(failed, writeTracked(f.Tracked))
 }
 
 // Immovable implements runtime.Network. It retries interrupted netlink dumps, because the container is running.
@@ -186,6 +212,7 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 	legacy, failed := readLegacy()
 	record(slices.ContainsFunc(legacy, legacyTable.usesOwnerMatch), "an iptables-legacy rule with -m owner")
 	record(len(legacyNames("arp")) > 0, "an arptables-legacy table")
+	record(conntrackSysctl("count") > 0 && expects(), expectation)
 	_, large := readIPSets(false)
 	err = errors.Join(err, failed, large)
 	for _, q := range []struct {

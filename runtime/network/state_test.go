@@ -90,7 +90,8 @@ func (m testContainer) networkState(t *testing.T, n *Network) runtime.NetworkSta
 
 func (m testContainer) restoreState(n *Network, own runtime.NetworkState, whole bool) error {
 	nics := []runtime.NIC{m.nic}
-	return errors.Join(n.Plug(101, m.pid, nics, true), n.RestoreState(101, m.pid, nics, own, whole), n.Change(101, m.pid, nics))
+	return errors.Join(n.Plug(101, m.pid, nics, true), n.RestoreState(101, m.pid, nics, own, whole),
+		n.RestoreFirewall(101, m.pid, own.Firewall, whole), n.Change(101, m.pid, nics))
 }
 
 const (
@@ -198,11 +199,11 @@ func TestRejectedTable(t *testing.T) {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
 			n, a, b := migrationPair(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
 			own := a.networkState(t, n)
-			var all []statement
+			var all ownFirewall
 			if err := json.Unmarshal(own.Firewall, &all); err != nil {
 				t.Fatal(err)
 			}
-			all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // rules of the first table refer to them
+			all.Rules = slices.DeleteFunc(all.Rules, func(s statement) bool { return s.Type == sets.add }) // rules of the first table refer to them
 			own.Firewall, _ = json.Marshal(all)
 			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
 			if err := b.restoreState(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {

@@ -33,7 +33,7 @@ def attempt(f, *args):
     try:
         return f(*args)
     except OSError as e:
-        return errno.errorcode[e.errno]
+        return errno.errorcode.get(e.errno, "timeout")
 
 
 def prctl(*args):
@@ -284,6 +284,82 @@ def client(files):
     yield {"data": repr(s.recv(99)), "owner of the listener": peer[1:]}
 
 
+def in_flight(files):
+    """Leaves everything pending that the kernel can hold for a socket, and uses it up at the end."""
+    answer, later = os.urandom(300000), {}
+
+    def pair(host, *listener_options, port=0, through=None):
+        listener = socket.create_server((host, port), family=AF_INET6 if ":" in host else AF_INET)
+        client = options(socket.socket(listener.family), (SOL_SOCKET, socket.SO_RCVBUF, 8192))
+        options(listener, (SOL_SOCKET, socket.SO_SNDBUF, 400000), *listener_options)
+        client.connect(through or listener.getsockname()), client.settimeout(20), listener.settimeout(20)
+        return listener, client
+
+    def rest(s):
+        """Reads until the end or an error."""
+        s.settimeout(20)
+        data = b""
+        while isinstance(last := attempt(s.recv, 1 << 16), bytes) and last:
+            data += last
+        return ["the answer" if data == answer else data[:20].decode("latin1"), last or "end"]
+
+    def abort(s):
+        options(s, (SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))).close()
+
+    def serve_once(listener, client, request=b""):
+        client.send(request)
+        with listener.accept()[0] as s:
+            s.sendall(s.recv(99))
+        return rest(client)
+
+    for version, host in (4, "127.0.0.1"), (6, "::1"):
+        def keep(name, use, *args):
+            later[f"{name} {version}"] = lambda: use(*args)
+        for name, end in ("closed", socket.socket.close), ("shut down", lambda s: s.shutdown(socket.SHUT_WR)), ("unsent", lambda s: 0):
+            listener, client = pair(host)
+            server = listener.accept()[0]
+            server.sendall(answer), end(server)
+            keep(name, lambda server, client: (server.close(), rest(client))[1], server, client)
+        listener, client = pair(host)
+        server = options(listener.accept()[0], (TCP, socket.TCP_CORK, 1))
+        server.send(b"corked"), keep("corked", lambda server, client: (server.close(), rest(client))[1], server, client)
+        listener, client = pair(host)
+        client.send(b"request"), keep("unaccepted", serve_once, listener, client)
+        listener, client = pair(host)
+        client.send(b"request"), client.close(), keep("abandoned", lambda listener: rest(listener.accept()[0]), listener)
+        keep("half-open", serve_once, *pair(host, (TCP, socket.TCP_DEFER_ACCEPT, 3600)), b"request")
+        for name in "reset", "reset after FIN":
+            listener, client = pair(host)
+            server = listener.accept()[0]
+            server.send(b"part"), name == "reset" or server.shutdown(socket.SHUT_WR), abort(server)
+            keep(name, lambda s: rest(s) + [s.getsockopt(SOL_SOCKET, socket.SO_ERROR)], client)
+        client = socket.socket(listener.family)
+        client.setblocking(False), client.connect_ex((host, 1))
+        keep("refused", lambda s: errno.errorcode.get(s.getsockopt(SOL_SOCKET, socket.SO_ERROR)), client)
+        listener, first = pair(host)
+        listener.listen(0)  # the queue is full, so the next SYN gets no answer
+        client = socket.socket(listener.family)
+        client.setblocking(False), client.connect_ex(listener.getsockname())
+        keep("connecting", lambda listener, first, client: (listener.accept(), listener.settimeout(70), client.settimeout(70),
+                                                            serve_once(listener, client, b"request"))[3], listener, first, client)
+        listener, client = pair(host, port=5080, through=(host, 5079))  # the test has added a rule that redirects it
+        keep("redirected", lambda server, client: (client.send(b"request"), server.send(server.recv(9)), server.close(), rest(client))[3],
+             options(listener.accept()[0], (SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", 20, 0))), client)
+        s = socket.socket(listener.family, SOCK_DGRAM)
+        s.bind((host, 0)), s.sendto(b"1", s.getsockname()), s.sendto(b"2", s.getsockname())
+        keep("datagrams", attempt, s.recv, 9, socket.MSG_DONTWAIT)
+    ours, theirs = socket.socketpair()
+    ours.send(b"unread"), theirs.close()
+    later["unix reset"] = lambda: rest(ours)
+    carrier, sender = socket.socketpair()
+    with open(DIR + "/in flight", "w+") as f:
+        f.write("content"), f.flush(), socket.send_fds(sender, [b"x"], [f.fileno()])
+    later["descriptor"] = lambda: sender and os.pread(socket.recv_fds(carrier, 1, 1)[1][0], 9, 0).decode()
+    yield
+    yield
+    yield {name: attempt(use) for name, use in later.items()}
+
+
 def confined(files):
     """Has every restriction that a process can put on itself."""
     prctl(24, 13), prctl(8, 1)  # drops CAP_NET_RAW from the bounding set; keeps capabilities
@@ -366,7 +442,7 @@ def serve():
     global MUTEXES, SEMAPHORES
     MUTEXES, SEMAPHORES = mmap.mmap(-1, 4096), call("semget", 7001, 3, 0o1660)
     semop(SEMAPHORES, (0, 1, 0), (1, 1, 0), (2, 5, 0))
-    children = {role.__name__: Child(role) for role in (server, client, confined, holder)}
+    children = {role.__name__: Child(role) for role in (server, client, in_flight, confined, holder)}
     for child in list(children.values()) * 2:
         child.ask(b"n")
     files, threads = {}, {}
@@ -380,7 +456,7 @@ def serve():
             for child in children.values():
                 out |= child.ask(b"r")
         else:
-            out = {name: children[name].ask(b"n") for name in ("server", "client")}
+            out = {name: children[name].ask(b"n") for name in ("server", "client", "in_flight")}
             out["events"] = sorted(name for fd, _ in files["epoll"].poll(0) for name in ("fired", "armed", "edge") if files[name].fileno() == fd)
             os.kill(children["holder"].pid, signal.SIGKILL), os.waitpid(children["holder"].pid, 0)
             out["semaphores"] = [call("semctl", SEMAPHORES, i, 12) for i in range(3)]
@@ -435,6 +511,23 @@ def hold(kind):
     elif kind == "unaccepted":
         become(1500)
         s = unix_listener("slow"), connect("slow")
+    elif kind in ("early", "abandoned"):
+        s = unix_listener(kind + ".socket"), connect(kind + ".socket")
+        s[1].send(b"request"), kind == "early" or s[1].close()
+    elif kind == "unixreset":
+        s = socket.socketpair()
+        s[0].send(b"a"), s[1].send(b"b"), s[1].close()
+    elif kind == "unixurgent":
+        s = socket.socketpair()
+        s[0].send(b"ab", socket.MSG_OOB)
+    elif kind in ("urgent", "zerocopy", "errorqueue"):
+        listener = socket.create_server(("127.0.0.1", 0))
+        s = socket.create_connection(listener.getsockname()), listener.accept()
+        option, flag = {"urgent": ((6, 1, 1), socket.MSG_OOB), "zerocopy": ((1, 60, 1), 0x4000000), "errorqueue": ((1, 37, 0x12), 0)}[kind]
+        options(s[0], option).send(b"ab", flag)
+    elif kind == "corked":
+        s = socket.socket(AF_INET, SOCK_DGRAM)
+        s.sendto(b"part", socket.MSG_MORE, ("127.0.0.1", 9))
     elif kind == "creator":
         become(1500)
         call("semget", 7003, 1, 0o1660)

@@ -197,6 +197,9 @@ func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportCon
 	if report.State == cluster.Suspended {
 		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0) // without it, the memory limit counts
 		report.SavedMemory = saved.Restored(true)
+		if n := runtime.DroppedDatagrams(rc.Checkpointer.MemoryDir(report.ID)); n > 0 && report.Detail == "" {
+			report.Detail = fmt.Sprintf("dropped %d of the datagrams that it had received but not read", n)
+		}
 	}
 	if rc.lastApplied(report.ID).restarting() {
 		var cancel context.CancelFunc

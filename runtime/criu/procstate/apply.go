@@ -92,7 +92,7 @@ func (w *writer) applyProcess(t *task, p process) error {
 		return err
 	}
 	for _, f := range p.Files {
-		if err := t.withFile(f.FD, func(fd int) error { return w.applyFile(fd, f) }); err != nil {
+		if err := t.withFile(f.FD, func(fd int) error { return errors.Join(f.Failure.Apply(t.pid, fd), w.applyFile(fd, f)) }); err != nil {
 			return err
 		}
 	}

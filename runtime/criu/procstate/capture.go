@@ -6,6 +6,9 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/inflight"
 )
 
 // Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint.
@@ -103,6 +106,9 @@ func (r *reader) finish(images string) (err error) {
 	if err := r.eachProcess(r.readProcess); err != nil {
 		return err
 	}
+	if err := runtime.SaveDroppedDatagrams(images, r.checker.datagrams+inflight.Fragments(r.init().pid)); err != nil {
+		return err
+	}
 	return r.state.save(images)
 }
 
@@ -163,7 +169,7 @@ func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	f := file{FD: d.n}
+	f := file{FD: d.n, Failure: r.checker.failures[d.link]}
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
 	var k kind
@@ -191,8 +197,9 @@ func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
 			f.Peer = nil
 		}
+		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
-	if f.UID != 0 || f.GID != 0 || f.Peer != nil || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
 		p.Files = append(p.Files, f)
 	}
 	return nil

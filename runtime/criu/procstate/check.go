@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/inflight"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 )
 
@@ -76,6 +77,8 @@ type checker struct {
 	found  []Obstacle
 
 	// The checks leave these for Capture.
+	datagrams   int                         // that are dropped
+	failures    map[string]inflight.Failure // by the link of the socket
 	locks       map[*task][]lockLine
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread

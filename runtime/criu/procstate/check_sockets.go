@@ -48,7 +48,7 @@ func (c *checker) checkUnixSockets() error {
 			return fmt.Errorf("process %d: %w", h.pid, err)
 		}
 	}
-	return nil
+	return c.checkUnixPending()
 }
 
 // isOddPair reports whether a datagram socket, if socketpair has made it, cannot be replaced by a new pair.
@@ -136,6 +136,9 @@ func (c *checker) checkIPSockets() error {
 			}
 			err := t.withFile(d.n, func(fd int) error {
 				k, err := kindOf(fd)
+				if err == nil && k.hasQueues() {
+					err = c.checkPending(t, d, fd)
+				}
 				if err != nil || !k.isIP() {
 					return err
 				}

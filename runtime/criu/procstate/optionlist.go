@@ -15,7 +15,7 @@ type scope int
 const (
 	anySocket     scope = iota
 	datagrams           // every socket but TCP
-	unconnected         // TCP sockets that listen or are closed
+	unconnected         // TCP sockets that listen or have never connected
 	tcpConnection       // recorded even with the default value, because CRIU changes the value
 )
 

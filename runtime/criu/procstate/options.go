@@ -130,11 +130,8 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 	}
 	connected := false
 	if k.isTCP() {
-		info, err := getOption(fd, unix.SOL_TCP, unix.TCP_INFO, r.buf[:1])
-		if err != nil {
-			return nil, fmt.Errorf("failed to read TCP_INFO: %w", err)
-		}
-		connected = info[0] != unix.BPF_TCP_LISTEN && info[0] != unix.BPF_TCP_CLOSE
+		_, err := getOption(fd, unix.SOL_SOCKET, unix.SO_PEERNAME, r.buf[:1]) // a connection that has ended keeps its peer
+		connected = err == nil
 	}
 	out := map[string][]byte{}
 	for _, d := range defaults {

@@ -48,6 +48,7 @@ func restorePeers(in *inventory, rs *remotes, s *state) error {
 				return fmt.Errorf("process %d: descriptor %d is not a unix socket", p.PID, f.FD)
 			}
 			w.want[socket.inode], sockets = *f.Peer, append(sockets, socket)
+			socket.reset = f.Reset
 		}
 	}
 	for _, socket := range sockets {
@@ -65,7 +66,7 @@ func (w *peerWriter) restore(s *unixSocket) error {
 		return nil
 	}
 	h := w.holders[s.link()][0]
-	if err := h.with(func(fd int) error { return w.verify(fd, want) }); !errors.Is(err, errWrongPeer) {
+	if err := h.with(func(fd int) error { return w.verify(fd, want) }); !errors.Is(err, errWrongPeer) && !s.reset {
 		return err
 	}
 	if s.listens() {
@@ -213,6 +214,11 @@ func (w *peerWriter) replace(ends []*unixSocket, a, b identity) error {
 	}
 	if err != nil {
 		return err
+	}
+	if ends[0].reset { // the other end is closed with unread data, which sets the error
+		if _, err := unix.Write(fresh[0], []byte{0}); err != nil {
+			return err
+		}
 	}
 	if err := w.swap(ends, fresh); err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/inflight"
 )
 
 // imageName is the file in the checkpoint's directory.
@@ -57,6 +58,8 @@ type file struct {
 	Interfaces map[string]string `json:"interfaces,omitempty"` // options whose value is a network interface
 	Groups     []membership      `json:"groups,omitempty"`
 	Peer       *identity         `json:"peer,omitempty"`
+	Failure    inflight.Failure  `json:"failure,omitempty"` // pending on a TCP socket
+	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
 }
 
 func (s *state) save(images string) error {

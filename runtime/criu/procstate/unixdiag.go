@@ -41,8 +41,10 @@ type unixSocket struct {
 	state       uint8
 	name        string // it begins with a zero byte in the abstract namespace
 	unread      bool
+	queued      uint32 // connections of a listener, or bytes
 	backlog     uint32 // of a listener
 	shutdown    uint8
+	reset       bool // set by a restore: it must get the pending error ECONNRESET
 }
 
 // Bits of unixSocket.shutdown.
@@ -95,7 +97,8 @@ func listUnixSockets(t *task) (unixSockets, error) {
 			case attribute == peerAttr && len(value) == 4:
 				s.peer = binary.NativeEndian.Uint32(value)
 			case attribute == queueAttr && len(value) == 8:
-				s.unread, s.backlog = binary.NativeEndian.Uint32(value) > 0, binary.NativeEndian.Uint32(value[4:])
+				s.queued, s.backlog = binary.NativeEndian.Uint32(value), binary.NativeEndian.Uint32(value[4:])
+				s.unread = s.queued > 0
 			case attribute == shutdownAttr && len(value) == 1:
 				s.shutdown = value[0]
 			}

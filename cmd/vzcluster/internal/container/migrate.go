@@ -176,6 +176,9 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 	if r.OOMKills > 0 {
 		e.Progressf("warning: the OOM killer killed %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
 	}
+	if r.DroppedDatagrams > 0 {
+		e.Progressf("dropped %d of the datagrams that %s had received but not read", r.DroppedDatagrams, ct)
+	}
 	v := view.MigrationResult(r)
 	if c.String("output") == "wide" {
 		v.Parts = []view.View{v, view.Phases(r)}

@@ -1,0 +1,69 @@
+package network
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A client repeats a lost SYN only after a second. The packet buffer therefore takes SYNs from before the port is closed,
+// and replays those that the firewall admits. A SYN that arrives twice does no harm.
+
+// openingFilter returns a BPF filter for the SYNs to a MAC.
+func openingFilter(mac net.HardwareAddr) []unix.SockFilter {
+	const (
+		load = unix.BPF_LD | unix.BPF_ABS
+		is   = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+	)
+	return []unix.SockFilter{
+		{Code: load | unix.BPF_W, K: 2},
+		{Code: is, K: binary.BigEndian.Uint32(mac[2:]), Jf: 15},
+		{Code: load | unix.BPF_H, K: 0},
+		{Code: is, K: uint32(binary.BigEndian.Uint16(mac)), Jf: 13},
+		{Code: load | unix.BPF_H, K: etherType},
+		{Code: is, K: unix.ETH_P_IP, Jf: 4},
+		{Code: load | unix.BPF_B, K: 14 + 9},
+		{Code: is, K: unix.IPPROTO_TCP, Jf: 9},
+		{Code: load | unix.BPF_B, K: 14 + 20 + 13},
+		{Code: unix.BPF_JMP | unix.BPF_JA, K: 4},
+		{Code: is, K: unix.ETH_P_IPV6, Jf: 6},
+		{Code: load | unix.BPF_B, K: 14 + 6},
+		{Code: is, K: unix.IPPROTO_TCP, Jf: 4},
+		{Code: load | unix.BPF_B, K: 14 + 40 + 13},
+		{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: 0x12}, // SYN and ACK
+		{Code: is, K: 0x02, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 18},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
+	}
+}
+
+func attachFilter(fd int, filter []unix.SockFilter) error {
+	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+}
+
+// admits reports whether a frame is a TCP segment for which the firewall certainly accepts a new connection.
+func admits(f *runtime.Firewall, frame []byte) bool {
+	var tcp []byte
+	switch peer := sender(frame); {
+	case peer.Is4() && frame[14] == 0x45 && frame[14+9] == unix.IPPROTO_TCP:
+		tcp = frame[14+20:]
+	case peer.Is6() && frame[14+6] == unix.IPPROTO_TCP:
+		tcp = frame[14+40:]
+	}
+	return len(tcp) >= 20 && admitsPort(f, sender(frame), binary.BigEndian.Uint16(tcp[2:]))
+}
+
+func admitsPort(f *runtime.Firewall, peer netip.Addr, port uint16) bool {
+	for _, r := range f.Rules {
+		service := r.Proto == 0 || r.Proto == unix.IPPROTO_TCP && (r.Last == 0 || r.First <= port && port <= r.Last)
+		from := r.Hosts && r.Deny || !r.Hosts && (!r.Peer.IsValid() || r.Peer.Contains(peer)) // the hosts are not known here
+		if !r.Out && service && from {
+			return !r.Deny
+		}
+	}
+	return !f.DenyIn
+}

@@ -43,6 +43,8 @@ func Router(v4 bool) netip.Addr {
 type Routes struct {
 	Overlays map[int][]RemoteNIC // NICs on other hosts, by VNI
 	Hosts    []netip.Addr        // the other hosts, from which overlay frames are accepted
+	Self     Gateway             // this host
+	Gateways []Gateway           // the other hosts, if an overlay has NAT
 	Forwards []Forward
 	Routed   []netip.Prefix // addresses that are resolved on the LAN unless they are local
 	Exits    []Egress
@@ -57,6 +59,8 @@ type Egress struct {
 	Pool        netip.Prefix
 	First, Last netip.Addr // the range that only containers use
 	Gateway     netip.Addr
+	// Exit is the Gateway.MAC of the host that translates all outgoing flows of an overlay; empty: each container's host.
+	Exit string `json:",omitempty"`
 }
 
 // RemoteNIC is a NIC in an overlay on another host.
@@ -72,8 +76,8 @@ type Forward struct {
 	Proto byte
 	Port  uint16
 	To    netip.AddrPort
-	// Link is set if the container sends everything outside of this prefix through this host. Clients outside of it
-	// then keep their address.
+	// Link is set if a container on the LAN sends everything outside of this prefix through this host. Clients outside
+	// of it then keep their address.
 	Link netip.Prefix
 }
 
@@ -170,7 +174,7 @@ type NetworkTransfer interface {
 	// Settings returns the sysctls that a container has changed in the network namespace of process pid. It reads
 	// hundreds of them and may be called while the container runs. SaveState returns the rest of the state.
 	Settings(pid int, nics []NIC) ([]byte, error)
-	SaveState(pid int, nics []NIC) (NetworkState, error)
+	SaveState(id, pid int, nics []NIC) (NetworkState, error)
 	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface wg0 (wireguard)".
 	Immovable(id, pid int) ([]string, error)
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
@@ -190,7 +194,7 @@ type NetworkTransfer interface {
 // adapter. A nil field is unknown.
 type NetworkState struct {
 	Settings []byte // sysctls
-	Layout   []byte // interfaces, addresses and routing
+	Layout   []byte // interfaces, addresses, routing and anchors
 	Firewall []byte // nftables, iptables, ipsets and conntrack entries
 }
 

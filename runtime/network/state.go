@@ -22,6 +22,9 @@ type layout struct {
 	ConfigHash string // configHash of the NICs that the cluster had configured
 	Interfaces []iface
 	Listed     map[string][][]byte // by listing name
+	Neighbours []learned
+	Anchors    []runtime.Anchor
+	Exchanges  map[string][][]byte // keys of udpFlows, by the MAC of the NIC
 }
 
 // ownFirewall is the firewall that a container has made itself.
@@ -57,8 +60,14 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 }
 
 // SaveState implements runtime.Network.
-func (*Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
+func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
+	if l.Anchors, err = n.anchorsOf(nics); err != nil {
+		return own, fmt.Errorf("failed to list the connections through NAT of container %d: %w", id, err)
+	}
+	if l.Exchanges, err = n.readExchanges(id, nics); err != nil {
+		return own, fmt.Errorf("failed to read the firewall's UDP exchanges of container %d: %w", id, err)
+	}
 	var f ownFirewall
 	err = InNamespace(pid, func() error { return errors.Join(f.read(), l.read()) })
 	if err != nil {
@@ -79,7 +88,8 @@ func (l *layout) read() (err error) {
 			return err
 		}
 	}
-	return nil
+	l.Neighbours, err = readNeighbours()
+	return err
 }
 
 func (f *ownFirewall) read() (err error) {
@@ -105,6 +115,10 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
+	if err := errors.Join(n.steering.replace(nics, l.Anchors), n.writeExchanges(id, nics, l.Exchanges)); err != nil {
+		return err
+	}
+	n.known.Store(id, l.Neighbours)
 	return InNamespace(pid, func() error {
 		if err := n.reportLost(id, l.write(set, nics), whole); err != nil {
 			return err

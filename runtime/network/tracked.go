@@ -25,8 +25,8 @@ const (
 
 	ctSourceTranslated, ctDestinationTranslated = 1 << 4, 1 << 5
 
-	tcpTimeWait  = 7
-	tcpBeLiberal = 0x08
+	tcpTimeWait              = 7
+	tcpBeLiberal, tcpSeenACK = 0x08, 0x20
 )
 
 // conntrackSysctl reads a number of the current network namespace. It returns 0 if the kernel has no conntrack.
@@ -158,7 +158,7 @@ func creation(head []byte, entry attributes) []byte {
 	if tcp, _ := parse(tcpInfo(entry), 0); len(tcp) > 0 {
 		// The kernel does not list the windows that it has seen, so it must not check segments against them.
 		flags := func(kind uint16) []byte {
-			return attr(kind, []byte{append(slices.Clone(tcp.get(kind)), 0)[0] | tcpBeLiberal, 0xff})
+			return attr(kind, []byte{append(slices.Clone(tcp.get(kind)), 0)[0]&^tcpSeenACK | tcpBeLiberal, 0xff})
 		}
 		b = append(b, nested(nl.CTA_PROTOINFO, nested(nl.CTA_PROTOINFO_TCP,
 			tcp.encode(noneOf(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, nl.CTA_PROTOINFO_TCP_FLAGS_REPLY)),

@@ -290,7 +290,7 @@ def in_flight(files):
 
     def pair(host, *listener_options, port=0, through=None):
         listener = socket.create_server((host, port), family=AF_INET6 if ":" in host else AF_INET)
-        client = options(socket.socket(listener.family), (SOL_SOCKET, socket.SO_RCVBUF, 8192))
+        client = options(socket.socket(listener.family), (SOL_SOCKET, socket.SO_RCVBUF, 32768))
         options(listener, (SOL_SOCKET, socket.SO_SNDBUF, 400000), *listener_options)
         client.connect(through or listener.getsockname()), client.settimeout(20), listener.settimeout(20)
         return listener, client

@@ -302,6 +302,25 @@ func TestHalfOpenConnectionsComplete(t *testing.T) {
 	})
 }
 
+// Connections that have no data and cannot continue must not fail a restore.
+func TestDeadConnectionsAreLeftOut(t *testing.T) {
+	eachSite(t, 60, func(s *site) {
+		s.server.sh("ip address add 10.0.0.3/24 dev eth0") // the next server does not have it
+		own := s.host
+		s.host = "10.0.0.3"
+		s.write(s.dial(), []byte("x"))
+		server := s.accept()
+		s.expect(server, []byte("x"))
+		server.Close()
+		s.server.waitFor("fin-wait-2", 1)
+		s.host = own
+		s.dial()
+		s.listener.Close()
+		s.move()
+		s.server.waitFor("connected", 0)
+	})
+}
+
 func TestDecodeRejectsInconsistentImages(t *testing.T) {
 	image := func(fields, data string) []byte {
 		return []byte(`{"connections":[{"stage":"closed","local":"10.0.0.1:1","remote":"10.0.0.2:2"` + fields + "}]}\n" + data)

@@ -98,6 +98,16 @@ func (e endpoints) socket(kind, protocol int) (int, error) {
 	return fd, err
 }
 
+// lostAddress reports whether the local address is not one of the current network namespace, so that deliver cannot work.
+func (e endpoints) lostAddress() bool {
+	fd, err := e.socket(unix.SOCK_DGRAM, 0)
+	if err != nil {
+		return errors.Is(err, unix.ENODEV)
+	}
+	defer unix.Close(fd)
+	return unix.Bind(fd, sockaddr(netip.AddrPortFrom(e.Local.Addr(), 0))) == unix.EADDRNOTAVAIL
+}
+
 func (e endpoints) family() int {
 	if e.Local.Addr().Is4() {
 		return unix.AF_INET

@@ -61,9 +61,11 @@ func (r *Restore) Recreate() error {
 		var l listeners
 		defer func() { err = errors.Join(err, l.close()) }()
 		for _, c := range r.state.Connections { // a full queue takes no SYN, so half-open connections come first
-			if c.Stage == halfOpen || c.Stage == unaccepted {
+			switch {
+			case (c.Stage == halfOpen || c.Stage == finished) && c.lostAddress(): // it has no data and cannot continue
+			case c.Stage == halfOpen || c.Stage == unaccepted:
 				err = l.add(c)
-			} else {
+			default:
 				err = r.addOrphan(c)
 			}
 			if err != nil {
@@ -78,7 +80,7 @@ func (r *Restore) addOrphan(c connection) error {
 	s := establish(c)
 	sent := min(c.Sent, c.Size)
 	r.orphans = append(r.orphans, orphan{s, c.data[sent:]})
-	if c.PeerFIN {
+	if c.PeerFIN && !c.lostAddress() {
 		s.receive(c.endpoints, c.fromPeer(flagFIN, 0), unix.BPF_TCP_CLOSE_WAIT)
 	}
 	s.write(c.data[:sent])

@@ -116,7 +116,10 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 	case unix.BPF_TCP_CLOSE:
 		r.Fail(taskinfo.ErrChanged) // another socket may have taken its place
 	case unix.BPF_TCP_NEW_SYN_RECV:
-		c = request(r.Load("tcp_request_sock", at))
+		// The request of a listener that was closed stays until its next timer.
+		if listener := common.Get("sock_common.skc_listener"); r.Follow(listener, "sock_common.skc_state") == unix.BPF_TCP_LISTEN {
+			c = request(r.Load("tcp_request_sock", at))
+		}
 	case unix.BPF_TCP_TIME_WAIT:
 		if r.Follow(at, "inet_timewait_sock.tw_substate") == unix.BPF_TCP_FIN_WAIT2 {
 			c.Stage, c.Send = finished, uint32(common.Get("sock_common.skc_tw_snd_nxt"))-1

@@ -166,7 +166,8 @@ bench-compare: setup build ## compare start time, exec, downtime and pgbench wit
 	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
 
 bench-downtime: setup build ## compare live migrations with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set downtime -baseline "$(BASELINE)" -case "$(CASES)" -n $(or $(PAIRS),0) -limit 2h
+	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set downtime -baseline "$(BASELINE)" -baseline-criu "$(BASELINE_CRIU)" \
+		-case "$(CASES)" -n $(or $(PAIRS),0) -limit 2h
 
 bench-scheduler: setup build ## run the scheduler benchmarks; VZCLUSTER_TRACES names a directory of public traces (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set scheduler -limit 30m

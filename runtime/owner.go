@@ -3,6 +3,7 @@ package runtime
 import (
 	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -32,10 +33,23 @@ func NamespaceOwner(pid int) (uint32, error) {
 	return unix.IoctlGetUint32(int(ns.Fd()), unix.NS_GET_OWNER_UID)
 }
 
-// Prlimit is prlimit(2) for a process of a container. On a host whose root lacks CAP_SYS_RESOURCE, it acts as the owner
-// of the container's user namespace, who has every capability there.
-func Prlimit(pid, resource int, set, old *unix.Rlimit) error {
-	call := func() error { return unix.Prlimit(pid, resource, set, old) }
+// FileLimit returns the RLIMIT_NOFILE of a process. Unlike prlimit(2), it needs no CAP_SYS_RESOURCE.
+func FileLimit(pid int) (limit unix.Rlimit, err error) {
+	b, err := ReadProc(fmt.Sprintf("/proc/%d/limits", pid))
+	if err != nil {
+		return limit, err
+	}
+	_, values, _ := strings.Cut(string(b), "\nMax open files") // the kernel never lets it be "unlimited"
+	if _, err := fmt.Sscan(values, &limit.Cur, &limit.Max); err != nil {
+		return limit, fmt.Errorf("failed to read the limit of open files of process %d: %w", pid, err)
+	}
+	return limit, nil
+}
+
+// SetFileLimit sets the RLIMIT_NOFILE of a process of a container. On a host whose root lacks CAP_SYS_RESOURCE, it acts
+// as the owner of the container's user namespace, who has every capability there.
+func SetFileLimit(pid int, limit unix.Rlimit) error {
+	call := func() error { return unix.Prlimit(pid, unix.RLIMIT_NOFILE, &limit, nil) }
 	if err := call(); err != unix.EPERM {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
@@ -22,6 +23,7 @@ const outsideAddress = "10.77.0.5"
 type build struct {
 	name      string // "ours" or "baseline"
 	binary    string
+	criu      string          // replaces the installed CRIU in its lab; may be empty
 	templates map[string]bool // those that were imported
 }
 
@@ -74,8 +76,17 @@ func (v *build) install(ctx context.Context, program, path string, where ...stri
 func (v *build) up(ctx context.Context) error {
 	_ = v.down() // fails if there is none
 	args := []string{"lab", "up", "--name", v.labName(), "--hosts", "2", "--host-ram", "16G", "--host-disk", "20G"}
-	_, err := v.run(ctx, nil, args...)
-	return err
+	if v.criu == "" {
+		_, err := v.run(ctx, nil, args...)
+		return err
+	}
+	// The lab's hosts inherit the mount. Their agents may be too old to have any other way to choose a CRIU.
+	const script = `mount --bind "$0" "$1" && shift && exec "$@"`
+	unshare := []string{"--mount", "--propagation", "private", "sh", "-c", script, v.criu, config.FindProgram("criu"), v.binary}
+	if out, err := exec.CommandContext(ctx, "unshare", append(unshare, args...)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: failed to create a lab with the CRIU %s: %w: %s", v.name, v.criu, err, out)
+	}
+	return nil
 }
 
 func (v *build) down() error {
@@ -122,12 +133,18 @@ func (b *bench) builds(ctx context.Context) ([]*build, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range []*build{{name: "ours", binary: b.options.binary}, {name: "baseline", binary: baseline}}[len(b.compared):] {
+	both := []*build{{name: "ours", binary: b.options.binary}, {name: "baseline", binary: baseline, criu: b.options.baselineCRIU}}
+	for _, v := range both[len(b.compared):] {
 		v.templates = map[string]bool{}
 		if err := v.up(ctx); err != nil {
 			return nil, err
 		}
 		b.compared = append(b.compared, v)
+		sum, err := v.run(ctx, nil, v.on("host1", "sha256sum", config.FindProgram("criu"))...)
+		if err != nil {
+			return nil, err
+		}
+		b.logf("%s: the checksum of CRIU is %.12s", v.name, sum)
 		for name, path := range map[string]string{"load": outsideLoad, "stamp": outsideStamp} {
 			program, err := b.buildProgram(ctx, name)
 			if err == nil {

@@ -93,8 +93,9 @@ type options struct {
 	binary string
 	traces string
 
-	baseline string
-	shrink   int
+	baseline     string
+	baselineCRIU string
+	shrink       int
 }
 
 func main() {
@@ -111,6 +112,7 @@ func main() {
 	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime set compares with")
+	flag.StringVar(&o.baselineCRIU, "baseline-criu", "", "CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1, "divide the memory sizes of the downtime set by this number, for a quick trial")
 	flag.Parse()
 	if flag.NArg() > 0 {

@@ -46,16 +46,18 @@ const (
 	setUpProcesses = `for i in $(seq 500); do setsid sleep 99999 </dev/null >/dev/null 2>&1 & done`
 )
 
+// workloadCases returns the cases of the downtime set. The goals of those with a server refer to a baseline of commit
+// ee0765e, and the others to commit dfe6569c.
 func workloadCases() (cases []benchmark) {
 	for _, w := range []workload{
-		{name: "16mib", template: "busybox", mib: 16, downtime: new(1.05)},
-		{name: "systemd", template: "postgres", setup: setUpSystemd, downtime: new(1.05)},
+		{name: "16mib", template: "busybox", mib: 16, downtime: new(1.0)},
+		{name: "systemd", template: "postgres", setup: setUpSystemd, downtime: new(0.7)},
 		{name: "1gib", template: "busybox", mib: 1024, server: "memory", port: loadPort, downtime: new(0.25)},
 		{name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort, downtime: new(0.15), total: new(0.5)},
 		{name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis, downtime: new(0.4)},
 		{name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres, downtime: new(0.4)},
-		{name: "processes", template: "busybox", setup: setUpProcesses},
-		{name: "threads", template: "busybox", threads: 2000},
+		{name: "processes", template: "busybox", setup: setUpProcesses, downtime: new(0.55)},
+		{name: "threads", template: "busybox", threads: 2000, downtime: new(0.65)},
 	} {
 		cases = append(cases, benchmark{name: w.name, set: downtimeSet, runs: 10, run: w.compare})
 	}

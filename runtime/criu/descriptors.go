@@ -5,8 +5,6 @@ import (
 	"os"
 	"strconv"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -17,8 +15,8 @@ const parasiteDescriptors = 4
 // until a client has authenticated. It also lowers the hard limit, so the limit cannot be raised for the dump without
 // CAP_SYS_RESOURCE.
 func atFileLimit(pid int) bool {
-	var limit unix.Rlimit
-	if runtime.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
+	limit, err := runtime.FileLimit(pid)
+	if err != nil {
 		return false // it has exited
 	}
 	dir := fmt.Sprintf("/proc/%d", pid)

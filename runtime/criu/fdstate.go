@@ -6,10 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // fdStateImage is our image of descriptor state.
@@ -52,16 +53,14 @@ func saveFDState(pids []int, images string) error {
 
 // add adds the descriptors of a process.
 func (o *fdState) add(pid int) {
-	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	fds, _ := os.ReadDir(dir)
+	fds, _ := runtime.Descriptors(pid)
 	process, journal := -1, isJournal(pid)
 	for _, f := range fds {
-		target, err := os.Readlink(filepath.Join(dir, f.Name()))
-		fd, _ := strconv.Atoi(f.Name())
-		if err == nil && journal && strings.HasPrefix(target, "socket:") {
+		fd, target := f.FD, f.Target
+		if journal && strings.HasPrefix(target, "socket:") {
 			o.Streams = append(o.Streams, journalStream{insidePID(pid), fd, streamName(pid, fd)})
 		}
-		if err != nil || target != timerLink && !isPressure(target) {
+		if target != timerLink && !isPressure(target) {
 			continue
 		}
 		if target != timerLink {
@@ -69,6 +68,7 @@ func (o *fdState) add(pid int) {
 			continue
 		}
 		if process < 0 {
+			var err error
 			if process, err = unix.PidfdOpen(pid, 0); err != nil {
 				return // it has exited
 			}

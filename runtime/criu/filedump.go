@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -60,16 +61,17 @@ type procLink struct{ link, target string }
 // add adds the descriptors, mappings, executable and directories of a process. It ignores a process that has exited.
 func (r *fileRefs) add(pid int) {
 	dir := fmt.Sprintf("/proc/%d/", pid)
-	fds, _ := os.ReadDir(dir + "fd")
+	fds, _ := runtime.Descriptors(pid)
 	for _, fd := range fds {
-		if target := r.addLink(dir + "fd/" + fd.Name()); target == inotifyLink || target == fanotifyLink {
-			r.watchers = append(r.watchers, dir+"fdinfo/"+fd.Name())
+		r.addTarget(dir+"fd/"+strconv.Itoa(fd.FD), fd.Target)
+		if fd.Target == inotifyLink || fd.Target == fanotifyLink {
+			r.watchers = append(r.watchers, dir+"fdinfo/"+strconv.Itoa(fd.FD))
 		}
 	}
 	for _, name := range []string{"exe", "cwd", "root"} {
 		r.addLink(dir + name)
 	}
-	maps, _ := os.ReadFile(dir + "maps")
+	maps, _ := runtime.ReadProc(dir + "maps")
 	for line := range strings.Lines(string(maps)) {
 		var start, end uint64
 		if !strings.HasSuffix(line, deleted+"\n") || isAnonymous(line[max(0, strings.IndexByte(line, '/')):]) {
@@ -81,12 +83,15 @@ func (r *fileRefs) add(pid int) {
 	}
 }
 
-func (r *fileRefs) addLink(link string) (target string) {
-	target, _ = os.Readlink(link)
+func (r *fileRefs) addLink(link string) {
+	target, _ := os.Readlink(link)
+	r.addTarget(link, target)
+}
+
+func (r *fileRefs) addTarget(link, target string) {
 	if strings.HasSuffix(target, deleted) && !isAnonymous(target) {
 		r.deleted = append(r.deleted, procLink{link, target})
 	}
-	return target
 }
 
 // isAnonymous reports whether the kernel shows this path for memory that never had a name.

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // journald receives the output of each service on a socket and keeps that stream's state in a file named after the
@@ -24,7 +26,7 @@ type journalStream struct {
 const journalStreamsDir = "run/systemd/journal/streams"
 
 func isJournal(pid int) bool {
-	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+	name, err := runtime.ReadProc(fmt.Sprintf("/proc/%d/comm", pid))
 	return err == nil && bytes.Equal(name, []byte("systemd-journal\n"))
 }
 

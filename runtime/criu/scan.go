@@ -114,7 +114,7 @@ type status struct {
 }
 
 func readStatus(dir string) (st status, err error) {
-	b, err := os.ReadFile(dir + "/status")
+	b, err := runtime.ReadProc(dir + "/status")
 	if err != nil {
 		return st, err
 	}

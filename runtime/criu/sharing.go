@@ -53,7 +53,7 @@ func (c *Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
 func sharingBound(pids []int) int64 {
 	var sum, largest int64
 	for _, pid := range pids {
-		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
+		b, _ := runtime.ReadProc(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
 		size := int64(0)
 		for line := range strings.Lines(string(b)) {
 			if strings.HasPrefix(line, "RssAnon:") || strings.HasPrefix(line, "VmSwap:") {

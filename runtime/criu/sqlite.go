@@ -29,7 +29,7 @@ func (*Criu) Databases(init int, pids []int) []runtime.Process {
 	var out []runtime.Process
 	for _, pid := range pids {
 		dir := fmt.Sprintf("/proc/%d", pid)
-		maps, _ := os.ReadFile(dir + "/maps") // the process may have exited
+		maps, _ := runtime.ReadProc(dir + "/maps") // the process may have exited
 		if found := finder.find(dir, maps); len(found) > 0 {
 			st, _ := readStatus(dir)
 			out = append(out, runtime.Process{PID: pid, Name: st.name, Unit: unit(dir), Databases: found})
@@ -122,7 +122,7 @@ func (f *databaseFinder) isDatabase(dir, link, fdinfo string, likely bool) (*mou
 	if mount == nil || slices.Contains(kernelFileSystems, mount.FSType) {
 		return nil, false
 	}
-	info, _ := os.ReadFile(fdinfo)
+	info, _ := runtime.ReadProc(fdinfo)
 	fd := parseDescriptor(string(info))
 	switch {
 	case fd.sqliteLock: // also an encrypted database, which has no header

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // CRIU restores a timerfd incorrectly in three cases. An expired periodic timer shows no remaining time and would never
@@ -59,7 +61,7 @@ func isWallClock(clock int) bool {
 
 // insidePID returns the PID of a process in its own namespace, or 0 if it has exited.
 func insidePID(pid int) int {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	b, _ := runtime.ReadProc(fmt.Sprintf("/proc/%d/status", pid))
 	n, _ := strconv.Atoi(lastField(string(b), "NSpid:"))
 	return n
 }

@@ -50,7 +50,7 @@ func threads(pids []int) iter.Seq[thread] {
 
 // read returns a file of the thread in /proc; "" if the thread has exited.
 func (t thread) read(name string) string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name))
+	b, _ := runtime.ReadProc(fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name))
 	return string(b)
 }
 

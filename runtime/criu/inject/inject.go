@@ -1,7 +1,8 @@
 // Package inject makes system calls in another thread, by ptrace. It is for restored threads that still wait in CRIU's
 // code: they have all capabilities of their user namespace, no seccomp filter, and all signals blocked.
 //
-// The one rule for callers: use a Thread only on the locked OS thread that attached to it.
+// The one rule for callers: use a Thread only on the locked OS thread that attached to it, and let that OS thread exit
+// afterwards.
 package inject
 
 import (
@@ -17,7 +18,8 @@ type Thread struct {
 	tid     int
 	saved   registers // at the entry of the system call that Detach repeats
 	scratch uintptr
-	child   int // the last one that it has created, in our pid namespace
+	cpus    *unix.CPUSet // its affinity before Attach; nil if that is unchanged
+	child   int          // the last one that it has created, in our pid namespace
 }
 
 // ScratchSize is the size in bytes of the memory that Write and Read use. It lies below the stack pointer.
@@ -26,10 +28,11 @@ const ScratchSize = 2048
 // redZone is the part below the stack pointer that a function may be using.
 const redZone = 128
 
-// Attach stops a thread at its next system call. The thread must be waiting in one or be about to.
+// Attach stops a thread at its next system call. The thread must be waiting in one or be about to. Its CPU
+// affinity must not be changed before Detach.
 func Attach(tid int) (*Thread, error) {
 	const options = unix.PTRACE_O_EXITKILL | unix.PTRACE_O_TRACESYSGOOD
-	t := &Thread{tid: tid}
+	t := &Thread{tid: tid, cpus: pin(tid)}
 	err := ptrace(unix.PTRACE_SEIZE, tid, 0, options)
 	if err == nil {
 		err = unix.PtraceInterrupt(tid)
@@ -60,6 +63,9 @@ func Attach(tid int) (*Thread, error) {
 func (t *Thread) Detach() error {
 	r := t.saved.rewound()
 	err := t.registers(unix.PTRACE_SETREGSET, &r)
+	if err == nil {
+		err = unpin(t.tid, t.cpus)
+	}
 	if err == nil {
 		err = unix.PtraceDetach(t.tid)
 	}

@@ -41,6 +41,7 @@ type writer struct {
 	remotes      *remotes
 	cpus         cpuMap
 	keyringUsers map[int]int // threads that have yet to join each session keyring
+	threads      []thread    // those that were restored
 }
 
 func apply(c Container, s *state) error {
@@ -84,7 +85,15 @@ func apply(c Container, s *state) error {
 			return fmt.Errorf("process %d: %w", p.PID, err)
 		}
 	}
-	return rs.release()
+	if err := rs.release(); err != nil {
+		return err
+	}
+	for _, th := range w.threads { // last, because the calls in a thread use its CPU affinity
+		if err := th.apply(th.host, w.cpus); err != nil {
+			return fmt.Errorf("thread %d: %w", th.TID, err)
+		}
+	}
+	return nil
 }
 
 func (w *writer) applyProcess(t *task, p process) error {
@@ -120,7 +129,9 @@ func (w *writer) applyProcess(t *task, p process) error {
 		if !ok {
 			return fmt.Errorf("thread %d was not restored", th.TID)
 		}
-		if err := errors.Join(th.apply(tid, w.cpus), w.restoreInThread(t, tid, th)); err != nil {
+		th.host = tid
+		w.threads = append(w.threads, th)
+		if err := w.restoreInThread(t, tid, th); err != nil {
 			return fmt.Errorf("thread %d: %w", th.TID, err)
 		}
 	}

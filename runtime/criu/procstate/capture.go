@@ -28,6 +28,9 @@ func StartCapture(c Container, images string) *Capture {
 			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasExited)
 			err = r.begin(c)
 		}
+		if err == nil {
+			err = r.eachProcess(r.readAffinities)
+		}
 		ready <- err
 		if err == nil {
 			err = r.finish(images)
@@ -89,6 +92,19 @@ func (r *reader) begin(c Container) (err error) {
 	})
 }
 
+// readAffinities lists the threads of a process with their CPUs. CRIU pins each thread to one CPU while it dumps it.
+func (*reader) readAffinities(t *task, p *process) error {
+	tids, err := t.threadIDs()
+	for _, tid := range tids {
+		cpus, err := getAffinity(tid)
+		if err != nil {
+			return fmt.Errorf("thread %d: failed to read the CPU affinity: %w", tid, err)
+		}
+		p.Threads = append(p.Threads, thread{host: tid, CPUs: cpus})
+	}
+	return err
+}
+
 // finish reads the rest while CRIU dumps, and writes the image.
 func (r *reader) finish(images string) (err error) {
 	if err := r.checker.run(r.checker.checkProcesses, r.checker.checkRest); err != nil {
@@ -121,16 +137,11 @@ func (r *reader) readProcess(t *task, p *process) error {
 		return err
 	}
 	p.PID, p.CoredumpFilter = t.inner, uint32(filter)
-	tids, err := t.threadIDs()
-	if err != nil {
-		return err
-	}
-	for _, tid := range tids {
-		th, err := captureThread(tid, r.state.CPUs)
-		if err != nil {
-			return fmt.Errorf("thread %d: %w", tid, err)
+	for i := range p.Threads {
+		th := &p.Threads[i]
+		if err := th.capture(r.state.CPUs); err != nil {
+			return fmt.Errorf("thread %d: %w", th.host, err)
 		}
-		p.Threads = append(p.Threads, th)
 	}
 	for _, l := range r.checker.locks[t] {
 		p.Locks = append(p.Locks, l.lock)

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // task is a process of the container on this host.
@@ -81,30 +83,11 @@ func (t *task) descriptor(n int) descriptor {
 func (t *task) fdinfo(n int) (fields, error) { return readFields(t.path("fdinfo/" + strconv.Itoa(n))) }
 
 func (t *task) listDescriptors() (out []descriptor, err error) {
-	dir, err := os.Open(t.path("fd"))
-	if err != nil {
-		return nil, err
+	all, err := runtime.Descriptors(t.pid)
+	for _, d := range all {
+		out = append(out, descriptor{d.FD, d.Target})
 	}
-	defer dir.Close()
-	names, err := dir.Readdirnames(-1)
-	if err != nil {
-		return nil, err
-	}
-	var link [64]byte // only the beginning of a path matters here
-	for _, name := range names {
-		n, _ := strconv.Atoi(name)
-		size, err := unix.Readlinkat(int(dir.Fd()), name, link[:])
-		switch err {
-		case nil:
-			out = append(out, descriptor{n, string(link[:size])})
-		case unix.ENAMETOOLONG:
-			out = append(out, descriptor{n, "/"})
-		case unix.ENOENT: // a running process has closed it
-		default:
-			return nil, fmt.Errorf("failed to read descriptor %d: %w", n, err)
-		}
-	}
-	return out, nil
+	return out, err
 }
 
 // threadIDs lists the threads of the process, in our pid namespace.
@@ -121,7 +104,7 @@ func (t *task) threadIDs() (tids []int, err error) {
 type fields string
 
 func readFields(path string) (fields, error) {
-	b, err := os.ReadFile(path)
+	b, err := runtime.ReadProc(path)
 	return fields(b), err
 }
 
@@ -162,7 +145,7 @@ func (f fields) innerPID() int {
 }
 
 func readNumber(path string, base int) (uint64, error) {
-	b, err := os.ReadFile(path)
+	b, err := runtime.ReadProc(path)
 	if err != nil {
 		return 0, err
 	}

@@ -22,7 +22,7 @@ type remote struct {
 	task     *task // holds the descriptors
 	current  credentials
 	switched bool        // it has had other credentials
-	limit    unix.Rlimit // of open files, before attach raised it
+	limit    unix.Rlimit // of open files, if it had to be raised
 	channel  *channel
 }
 
@@ -49,6 +49,9 @@ type remotes struct {
 	pid      int             // of standIn, in the container
 }
 
+// spareDescriptors is more than the calls in one process have open at a time.
+const spareDescriptors = 64
+
 func (rs *remotes) of(t *task) (*remote, error) {
 	if r := rs.attached[t.inner]; r != nil {
 		return r, nil
@@ -58,10 +61,10 @@ func (rs *remotes) of(t *task) (*remote, error) {
 		return nil, err
 	}
 	r := &remote{Thread: thread, task: t}
-	// The process needs a few spare descriptors. If the limit cannot be raised, a call that needs one fails.
-	if runtime.Prlimit(t.pid, unix.RLIMIT_NOFILE, nil, &r.limit) == nil && r.limit.Cur < r.limit.Max {
-		if runtime.Prlimit(t.pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: r.limit.Max, Max: r.limit.Max}, nil) != nil {
-			r.limit.Cur = r.limit.Max
+	// If the limit cannot be raised, a call that needs a descriptor fails.
+	if limit, err := runtime.FileLimit(t.pid); err == nil && limit.Cur < uint64(len(t.descriptors)+spareDescriptors) {
+		if runtime.SetFileLimit(t.pid, unix.Rlimit{Cur: limit.Max, Max: limit.Max}) == nil {
+			r.limit = limit
 		}
 	}
 	rs.attached[t.inner] = r
@@ -141,7 +144,7 @@ func (r *remote) release() error {
 		}
 	}
 	if r.limit.Cur < r.limit.Max {
-		if err := runtime.Prlimit(r.task.pid, unix.RLIMIT_NOFILE, &r.limit, nil); err != nil {
+		if err := runtime.SetFileLimit(r.task.pid, r.limit); err != nil {
 			return fmt.Errorf("failed to restore the limit of open files: %w", err)
 		}
 	}

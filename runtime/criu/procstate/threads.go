@@ -19,6 +19,8 @@ type thread struct {
 	// These are arguments of PR_SET_SPECULATION_CTRL.
 	StoreBypass    int `json:"store_bypass,omitempty"`
 	IndirectBranch int `json:"indirect_branch,omitempty"`
+
+	host int // its id in our pid namespace
 }
 
 // See ioprio_set(2).
@@ -48,31 +50,27 @@ func validateCPUs(cpus []int) error {
 
 func slackFile(tid int) string { return fmt.Sprintf("/proc/%d/timerslack_ns", tid) }
 
-// captureThread reads a thread of a container that may use the given CPUs.
-func captureThread(tid int, allowed []int) (t thread, err error) {
-	status, err := readFields(fmt.Sprintf("/proc/%d/status", tid))
+// capture completes a thread whose affinity was read, in a container that may use the given CPUs.
+func (t *thread) capture(allowed []int) error {
+	status, err := readFields(fmt.Sprintf("/proc/%d/status", t.host))
 	if err != nil {
-		return t, err
+		return err
 	}
 	t.TID = status.innerPID()
 	t.StoreBypass = speculation(status.get("Speculation_Store_Bypass"))
 	t.IndirectBranch = speculation(status.get("SpeculationIndirectBranch"))
-	cpus, err := getAffinity(tid)
-	if err != nil {
-		return t, fmt.Errorf("failed to read the CPU affinity: %w", err)
+	if subset(allowed, t.CPUs) {
+		t.CPUs = nil
 	}
-	if !subset(allowed, cpus) {
-		t.CPUs = cpus
-	}
-	priority, _, errno := unix.RawSyscall(unix.SYS_IOPRIO_GET, ioprioWhoProcess, uintptr(tid), 0)
+	priority, _, errno := unix.RawSyscall(unix.SYS_IOPRIO_GET, ioprioWhoProcess, uintptr(t.host), 0)
 	if errno != 0 {
-		return t, fmt.Errorf("failed to read the I/O priority: %w", errno)
+		return fmt.Errorf("failed to read the I/O priority: %w", errno)
 	}
 	if priority>>ioprioClassShift != ioprioRealTime { // only the host can grant that class, so it is not the container's
 		t.IOPriority = int(priority)
 	}
-	t.TimerSlack, err = readNumber(slackFile(tid), 10)
-	return t, err
+	t.TimerSlack, err = readNumber(slackFile(t.host), 10)
+	return err
 }
 
 func (t thread) apply(tid int, cpus cpuMap) error {

@@ -115,7 +115,7 @@ type Waits interface {
 	// Record records the timed waits of running processes. Call it just before each freeze, and Frozen just after it.
 	Record(pids []int)
 	Frozen()
-	// Save stores the record with a checkpoint, for Restore.
+	// Save makes the threads of a checkpoint continue their waits. Call it when the dump has written its images.
 	Save(images string) error
 	// Thaw calls thaw for frozen processes and makes their interrupted waits continue. It returns the error of thaw. A
 	// wait that was not recorded restarts with its full timeout.

@@ -225,12 +225,10 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	var saved procstate.Saved
 	loaded := runtime.Async(func() (err error) { saved, err = procstate.Load(images); return err })
 	fixed := make(chan error, 1)
-	ready := runtime.Async(func() error { return restartWaits(images) })
-	defer func() { _ = ready() }() // it writes to the images directory
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
 		switch script {
-		case "pre-restore": // CRIU reads the thread images next
-			return errors.Join(ready(), loaded())
+		case "pre-restore":
+			return loaded()
 		case "setup-namespaces":
 			s.init.Store(int32(pid))
 			if err := checkOwner(pid, ct.UID); err != nil {

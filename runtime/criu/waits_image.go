@@ -3,14 +3,13 @@ package criu
 import (
 	"encoding/binary"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protowire"
-
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // coreMagic marks CRIU's thread images, core-N.img: two magic numbers, a length, and one message.
@@ -28,40 +27,53 @@ const (
 	syscallLen               = 2    // bytes of the instruction
 )
 
-// restartWaits makes the threads of a checkpoint continue the waits that the dump interrupted. It changes nothing on
-// other architectures than x86-64.
-func restartWaits(images string) error {
+// Save implements runtime.Waits. It changes nothing on other architectures than x86-64.
+func (w *waits) Save(images string) error {
 	files, err := filepath.Glob(filepath.Join(images, "core-*.img"))
 	if err != nil {
 		return err
 	}
-	recorded, err := loadWaits(images)
-	if err != nil {
-		return err
+	inside := map[int]recordedWait{}
+	for _, n := range w.recorded {
+		inside[n.inner] = n
 	}
+	buf := make([]byte, maxCoreImg+1)
 	for _, file := range files {
 		var tid int
 		_, _ = fmt.Sscanf(filepath.Base(file), "core-%d.img", &tid) // no wait is recorded for 0
-		b, err := os.ReadFile(file)
-		if err != nil {
-			return fmt.Errorf("failed to read a thread image: %w", err)
-		}
-		if fixed, ok := withWait(b, recorded[tid]); ok {
-			// The file may be the only copy of a suspended container's memory.
-			if err := atomicfile.WriteFileNoSync(file, fixed, 0o644); err != nil {
-				return fmt.Errorf("failed to edit a thread image: %w", err)
-			}
+		if err := restartWait(file, inside[tid], buf); err != nil {
+			return fmt.Errorf("failed to edit the thread image %s: %w", file, err)
 		}
 	}
 	return nil
 }
 
+// restartWait edits a thread image in place, because ext4 would write a file to the disk that replaces another. The
+// checkpoint is not in use yet.
+func restartWait(file string, recorded recordedWait, buf []byte) error {
+	fd, err := unix.Open(file, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	f := os.NewFile(uintptr(fd), file) // unlike os.OpenFile, it does not try to poll the file
+	defer f.Close()
+	n, err := f.ReadAt(buf, 0)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	fixed, ok := withWait(buf[:n], recorded)
+	if !ok {
+		return nil
+	}
+	if _, err := f.WriteAt(fixed, 0); err != nil {
+		return err
+	}
+	return f.Truncate(int64(len(fixed)))
+}
+
 // withWait returns the image of a thread that continues its wait, and whether the dump interrupted one.
 func withWait(image []byte, recorded recordedWait) (out []byte, interrupted bool) {
 	if len(image) < imageHead || len(image) > maxCoreImg || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != coreMagic {
-		return nil, false
-	}
-	if signalled(image[imageHead:]) {
 		return nil, false
 	}
 	message := within(image[imageHead:], coreX86, func(thread []byte) []byte {
@@ -71,7 +83,7 @@ func withWait(image []byte, recorded recordedWait) (out []byte, interrupted bool
 			return fixed
 		})
 	})
-	if !interrupted {
+	if !interrupted || signalled(image[imageHead:]) {
 		return nil, false
 	}
 	out = binary.LittleEndian.AppendUint32(slices.Clone(image[:8]), uint32(len(message)))

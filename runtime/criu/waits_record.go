@@ -2,13 +2,9 @@ package criu
 
 import (
 	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"iter"
 	"os"
-	"path/filepath"
 	goruntime "runtime"
 	"slices"
 	"strconv"
@@ -19,9 +15,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
-
-// waitsImage holds the recorded waits of a checkpoint as JSON, by thread ID inside the container.
-const waitsImage = "vz-waits.img"
 
 // waits implements runtime.Waits.
 type waits struct {
@@ -210,31 +203,4 @@ func (w *waits) Frozen() {
 			w.recorded[tid] = n
 		}
 	}
-}
-
-// Save implements runtime.Waits.
-func (w *waits) Save(images string) error {
-	inside := map[int]recordedWait{}
-	for _, n := range w.recorded {
-		inside[n.inner] = n
-	}
-	b, err := json.Marshal(inside)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(images, waitsImage), b, 0o600)
-	}
-	if err != nil {
-		return fmt.Errorf("failed to record the waits of a checkpoint: %w", err)
-	}
-	return nil
-}
-
-func loadWaits(images string) (recorded map[int]recordedWait, err error) {
-	b, err := os.ReadFile(filepath.Join(images, waitsImage))
-	if err == nil {
-		err = json.Unmarshal(b, &recorded)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("failed to read the waits of a checkpoint: %w", err)
-	}
-	return recorded, nil
 }

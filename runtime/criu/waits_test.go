@@ -2,6 +2,9 @@ package criu
 
 import (
 	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -65,6 +68,18 @@ func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
 	} {
 		if got, ok := withWait(tt.image, tt.recorded); ok != (tt.want != nil) || string(got) != string(tt.want) {
 			t.Errorf("%s: got %t\n%x, want\n%x", name, ok, got, tt.want)
+		}
+		file, want := filepath.Join(t.TempDir(), "core-7.img"), tt.want
+		if want == nil {
+			want = tt.image
+		}
+		tt.recorded.inner = 7
+		w := &waits{recorded: map[int]recordedWait{1234: tt.recorded}}
+		if err := errors.Join(os.WriteFile(file, tt.image, 0o600), w.Save(filepath.Dir(file))); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile(file); err != nil || string(got) != string(want) {
+			t.Errorf("%s: the checkpoint has\n%x, want\n%x: %v", name, got, want, err)
 		}
 	}
 }

@@ -223,14 +223,15 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 		return err
 	}
 	saved := runtime.Async(func() error {
-		return errors.Join(c.saveNetworkState(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.save(s, images, false))
+		return errors.Join(c.saveNetworkState(s, pid, images), c.identities.save(s, images, false))
 	})
+	var edited error
 	err = c.criu.Dump(ct, pid, images, func() {
-		if saved() == nil && ready != nil {
+		if edited = c.waitsOf(s.ID).Save(images); edited == nil && saved() == nil && ready != nil {
 			ready()
 		}
 	})
-	return errors.Join(err, saved())
+	return errors.Join(err, edited, saved())
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
 #include <fcntl.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
@@ -16,19 +17,44 @@
 bool vz_omit_granted;
 uint64_t vz_omit_birth;
 
+/* Each write wakes the server, and a small process has many short runs of pages. They are therefore collected here. */
+static char buffer[128 << 10];
+static size_t used;
+
+int vz_omit_flush(int server)
+{
+	static bool failed; /* the server has only a part of the buffer, so nothing may follow */
+
+	for (ssize_t sent = 0, n; !failed && sent < used; sent += n)
+		failed = (n = write(server, buffer + sent, used - sent)) < 0;
+	used = 0;
+	return failed ? -1 : 0;
+}
+
+int vz_omit_queue(int server, const void *command, size_t length)
+{
+	if (sizeof(buffer) - used < length && vz_omit_flush(server))
+		return -1;
+	memcpy(buffer + used, command, length);
+	used += length;
+	return 0;
+}
+
 /*
  * Copies up to length bytes and returns their number, or -1. A splice would pass references to the process's own pages.
  * The server reads later, and could then see the instruction that CRIU places in a page of code for a moment.
  */
 ssize_t vz_omit_send(int pipe, int server, size_t length)
 {
-	static char buffer[128 << 10];
-	ssize_t got = read(pipe, buffer, length < sizeof(buffer) ? length : sizeof(buffer));
+	ssize_t got;
 
-	for (ssize_t sent = 0, n; sent < got; sent += n)
-		if ((n = write(server, buffer + sent, got - sent)) < 0)
-			return -1;
-	return got > 0 ? got : -1;
+	if (used == sizeof(buffer) && vz_omit_flush(server))
+		return -1;
+	got = read(pipe, buffer + used, min(length, sizeof(buffer) - used));
+	if (got <= 0)
+		return -1;
+	used += got;
+	return got;
 }
 
 /* System V reuses the numbers of segments, so the number alone does not tell the server which one is meant. */

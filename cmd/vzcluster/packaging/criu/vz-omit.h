@@ -24,6 +24,8 @@ struct vma_area;
 extern bool vz_omit_granted;   /* for what was opened last */
 extern uint64_t vz_omit_birth; /* in nanoseconds; 0 if unknown */
 
+int vz_omit_queue(int server, const void *command, size_t length);
+int vz_omit_flush(int server);
 ssize_t vz_omit_send(int pipe, int server, size_t length);
 void vz_omit_identify(int segment);
 int vz_omit_segment(struct page_xfer *xfer, unsigned long pages);

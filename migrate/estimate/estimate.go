@@ -13,9 +13,9 @@ import "time"
 // What a dump and a restore together cost on the reference machine. `make bench-downtime` checks them.
 const (
 	base       = 40 * time.Millisecond // namespaces, mounts, the network and the commit
-	perProcess = 3 * time.Millisecond
-	perPair    = 6 * time.Microsecond // times the square of the number of processes
-	perThread  = 1300 * time.Microsecond
+	perProcess = 2 * time.Millisecond
+	perPair    = 1 * time.Microsecond // times the square of the number of processes
+	perThread  = 550 * time.Microsecond
 	perFile    = 400 * time.Microsecond
 	perMiB     = 650 * time.Microsecond // that CRIU copies into the restored processes
 	perStaged  = 10 * time.Microsecond  // MiB that CRIU only lists and moves

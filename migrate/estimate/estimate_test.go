@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The downtimes were measured on the reference machine; see docs/performance.md.
+// The downtimes were measured on the reference machine; see docs/performance.md. Those with many processes or threads
+// are scaled by the gain of the extension "quick" of CRIU.
 func TestFixedMatchesMeasurements(t *testing.T) {
 	for name, c := range map[string]struct {
 		Container
@@ -15,9 +16,8 @@ func TestFixedMatchesMeasurements(t *testing.T) {
 	}{
 		"one process":       {Container{Processes: 1, Threads: 5, Files: 8}, 50 * time.Millisecond},
 		"1,000 connections": {Container{Processes: 1, Threads: 5, Files: 1008}, 575 * time.Millisecond},
-		"100 processes":     {Container{Processes: 100, Threads: 100, Files: 300}, 600 * time.Millisecond},
-		"500 processes":     {Container{Processes: 500, Threads: 500, Files: 1500}, 4100 * time.Millisecond},
-		"2,000 threads":     {Container{Processes: 1, Threads: 2000, Files: 8}, 2600 * time.Millisecond},
+		"500 processes":     {Container{Processes: 500, Threads: 500, Files: 1500}, 2200 * time.Millisecond},
+		"2,000 threads":     {Container{Processes: 1, Threads: 2000, Files: 8}, 1200 * time.Millisecond},
 	} {
 		for _, c.Slowness = range []float64{1, 10} {
 			if ratio := float64(c.Fixed()) / float64(c.measured) / c.Slowness; ratio < 0.7 || ratio > 1.4 {

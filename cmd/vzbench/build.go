@@ -82,7 +82,8 @@ func (v *build) up(ctx context.Context) error {
 	}
 	// The lab's hosts inherit the mount. Their agents may be too old to have any other way to choose a CRIU.
 	const script = `mount --bind "$0" "$1" && shift && exec "$@"`
-	unshare := []string{"--mount", "--propagation", "private", "sh", "-c", script, v.criu, config.FindProgram("criu"), v.binary}
+	installed := config.FindProgram("criu")
+	unshare := []string{"--mount", "--propagation", "private", "sh", "-c", script, v.criu, installed, v.binary}
 	if out, err := exec.CommandContext(ctx, "unshare", append(unshare, args...)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: failed to create a lab with the CRIU %s: %w: %s", v.name, v.criu, err, out)
 	}
@@ -133,7 +134,10 @@ func (b *bench) builds(ctx context.Context) ([]*build, error) {
 	if err != nil {
 		return nil, err
 	}
-	both := []*build{{name: "ours", binary: b.options.binary}, {name: "baseline", binary: baseline, criu: b.options.baselineCRIU}}
+	both := []*build{
+		{name: "ours", binary: b.options.binary},
+		{name: "baseline", binary: baseline, criu: b.options.baselineCRIU},
+	}
 	for _, v := range both[len(b.compared):] {
 		v.templates = map[string]bool{}
 		if err := v.up(ctx); err != nil {

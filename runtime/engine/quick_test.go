@@ -29,7 +29,8 @@ int main(void) {
 	struct sock_filter allow = BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW);
 	for (int i = 0; i < 3; i++) pthread_create(&t, NULL, idle, NULL);
 	CPU_SET(sched_getcpu(), &one);
-	if (sched_setaffinity(0, sizeof one, &one) || prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){1, &allow})) return 1;
+	if (sched_setaffinity(0, sizeof one, &one)) return 1;
+	if (prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){1, &allow})) return 1;
 	prctl(PR_SET_NAME, "ready");
 	idle(NULL);
 }`
@@ -44,7 +45,8 @@ func TestThreadsKeepTheirCPUsCgroupsAndLimits(t *testing.T) {
 	must(t, h.Lifecycle.Start(ctx, s))
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
-	gcc := exec.CommandContext(ctx, "gcc", "-static", "-pthread", "-o", filepath.Join(root, "bin/threaded"), "-x", "c", "-")
+	program := filepath.Join(root, "bin/threaded")
+	gcc := exec.CommandContext(ctx, "gcc", "-static", "-pthread", "-o", program, "-x", "c", "-")
 	gcc.Stdin = strings.NewReader(threaded)
 	if out, err := gcc.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -106,7 +108,8 @@ func (h *host) threads() map[string]string {
 				return string(b)
 			}
 			status := read("status")
-			all[id.FindStringSubmatch(status)[1]] = fmt.Sprintln(kept.FindAllString(status, -1), read("cgroup"), read("limits"))
+			tid := id.FindStringSubmatch(status)[1]
+			all[tid] = fmt.Sprintln(kept.FindAllString(status, -1), read("cgroup"), read("limits"))
 		}
 	}
 	return all

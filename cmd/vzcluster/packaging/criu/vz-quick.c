@@ -2,8 +2,8 @@
 /*
  * Shortens the exchanges between CRIU and the threads that it traces.
  *
- * CRIU and a thread take turns about 30 times per process. The kernel wakes each of them on an idle CPU, which takes far
- * longer than the turn itself, above all in a virtual machine. While they take turns, both are therefore pinned to one CPU.
+ * CRIU and a thread take turns about 30 times per process. The kernel wakes each of them on an idle CPU, which takes
+ * far longer than the turn itself, above all in a virtual machine. Both are therefore pinned to one CPU meanwhile.
  *
  * A dump pins a thread only while its process has the parasite. If CRIU is killed then, the agent finds the parasite and
  * does not resume the process. If CRIU is killed in a restore, the processes die.

@@ -230,12 +230,10 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	var tcp connections
 	defer tcp.close()
 	fixed := make(chan error, 1)
-	ready := runtime.Async(func() error { return restartWaits(images) })
-	defer func() { _ = ready() }() // it writes to the images directory
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
 		switch script {
-		case "pre-restore": // CRIU reads the thread images next
-			return errors.Join(tcp.load(images), ready(), loaded())
+		case "pre-restore":
+			return errors.Join(tcp.load(images), loaded())
 		case "setup-namespaces":
 			s.init.Store(int32(pid))
 			if err := checkOwner(pid, ct.UID); err != nil {

@@ -104,9 +104,11 @@ type ProcessScanner interface {
 	// that is not accepted yet, an unread message with credentials or a sender address, a socket or locked file in
 	// transit, or too few free file descriptors, as in sshd while a client authenticates. It is fast.
 	Connecting(init int, pids []int) (bool, error)
-	// Watching finds the inotify queues of running processes. Once they are frozen, unread quickly reports whether a
-	// queue has pending events, which a dump would lose.
+	// Watching finds the inotify and fanotify queues of running processes. Once they are frozen, unread quickly reports
+	// whether a queue that they usually read has pending events, which fail a dump.
 	Watching(pids []int) (unread func() bool)
+	// WaitForIO waits until the AIO reads and writes of frozen processes have completed. It fails after some seconds.
+	WaitForIO(pids []int) error
 }
 
 // Waits hides a freeze and a dump from threads that are blocked in a system call. Without it, sleep, poll, epoll_wait
@@ -139,7 +141,6 @@ type Process struct {
 	Sealed     bool              // its first code mapping, where CRIU injects code, is shared and not writable
 	Stuck      bool              // in uninterruptible sleep
 	AtLimit    bool              // its RLIMIT_NOFILE leaves too few file descriptors for a dump
-	Borrowing  bool              // it has /dev/tty open and shares that terminal with others
 	New        bool              // started within the last seconds, so its state may be transient
 }
 
@@ -154,7 +155,7 @@ type File struct {
 	Detached bool   // its file system is not mounted in the container
 	Outside  bool   // refers to a process outside of the container, or to a single thread
 	Unread   bool   // a socket with pending data that cannot be dumped and that nothing reads
-	Events   bool   // has pending inotify events
+	Events   bool   // has inotify or fanotify events that nothing reads
 	Packets  bool   // a pipe in packet mode (O_DIRECT)
 	Thread   bool   // a file in /proc/PID/task/TID of a thread other than the first
 	Counting bool   // an eventfd in semaphore mode

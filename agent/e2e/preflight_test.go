@@ -118,11 +118,11 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 	requireLab(t)
 	holder := testProgram(t, "holder")
 	for kind, names := range map[string]string{ // a word of the blocker; "" if there is none
-		"nothing": "", "inotify": "", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "", "ring": "", "netlink": "", "generic": "", "audit": "",
+		"nothing": "", "inotify": "inotify", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "", "ring": "", "netlink": "", "generic": "", "audit": "",
 		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "", "opening": "", "waiting": "", "ghost": "",
 		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "", "tty": "",
-		"pager": "/dev/tty", "semaphore": "semaphore",
-		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "device", "cgroup-ns": "cgroup namespace", "bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
+		"pager": "", "semaphore": "semaphore",
+		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "cgroup namespace", "bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
 		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink", "log-line": "unix socket", "calling": "",
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret", "landlock": "landlock",
 		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "not mounted in the container",
@@ -139,8 +139,8 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			blockers, notes := preflight.Check(scan), preflight.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
-			if silentlyWrong := kind == "semaphore"; silentlyWrong && refusal == "" {
-				refusal = "CRIU dumps it as something else"
+			if silentlyWrong := kind == "semaphore" || kind == "inotify"; silentlyWrong && refusal == "" {
+				refusal = "CRIU loses a part of it"
 			}
 			if kind == "thread-file" && refusal == "" {
 				refusal = "CRIU dumps it and cannot restore it"
@@ -150,9 +150,6 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			}
 			if len(blockers) > 0 != (names != "") || names != "" && !strings.Contains(blockers[0].What, names) {
 				t.Errorf("want a blocker that names %q, got %v", names, blockers)
-			}
-			if (kind == "inotify") != strings.Contains(strings.Join(notes, ""), "inotify") {
-				t.Errorf("the notes about queued inotify events are %q", notes)
 			}
 			if kind == "waiting" && !strings.Contains(strings.Join(notes, ""), "no process has accepted") {
 				t.Errorf("the notes do not mention the unaccepted connection")

@@ -72,7 +72,8 @@ func TestProcessStateIsKept(t *testing.T) {
 	allowed := regexp.MustCompile(strings.Join(slices.Collect(maps.Values(harmless)), "|"))
 
 	k := sharedLab(t)
-	c := k.runSelfState("selfstate")
+	c := k.runSelfState("selfstate", "--feature", "tun")
+	checkPending := k.startPending(c)
 	k.startSelfState(c, "ready", "serve")
 	before := k.askSelfState(c, "record")
 	for _, property := range []string{"main udp4 member/membership in 232.1.2.3", "main udp6 member/membership in ff35::8"} {
@@ -104,6 +105,7 @@ func TestProcessStateIsKept(t *testing.T) {
 		}
 	}
 
+	checkPending()
 	got := k.askSelfState(c, "finish")
 	for what, want := range map[string]string{
 		"semaphores": `[1, 1, 4]`, // SEM_UNDO has reverted two of the holder's three operations
@@ -135,6 +137,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 		"landlock": "Landlock", "key": "kernel keyring", "md5": "TCP-MD5", "datagram": "sender address",
 		"socket": "a socket that was sent", "lock": "a locked file that was sent", "mapping": "only through a memory mapping",
 		"lease": "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V", "owner": "socket owners",
+		"inotify": "does not read its inotify", "poll": "AIO poll",
 	}
 	for kind := range refusals {
 		k.startSelfState(c, kind, "hold "+kind)

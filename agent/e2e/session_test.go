@@ -143,7 +143,8 @@ func (k *kit) interruptAndResize(shell *execSession) {
 func TestSessionsMigrate(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("talks", "busybox")
-	shell := k.startSession("host1", "talks", true, "sh", "+m") // with job control it has /dev/tty open, which CRIU refuses
+	shell := k.startSession("host1", "talks", true, "sh")
+	shell.write("sh; exit\n") // a nested shell needs the controlling terminal for its job control, and has /dev/tty open
 	shell.write("i=0; while :; do i=$((i+1)); echo n $i; usleep 5000; done\n")
 	copier := k.startSession(k.otherHost(c.Host), "talks", false, "sh", "-c", "cat; exit 9")
 	stop, fed := make(chan struct{}), make(chan int)
@@ -171,8 +172,11 @@ func TestSessionsMigrate(t *testing.T) {
 		}
 	}
 	k.interruptAndResize(shell)
-	shell.write("exit 7\n")
+	shell.write("sleep 0; echo $(: </dev/tty && echo has terminal); exit 7\n")
 	shell.waitForExit(7)
+	if !shell.printed("has terminal") {
+		t.Errorf("the nested shell ended with %q", shell.lastLines())
+	}
 	close(stop)
 	last := <-fed
 	copier.stdin.Close()

@@ -182,7 +182,8 @@ func (k *kit) bootTime(name string) int64 {
 
 // TestNewerSystemdSurvivesMigration covers what newer programs rely on. Since version 254, systemd polls for memory
 // pressure; it must not spin on that after a migration. Since version 257, it identifies processes by numbers that a
-// migration changes, as the journal does for services. MariaDB uses AIO for its files.
+// migration changes, as the journal does for services. MariaDB has AIO writes in flight at the freeze, and must keep
+// writing.
 func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("newer", debian13, "--ram", "512M", "--cpus", "0")
@@ -190,12 +191,20 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	k.checkAdminTools(c.Name)
 	k.inside(c.Name, "mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
-	for i := range sized(2, 3) {
+	k.inside(c.Name, "mariadb -e 'create table shop.log (n serial, t text) engine=innodb; set global innodb_max_dirty_pages_pct = 0.001' && "+
+		`systemd-run -q -u writer sh -c "yes 'replace into log select seq, repeat(rand(), 200) from seq_1_to_500;' | mariadb shop"`)
+	const written = `mariadb -N -e "select variable_value from information_schema.global_status where variable_name = 'innodb_pages_written'"`
+	if got := k.inside(c.Name, "grep -c '/.aio' /proc/$(pidof mariadbd)/maps || true"); got == "0" {
+		t.Error("MariaDB does not use Linux AIO")
+	}
+	for i := range sized(2, 10) {
 		if got := k.inside(c.Name, "mariadb -N -e 'update shop.sold set n = n + 1; select n from shop.sold'"); got != fmt.Sprint(i+1) {
 			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}
 		k.migrate(c.Name)
 		k.waitForSystemd(c.Name)
+		from := k.inside(c.Name, written)
+		k.inside(c.Name, "timeout 60 sh -s <<'END'\nuntil [ $("+written+") -gt $(("+from+" + 500)) ]; do sleep 0.1; done\nEND")
 		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind") // finishes only if systemd recognizes logind's process
 		k.inside(c.Name, "systemctl restart systemd-journald")
 		if got := k.inside(c.Name, "timeout 60 journalctl -f -n 0 -o cat -u ticker | head -n 1"); got != "tick" {

@@ -10,15 +10,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// namespaceRemedies has the remedy for each kind of nested namespace.
-var namespaceRemedies = map[string]string{
-	"cgroup": "switch ProtectControlGroups to a plain yes or no in its unit, or stop it",
-	"ipc":    "switch PrivateIPC off in its unit, or stop it",
-	"net":    "switch PrivateNetwork off in its unit, or stop it",
-	"pid":    "stop it: containers inside the container cannot be migrated live",
-	"time":   "stop it",
-	"user":   "switch PrivateUsers off in its unit, or stop it",
-	"uts":    "switch ProtectHostname off in its unit, or stop it",
+// sandboxSettings has, for each kind of namespace, the change to a systemd service that makes it share the container's.
+var sandboxSettings = map[string]string{
+	"cgroup": "switch ProtectControlGroups to a plain yes or no",
+	"ipc":    "switch PrivateIPC off",
+	"net":    "switch PrivateNetwork off",
+	"time":   "",
+	"user":   "switch PrivateUsers off",
+	"uts":    "switch ProtectHostname off",
 }
 
 // orOffline is the remedy for most blockers.
@@ -51,8 +50,9 @@ var protocols = []string{
 	"TCP", "TCPv6", "UDP", "UDPv6", "UDP-Lite", "UDPLITEv6", "RAW", "RAWv6", "PING", "PINGv6", "UNIX", "UNIX-STREAM", "NETLINK", "PACKET", "",
 }
 
-// Check returns everything in scan that would make a live migration fail. Dirs are the host directories that are
-// mounted in the container.
+// Check returns everything in scan that would make a live migration fail. A refusal shows only the first blocker, so
+// causes come before their effects, and lasting blockers before those that pass or that --force removes. Dirs are the
+// host directories that are mounted in the container.
 func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	var out []cluster.Blocker
 	for _, f := range dirs {
@@ -69,13 +69,20 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 			own = p.Namespaces
 		}
 	}
-	for _, p := range scan.Processes {
+	nested, rest := nestedContainers(scan.Processes, own)
+	out = append(out, nested...)
+	var passing []cluster.Blocker
+	for _, p := range rest {
 		if p.Foreign {
-			out = append(out, ForeignProcess(p))
+			passing = append(passing, ForeignProcess(p))
 			continue
 		}
 		for what, remedy := range processBlockers(p, own) {
-			out = append(out, cluster.Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == sharedTTY})
+			if strings.HasPrefix(remedy, tryAgain) {
+				passing = append(passing, blockerOf(p, what, remedy))
+			} else {
+				out = append(out, blockerOf(p, what, remedy))
+			}
 		}
 	}
 	out = append(out, CheckMemory(scan.Memory, false)...)
@@ -91,7 +98,46 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	isHostDir := func(m runtime.Mount) bool {
 		return slices.ContainsFunc(dirs, func(f runtime.DirMount) bool { return f.Path == m.Path })
 	}
-	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isHostDir))...)
+	return slices.Concat(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isHostDir)), passing)
+}
+
+// tryAgain begins the remedy of a blocker that usually passes.
+const tryAgain = "try again"
+
+func blockerOf(p runtime.Process, what, remedy string) cluster.Blocker {
+	return cluster.Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy}
+}
+
+// nestedContainers returns one blocker for each container inside the container, and the processes outside of those.
+// Their other namespaces and their files only follow from that.
+func nestedContainers(all []runtime.Process, own map[string]string) (found []cluster.Blocker, rest []runtime.Process) {
+	seen := map[string]bool{}
+	for _, p := range all {
+		id := p.Namespaces["pid"]
+		what := "it runs in a nested container, with a pid namespace of its own"
+		if id == "" || own["pid"] == "" || id == own["pid"] {
+			if !strings.HasPrefix(p.Unit, "docker-") && !strings.HasPrefix(p.Unit, "libpod-") ||
+				!strings.HasSuffix(p.Unit, ".scope") || maps.Equal(p.Namespaces, own) || len(p.Namespaces) == 0 {
+				rest = append(rest, p)
+				continue
+			}
+			id, what = p.Unit, "it runs in a nested container" // as with --pid=host
+		}
+		if !seen[id] {
+			found = append(found, blockerOf(p, what, "stop the nested container (docker stop, podman stop), "+
+				"or migrate the container with --offline"))
+		}
+		seen[id] = true
+	}
+	return found, rest
+}
+
+// namespaceRemedy returns the remedy for a process that has a namespace of its own, and is not in a nested container.
+func namespaceRemedy(p runtime.Process, kind string) string {
+	if setting := sandboxSettings[kind]; setting != "" && strings.HasSuffix(p.Unit, ".service") {
+		return "if its unit asks for that, " + setting + " there; otherwise " + orOffline
+	}
+	return orOffline
 }
 
 // CheckMemory returns a blocker if the restored processes would exceed the memory limit.
@@ -114,13 +160,11 @@ func ForeignProcess(p runtime.Process) cluster.Blocker {
 	}
 }
 
-const sharedTTY = "it has /dev/tty open on a terminal that other processes also use"
-
 // processBlockers yields the blockers of one process with their remedies.
 func processBlockers(p runtime.Process, own map[string]string) func(yield func(what, remedy string) bool) {
 	return func(yield func(what, remedy string) bool) {
-		for _, kind := range slices.Sorted(maps.Keys(namespaceRemedies)) {
-			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] && !yield("it has a "+kind+" namespace of its own", namespaceRemedies[kind]) {
+		for _, kind := range slices.Sorted(maps.Keys(sandboxSettings)) {
+			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] && !yield("it has a "+kind+" namespace of its own", namespaceRemedy(p, kind)) {
 				return
 			}
 		}
@@ -153,8 +197,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			{p.Headless, "its main thread has exited while other threads still run", orOffline},
 			{p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline"},
 			{p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates", "try again, or raise its limit with prlimit --nofile"},
-			{p.Borrowing, sharedTTY, "quit it (pagers, editors and shells other than bash open /dev/tty), or migrate with --force, which ends it if exec started it"},
-			{p.Stuck, "it is in an uninterruptible wait in the kernel", "wait until its I/O has finished"},
+			{p.Stuck, "it is in an uninterruptible wait in the kernel", "try again when its I/O has finished"},
 		} {
 			if s.is && !yield(s.what, s.remedy) {
 				return
@@ -173,7 +216,7 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	switch {
 	case strings.HasPrefix(f.Target, "/dev/fuse"):
 		return "it serves a FUSE file system", orOffline
-	case f.Device != "" && !dumpableDevice(f.Device):
+	case f.Device != "" && !dumpableDevice(f):
 		return fmt.Sprintf("it has the device %s (%s) open", f.Target, f.Device), orOffline
 	case !slices.Contains(protocols, f.Protocol):
 		return protocolBlocker(f.Protocol)
@@ -181,6 +224,8 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 		return "it has unread messages on a unix socket", "restart it (systemctl restart), or migrate the container with --offline"
 	case f.Unread:
 		return "it has unread messages on a netlink socket", "restart it, or migrate the container with --offline"
+	case f.Events:
+		return "it does not read its inotify or fanotify events, which would be lost", "restart it, or migrate the container with --offline"
 	case f.Packets:
 		return "it has a pipe in packet mode (O_DIRECT) open", orOffline
 	case f.Thread:
@@ -209,18 +254,18 @@ func protocolBlocker(protocol string) (what, remedy string) {
 	return "it has a socket of protocol " + protocol, orOffline
 }
 
-// dumpableDevice reports whether CRIU can dump an open device. It supports memory devices, terminals and autofs.
-func dumpableDevice(device string) bool {
+// dumpableDevice reports whether CRIU can dump an open device. It supports memory devices, terminals, TUN and autofs.
+func dumpableDevice(f runtime.File) bool {
 	var major, minor int
-	if n, err := fmt.Sscanf(device, "char %d:%d", &major, &minor); n != 2 || err != nil {
+	if n, err := fmt.Sscanf(f.Device, "char %d:%d", &major, &minor); n != 2 || err != nil {
 		return false
 	}
-	const mem, tty, aux, misc, ptyFirst, ptyLast, autofs = 1, 4, 5, 10, 128, 143, 235
+	const mem, tty, aux, misc, ptyFirst, ptyLast, tun, autofs = 1, 4, 5, 10, 128, 143, 200, 235
 	switch {
 	case major == mem, major == tty && minor < 64, major == aux && minor <= 2, major >= ptyFirst && major <= ptyLast:
 		return true
 	case major == misc:
-		return minor == autofs // not tun: the network namespace is rebuilt, not dumped
+		return minor == autofs || minor == tun && f.Target == runtime.TUNDevice
 	}
 	return false
 }
@@ -252,11 +297,6 @@ func mountBlockers(mounts []runtime.Mount) []cluster.Blocker {
 // Notes returns what a live migration would lose without failing, one sentence each.
 func Notes(scan runtime.Scan) []string {
 	var out []string
-	for _, p := range scan.Processes {
-		if slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Events }) {
-			out = append(out, fmt.Sprintf("process %d %s has unread inotify events; they are lost unless it reads them before the migration", p.PID, p.Name))
-		}
-	}
 	if scan.Waiting == nil {
 		return out
 	}

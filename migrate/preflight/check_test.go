@@ -33,7 +33,7 @@ func TestCheck(t *testing.T) {
 	}{
 		{"nothing", runtime.Process{PID: 11, Name: "sshd", Namespaces: own}, runtime.Mount{Path: "/proc", Type: "proc"}, ""},
 		{"exec session", runtime.Process{PID: 11, Name: "bash", Foreign: true, Namespaces: own}, runtime.Mount{}, "11 bash: it was started from outside"},
-		{"containers inside", runtime.Process{PID: 11, Name: "sh", Unit: "docker.service", Namespaces: with("pid", "pid:[2]")}, runtime.Mount{}, "11 sh (docker.service): it has a pid namespace"},
+		{"containers inside", runtime.Process{PID: 11, Name: "sh", Unit: "docker.service", Namespaces: with("pid", "pid:[2]")}, runtime.Mount{}, "11 sh (docker.service): it runs in a nested container"},
 		{"sandboxed service", runtime.Process{PID: 11, Name: "x", Unit: "x.service", Namespaces: with("uts", "uts:[2]")}, runtime.Mount{}, "11 x (x.service): it has a uts namespace"},
 		{"io_uring", runtime.Process{PID: 11, Name: "db", Namespaces: own, Files: files("anon_inode:[io_uring]")}, runtime.Mount{}, "11 db: it has an io_uring"},
 		{"BPF", runtime.Process{PID: 11, Name: "trace", Namespaces: own, Files: files("anon_inode:bpf-prog")}, runtime.Mount{}, "11 trace: it has a BPF program"},
@@ -45,7 +45,9 @@ func TestCheck(t *testing.T) {
 			runtime.Mount{},
 			"11 systemd-journal (systemd-journald.service): it has unread messages on a unix socket",
 		},
-		{"a pager", runtime.Process{PID: 11, Name: "less", Namespaces: own, Borrowing: true}, runtime.Mount{}, "11 less: it has /dev/tty open"},
+		{"a pager", runtime.Process{PID: 11, Name: "less", Namespaces: own, Files: []runtime.File{{Target: "/dev/tty", Device: "char 5:0"}}}, runtime.Mount{}, ""},
+		{"a VPN", runtime.Process{PID: 11, Name: "openvpn", Namespaces: own, Files: []runtime.File{{Target: "/dev/net/tun", Device: "char 10:200"}}}, runtime.Mount{}, ""},
+		{"unread events", runtime.Process{PID: 11, Name: "tail", Namespaces: own, Files: []runtime.File{{Target: "anon_inode:inotify", Events: true}}}, runtime.Mount{}, "11 tail: it does not read its inotify"},
 		{"FUSE", runtime.Process{PID: 11, Name: "sshfs", Namespaces: own}, runtime.Mount{Path: "/mnt", Type: "fuse.sshfs"}, "a fuse.sshfs file system is mounted on /mnt"},
 		{"NFS", runtime.Process{PID: 11, Name: "x", Namespaces: own}, runtime.Mount{Path: "/mnt", Type: "nfs4"}, "a nfs4 file system is mounted on /mnt"},
 		{"the NFS server's own file system", runtime.Process{PID: 11, Name: "x", Namespaces: own}, runtime.Mount{Path: "/proc/fs/nfsd", Type: "nfsd"}, ""},
@@ -66,6 +68,40 @@ func TestCheck(t *testing.T) {
 				t.Error("no remedy is named")
 			}
 		})
+	}
+}
+
+func TestTheCauseComesFirst(t *testing.T) {
+	namespaces := func(pid, other string) map[string]string {
+		return map[string]string{"pid": pid, "ipc": other, "net": other, "uts": other, "cgroup": other}
+	}
+	own := namespaces("1", "1")
+	outer := []runtime.Process{
+		{PID: 10, Name: "init", Namespaces: own},
+		{PID: 11, Name: "bash", Foreign: true, Namespaces: own},
+		{PID: 12, Name: "sshd", AtLimit: true, Namespaces: own},
+	}
+	dockerd := runtime.Process{PID: 13, Name: "dockerd", Unit: "docker.service", Namespaces: own, Files: files("anon_inode:bpf-prog")}
+	for want, processes := range map[string][]runtime.Process{
+		"20 nginx (docker.service): it runs in a nested container": {
+			dockerd,
+			{PID: 20, Name: "nginx", Unit: "docker.service", Namespaces: namespaces("2", "2")},
+			{PID: 21, Name: "nginx", Unit: "docker.service", Namespaces: namespaces("2", "2")},
+		},
+		"20 top (docker-1f.scope): it runs in a nested container": {
+			dockerd, {PID: 20, Name: "top", Unit: "docker-1f.scope", Namespaces: namespaces("1", "2")},
+		},
+		"13 dockerd (docker.service): it has a BPF program": {dockerd},
+	} {
+		got := Check(runtime.Scan{Init: 10, Processes: append(outer[:3:3], processes...), Network: []string{"the interface veth1"}})
+		if !strings.HasPrefix(got[0].String(), want) {
+			t.Errorf("got %v, want %q first", got, want)
+		}
+		for _, b := range got[1:] {
+			if strings.Contains(b.What, "nested") || strings.Contains(b.Remedy, "its unit") {
+				t.Errorf("%s: an effect is reported as a blocker: %v", want, b)
+			}
+		}
 	}
 }
 

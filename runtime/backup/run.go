@@ -112,7 +112,10 @@ func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles, s
 		"AWS_ACCESS_KEY_ID="+r.AccessKey, "AWS_SECRET_ACCESS_KEY="+r.SecretKey, "AWS_DEFAULT_REGION="+r.Region)
 	// Without a terminal, restic and ssh cannot ask questions. restic must not write to what the next agent uses.
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL}
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGINT) }, exitWait
+	cmd.Cancel = func() error {
+		cmd.WaitDelay = exitWait // not earlier: it would cut off the output of a finished restic that is read slowly
+		return cmd.Process.Signal(unix.SIGINT)
+	}
 	return cmd, nil
 }
 

@@ -48,7 +48,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	defer func() { _ = recorded() }() // it writes to the images directory
 	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
-	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before) })
+	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before, true) })
 	saved := runtime.Async(func() error {
 		if err := inspected(); err != nil {
 			return err
@@ -114,7 +114,7 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 		return err
 	}
 	if pids, err := ct.PIDs(); err == nil {
-		_ = s.files.inspect(ct, pid, pids) // the processes still change; Dump repeats it and reports errors
+		_ = s.files.inspect(ct, pid, pids, false) // the processes still change; Dump repeats it and reports errors
 	}
 	err = s.requestDump(ct, pid, images)
 	if err == nil && s.pending.first.GetType() != rpc.CriuReqType_NOTIFY {

@@ -18,10 +18,15 @@ type fileDump struct {
 
 // inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
 // the second call then need not repeat the searches of the first.
-func (d *fileDump) inspect(ct runtime.Checkpoint, init int, pids []int) error {
+func (d *fileDump) inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool) error {
 	var refs fileRefs
 	for _, pid := range pids {
 		refs.add(pid)
+	}
+	if frozen { // first, because the searches below can cause events
+		if err := checkQueues(refs.watchers); err != nil {
+			return err
+		}
 	}
 	if err := d.pins.pin(ct, init, refs.watchers); err != nil {
 		return fmt.Errorf("failed to find the container's watched files: %w", err)

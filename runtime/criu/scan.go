@@ -26,8 +26,8 @@ const transientTimeout = time.Second
 
 // Scan implements runtime.Checkpointer. It skips processes that exit meanwhile. It never accesses a file system that
 // the container may serve itself, because that could block forever.
-func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
-	s := scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, masters: map[int]int{}}
+func (c *Criu) Scan(init int, pids []int) (runtime.Scan, error) {
+	s := scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
 	s.scan.Init, s.databases = init, newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
 		return s.scan, err
@@ -43,7 +43,7 @@ func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 			s.scan.Processes = append(s.scan.Processes, p)
 		}
 	}
-	s.terminals()
+	s.devices(c)
 	s.connections(init)
 	s.waitForTransient()
 	err := s.obstacles()
@@ -69,8 +69,6 @@ type scanner struct {
 	pids   []int
 	mounts map[int]string  // file system type by mount ID, for all of the container's mount namespaces
 	seen   map[string]bool // mount namespaces that were read
-
-	masters map[int]int // by pseudo-terminal number, a process that holds the master
 
 	databases *databaseFinder
 }
@@ -223,6 +221,7 @@ func (s *scanner) waitForTransient() {
 				p.Headless = p.Headless && err == nil && st.state == 'Z' && st.threads > 1
 			}
 			for j := range p.Files {
+				p.Files[j].Events = p.Files[j].Events && slices.ContainsFunc(inotifyQueues([]int{p.PID}), inotifyQueue.unread)
 				p.Files[j].Unread = p.Files[j].Unread && unread[p.Files[j].Target]
 			}
 		}
@@ -233,7 +232,7 @@ func (s *scanner) waitForTransient() {
 func (s *scanner) hasTransient() bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
 		return p.Stuck || p.Headless || p.AtLimit ||
-			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread })
+			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread || f.Events })
 	})
 }
 

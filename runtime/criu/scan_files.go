@@ -57,10 +57,7 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 			f.Protocol = protocol(at)
 		case strings.HasPrefix(target, "/"):
 			s.inspectNamed(&f, at, filepath.Join(dir, "fdinfo", fd.Name()))
-			if f.Device == ptmx {
-				s.masters[fdinfoInt(filepath.Join(dir, "fdinfo", fd.Name()), "tty-index:")] = pid
-			}
-			seen[target] = !strings.HasSuffix(target, deleted) && f.Device != ptmx // these names are not unique
+			seen[target] = !strings.HasSuffix(target, deleted) // that name is not unique
 		case target == "anon_inode:[eventfd]":
 			f.Counting = fdinfoInt(filepath.Join(dir, "fdinfo", fd.Name()), "eventfd-semaphore:") == 1
 		case target == "anon_inode:[pidfd]" || strings.HasPrefix(target, "pidfd:"):

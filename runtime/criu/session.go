@@ -149,9 +149,6 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	return s, nil
 }
 
-// drainTimeout is how long to wait for a last message after CRIU has exited.
-const drainTimeout = 100 * time.Millisecond
-
 // watch waits for CRIU to exit. If CRIU was killed, watch kills its helpers, which would keep the socket open forever.
 func (s *session) watch() {
 	defer close(s.exited)
@@ -171,7 +168,8 @@ func (s *session) watch() {
 	s.reaped = true
 	s.reaping.Unlock()
 	_ = s.cmd.Wait() // the response carries the error
-	_ = s.conn.SetReadDeadline(time.Now().Add(drainTimeout))
+	// A restored process may still hold CRIU's end. Unlike a deadline, this leaves a response readable however late we are.
+	_ = s.conn.CloseRead() // fails only if it is closed
 }
 
 // cldExited is CLD_EXITED, the si_code of a normal exit.

@@ -93,13 +93,24 @@ func (s *session) startWatchdog() (stop func()) {
 			}
 			if p.init = int(s.init.Load()); !s.waiting.Load() {
 				p.since = time.Time{} // CRIU is waiting for us
-			} else if p.hangs(s.criu.stallTimeout()) {
+			} else if p.hangs(s.criu.stallTimeout()) && !s.hasAnswered() {
 				s.stalled.Store(true)
 				_ = unix.Kill(-p.pid, unix.SIGKILL) // Dump checks the processes for damage
 			}
 		}
 	}()
 	return func() { close(done) }
+}
+
+// hasAnswered reports whether CRIU is idle only because we are late in reading its message.
+func (s *session) hasAnswered() (unread bool) {
+	if raw, err := s.conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // fails only if it is closed
+			n, _ := unix.IoctlGetUint32(int(fd), unix.SIOCINQ)
+			unread = n > 0
+		})
+	}
+	return unread || !s.waiting.Load()
 }
 
 func (c *Criu) stallTimeout() time.Duration {

@@ -58,7 +58,7 @@ func memoryTracking(c Config, f Facts) Finding {
 }
 
 // criuExtensionNames lists what our build adds to CRIU.
-func criuExtensionNames() []string { return []string{"omit", "share", "stage"} }
+func criuExtensionNames() []string { return []string{"counters", "devices", "omit", "share", "stage"} }
 
 // criuExtensions reports only missing extensions, because they cannot be checked without root or without CRIU.
 func criuExtensions(f Facts) []Finding {
@@ -66,5 +66,5 @@ func criuExtensions(f Facts) []Finding {
 		return nil
 	}
 	return []Finding{warn("criu extensions", f.CRIU.Path+" lacks "+strings.Join(f.MissingExtensions, ", "),
-		"short downtime for large containers, and memory that forked processes share: CRIU copies more of it", reinstall)}
+		"short downtime for large containers, memory that forked processes share, and migration of terminals and TUN devices", reinstall)}
 }

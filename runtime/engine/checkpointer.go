@@ -105,12 +105,11 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 	return nil
 }
 
-// CRIU cannot dump a unix connection that is not accepted yet, or a line that the journal has not read. Busy servers
-// are often in such a state for a moment, and for longer while the journal restarts. Freeze then thaws the container
-// briefly and tries again.
+// CRIU cannot dump a unix connection that is not accepted yet, a line that the journal has not read, or an unread inotify
+// event. Busy servers are often in such a state for a moment, and for longer while the journal restarts. Freeze then
+// thaws the container briefly and tries again.
 const (
 	freezeTries = 60                   // 3.5 s
-	eventTries  = 8                    // 56 ms, for pending inotify events, which do not fail the dump
 	retryDelay  = 2 * time.Millisecond // multiplied by the number of the attempt
 )
 
@@ -126,6 +125,10 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := c.watched.LoadAndDelete(id)
 	unread, watching := watched.(func() bool)
+	if !watching {
+		pids, _ := c.cgroups.PIDs(id)
+		unread = c.criu.Watching(pids)
+	}
 	waits := c.waitsOf(id)
 	for try := 1; ; try++ {
 		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
@@ -134,7 +137,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
-		if busy := c.connecting(id) || watching && try < eventTries && unread(); !busy || try == freezeTries {
+		if busy := c.connecting(id) || unread(); !busy || try == freezeTries {
 			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
@@ -148,6 +151,10 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	}
 	if err := c.network.Close(id); err != nil {
 		return fmt.Errorf("failed to close the port of container %d: %w", id, err)
+	}
+	frozen, _ := c.cgroups.PIDs(id)
+	if err := c.criu.WaitForIO(frozen); err != nil { // before the last copy of its disks
+		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
 	return nil
 }

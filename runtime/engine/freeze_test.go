@@ -49,6 +49,8 @@ func (c *calls) Watching([]int) func() bool {
 	return func() bool { c.events--; return c.events >= 0 }
 }
 
+func (*calls) WaitForIO([]int) error { return nil }
+
 func (*calls) ExecProcesses(int, []int) []runtime.Process { return nil }
 
 func (*calls) Waits() runtime.Waits { return noWaits{} }
@@ -70,7 +72,7 @@ func TestFreezeWaitsForPendingConnections(t *testing.T) {
 	for busy, want := range map[calls][]string{
 		{}:                   {"freeze", "close"},
 		{left: 1, events: 1}: {"freeze", "thaw", "freeze", "thaw", "freeze", "close"},
-		{events: 1000}:       append(slices.Repeat([]string{"freeze", "thaw"}, eventTries-1), "freeze", "close"),
+		{events: 1000}:       append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 		{left: 1000}:         append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 	} {
 		var did notes

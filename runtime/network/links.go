@@ -20,6 +20,8 @@ type iface struct {
 	Name, Kind    string
 	MAC           net.HardwareAddr
 	MTU, Flags    uint32
+	QueueLength   uint32
+	Carrier       bool
 	Data          []byte // IFLA_INFO_DATA
 	Port          []byte // IFLA_INFO_SLAVE_DATA, for a bridge port
 	IsNIC         bool   // a veth whose peer is in another namespace
@@ -32,10 +34,10 @@ const settable = unix.IFF_UP | unix.IFF_NOARP | unix.IFF_PROMISC | unix.IFF_ALLM
 func (i iface) createdInside() bool { return i.Name != "lo" && !i.IsNIC }
 
 // kinds returns the interface kinds that can be recreated, with the attributes to copy. The kernel reports more
-// attributes than it accepts. Tunnels are missing because they also have keys, peers and tables.
+// attributes than it accepts. Tunnels in the kernel are missing because they also have keys, peers and tables.
 func kinds() map[string][]uint16 {
 	return map[string][]uint16{
-		"dummy": nil, "veth": nil,
+		"dummy": nil, "veth": nil, "tun": nil,
 		"macvlan": {unix.IFLA_MACVLAN_MODE},
 		"vlan":    {unix.IFLA_VLAN_ID, unix.IFLA_VLAN_PROTOCOL, unix.IFLA_VLAN_FLAGS, unix.IFLA_VLAN_EGRESS_QOS, unix.IFLA_VLAN_INGRESS_QOS},
 		"bridge": {
@@ -68,6 +70,7 @@ func readInterfaces() (all []iface, err error) {
 			Index: native(m[4:]), Flags: native(m[8:]) & settable, Name: text(a.get(unix.IFLA_IFNAME)), MAC: a.get(unix.IFLA_ADDRESS),
 			Master: native(a.get(unix.IFLA_MASTER)), Link: native(a.get(unix.IFLA_LINK)), MTU: native(a.get(unix.IFLA_MTU)),
 			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA), Port: attribute(info, unix.IFLA_INFO_SLAVE_DATA),
+			QueueLength: native(a.get(unix.IFLA_TXQLEN)), Carrier: native(m[8:])&unix.IFF_LOWER_UP != 0,
 		}
 		if i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil; !i.fallback() {
 			all = append(all, i)
@@ -82,7 +85,7 @@ type indexMap map[uint32]uint32
 
 // createInterfaces recreates the interfaces that the container had created and leaves them down. Programs remember
 // interface indexes, so each keeps its index unless a NIC now uses it.
-func createInterfaces(want, have []iface) (here indexMap, failed error) {
+func createInterfaces(want, have []iface, tuns *tunFiles) (here indexMap, failed error) {
 	here = indexMap{}
 	var free uint32
 	for _, i := range slices.Concat(want, have) {
@@ -106,7 +109,11 @@ func createInterfaces(want, have []iface) (here indexMap, failed error) {
 		if !w.createdInside() || w.Kind == "veth" && w.Link < w.Index { // a veth is created with its peer
 			continue
 		}
-		if err := w.create(want, here); err != nil {
+		create := func() error { return w.create(want, here) }
+		if w.Kind == "tun" {
+			create = func() error { return tuns.create(w, here[w.Index]) }
+		}
+		if err := create(); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("failed to create interface %s: %w", w.Name, err))
 		}
 	}

@@ -65,7 +65,8 @@ func listings() []listing {
 
 func normalizeAddress(head []byte, a *attributes) bool {
 	const loopback, linkLocal = 1, 3
-	if by := a.get(addressProtocol); len(by) == 1 && (by[0] == loopback || by[0] == linkLocal) {
+	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0 // as on a TUN device, which has no MAC address
+	if by := a.get(addressProtocol); len(by) == 1 && (by[0] == loopback || by[0] == linkLocal && !random) {
 		return false
 	}
 	head[2] = 0

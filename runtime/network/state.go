@@ -116,7 +116,9 @@ func (l layout) write(sysctls map[string]string, nics []runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	here, err := createInterfaces(l.Interfaces, have)
+	var tuns tunFiles
+	defer tuns.close()
+	here, err := createInterfaces(l.Interfaces, have, &tuns)
 	err = errors.Join(err, writeSysctls(sysctls, nics), configureInterfaces(l.Interfaces, have, here))
 	for _, kind := range listings() {
 		if all, known := l.Listed[kind.name]; known {

@@ -14,8 +14,8 @@ DIR = "/srv/self"
 GROUPS = ["239.1.2.4", "239.1.2.6", "232.1.2.3", "ff15::7", "ff35::8"]
 IP, TCP, UDP, IPV6, NETLINK = 0, 6, 17, 41, 270
 SYSCALLS = {
-    "x86_64": dict(ioprio_set=251, ioprio_get=252, sched_getattr=315, get_robust_list=274, keyctl=250, add_key=248, mbind=237, get_mempolicy=239),
-    "aarch64": dict(ioprio_set=30, ioprio_get=31, sched_getattr=275, get_robust_list=100, keyctl=219, add_key=217, mbind=235, get_mempolicy=236),
+    "x86_64": dict(io_setup=206, io_submit=209, ioprio_set=251, ioprio_get=252, sched_getattr=315, get_robust_list=274, keyctl=250, add_key=248, mbind=237, get_mempolicy=239),
+    "aarch64": dict(io_setup=0, io_submit=2, ioprio_set=30, ioprio_get=31, sched_getattr=275, get_robust_list=100, keyctl=219, add_key=217, mbind=235, get_mempolicy=236),
 }[platform.machine()] | dict(mseal=462, landlock_create_ruleset=444, landlock_restrict_self=446)
 libc = ctypes.CDLL(None, use_errno=True)
 
@@ -435,6 +435,12 @@ def hold(kind):
     elif kind == "unaccepted":
         become(1500)
         s = unix_listener("slow"), connect("slow")
+    elif kind == "inotify":
+        call("inotify_add_watch", call("inotify_init"), DIR.encode(), 0x100)  # the file below is created there
+    elif kind == "poll":
+        (r, w), context = os.pipe(), c_long()
+        block = create_string_buffer(struct.pack("16xHhIQ32x", 5, 0, r, select.POLLIN))
+        call("io_setup", 8, byref(context)), call("io_submit", context, 1, byref(c_long(ctypes.addressof(block)))), os.close(r)
     elif kind == "creator":
         become(1500)
         call("semget", 7003, 1, 0o1660)

@@ -83,8 +83,8 @@ func (cc *Controller) checkAction(ctx context.Context, c *cluster.Container, act
 	return cc.checkCheckpoint(ctx, c, "suspended", req.Force)
 }
 
-// checkCheckpoint returns an error if the preflight check finds that c cannot be checkpointed. With force, exec
-// sessions are killed instead of blocking the checkpoint. how completes "cannot be ..." in errors.
+// checkCheckpoint returns an error if the preflight check finds that c cannot be checkpointed. With force,
+// processes that were started from outside are killed instead. how completes "cannot be ..." in errors.
 func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container, how string, force bool) error {
 	if cc.Peers.Down(ctx, c.Host) {
 		return rpc.ErrHostDown(c.Host)
@@ -101,7 +101,7 @@ func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container,
 	if len(v.Blockers) == 0 {
 		return nil
 	}
-	return cc.Peers.Call(ctx, c.Host, api.RoutePeerKill.With(c.ID), nil, nil) // kills only the exec sessions
+	return cc.Peers.Call(ctx, c.Host, api.RoutePeerKill.With(c.ID), nil, nil) // kills only those processes
 }
 
 // checkRestore refuses a resume or a snapshot switch whose memory would exceed the container's limit, and a resume

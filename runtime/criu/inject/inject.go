@@ -111,6 +111,11 @@ func (t *Thread) WriteAt(b []byte, address uintptr) error {
 // Read fills b from Scratch.
 func (t *Thread) Read(b []byte) error { return t.transfer(unix.ProcessVMReadv, b, t.scratch) }
 
+// ReadAt fills b from an address in the thread.
+func (t *Thread) ReadAt(b []byte, address uintptr) error {
+	return t.transfer(unix.ProcessVMReadv, b, address)
+}
+
 func (t *Thread) transfer(
 	call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), b []byte, address uintptr,
 ) error {

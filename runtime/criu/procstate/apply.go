@@ -96,6 +96,9 @@ func (w *writer) applyProcess(t *task, p process) error {
 			return err
 		}
 	}
+	if err := p.pending.apply(w.remotes, t); err != nil {
+		return err
+	}
 	if err := restoreLocks(w.remotes, t, p.Locks); err != nil {
 		return err
 	}

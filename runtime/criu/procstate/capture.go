@@ -17,8 +17,8 @@ type Capture struct {
 // StartCapture starts reading the state of a container for the checkpoint in the directory images.
 func StartCapture(c Container, images string) *Capture {
 	seized, ready, done := make(chan struct{}), make(chan error, 1), make(chan error, 1)
+	r := &reader{}
 	go func() {
-		r := &reader{}
 		err := r.begin(c)
 		<-seized
 		// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
@@ -35,15 +35,20 @@ func StartCapture(c Container, images string) *Capture {
 		r.close()
 		done <- err
 	}()
-	wait := func(result chan error) func() error {
+	wait := func(result chan error, then func() error) func() error {
 		return sync.OnceValue(func() error {
-			if err := <-result; err != nil {
+			err := <-result
+			if err == nil && then != nil {
+				err = then()
+			}
+			if err != nil {
 				return fmt.Errorf("failed to save the state of the processes: %w", err)
 			}
 			return nil
 		})
 	}
-	return &Capture{seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready), done: wait(done)}
+	unchanged := func() error { return r.aioUnchanged() }
+	return &Capture{seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready, nil), done: wait(done, unchanged)}
 }
 
 // Ready must be called when CRIU has attached to all processes. It waits until CRIU may run its own code in them and
@@ -53,7 +58,8 @@ func (c *Capture) Ready() error {
 	return c.ready()
 }
 
-// Wait waits until the state is in the checkpoint. It must be called after a failed dump too.
+// Wait waits until the state is in the checkpoint. It must be called when CRIU has saved all processes, and after
+// a failed dump too.
 func (c *Capture) Wait() error {
 	c.seized()
 	return c.done()
@@ -84,6 +90,9 @@ func (r *reader) begin(c Container) (err error) {
 	}
 	r.options.pidfd = r.init().pidfd
 	r.state.Processes = make([]process, len(r.tasks))
+	if err := r.readPending(); err != nil {
+		return err
+	}
 	return r.eachProcess(func(t *task, p *process) error {
 		return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) != nil })
 	})

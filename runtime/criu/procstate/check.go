@@ -112,7 +112,9 @@ func (c *checker) run(checks ...func() error) error {
 }
 
 // checkRest runs the checks that a dump does not disturb.
-func (c *checker) checkRest() error { return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys) }
+func (c *checker) checkRest() error {
+	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkPending)
+}
 
 // checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
 func (c *checker) checkProcesses() error {

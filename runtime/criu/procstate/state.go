@@ -46,6 +46,7 @@ type process struct {
 	Locks          []lock     `json:"locks,omitempty"`
 	OneShots       []oneShots `json:"one_shots,omitempty"`
 	hidden
+	pending
 }
 
 // file is a socket or a pipe. One that several descriptors share is listed once.
@@ -116,7 +117,7 @@ func (p process) validate() error {
 			return fmt.Errorf("descriptor %d: %w", f.FD, err)
 		}
 	}
-	return p.hidden.validate()
+	return errors.Join(p.hidden.validate(), p.pending.validate())
 }
 
 func (f file) validate() error {

@@ -1,6 +1,7 @@
 // Package taskinfo reads state of processes that neither /proc nor a system call shows to another process: Landlock
 // domains, SEM_UNDO adjustments, memory-deny-write-execute, mlockall, sealed mappings and session keyrings. It uses BPF
-// task iterators, which do not disturb a process and work while it is frozen.
+// task iterators, which do not disturb a process and work while it is frozen. A View reads the kernel's structures
+// of sockets.
 //
 // The one rule for callers: a host may be unable to run the iterators, so handle the error of Open.
 package taskinfo
@@ -24,9 +25,12 @@ import (
 // Reader reads processes. Its methods may be called concurrently.
 type Reader struct {
 	threads, undo, sealed *ebpf.Program // sealed is nil if the kernel has no mseal
+	tasks                 tasks
 
 	mu    sync.Mutex // for the maps, which only undo uses
 	sizes *ebpf.Map  // id of a semaphore set -> bytes of its adjustments
+
+	memory memory
 }
 
 // Open returns the Reader of this program. The first call loads the iterators, which takes some tenths of a second. It
@@ -54,6 +58,12 @@ func open() (*Reader, error) {
 		return nil, err
 	}
 	if err := r.loadUndo(k); err != nil {
+		return nil, err
+	}
+	if err := r.memory.load(k); err != nil {
+		return nil, err
+	}
+	if err := r.tasks.load(k, r.View()); err != nil {
 		return nil, err
 	}
 	return r, r.loadSealed(k)

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,23 +13,8 @@ import (
 )
 
 // EndSessions terminates what a checkpoint cannot include: processes that other programs have started in the container
-// from outside, and sessions in which a process has /dev/tty open. They get SIGHUP, and SIGKILL after two seconds, so
-// their exit code is 129 or 137.
+// from outside. They get SIGHUP, and SIGKILL after two seconds, so their exit code is 129 or 137.
 func (m *Manager) EndSessions(ctx context.Context, id int) error {
-	pids, err := m.cgroups.PIDs(id)
-	if err != nil {
-		return err
-	}
-	usesTTY := map[int]bool{} // by session leader
-	for _, pid := range pids {
-		if leader := sessionOf(pid); !usesTTY[leader] && hasTTY(pid) {
-			usesTTY[leader] = true
-		}
-	}
-	found := slices.DeleteFunc(holders(pids), func(h holder) bool { return !usesTTY[h.command] })
-	if err := m.endSessions(ctx, id, found, false); err != nil { // an attached client sees the exit
-		return err
-	}
 	if err := m.signalExternal(ctx, id, unix.SIGHUP); err != nil {
 		return err
 	}
@@ -85,19 +67,19 @@ func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
 	if err != nil {
 		return err
 	}
-	return m.endSessions(ctx, id, g.abandoned(holders(pids), cpu, time.Now()), true)
+	return m.endSessions(ctx, id, g.abandoned(holders(pids), cpu, time.Now()))
 }
 
 // endSessions terminates sessions concurrently, because a container can create any number that exit slowly.
-func (m *Manager) endSessions(ctx context.Context, id int, found []holder, finish bool) error {
+func (m *Manager) endSessions(ctx context.Context, id int, found []holder) error {
 	var all errgroup.Group
 	for _, h := range found {
-		all.Go(func() error { return m.endSession(ctx, id, h, finish) })
+		all.Go(func() error { return m.endSession(ctx, id, h) })
 	}
 	return all.Wait()
 }
 
-func (m *Manager) endSession(ctx context.Context, id int, h holder, finish bool) error {
+func (m *Manager) endSession(ctx context.Context, id int, h holder) error {
 	s, err := m.openSession(id, h.command, runtime.ExecOptions{Session: h.session})
 	if errors.Is(err, runtime.ErrNoSession) {
 		return nil
@@ -105,7 +87,7 @@ func (m *Manager) endSession(ctx context.Context, id int, h holder, finish bool)
 	if err == nil {
 		s.gate = m.gates.of(id)
 		err = s.hangUp(ctx)
-		if err == nil && finish {
+		if err == nil {
 			err = s.finish(ctx)
 		}
 		err = errors.Join(err, s.close())
@@ -114,16 +96,6 @@ func (m *Manager) endSession(ctx context.Context, id int, h holder, finish bool)
 		return fmt.Errorf("failed to terminate session %s of container %d: %w", h.session, id, err)
 	}
 	return nil
-}
-
-// hasTTY reports whether a process has /dev/tty open.
-func hasTTY(pid int) bool {
-	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	entries, _ := os.ReadDir(dir) // the process may have exited
-	return slices.ContainsFunc(entries, func(f os.DirEntry) bool {
-		to, err := os.Readlink(filepath.Join(dir, f.Name()))
-		return err == nil && to == "/dev/tty"
-	})
 }
 
 // stillEmpty reports whether the container had no sessions when its CPU time last had this value.

@@ -100,12 +100,9 @@ func firstChild(pid int) int {
 	return child
 }
 
-// parentOf and sessionOf return the parent and the session leader of a process, or 0 if it has exited.
-func parentOf(pid int) int  { return statField(pid, 1) }
-func sessionOf(pid int) int { return statField(pid, 3) }
-
-// statField returns the nth numeric field after the name in /proc/PID/stat.
-func statField(pid, n int) int {
+// parentOf returns the parent of a process, or 0 if it has exited.
+func parentOf(pid int) int {
+	const n = 1 // fields after the name
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0

@@ -198,8 +198,11 @@ const execFailed = 127
 // explain prints why the program could not be executed, if that was the case, and returns the exit code.
 func (s *session) explain(o runtime.ExecOptions) int {
 	why := make([]byte, 1)
-	_ = s.conn.SetReadDeadline(time.Now().Add(ttyDrainTimeout)) // any reason was sent before the exit
-	if n, _ := s.conn.Read(why); n == 0 {
+	n := 0
+	if raw, err := s.conn.SyscallConn(); err == nil { // any reason was sent before the exit, so there is nothing to wait for
+		_ = raw.Control(func(fd uintptr) { n, _, _ = unix.Recvfrom(int(fd), why, unix.MSG_DONTWAIT) })
+	}
+	if n <= 0 {
 		return execFailed // the program itself returned 127
 	}
 	code, msg := ExecFailure(o.Args[0], syscall.Errno(why[0]))

@@ -92,7 +92,7 @@ func signalfd() func() {
 	}
 }
 
-// inotify reports changes to a file and a directory after a migration. Events that were unread before it are lost.
+// inotify reports changes to a file and a directory after a migration.
 func inotify() func() {
 	ok(os.MkdirAll("watched", 0o700))
 	ok(os.WriteFile("watched-file", nil, 0o600))

@@ -146,7 +146,7 @@ func restartCommand() *cli.Command {
 }
 
 func suspendCommand() *cli.Command {
-	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "terminate exec sessions that block the checkpoint"}
+	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "terminate processes that were started from outside, as by nsenter"}
 	return &cli.Command{
 		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "save the memory of containers to disk and stop them", ArgsUsage: "CT...",
 		Flags: append(command.SelectorFlags(), force, flags.Timeout()),

@@ -43,7 +43,7 @@ Example:
 			&cli.StringFlag{Name: "mode", DefaultText: "live", Usage: "migration `MODE`: live, post-copy, near-live, offline or auto"},
 			&cli.BoolFlag{Name: "offline", Usage: "same as --mode offline"},
 			&cli.StringFlag{Name: "max-downtime", Usage: "do not migrate if the predicted downtime exceeds `DURATION`, such as 300ms; abort if it is exceeded before the commit"},
-			&cli.BoolFlag{Name: "force", Usage: "terminate exec sessions that block the migration; they exit with code 129 (137 if killed)"},
+			&cli.BoolFlag{Name: "force", Usage: "terminate processes that were started from outside, as by nsenter; they exit with code 129 (137 if killed)"},
 			&cli.BoolFlag{Name: "check-only", Usage: "only check whether a live migration is possible, and list what blocks it"},
 		),
 		Action: command.WithClient(0, 2, migrate),

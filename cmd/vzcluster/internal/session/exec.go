@@ -160,8 +160,8 @@ func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, 
 	return ctx, out, func() { signal.Stop(in); cancel() }
 }
 
-// loginShell is bash, or sh without job control. With job control, sh keeps /dev/tty open, which blocks checkpoints.
-const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l +m)`
+// loginShell is bash, or else sh.
+const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l)`
 
 func enterCommand() *cli.Command {
 	return &cli.Command{

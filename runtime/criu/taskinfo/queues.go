@@ -1,0 +1,113 @@
+package taskinfo
+
+import (
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
+
+func init() {
+	structures = append(structures,
+		"mm_struct", "kioctx_table", "kioctx", "aio_kiocb", "percpu_ref", "percpu_ref_data",
+		"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
+		"fsnotify_group", "inotify_event_info", "super_block", "address_space",
+		"signal_struct", "k_itimer", "hrtimer", "hrtimer_clock_base",
+	)
+}
+
+// Terminal is what a pseudo-terminal has queued.
+type Terminal struct {
+	Input     TerminalQueue `json:"input,omitzero"`      // for the slave
+	Output    TerminalQueue `json:"output,omitzero"`     // for the master
+	Stopped   bool          `json:"stopped,omitempty"`   // output is stopped, as by Ctrl-S
+	Suspended bool          `json:"suspended,omitempty"` // output is stopped by tcflow
+	Exclusive bool          `json:"exclusive,omitempty"` // TIOCEXCL is set on the slave
+	Closed    bool          `json:"closed,omitempty"`    // all descriptors of the slave were closed
+}
+
+// TerminalQueue is one direction of a pseudo-terminal.
+type TerminalQueue struct {
+	Ready   []byte `json:"ready,omitempty"`   // the line discipline has processed it; includes an unfinished line
+	Ends    []int  `json:"ends,omitempty"`    // indexes in Ready of the bytes that end a line; a zero byte is Ctrl-D
+	Waiting []byte `json:"waiting,omitempty"` // it waits for room in the line discipline
+}
+
+// Terminal returns the queues of the pseudo-terminal whose master this process has at fd, and a number that identifies
+// that terminal. Reading the terminal itself would empty the queues and miss an unfinished line.
+func (r *Reader) Terminal(fd int) (t Terminal, id uint64, err error) {
+	const otherClosed, exclusive = 1 << 2, 1 << 3 // TTY_OTHER_CLOSED and TTY_EXCLUSIVE
+	v := r.View()
+	id = v.Follow(v.file(fd), "tty_file_private.tty")
+	master := v.Load("tty_struct", id)
+	slave := v.Load("tty_struct", master.Get("tty_struct.link"))
+	t = Terminal{
+		Input: v.terminalQueue(slave), Output: v.terminalQueue(master),
+		Stopped: slave.Get("tty_struct.flow.stopped") != 0, Suspended: slave.Get("tty_struct.flow.tco_stopped") != 0,
+		Exclusive: slave.Get("tty_struct.flags")&exclusive != 0, Closed: master.Get("tty_struct.flags")&otherClosed != 0,
+	}
+	if v.Err != nil {
+		return t, 0, fmt.Errorf("failed to read the queues of a terminal: %w", v.Err)
+	}
+	return t, id, nil
+}
+
+func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
+	const maxBuffers, maxBuffer = 1024, 64 << 10                                           // more than the kernel allows
+	if tty.Get("tty_struct.disc_data") == 0 || tty.Get("tty_struct.termios.c_line") != 0 { // not N_TTY
+		return q
+	}
+	data := v.Load("n_tty_data", tty.Get("tty_struct.disc_data"))
+	ring, ends := data.Bytes("n_tty_data.read_buf"), data.Bytes("n_tty_data.read_flags")
+	from, size := data.Get("n_tty_data.read_tail"), uint64(len(ring))
+	for i := range min(data.Get("n_tty_data.read_head")-from, size) {
+		at := (from + i) % size
+		if q.Ready = append(q.Ready, ring[at]); ends[at/8]>>(at%8)&1 != 0 {
+			q.Ends = append(q.Ends, int(i))
+		}
+	}
+	address := v.Follow(tty.Get("tty_struct.port"), "tty_port.buf.head")
+	for n := 0; address != 0 && n < maxBuffers; n++ {
+		buffer := v.Load("tty_buffer", address)
+		unread := make([]byte, min(buffer.Get("tty_buffer.used")-buffer.Get("tty_buffer.read"), maxBuffer))
+		v.Copy(unread, v.behind("tty_buffer", address)+buffer.Get("tty_buffer.read"))
+		q.Waiting, address = append(q.Waiting, unread...), buffer.Get("tty_buffer.next")
+	}
+	return q
+}
+
+// InotifyEvents returns the watch descriptor of each unread event of an inotify descriptor of this process.
+func (r *Reader) InotifyEvents(fd int) (watches []int, err error) {
+	v := r.View()
+	for _, event := range v.entries(v.file(fd)+v.Offset("fsnotify_group.notification_list"), "inotify_event_info.fse.list") {
+		watches = append(watches, int(int32(v.Follow(event, "inotify_event_info.wd"))))
+	}
+	if v.Err != nil {
+		return nil, fmt.Errorf("failed to read an inotify queue: %w", v.Err)
+	}
+	return watches, nil
+}
+
+// WriteErrors returns the descriptors of a process, open for writing, whose next fsync would report an error from an
+// earlier write-back. It skips files that are closed meanwhile. It uses no file system, so it cannot hang.
+func (r *Reader) WriteErrors(pid int) (failed []int) {
+	const writable, seen = 2, 1 << 12 // FMODE_WRITE and ERRSEQ_SEEN
+	table := r.View()
+	for fd, file := range table.filesOf(r.tasks.find(table, pid)) {
+		v := r.View()
+		if file == 0 || v.Follow(file, "file.f_inode", "inode.i_mode")&unix.S_IFMT != unix.S_IFREG ||
+			v.Follow(file, "file.f_mode")&writable == 0 {
+			continue
+		}
+		if v.Follow(file, "file.f_inode", "inode.i_sb", "super_block.s_magic") == unix.OVERLAYFS_SUPER_MAGIC {
+			// Since Linux 6.13 a struct ovl_file points to the real file. That type is in a module, but f_ref is as new.
+			if file = v.Follow(file, "file.private_data"); v.Has("file.f_ref") {
+				file = v.pointer(file)
+			}
+		}
+		latest, known := v.Follow(file, "file.f_mapping", "address_space.wb_err"), v.Follow(file, "file.f_wb_err")
+		if v.Err == nil && latest|seen != known|seen {
+			failed = append(failed, fd)
+		}
+	}
+	return failed
+}

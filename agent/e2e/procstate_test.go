@@ -137,7 +137,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 		"landlock": "Landlock", "key": "kernel keyring", "md5": "TCP-MD5", "datagram": "sender address",
 		"socket": "a socket that was sent", "lock": "a locked file that was sent", "mapping": "only through a memory mapping",
 		"lease": "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V", "owner": "socket owners",
-		"inotify": "does not read its inotify", "poll": "AIO poll",
+		"inotify": "does not read its inotify", "poll": "AIO poll", "dnotify": "F_NOTIFY",
 	}
 	for kind := range refusals {
 		k.startSelfState(c, kind, "hold "+kind)

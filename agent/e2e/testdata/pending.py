@@ -166,6 +166,17 @@ def unreported_children():
     yield [os.waitpid(pid, os.WUNTRACED | os.WNOHANG)[1] for pid in pids]
 
 
+@scenario
+def unreported_continuation():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD, signal.SIGCONT])
+    pid = child(lambda: (os.kill(os.getpid(), signal.SIGSTOP), signal.sigwait([signal.SIGCONT]), time.sleep(999)))
+    os.waitpid(pid, os.WUNTRACED), signal.sigwait([signal.SIGCHLD]), os.kill(pid, signal.SIGCONT), signal.sigwait([signal.SIGCHLD])
+    until(lambda: state(pid)[0] == "S")
+    yield
+    with open(f"/proc/{pid}/status") as f:
+        yield os.waitpid(pid, os.WCONTINUED | os.WNOHANG)[1], signal.sigpending(), [line for line in f if "Pnd:" in line]
+
+
 def fill(fd):
     """Writes until a terminal is full, and returns what it has taken. Its capacity varies."""
     os.set_blocking(fd, False)

@@ -437,6 +437,8 @@ def hold(kind):
         s = unix_listener("slow"), connect("slow")
     elif kind == "inotify":
         call("inotify_add_watch", call("inotify_init"), DIR.encode(), 0x100)  # the file below is created there
+    elif kind == "dnotify":
+        fcntl.fcntl(os.open(DIR, os.O_RDONLY), fcntl.F_NOTIFY, fcntl.DN_RENAME)
     elif kind == "poll":
         (r, w), context = os.pipe(), c_long()
         block = create_string_buffer(struct.pack("16xHhIQ32x", 5, 0, r, select.POLLIN))

@@ -66,6 +66,9 @@ func apply(c Container, s *state) error {
 			w.keyringUsers[th.Keyring]++
 		}
 	}
+	if err := restoreContinued(in, rs, s); err != nil {
+		return err
+	}
 	if pinned := s.pinnedCPUs(); len(pinned) > 0 {
 		here, err := c.CPUs()
 		if err != nil {

@@ -3,6 +3,7 @@ package procstate
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -18,6 +19,7 @@ type pending struct {
 	Terminals []terminal           `json:"terminals,omitempty"`
 	Tunnels   []tunnel             `json:"tunnels,omitempty"`
 	Timers    []taskinfo.LateTimer `json:"timers,omitempty"`
+	Continued bool                 `json:"continued,omitempty"`
 }
 
 func (p pending) validate() error {
@@ -42,6 +44,7 @@ func (r *reader) readPending() error {
 		if p.AIO, err = readAIO(info, t); err != nil {
 			return err
 		}
+		p.Continued = info.Continued(t.pid)
 		if p.Timers, err = info.LateTimers(t.pid); err != nil {
 			return err
 		}
@@ -67,6 +70,7 @@ func (c *checker) checkPending() error {
 	}
 	for _, t := range c.tasks {
 		c.checkWriteErrors(t)
+		c.checkDirectoryWatches(t)
 		if err := errors.Join(c.checkAIO(t), c.checkTunnels(t)); err != nil {
 			return err
 		}
@@ -82,6 +86,25 @@ func (c *checker) checkWriteErrors(t *task) {
 			What:   "a write to " + t.descriptor(fd).link + " has failed on the disk, and it has not seen that error yet",
 			Remedy: offline,
 		}})
+	}
+}
+
+// checkDirectoryWatches finds watches of fcntl(F_NOTIFY), which CRIU drops. Nothing else gives a directory an owner for
+// signals. Only the preflight looks for them, because it takes a call for each open file.
+func (c *checker) checkDirectoryWatches(t *task) {
+	for _, d := range t.descriptors {
+		var st unix.Statx_t
+		if c.frozen || !strings.HasPrefix(d.link, "/") ||
+			unix.Statx(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.n)), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil ||
+			st.Mode&unix.S_IFMT != unix.S_IFDIR {
+			continue
+		}
+		_ = t.withFile(d.n, func(fd int) error { // it may have closed the directory
+			if owner, _ := unix.FcntlInt(uintptr(fd), unix.F_GETOWN, 0); owner > 0 {
+				c.lasting(t, "it watches the directory "+d.link+" with F_NOTIFY, and that watch would be lost", offline)
+			}
+			return nil
+		})
 	}
 }
 

@@ -51,3 +51,10 @@ func (r *Reader) LateTimers(pid int) (late []LateTimer, err error) {
 	}
 	return late, nil
 }
+
+// Continued reports whether SIGCONT has resumed a process, and its parent has not collected that with WCONTINUED.
+func (r *Reader) Continued(pid int) bool {
+	const stopContinued = 2 // SIGNAL_STOP_CONTINUED
+	v := r.View()
+	return v.followUnlessNull(r.tasks.find(v, pid), "task_struct.signal", "signal_struct.flags")&stopContinued != 0
+}

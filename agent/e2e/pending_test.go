@@ -104,12 +104,12 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 		k.inside(peer.Name, "ping -q -c 2 -i 0.2 -w 30 10.8.0.1 && ping -q -c 2 -i 0.2 -w 30 10.9.0.1")
 	}
 	vpnsWork()
-	before := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address; ip route")
+	before := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route")
 	for _, mode := range []string{"live", "post-copy", "live"} {
 		k.migrate(c.Name, "--mode", mode)
 		vpnsWork()
 	}
-	if after := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address; ip route"); after != before {
+	if after := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route"); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 	for i, s := range sessions {

@@ -160,7 +160,7 @@ def lock_waiters():
 
 @scenario
 def unreported_children():
-    pids = child(lambda: os._exit(3)), child(lambda: os.kill(os.getpid(), signal.SIGTERM)), child(lambda: os.kill(os.getpid(), signal.SIGSTOP))
+    pids = child(lambda: os._exit(3)), child(lambda: os.kill(os.getpid(), signal.SIGKILL)), child(lambda: os.kill(os.getpid(), signal.SIGSTOP))
     until(lambda: [state(pid)[0] for pid in pids] == ["Z", "Z", "T"])
     yield
     yield [os.waitpid(pid, os.WUNTRACED | os.WNOHANG)[1] for pid in pids]
@@ -215,6 +215,7 @@ def terminal_queues():
 def sessions():
     """Has a shell with a nested shell and its job, and processes that have /dev/tty open without a terminal."""
     (go, start), (results, report), (ready, done) = os.pipe(), os.pipe(), os.pipe()
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the signals of zombies would count in SigQ of selfstate.py
     unused = [os.openpty() for _ in range(40)]  # a high number
     (master, slave), (hung_master, hung_slave) = os.openpty(), os.openpty()
     for pair in unused:

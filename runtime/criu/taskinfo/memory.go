@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"time"
 	"unsafe"
 
 	"github.com/cilium/ebpf"
@@ -17,7 +18,7 @@ import (
 // structures lists the kernel structures whose members a View can name.
 var structures = []string{
 	"task_struct", "nsproxy", "files_struct", "fdtable", "file", "inode", "page", "pipe_inode_info", "pipe_buffer",
-	"socket", "sock_common", "sock", "inet_connection_sock", "tcp_sock", "udp_sock", "packet_sock",
+	"socket", "sock_common", "sock", "sock_reuseport", "inet_connection_sock", "tcp_sock", "udp_sock", "packet_sock",
 	"request_sock", "inet_request_sock", "tcp_request_sock", "inet_timewait_sock", "tcp_timewait_sock",
 	"sk_buff", "skb_shared_info", "tcp_skb_cb", "rb_node",
 }
@@ -39,8 +40,8 @@ type memory struct {
 // span is the position of a member, in bits.
 type span struct{ offset, size int }
 
-// copyRequest is the context of the copier, which sets Task and Clock.
-type copyRequest struct{ Address, Size, Task, Clock uint64 }
+// copyRequest is the context of the copier, which sets Task, Clock and Jiffies.
+type copyRequest struct{ Address, Size, Task, Clock, Jiffies uint64 }
 
 func (m *memory) load(k *kernel) error {
 	m.members, m.pages = map[string]span{}, sync.OnceValues(m.mapPages)
@@ -70,6 +71,8 @@ func (m *memory) load(k *kernel) error {
 			asm.StoreMem(object, 16, asm.R0, asm.DWord),
 			asm.FnKtimeGetNs.Call(),
 			asm.StoreMem(object, 24, asm.R0, asm.DWord),
+			asm.FnJiffies64.Call(),
+			asm.StoreMem(object, 32, asm.R0, asm.DWord),
 			asm.LoadMem(asm.R3, object, 0, asm.DWord),
 			asm.LoadMem(asm.R2, object, 8, asm.DWord),
 			asm.JGT.Imm(asm.R2, windowSize, "exit"),
@@ -165,6 +168,13 @@ func (v *View) Copy(to []byte, address uint64) {
 
 // Clock returns the host's CLOCK_MONOTONIC in nanoseconds, which a time namespace does not shift.
 func (v *View) Clock() uint64 { return v.run(nil, 0).Clock }
+
+// Since returns the time since the lower 32 bits of the kernel's jiffies had a value.
+func (v *View) Since(jiffies uint32) time.Duration {
+	var tick unix.Timespec
+	v.Fail(unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick))
+	return time.Duration(uint32(v.run(nil, 0).Jiffies)-jiffies) * time.Duration(tick.Nano())
+}
 
 // Has reports whether this kernel has a member, such as "tcp_sock.rx_opt.mss_clamp".
 func (v *View) Has(member string) bool { return v.m.members[member].size > 0 }

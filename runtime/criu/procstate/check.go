@@ -76,6 +76,7 @@ type checker struct {
 	found  []Obstacle
 
 	// The checks leave these for Capture.
+	datagrams   int // that are dropped
 	locks       map[*task][]lockLine
 	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread
@@ -113,7 +114,7 @@ func (c *checker) run(checks ...func() error) error {
 
 // checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error {
-	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkPending)
+	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued)
 }
 
 // checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.

@@ -53,7 +53,10 @@ func (r *reader) readPending() error {
 			case strings.HasSuffix(d.link, "/ptmx"):
 				err = r.readTerminal(info, t, d.n, terminals, &p.pending)
 			case d.link == runtime.TUNDevice:
-				err = t.withFile(d.n, func(fd int) error { return readTunnel(r.init(), d.n, fd, &p.pending) })
+				err = t.withFile(d.n, func(fd int) error {
+					r.checker.datagrams += dropPackets(fd)
+					return readTunnel(r.init(), d.n, fd, &p.pending)
+				})
 			}
 			if err != nil {
 				return err
@@ -63,8 +66,8 @@ func (r *reader) readPending() error {
 	})
 }
 
-// checkPending finds what readPending cannot save.
-func (c *checker) checkPending() error {
+// checkQueued finds what readPending cannot save.
+func (c *checker) checkQueued() error {
 	if c.info == nil {
 		return nil
 	}

@@ -89,6 +89,19 @@ func readTunnel(init *task, n, fd int, to *pending) error {
 	return nil
 }
 
+// dropPackets counts the packets that a frozen process has not read, by reading them. The kernel shows no number.
+func dropPackets(fd int) (n int) {
+	const maxQueue = 1 << 16 // timers of sockets can keep sending
+	for header := make([]byte, 256); n < maxQueue && isTunnel(fd, ""); n++ {
+		ready := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+		if _, err := unix.Poll(ready, 0); err != nil || ready[0].Revents&unix.POLLIN == 0 {
+			break
+		}
+		_, _ = unix.Read(fd, header) // the packet is gone also after an error
+	}
+	return n
+}
+
 // readOffloads returns the argument of TUNSETOFFLOAD, which shows only in the features of the device.
 func readOffloads(device string) (offloads int, err error) {
 	const (

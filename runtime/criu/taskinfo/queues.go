@@ -6,15 +6,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func init() {
-	structures = append(structures,
-		"mm_struct", "kioctx_table", "kioctx", "aio_kiocb", "percpu_ref", "percpu_ref_data",
-		"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",
-		"fsnotify_group", "inotify_event_info", "super_block", "address_space",
-		"signal_struct", "k_itimer", "hrtimer", "hrtimer_clock_base",
-	)
-}
-
 // Terminal is what a pseudo-terminal has queued.
 type Terminal struct {
 	Input     TerminalQueue `json:"input,omitzero"`      // for the slave
@@ -29,7 +20,7 @@ type Terminal struct {
 type TerminalQueue struct {
 	Ready   []byte `json:"ready,omitempty"`   // the line discipline has processed it; includes an unfinished line
 	Ends    []int  `json:"ends,omitempty"`    // indexes in Ready of the bytes that end a line; a zero byte is Ctrl-D
-	Waiting []byte `json:"waiting,omitempty"` // it waits for room in the line discipline
+	Waiting []byte `json:"waiting,omitempty"` // it waits because the line discipline is full
 }
 
 // Terminal returns the queues of the pseudo-terminal whose master this process has at fd, and a number that identifies

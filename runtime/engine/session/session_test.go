@@ -221,7 +221,7 @@ touch $$.begun; while :; do sleep 0.01; done`)
 		begun = len(files)
 	}
 	m := &Manager{cgroups: inside{pids: pids}}
-	if err := m.endSessions(t.Context(), 101, holders(pids), true); err != nil {
+	if err := m.endSessions(t.Context(), 101, holders(pids)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range names {

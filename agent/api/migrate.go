@@ -39,8 +39,6 @@ type PreflightResult struct {
 	OK       bool      `json:"ok"`
 	To       string    `json:"to,omitempty"`
 	Blockers []Blocker `json:"blockers"`
-	Notes    []string  `json:"notes,omitempty"` // what a live migration would lose without failing
-	RAM      int64     `json:"ram,omitempty"`   // bytes of memory in use
 }
 
 // Blocker is a reason why a container cannot be migrated live.

@@ -72,7 +72,7 @@ func TestProcessStateIsKept(t *testing.T) {
 	allowed := regexp.MustCompile(strings.Join(slices.Collect(maps.Values(harmless)), "|"))
 
 	k := sharedLab(t)
-	c := k.runSelfState("selfstate")
+	c := k.runSelfState("selfstate", "--feature", "tun")
 	k.startSelfState(c, "firewall", "hold firewall") // only to find the network namespace
 	const firewall = `table inet own {
 		chain redirects { type nat hook output priority -100; tcp dport 5079 redirect to 5080; }
@@ -81,6 +81,7 @@ func TestProcessStateIsKept(t *testing.T) {
 	if out, code := k.on(c.Host, "nsenter -n -t $(pgrep -of 'selfstate.py hold [f]irewall') nft '"+firewall+"'"); code != 0 {
 		t.Fatal(out)
 	}
+	checkPending := k.startPending(c)
 	k.startSelfState(c, "ready", "serve")
 	before := k.askSelfState(c, "record")
 	for _, property := range []string{"main udp4 member/membership in 232.1.2.3", "main udp6 member/membership in ff35::8"} {
@@ -122,6 +123,7 @@ func TestProcessStateIsKept(t *testing.T) {
 		}
 	}
 
+	checkPending()
 	got := k.askSelfState(c, "finish")
 	for what, want := range map[string]string{
 		"semaphores": `[1, 1, 4]`, // SEM_UNDO has reverted two of the holder's three operations
@@ -180,6 +182,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 		"early": "sent data over a unix connection", "abandoned": "whose client has closed it", "unixurgent": "urgent data on a unix",
 		"urgent": "TCP connection with urgent data", "zerocopy": "MSG_ZEROCOPY", "errorqueue": "error queue", "corked": "part of a datagram",
 		"unixreset": "unix connection that was reset",
+		"inotify": "does not read its inotify", "poll": "AIO poll", "dnotify": "F_NOTIFY",
 	}
 	for kind := range refusals {
 		k.startSelfState(c, kind, "hold "+kind)

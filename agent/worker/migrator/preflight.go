@@ -113,5 +113,5 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 	if err != nil {
 		return api.PreflightResult{}, err
 	}
-	return api.PreflightResult{OK: len(found) == 0, Blockers: append([]api.Blocker{}, found...), Notes: preflight.Notes(scan)}, nil
+	return api.PreflightResult{OK: len(found) == 0, Blockers: append([]api.Blocker{}, found...)}, nil
 }

@@ -67,6 +67,9 @@ func apply(c Container, s *state) error {
 			w.keyringUsers[th.Keyring]++
 		}
 	}
+	if err := restoreContinued(in, rs, s); err != nil {
+		return err
+	}
 	if pinned := s.pinnedCPUs(); len(pinned) > 0 {
 		here, err := c.CPUs()
 		if err != nil {
@@ -104,6 +107,9 @@ func (w *writer) applyProcess(t *task, p process) error {
 		if err := t.withFile(f.FD, func(fd int) error { return errors.Join(f.Failure.Apply(t.pid, fd), w.applyFile(fd, f)) }); err != nil {
 			return err
 		}
+	}
+	if err := p.pending.apply(w.remotes, t); err != nil {
+		return err
 	}
 	if err := restoreLocks(w.remotes, t, p.Locks); err != nil {
 		return err

@@ -39,6 +39,7 @@ type PreflightResult struct {
 	OK       bool      `json:"ok"`
 	To       string    `json:"to,omitempty"`
 	Blockers []Blocker `json:"blockers"`
+	RAM      int64     `json:"ram,omitempty"` // bytes of memory in use
 }
 
 // Blocker is a reason why a container cannot be migrated live.

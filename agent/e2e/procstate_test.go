@@ -182,7 +182,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 		"early": "sent data over a unix connection", "abandoned": "whose client has closed it", "unixurgent": "urgent data on a unix",
 		"urgent": "TCP connection with urgent data", "zerocopy": "MSG_ZEROCOPY", "errorqueue": "error queue", "corked": "part of a datagram",
 		"unixreset": "unix connection that was reset",
-		"inotify": "does not read its inotify", "poll": "AIO poll", "dnotify": "F_NOTIFY",
+		"inotify":   "does not read its inotify", "poll": "AIO poll", "dnotify": "F_NOTIFY",
 	}
 	for kind := range refusals {
 		k.startSelfState(c, kind, "hold "+kind)

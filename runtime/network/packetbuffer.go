@@ -33,6 +33,7 @@ const vnetHeader = 10
 // nicBuffer buffers the frames for one NIC from a packet socket.
 type nicBuffer struct {
 	f          *os.File
+	link       netlink.Link // on which it listens
 	mac        net.HardwareAddr
 	nic        runtime.NIC
 	done       chan struct{} // closed when collect returns
@@ -41,6 +42,7 @@ type nicBuffer struct {
 	mu     sync.Mutex
 	frames [][]byte
 	bytes  int
+	taken  bool
 }
 
 // Hold implements runtime.Network. It captures frames on the uplink: those from the LAN as they arrive, and those from
@@ -56,7 +58,7 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 			continue
 		}
 		sources := []string{uplink}
-		if nic.Segment.VNI != 0 { // the bridge does not flood what this host routes to the container
+		if nic.Segment.VNI != 0 { // until HoldAll, what this host routes to the container does not pass the uplink
 			sources = append(sources, overlayBridge+strconv.Itoa(nic.Segment.VNI))
 		}
 		for _, source := range sources {
@@ -101,7 +103,7 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 	if err != nil {
 		return nil, fmt.Errorf("failed to buffer packets: %w", err)
 	}
-	h := &nicBuffer{f: os.NewFile(uintptr(fd), "frames"), mac: mac, nic: nic, done: make(chan struct{}), onMigrated: func() {}}
+	h := &nicBuffer{f: os.NewFile(uintptr(fd), "frames"), link: link, mac: mac, nic: nic, done: make(chan struct{}), onMigrated: func() {}}
 	if nic.Segment.Routed {
 		h.onMigrated = func() { n.releaseRoutes(nic) }
 	}
@@ -165,7 +167,10 @@ func (h *nicBuffer) collect() {
 		}
 		frame := b[vnetHeader:k]
 		if bytes.Equal(frame[6:12], h.mac) { // the container is sending from the target
-			return
+			if !h.onOverlay() {
+				return
+			}
+			h.ignoreOutgoing()
 		}
 		if !bytes.Equal(frame[:6], h.mac) && !asksFor(frame, h.nic.Addresses) {
 			continue
@@ -203,13 +208,31 @@ type packetBuffer []*nicBuffer
 // HoldAll implements runtime.BufferedPackets.
 func (all packetBuffer) HoldAll() (err error) {
 	for _, h := range all {
-		raw, failed := h.f.SyscallConn()
-		if failed == nil {
-			failed = raw.Control(func(fd uintptr) { err = cmp.Or(err, attachFilter(int(fd), frameFilter(h.mac))) })
+		filter := frameFilter(h.mac)
+		if h.nic.Segment.VNI != 0 && !h.onOverlay() { // the bridge's frames pass the uplink from now on
+			filter = []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K}}
 		}
-		err = cmp.Or(err, failed)
+		err = cmp.Or(err, h.control(func(fd int) error { return attachFilter(fd, filter) }))
+		if h.onOverlay() { // its bridge does not flood to the uplink
+			err = cmp.Or(err, learn(h.link, h.mac))
+		}
 	}
 	return err
+}
+
+func (h *nicBuffer) onOverlay() bool { return h.link.Type() == "vxlan" }
+
+func (h *nicBuffer) control(do func(fd int) error) (err error) {
+	raw, failed := h.f.SyscallConn()
+	if failed == nil {
+		failed = raw.Control(func(fd uintptr) { err = do(int(fd)) })
+	}
+	return cmp.Or(err, failed)
+}
+
+// ignoreOutgoing skips the frames of this host, which reach the target by themselves once it has resumed the container.
+func (h *nicBuffer) ignoreOutgoing() {
+	_ = h.control(func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1) })
 }
 
 // Take implements runtime.BufferedPackets.
@@ -231,14 +254,23 @@ func (all packetBuffer) Close() {
 // take returns the frames that arrived since the last call.
 func (h *nicBuffer) take() [][]byte {
 	h.onMigrated()
+	if h.onOverlay() {
+		h.ignoreOutgoing()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	frames := h.frames
-	h.frames, h.bytes = nil, 0
+	h.frames, h.bytes, h.taken = nil, 0, true
 	return frames
 }
 
+// close passes on what other hosts have sent into an overlay after the migration, but before they learned of it.
 func (h *nicBuffer) close() {
+	if h.onOverlay() && h.taken {
+		for _, frame := range h.take() {
+			_, _ = h.f.Write(frame) // or its sender retransmits it
+		}
+	}
 	h.f.Close()
 	<-h.done
 }

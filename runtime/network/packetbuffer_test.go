@@ -131,3 +131,32 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 		t.Error("frames are held after the container has announced itself")
 	}
 }
+
+// An overlay's bridge floods nothing to its uplink, where the buffer listens.
+func TestFramesFromTheSameHostAreBufferedInAnOverlay(t *testing.T) {
+	n := newNetwork(t, Config{})
+	ct, peer := newInner(t, 10, 2), newInner(t, 10, 3)
+	plug(t, n, 101, ct, false)
+	plug(t, n, 102, peer, false)
+	if !peer.reaches(t, ct, long) {
+		t.Fatal("the containers do not reach each other")
+	}
+	nics := []runtime.NIC{ct.nic}
+	held, err := n.Hold(nics)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	if err := errors.Join(n.Close(101), held.HoldAll()); err != nil {
+		t.Fatal(err)
+	}
+	if peer.reaches(t, ct, short) {
+		t.Fatal("a closed port lets frames through")
+	}
+	if frames := held.Take(); len(frames) != 1 {
+		t.Errorf("the buffer has %d frames, want the one datagram", len(frames))
+	}
+	if err := n.Open(101, nics); err != nil || !peer.reaches(t, ct, long) {
+		t.Errorf("the container is not reached after a rollback: %v", err)
+	}
+}

@@ -123,7 +123,8 @@ func kernelLacks(need runtime.Requirements, kernel runtime.Facts) []string {
 func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
 	class, whose, remedy := o.Facts.CPU, o.Host+" has", "migrate the container with --offline, which restarts it"
 	if o.Need.SavedCPU != nil {
-		class, whose, remedy = *o.Need.SavedCPU, "its memory was saved on", "discard the memory with 'vzcluster stop --force'"
+		class, whose = *o.Need.SavedCPU, "its memory was saved on"
+		remedy = "discard the memory with 'vzcluster stop --force'"
 	} else if !o.Live {
 		return nil
 	}

@@ -64,7 +64,8 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 	m, need := p.model, &p.model.items[item].Need
 	for _, h := range p.hosts {
 		same := func(c scoredHost) bool {
-			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] && m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
+			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] &&
+				m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
 		}
 		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) || !m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
 			continue

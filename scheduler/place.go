@@ -133,7 +133,8 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 // advantage describes why the chosen host is better than the others.
 func advantage(m *Model, req *Request) string {
 	otherClass := func(h *cluster.Host) bool { return req.class.name != "" && h.CPUClass != req.class.name }
-	if len(req.Rules.Affinities) > 0 || req.adjust != nil || req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass) {
+	if len(req.Rules.Affinities) > 0 || req.adjust != nil ||
+		req.class.mayLeave && slices.ContainsFunc(m.hosts, otherClass) {
 		return "is the best match"
 	}
 	switch m.placement(&req.Rules) {

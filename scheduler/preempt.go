@@ -355,7 +355,8 @@ func (r *preemptSearch) moveEach(items []int, host int, displace func(v, host in
 func (r *preemptSearch) displace(v, host int) (Step, bool) {
 	it := &r.model.items[v]
 	for h := range r.model.hosts {
-		if h == host || r.model.unavailable[h] != "" || it.Rules.HostViolation(r.model.hosts[h]) != "" || r.model.leavesClass(it, h) {
+		if h == host || r.model.unavailable[h] != "" || it.Rules.HostViolation(r.model.hosts[h]) != "" ||
+			r.model.leavesClass(it, h) {
 			continue
 		}
 		for _, j := range r.victims(h) {

@@ -31,7 +31,8 @@ func Rebalance(snap Snapshot, points int) Plan {
 	case len(moves) == 0 && gap <= float64(points):
 		plan.Why = fmt.Sprintf("host loads are within %.0f points of each other", gap)
 	case len(moves) == 0:
-		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no migration would gain more than it costs", gap) + snap.classNote()
+		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no migration would gain more than it costs", gap)
+		plan.Why += snap.classNote()
 	default:
 		plan.Why = fmt.Sprintf("%s bring hosts within %.0f points of each other", plural(len(moves), "move"), gap)
 	}
@@ -127,7 +128,8 @@ func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
 		}
 		cost := price(r.snap.cost(r.containers[i]))
 		for _, dst := range hosts {
-			if dst != src && r.model.free[dst].Fits(it.Need) && (restart && it.class.mayLeave || !r.model.leavesClass(it, dst)) {
+			allowed := restart && it.class.mayLeave || !r.model.leavesClass(it, dst)
+			if dst != src && r.model.free[dst].Fits(it.Need) && allowed {
 				gain := r.gain(src, dst, it, &Item{})
 				all = append(all, option{int(i), -1, dst, gain, gain - cost})
 			}
@@ -164,7 +166,8 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 		for _, i := range r.model.hostItems[src] {
 			for _, j := range r.model.hostItems[dst] {
 				x, y := &r.model.items[i], &r.model.items[j]
-				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use || r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
+				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use ||
+					r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)

@@ -61,7 +61,8 @@ func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip 
 	ok, need := m.eligibleHosts(it.Rules), &it.Need
 	affinity := len(it.Rules.Affinities) > 0
 	for _, h := range hosts {
-		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.classAllows(it, h) {
+		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] ||
+			!m.classAllows(it, h) {
 			continue
 		}
 		c := scoredHost{h, m.score(h, need, policy) - m.classPenalty(it, h)}

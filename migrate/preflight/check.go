@@ -225,7 +225,8 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	case f.Unread:
 		return "it has unread messages on a netlink socket", "restart it, or migrate the container with --offline"
 	case f.Events:
-		return "it does not read its inotify or fanotify events, which would be lost", "restart it, or migrate the container with --offline"
+		return "it does not read its inotify or fanotify events, which would be lost",
+			"restart it, or migrate the container with --offline"
 	case f.Packets:
 		return "it has a pipe in packet mode (O_DIRECT) open", orOffline
 	case f.Thread:

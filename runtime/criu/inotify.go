@@ -59,7 +59,8 @@ func checkQueues(fdinfos []string) error {
 	for _, name := range fdinfos {
 		var q inotifyQueue
 		if _, err := fmt.Sscanf(name, "/proc/%d/fdinfo/%d", &q.pid, &q.fd); err != nil || q.unread() {
-			return fmt.Errorf("process %d has not read its inotify or fanotify events, which would be lost; try again", q.pid)
+			return fmt.Errorf("process %d has not read its inotify or fanotify events, which would be lost; "+
+				"try again", q.pid)
 		}
 	}
 	return nil

@@ -221,7 +221,8 @@ func (s *scanner) waitForTransient() {
 				p.Headless = p.Headless && err == nil && st.state == 'Z' && st.threads > 1
 			}
 			for j := range p.Files {
-				p.Files[j].Events = p.Files[j].Events && slices.ContainsFunc(inotifyQueues([]int{p.PID}), inotifyQueue.unread)
+				p.Files[j].Events = p.Files[j].Events &&
+					slices.ContainsFunc(inotifyQueues([]int{p.PID}), inotifyQueue.unread)
 				p.Files[j].Unread = p.Files[j].Unread && unread[p.Files[j].Target]
 			}
 		}

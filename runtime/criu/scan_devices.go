@@ -14,7 +14,9 @@ func (s *scanner) devices(c *Criu) {
 	const controllingTerminal, tun = "char 5:0", "char 10:200"
 	for i := range s.scan.Processes {
 		p := &s.scan.Processes[i]
-		at := slices.IndexFunc(p.Files, func(f runtime.File) bool { return f.Device == controllingTerminal || f.Device == tun })
+		at := slices.IndexFunc(p.Files, func(f runtime.File) bool {
+			return f.Device == controllingTerminal || f.Device == tun
+		})
 		if at >= 0 && !c.HasExtension(devicesExtension) {
 			p.Obstacles = append(p.Obstacles, runtime.Obstacle{
 				What:   "it has " + p.Files[at].Target + " open, and this host's CRIU lacks the extension for that",

@@ -168,7 +168,8 @@ func (s *session) watch() {
 	s.reaped = true
 	s.reaping.Unlock()
 	_ = s.cmd.Wait() // the response carries the error
-	// A restored process may still hold CRIU's end. Unlike a deadline, this leaves a response readable however late we are.
+	// A restored process may still hold CRIU's end. Unlike a deadline, this leaves a response readable however
+	// late we are.
 	_ = s.conn.CloseRead() // fails only if it is closed
 }
 

@@ -55,7 +55,8 @@ func (t *tunFiles) create(i iface, index uint32) error {
 	} else {
 		defer unix.Close(fd)
 	}
-	err = errors.Join(unix.IoctlSetPointerInt(fd, unix.TUNSETIFINDEX, int(index)), unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
+	err = errors.Join(unix.IoctlSetPointerInt(fd, unix.TUNSETIFINDEX, int(index)),
+		unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
 	if err != nil {
 		return err
 	}
@@ -68,5 +69,6 @@ func (t *tunFiles) create(i iface, index uint32) error {
 	if flags&unix.IFF_TAP != 0 {
 		m = append(m, attr(unix.IFLA_ADDRESS, i.MAC[:min(len(i.MAC), 6)])...)
 	}
-	return errors.Join(err, execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m), unix.IoctlSetInt(fd, unix.TUNSETPERSIST, 1))
+	return errors.Join(err, execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m),
+		unix.IoctlSetInt(fd, unix.TUNSETPERSIST, 1))
 }

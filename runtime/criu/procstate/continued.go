@@ -26,7 +26,8 @@ func restoreContinued(in *inventory, rs *remotes, s *state) error {
 		}
 		t := rs.byInner[p.PID]
 		parent, _ := strconv.Atoi(t.status.word("PPid"))
-		if in.byPID[parent] == nil || slices.ContainsFunc([]unix.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU}, t.hadPending) {
+		stops := []unix.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU}
+		if in.byPID[parent] == nil || slices.ContainsFunc(stops, t.hadPending) {
 			continue // SIGCONT would discard those signals
 		}
 		if err := errors.Join(t.signalUntil(unix.SIGSTOP, "T"), t.signalUntil(unix.SIGCONT, "S")); err != nil {

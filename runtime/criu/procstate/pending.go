@@ -97,8 +97,9 @@ func (c *checker) checkWriteErrors(t *task) {
 func (c *checker) checkDirectoryWatches(t *task) {
 	for _, d := range t.descriptors {
 		var st unix.Statx_t
+		path := t.path("fd/" + strconv.Itoa(d.n))
 		if c.frozen || !strings.HasPrefix(d.link, "/") ||
-			unix.Statx(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.n)), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil ||
+			unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil ||
 			st.Mode&unix.S_IFMT != unix.S_IFDIR {
 			continue
 		}
@@ -133,7 +134,8 @@ func startLate(rs *remotes, t *task, timer taskinfo.LateTimer) error {
 		return err
 	}
 	setting := unix.ItimerSpec{
-		Interval: unix.NsecToTimespec(int64(timer.Interval)), Value: unix.NsecToTimespec(max(1, now.Nano()-int64(timer.Since))),
+		Interval: unix.NsecToTimespec(int64(timer.Interval)),
+		Value:    unix.NsecToTimespec(max(1, now.Nano()-int64(timer.Since))),
 	}
 	return r.callWith(inject.Bytes(&setting), unix.SYS_TIMER_SETTIME, uintptr(timer.ID), unix.TIMER_ABSTIME, r.Scratch())
 }

@@ -145,7 +145,8 @@ func (term terminal) refill(master, slave int) error {
 	if err != nil {
 		return err
 	}
-	plain := unix.Termios{Cflag: settings.Cflag, Lflag: settings.Lflag & (unix.ICANON | unix.EXTPROC), Line: settings.Line}
+	plain := unix.Termios{Cflag: settings.Cflag, Line: settings.Line}
+	plain.Lflag = settings.Lflag & (unix.ICANON | unix.EXTPROC)
 	keys := term.Input.Ready
 	if plain.Lflag == unix.ICANON {
 		plain.Lflag, plain.Cc[unix.VLNEXT], plain.Cc[unix.VEOF] = unix.ICANON|unix.IEXTEN, quoteKey, pushKey

@@ -66,8 +66,8 @@ func readTunnel(init *task, n, fd int, to *pending) error {
 	}
 	header, headerErr := unix.IoctlGetUint32(fd, unix.TUNGETVNETHDRSZ)
 	buffer, bufferErr := unix.IoctlGetUint32(fd, unix.TUNGETSNDBUF)
-	// TUNGETIFF uses the bit of IFF_NO_PI for IFF_NOFILTER too.
-	t := tunnel{FD: n, Device: a.Name(), Flags: a.Uint16() &^ unix.IFF_NO_PI, HeaderSize: int(header), SendBuffer: int(buffer)}
+	t := tunnel{FD: n, Device: a.Name(), HeaderSize: int(header), SendBuffer: int(buffer)}
+	t.Flags = a.Uint16() &^ unix.IFF_NO_PI // TUNGETIFF uses that bit for IFF_NOFILTER too
 	err := runtime.OnThread(func() error {
 		if err := unix.Setns(init.pidfd, unix.CLONE_NEWNET); err != nil {
 			return err
@@ -168,7 +168,8 @@ func attachTunnels(rs *remotes, t *task, tunnels []tunnel) error {
 		}
 		watches, err := t.watches(d.n)
 		for _, w := range watches {
-			if err == nil && slices.ContainsFunc(tunnels, func(tun tunnel) bool { return tun.FD == w.fd }) && !w.belongsToAnother() {
+			isWatched := func(tun tunnel) bool { return tun.FD == w.fd }
+			if err == nil && slices.ContainsFunc(tunnels, isWatched) && !w.belongsToAnother() {
 				err = w.renew(rs)
 			}
 		}

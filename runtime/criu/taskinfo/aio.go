@@ -71,7 +71,8 @@ func (r *Reader) aioContext(v *View, task, context uint64) AIOContext {
 		request := v.Load("aio_kiocb", address)
 		p := AIOPoll{
 			Block: request.Get("aio_kiocb.ki_res.obj"), Data: request.Get("aio_kiocb.ki_res.data"),
-			Events: uint16(request.Get("aio_kiocb.poll.events")), FD: slices.Index(files, request.Get("aio_kiocb.poll.file")),
+			Events: uint16(request.Get("aio_kiocb.poll.events")),
+			FD:     slices.Index(files, request.Get("aio_kiocb.poll.file")),
 		}
 		if counter := request.Get("aio_kiocb.ki_eventfd"); counter != 0 {
 			p.Notify, p.EventFD = true, slices.Index(counters(), counter)

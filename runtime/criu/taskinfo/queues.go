@@ -69,7 +69,8 @@ func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
 // InotifyEvents returns the watch descriptor of each unread event of an inotify descriptor of this process.
 func (r *Reader) InotifyEvents(fd int) (watches []int, err error) {
 	v := r.View()
-	for _, event := range v.entries(v.file(fd)+v.Offset("fsnotify_group.notification_list"), "inotify_event_info.fse.list") {
+	queue := v.file(fd) + v.Offset("fsnotify_group.notification_list")
+	for _, event := range v.entries(queue, "inotify_event_info.fse.list") {
 		watches = append(watches, int(int32(v.Follow(event, "inotify_event_info.wd"))))
 	}
 	if v.Err != nil {

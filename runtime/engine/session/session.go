@@ -199,7 +199,8 @@ const execFailed = 127
 func (s *session) explain(o runtime.ExecOptions) int {
 	why := make([]byte, 1)
 	n := 0
-	if raw, err := s.conn.SyscallConn(); err == nil { // any reason was sent before the exit, so there is nothing to wait for
+	// Any reason was sent before the exit, so there is nothing to wait for.
+	if raw, err := s.conn.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { n, _, _ = unix.Recvfrom(int(fd), why, unix.MSG_DONTWAIT) })
 	}
 	if n <= 0 {

@@ -272,3 +272,15 @@ func TestFloatingHidesTheHostAndLeavesNothing(t *testing.T) {
 		t.Errorf("the host still has %v and fences %v", own, installed)
 	}
 }
+
+func TestFloatingLeavesOlderFlowsWithTheirHost(t *testing.T) {
+	h := newFloatingHost(t)
+	without := h.routes
+	without.Floating, without.Exits = nil, slices.Clone(without.Exits)
+	without.Exits[0].Exit, without.Exits[1].Exit = "", ""
+	h.must(h.n.SetRoutes(without))
+	ends := h.connect("tcp", h.inner, h.outside, netip.MustParseAddrPort("192.0.2.2:80"))
+	h.routes.Exits[0].Exit = "06:00:00:00:00:02" // another host
+	h.must(h.n.SetRoutes(h.routes))
+	h.checkAlive([][2]net.Conn{ends}, 0)
+}

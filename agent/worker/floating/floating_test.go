@@ -364,6 +364,22 @@ func TestOnlyVoterNeedsNoOtherHost(t *testing.T) {
 	})
 }
 
+// The standby reboots with the replica from before its takeover, and meets only the old holder.
+func TestNeverAgainAfterATakeover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 3, 3)
+		old, standby := w.roles()
+		var before int
+		w.do(func() { old.side, before = 1, standby.applied })
+		time.Sleep(2 * grant)
+		standby.powerOff()
+		w.do(func() { standby.side, standby.applied = 1, before })
+		standby.start()
+		time.Sleep(2 * grant)
+		w.stays(w.hosts[2], time.Minute)
+	})
+}
+
 func TestNeverOnTwoHosts(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("VZCLUSTER_TEST_LONG") != "" {

@@ -6,6 +6,9 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/inflight"
 )
 
 // Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint.
@@ -27,6 +30,9 @@ func StartCapture(c Container, images string) *Capture {
 			r = &reader{}
 			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasExited)
 			err = r.begin(c)
+		}
+		if err == nil {
+			err = r.eachProcess(r.readAffinities)
 		}
 		ready <- err
 		if err == nil {
@@ -89,6 +95,19 @@ func (r *reader) begin(c Container) (err error) {
 	})
 }
 
+// readAffinities lists the threads of a process with their CPUs. CRIU pins each thread to one CPU while it dumps it.
+func (*reader) readAffinities(t *task, p *process) error {
+	tids, err := t.threadIDs()
+	for _, tid := range tids {
+		cpus, err := getAffinity(tid)
+		if err != nil {
+			return fmt.Errorf("thread %d: failed to read the CPU affinity: %w", tid, err)
+		}
+		p.Threads = append(p.Threads, thread{host: tid, CPUs: cpus})
+	}
+	return err
+}
+
 // finish reads the rest while CRIU dumps, and writes the image.
 func (r *reader) finish(images string) (err error) {
 	if err := r.checker.run(r.checker.checkProcesses, r.checker.checkRest); err != nil {
@@ -101,6 +120,9 @@ func (r *reader) finish(images string) (err error) {
 		return err
 	}
 	if err := r.eachProcess(r.readProcess); err != nil {
+		return err
+	}
+	if err := runtime.SaveDroppedDatagrams(images, r.checker.datagrams+inflight.Fragments(r.init().pid)); err != nil {
 		return err
 	}
 	return r.state.save(images)
@@ -121,16 +143,11 @@ func (r *reader) readProcess(t *task, p *process) error {
 		return err
 	}
 	p.PID, p.CoredumpFilter = t.inner, uint32(filter)
-	tids, err := t.threadIDs()
-	if err != nil {
-		return err
-	}
-	for _, tid := range tids {
-		th, err := captureThread(tid, r.state.CPUs)
-		if err != nil {
-			return fmt.Errorf("thread %d: %w", tid, err)
+	for i := range p.Threads {
+		th := &p.Threads[i]
+		if err := th.capture(r.state.CPUs); err != nil {
+			return fmt.Errorf("thread %d: %w", th.host, err)
 		}
-		p.Threads = append(p.Threads, th)
 	}
 	for _, l := range r.checker.locks[t] {
 		p.Locks = append(p.Locks, l.lock)
@@ -163,7 +180,7 @@ func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	f := file{FD: d.n}
+	f := file{FD: d.n, Failure: r.checker.failures[d.link]}
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
 	var k kind
@@ -191,8 +208,9 @@ func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
 			f.Peer = nil
 		}
+		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
-	if f.UID != 0 || f.GID != 0 || f.Peer != nil || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
 		p.Files = append(p.Files, f)
 	}
 	return nil

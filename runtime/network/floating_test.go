@@ -34,6 +34,7 @@ func newFloatingHost(t *testing.T) *floatingHost {
 		FloatingHost: n.Floating(), t: t, n: n, inner: newInner(t, 10, 2), outside: newOutside(t),
 		addresses: []netip.Addr{netip.MustParseAddr("192.0.2.50"), netip.MustParseAddr("2001:db8:2::50")},
 	}
+	h.must(netlink.ConntrackTableFlush(netlink.ConntrackTable)) // earlier tests used the same addresses
 	plug(t, n, 101, h.inner, false)
 	h.routes = runtime.Routes{
 		Exits:    []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1")},

@@ -51,7 +51,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	defer func() { _ = capture.Wait() }() // so does this
 	inFlight := runtime.Async(func() error { return inflight.Save(pid, images) })
 	defer func() { _ = inFlight() }() // and this
-	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before) })
+	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before, true) })
 	saved := runtime.Async(func() error {
 		if err := inspected(); err != nil {
 			return err
@@ -117,7 +117,7 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 		return err
 	}
 	if pids, err := ct.PIDs(); err == nil {
-		_ = s.files.inspect(ct, pid, pids) // the processes still change; Dump repeats it and reports errors
+		_ = s.files.inspect(ct, pid, pids, false) // the processes still change; Dump repeats it and reports errors
 	}
 	err = s.requestDump(ct, pid, images)
 	if err == nil && s.pending.first.GetType() != rpc.CriuReqType_NOTIFY {

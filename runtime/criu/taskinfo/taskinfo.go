@@ -25,6 +25,7 @@ import (
 // Reader reads processes. Its methods may be called concurrently.
 type Reader struct {
 	threads, undo, sealed *ebpf.Program // sealed is nil if the kernel has no mseal
+	tasks                 tasks
 
 	mu    sync.Mutex // for the maps, which only undo uses
 	sizes *ebpf.Map  // id of a semaphore set -> bytes of its adjustments
@@ -60,6 +61,9 @@ func open() (*Reader, error) {
 		return nil, err
 	}
 	if err := r.memory.load(k); err != nil {
+		return nil, err
+	}
+	if err := r.tasks.load(k, r.View()); err != nil {
 		return nil, err
 	}
 	return r, r.loadSealed(k)

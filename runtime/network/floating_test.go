@@ -34,6 +34,7 @@ func newFloatingHost(t *testing.T) *floatingHost {
 		FloatingHost: n.Floating(), t: t, n: n, inner: newInner(t, 10, 2), outside: newOutside(t),
 		addresses: []netip.Addr{netip.MustParseAddr("192.0.2.50"), netip.MustParseAddr("2001:db8:2::50")},
 	}
+	h.must(netlink.ConntrackTableFlush(netlink.ConntrackTable)) // earlier tests used the same addresses
 	plug(t, n, 101, h.inner, false)
 	h.routes = runtime.Routes{
 		Exits:    []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1")},
@@ -271,4 +272,16 @@ func TestFloatingHidesTheHostAndLeavesNothing(t *testing.T) {
 	if h.must(err, failed); len(installed) > 0 || slices.Contains(own, h.addresses[0]) || slices.Contains(own, h.addresses[1]) {
 		t.Errorf("the host still has %v and fences %v", own, installed)
 	}
+}
+
+func TestFloatingLeavesOlderFlowsWithTheirHost(t *testing.T) {
+	h := newFloatingHost(t)
+	without := h.routes
+	without.Floating, without.Exits = nil, slices.Clone(without.Exits)
+	without.Exits[0].Exit, without.Exits[1].Exit = "", ""
+	h.must(h.n.SetRoutes(without))
+	ends := h.connect("tcp", h.inner, h.outside, netip.MustParseAddrPort("192.0.2.2:80"))
+	h.routes.Exits[0].Exit = "06:00:00:00:00:02" // another host
+	h.must(h.n.SetRoutes(h.routes))
+	h.checkAlive([][2]net.Conn{ends}, 0)
 }

@@ -42,7 +42,8 @@ func openingFilter(mac net.HardwareAddr) []unix.SockFilter {
 }
 
 func attachFilter(fd int, filter []unix.SockFilter) error {
-	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
 }
 
 // admits reports whether a frame is a TCP segment for which the firewall certainly accepts a new connection.

@@ -266,7 +266,12 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 	}
 	var mine [][]byte
 	for _, b := range frames {
-		if len(b) >= vnetHeader+14 && (bytes.Equal(b[vnetHeader:vnetHeader+6], mac) || asksFor(b[vnetHeader:], nic.Addresses)) && (nic.Firewall == nil || harmless(b[vnetHeader:]) || admits(nic.Firewall, b[vnetHeader:])) {
+		if len(b) < vnetHeader+14 {
+			continue
+		}
+		frame := b[vnetHeader:]
+		allowed := nic.Firewall == nil || harmless(frame) || admits(nic.Firewall, frame)
+		if allowed && (bytes.Equal(frame[:6], mac) || asksFor(frame, nic.Addresses)) {
 			mine = append(mine, b)
 		}
 	}

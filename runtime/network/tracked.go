@@ -46,7 +46,8 @@ func readTracked() (requests [][]byte, err error) {
 	}
 	timeWait := conntrackSysctl("tcp_timeout_time_wait")
 	var related [][]byte // they need their master
-	err = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, make([]byte, genLen), func(m []byte) error {
+	const get = unix.NFNL_SUBSYS_CTNETLINK<<8 | nl.IPCTNL_MSG_CT_GET
+	err = dump(unix.NETLINK_NETFILTER, get, make([]byte, genLen), func(m []byte) error {
 		entry, err := parse(m, genLen)
 		switch {
 		case err != nil || hasEnded(entry, timeWait):
@@ -67,8 +68,9 @@ const expectation = "a connection that a conntrack helper expects"
 
 // expects reports whether a helper, such as that for FTP, has announced a connection that has not begun yet.
 func expects() (found bool) {
-	const get = 1                                                                                                      // IPCTNL_MSG_EXP_GET
-	_ = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK_EXP<<8|get, make([]byte, genLen), func([]byte) error { // readTracked reports errors
+	const get = 1 // IPCTNL_MSG_EXP_GET
+	// The request fails if the kernel has no ctnetlink.
+	_ = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK_EXP<<8|get, make([]byte, genLen), func([]byte) error {
 		found = true
 		return nil
 	})
@@ -79,12 +81,12 @@ func tcpInfo(entry attributes) []byte {
 	return attribute(entry.get(nl.CTA_PROTOINFO), nl.CTA_PROTOINFO_TCP)
 }
 
-// hasEnded reports whether both ends have closed a TCP connection and it has been silent for some seconds. A busy server
+// hasEnded reports whether both ends have closed a TCP connection and it has been idle for some seconds. A busy server
 // has many thousands of such entries. TimeWait is their initial timeout in seconds.
 func hasEnded(entry attributes, timeWait int) bool {
-	const silence = 3 // seconds
+	const idle = 3 // seconds
 	state := attribute(tcpInfo(entry), nl.CTA_PROTOINFO_TCP_STATE)
-	return bytes.Equal(state, []byte{tcpTimeWait}) && int(networkOrder(entry.get(nl.CTA_TIMEOUT))) < timeWait-silence
+	return bytes.Equal(state, []byte{tcpTimeWait}) && int(networkOrder(entry.get(nl.CTA_TIMEOUT))) < timeWait-idle
 }
 
 func networkOrder(b []byte) uint32 { return bits.ReverseBytes32(native(b)) }
@@ -186,7 +188,8 @@ func writeTracked(requests [][]byte) (failed error) {
 	}
 	for _, request := range requests {
 		err := create(request)
-		if entry, _ := parse(request, genLen); errors.Is(err, unix.ENOENT) && entry.get(ctMaster) != nil { // the master has ended
+		if entry, _ := parse(request, genLen); errors.Is(err, unix.ENOENT) && entry.get(ctMaster) != nil {
+			// The master has ended.
 			err = create(slices.Concat(request[:genLen], entry.encode(noneOf(ctMaster))))
 		}
 		if err != nil && failed == nil {

@@ -90,7 +90,8 @@ def record_socket(out, name, fd):
     skip = {(SOL_SOCKET, n) for n in (4, 17, 26, 49, 55, 56, 59, 77)} | {(TCP, n) for n in (11, 12, 24, 26, 27, 28, 35)}
     for level in [SOL_SOCKET] + levels:
         for option in range(110):
-            value = "" if (level, option) in skip else attempt(s.getsockopt, level, option, 64)
+            size = {(IP, 80): 16, (IPV6, 80): 28}.get((level, option), 64)  # SO_ORIGINAL_DST does not return its length
+            value = "" if (level, option) in skip else attempt(s.getsockopt, level, option, size)
             if isinstance(value, bytes):
                 out[f"{name}/option {level}:{option}"] = value.hex()
     if s.family == AF_UNIX:

@@ -79,7 +79,8 @@ func (r *reader) all() *state {
 			continue
 		}
 		if total += int(c.Size); total > maxData {
-			r.Fail(runtime.UnsupportedError(fmt.Sprintf("closed and unaccepted connections hold more than %d MiB; try again later", maxData>>20)))
+			r.Fail(runtime.UnsupportedError(
+				fmt.Sprintf("closed and unaccepted connections hold more than %d MiB; try again later", maxData>>20)))
 			break
 		}
 		data := r.gather(pieces, c.Size)
@@ -285,7 +286,8 @@ func (q *queue) buffer(at uint64, position int64) int64 {
 	shared := q.Load("skb_shared_info", o.Get("sk_buff.head")+o.Get("sk_buff.end"))
 	const fragmentSize = 16 // skb_frag_t: a page, a length and an offset. Their names differ between versions.
 	fragments := shared.Bytes("skb_shared_info.frags")
-	for f := range slices.Chunk(fragments[:min(len(fragments), fragmentSize*int(shared.Get("skb_shared_info.nr_frags")))], fragmentSize) {
+	used := min(len(fragments), fragmentSize*int(shared.Get("skb_shared_info.nr_frags")))
+	for f := range slices.Chunk(fragments[:used], fragmentSize) {
 		native := binary.NativeEndian
 		add(q.Contents(native.Uint64(f))+uint64(native.Uint32(f[12:])), uint64(native.Uint32(f[8:])))
 	}

@@ -92,7 +92,8 @@ func (w *writer) applyProcess(t *task, p process) error {
 		return err
 	}
 	for _, f := range p.Files {
-		if err := t.withFile(f.FD, func(fd int) error { return errors.Join(f.Failure.Apply(t.pid, fd), w.applyFile(fd, f)) }); err != nil {
+		apply := func(fd int) error { return errors.Join(f.Failure.Apply(t.pid, fd), w.applyFile(fd, f)) }
+		if err := t.withFile(f.FD, apply); err != nil {
 			return err
 		}
 	}

@@ -46,25 +46,18 @@ func pollNow(fd int) int16 {
 
 // checkUnixPending finds urgent data, and the data that waits in the queue of a listener. CRIU reads neither.
 func (c *checker) checkUnixPending() error {
-	var listener *task
-	abandoned := 0 // connections in the queues of listeners whose client has closed its socket
 	for _, s := range c.unix {
 		holders := c.holders[s.link()]
-		if s.unaccepted() {
-			abandoned--
-		}
 		if len(holders) == 0 || s.datagram() {
 			continue
 		}
 		h := holders[0]
 		switch {
-		case s.listens():
-			if abandoned += int(s.queued); s.unread {
-				listener = h.task
-			}
+		case s.abandoned:
+			c.transient(h.task, "it has not accepted a unix connection whose client has closed it")
 		case s.unaccepted() && s.backlog > 0: // for a connection, that is the memory of the sent data
 			c.transient(h.task, "it has sent data over a unix connection that is not accepted yet")
-		case s.unread:
+		case s.unread && !s.listens():
 			err := h.with(func(fd int) error {
 				events := pollNow(fd)
 				if events&unix.POLLPRI != 0 {
@@ -79,9 +72,6 @@ func (c *checker) checkUnixPending() error {
 				return fmt.Errorf("process %d: %w", h.pid, err)
 			}
 		}
-	}
-	if abandoned > 0 && listener != nil {
-		c.transient(listener, "it has not accepted a unix connection whose client has closed it")
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -41,7 +42,7 @@ type unixSocket struct {
 	state       uint8
 	name        string // it begins with a zero byte in the abstract namespace
 	unread      bool
-	queued      uint32 // connections of a listener, or bytes
+	abandoned   bool   // the client of a connection in the queue of this listener has closed its socket
 	backlog     uint32 // of a listener
 	shutdown    uint8
 	reset       bool // set by a restore: it must get the pending error ECONNRESET
@@ -73,13 +74,13 @@ func (all unixSockets) paired(s *unixSocket) bool {
 
 func listUnixSockets(t *task) (unixSockets, error) {
 	const (
-		nameAttr, peerAttr, queueAttr, shutdownAttr = 0, 2, 4, 6
-		header                                      = 16 // struct unix_diag_msg
+		nameAttr, peerAttr, clientsAttr, queueAttr, shutdownAttr = 0, 2, 3, 4, 6
+		header                                                   = 16 // struct unix_diag_msg
 	)
 	request := make([]byte, 24) // struct unix_diag_req
 	request[0] = unix.AF_UNIX
 	binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
-	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<queueAttr)
+	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<clientsAttr|1<<queueAttr)
 	answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
 	if err != nil {
 		return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
@@ -97,8 +98,11 @@ func listUnixSockets(t *task) (unixSockets, error) {
 			case attribute == peerAttr && len(value) == 4:
 				s.peer = binary.NativeEndian.Uint32(value)
 			case attribute == queueAttr && len(value) == 8:
-				s.queued, s.backlog = binary.NativeEndian.Uint32(value), binary.NativeEndian.Uint32(value[4:])
-				s.unread = s.queued > 0
+				s.unread, s.backlog = binary.NativeEndian.Uint32(value) > 0, binary.NativeEndian.Uint32(value[4:])
+			case attribute == clientsAttr: // their inode numbers
+				for inode := range slices.Chunk(value, 4) {
+					s.abandoned = s.abandoned || string(inode) == "\x00\x00\x00\x00"
+				}
 			case attribute == shutdownAttr && len(value) == 1:
 				s.shutdown = value[0]
 			}

@@ -36,6 +36,8 @@ const (
 	unaccepted stage = "unaccepted" // it is in the queue of a listener
 	closed     stage = "closed"     // the peer has not acknowledged all data and the FIN
 	finished   stage = "finished"   // the peer has acknowledged the FIN, but has not sent its own
+	// CRIU restores an unacknowledged connection, which has a descriptor. Its data is only the start of what it has sent.
+	unacknowledged stage = "unacknowledged"
 )
 
 // state is the content of the image.
@@ -57,6 +59,7 @@ type connection struct {
 	Sent    uint32 `json:"sent,omitempty"`     // how much of the data was transmitted; Size+1 includes the FIN
 	PeerFIN bool   `json:"peer_fin,omitempty"` // the peer has sent its FIN
 	Window  uint32 `json:"window,omitempty"`   // that the peer has offered, in bytes
+	Offered uint16 `json:"offered,omitempty"`  // the window field of its own segments
 	options
 
 	data []byte
@@ -123,7 +126,8 @@ func decode(b []byte) (*state, error) {
 	for i := range s.Connections {
 		c := &s.Connections[i]
 		const maxScale = 14
-		known := c.Stage == halfOpen || c.Stage == unaccepted || c.Stage == closed || c.Stage == finished
+		known := c.Stage == halfOpen || c.Stage == unaccepted || c.Stage == closed || c.Stage == finished ||
+			c.Stage == unacknowledged
 		if !known || !c.valid() || uint64(c.Size) > uint64(len(data)) || c.Sent > c.Size+1 ||
 			max(c.PeerScale, c.OwnScale) > maxScale {
 			return nil, fmt.Errorf("the connection %s is inconsistent", c.endpoints)

@@ -302,6 +302,17 @@ func TestHalfOpenConnectionsComplete(t *testing.T) {
 	})
 }
 
+// Here nothing restores the socket, so the data can only come from the repetition.
+func TestUnacknowledgedDataIsRepeated(t *testing.T) {
+	eachSite(t, 0, func(s *site) {
+		client, server := s.dial(), s.accept()
+		s.client.sh("ip link set p1 nomaster")
+		s.write(server, random(900))
+		s.move()
+		s.expect(client, random(900))
+	})
+}
+
 // Connections that have no data and cannot continue must not fail a restore.
 func TestDeadConnectionsAreLeftOut(t *testing.T) {
 	eachSite(t, 60, func(s *site) {

@@ -62,6 +62,7 @@ func (r *Restore) Recreate() error {
 		defer func() { err = errors.Join(err, l.close()) }()
 		for _, c := range r.state.Connections { // a full queue takes no SYN, so half-open connections come first
 			switch {
+			case c.Stage == unacknowledged:
 			case (c.Stage == halfOpen || c.Stage == finished) && c.lostAddress(): // it has no data and cannot continue
 			case c.Stage == halfOpen || c.Stage == unaccepted:
 				err = l.add(c)
@@ -114,7 +115,37 @@ func (r *Restore) Unlock() error {
 			return fmt.Errorf("failed to restore a closed connection: %w", err)
 		}
 	}
-	return nil
+	return inNamespace(r.ns, func() error {
+		for _, c := range r.state.Connections {
+			c.repeat()
+		}
+		return nil
+	})
+}
+
+// maxRepeated is the most that repeat sends of one connection, in bytes: about an initial congestion window.
+const maxRepeated = 14 << 10
+
+// repeat sends the first data again that the peer has not acknowledged, because the closed port may have dropped it. A
+// restored socket would wait up to three seconds for that, and every further restore starts its timer again. The
+// segments wait for address resolution until the port is open.
+func (c connection) repeat() {
+	ack, data := c.Receive, c.data[:min(c.Sent, c.Size, maxRepeated)]
+	if c.PeerFIN {
+		ack++
+	}
+	var segments []segment
+	size := min(max(int(c.MSS), 88), 1024)
+	for offset := 0; offset < len(data); offset += size {
+		part := data[offset:min(offset+size, len(data))]
+		segments = append(segments, segment{flags: flagACK, sequence: c.Send + uint32(offset), ack: ack, window: c.Offered, data: part})
+	}
+	if c.Sent > c.Size && c.Size <= maxRepeated {
+		segments = append(segments, segment{flags: flagACK | flagFIN, sequence: c.Send + c.Size, ack: ack, window: c.Offered})
+	}
+	if len(segments) > 0 {
+		_ = endpoints{Local: c.Remote, Remote: c.Local, Device: c.Device}.deliver(segments...) // otherwise the timer does it
+	}
 }
 
 // Close releases what the other steps have left. R may be nil.

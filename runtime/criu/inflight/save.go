@@ -168,10 +168,14 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	o := r.Load("tcp_sock", at)
 	get := func(member string) uint32 { return uint32(o.Get("tcp_sock." + member)) }
 	tcpState := o.Get("sock_common.skc_state")
-	if o.Get("sock.sk_socket") != 0 {
+	hasDescriptor, sent := o.Get("sock.sk_socket") != 0, get("snd_nxt")-get("snd_una")
+	if hasDescriptor {
 		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || get("write_seq") != get("snd_una")
-		return c, nil
+		if sent == 0 || tcpState != unix.BPF_TCP_ESTABLISHED && tcpState != unix.BPF_TCP_CLOSE_WAIT {
+			return c, nil
+		}
 	}
+	c.Offered = uint16(min(get("rcv_wnd")>>get("rx_opt.rcv_wscale"), 65535))
 	c.Send, c.Receive, c.Window = get("snd_una"), get("rcv_nxt"), get("snd_wnd")
 	c.options = options{
 		MSS: uint16(get("rx_opt.mss_clamp")), SACK: get("rx_opt.sack_ok") != 0, Scaling: get("rx_opt.wscale_ok") != 0,
@@ -182,7 +186,12 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 		c.PeerFIN = true
 		c.Receive--
 	}
-	q := queue{View: r.View}
+	q := queue{View: r.View, start: c.Send}
+	if hasDescriptor {
+		c.Stage, c.Size, c.Sent = unacknowledged, min(sent, maxRepeated), min(sent, maxRepeated)
+		q.tree(o.Get("sock.tcp_rtx_queue"))
+		return c, q.pieces
+	}
 	switch tcpState {
 	case unix.BPF_TCP_ESTABLISHED, unix.BPF_TCP_CLOSE_WAIT, unix.BPF_TCP_SYN_RECV: // the last with TCP Fast Open
 		c.Stage, c.Size, c.Receive = unaccepted, c.Receive-get("copied_seq"), get("copied_seq")
@@ -194,9 +203,8 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	case unix.BPF_TCP_FIN_WAIT2:
 		c.Stage, c.Send = finished, c.Send-1
 	default:
-		c.Stage, c.Size, c.Sent = closed, get("write_seq")-1-c.Send, get("snd_nxt")-c.Send
+		c.Stage, c.Size, c.Sent = closed, get("write_seq")-1-c.Send, sent
 		c.Timestamps = get("rx_opt.tstamp_ok") != 0
-		q.start = c.Send
 		q.tree(o.Get("sock.tcp_rtx_queue"))
 		q.list(at + r.Offset("sock.sk_write_queue"))
 		if int32(get("snd_up")-c.Send) > 0 {

@@ -11,7 +11,7 @@ import (
 type Gateway struct {
 	MAC       string
 	Endpoint  netip.Addr   // of VXLAN
-	Addresses []netip.Addr // at most one of IPv4 and one of IPv6; containers see them when the host replaces a source
+	Addresses []netip.Addr // containers see the first of each IP version when the host replaces a source
 }
 
 // FlowEnd is one end of a TCP connection or a UDP exchange, with the addresses of the packets that this end sends.
@@ -32,9 +32,11 @@ func (f Flow) Translated() bool {
 	return f.Ends[0].From != f.Ends[1].To || f.Ends[0].To != f.Ends[1].From
 }
 
-// Uses reports whether an end of the flow sends to one of the addresses.
+// Uses reports whether the host translates the flow to or from one of the addresses. A flow that it only passes on to
+// such an address does not count.
 func (f Flow) Uses(addresses ...netip.Addr) bool {
-	return slices.Contains(addresses, f.Ends[0].To.Addr()) || slices.Contains(addresses, f.Ends[1].To.Addr())
+	return slices.Contains(addresses, f.Ends[0].To.Addr()) && f.Ends[0].To != f.Ends[1].From ||
+		slices.Contains(addresses, f.Ends[1].To.Addr())
 }
 
 // Anchor sends a container's packets of one flow to the host that tracks the flow, wherever the container runs.

@@ -242,6 +242,17 @@ func (k *natLab) restartAgent(host string) {
 // restart of the agent and a suspend. Both ends must learn when they cannot be kept.
 func TestFlowsThroughNAT(t *testing.T) {
 	k := newNATLab(t)
+	for _, from := range k.lab.Hosts() {
+		for _, to := range append(k.lab.Hosts(), "") {
+			at := "127.0.0.1"
+			if to != "" {
+				at = k.lab.Address(to)
+			}
+			if out, _ := k.on(from, "echo | timeout 20 busybox nc "+at+" 7007"); !strings.HasPrefix(out, "10.77.0.") {
+				t.Errorf("%s does not reach the port at %s: %q", from, at, out)
+			}
+		}
+	}
 	for _, to := range []string{"host2", "host3", "host1", "host2"} {
 		k.open(k.lab.Hosts()...)
 		k.migrate("echo", to, "--mode", "live")

@@ -18,7 +18,8 @@ func GatewayMAC(host string) string {
 }
 
 // gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway must
-// identify it, so the one on which its agent listens is preferred.
+// identify it, so the one on which its agent listens is preferred. Of the other IP version all are listed, so that a
+// new one does not strand the flows of an earlier one.
 func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runtime.Gateway, others []runtime.Gateway) {
 	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
 		return self, nil
@@ -37,9 +38,9 @@ func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runti
 		g.Endpoint, _ = hostAddress(s, h.Name)
 		own := slices.DeleteFunc(parseAddrs(h.Addresses), shared)
 		if g.Endpoint.IsGlobalUnicast() {
-			own = slices.Insert(own, 0, g.Endpoint)
+			own = slices.Insert(slices.DeleteFunc(own, func(a netip.Addr) bool { return a.Is4() == g.Endpoint.Is4() }), 0, g.Endpoint)
 		}
-		if g.Addresses = firstOfEachVersion(own); h.Name == host {
+		if g.Addresses = own; h.Name == host {
 			self = g
 		} else if g.Endpoint.IsValid() {
 			others = append(others, g)

@@ -11,7 +11,7 @@ import (
 func TestGatewaysHaveAddressesOfTheirOwn(t *testing.T) {
 	shared := []string{"10.10.0.1", "172.17.0.1", "fd00::1"} // the overlay's gateway, and a bridge of Docker
 	s := commit(t, oneHost(t), cluster.UpdateHost{Name: "h1", Addresses: append(shared, "fd77::11")})
-	if r := Routes(s, h1); fmt.Sprint(r.Self.Addresses) != "[10.77.0.11 fd00::1]" || r.Self.MAC != GatewayMAC("h1") || len(r.Gateways) > 0 {
+	if r := Routes(s, h1); fmt.Sprint(r.Self.Addresses) != "[10.77.0.11 fd00::1 fd77::11]" || r.Self.MAC != GatewayMAC("h1") || len(r.Gateways) > 0 {
 		t.Errorf("a single host is %+v, and has the others %+v", r.Self, r.Gateways)
 	}
 	s = commit(t, s, cluster.AddToken{Token: cluster.Token{ID: "t", Hash: "h", Expires: time.Unix(1, 0)}},

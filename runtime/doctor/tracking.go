@@ -58,7 +58,9 @@ func memoryTracking(c Config, f Facts) Finding {
 }
 
 // criuExtensionNames lists what our build adds to CRIU.
-func criuExtensionNames() []string { return []string{"counters", "devices", "omit", "quick", "share", "stage"} }
+func criuExtensionNames() []string {
+	return []string{"counters", "devices", "omit", "quick", "share", "stage"}
+}
 
 // criuExtensions reports only missing extensions, because they cannot be checked without root or without CRIU.
 func criuExtensions(f Facts) []Finding {

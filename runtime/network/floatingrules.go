@@ -60,11 +60,7 @@ func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) t
 	if len(out.rules) == 0 {
 		return table{}
 	}
-	hosts := r.Self.Addresses
-	for _, g := range r.Gateways {
-		hosts = append(hosts[:len(hosts):len(hosts)], g.Addresses...)
-	}
-	t := table{sets: map[string]set{hostSet + v.suffix: v.set(hosts)}, chains: []chain{published, out, input, forward}}
+	t := table{sets: map[string]set{hostSet + v.suffix: v.gatewaySet(r)}, chains: []chain{published, out, input, forward}}
 	arriving := func(name string, hook *nftables.ChainHook) chain {
 		return chain{name: name, nat: true, hook: hook, priority: *nftables.ChainPriorityNATDest - early, rules: [][]expr.Any{goTo(published.name)}}
 	}

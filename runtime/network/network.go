@@ -299,9 +299,7 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 
 // Close removes the ports from their bridges. The kernel drops their forwarding entries.
 func (n *Network) Close(id int) error {
-	if err := n.steering.setPresent(id, nil); err != nil {
-		return err
-	}
+	unsteered := n.steering.setPresent(id, nil) // the ports close even if that fails
 	for _, name := range ports(id) {
 		port, err := find(name)
 		if err != nil {
@@ -323,7 +321,7 @@ func (n *Network) Close(id int) error {
 			err = errors.Join(err, n.removeProxy(r.to))
 		}
 	}
-	return err
+	return errors.Join(unsteered, err)
 }
 
 // Change implements runtime.Network.

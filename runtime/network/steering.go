@@ -55,7 +55,8 @@ func (s *steering) update(change func() bool) (err error) {
 			return err
 		}
 	}
-	if !change() || s.routes == nil {
+	// After a failure, the kernel may lack an earlier change.
+	if changed := change() || s.inet.installed == nil || s.bridge.installed == nil; !changed || s.routes == nil {
 		return nil
 	}
 	if _, err := s.inet.write(s.conn, sourceRules(*s.routes, s.anchors, s.present)); err != nil {
@@ -219,7 +220,7 @@ func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error
 			return nil, errors.Join(err, fmt.Errorf("overlay %d has no interface", nic.Segment.VNI))
 		}
 		for _, p := range nic.Addresses {
-			ends, err := flows.From(p.Addr(), floating...)
+			ends, err := flows.From(p.Addr(), n.steering.followed(p.Addr(), floating)...)
 			if err != nil {
 				return nil, err
 			}
@@ -240,6 +241,16 @@ func (n *Network) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.Flow
 		return slices.Contains(nic.Gateways, to)
 	}
 	return !n.steering.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
+}
+
+// followed returns the floating addresses whose flows an address reaches without anchors: none, unless its pool has an exit.
+func (s *steering) followed(a netip.Addr, floating []netip.Addr) []netip.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.routes != nil && !slices.ContainsFunc(s.routes.Exits, func(e runtime.Egress) bool { return e.Exit != "" && e.Pool.Contains(a) }) {
+		return nil
+	}
+	return floating
 }
 
 func (s *steering) steersByAddress(to netip.Addr) bool {

@@ -56,13 +56,7 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 			}
 			sent.rules = append(sent.rules, join(from, goTo(steer.name)))
 		}
-		hosts := set{key: v.key, value: nftables.TypeEtherAddr, elements: map[string]string{}}
-		for _, g := range append([]runtime.Gateway{r.Self}, r.Gateways...) {
-			if mac, err := net.ParseMAC(g.MAC); err == nil && v.pick(g.Addresses).IsValid() {
-				hosts.elements[string(v.pick(g.Addresses).AsSlice())] = string(mac)
-			}
-		}
-		t.sets[hostSet+v.suffix], t.sets[anchorSet+v.suffix] = hosts, v.anchorSet(anchors)
+		t.sets[hostSet+v.suffix], t.sets[anchorSet+v.suffix] = v.gatewaySet(r), v.anchorSet(anchors)
 		t.sets[fragmentSet+v.suffix] = set{
 			key: nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark), value: nftables.TypeEtherAddr, timeout: 2 * time.Second,
 		}
@@ -126,6 +120,19 @@ func (v ipVersion) loadFlow(receiver bool) []expr.Any {
 	}
 }
 
+// gatewaySet maps the addresses of the gateways to their MACs.
+func (v ipVersion) gatewaySet(r runtime.Routes) set {
+	s := set{key: v.key, value: nftables.TypeEtherAddr, elements: map[string]string{}}
+	for _, g := range append([]runtime.Gateway{r.Self}, r.Gateways...) {
+		for _, a := range g.Addresses {
+			if mac, err := net.ParseMAC(g.MAC); err == nil && v.has(a) {
+				s.elements[string(a.AsSlice())] = string(mac)
+			}
+		}
+	}
+	return s
+}
+
 func (v ipVersion) anchorSet(anchors map[runtime.FlowEnd]string) set {
 	key := nftables.MustConcatSetType(v.key, v.key, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
 	s := set{key: key, value: nftables.TypeEtherAddr, elements: map[string]string{}}
@@ -150,8 +157,9 @@ func (v ipVersion) pick(addrs []netip.Addr) netip.Addr {
 }
 
 // sourceRules returns the inet table. A client of a published port keeps its address only if the container's answers
-// come to this host without a rule: the container is here, and no anchor has the same addresses and ports. Other flows
-// get this host's own address. That includes those that open during a migration's downtime, which its anchors miss.
+// come to this host without a rule: the container is here, the client is no host, and no anchor has the same addresses
+// and ports. Other flows get this host's own address. That includes those that open during a migration's downtime, which
+// its anchors miss.
 func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present map[netip.Addr]int) table {
 	t := table{sets: map[string]set{}}
 	priority := *nftables.ChainPriorityNATSource - 1 // before the masquerade of a client in another overlay
@@ -161,7 +169,8 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 		if len(exits) == 0 {
 			continue
 		}
-		keeps := join(notFromThisHost(), v.in(v.destination, presentSet), v.loadFlow(true), lookup(anchorSet+v.suffix, true))
+		keeps := join(notFromThisHost(), v.notIn(v.source, hostSet), v.in(v.destination, presentSet),
+			v.loadFlow(true), lookup(anchorSet+v.suffix, true))
 		for _, pool := range r.Pools { // the receiver would drop the address of another project
 			if v.has(pool.First) {
 				keeps = join(keeps, v.inRange(v.source, pool, expr.CmpOpNeq))
@@ -187,7 +196,7 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 				here.elements[string(a.AsSlice())] = string(binaryutil.NativeEndian.PutUint32(uint32(id)))
 			}
 		}
-		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix] = here, v.anchorSet(anchors)
+		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix], t.sets[hostSet+v.suffix] = here, v.anchorSet(anchors), v.gatewaySet(r)
 	}
 	if len(out.rules) > 0 {
 		t.chains = []chain{out}

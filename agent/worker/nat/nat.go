@@ -10,7 +10,9 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -90,8 +92,10 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 	all, err := tr.Flows.Flows()
 	s := tr.Store.State()
 	return slices.DeleteFunc(all, func(f runtime.Flow) bool {
-		if s.FloatingAt(f.Ends[0].To.Addr()) != nil || s.FloatingAt(f.Ends[1].To.Addr()) != nil { // it moves with that address
-			return true
+		for _, e := range f.Ends {
+			if s.FloatingAt(e.To.Addr()) != nil && f.Uses(e.To.Addr()) { // it moves with that address
+				return true
+			}
 		}
 		cs := containersOf(s, f)
 		local := slices.ContainsFunc(cs, func(c *cluster.Container) bool { return c.Host == tr.Host })
@@ -102,13 +106,29 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 // containersOf returns the containers for which the host translates a flow: a client whose source it replaces, and a
 // server. A container's connection to a port that another program forwards has neither.
 func containersOf(s *cluster.State, f runtime.Flow) (all []*cluster.Container) {
-	if c := s.ContainerAt(f.Ends[0].From.Addr()); c != nil && f.Ends[0].From != f.Ends[1].To {
+	if c := containerAt(s, f.Ends[0].From.Addr()); c != nil && f.Ends[0].From != f.Ends[1].To {
 		all = append(all, c)
 	}
-	if c := s.ContainerAt(f.Ends[1].From.Addr()); c != nil && f.Translated() {
+	if c := containerAt(s, f.Ends[1].From.Addr()); c != nil && f.Translated() {
 		all = append(all, c)
 	}
 	return all
+}
+
+// containerAt returns the container that has an address, or nil. An overlay without NAT does not count, because it may
+// reuse the addresses of other machines.
+func containerAt(s *cluster.State, a netip.Addr) *cluster.Container {
+	c := s.ContainerAt(a)
+	if c == nil {
+		return nil
+	}
+	for _, nic := range c.AllNICs() {
+		has := slices.ContainsFunc(nic.Addresses, func(cidr string) bool { return strings.HasPrefix(cidr, a.String()+"/") })
+		if n := s.Network(nic.Network); has && n != nil && n.Kind == cluster.NetworkOverlay && !n.NAT {
+			return nil
+		}
+	}
+	return c
 }
 
 func openedBy(h *cluster.Host, f runtime.Flow) bool {
@@ -146,7 +166,7 @@ func (tr *Translator) unanchor(ctx context.Context, all []runtime.Flow) {
 	s, byHost := tr.Store.State(), map[string][]runtime.FlowEnd{}
 	for _, f := range all {
 		for _, e := range f.Ends {
-			if c := s.ContainerAt(e.From.Addr()); c != nil && tr.Peers.Alive(c.Host) {
+			if c := containerAt(s, e.From.Addr()); c != nil && tr.Peers.Alive(c.Host) {
 				byHost[c.Host] = append(byHost[c.Host], e)
 			}
 		}
@@ -225,7 +245,7 @@ func (tr *Translator) endLost(ctx context.Context, was, now *cluster.State) erro
 				reset = append(reset, f)
 			case doubted:
 				for i, e := range f.Ends {
-					if was.ContainerAt(e.From.Addr()) == c {
+					if containerAt(was, e.From.Addr()) == c {
 						probe = append(probe, f.Ends[1-i])
 					}
 				}

@@ -28,6 +28,9 @@ const imageName = "vz-inflight.img"
 // maxData limits the data of all connections together, in bytes.
 const maxData = 1 << 30
 
+// maxFields limits the JSON fields of all connections together. It allows about 130,000 connections.
+const maxFields = 1 << 21
+
 // stage says why a connection has no descriptor.
 type stage string
 
@@ -119,6 +122,9 @@ func load(images string) (*state, error) {
 // decode validates an image, which comes from another host.
 func decode(b []byte) (*state, error) {
 	line, data, _ := bytes.Cut(b, []byte("\n"))
+	if bytes.Count(line, []byte(",")) > maxFields { // each one may allocate a connection
+		return nil, errors.New("it has too many connections")
+	}
 	var s state
 	if err := json.Unmarshal(line, &s); err != nil {
 		return nil, err

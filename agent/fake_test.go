@@ -92,12 +92,15 @@ func (e *fakeEngine) runtime() worker.Runtime {
 }
 
 // noFlows is a host that tracks nothing.
-type noFlows struct{ runtime.Flows }
+type noFlows struct{}
 
-func (noFlows) Flows() ([]runtime.Flow, error)              { return nil, nil }
-func (noFlows) Anchors() ([]runtime.Anchor, error)          { return nil, nil }
-func (noFlows) Probe([]runtime.FlowEnd) error               { return nil }
-func (noFlows) Reset(context.Context, []runtime.Flow) error { return nil }
+func (noFlows) Flows() ([]runtime.Flow, error)                                      { return nil, nil }
+func (noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
+func (noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
+func (noFlows) Untrack([]runtime.Flow) error                                        { return nil }
+func (noFlows) Unanchor([]runtime.Anchor) error                                     { return nil }
+func (noFlows) Tracked([]runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) { return nil, nil }
+func (noFlows) Reset(context.Context, []runtime.Flow) error                         { return nil }
 
 func (c *fakeContainer) running() bool {
 	select {

@@ -208,17 +208,17 @@ func (tr *Translator) Run(ctx context.Context) error {
 	}
 }
 
-// fate is what has become of a container's sockets.
-type fate int
+// outcome is what has become of a container's sockets.
+type outcome int
 
 const (
-	kept    fate = iota
-	doubted      // it may have booted again, and may have new connections
+	kept    outcome = iota
+	doubted         // it may have booted again, and may have new connections
 	lost
 )
 
-// fateOf compares two records of a container. now is nil if it was destroyed.
-func fateOf(was, now *cluster.Container) fate {
+// outcomeOf compares two records of a container. now is nil if it was destroyed.
+func outcomeOf(was, now *cluster.Container) outcome {
 	switch {
 	case !was.HasLayer || now != nil && now.State == was.State && now.Epoch == was.Epoch && now.Restarted == was.Restarted:
 		return kept
@@ -231,7 +231,7 @@ func fateOf(was, now *cluster.Container) fate {
 }
 
 func (tr *Translator) endLost(ctx context.Context, was, now *cluster.State) error {
-	if !slices.ContainsFunc(was.Containers(), func(c *cluster.Container) bool { return fateOf(c, now.Container(c.ID)) != kept }) {
+	if !slices.ContainsFunc(was.Containers(), func(c *cluster.Container) bool { return outcomeOf(c, now.Container(c.ID)) != kept }) {
 		return nil
 	}
 	all, err := tr.Flows.Flows()
@@ -240,7 +240,7 @@ func (tr *Translator) endLost(ctx context.Context, was, now *cluster.State) erro
 	var probe []runtime.FlowEnd
 	for _, f := range open(all) {
 		for _, c := range containersOf(was, f) {
-			switch fateOf(c, now.Container(c.ID)) {
+			switch outcomeOf(c, now.Container(c.ID)) {
 			case lost:
 				reset = append(reset, f)
 			case doubted:

@@ -7,11 +7,11 @@ import (
 )
 
 // A reset must never reach a connection that a container may still have.
-func TestFateOfSockets(t *testing.T) {
+func TestOutcomeForSockets(t *testing.T) {
 	was := cluster.Container{Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1}
 	for name, c := range map[string]struct {
 		change func(*cluster.Container)
-		want   fate
+		want   outcome
 	}{
 		"migrated":       {func(c *cluster.Container) { c.Host, c.Generation = "b", 2 }, kept},
 		"suspended":      {func(c *cluster.Container) { c.State, c.Epoch = cluster.Suspended, 2 }, kept},
@@ -22,11 +22,11 @@ func TestFateOfSockets(t *testing.T) {
 		"failed":         {func(c *cluster.Container) { c.State = cluster.Failed }, lost},
 	} {
 		now := was
-		if c.change(&now); fateOf(&was, &now) != c.want {
-			t.Errorf("%s: got %d, want %d", name, fateOf(&was, &now), c.want)
+		if c.change(&now); outcomeOf(&was, &now) != c.want {
+			t.Errorf("%s: got %d, want %d", name, outcomeOf(&was, &now), c.want)
 		}
 	}
-	if got := fateOf(&was, nil); got != lost {
+	if got := outcomeOf(&was, nil); got != lost {
 		t.Errorf("destroyed: got %d", got)
 	}
 }

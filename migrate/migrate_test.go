@@ -686,16 +686,16 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	r.conn = ours
 	target, src := r.target(r.agents["b"]), r.source(r.agents["a"])
 	src.Describe = func(_ int, live bool) (SourceInfo, error) {
-		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Features: []string{"avx2"}}}}, nil
+		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64", Features: []string{"avx2"}}}}, nil
 	}
 	target.Check = func(_ context.Context, _ *cluster.Container, o SourceInfo) []Blocker {
-		return CheckTarget(o, TargetInfo{Host: "b", Facts: runtime.Facts{CRIU: 40201}})
+		return CheckTarget(o, TargetInfo{Host: "b", Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64"}}})
 	}
 	go func() { r.targetDone <- target.Serve(ctx, theirs, "a", func(string) error { return nil }) }()
 	r.sourceDone <- src.Run(ctx, r.op(), spec())
 	r.settle(ctx, "")
 	r.verify()
-	if op := r.op(); op.Status != cluster.OpAborted || !strings.Contains(op.Error, "the CPU of b lacks features that the container may use: avx2") {
+	if op := r.op(); op.Status != cluster.OpAborted || !strings.Contains(op.Error, "(it lacks avx2)") {
 		t.Errorf("it is %s: %s", op.Status, op.Error)
 	}
 }

@@ -65,18 +65,21 @@ type natLab struct {
 
 func newNATLab(t *testing.T) *natLab {
 	k := &natLab{kit: ownLab(t, "flows", 3)}
-	for _, m := range append(k.lab.Hosts(), lab.Outside) {
-		script := "nic=$(ls /sys/class/net | grep -x vzbr0 || echo eth0); sysctl -qw net.ipv6.conf.$nic.disable_ipv6=0; ip address add " + k.at6(m) + "/64 dev $nic nodad"
-		if out, code := k.on(m, script); code != 0 {
-			t.Fatal(out)
-		}
-	}
 	k.vz("network", "create", "inner", "--overlay", "--nat", "--pool", "10.30.0.0/24")
 	k.vz("network", "add-pool", "inner", "fd30::/64")
 	k.run("echo", "busybox", "--host", "host1", "--network", "inner", "--publish", "7007:7", "--publish", "7007:7/udp",
 		"--firewall", "allow tcp/7", "--firewall", "allow udp/7", "--firewall", "deny else")
 	k.vz("cp", testProgram(t, "echo"), "echo:/echo")
 	k.startEcho()
+	if out, _ := k.on("host2", "echo | timeout 20 busybox nc ::1 7007"); !strings.HasPrefix(out, "[fd76:") {
+		t.Errorf("a host without an IPv6 address does not reach the port at ::1: %q", out)
+	}
+	for _, m := range append(k.lab.Hosts(), lab.Outside) {
+		script := "nic=$(ls /sys/class/net | grep -x vzbr0 || echo eth0); sysctl -qw net.ipv6.conf.$nic.disable_ipv6=0; ip address add " + k.at6(m) + "/64 dev $nic nodad"
+		if out, code := k.on(m, script); code != 0 {
+			t.Fatal(out)
+		}
+	}
 	for _, host := range k.lab.Hosts() {
 		k.waitFor(host+" knows the IPv6 address of every host", recoveryTimeout, func() error {
 			if out, _ := k.on(host, "nft list map bridge vzcluster-steering hosts6"); strings.Count(out, "fd77::") != len(k.lab.Hosts()) {
@@ -268,7 +271,7 @@ func TestFlowsThroughNAT(t *testing.T) {
 
 	tcp, udp := k.take("host1")
 	r := k.try("drain", "host1", "--yes")
-	if count := fmt.Sprint(len(tcp)+len(udp), " connections through NAT on host1"); r.code != 0 || !strings.Contains(r.String(), count+" did not close") {
+	if count := fmt.Sprint(len(tcp), " connections through NAT on host1"); r.code != 0 || !strings.Contains(r.String(), count+" did not close") {
 		t.Errorf("want %q in %s", count, r)
 	}
 	k.wantResetOutside(tcp)

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -17,6 +18,20 @@ func GatewayMAC(host string) string {
 	return net.HardwareAddr(append([]byte{6}, sum[:5]...)).String()
 }
 
+// substituteAddress identifies a host that has no IPv6 address of its own, but forwards to a container over IPv6. It is
+// in the private network of runtime.Resolver, and never leaves the overlays.
+func substituteAddress(host string) netip.Addr {
+	a, sum := runtime.Resolver(false).As16(), sha256.Sum256([]byte(host))
+	copy(a[8:], sum[:8])
+	return netip.AddrFrom16(a)
+}
+
+func hasIPv6NAT(s *cluster.State) bool {
+	return slices.ContainsFunc(s.Networks(), func(n *cluster.Network) bool {
+		return n.NAT && slices.ContainsFunc(n.Pools, func(p cluster.AddressPool) bool { return strings.Contains(p.Prefix, ":") })
+	})
+}
+
 // gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway must
 // identify it, so the one on which its agent listens is preferred. Of the other IP version all are listed, so that a
 // new one does not strand the flows of an earlier one.
@@ -24,7 +39,7 @@ func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runti
 	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
 		return self, nil
 	}
-	users := map[netip.Addr]int{}
+	users, ipv6 := map[netip.Addr]int{}, hasIPv6NAT(s)
 	for _, h := range s.Hosts() {
 		for _, a := range parseAddrs(h.Addresses) {
 			users[a]++
@@ -39,6 +54,9 @@ func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runti
 		own := slices.DeleteFunc(parseAddrs(h.Addresses), shared)
 		if g.Endpoint.IsGlobalUnicast() {
 			own = slices.Insert(slices.DeleteFunc(own, func(a netip.Addr) bool { return a.Is4() == g.Endpoint.Is4() }), 0, g.Endpoint)
+		}
+		if ipv6 && !slices.ContainsFunc(own, netip.Addr.Is6) {
+			own = append(own, substituteAddress(h.Name))
 		}
 		if g.Addresses = own; h.Name == host {
 			self = g

@@ -85,10 +85,14 @@ func pools(s *cluster.State) (all []runtime.AddressRange) {
 // hostAddresses returns the addresses of all hosts in order. It omits those that a container has too, because the rules
 // trust them.
 func hostAddresses(s *cluster.State) (all []netip.Addr) {
+	ipv6 := hasIPv6NAT(s)
 	for _, h := range s.Hosts() {
 		address, _, _ := net.SplitHostPort(h.Address)
 		gossip, _, _ := net.SplitHostPort(h.Gossip)
 		all = append(all, parseAddrs(append([]string{address, gossip}, h.Addresses...))...)
+		if ipv6 {
+			all = append(all, substituteAddress(h.Name))
+		}
 	}
 	for _, n := range s.Networks() {
 		for _, pool := range n.Pools {

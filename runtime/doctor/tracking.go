@@ -59,7 +59,7 @@ func memoryTracking(c Config, f Facts) Finding {
 
 // criuExtensionNames lists what our build adds to CRIU.
 func criuExtensionNames() []string {
-	return []string{"counters", "devices", "omit", "quick", "share", "stage"}
+	return []string{"counters", "devices", "nodev", "omit", "quick", "share", "stage"}
 }
 
 // criuExtensions reports only missing extensions, because they cannot be checked without root or without CRIU.
@@ -68,5 +68,5 @@ func criuExtensions(f Facts) []Finding {
 		return nil
 	}
 	return []Finding{warn("criu extensions", f.CRIU.Path+" lacks "+strings.Join(f.MissingExtensions, ", "),
-		"short downtime, memory that forked processes share, and migration of terminals and TUN devices", reinstall)}
+		"short downtime, memory that forked processes share, and migration of terminals, TUN devices and mount namespaces", reinstall)}
 }

@@ -22,7 +22,7 @@ import (
 const isolationProbe = `grep -E '^(Uid|Gid|Groups|Cap|Seccomp|NoNewPrivs|Speculation|Cpus_allowed_list|Umask)' /proc/self/status
 cat /proc/self/cgroup /proc/self/limits /proc/self/oom_score_adj; ls /proc/self/fd
 [ $(id -u) != 0 ] || for ns in /proc/1/ns/*; do [ $(readlink $ns) = $(readlink /proc/self/ns/${ns##*/}) ] || echo outside $ns; done
-pivot_root /none /none; true`
+pivot_root /none /none 2>&1; true`
 
 // watchRunc makes the host start runc through a script. The returned function reports whether the last runc started
 // under a seccomp filter.

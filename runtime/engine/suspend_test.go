@@ -45,6 +45,13 @@ func TestSuspendAndResume(t *testing.T) {
 	must(t, h.Lifecycle.Start(ctx, s))
 	count := h.counting()
 	h.run("echo kept > /run/here")
+	// A service with a mount namespace of its own has copies of /dev, which the root's nodev must not reach.
+	h.run("setsid unshare -m sh -c 'while sleep 0.1; do head -c1 /dev/zero >/run/read; done' </dev/null >/dev/null 2>&1 &")
+	readsDevice := func() {
+		h.run("rm -f /run/read")
+		h.eventually("a device is read", func() bool { return h.run("test -s /run/read && echo yes || :") == "yes" })
+	}
+	readsDevice()
 	for range 2 {
 		must(t, h.Suspender.Suspend(ctx, s))
 		frozenAt := count()
@@ -57,6 +64,7 @@ func TestSuspendAndResume(t *testing.T) {
 		if h.suspension() != "" || count() > frozenAt+2000 || h.run("cat /run/here") != "kept" {
 			t.Errorf("the counter was frozen at %d and is now %d, kept: %q", frozenAt, count(), h.suspension())
 		}
+		readsDevice()
 	}
 	must(t, h.Suspender.Suspend(ctx, s))
 	must(t, h.Suspender.DropMemory(ctx, 101))

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -57,13 +58,13 @@ func untracked(flows runtime.Flows, ends []runtime.FlowEnd) ([]runtime.FlowEnd, 
 }
 
 // Release waits until the TCP connections that this host translates have closed, but at most for Wait. It then resets
-// both ends of the others, and gives up all flows. It returns the number of open flows that it has ended.
+// both ends of the others, and gives up all flows. It returns the number of connections that it has reset.
 //
 // Unless off is set, the host stays on. It then keeps the flows of its own containers and programs, and those that
 // clients open meanwhile.
 func (tr *Translator) Release(ctx context.Context, off bool) (ended int, err error) {
 	left, err := tr.dependent(off)
-	for limit := time.Now().Add(tr.Wait); err == nil && slices.ContainsFunc(left, tr.mayClose) && time.Now().Before(limit); {
+	for limit := time.Now().Add(tr.Wait); err == nil && slices.ContainsFunc(open(left), tr.mayClose) && time.Now().Before(limit); {
 		select {
 		case <-ctx.Done():
 			return 0, ctx.Err()
@@ -135,14 +136,14 @@ func openedBy(h *cluster.Host, f runtime.Flow) bool {
 	return h != nil && slices.Contains(h.Addresses, f.Ends[0].From.Addr().String())
 }
 
+// open returns the open TCP connections. A UDP exchange has no end that could be waited for or reset.
 func open(all []runtime.Flow) []runtime.Flow {
-	return slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open })
+	return slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open || f.Ends[0].Proto != syscall.IPPROTO_TCP })
 }
 
-// mayClose reports whether waiting can help a flow. A UDP exchange has no end, and a suspended container closes nothing.
+// mayClose reports whether waiting can help a flow. A suspended container closes nothing.
 func (tr *Translator) mayClose(f runtime.Flow) bool {
-	const tcp = 6
-	return f.Open && f.Ends[0].Proto == tcp && !slices.ContainsFunc(containersOf(tr.Store.State(), f), func(c *cluster.Container) bool {
+	return f.Open && !slices.ContainsFunc(containersOf(tr.Store.State(), f), func(c *cluster.Container) bool {
 		return c.State != cluster.Running || c.Host == tr.Host
 	})
 }

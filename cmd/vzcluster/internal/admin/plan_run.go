@@ -135,7 +135,7 @@ func showPlan(e *command.Env, c *cli.Context, op api.Operation, p planRun, refus
 		return nil
 	case op.Empty():
 		v.Text = cmp.Or(op.Error, p.emptyText) + "\n"
-	case (c.Bool("dry-run") || len(op.Standbys) > 0 && op.Status == cluster.OpDone) && refused == nil && op.Error != "":
+	case (c.Bool("dry-run") || op.Status == cluster.OpDone) && refused == nil && op.Error != "":
 		e.Progressf("%s", op.Error)
 	}
 	return e.Show(c, op, v)

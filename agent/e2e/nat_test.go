@@ -40,7 +40,8 @@ func (f natFlow) echoes() (err error) {
 	}
 	for try := 0; !f.isTCP() && try < 20 && !bytes.Equal(sent, got); try++ {
 		_ = f.SetDeadline(time.Now().Add(500 * time.Millisecond))
-		c, from := f.Conn.(*net.UDPConn), f.to
+		c := f.Conn.(*net.UDPConn)
+		var from net.Addr
 		if f.to == nil {
 			_, _ = c.Write(sent)
 		} else {

@@ -71,7 +71,9 @@ func TestPacketsOfAHeldCopyWait(t *testing.T) {
 	if err := n.Open(102, nics); err != nil {
 		t.Fatal(err)
 	}
-	if !arrives(long) || !arrives(long) {
-		t.Error("a packet of the held copy did not arrive after the port was opened")
+	for range servers {
+		if !arrives(long) {
+			t.Fatal("a packet of the held copy did not arrive after the port was opened")
+		}
 	}
 }

@@ -94,7 +94,8 @@ func (e *fakeEngine) runtime() worker.Runtime {
 // noFlows is a host that tracks nothing.
 type noFlows struct{}
 
-func (noFlows) Flows() ([]runtime.Flow, error)                                      { return nil, nil }
+func (noFlows) Flows() ([]runtime.Flow, error) { return nil, nil }
+
 func (noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
 func (noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
 func (noFlows) Untrack([]runtime.Flow) error                                        { return nil }

@@ -82,9 +82,6 @@ function Preflight({ result, error }: Check) {
     <Notice tone="good">
       The container can migrate to <strong>{result.to}</strong>.
       {!!result.ram && ` It uses ${bytes(result.ram)} of memory.`}
-      {result.notes?.map((note) => (
-        <p>{sentence(note)}</p>
-      ))}
     </Notice>
   );
 }

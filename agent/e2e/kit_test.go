@@ -212,12 +212,22 @@ func (k *kit) checkFailure(r result, code int, words []string, what string) {
 	}
 }
 
-// run creates and starts a container, and destroys it after the test.
+// run creates and starts a container, and destroys it after the test. In a container with systemd, systemctl works when
+// run returns; waitForSystemd waits for the rest of the boot.
 func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
 	k.ensureTemplate(template)
 	k.destroyAfter(name)
-	return vzJSON[api.Container](k, append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
+	c := vzJSON[api.Container](k, append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
+	if template != "busybox" && vzJSON[api.Template](k, "template", "show", template).Systemd {
+		k.waitFor("an answer from systemd of "+name, 2*recoveryTimeout, func() error {
+			if r := k.try("exec", name, "--", "systemctl", "show", "--property", "Version"); r.code != 0 {
+				return errors.New(r.String())
+			}
+			return nil
+		})
+	}
+	return c
 }
 
 func (k *kit) destroyAfter(name string) {

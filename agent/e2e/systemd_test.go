@@ -161,8 +161,12 @@ func (k *kit) checkProcShowsLimits(name string) {
 	if got := k.inside(name, "free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
 		k.t.Errorf("free, nproc and top say %q", got)
 	}
-	if from := k.inside(name, "ps -o etimes= -p $$"); from != "0" && from != "1" {
-		k.t.Errorf("ps reports an age of %s seconds for a new process", from)
+	// procps 4.0.2 can report 130 years for a process that is younger than one clock tick: see
+	// findings/procps-age-wraps-after-boot.sh. The shell measures its own age, because a busy host may delay ps.
+	var age, waited int
+	got := k.inside(name, `began=$(date +%s); sh -c 'sleep 0.02; ps -o etimes= -p $$'; echo $(($(date +%s) - began))`)
+	if _, err := fmt.Sscan(got, &age, &waited); err != nil || age > waited+1 {
+		k.t.Errorf("the age of a new process, by ps and by the clock, is %q seconds", got)
 	}
 }
 

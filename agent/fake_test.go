@@ -34,6 +34,7 @@ type fakeEngine struct {
 
 	dir   string
 	fence fakeFence
+	flows noFlows
 
 	mu         sync.Mutex
 	cts        map[int]*fakeContainer
@@ -86,22 +87,27 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: noFlows{}, Fencer: &e.fence,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &e.flows, Fencer: &e.fence,
 		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
 	}
 }
 
 // noFlows is a host that tracks nothing.
-type noFlows struct{}
+type noFlows struct{ err atomic.Pointer[error] }
 
-func (noFlows) Flows() ([]runtime.Flow, error) { return nil, nil }
+func (f *noFlows) Flows() ([]runtime.Flow, error) {
+	if err := f.err.Load(); err != nil {
+		return nil, *err
+	}
+	return nil, nil
+}
 
-func (noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
-func (noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
-func (noFlows) Untrack([]runtime.Flow) error                                        { return nil }
-func (noFlows) Unanchor([]runtime.Anchor) error                                     { return nil }
-func (noFlows) Tracked([]runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) { return nil, nil }
-func (noFlows) Reset(context.Context, []runtime.Flow) error                         { return nil }
+func (*noFlows) Anchors() ([]runtime.Anchor, error)                                  { return nil, nil }
+func (*noFlows) Probe([]runtime.FlowEnd) error                                       { return nil }
+func (*noFlows) Untrack([]runtime.Flow) error                                        { return nil }
+func (*noFlows) Unanchor([]runtime.Anchor) error                                     { return nil }
+func (*noFlows) Tracked([]runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) { return nil, nil }
+func (*noFlows) Reset(context.Context, []runtime.Flow) error                         { return nil }
 
 func (c *fakeContainer) running() bool {
 	select {

@@ -28,8 +28,9 @@ func (pl *Planner) Progress(plan string) *cluster.Progress {
 }
 
 // releaseFlows makes an emptied host end its connections through NAT, unless the plan is stopped first. off says that
-// the host is about to go off. It returns a sentence for the user if any connection did not close by itself.
-func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off bool) (notes []string) {
+// the host is about to go off. It returns a sentence for the user if any connection did not close by itself. After an
+// error, connections may still depend on the host.
+func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off bool) (notes []string, err error) {
 	if count := ex.Planner.flowsOn(ctx, host); count.Open > 0 {
 		ex.Planner.waiting.Store(plan, fmt.Sprintf("waiting up to %g s for %s through NAT on %s to close", count.WaitSeconds, connections(count.Open), host))
 		defer ex.Planner.waiting.Delete(plan)
@@ -40,13 +41,12 @@ func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off boo
 		defer cancel()
 		_ = ex.Store.WaitFor(ctx, func(*cluster.State) bool { return !ex.isRunning(plan) })
 	}()
-	switch ended, err := ex.Power.ReleaseFlows(ctx, host, off); {
-	case err != nil:
-		return []string{err.Error()}
-	case ended > 0:
-		return []string{fmt.Sprintf("%s through NAT on %s did not close and had to be reset; a floating address keeps connections", connections(ended), host)}
+	ended, err := ex.Power.ReleaseFlows(ctx, host, off)
+	if ended > 0 {
+		notes = append(notes, fmt.Sprintf("%s through NAT on %s did not close and had to be reset; "+
+			"a floating address keeps connections", connections(ended), host))
 	}
-	return nil
+	return notes, err
 }
 
 func connections(n int) string {

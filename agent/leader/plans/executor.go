@@ -337,11 +337,14 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	case len(left) > 0:
 		return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))
 	}
-	if notes = append(notes, ex.releaseFlows(ctx, plan.ID, plan.Host, plan.Leave)...); !ex.isRunning(plan.ID) || ctx.Err() != nil {
+	said, err = ex.releaseFlows(ctx, plan.ID, plan.Host, plan.Leave)
+	switch notes = append(notes, said...); {
+	case !ex.isRunning(plan.ID) || ctx.Err() != nil:
 		return false, ctx.Err()
-	}
-	if plan.Leave {
-		return ex.removeHost(ctx, plan)
+	case err != nil:
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed, err.Error()+"; repeat the command before the host goes off")
+	case plan.Leave:
+		return ex.removeHost(ctx, plan, notes)
 	}
 	return false, ex.finish(ctx, plan, notes)
 }

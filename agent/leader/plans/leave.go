@@ -2,6 +2,7 @@ package plans
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -10,13 +11,13 @@ import (
 
 // removeHost removes an empty host from the cluster. The host is demoted, notified and then removed, so that a new
 // leader can take over at any step.
-func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation) (more bool, err error) {
+func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, notes []string) (more bool, err error) {
 	notified := false
 	for ex.isRunning(plan.ID) {
 		changed, s := ex.Store.Changed(), ex.Store.State()
 		h := s.Host(plan.Host)
 		if h == nil {
-			return false, ex.end(ctx, plan.ID, cluster.OpDone, "")
+			return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))
 		}
 		if h.State != cluster.HostLeaving {
 			if err := ex.Planner.checkLeave(s, h.Name); err != nil {

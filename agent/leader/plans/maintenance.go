@@ -79,9 +79,12 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 	if !ex.Store.QuorumWithout(h.Name) {
 		return false, ex.pause(ctx, plan, "another voter is down: without "+h.Name+" there would be no quorum")
 	}
-	ended := ex.releaseFlows(ctx, plan.ID, h.Name, maint.Hook != "")
+	ended, err := ex.releaseFlows(ctx, plan.ID, h.Name, maint.Hook != "")
 	if !ex.isRunning(plan.ID) || ctx.Err() != nil {
 		return false, ctx.Err()
+	}
+	if err != nil {
+		return false, ex.pause(ctx, plan, err.Error()+"; run 'vzcluster plan resume' to try again")
 	}
 	notes, maint.Notes = append(notes, ended...), slices.Concat(maint.Notes, ended)
 	if maint.Hook == "" {

@@ -178,7 +178,8 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 		if !on {
 			ended, err := pc.ReleaseFlows(ctx, h.Name, true)
 			if err != nil {
-				pc.Log.Warn("parking a host that may have connections through NAT", "host", h.Name, "error", err)
+				pc.recordState(ctx, h, cluster.HostActive, "failed to park: "+err.Error())
+				return
 			}
 			if now := pc.Store.State().Host(h.Name); now == nil || now.State != h.State { // a user woke it during the wait
 				return

@@ -89,22 +89,29 @@ func TestProcessStateIsKept(t *testing.T) {
 			t.Errorf("the record lacks %q", property)
 		}
 	}
+	const sendUnread = "bash -c 'for i in {1..100}; do echo >/dev/udp/127.0.0.1/5014; done'"
+	checkDropped := func(dropped int) { // a few IPv6 packets of the kernel on the TUN devices count too
+		if dropped < 100 || dropped >= 200 {
+			t.Errorf("%d datagrams are reported as dropped, but about 100 were unread", dropped)
+		}
+	}
 	for _, event := range []struct {
 		name string
 		do   func()
 	}{
 		{"a live migration", func() {
-			// The kernel's own IPv6 packets on the TUN devices count too, and their number varies.
-			if dropped := k.migrate(c.Name).DroppedDatagrams; dropped < 4 {
-				t.Errorf("the migration reports %d dropped datagrams, but 4 were unread", dropped)
-			}
+			k.inside(c.Name, sendUnread)
+			checkDropped(int(k.migrate(c.Name).DroppedDatagrams))
 		}},
 		{"a post-copy migration", func() { k.migrate(c.Name, "--mode", "post-copy") }},
 		{"suspend and resume", func() {
-			k.inside(c.Name, "bash -c 'echo >/dev/udp/127.0.0.1/5014'")
-			if r := k.try("suspend", c.Name); r.code != 0 || !strings.Contains(r.stderr, " of the datagrams") {
+			k.inside(c.Name, sendUnread)
+			r, dropped := k.try("suspend", c.Name), 0
+			_, count, _ := strings.Cut(r.stderr, "dropped ")
+			if _, err := fmt.Sscanf(count, "%d of the datagrams", &dropped); r.code != 0 || err != nil {
 				t.Errorf("suspend: %v", r)
 			}
+			checkDropped(dropped)
 			k.vz("resume", c.Name)
 		}},
 		{"a memory snapshot", func() { k.vz("snapshot", "create", c.Name, "s", "--memory") }},

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
 // announce sends gratuitous ARP and unsolicited neighbour advertisements, so that bridges and switches learn the
@@ -110,7 +110,7 @@ func advertisement(mac net.HardwareAddr, a netip.Addr) []byte {
 func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp []byte) []byte {
 	pseudo := append(source.AsSlice(), destination.AsSlice()...)
 	pseudo = append(pseudo, 0, 0, 0, byte(len(icmp)), 0, 0, 0, unix.IPPROTO_ICMPV6)
-	binary.BigEndian.PutUint16(icmp[2:], flows.Checksum(append(pseudo, icmp...)))
+	binary.BigEndian.PutUint16(icmp[2:], packet.Checksum(append(pseudo, icmp...)))
 
 	f := append(append([]byte{}, to...), from...)
 	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)

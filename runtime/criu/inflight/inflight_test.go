@@ -347,6 +347,9 @@ func TestDecodeRejectsInconsistentImages(t *testing.T) {
 			t.Errorf("%q was accepted", bad)
 		}
 	}
+	if _, err := decode(image(strings.Repeat(`,"size":0`, maxFields), "")); err == nil {
+		t.Error("an image with too many fields was accepted")
+	}
 }
 
 func TestListenerThatSendsCookiesIsAnObstacle(t *testing.T) {

@@ -5,54 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
-
-// Flags of a TCP segment.
-const (
-	flagFIN = 0x01
-	flagSYN = 0x02
-	flagRST = 0x04
-	flagACK = 0x10
-)
-
-// segment is a TCP segment from the remote end of a connection.
-type segment struct {
-	flags         byte
-	sequence, ack uint32
-	window        uint16
-	options, data []byte
-}
-
-// packet returns the segment with its IP header.
-func (s segment) packet(e endpoints) []byte {
-	be := binary.BigEndian
-	tcp := be.AppendUint16(be.AppendUint16(nil, e.Remote.Port()), e.Local.Port())
-	tcp = be.AppendUint32(be.AppendUint32(tcp, s.sequence), s.ack)
-	tcp = be.AppendUint16(append(tcp, byte(5+len(s.options)/4)<<4, s.flags), s.window)
-	tcp = slices.Concat(tcp, make([]byte, 4), s.options, s.data)
-	addresses := slices.Concat(e.Remote.Addr().AsSlice(), e.Local.Addr().AsSlice())
-	size := be.AppendUint16(nil, uint16(len(tcp)))
-	be.PutUint16(tcp[16:], checksum(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP}, size, tcp)))
-	const hops = 255          // passes IP_MINTTL
-	if e.Local.Addr().Is4() { // the kernel fills in the length and the checksum
-		return slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, unix.IPPROTO_TCP, 0, 0}, addresses, tcp)
-	}
-	return slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{unix.IPPROTO_TCP, hops}, addresses, tcp)
-}
-
-func checksum(b []byte) uint16 {
-	var sum uint64
-	for i, value := range b {
-		sum += uint64(value) << (8 * (1 - i%2))
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
-}
 
 // synOptions returns the options of the peer's SYN. Timestamps are left out: a listener derives their offset from a
 // secret of its host, and the peer would discard segments whose timestamps go back.
@@ -69,7 +26,7 @@ func (o options) synOptions() []byte {
 }
 
 // deliver makes the current network namespace receive segments as if the remote end had sent them.
-func (e endpoints) deliver(segments ...segment) error {
+func (e endpoints) deliver(segments ...packet.Segment) error {
 	fd, err := e.socket(unix.SOCK_RAW, unix.IPPROTO_RAW)
 	if err != nil {
 		return err
@@ -78,7 +35,7 @@ func (e endpoints) deliver(segments ...segment) error {
 	err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, passMark)
 	for _, s := range segments {
 		if err == nil {
-			err = unix.Sendto(fd, s.packet(e), 0, sockaddr(netip.AddrPortFrom(e.Local.Addr(), 0)))
+			err = unix.Sendto(fd, s.Packet(e.Remote, e.Local), 0, sockaddr(netip.AddrPortFrom(e.Local.Addr(), 0)))
 		}
 	}
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
 // Pending is what the kernel holds for a socket with a descriptor and CRIU does not save.
@@ -180,20 +181,20 @@ func (f Failure) apply(fd int) error {
 	}
 	r.do("disconnect", func() error { return connect(&unix.RawSockaddrInet6{Family: unix.AF_UNSPEC}) })
 	r.begin(first, first)
-	last := segment{flags: flagRST | flagACK, sequence: first + length, ack: first}
+	last := packet.Segment{Flags: packet.RST | packet.ACK, Sequence: first + length, Ack: first}
 	if f == refused {
 		r.set(unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF)
-		last.ack++
+		last.Ack++
 	}
 	r.do("connect", func() error { return connect(&remote) })
 	if f != refused {
 		r.set(unix.SOL_TCP, unix.TCP_REPAIR_QUEUE, receiveQueue)
 		r.write(unread)
-		r.set(unix.SOL_TCP, unix.TCP_REPAIR_WINDOW, first, 0, 0, 65535, last.sequence)
+		r.set(unix.SOL_TCP, unix.TCP_REPAIR_WINDOW, first, 0, 0, 65535, last.Sequence)
 	}
 	if f == broken {
-		r.receive(e, segment{flags: flagFIN | flagACK, sequence: last.sequence, ack: first}, unix.BPF_TCP_CLOSE_WAIT)
-		last.sequence++
+		r.receive(e, packet.Segment{Flags: packet.FIN | packet.ACK, Sequence: last.Sequence, Ack: first}, unix.BPF_TCP_CLOSE_WAIT)
+		last.Sequence++
 	}
 	r.receive(e, last, unix.BPF_TCP_CLOSE)
 	_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, flags)

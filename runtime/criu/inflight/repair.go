@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
 // Values of TCP_REPAIR_QUEUE.
@@ -97,7 +99,7 @@ func (r *repair) shutdown() {
 }
 
 // receive delivers a segment and waits until the socket is in a state.
-func (r *repair) receive(e endpoints, s segment, want uint8) {
+func (r *repair) receive(e endpoints, s packet.Segment, want uint8) {
 	r.do("change the state of the socket", func() error {
 		return until(func() error { return e.deliver(s) }, func() (bool, error) {
 			info, err := unix.GetsockoptTCPInfo(r.fd, unix.SOL_TCP, unix.TCP_INFO)

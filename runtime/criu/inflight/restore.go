@@ -12,6 +12,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
 // Restore recreates the connections of a checkpoint. Call Lock, Recreate and Unlock in this order, and Close in any case.
@@ -82,7 +84,7 @@ func (r *Restore) addOrphan(c connection) error {
 	sent := min(c.Sent, c.Size)
 	r.orphans = append(r.orphans, orphan{s, c.data[sent:]})
 	if c.PeerFIN && !c.lostAddress() {
-		s.receive(c.endpoints, c.fromPeer(flagFIN, 0), unix.BPF_TCP_CLOSE_WAIT)
+		s.receive(c.endpoints, c.fromPeer(packet.FIN, 0), unix.BPF_TCP_CLOSE_WAIT)
 	}
 	s.write(c.data[:sent])
 	if c.Sent > c.Size || c.Stage == finished {
@@ -96,9 +98,9 @@ func (r *Restore) addOrphan(c connection) error {
 }
 
 // fromPeer returns a segment at an offset from c.Receive that acknowledges c.Send.
-func (c connection) fromPeer(flags byte, offset int) segment {
+func (c connection) fromPeer(flags byte, offset int) packet.Segment {
 	window := uint16(min(c.Window>>c.PeerScale, 65535))
-	return segment{flags: flagACK | flags, sequence: c.Receive + uint32(offset), ack: c.Send, window: window}
+	return packet.Segment{Flags: packet.ACK | flags, Sequence: c.Receive + uint32(offset), Ack: c.Send, Window: window}
 }
 
 // Unlock lets the namespace send again, and hands the closed connections to the kernel.
@@ -134,14 +136,14 @@ func (c connection) repeat() {
 	if c.PeerFIN {
 		ack++
 	}
-	var segments []segment
+	var segments []packet.Segment
 	size := min(max(int(c.MSS), 88), 1024)
 	for offset := 0; offset < len(data); offset += size {
 		part := data[offset:min(offset+size, len(data))]
-		segments = append(segments, segment{flags: flagACK, sequence: c.Send + uint32(offset), ack: ack, window: c.Offered, data: part})
+		segments = append(segments, packet.Segment{Flags: packet.ACK, Sequence: c.Send + uint32(offset), Ack: ack, Window: c.Offered, Data: part})
 	}
 	if c.Sent > c.Size && c.Size <= maxRepeated {
-		segments = append(segments, segment{flags: flagACK | flagFIN, sequence: c.Send + c.Size, ack: ack, window: c.Offered})
+		segments = append(segments, packet.Segment{Flags: packet.ACK | packet.FIN, Sequence: c.Send + c.Size, Ack: ack, Window: c.Offered})
 	}
 	if len(segments) > 0 {
 		_ = endpoints{Local: c.Remote, Remote: c.Local, Device: c.Device}.deliver(segments...) // otherwise the timer does it
@@ -180,22 +182,22 @@ func (l *listeners) add(c connection) error {
 	s := establish(old)
 	s.shutdown()
 	old.Send++
-	s.receive(c.endpoints, old.fromPeer(flagFIN, 0), unix.BPF_TCP_CLOSE)
+	s.receive(c.endpoints, old.fromPeer(packet.FIN, 0), unix.BPF_TCP_CLOSE)
 	if err := errors.Join(s.close(), l.scale(c.OwnScale)); err != nil {
 		return err
 	}
-	segments := []segment{{flags: flagSYN, sequence: c.Receive - 1, window: 65535, options: c.synOptions()}}
+	segments := []packet.Segment{{Flags: packet.SYN, Sequence: c.Receive - 1, Window: 65535, Options: c.synOptions()}}
 	unread := len(c.data)
 	if c.Stage == unaccepted {
 		segments = append(segments, c.fromPeer(0, 0))
 		const size = 16 << 10
 		for offset := 0; offset < len(c.data); offset += size {
 			next := c.fromPeer(0, offset)
-			next.data = c.data[offset:min(offset+size, len(c.data))]
+			next.Data = c.data[offset:min(offset+size, len(c.data))]
 			segments = append(segments, next)
 		}
 		if c.PeerFIN {
-			segments = append(segments, c.fromPeer(flagFIN, len(c.data)))
+			segments = append(segments, c.fromPeer(packet.FIN, len(c.data)))
 			unread++
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
 // A TCP end accepts a reset only with the exact sequence number (RFC 5961), which the conntrack table does not show.
@@ -75,14 +76,14 @@ func (s sender) resetRound(answers *os.File, pending map[runtime.FlowEnd]runtime
 		got, ok := parseSegment(b[:n])
 		switch other, wanted := pending[got.FlowEnd]; {
 		case !ok || !wanted:
-		case got.flags&flagRST != 0:
+		case got.flags&packet.RST != 0:
 			delete(pending, got.FlowEnd)
-		case got.flags&flagACK != 0 && resets[got.FlowEnd] < maxResets:
+		case got.flags&packet.ACK != 0 && resets[got.FlowEnd] < maxResets:
 			resets[got.FlowEnd]++
-			s.send(got.FlowEnd, flagRST, got.ack, 0)
+			s.send(got.FlowEnd, packet.RST, got.ack, 0)
 			s.probe(got.FlowEnd)
 			if _, open := pending[other]; open {
-				s.send(other, flagRST, got.seq, 0)
+				s.send(other, packet.RST, got.seq, 0)
 			}
 		}
 	}
@@ -159,7 +160,7 @@ func withSender(do func(sender) error) (err error) {
 	return do(s)
 }
 
-func (s sender) probe(e runtime.FlowEnd) { s.send(e, flagACK, rand.Uint32(), rand.Uint32()) }
+func (s sender) probe(e runtime.FlowEnd) { s.send(e, packet.ACK, rand.Uint32(), rand.Uint32()) }
 
 // send sends a segment to an end in the name of its peer. It ignores errors, because an end may be unreachable.
 func (s sender) send(to runtime.FlowEnd, flags byte, seq, ack uint32) {

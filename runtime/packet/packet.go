@@ -1,0 +1,56 @@
+// Package packet builds the IP packets that the agent sends in the name of one end of a TCP connection.
+//
+// The one rule for callers: send them through a raw IP socket, because the kernel completes the IPv4 header.
+package packet
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"syscall"
+)
+
+// Flags of a TCP segment.
+const (
+	FIN = 0x01
+	SYN = 0x02
+	RST = 0x04
+	ACK = 0x10
+)
+
+// Segment is a TCP segment without its ports. The length of Options must be a multiple of four.
+type Segment struct {
+	Flags         byte
+	Sequence, Ack uint32
+	Window        uint16
+	Options, Data []byte
+}
+
+// Packet returns the segment with an IP header. The two addresses must be of the same family.
+func (s Segment) Packet(from, to netip.AddrPort) []byte {
+	be := binary.BigEndian
+	tcp := be.AppendUint16(be.AppendUint16(nil, from.Port()), to.Port())
+	tcp = be.AppendUint32(be.AppendUint32(tcp, s.Sequence), s.Ack)
+	tcp = be.AppendUint16(append(tcp, byte(5+len(s.Options)/4)<<4, s.Flags), s.Window)
+	tcp = slices.Concat(tcp, make([]byte, 4), s.Options, s.Data)
+	addresses := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
+	size := be.AppendUint16(nil, uint16(len(tcp)))
+	be.PutUint16(tcp[16:], Checksum(slices.Concat(addresses, []byte{0, syscall.IPPROTO_TCP}, size, tcp)))
+	const hops = 255 // passes IP_MINTTL
+	if from.Addr().Is4() {
+		return slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, syscall.IPPROTO_TCP, 0, 0}, addresses, tcp)
+	}
+	return slices.Concat([]byte{0x60, 0, 0, 0}, size, []byte{syscall.IPPROTO_TCP, hops}, addresses, tcp)
+}
+
+// Checksum returns the Internet checksum (RFC 1071).
+func Checksum(b []byte) uint16 {
+	var sum uint64
+	for i, value := range b {
+		sum += uint64(value) << (8 * (1 - i%2))
+	}
+	for sum > 0xffff {
+		sum = sum>>16 + sum&0xffff
+	}
+	return ^uint16(sum)
+}

@@ -159,13 +159,13 @@ demo: setup build ## start a cluster on this machine and show a live migration a
 bench: setup build ## run the main benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench
 
-bench-migrate: machines build ## run the live migration benchmarks; about an hour (needs root)
+bench-migrate: machines build ## run the live migration benchmarks; about 20 minutes (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set migrate -limit 2h
 
-bench-compare: setup build ## compare start time, exec, downtime and pgbench with the binary BASELINE; about ten minutes (needs root)
+bench-compare: setup build ## compare start time, exec and pgbench with the binary BASELINE; about ten minutes (needs root)
 	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
 
-bench-downtime: setup build ## compare live migrations with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)
+bench-downtime: setup build ## compare live migrations and drains with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set downtime -baseline "$(BASELINE)" -baseline-criu "$(BASELINE_CRIU)" \
 		-case "$(CASES)" -n $(or $(PAIRS),0) -limit 2h
 
@@ -182,7 +182,10 @@ bench-ha: setup build ## run the high availability benchmarks (needs root)
 bench-backup: setup build ## compare backups with restic alone (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set backup -limit 30m
 
-.PHONY: bench-metrics bench-backup
+bench-check: machines build ## run every benchmark once at a small size, to check that it works; about 15 minutes (needs root)
+	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set all -n 1 -shrink 20 -baseline bin/vzcluster -out out/bench-check -limit 1h
+
+.PHONY: bench-metrics bench-backup bench-check
 bench-metrics: need-go ## check that a scrape of 1,000 containers takes at most 250 ms
 	VZCLUSTER_BENCH=1 CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -run '^TestScrapeTime$$' ./agent/
 

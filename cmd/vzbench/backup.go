@@ -24,7 +24,7 @@ const (
 )
 
 // changeFiles rewrites one file in each hundred below the directory $0.
-const changeFiles = `for n in $(seq 0 100 19999); do head -c %d /dev/urandom >"$0/$((n / 200))/$n" || exit; done`
+const changeFiles = `for f in "$0"/*/*00; do head -c %d /dev/urandom >"$f" || exit; done`
 
 // backup backs up 20,000 files of 1 GiB to a new repository, alternately from a running container and with restic alone
 // from a directory. It then changes 1 % of the files and repeats both.
@@ -38,14 +38,13 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	files := filepath.Join(dir, "files")
-	if err := createLayer(files, layerFiles, layerFile); err != nil {
+	if err := createLayer(files, b.sized(layerFiles), layerFile); err != nil {
 		return nil, err
 	}
 	c, err := b.createWithFiles(ctx, files)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, b.destroy(ctx, c)) }()
 	var first, firstAlone, second, secondAlone, stored, read, pause []float64
 	for range runs {
 		ours, err := b.backUpTwice(ctx, c.ID, filepath.Join(dir, "ours"))
@@ -58,7 +57,7 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		}
 		first, second = append(first, ours[0].took), append(second, ours[1].took)
 		firstAlone, secondAlone = append(firstAlone, alone[0]), append(secondAlone, alone[1])
-		const percent = layerFiles * layerFile / 100.0
+		percent := float64(b.sized(layerFiles)) * layerFile / 100
 		stored, read = append(stored, float64(ours[1].Added)/percent), append(read, float64(ours[1].read)/percent)
 		pause = append(pause, ours[0].PauseMS, ours[1].PauseMS)
 		b.logf("backup: %+v; restic alone: %.0f ms", ours, alone)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -84,9 +83,6 @@ func (f *baseline) stop(ctx context.Context) error {
 	_, err := f.do(ctx, "stop")
 	return err
 }
-
-// stopAfter calls stop and joins its error with *err. It is meant to be deferred.
-func (f *baseline) stopAfter(ctx context.Context, err *error) { *err = errors.Join(*err, f.stop(ctx)) }
 
 // run runs a command in the container and returns its standard output.
 func (f *baseline) run(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {

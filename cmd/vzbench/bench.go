@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,17 +30,17 @@ const (
 	hostSelf = "/run/vzbench" // this program
 )
 
-// bench is the state that all cases share. The lab is created when the first case needs it.
+// bench is the state of one case.
 type bench struct {
 	options    options
-	dir        string // holds the helper programs built for this run
+	dir        string // holds the helper programs, which all cases share
 	lab        *lab.Lab
 	clients    map[string]*client.Client
 	roles      roles
 	templates  map[string]preparedTemplate // by host and template
 	compared   []*build                    // the builds of the downtime set whose labs are up
 	nextID     int
-	migrations map[int][]*cluster.MoveResult // results of the current case, by CTID
+	migrations map[int][]*cluster.MoveResult // by CTID
 }
 
 // roles assigns a role to each host of the lab.
@@ -56,36 +57,28 @@ type preparedTemplate struct {
 	config []byte
 }
 
-func newBench(o options) (*bench, error) {
-	binary, err := filepath.Abs(o.binary)
-	if err == nil {
-		_, err = os.Stat(binary)
+func newBench(o options, dir string) *bench {
+	return &bench{
+		options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000,
+		migrations: map[int][]*cluster.MoveResult{},
 	}
-	if err != nil {
-		return nil, fmt.Errorf("build vzcluster first (`make build`): %w", err)
-	}
-	o.binary = binary
-	dir, err := os.MkdirTemp("", "vzbench-")
-	if err != nil {
-		return nil, fmt.Errorf("failed to create a temporary directory: %w", err)
-	}
-	return &bench{options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000}, nil
 }
+
+// sized returns the size that a case uses in place of its full size n.
+func (b *bench) sized(n int) int { return max(1, n/max(1, b.options.shrink)) }
 
 // logf prints a progress message to stderr.
 func (b *bench) logf(format string, args ...any) { fmt.Fprintf(os.Stderr, "# "+format+"\n", args...) }
 
-// close removes the lab, even after an interrupt.
-func (b *bench) close() error {
+// close removes the labs with everything that runs in them, even after an interrupt.
+func (b *bench) close() (err error) {
 	for _, c := range b.clients {
 		c.Close()
 	}
-	err := os.RemoveAll(b.dir)
 	for _, v := range b.compared {
 		err = errors.Join(err, v.down())
 	}
 	if b.lab != nil {
-		b.logf("removing the lab")
 		err = errors.Join(err, removeLab(labName))
 	}
 	return err
@@ -97,15 +90,18 @@ func removeLab(name string) error {
 	return lab.Down(ctx, "", name)
 }
 
-// up creates the lab on its first call. It first removes any lab that a killed run left behind.
+// up creates the usual lab of three hosts.
 func (b *bench) up(ctx context.Context) error {
-	if b.lab != nil {
-		return nil
-	}
+	return b.upWith(ctx, lab.Options{Hosts: 3})
+}
+
+// upWith creates the lab, and first removes one that a killed run left behind. A single host has every role.
+func (b *bench) upWith(ctx context.Context, o lab.Options) error {
 	if err := removeLab(labName); err != nil {
 		return err
 	}
-	l, err := lab.Up(ctx, lab.Options{Name: labName, Hosts: 3, Binary: b.options.binary, KeepMemory: true}) // for quick-return
+	o.Name, o.Binary = labName, b.options.binary
+	l, err := lab.Up(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -122,15 +118,9 @@ func (b *bench) up(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.roles.leader = st.Leader
-	for _, h := range l.Hosts() {
-		switch {
-		case h == st.Leader:
-		case b.roles.owner == "":
-			b.roles.owner = h
-		default:
-			b.roles.endpoint = h
-		}
+	b.roles = roles{st.Leader, st.Leader, st.Leader}
+	if others := slices.DeleteFunc(l.Hosts(), func(h string) bool { return h == st.Leader }); len(others) > 0 {
+		b.roles.owner, b.roles.endpoint = others[0], others[len(others)-1]
 	}
 	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader, b.roles.owner, b.roles.endpoint)
 	return nil

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/config"
@@ -21,10 +22,9 @@ const outsideAddress = "10.77.0.5"
 // build is a vzcluster binary with a lab of its own. It is driven only through its command line, because the API and
 // the lab of another version may differ from ours.
 type build struct {
-	name      string // "ours" or "baseline"
-	binary    string
-	criu      string          // replaces the installed CRIU in its lab; may be empty
-	templates map[string]bool // those that were imported
+	name   string // "ours" or "baseline"
+	binary string
+	criu   string // replaces the installed CRIU in its lab; may be empty
 }
 
 func (v *build) labName() string { return labName + "-" + v.name }
@@ -45,6 +45,16 @@ func (v *build) run(ctx context.Context, stdin io.Reader, args ...string) ([]byt
 		return out, fmt.Errorf("%s: vzcluster %s: %w: %s", v.name, strings.Join(args, " "), err, bytes.TrimSpace(errs.Bytes()))
 	}
 	return out, nil
+}
+
+// runAll runs vzcluster commands in sequence.
+func (v *build) runAll(ctx context.Context, commands ...[]string) error {
+	for _, args := range commands {
+		if _, err := v.run(ctx, nil, args...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // decode runs a vzcluster command and decodes its JSON output into result.
@@ -73,9 +83,9 @@ func (v *build) install(ctx context.Context, program, path string, where ...stri
 }
 
 // up creates the lab, after removing one that a killed run left behind.
-func (v *build) up(ctx context.Context) error {
+func (v *build) up(ctx context.Context, hosts int) error {
 	_ = v.down() // fails if there is none
-	args := []string{"lab", "up", "--name", v.labName(), "--hosts", "2", "--host-ram", "16G", "--host-disk", "20G"}
+	args := []string{"lab", "up", "--name", v.labName(), "--hosts", strconv.Itoa(hosts), "--host-ram", "16G", "--host-disk", "100G"}
 	if v.criu == "" {
 		_, err := v.run(ctx, nil, args...)
 		return err
@@ -97,16 +107,11 @@ func (v *build) down() error {
 	return err
 }
 
-// needTemplate imports a template on its first use.
-func (v *build) needTemplate(ctx context.Context, name string) error {
-	if v.templates[name] {
-		return nil
-	}
+func (v *build) importTemplate(ctx context.Context, name string) error {
 	file, err := buildTemplate(ctx, name)
 	if err == nil {
 		_, err = v.run(ctx, nil, "template", "import", name, file)
 	}
-	v.templates[name] = err == nil
 	return err
 }
 
@@ -122,11 +127,8 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 	})
 }
 
-// builds returns our build and the baseline. The first call creates their labs.
-func (b *bench) builds(ctx context.Context) ([]*build, error) {
-	if len(b.compared) == 2 {
-		return b.compared, nil
-	}
+// builds returns our build and the baseline, each with a new lab of that many hosts.
+func (b *bench) builds(ctx context.Context, hosts int) ([]*build, error) {
 	if b.options.baseline == "" {
 		return nil, fmt.Errorf("the %s cases need another vzcluster binary to compare with; name it with -baseline", downtimeSet)
 	}
@@ -138,9 +140,8 @@ func (b *bench) builds(ctx context.Context) ([]*build, error) {
 		{name: "ours", binary: b.options.binary},
 		{name: "baseline", binary: baseline, criu: b.options.baselineCRIU},
 	}
-	for _, v := range both[len(b.compared):] {
-		v.templates = map[string]bool{}
-		if err := v.up(ctx); err != nil {
+	for _, v := range both {
+		if err := v.up(ctx, hosts); err != nil {
 			return nil, err
 		}
 		b.compared = append(b.compared, v)

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # compare.sh OURS BASELINE [PAIRS]: measures two vzcluster binaries alternately, each in a lab of its own. Needs root.
-# It prints the medians and their ratio for `run --wait` of Debian, `exec`, pgbench and the downtime of live migrations.
+# It prints the medians and their ratio for `run --wait` of Debian, `exec` and pgbench.
 set -euo pipefail
+shopt -s inherit_errexit
 declare -A binary=([ours]=$(readlink -f "$1") [baseline]=$(readlink -f "$2"))
 pairs=${3:-5}
 packages=cron,nginx,postgresql,python3,redis-server
@@ -26,16 +27,16 @@ exec_ms() (
 	echo "$began $EPOCHREALTIME" | awk '{ print ($2 - $1) * 1000 / 20 }'
 )
 pgbench_tps() { vz "$1" exec db -- runuser -u postgres -- pgbench -c 4 -T 10 2>/dev/null | awk '/^tps/ { print $3 }'; }
-downtime() { vz "$1" migrate "$2" -o json 2>/dev/null | grep -o '"downtime_ms": *[0-9.]*' | grep -o '[0-9.]*$'; }
-busybox_downtime_ms() { downtime "$1" small; }
-debian_downtime_ms() { downtime "$1" debian; }
 
 # measure NAME runs the function NAME for both binaries. Which one goes first alternates.
 measure() {
-	local order=(ours baseline) who
+	local order=(ours baseline) who value
 	: >"$results"
 	for _ in $(seq "$pairs"); do
-		for who in "${order[@]}"; do echo "$who $("$1" "$who")" >>"$results"; done
+		for who in "${order[@]}"; do
+			value=$("$1" "$who")
+			echo "$who ${value:?$1 gave no figure for $who}" >>"$results"
+		done
 		order=("${order[1]}" "${order[0]}")
 	done
 	sort -k2 -n "$results" | awk -v name="$1" '{ v[$1, n[$1]++] = $2 }
@@ -51,12 +52,10 @@ for who in ours baseline; do
 	quiet vz $who template build debian-12 --include redis-server,nginx
 	quiet vz $who template build db --suite debian-12 --include $packages
 	quiet vz $who run small --template busybox
-	quiet vz $who run debian --template debian-12 --host host1 --wait
+	boot_ms $who >/dev/null # host1 fetches the template
 done
 measure exec_ms
 measure boot_ms
-measure busybox_downtime_ms
-measure debian_downtime_ms
 for who in ours baseline; do
 	quiet vz $who run db --template db --ram 2G --cpus 2 --disk 4G --wait
 	quiet vz $who exec db -- runuser -u postgres -- pgbench -i -s 30

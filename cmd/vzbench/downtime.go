@@ -29,17 +29,16 @@ type subject struct {
 	name     string
 	stamps   *series
 	echo     *series
-	run      containerRunner // nil if the container has no systemd to wait for
-	migrate  func(ctx context.Context) error
-	openEcho func() *series // opens a new echo connection
-	remove   func(ctx context.Context) error
-	gaps     []float64 // ms
-	echoes   []float64 // ms
+	run      containerRunner                                        // nil if the container has no systemd to wait for
+	migrate  func(ctx context.Context) (*cluster.MoveResult, error) // the baseline has no result
+	openEcho func() *series                                         // opens a new echo connection
+	gaps     []float64                                              // ms
+	echoes   []float64                                              // ms
 }
 
 // downtimeSystemd measures the downtime of a systemd container with an open SSH session. vzcluster migrates it between
 // two hosts, and the baseline between two slots on one host. It also reports the gap in the SSH session.
-func downtimeSystemd(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+func downtimeSystemd(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
@@ -50,20 +49,19 @@ func downtimeSystemd(ctx context.Context, b *bench, runs int) (_ []result, err e
 	if _, err := b.prepare(ctx, b.roles.endpoint, "debian-12"); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx) // stops the sessions and the receivers
-	defer cancel()
 	key, err := b.prepareOutside(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer f.stopAfter(ctx, &err)
 	if _, err := f.start(ctx); err != nil {
 		return nil, err
 	}
-	base, err := b.observe(ctx, subject{caseName: "downtime-systemd", name: "baseline", run: f.run, remove: f.stop, migrate: func(ctx context.Context) error {
+	migrate := func(ctx context.Context) (*cluster.MoveResult, error) {
 		_, err := f.migrate(ctx)
-		return err
-	}}, key, baselineAddress, baselinePort)
+		return nil, err
+	}
+	m := subject{caseName: "downtime-systemd", name: "baseline", run: f.run, migrate: migrate}
+	base, err := b.observe(ctx, m, key, baselineAddress, baselinePort)
 	if err != nil {
 		return nil, err
 	}
@@ -72,9 +70,6 @@ func downtimeSystemd(ctx context.Context, b *bench, runs int) (_ []result, err e
 		return nil, err
 	}
 	if err := b.measureAll(ctx, runs, ours, base); err != nil {
-		return nil, err
-	}
-	if err := errors.Join(ours.remove(ctx), base.remove(ctx)); err != nil {
 		return nil, err
 	}
 	return []result{
@@ -90,17 +85,17 @@ func (b *bench) observeOurs(ctx context.Context, key []byte) (*subject, error) {
 		return nil, err
 	}
 	here, there := b.roles.owner, b.roles.endpoint
-	address, _, _ := strings.Cut(c.Addresses[0], "/")
-	drop := func(ctx context.Context) error { return b.destroy(ctx, c) }
-	return b.observe(ctx, subject{caseName: "downtime-systemd", name: "ours", run: b.runner(c.ID), remove: drop, migrate: func(ctx context.Context) error {
+	migrate := func(ctx context.Context) (*cluster.MoveResult, error) {
 		r, err := b.migrate(ctx, c.ID, there, cluster.ModeLive)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		here, there = there, here
 		b.logf("the agent reports: downtime %.0f ms, total %.0f ms;%s", r.DowntimeMS, r.TotalMS, formatPhases(r.Phases))
-		return nil
-	}}, key, address, ourPort)
+		return r, nil
+	}
+	m := subject{caseName: "downtime-systemd", name: "ours", run: b.runner(c.ID), migrate: migrate}
+	return b.observe(ctx, m, key, addressOf(c), ourPort)
 }
 
 func formatPhases(ps []cluster.Phase) string {
@@ -138,7 +133,7 @@ func (b *bench) observe(ctx context.Context, m subject, key []byte, address, por
 		return nil, fmt.Errorf("failed to open the stamp program: %w", err)
 	}
 	defer program.Close()
-	m.stamps = b.receive(ctx, port)
+	m.stamps = b.receive(ctx, address, port)
 	_, err = m.run(ctx, program, "sh", "-c", `cat >"$0" && chmod 755 "$0"`, stampPath)
 	if err != nil {
 		return nil, err
@@ -158,8 +153,8 @@ func (b *bench) observe(ctx context.Context, m subject, key []byte, address, por
 	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now), m.echo.waitFor(ctx, "the ssh session to "+m.name, now))
 }
 
-// measure migrates the container once and records its downtime. If the echo connection breaks, measure reopens it and
-// does not count its gap.
+// measure migrates the container once and records its downtime. If the echo connection of the baseline breaks, measure
+// reopens it and does not count its gap.
 func (m *subject) measure(ctx context.Context, b *bench) error {
 	select {
 	case <-ctx.Done():
@@ -167,7 +162,8 @@ func (m *subject) measure(ctx context.Context, b *bench) error {
 	case <-time.After(migrationInterval):
 	}
 	from := time.Now().UnixNano()
-	if err := m.migrate(ctx); err != nil {
+	move, err := m.migrate(ctx)
+	if err != nil {
 		return err
 	}
 	to := time.Now().UnixNano()
@@ -175,6 +171,9 @@ func (m *subject) measure(ctx context.Context, b *bench) error {
 		return err
 	}
 	gap, err := m.stamps.gap(from, to)
+	if err == nil && move != nil {
+		err = checkDowntime(gap, move)
+	}
 	if err != nil {
 		return err
 	}
@@ -187,16 +186,27 @@ func (m *subject) measure(ctx context.Context, b *bench) error {
 		}
 		m.echoes = append(m.echoes, ms(gap))
 		echo = fmt.Sprintf("%.0f ms", ms(gap))
-	} else {
-		if err := m.reopen(ctx); err != nil {
-			return err
-		}
+	} else if move != nil {
+		return fmt.Errorf("a connection did not survive the migration: %w", err)
+	} else if err := m.reopen(ctx); err != nil {
+		return err
 	}
 	b.logf("%s, %s: downtime %.0f ms, echo %s", m.caseName, m.name, ms(gap), echo)
 	if m.run == nil {
 		return nil
 	}
 	return waitForSystemd(ctx, m.run)
+}
+
+// checkDowntime fails if the gap that was observed from outside and the agent's downtime contradict each other. The gap
+// is usually a little longer, because the container needs time to send again. It can be a little shorter, because a
+// freeze is not instant.
+func checkDowntime(observed time.Duration, move *cluster.MoveResult) error {
+	if gap := ms(observed); gap < move.DowntimeMS/2 {
+		return fmt.Errorf("the stamps paused for %.0f ms, but the agent reports a downtime of %.0f ms; "+
+			"another sender may have filled the gap", gap, move.DowntimeMS)
+	}
+	return nil
 }
 
 // reopen replaces a broken echo connection. It retries, because the baseline's network comes back late.

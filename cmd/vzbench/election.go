@@ -50,9 +50,7 @@ func leaderLoss(ctx context.Context, b *bench, runs int) ([]result, error) {
 		creations = append(creations, took)
 		b.logf("leader-loss: change %.2f s, create %.2f s", last(changes), last(creations))
 	}
-	var err error
-	b.roles.leader, err = b.waitHealthy(ctx)
-	return []result{absolute("leader-loss", "s", changes, goalLeaderLoss), absolute("leader-loss-create", "s", creations, goalLeaderLoss)}, err
+	return []result{absolute("leader-loss", "s", changes, goalLeaderLoss), absolute("leader-loss-create", "s", creations, goalLeaderLoss)}, nil
 }
 
 // loseLeader powers the leader off, repeats change on a survivor until it succeeds, and powers the host on again. It

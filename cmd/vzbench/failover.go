@@ -28,12 +28,14 @@ const loadBlock = 100_000
 // failover powers off the host of a Debian container with nginx, which stores 1 MB per second. From outside it measures
 // when nginx serves again, and how many seconds of acknowledged writes are lost. In every fourth run the host is also
 // the leader.
-func failover(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.up(ctx); err != nil {
+		return nil, err
+	}
 	c, err := b.createService(ctx, "nginx", true)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, b.destroy(ctx, c)) }()
 	var down, lost []float64
 	for run := range runs {
 		leader, err := b.waitHealthy(ctx)
@@ -160,9 +162,6 @@ func (b *bench) waitSynced(ctx context.Context, id int) (api.Container, error) {
 
 // createService creates a Debian container in which systemd runs the load program, and prepares the outside machine.
 func (b *bench) createService(ctx context.Context, template string, ha bool) (c api.Container, err error) {
-	if err := b.up(ctx); err != nil {
-		return c, err
-	}
 	program, err := b.buildProgram(ctx, "load")
 	if err != nil {
 		return c, err
@@ -175,11 +174,6 @@ func (b *bench) createService(ctx context.Context, template string, ha bool) (c 
 	if c, err = b.createAs(ctx, r); err != nil {
 		return c, err
 	}
-	defer func() {
-		if err != nil { // it would disturb the next cases
-			err = errors.Join(err, b.destroy(ctx, c))
-		}
-	}()
 	f, err := os.Open(program)
 	if err != nil {
 		return c, err

@@ -33,23 +33,21 @@ const (
 
 // idle runs 1,000 idle containers on one host. It also times `runc run` before and after, to show how much of the
 // slowdown is not caused by vzcluster.
-func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
+func idle(ctx context.Context, b *bench, _ int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1, RAM: idleOffered, Disk: idleOffered}); err != nil {
+		return nil, err
+	}
+	host := b.roles.owner
+	f, err := b.newBaseline(ctx, host, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	host := one.roles.owner
-	f, err := one.newBaseline(ctx, host, "busybox", agentStyle)
+	count, sample := b.sized(idleContainers), b.sized(idleSample)
+	alone, err := f.timeStarts(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
-	defer f.stopAfter(ctx, &err)
-	alone, err := f.timeStarts(ctx, idleSample)
-	if err != nil {
-		return nil, err
-	}
-	pid, err := one.lab.AgentPID(host)
+	pid, err := b.lab.AgentPID(host)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +55,7 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 	if err != nil {
 		return nil, err
 	}
-	starts, err := one.startMany(ctx, "busybox", idleContainers, idleRAM)
+	starts, err := b.startMany(ctx, "busybox", count, idleRAM)
 	if err != nil {
 		return nil, err
 	}
@@ -65,14 +63,14 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 	if err != nil {
 		return nil, err
 	}
-	crowded, err := f.timeStarts(ctx, idleSample)
+	crowded, err := f.timeStarts(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
 	var lists []float64
 	for range lsRuns {
 		cmd := exec.CommandContext(ctx, b.options.binary, "ls")
-		cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+one.lab.Endpoint(host))
+		cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+b.lab.Endpoint(host))
 		begin := time.Now()
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("vzcluster ls: %w: %s", err, out)
@@ -84,9 +82,9 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 		return nil, err
 	}
 	return []result{
-		compare("thousandth-start", starts[len(starts)-idleSample:], starts[:idleSample], new(goalThousandth)),
+		compare("thousandth-start", starts[count-sample:], starts[:sample], new(goalThousandth)),
 		compare("thousandth-runc-run", crowded, alone, nil),
-		absolute("idle-memory-each", "KiB", []float64{(after - before) * 1024 / idleContainers}, goalIdleMemory),
+		absolute("idle-memory-each", "KiB", []float64{(after - before) * 1024 / float64(count)}, goalIdleMemory),
 		absolute("idle-ls", "ms", lists, goalLs),
 		absolute("idle-agent-cpu", "%", []float64{busy}, goalIdleCPU),
 	}, nil
@@ -159,25 +157,23 @@ func cpuTicks(pid int) (float64, error) {
 }
 
 // hundredSystemd starts 100 systemd containers on one host and counts those that do not finish booting.
-func hundredSystemd(ctx context.Context, b *bench, _ int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
-	if err != nil {
+func hundredSystemd(ctx context.Context, b *bench, _ int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1, RAM: idleOffered, Disk: idleOffered}); err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	if _, err := one.prepare(ctx, one.roles.owner, "debian-12"); err != nil {
+	if _, err := b.prepare(ctx, b.roles.owner, "debian-12"); err != nil {
 		return nil, err
 	}
-	first := one.nextID + 1
-	if _, err := one.startMany(ctx, "debian-12", idleSystemd, idleSystemdMemory); err != nil {
+	first, count := b.nextID+1, b.sized(idleSystemd)
+	if _, err := b.startMany(ctx, "debian-12", count, idleSystemdMemory); err != nil {
 		return nil, err
 	}
 	missing := 0
-	for id := first; id <= one.nextID; id++ {
-		if err := waitForSystemd(ctx, one.runner(id)); err != nil {
+	for id := first; id <= b.nextID; id++ {
+		if err := waitForSystemd(ctx, b.runner(id)); err != nil {
 			b.logf("container %d: %v", id, err)
 			missing++
 		}
 	}
-	return []result{absolute("hundred-systemd-failed", fmt.Sprintf("of %d", idleSystemd), []float64{float64(missing)}, 0)}, nil
+	return []result{absolute("hundred-systemd-failed", fmt.Sprintf("of %d", count), []float64{float64(missing)}, 0)}, nil
 }

@@ -44,7 +44,7 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		}
 		defer thin.Unmount(at)
 	}
-	if err := errors.Join(createLayer(large, layerFiles, layerFile), createLayer(many, manyFiles, 0)); err != nil {
+	if err := errors.Join(createLayer(large, b.sized(layerFiles), layerFile), createLayer(many, b.sized(manyFiles), 0)); err != nil {
 		return nil, err
 	}
 	var ours, baseline, second, frozen, more []float64

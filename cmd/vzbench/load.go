@@ -139,15 +139,15 @@ func (b *bench) createLoad(ctx context.Context, mib int) (*loadContainer, error)
 }
 
 // migrate migrates the container to the other of its two hosts.
-func (l *loadContainer) migrate(ctx context.Context, b *bench) error {
+func (l *loadContainer) migrate(ctx context.Context, b *bench) (*cluster.MoveResult, error) {
 	r, err := b.migrate(ctx, l.ID, l.target, l.mode)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	l.source, l.target = l.target, l.source
 	l.results = append(l.results, r)
 	b.logf("the agent reports: downtime %.0f ms, total %.0f ms, %.1f MiB;%s", r.DowntimeMS, r.TotalMS, float64(r.Bytes)/(1<<20), formatPhases(r.Phases))
-	return nil
+	return r, nil
 }
 
 // sentMiB returns how many MiB each migration sent.
@@ -168,7 +168,7 @@ func (b *bench) observeLoad(ctx context.Context, m subject, address, port string
 	if err := b.copyProgram(ctx, lab.Outside, stamp, outsideStamp); err != nil {
 		return nil, err
 	}
-	m.stamps = b.receive(ctx, port)
+	m.stamps = b.receive(ctx, address, port)
 	if err := b.command(ctx, address, "stamp", b.lab.Address(lab.Outside)+":"+port); err != nil {
 		return nil, err
 	}
@@ -179,25 +179,25 @@ func (b *bench) observeLoad(ctx context.Context, m subject, address, port string
 }
 
 // observedBaseline starts the load program with plain runc on the leader's host, and observes it.
-func (b *bench) observedBaseline(ctx context.Context, what string, mib int, copies bool) (*baseline, *subject, error) {
+func (b *bench) observedBaseline(ctx context.Context, what string, mib int, copies bool) (*subject, error) {
 	name, err := b.loadTemplate(ctx, mib)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	f, err := b.newBaseline(ctx, b.roles.leader, name, plainStyle)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	f.step.Copy = copies
 	if _, err := f.start(ctx); err != nil {
-		return f, nil, err
+		return nil, err
 	}
 	if err := b.waitForLoad(ctx, baselineAddress+":"+loadPort); err != nil {
-		return f, nil, err
+		return nil, err
 	}
-	m, err := b.observeLoad(ctx, subject{caseName: what, name: "baseline", remove: f.stop, migrate: func(ctx context.Context) error {
+	migrate := func(ctx context.Context) (*cluster.MoveResult, error) {
 		_, err := f.do(ctx, "restore-in-place")
-		return err
-	}}, baselineAddress, baselinePort)
-	return f, m, err
+		return nil, err
+	}
+	return b.observeLoad(ctx, subject{caseName: what, name: "baseline", migrate: migrate}, baselineAddress, baselinePort)
 }

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
@@ -27,61 +26,27 @@ const (
 	goalWork       = 1.02
 )
 
-// singleHost returns a bench with its own lab of one host, which has every role. The returned function removes that lab
-// and joins any error with the caller's.
-func (b *bench) singleHost(ctx context.Context, o lab.Options) (*bench, func(*error), error) {
-	name := labName + "-one"
-	if err := removeLab(name); err != nil {
-		return nil, nil, err
-	}
-	o.Name, o.Hosts, o.Binary = name, 1, b.options.binary
-	l, err := lab.Up(ctx, o)
-	if err != nil {
-		return nil, nil, err
-	}
-	one := &bench{options: b.options, dir: b.dir, lab: l, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000}
-	h := l.Hosts()[0]
-	one.roles = roles{leader: h, owner: h, endpoint: h}
-	cleanup := func(err *error) {
-		for _, c := range one.clients {
-			c.Close()
-		}
-		*err = errors.Join(*err, removeLab(name))
-	}
-	if one.clients[h], err = l.Client(h); err == nil {
-		err = one.install(ctx, h)
-	}
-	if err != nil {
-		cleanup(&err)
-		return nil, nil, err
-	}
-	return one, cleanup, nil
-}
-
 // localStart compares `vzcluster run` on the local host with `runc run` of the same spec on a prepared root. It then
 // compares destroy with `runc delete --force`.
-func localStart(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{})
+func localStart(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1}); err != nil {
+		return nil, err
+	}
+	f, err := b.newBaseline(ctx, b.roles.owner, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	f, err := one.newBaseline(ctx, one.roles.owner, "busybox", agentStyle)
-	if err != nil {
-		return nil, err
-	}
-	defer f.stopAfter(ctx, &err)
 	var starts, runcStarts, ends, deletes []float64
 	for range runs {
-		r := one.request(one.roles.owner, "busybox")
+		r := b.request(b.roles.owner, "busybox")
 		r.Start = true
 		begin := time.Now()
-		c, err := one.client().Create(ctx, r)
+		c, err := b.client().Create(ctx, r)
 		if err != nil {
 			return nil, err
 		}
 		started := time.Now()
-		if err := one.destroy(ctx, c); err != nil {
+		if err := b.destroy(ctx, c); err != nil {
 			return nil, err
 		}
 		starts, ends = append(starts, ms(started.Sub(begin))), append(ends, ms(time.Since(started)))
@@ -105,13 +70,11 @@ func (d stepResult) ms() float64 { return float64(d.End-d.Start) / 1e6 }
 func last(s []float64) float64 { return s[len(s)-1] }
 
 // localBoot measures the time from the request until systemd has finished booting, against plain runc.
-func localBoot(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{})
-	if err != nil {
+func localBoot(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1}); err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	ours, baselines, err := timeBoots(ctx, one, runs)
+	ours, baselines, err := timeBoots(ctx, b, runs)
 	if err != nil {
 		return nil, err
 	}
@@ -119,16 +82,14 @@ func localBoot(ctx context.Context, b *bench, runs int) (_ []result, err error) 
 }
 
 // setLimit measures how long a new limit of a running container takes to reach the kernel.
-func setLimit(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{})
-	if err != nil {
+func setLimit(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1}); err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	if _, err := one.prepare(ctx, one.roles.owner, "busybox"); err != nil {
+	if _, err := b.prepare(ctx, b.roles.owner, "busybox"); err != nil {
 		return nil, err
 	}
-	c, err := one.create(ctx, one.roles.owner, "busybox")
+	c, err := b.create(ctx, b.roles.owner, "busybox")
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +97,7 @@ func setLimit(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	for n := range runs {
 		ram := int64(64+n%2) << 20
 		begin := time.Now()
-		if _, err := one.client().Set(ctx, strconv.Itoa(c.ID), api.SetRequest{RAM: &ram}); err != nil {
+		if _, err := b.client().Set(ctx, strconv.Itoa(c.ID), api.SetRequest{RAM: &ram}); err != nil {
 			return nil, err
 		}
 		took = append(took, ms(time.Since(begin)))
@@ -149,36 +110,33 @@ const containerSelf = "/vzbench"
 
 // overhead compares CPU-bound work in a vzcluster container with the same work on the host. It also compares system
 // calls with those in a plain runc container that has the same seccomp filter.
-func overhead(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, cleanup, err := b.singleHost(ctx, lab.Options{})
+func overhead(ctx context.Context, b *bench, runs int) ([]result, error) {
+	if err := b.upWith(ctx, lab.Options{Hosts: 1}); err != nil {
+		return nil, err
+	}
+	f, err := b.newBaseline(ctx, b.roles.owner, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
-	defer cleanup(&err)
-	f, err := one.newBaseline(ctx, one.roles.owner, "busybox", agentStyle)
-	if err != nil {
-		return nil, err
-	}
-	defer f.stopAfter(ctx, &err)
-	r := one.request(one.roles.owner, "busybox")
-	c, err := one.createAs(ctx, r)
+	r := b.request(b.roles.owner, "busybox")
+	c, err := b.createAs(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := f.start(ctx); err != nil {
 		return nil, err
 	}
-	for _, run := range []containerRunner{one.runner(c.ID), f.run} {
+	for _, run := range []containerRunner{b.runner(c.ID), f.run} {
 		if err := copySelf(ctx, run); err != nil {
 			return nil, err
 		}
 	}
-	outside := func(ctx context.Context, o step) (stepResult, error) { return one.runStep(ctx, one.roles.owner, o) }
-	cpu, baseline, err := alternate(ctx, runs, step{Verb: "hash", Count: hashes}, stepRunner(one.runner(c.ID)), outside)
+	outside := func(ctx context.Context, o step) (stepResult, error) { return b.runStep(ctx, b.roles.owner, o) }
+	cpu, baseline, err := alternate(ctx, runs, step{Verb: "hash", Count: hashes}, stepRunner(b.runner(c.ID)), outside)
 	if err != nil {
 		return nil, err
 	}
-	calls, plainCalls, err := alternate(ctx, runs, step{Verb: "syscalls", Count: systemCalls}, stepRunner(one.runner(c.ID)), stepRunner(f.run))
+	calls, plainCalls, err := alternate(ctx, runs, step{Verb: "syscalls", Count: systemCalls}, stepRunner(b.runner(c.ID)), stepRunner(f.run))
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,7 @@
 // another vzcluster binary. It creates its own labs, always removes them, and leaves only its results.
 //
 // The one rule for new cases: vzcluster and the baseline run alternately with the same spec, and the timed part of each
-// does the same work.
+// does the same work. Each case gets new labs, so it need not remove its containers.
 package main
 
 import (
@@ -18,17 +18,16 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // benchmark is one case. Its name is also the name of its result file.
 type benchmark struct {
-	name string
-	set  string
-	runs int // default number of runs, or of pairs of runs
-	slow bool
-	run  func(ctx context.Context, b *bench, runs int) ([]result, error)
+	name   string
+	set    string
+	runs   int // default number of runs, or of pairs of runs
+	slow   bool
+	traces bool // it reads public traces
+	run    func(ctx context.Context, b *bench, runs int) ([]result, error)
 }
 
 // The sets of cases.
@@ -51,22 +50,22 @@ func benchmarks() []benchmark {
 		{name: "lab-up", set: generalSet, runs: 3, run: labUp},
 		{name: "create-start", set: generalSet, runs: 10, run: createStart},
 		{name: "systemd-boot", set: generalSet, runs: 5, run: systemdBoot},
-		{name: "downtime-systemd", set: migrateSet, runs: 30, run: downtimeSystemd},
+		{name: "downtime-systemd", set: migrateSet, runs: 10, run: downtimeSystemd},
 		{name: "agent-memory", set: generalSet, runs: 1, run: agentMemory},
 		{name: "demo", set: generalSet, runs: 1, slow: true, run: demo},
-		{name: "one-process", set: migrateSet, runs: 30, run: oneProcess},
-		{name: "gigabyte", set: migrateSet, runs: 30, run: gigabyte},
-		{name: "post-copy", set: migrateSet, runs: 30, run: postCopy},
-		{name: "quick-return", set: migrateSet, runs: 30, run: quickReturn},
-		{name: "connections", set: migrateSet, runs: 30, run: manyConnections},
-		{name: "layer", set: migrateSet, runs: 30, run: layer},
-		{name: "drain", set: migrateSet, runs: 30, run: drain},
+		{name: "one-process", set: migrateSet, runs: 10, run: oneProcess},
+		{name: "gigabyte", set: migrateSet, runs: 10, run: gigabyte},
+		{name: "post-copy", set: migrateSet, runs: 5, run: postCopy},
+		{name: "quick-return", set: migrateSet, runs: 10, run: quickReturn},
+		{name: "connections", set: migrateSet, runs: 10, run: manyConnections},
+		{name: "layer", set: migrateSet, runs: 10, run: layer},
+		{name: "drain", set: migrateSet, runs: 10, run: drain},
 		{name: "placements", set: schedulerSet, runs: 3, run: pinned(placements)},
 		{name: "million", set: schedulerSet, runs: 1, run: pinned(million)},
 		{name: "drain-plan", set: schedulerSet, runs: 20, run: pinned(drainPlan)},
 		{name: "compact", set: schedulerSet, runs: 3, run: pinned(compact)},
-		{name: "openb", set: schedulerSet, runs: 3, run: pinned(openb)},
-		{name: "dlrm", set: schedulerSet, runs: 1, run: pinned(dlrm)},
+		{name: "openb", set: schedulerSet, runs: 3, traces: true, run: pinned(openb)},
+		{name: "dlrm", set: schedulerSet, runs: 1, traces: true, run: pinned(dlrm)},
 		{name: "durable", set: schedulerSet, runs: 3, run: durable},
 		{name: "local-start", set: runtimeSet, runs: 20, run: localStart},
 		{name: "local-boot", set: runtimeSet, runs: 5, run: localBoot},
@@ -80,6 +79,8 @@ func benchmarks() []benchmark {
 		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
 		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
 		{name: "backup", set: backupSet, runs: 5, run: backup},
+		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
+		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
 	}, workloadCases()...)
 }
 
@@ -105,7 +106,7 @@ func main() {
 	var o options
 	flag.IntVar(&o.runs, "n", 0, "number of runs, or pairs of runs, per case (0: the default of the case)")
 	flag.StringVar(&o.cases, "case", "", "run only these comma-separated cases: "+strings.Join(names(), ", "))
-	flag.StringVar(&o.set, "set", generalSet, "run this set of cases, unless -case is given: "+strings.Join(sets(), ", "))
+	flag.StringVar(&o.set, "set", generalSet, "run this set of cases, or all, unless -case is given: "+strings.Join(sets(), ", "))
 	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "time limit for all cases together")
 	flag.BoolVar(&o.quick, "quick", false, "skip the slow cases: demo, idle and hundred-systemd")
 	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
@@ -113,7 +114,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime set compares with")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "", "CRIU that the -baseline binary runs with (default: the installed one)")
-	flag.IntVar(&o.shrink, "shrink", 1, "divide the memory sizes of the downtime set by this number, for a quick trial")
+	flag.IntVar(&o.shrink, "shrink", 1, "divide the sizes of the cases by this number, to check that they run; no goal applies then")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
@@ -140,7 +141,10 @@ func names() []string {
 
 // choose returns the selected cases, in the order of the benchmarks list.
 func choose(o options) ([]benchmark, error) {
-	if !slices.Contains(sets(), o.set) {
+	if o.runs < 0 || o.shrink < 0 {
+		return nil, errors.New("-n and -shrink must not be negative")
+	}
+	if o.set != "all" && !slices.Contains(sets(), o.set) {
 		return nil, fmt.Errorf("there is no set %q; the sets are %s", o.set, strings.Join(sets(), ", "))
 	}
 	wanted := strings.FieldsFunc(o.cases, func(r rune) bool { return r == ',' || r == ' ' })
@@ -151,7 +155,12 @@ func choose(o options) ([]benchmark, error) {
 	}
 	var chosen []benchmark
 	for _, c := range benchmarks() {
-		if len(wanted) > 0 && !slices.Contains(wanted, c.name) || len(wanted) == 0 && (c.set != o.set || o.quick && c.slow) {
+		switch {
+		case slices.Contains(wanted, c.name):
+		case len(wanted) > 0, o.set != "all" && c.set != o.set, o.quick && c.slow:
+			continue
+		case c.traces && o.traces == "":
+			fmt.Fprintf(os.Stderr, "# %s is skipped, because it needs -traces\n", c.name)
 			continue
 		}
 		if o.runs > 0 {
@@ -175,35 +184,52 @@ func run(o options) (err error) {
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, o.limit)
 	defer cancel()
-	b, err := newBench(o)
-	if err != nil {
-		return err
+	if o.binary, err = filepath.Abs(o.binary); err == nil {
+		_, err = os.Stat(o.binary)
 	}
-	defer func() { err = errors.Join(err, b.close()) }()
+	if err != nil {
+		return fmt.Errorf("build vzcluster first (`make build`): %w", err)
+	}
+	dir, err := os.MkdirTemp("", "vzbench-")
+	if err != nil {
+		return fmt.Errorf("failed to create a temporary directory: %w", err)
+	}
+	defer os.RemoveAll(dir)
 	var failed []error
 	for _, c := range chosen {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := b.runCase(ctx, c); err != nil {
+		if err := newBench(o, dir).runCase(ctx, c); err != nil {
 			fmt.Fprintf(os.Stderr, "%s failed: %v\n", c.name, err)
 			failed = append(failed, fmt.Errorf("%s: %w", c.name, err))
 		}
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("%d of %d cases failed: %w", len(failed), len(chosen), errors.Join(failed...))
+		return fmt.Errorf("%d of %d cases failed: %w", len(failed), len(chosen), errors.Join(append(failed, ctx.Err())...))
 	}
 	return context.Cause(ctx)
 }
 
-// runCase runs a case, prints its table and saves its results.
+// runCase runs a case, removes its labs, prints its table and saves its results. A case that fails has no results.
 func (b *bench) runCase(ctx context.Context, c benchmark) error {
 	b.logf("%s: %d runs", c.name, c.runs)
 	begin := time.Now()
-	b.migrations = map[int][]*cluster.MoveResult{}
+	for _, name := range []string{c.name, c.name + "-phases"} { // of an earlier run
+		if err := os.RemoveAll(filepath.Join(b.options.out, name+".json")); err != nil {
+			return err
+		}
+	}
+	ctx, stop := context.WithCancel(ctx) // ends the clients and receivers of the case
 	rs, err := c.run(ctx, b, c.runs)
-	if err != nil {
+	stop()
+	if err := errors.Join(err, b.close()); err != nil {
 		return err
+	}
+	if b.options.shrink > 1 { // the goals are for the full size
+		for i := range rs {
+			rs[i].Goal, rs[i].Met = nil, nil
+		}
 	}
 	b.logf("%s took %.1f s", c.name, time.Since(begin).Seconds())
 	if err := writeTable(os.Stdout, rs); err != nil {

@@ -68,8 +68,8 @@ func agentMemory(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.logf("agent-memory: %.1f MiB with %d containers, peak %.1f MiB", median(samples), memoryContainers, peak)
-	each := float64(after-before) / memoryContainers
+	b.logf("agent-memory: %.1f MiB with %d containers, peak %.1f MiB", median(samples), b.sized(memoryContainers), peak)
+	each := float64(after-before) / float64(b.sized(memoryContainers))
 	return []result{
 		absolute("agent-memory", "MiB", samples, goalMemory),
 		absolute("processes-per-container", "processes", []float64{each}, goalProcesses),
@@ -79,9 +79,9 @@ func agentMemory(ctx context.Context, b *bench, _ int) ([]result, error) {
 // fill creates the containers and waits until all of them are running.
 func (b *bench) fill(ctx context.Context, host string) error {
 	first := b.nextID + 1
-	for i := range memoryContainers {
+	for i := range b.sized(memoryContainers) {
 		template := "busybox"
-		if i < memorySystemd {
+		if i < b.sized(memorySystemd) {
 			template = "debian-12"
 		}
 		r := b.request(host, template)
@@ -103,13 +103,13 @@ func (b *bench) fill(ctx context.Context, host string) error {
 					n++
 				}
 			}
-			return n == memoryContainers, err
+			return n == b.sized(memoryContainers), err
 		})
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 	}
-	return fmt.Errorf("not all %d containers are running on %s", memoryContainers, host)
+	return fmt.Errorf("not all %d containers are running on %s", b.sized(memoryContainers), host)
 }
 
 // memoryOf returns a field of /proc/PID/status, such as VmRSS or VmHWM, in MiB.

@@ -17,9 +17,9 @@ import (
 // echoPeriod is the delay between lines sent over the SSH session.
 const echoPeriod = 5 * time.Millisecond
 
-// receive records when stamps arrive at the outside machine, until ctx is done.
-func (b *bench) receive(ctx context.Context, port string) *series {
-	return b.records(ctx, outsideStamp, "receive", port)
+// receive records when stamps from the address sender arrive at the outside machine, until ctx is done.
+func (b *bench) receive(ctx context.Context, sender, port string) *series {
+	return b.records(ctx, outsideStamp, "receive", port, sender)
 }
 
 // records runs a command on the outside machine and collects the times that it prints. Each record is a sequence number

@@ -72,28 +72,6 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 	return g.Wait()
 }
 
-// stopRaw kills the bare processes and removes their files. It skips PIDs that have been reused.
-func stopRaw(context.Context, step) error {
-	pids, err := filepath.Glob(filepath.Join(rawDir, "*.pid"))
-	if err != nil {
-		return err
-	}
-	for _, file := range pids {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return err
-		}
-		pid, err := strconv.Atoi(string(text))
-		if err != nil {
-			return err
-		}
-		if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); err == nil && strings.HasPrefix(filepath.Base(hostLoad), strings.TrimSpace(string(name))) {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
-		}
-	}
-	return os.RemoveAll(rawDir)
-}
-
 // hostLoad is the path of the load program on a host.
 const hostLoad = "/run/vzbench-load"
 
@@ -135,9 +113,4 @@ func (r *rawBaseline) do(ctx context.Context, verb string) (stepResult, error) {
 func (r *rawBaseline) dumpRestore(ctx context.Context) (float64, error) {
 	d, err := r.do(ctx, "raw")
 	return d.ms(), err
-}
-
-func (r *rawBaseline) stop(ctx context.Context) error {
-	_, err := r.do(context.WithoutCancel(ctx), "raw-stop")
-	return err
 }

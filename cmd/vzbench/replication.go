@@ -18,7 +18,7 @@ import (
 
 // Sizes and goals of the cases that measure what a standby costs.
 const (
-	pgbenchScale    = "68" // about 1 GiB
+	pgbenchScale    = 68 // about 1 GiB
 	pgbenchTime     = 20 * time.Second
 	goalTransaction = 1 / 0.8 // time per transaction over that of the baseline
 	goalLag         = 10.0    // s
@@ -38,15 +38,16 @@ type database struct {
 
 // haPgbench runs pgbench alternately in a container with a standby and in one without. Every period of one RPO contains
 // a sync, so the longest gap between two stamps in it is an upper bound of the pause.
-func haPgbench(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
+func haPgbench(ctx context.Context, b *bench, runs int) ([]result, error) {
+	err := b.up(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var ours, baseline database
 	for i, d := range []*database{&ours, &baseline} {
 		if d.Container, err = b.createService(ctx, "postgres", d == &ours); err != nil {
 			return nil, err
 		}
-		defer func() { err = errors.Join(err, b.destroy(ctx, d.Container)) }()
 		if err := d.prepare(ctx, b, strconv.Itoa(7100+i)); err != nil {
 			return nil, err
 		}
@@ -71,7 +72,8 @@ func haPgbench(ctx context.Context, b *bench, runs int) (_ []result, err error) 
 
 // prepare fills the database, and makes the container send stamps to a port of the outside machine.
 func (d *database) prepare(ctx context.Context, b *bench, port string) error {
-	if _, err := b.runIn(ctx, d.ID, nil, "su", "-", "postgres", "-c", "pgbench -i -q -s "+pgbenchScale+" && psql -c checkpoint"); err != nil {
+	fill := fmt.Sprintf("pgbench -i -q -s %d && psql -c checkpoint", b.sized(pgbenchScale))
+	if _, err := b.runIn(ctx, d.ID, nil, "su", "-", "postgres", "-c", fill); err != nil {
 		return err
 	}
 	stamp, err := b.buildProgram(ctx, "stamp")
@@ -81,7 +83,7 @@ func (d *database) prepare(ctx context.Context, b *bench, port string) error {
 	if err := b.copyProgram(ctx, lab.Outside, stamp, outsideStamp); err != nil {
 		return err
 	}
-	d.stamps = b.receive(ctx, port)
+	d.stamps = b.receive(ctx, addressOf(d.Container), port)
 	if err := b.command(ctx, addressOf(d.Container), "stamp", b.lab.Address(lab.Outside)+":"+port); err != nil {
 		return err
 	}
@@ -129,7 +131,7 @@ func (d *database) measure(ctx context.Context, b *bench) error {
 }
 
 // haIdle runs 20 idle containers with standbys on one host, and measures the busiest agent.
-func haIdle(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+func haIdle(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
@@ -137,12 +139,7 @@ func haIdle(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		return nil, err
 	}
 	var all []api.Container
-	defer func() {
-		for _, c := range all {
-			err = errors.Join(err, b.destroy(ctx, c))
-		}
-	}()
-	for range idleStandbys {
+	for range b.sized(idleStandbys) {
 		r := b.request(b.roles.owner, "busybox")
 		r.HA, r.Limits.Disk = true, 256<<20
 		c, err := b.createAs(ctx, r)

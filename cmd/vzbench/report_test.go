@@ -107,7 +107,7 @@ func TestChoose(t *testing.T) {
 	all := chosen(options{set: generalSet})
 	n := 0
 	for _, set := range sets() {
-		n += len(chosen(options{set: set}))
+		n += len(chosen(options{set: set, traces: "traces"}))
 	}
 	if n != len(names()) {
 		t.Errorf("the sets have %d cases together, not %d", n, len(names()))
@@ -115,7 +115,10 @@ func TestChoose(t *testing.T) {
 	if l := chosen(options{set: generalSet, quick: true}); strings.Contains(strings.Join(l, " "), "demo") || len(l) != len(all)-1 {
 		t.Error("quick:", l)
 	}
-	if _, err := choose(options{set: "all"}); err == nil {
+	if l := chosen(options{set: "all"}); len(l) != len(names())-2 {
+		t.Error("all without the two that need traces:", l)
+	}
+	if _, err := choose(options{set: "any"}); err == nil {
 		t.Error("an unknown set was accepted")
 	}
 	if l := chosen(options{set: migrateSet, quick: true, cases: "demo, lab-up"}); strings.Join(l, " ") != "lab-up demo" {

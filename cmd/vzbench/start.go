@@ -16,7 +16,7 @@ const (
 
 // createStart measures creating and starting a container on another host, through the API, raft and placement. The
 // baseline is `runc run` of the same spec on a prepared root.
-func createStart(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+func createStart(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
@@ -24,7 +24,6 @@ func createStart(ctx context.Context, b *bench, runs int) (_ []result, err error
 	if err != nil {
 		return nil, err
 	}
-	defer f.stopAfter(ctx, &err)
 	var ours, baselines []float64
 	for range runs {
 		begin := time.Now()
@@ -70,7 +69,6 @@ func timeBoots(ctx context.Context, b *bench, runs int) (ours, baselines []float
 	if err != nil {
 		return nil, nil, err
 	}
-	defer f.stopAfter(ctx, &err)
 	for range runs {
 		took, err := b.bootOurs(ctx)
 		if err != nil {

@@ -39,8 +39,8 @@ const (
 //go:embed hook.sh
 var hookScript string
 
-// criuConfig selects the cheapest network lock that can be configured through runc.
-const criuConfig = "network-lock nftables\n"
+// criuConfig selects the cheapest network lock that every build of CRIU has.
+const criuConfig = "network-lock skip\n"
 
 // step is a request to do something inside a host. The two slots, A and B, stand in for two hosts.
 type step struct {
@@ -74,7 +74,7 @@ func serveStep(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	verbs := map[string]func(context.Context, step) error{
 		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline, "restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
-		"raw-start": startRaw, "raw": dumpRestoreRaw, "raw-stop": stopRaw,
+		"raw-start": startRaw, "raw": dumpRestoreRaw,
 		"delete": deleteBaseline, "hash": hash, "syscalls": syscalls,
 	}
 	do, ok := verbs[o.Verb]

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -36,7 +35,7 @@ type workload struct {
 	total    *float64 // likewise
 }
 
-// The Debian cases share one template, because importing and fetching it takes longer than their migrations.
+// The Debian cases share one template, because building it takes longer than their migrations.
 const (
 	setUpSystemd  = `systemctl stop 'postgresql*' cron`
 	setUpRedis    = `systemctl stop 'postgresql*' cron nginx; redis-cli config set save '' protected-mode no bind '*'`
@@ -66,18 +65,15 @@ func workloadCases() (cases []benchmark) {
 
 // compare migrates one container of each build back and forth. Which build goes first alternates. A container is under
 // load only during its own turn.
-func (w workload) compare(ctx context.Context, b *bench, pairs int) (_ []result, err error) {
-	builds, err := b.builds(ctx)
+func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, error) {
+	builds, err := b.builds(ctx, 2)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	w.mib /= max(1, b.options.shrink)
+	w.mib, w.threads = w.mib/max(1, b.options.shrink), w.threads/max(1, b.options.shrink)
 	var order []*trial
 	for _, v := range builds {
 		t := &trial{workload: w, build: v, host: "host1", other: "host2"}
-		defer func() { err = errors.Join(err, t.remove(ctx)) }()
 		if err := t.start(ctx, b); err != nil {
 			return nil, err
 		}
@@ -114,7 +110,7 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) (_ []result,
 type trial struct {
 	workload
 	build       *build
-	id          int // 0: not created
+	id          int
 	address     string
 	host, other string
 	stamps      *series
@@ -141,7 +137,7 @@ func (t *trial) ask(ctx context.Context, words ...string) error {
 
 // start creates the container and fills its memory.
 func (t *trial) start(ctx context.Context, b *bench) error {
-	if err := t.build.needTemplate(ctx, t.template); err != nil {
+	if err := t.build.importTemplate(ctx, t.template); err != nil {
 		return err
 	}
 	var c struct {
@@ -166,9 +162,8 @@ func (t *trial) start(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	port := strconv.Itoa(9000 + t.id) // the receiver of an earlier case may still have its port
-	t.stamps = t.build.records(ctx, outsideStamp, "receive", port)
-	if err := t.ask(ctx, "stamp", outsideAddress+":"+port); err != nil {
+	t.stamps = t.build.records(ctx, outsideStamp, "receive", ourPort, t.address)
+	if err := t.ask(ctx, "stamp", outsideAddress+":"+ourPort); err != nil {
 		return err
 	}
 	return t.stamps.waitFor(ctx, "stamps of "+t.build.name, time.Now().UnixNano())
@@ -192,14 +187,6 @@ func (t *trial) startLoad(ctx context.Context, b *bench) error {
 	return waitWithin(ctx, copyTimeout, "the load program to answer", 100*time.Millisecond, func() (bool, error) {
 		return t.ask(ctx, "threads", strconv.Itoa(t.threads)) == nil, ctx.Err()
 	})
-}
-
-func (t *trial) remove(ctx context.Context) error {
-	if t.id == 0 {
-		return nil
-	}
-	_, err := t.build.run(context.WithoutCancel(ctx), nil, "destroy", "-y", "-f", "--now", strconv.Itoa(t.id))
-	return err
 }
 
 // measure puts the container under load and migrates it once.
@@ -235,6 +222,9 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 		return err
 	}
 	gap, resumed := longestGapAndEnd(t.stamps.times(), began, ended)
+	if err := checkDowntime(gap, &move); err != nil {
+		return fmt.Errorf("%s: %w", t.build.name, err)
+	}
 	if err := progress.waitFor(ctx, "the load after the migration", resumed+int64(time.Second)); err != nil {
 		return err
 	}

@@ -2,7 +2,7 @@
 // records when the kernel received each one. It is a separate, small program because it is checkpointed with the container.
 //
 //	stamp send ADDR:PORT       send until killed
-//	stamp receive PORT         print one record per datagram: its number and Unix nanoseconds, little-endian
+//	stamp receive PORT ADDR    print one record per datagram from ADDR: its number and Unix nanoseconds, little-endian
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"time"
@@ -20,14 +21,12 @@ import (
 const period = 2 * time.Millisecond
 
 func main() {
-	err := errors.New("usage: stamp send ADDR:PORT, or stamp receive PORT")
-	if len(os.Args) == 3 {
-		switch os.Args[1] {
-		case "send":
-			err = send(os.Args[2])
-		case "receive":
-			err = receive(os.Args[2])
-		}
+	err := errors.New("usage: stamp send ADDR:PORT, or stamp receive PORT ADDR")
+	switch {
+	case len(os.Args) == 3 && os.Args[1] == "send":
+		err = send(os.Args[2])
+	case len(os.Args) == 4 && os.Args[1] == "receive":
+		err = receive(os.Args[2], os.Args[3])
 	}
 	fmt.Fprintln(os.Stderr, err)
 	os.Exit(1)
@@ -48,8 +47,12 @@ func send(address string) error {
 }
 
 // receive uses the kernel's timestamps, because on a busy machine this process may run long after a datagram arrived.
-func receive(port string) error {
+func receive(port, address string) error {
 	n, err := strconv.Atoi(port)
+	if err != nil {
+		return err
+	}
+	sender, err := netip.ParseAddr(address)
 	if err != nil {
 		return err
 	}
@@ -65,14 +68,14 @@ func receive(port string) error {
 	}
 	data, control := make([]byte, 64), make([]byte, 128)
 	for {
-		size, oob, _, _, err := unix.Recvmsg(fd, data, control, 0)
+		size, oob, _, from, err := unix.Recvmsg(fd, data, control, 0)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		if size != 8 {
+		if size != 8 || netip.AddrFrom4(from.(*unix.SockaddrInet4).Addr) != sender {
 			continue
 		}
 		var record [16]byte

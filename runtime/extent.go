@@ -11,6 +11,14 @@ type Extent struct{ Start, End int64 }
 // Extents is a set of bytes. The ranges may overlap and have any order.
 type Extents []Extent
 
+// Length returns the bytes of all ranges. Bytes in several ranges count for each.
+func (s Extents) Length() (bytes int64) {
+	for _, e := range s {
+		bytes += e.End - e.Start
+	}
+	return bytes
+}
+
 // Merged returns the same set as sorted ranges that are not empty and neither overlap nor touch.
 func (s Extents) Merged() Extents {
 	sorted := slices.Clone(s)

@@ -34,6 +34,8 @@ const (
 	sharedCount = 32
 	// Expect leaves this many low numbers free for other mounts, which would otherwise take those of containers.
 	sharedMargin = 64
+	// Expect keeps its numbers for this long at least, because the next migration of a drain needs them again.
+	linger = time.Second
 
 	// A superblock ends some time after its unmount if another mount namespace or a forked process still refers to it.
 	patience = 2 * time.Second
@@ -48,6 +50,7 @@ type Pool struct {
 	held     map[uint32]int // minor number -> descriptor of its placeholder
 	reserved map[uint32]int // minor number -> the container that has a checkpoint with it
 	expected map[int]bool   // containers that are about to be mounted
+	lingers  time.Time      // until when the numbers of Expect are kept anyway
 	closed   bool
 }
 
@@ -182,7 +185,8 @@ func (p *Pool) Free(minor uint32) (free bool, err error) {
 func (p *Pool) Expect(id int) {
 	if p.Shared() {
 		p.locked(func() {
-			p.expected[id] = true
+			p.expected[id], p.lingers = true, time.Now().Add(linger)
+			time.AfterFunc(linger, func() { p.locked(p.trim) })
 			_ = p.fill(sharedFirst - sharedMargin) // Mount reports the error
 			p.trim()
 		})
@@ -246,7 +250,8 @@ func (p *Pool) locked(do func()) {
 
 func (p *Pool) keeps(minor uint32) bool {
 	_, reserved := p.reserved[minor]
-	return !p.closed && (minor < p.size || reserved || len(p.expected) > 0 && minor < sharedFirst-sharedMargin)
+	expects := len(p.expected) > 0 || time.Now().Before(p.lingers)
+	return !p.closed && (minor < p.size || reserved || expects && minor < sharedFirst-sharedMargin)
 }
 
 // fill occupies every free number up to and including last, and usually one more.

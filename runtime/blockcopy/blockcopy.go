@@ -6,6 +6,7 @@
 package blockcopy
 
 import (
+	"context"
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
@@ -24,7 +25,7 @@ import (
 const (
 	chunkSize = 32 << 10 // bytes that are compared as one; a checksum takes 1/2048 of that in memory
 	batchSize = 1 << 20  // most bytes that are read, or sent in a record, at once
-	alignment = 4096     // of buffers, for direct I/O
+	alignment = 4096     // of buffers, for direct I/O; also the block size of the images
 )
 
 // A stream is a sequence of records. Each record starts with a header.
@@ -121,21 +122,55 @@ func withBuffer(length int, do func([]byte) error) error {
 	return do(b[:length])
 }
 
-// batches calls visit for the whole chunks that cover the extents, at most batchSize bytes at a time. Only the last
-// chunk of a disk may be shorter.
-func batches(extents runtime.Extents, size int64, visit func(offset int64, length int) error) error {
+// batches covers the extents of a disk with whole units of a size that divides batchSize, and calls visit for at most
+// batchSize bytes of them at a time. Only the last unit of the disk may be shorter.
+func batches(extents runtime.Extents, unit, size int64, visit func(batch runtime.Extents) error) error {
 	whole := make(runtime.Extents, len(extents))
 	for i, e := range extents {
-		whole[i] = runtime.Extent{Start: e.Start / chunkSize * chunkSize, End: min((e.End+chunkSize-1)/chunkSize*chunkSize, size)}
+		whole[i] = runtime.Extent{Start: e.Start / unit * unit, End: min((e.End+unit-1)/unit*unit, size)}
 	}
+	var batch runtime.Extents
+	var filled int64
 	for _, e := range whole.Merged() {
-		for at := e.Start; at < e.End; at += batchSize {
-			if err := visit(at, int(min(batchSize, e.End-at))); err != nil {
-				return err
+		for e.Start < e.End {
+			n := min(e.End-e.Start, batchSize-filled)
+			batch, filled, e.Start = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
+			if filled == batchSize {
+				if err := visit(batch); err != nil {
+					return err
+				}
+				batch, filled = batch[:0], 0
 			}
 		}
 	}
-	return nil
+	if len(batch) == 0 {
+		return nil
+	}
+	return visit(batch)
+}
+
+// readBatch calls use with the data of each extent of a batch.
+func readBatch(ctx context.Context, from io.ReaderAt, batch runtime.Extents, use func(offset int64, data []byte) error) error {
+	defer takeTurn(ctx)()
+	return withBuffer(batchSize, func(buffer []byte) (err error) {
+		together, ok := from.(runtime.ExtentReader)
+		if ok {
+			err = together.ReadExtents(buffer, batch)
+		}
+		for _, e := range batch {
+			data := buffer[:e.End-e.Start]
+			if buffer = buffer[len(data):]; !ok {
+				_, err = from.ReadAt(data, e.Start)
+			}
+			if err != nil {
+				return fmt.Errorf("failed to read a disk image: %w", err)
+			}
+			if err := use(e.Start, data); err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	})
 }
 
 // DataExtents returns the parts of a file that are not holes. It changes the file's offset.

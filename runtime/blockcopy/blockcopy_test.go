@@ -121,6 +121,19 @@ func TestOnlyDifferencesAreSent(t *testing.T) {
 	}
 }
 
+// Blocks of zeros are left out only where the receiver has zeros.
+func TestZerosInAChunk(t *testing.T) {
+	to, name := receiver(t, append(make([]byte, chunkSize), bytes.Repeat([]byte{1}, chunkSize)...))
+	disk := newMemoryDisk(2 * chunkSize)
+	disk.write(alignment, []byte("new"))
+	disk.write(chunkSize+alignment, []byte("replaced"))
+	c := Local{NewSender(disk), to}
+	must(t, c.Pass(t.Context(), false))
+	if got, _ := os.ReadFile(name); !bytes.Equal(got, disk.data) || c.From.sent != alignment+chunkSize {
+		t.Errorf("%d bytes were sent; the copy is equal: %t", c.From.sent, bytes.Equal(got, disk.data))
+	}
+}
+
 func TestLastPassRefusesADiskThatIsStillWritten(t *testing.T) {
 	disk := newMemoryDisk(chunkSize)
 	disk.during = func() { disk.write(0, []byte{disk.data[0] + 1}) }

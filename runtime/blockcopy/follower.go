@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -110,7 +109,7 @@ func (f *Follower) flushOrSalvage() error {
 func (f *Follower) compare(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
 	start := f.bytesRead.Load()
 	end := start
-	_ = batches(c.Extents, f.disks[disk].Size(), func(_ int64, length int) error { end += int64(length); return nil })
+	_ = batches(c.Extents, chunkSize, f.disks[disk].Size(), func(b runtime.Extents) error { end += b.Length(); return nil })
 	f.compared.Store(start)
 	f.toCompare.Store(end)
 	return f.sendChunks(ctx, w, disk, c)
@@ -128,59 +127,15 @@ func (f *Follower) Progress() (done, total int64) {
 
 // sendBlocks sends exactly the blocks that were written. Whole chunks would multiply the scattered writes of a database.
 func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, written runtime.Extents) error {
-	blocks := make(runtime.Extents, len(written))
-	for i, e := range written {
-		blocks[i] = runtime.Extent{Start: e.Start / alignment * alignment, End: min((e.End+alignment-1)/alignment*alignment, f.disks[disk].Size())}
-	}
-	var batch runtime.Extents
-	var filled int64
-	for _, e := range blocks.Merged() {
-		for at := e.Start / chunkSize * chunkSize; at < e.End; at += chunkSize {
+	return f.read(ctx, disk, written, alignment, func(offset int64, data []byte) error {
+		for at := offset / chunkSize * chunkSize; at < offset+int64(len(data)); at += chunkSize {
 			f.known[disk].swap(at, checksum{1}) // matches no data, so a later comparison sends the chunk
 		}
-		for e.Start < e.End {
-			n := min(e.End-e.Start, batchSize-filled)
-			batch, filled, e.Start = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
-			if filled == batchSize {
-				if err := errors.Join(f.sendBatch(ctx, w, disk, batch), ctx.Err()); err != nil {
-					return err
-				}
-				batch, filled = batch[:0], 0
-			}
+		h := header{kindData, disk, len(data), offset}
+		if isZero(data) {
+			h.kind, data = kindZero, nil
 		}
-	}
-	if len(batch) == 0 {
-		return nil
-	}
-	return f.sendBatch(ctx, w, disk, batch)
-}
-
-// sendBatch sends extents of at most batchSize bytes in total.
-func (f *Follower) sendBatch(ctx context.Context, w io.Writer, disk int, batch runtime.Extents) error {
-	defer takeTurn(ctx)()
-	return withBuffer(batchSize, func(buffer []byte) (err error) {
-		together, ok := f.disks[disk].(runtime.ExtentReader)
-		if ok {
-			err = together.ReadExtents(buffer, batch)
-		}
-		for _, e := range batch {
-			data := buffer[:e.End-e.Start]
-			if buffer = buffer[len(data):]; !ok {
-				_, err = f.disks[disk].ReadAt(data, e.Start)
-			}
-			if err != nil {
-				return fmt.Errorf("failed to read a disk image: %w", err)
-			}
-			f.bytesRead.Add(int64(len(data)))
-			h := header{kindData, disk, len(data), e.Start}
-			if isZero(data) {
-				h.kind, data = kindZero, nil
-			}
-			f.sent += int64(len(data))
-			if err := h.write(w, data); err != nil {
-				return err
-			}
-		}
-		return nil
+		f.sent += int64(len(data))
+		return h.write(w, data)
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -78,6 +80,22 @@ func OpenFile(name string) (runtime.Disk, error) {
 }
 
 func (f *file) Size() int64 { return f.size }
+
+// ReadExtents implements runtime.ExtentReader. It announces scattered reads, so that the disk works on them together.
+func (f *file) ReadExtents(to []byte, extents runtime.Extents) error {
+	if len(extents) > 2 { // otherwise the kernel's readahead is better
+		for _, e := range extents {
+			_ = unix.Fadvise(int(f.Fd()), e.Start, e.End-e.Start, unix.FADV_WILLNEED)
+		}
+	}
+	for _, e := range extents {
+		if _, err := f.ReadAt(to[:e.End-e.Start], e.Start); err != nil {
+			return err
+		}
+		to = to[e.End-e.Start:]
+	}
+	return nil
+}
 
 func (f *file) Flush() error {
 	f.stale = true

@@ -39,20 +39,16 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		err = batches(data, r.sizes[i], func(offset int64, length int) error {
-			defer takeTurn(ctx)()
-			return withBuffer(length, func(batch []byte) error {
-				if _, err := image.ReadAt(batch, offset); err != nil {
-					return err
-				}
-				for at := 0; at < length; at += chunkSize {
-					if sum := hasher.sum(batch[at:min(at+chunkSize, length)]); sum != (checksum{}) {
+		err = batches(data, chunkSize, r.sizes[i], func(batch runtime.Extents) error {
+			return readBatch(ctx, &file{File: image.File}, batch, func(offset int64, data []byte) error {
+				for at := 0; at < len(data); at += chunkSize {
+					if sum := hasher.sum(data[at:min(at+chunkSize, len(data))]); sum != (checksum{}) {
 						if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out, sum[:]); err != nil {
 							return err
 						}
 					}
 				}
-				return ctx.Err()
+				return nil
 			})
 		})
 		if err != nil {
@@ -69,8 +65,10 @@ func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, e
 		if _, err := image.WriteAt(data, offset); err != nil {
 			return err
 		}
-		// Starting the writeback now shortens Sync. Sync reports its errors.
-		_ = unix.SyncFileRange(int(image.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
+		// Starting the writeback now shortens Sync, which reports its errors. Single blocks are cheaper together.
+		if len(data) >= chunkSize {
+			_ = unix.SyncFileRange(int(image.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
+		}
 		return nil
 	})
 }

@@ -134,46 +134,53 @@ func (s *Sender) round(ctx context.Context, w io.Writer, send sendFunc) (idle, r
 
 // sendChunks sends those chunks with changes that differ from the receiver's.
 func (s *Sender) sendChunks(ctx context.Context, w io.Writer, disk int, changes runtime.Changes) error {
-	return batches(changes.Extents, s.disks[disk].Size(), func(offset int64, length int) error {
-		return s.read(ctx, disk, offset, length, func(batch []byte) error { return s.sendChanged(w, disk, offset, batch) })
+	return s.read(ctx, disk, changes.Extents, chunkSize, func(offset int64, data []byte) error {
+		return s.sendChanged(w, disk, offset, data)
 	})
 }
 
-// read calls use with at most batchSize bytes of a disk.
-func (s *Sender) read(ctx context.Context, disk int, offset int64, length int, use func([]byte) error) error {
-	defer takeTurn(ctx)()
-	return withBuffer(length, func(batch []byte) error {
-		if _, err := s.disks[disk].ReadAt(batch, offset); err != nil {
-			return fmt.Errorf("failed to read a disk image: %w", err)
-		}
-		s.bytesRead.Add(int64(length))
-		return errors.Join(use(batch), ctx.Err())
+// read calls use with the whole units that cover extents of a disk, at most batchSize bytes at a time.
+func (s *Sender) read(ctx context.Context, disk int, extents runtime.Extents, unit int64, use func(int64, []byte) error) error {
+	return batches(extents, unit, s.disks[disk].Size(), func(batch runtime.Extents) error {
+		defer s.bytesRead.Add(batch.Length())
+		return readBatch(ctx, s.disks[disk], batch, use)
 	})
 }
 
-// sendChanged sends the chunks of a batch that differ from the receiver's. Adjacent chunks of one kind share a record.
-func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, batch []byte) error {
+// sendChanged sends the chunks of data that differ from the receiver's. Where the receiver has only zeros, it leaves
+// out the blocks of zeros: a large file system has single blocks of metadata all over its image. Adjacent parts of one
+// kind share a record.
+func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, data []byte) error {
 	var records []header
-	for at := 0; at < len(batch); at += chunkSize {
-		chunk := batch[at:min(at+chunkSize, len(batch))]
-		sum := s.hasher.sum(chunk)
-		next := header{kindData, disk, len(chunk), offset + int64(at)}
-		if s.known[disk].swap(next.offset, sum) == sum {
-			continue
-		}
-		if sum == (checksum{}) {
-			next.kind = kindZero
-		}
-		if n := len(records) - 1; n >= 0 && records[n].kind == next.kind && records[n].offset+int64(records[n].length) == next.offset {
-			records[n].length += next.length
+	add := func(kind byte, at, length int) {
+		next := header{kind, disk, length, offset + int64(at)}
+		if n := len(records) - 1; n >= 0 && records[n].kind == kind && records[n].offset+int64(records[n].length) == next.offset {
+			records[n].length += length
 		} else {
 			records = append(records, next)
+		}
+	}
+	for at := 0; at < len(data); at += chunkSize {
+		end := min(at+chunkSize, len(data))
+		sum := s.hasher.sum(data[at:end])
+		switch old := s.known[disk].swap(offset+int64(at), sum); {
+		case sum == old:
+		case sum == checksum{}:
+			add(kindZero, at, end-at)
+		case old != checksum{}:
+			add(kindData, at, end-at)
+		default:
+			for start := at; start < end; start += alignment {
+				if block := data[start:min(start+alignment, end)]; !isZero(block) {
+					add(kindData, start, len(block))
+				}
+			}
 		}
 	}
 	for _, h := range records {
 		var body []byte
 		if h.kind == kindData {
-			body = batch[h.offset-offset:][:h.length]
+			body = data[h.offset-offset:][:h.length]
 		}
 		if err := h.write(w, body); err != nil {
 			return err

@@ -87,7 +87,7 @@ func (d *disk) Changes() (runtime.Changes, error) {
 			return c, err
 		}
 		// A block that is free now is written before it is used again, and the next call reports that write.
-		if c.Extents = data; d.root != nil {
+		if c.Extents = data; d.root != nil && d.mayHaveUnused(data) {
 			c.Extents = data.Without(freeExtents(d.root))
 		}
 	}
@@ -97,6 +97,16 @@ func (d *disk) Changes() (runtime.Changes, error) {
 		d.deferred = changed.Without(c.Extents)
 	}
 	return c, nil
+}
+
+// mayHaveUnused reports whether a list of the free blocks is worth its cost. The kernel loads the bitmap of every block
+// group for it, which takes about as long as copying 16 KiB for each group.
+func (d *disk) mayHaveUnused(data runtime.Extents) bool {
+	var st unix.Statfs_t
+	if unix.Fstatfs(int(d.root.Fd()), &st) != nil {
+		return true
+	}
+	return data.Length()-int64(st.Blocks-st.Bfree)*st.Bsize > d.size/maxGroupSize*(16<<10)
 }
 
 // Unmount implements runtime.Unmounter.

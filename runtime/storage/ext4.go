@@ -62,7 +62,8 @@ func format(file string, limit runtime.Space) error {
 
 // mountOptions returns the options of an image. An image that reserves its space must not discard blocks.
 func mountOptions(image string) string {
-	const always = "noinit_itable,errors=remount-ro,"
+	// Loading all block bitmaps after each mount would take 0.2 s of CPU time for an image without a limit.
+	const always = "noinit_itable,no_prefetch_block_bitmaps,errors=remount-ro,"
 	if isReserved(image) {
 		return always + "nodiscard"
 	}
@@ -147,7 +148,7 @@ func readSuperblock(image string) (sb superblock, err error) {
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
 	blocks, free, overhead := u32(0x04)|u32(0x150)<<32, u32(0x0c)|u32(0x158)<<32, u32(0x248)
 	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
-	sb.layout = layout{groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c)}
+	sb.layout = layout{groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174]}
 	sb.used = runtime.Space{Bytes: max(0, blocks-free-overhead) * blockSize, Files: u32(0) - u32(0x10)}
 	sb.fileLimit, _ = strconv.ParseInt(string(bytes.TrimRight(b[0x78:0x88], "\x00")), 10, 64) // another label: no limit
 	return sb, nil

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"fmt"
-	"strconv"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -12,6 +11,7 @@ type layout struct {
 	groupSize   int64 // bytes
 	groupInodes int64
 	journal     int64 // bytes
+	packed      int64 // groups whose bitmaps and inode tables lie together (flex_bg)
 }
 
 const (
@@ -27,7 +27,10 @@ func roundUp(n, to int64) int64  { return divideUp(n, to) * to }
 // newLayout returns the layout of a new image. Without a limit of files, even a partial group gets the inodes of a
 // full one, because the groups that a growth adds get as many as the first.
 func newLayout(limit runtime.Space) layout {
-	l := layout{groupSize: maxGroupSize, groupInodes: maxGroupSize / bytesPerInode, journal: journalSize(limit)}
+	l := layout{groupSize: maxGroupSize, groupInodes: maxGroupSize / bytesPerInode, journal: journalSize(limit), packed: 16}
+	if capacity(limit) >= 128<<30 { // halves the scattered blocks that each copy of the image must read and write
+		l.packed = 64
+	}
 	if limit.Files == 0 {
 		return l
 	}
@@ -59,7 +62,7 @@ func (l layout) size(limit runtime.Space) int64 {
 
 // options returns the options of mkfs.ext4 for the groups.
 func (l layout) options(limit runtime.Space) []string {
-	return []string{"-g", strconv.FormatInt(l.groupSize/blockSize, 10), "-N", strconv.FormatInt(l.inodes(limit), 10)}
+	return []string{"-g", fmt.Sprint(l.groupSize / blockSize), "-N", fmt.Sprint(l.inodes(limit)), "-G", fmt.Sprint(l.packed)}
 }
 
 // checkFiles refuses a limit of files that differs from the inodes that the file system has at the size of the limit.

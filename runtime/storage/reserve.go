@@ -67,7 +67,7 @@ func stopCopyOnWrite(image string) error {
 	}
 	data, err := blockcopy.DataExtents(old)
 	if err == nil {
-		err = needSpace(image, length(data))
+		err = needSpace(image, data.Length())
 	}
 	if err != nil {
 		return err
@@ -79,13 +79,6 @@ func stopCopyOnWrite(image string) error {
 		}
 		return run("cp", "--reflink=never", "--sparse=always", "--preserve=xattr", image, f.Name())
 	})
-}
-
-func length(extents runtime.Extents) (bytes int64) {
-	for _, e := range extents {
-		bytes += e.End - e.Start
-	}
-	return bytes
 }
 
 // available returns the bytes that images may still take in the file system of dir.
@@ -155,7 +148,7 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 // reserveExtents allocates parts of an image and keeps its size. The parts must not have blocks of their own, because
 // XFS asks for free space for the whole range of a call.
 func reserveExtents(f *os.File, mode uint32, extents runtime.Extents) error {
-	if err := needSpace(f.Name(), length(extents)); err != nil {
+	if err := needSpace(f.Name(), extents.Length()); err != nil {
 		return err
 	}
 	for _, e := range extents {
@@ -264,7 +257,7 @@ func shortfall(image string) runtime.Shortfall {
 		return runtime.Shortfall{CopyOnWrite: size}
 	}
 	holes, shared := blockcopy.Unowned(f, size)
-	return runtime.Shortfall{Missing: length(holes), Shared: length(shared)}
+	return runtime.Shortfall{Missing: holes.Length(), Shared: shared.Length()}
 }
 
 // openReserved opens an image that should be reserved and returns its size. It returns nil for any other.

@@ -192,10 +192,11 @@ func (r resize) onCopy() error {
 		if err := run("e2image", "-ra", r.image, f.Name()); err != nil {
 			return err
 		}
-		// resize2fs cannot use the space that it frees, and the first group holds the inode tables of 16 groups. A first
-		// step frees most of them. Without -f, it refuses sizes below an estimate that includes them.
+		// resize2fs cannot use the space that it frees, and the first groups hold the inode tables of many others. A
+		// first step frees most of them. Without -f, it refuses sizes below an estimate that includes them.
 		steps := []int64{r.to}
-		if first := r.sb.layout.size(runtime.Space{Bytes: capacity(r.limit) + 16*r.sb.layout.overhead()}); first < r.sb.size {
+		tables := r.sb.layout.packed * r.sb.layout.overhead()
+		if first := r.sb.layout.size(runtime.Space{Bytes: capacity(r.limit) + tables}); first < r.sb.size {
 			steps = []int64{first, r.to}
 		}
 		for _, size := range steps {

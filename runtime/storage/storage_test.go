@@ -345,3 +345,25 @@ func TestChanges(t *testing.T) {
 	must(t, os.Rename(filepath.Join(dir, "run/shm"), filepath.Join(dir, "moved")))
 	expect("when that file has left the excluded directory", 20)
 }
+
+// An image without a limit has 1 TiB. Its copy must cost no more than its data and a little metadata, also when it
+// returns to an earlier copy.
+func TestCopyFollowsTheData(t *testing.T) {
+	s, image := Images{}, filepath.Join(tempDir(t), "image")
+	dir, data := mounted(t, s, image, runtime.Space{}), noise(2*mib)
+	must(t, writeSynced(filepath.Join(dir, "data"), data))
+	for _, most := range []int64{8 * mib, mib} {
+		c := copyOf(t, s, nil, image)
+		var sums, pass bytes.Buffer
+		must(t, errors.Join(c.To.Checksums(t.Context(), &sums), c.From.Learn(&sums)))
+		if _, err := c.From.Send(t.Context(), &pass, true); err != nil || int64(pass.Len()) > most {
+			t.Errorf("the pass has %d KiB, want at most %d: %v", pass.Len()>>10, most>>10, err)
+		}
+		_, err := c.To.Receive(t.Context(), &pass)
+		must(t, errors.Join(err, c.To.Sync(), c.Close()))
+	}
+	got, err := os.ReadFile(filepath.Join(mounted(t, s, image+".copy", runtime.Space{}), "data"))
+	if err != nil || !bytes.Equal(got, data) {
+		t.Errorf("the copy has other data: %v", err)
+	}
+}

@@ -77,7 +77,7 @@ func (mgr *Manager) Run(ctx context.Context) error {
 		}
 		for _, op := range state.Operations() {
 			switch {
-			case op.Kind != cluster.OpMigrate:
+			case op.Kind != cluster.OpMigrate, op.From != mgr.name && op.To != mgr.name:
 			case mgr.workFor(op) != nil:
 				if mgr.claim(op) {
 					all.Go(func() {

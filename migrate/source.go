@@ -221,7 +221,7 @@ func (m *outgoing) checkLive(ctx context.Context) error {
 			return err
 		}
 	}
-	blockers, _, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
+	blockers, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
 	if err != nil {
 		return err
 	}

@@ -93,6 +93,8 @@ type ProcessScanner interface {
 	Infected(pids []int) bool
 	// Scan reads the state that a checkpoint would have to save. The processes must not be frozen.
 	Scan(init int, pids []int) (Scan, error)
+	// Inventory is the cheap part of Scan: the processes with their files, and the mounts.
+	Inventory(init int, pids []int) (Scan, error)
 	// ExecProcesses returns the processes that were started from outside, which a checkpoint would silently lose. It is
 	// fast, and the processes may be frozen.
 	ExecProcesses(init int, pids []int) []Process

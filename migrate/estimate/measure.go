@@ -5,6 +5,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -13,7 +14,7 @@ import (
 // Measure counts what the running processes pids hold, and measures the speed of this host. It skips processes that
 // have exited.
 func Measure(pids []int) Container {
-	c := Container{Slowness: slowness()}
+	c := Container{Slowness: recentSlowness()}
 	for _, pid := range pids {
 		if threads := entries(pid, "task"); threads > 0 {
 			c.Processes, c.Threads, c.Files = c.Processes+1, c.Threads+threads, c.Files+entries(pid, "fd")
@@ -34,6 +35,23 @@ func entries(pid int, dir string) int {
 
 // referenceProbe is the CPU time of probe on the reference machine.
 const referenceProbe = 200 * time.Microsecond
+
+// measured holds the last result of slowness.
+var measured struct {
+	sync.Mutex
+	slowness float64
+	at       time.Time
+}
+
+// recentSlowness reuses a measurement for some seconds, so that a drain does not repeat it for each container.
+func recentSlowness() float64 {
+	measured.Lock()
+	defer measured.Unlock()
+	if time.Since(measured.at) > 10*time.Second {
+		measured.slowness, measured.at = slowness(), time.Now()
+	}
+	return measured.slowness
+}
 
 // slowness compares the CPU time of probe with that on the reference machine. CPU time does not include the waits for a
 // CPU, which change from one moment to the next.

@@ -22,25 +22,24 @@ const (
 	rescanTimeout  = time.Second
 )
 
-// Run scans a container and returns what blocks its live migration, together with the last scan. Want is the
-// container's configured specification. An open SQLite database is a blocker unless keeps reports that the operation
-// keeps its identity.
+// Run scans a container and returns what blocks its live migration. Want is the container's configured
+// specification. An open SQLite database is a blocker unless keeps reports that the operation keeps its identity.
 func Run(
 	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
-) ([]cluster.Blocker, runtime.Scan, error) {
+) ([]cluster.Blocker, error) {
 	for started := time.Now(); ; {
 		s, err := scan()
 		if err != nil {
-			return nil, s, err
+			return nil, err
 		}
 		s.Processes = keeps.Filter(s.Processes, want.Mounts)
 		found := allBlockers(s, want)
 		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
-			return found, s, nil
+			return found, nil
 		}
 		select {
 		case <-ctx.Done():
-			return nil, s, ctx.Err()
+			return nil, ctx.Err()
 		case <-time.After(rescanInterval):
 		}
 	}

@@ -37,7 +37,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				found, _, err := Run(t.Context(), func() (runtime.Scan, error) {
+				found, err := Run(t.Context(), func() (runtime.Scan, error) {
 					if time.Since(start) < 250*time.Millisecond {
 						return tt.before, nil
 					}
@@ -52,7 +52,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 			})
 		})
 	}
-	if _, _, err := Run(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, err := Run(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
 		t.Errorf("a container that does not run: %v", err)
 	}
 }
@@ -71,7 +71,7 @@ func TestOnlyDatabasesThatLoseTheirIdentityBlock(t *testing.T) {
 	for lost, path := range map[runtime.Location]string{
 		runtime.InRoot: "/srv/a", runtime.InVolume: "/data/a", runtime.InBindMount: "/mnt/a", runtime.InOtherMount: "/dev/shm/a",
 	} {
-		found, _, err := Run(t.Context(), scan, want, func(l runtime.Location) bool { return l != lost })
+		found, err := Run(t.Context(), scan, want, func(l runtime.Location) bool { return l != lost })
 		if err != nil || len(found) != 1 || !strings.Contains(found[0].What, path) {
 			t.Errorf("found %v, %v; want only %s", found, err, path)
 		}

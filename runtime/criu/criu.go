@@ -186,6 +186,11 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if err := s.checkReadable(images); err != nil {
 		return 0, err
 	}
+	if !c.HasExtension(streamsExtension) {
+		if err := splitStreams(images); err != nil {
+			return 0, err
+		}
+	}
 	dir, err := os.Open(images)
 	if err != nil {
 		return 0, fmt.Errorf("failed to open the checkpoint directory: %w", err)

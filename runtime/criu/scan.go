@@ -27,27 +27,41 @@ const transientTimeout = time.Second
 // Scan implements runtime.Checkpointer. It skips processes that exit meanwhile. It never accesses a file system that
 // the container may serve itself, because that could block forever.
 func (c *Criu) Scan(init int, pids []int) (runtime.Scan, error) {
-	s := scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
+	s, err := readProcesses(init, pids)
+	if err != nil {
+		return s.scan, err
+	}
+	s.scan.Queues = messageQueues(init)
+	s.devices(c)
+	s.connections(init)
+	s.waitForTransient()
+	err = s.obstacles()
+	return s.scan, err
+}
+
+// Inventory implements runtime.Checkpointer.
+func (*Criu) Inventory(init int, pids []int) (runtime.Scan, error) {
+	s, err := readProcesses(init, pids)
+	return s.scan, err
+}
+
+func readProcesses(init int, pids []int) (*scanner, error) {
+	s := &scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
 	s.scan.Init, s.databases = init, newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
-		return s.scan, err
+		return s, err
 	}
 	for _, pid := range pids {
 		if id, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid)); err == nil && !s.seen[id] {
 			_ = s.readMounts(pid) // it may have exited
 		}
 	}
-	s.scan.Queues = messageQueues(init)
 	for _, pid := range pids {
 		if p, err := s.process(pid); err == nil { // otherwise it has exited
 			s.scan.Processes = append(s.scan.Processes, p)
 		}
 	}
-	s.devices(c)
-	s.connections(init)
-	s.waitForTransient()
-	err := s.obstacles()
-	return s.scan, err
+	return s, nil
 }
 
 // ExecProcesses implements runtime.Checkpointer.

@@ -65,7 +65,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 		}
 		n.Disk += size
 	}
-	scan, err := p.scanner.Scan(id)
+	scan, _, err := p.scanner.processes(id, p.scanner.criu.Inventory)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		if saved, err := runtime.LoadCPUClass(filepath.Join(p.dir.saved(id), memory)); err == nil {
 			n.SavedCPU = &saved

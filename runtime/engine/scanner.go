@@ -18,26 +18,32 @@ type scanner struct {
 
 // Scan reads the state of a running container that a checkpoint has to save.
 func (s *scanner) Scan(id int) (runtime.Scan, error) {
-	st, err := s.oci.Status(id)
-	if err != nil {
-		return runtime.Scan{}, err
-	}
-	if !st.Running {
-		return runtime.Scan{}, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
-	}
-	pids, err := s.cgroups.PIDs(id)
-	if err != nil {
-		return runtime.Scan{}, err
-	}
-	scan, err := s.criu.Scan(st.PID, pids)
-	scan.Processes = session.WithoutHelpers(scan.Processes)
+	scan, init, err := s.processes(id, s.criu.Scan)
 	if err == nil {
-		scan.Network, err = s.network.Immovable(id, st.PID)
+		scan.Network, err = s.network.Immovable(id, init)
 	}
 	if err == nil {
 		scan.Memory, err = s.Footprint(id)
 	}
 	return scan, err
+}
+
+// processes reads the processes of a running container. It also returns the pid of its init.
+func (s *scanner) processes(id int, read func(int, []int) (runtime.Scan, error)) (scan runtime.Scan, init int, err error) {
+	st, err := s.oci.Status(id)
+	if err != nil {
+		return scan, 0, err
+	}
+	if !st.Running {
+		return scan, 0, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return scan, 0, err
+	}
+	scan, err = read(st.PID, pids)
+	scan.Processes = session.WithoutHelpers(scan.Processes)
+	return scan, st.PID, err
 }
 
 // ExecProcesses returns the processes that were started from outside. The container may be frozen.

@@ -106,7 +106,7 @@ func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentit
 	if c := mv.host.Store.State().Container(id); c != nil {
 		want.Mounts, want.Nesting = spec.Mounts(c), slices.Contains(c.Features, cluster.FeatureNesting)
 	}
-	found, _, err := preflight.Run(ctx, func() (runtime.Scan, error) { return mv.engine.Containers.Scan(id) }, want, keeps)
+	found, err := preflight.Run(ctx, func() (runtime.Scan, error) { return mv.engine.Containers.Scan(id) }, want, keeps)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		return api.PreflightResult{OK: true, Blockers: []api.Blocker{}}, nil // nothing blocks a stopped container
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -36,6 +37,7 @@ type memory struct {
 	copier, tcp *ebpf.Program
 	members     map[string]span // "structure.member.member", and "structure" for the whole
 	pages       func() (pageMap, error)
+	files       atomic.Uint64 // address of this process's files_struct, which never moves; 0 until it is known
 
 	mu     sync.Mutex
 	window []byte // the value of the map into which copier writes
@@ -250,9 +252,13 @@ func (v *View) file(fd int) uint64 {
 	var st unix.Stat_t
 	v.Fail(unix.Fstat(fd, &st))
 	for try := 0; v.Err == nil; try++ {
-		table := v.Follow(v.self(), "task_struct.group_leader", "task_struct.files", "files_struct.fdt", "fdtable.fd")
-		file := v.pointer(table + 8*uint64(fd))
+		files := v.m.files.Load()
+		if files == 0 || try > 0 {
+			files = v.Follow(v.self(), "task_struct.group_leader", "task_struct.files")
+		}
+		file := v.pointer(v.Follow(files, "files_struct.fdt", "fdtable.fd") + 8*uint64(fd))
 		if v.Follow(file, "file.f_inode", "inode.i_ino") == st.Ino {
+			v.m.files.Store(files)
 			return v.Follow(file, "file.private_data")
 		}
 		if v.Fail(ErrChanged); errors.Is(v.Err, ErrChanged) && try < 3 { // the table has grown, or the thread has ended

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -19,20 +20,19 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 	h, ctx := l.hosts[0], t.Context()
 	eventually(t, "three voters", func() error { return threeVoters(h) })
 	const cause = "conntrack does not answer"
+	_, err := h.Create(ctx, api.CreateRequest{Template: "tiny", Host: "host4", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	must(t, err)
 	l.engines["host4"].flows.err.Store(new(errors.New(cause)))
 
-	for name, start := range map[string]func() (api.Operation, error){
-		"drain": func() (api.Operation, error) { return h.Drain(ctx, "host4", api.PlanRequest{}) },
-		"leave": func() (api.Operation, error) { return h.Leave(ctx, "host4", api.PlanRequest{}) },
-	} {
-		op, err := start()
+	for _, start := range []func(context.Context, string, api.PlanRequest) (api.Operation, error){h.Drain, h.Leave} {
+		op, err := start(ctx, "host4", api.PlanRequest{})
 		must(t, err)
 		if op = h.finished(op.ID); op.Status != cluster.OpFailed || !strings.Contains(op.Error, cause) {
-			t.Errorf("%s is %s: %s", name, op.Status, op.Error)
+			t.Errorf("the %s is %s: %s", op.Kind, op.Status, op.Error)
 		}
 	}
 
-	_, err := h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
+	_, err = h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
 	must(t, err)
 	_, err = h.SetHostState(ctx, "host4", cluster.HostParked)
 	must(t, err)

@@ -35,6 +35,10 @@ type workload struct {
 	total    *float64 // likewise
 }
 
+// spareMiB is the memory that a container gets beyond its data. An older build needs more than 1 GiB to restore 500
+// processes.
+const spareMiB = 3072
+
 // The Debian cases share one template, because building it takes longer than their migrations.
 const (
 	setUpSystemd  = `systemctl stop 'postgresql*' cron`
@@ -145,7 +149,7 @@ func (t *trial) start(ctx context.Context, b *bench) error {
 		Addresses []string
 	}
 	err := t.build.decode(ctx, &c, "run", "--template", t.template, "--host", t.host, "--wait", "--cpus", "0", "--pids", "0",
-		"--ram", fmt.Sprint(2*t.mib+1024, "M"), "--disk", "4G")
+		"--ram", fmt.Sprint(2*t.mib+spareMiB, "M"), "--disk", "4G")
 	if err != nil {
 		return err
 	}

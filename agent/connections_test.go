@@ -34,7 +34,7 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 
 	_, err = h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
 	must(t, err)
-	_, err = h.SetHostState(ctx, "host4", cluster.HostParked)
+	_, err = h.SetHostState(ctx, "host4", cluster.HostParking)
 	must(t, err)
 	eventually(t, "parking fails", func() error {
 		if host := h.node().store.State().Host("host4"); host.State == cluster.HostParking || !strings.Contains(host.Detail, cause) {

@@ -145,7 +145,8 @@ func TestSessionsMigrate(t *testing.T) {
 	c := k.run("talks", "busybox")
 	shell := k.startSession("host1", "talks", true, "sh")
 	shell.write("sh; exit\n") // a nested shell needs the controlling terminal for its job control, and has /dev/tty open
-	shell.write("i=0; while :; do i=$((i+1)); echo n $i; usleep 5000; done\n")
+	// The loop is one job. In the shell itself, it would miss a Ctrl-C that arrives while usleep exits.
+	shell.write("sh -c 'i=0; while :; do i=$((i+1)); echo n $i; usleep 5000; done'\n")
 	copier := k.startSession(k.otherHost(c.Host), "talks", false, "sh", "-c", "cat; exit 9")
 	stop, fed := make(chan struct{}), make(chan int)
 	go func() {

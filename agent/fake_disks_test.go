@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // The images of the fake engine are plain files beside the directories that stand for layers and volumes. Only

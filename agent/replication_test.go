@@ -18,7 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/standby"
+	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
 
 // replicated is a container with a volume and a ready standby.

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // Copier opens the disks of a container for a migration: its private layer, and then the named volumes.

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // SnapshotStore is an optional part of SourceHost and TargetHost. It keeps a container's snapshots and suspended memory

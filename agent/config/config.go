@@ -21,7 +21,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 )
 
 // Config is the content of agent.yaml. `vzcluster agent --print-config` prints the doc tags.

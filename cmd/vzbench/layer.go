@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/storage"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 )
 
 // Sizes and goals of the layer case.

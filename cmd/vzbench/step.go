@@ -18,9 +18,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 // stepArg is the argument that makes this program run one step, with JSON on stdin and stdout.

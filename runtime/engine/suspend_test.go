@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // counting starts a counter in a file of the container and returns a function that reads it.

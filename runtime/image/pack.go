@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/idmap"
-	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // A template is kept as a read-only ext4 image. Every host builds the image from the same archive and gets the same

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that the

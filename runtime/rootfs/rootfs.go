@@ -26,8 +26,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/anondev"
-	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // busyWait bounds how long Mount waits for the kernel to release a layer. The mount namespace of a dead container is

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // excluded returns the directories of a layer's image that a copy leaves out.

@@ -26,7 +26,7 @@ const timeout = 10 * time.Minute
 type suite struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
-	memory, storage, network            string // test binaries of migrate/memory, runtime/storage and runtime/network
+	memory, storage, network            string // test binaries of migrate/memory, runtime/disk/storage and runtime/network
 	long                                bool
 
 	once sync.Once
@@ -69,7 +69,7 @@ func (w *suite) prepare() (err error) {
 		{&w.clocks, "clocks", []string{"build", "./testdata/clocks"}},
 		{&w.ballast, "ballast", []string{"build", "./testdata/ballast"}},
 		{&w.memory, "memory.test", []string{"test", "-c", "../../../migrate/memory"}},
-		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/storage"}},
+		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/disk/storage"}},
 		{&w.network, "network.test", []string{"test", "-c", "../../../runtime/network"}},
 	}
 	if !w.long {

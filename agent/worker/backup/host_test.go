@@ -24,12 +24,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
-	"github.com/vzcluster/vzcluster/runtime/loop"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

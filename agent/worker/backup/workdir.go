@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // workDirs holds one directory for each operation, below Repositories.Dir.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 const (

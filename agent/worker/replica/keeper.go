@@ -19,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/standby"
+	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
 
 // Keeper receives and keeps the copies for which this host is the standby. All exported fields must be set.

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/standby"
+	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
 
 const (

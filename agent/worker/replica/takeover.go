@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/standby"
+	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
 
 // Heard notes that the owner of a container is up now.

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

@@ -29,10 +29,11 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/anondev"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/cpu"
 	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/fault"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -43,7 +44,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/reaper"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 const defaultConfig = "/etc/vzcluster/agent.yaml"

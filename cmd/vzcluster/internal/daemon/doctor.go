@@ -14,12 +14,12 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/cpu"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
+	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 func doctorCommand() *cli.Command {

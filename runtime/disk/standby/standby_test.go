@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }

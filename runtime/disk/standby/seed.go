@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // Clone creates an image with roughly the contents of another one, which may be written meanwhile. It does nothing if

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/blocktrace"
-	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // disk implements runtime.Disk. It keeps the image mounted, so that all writes pass through the one traced device.

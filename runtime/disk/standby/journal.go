@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // journal is a sync that is being received. Its file holds one line with the disks as JSON, and then one pass of

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
 // Health finds mounted images whose writes fail. For a healthy image it reads only counters of the kernel, so it causes no

@@ -22,7 +22,7 @@ func (c *Criu) Version() (int, error) {
 	return v.number, err
 }
 
-// HasExtension reports whether CRIU was built with the extension of this name, which is that of a .sed file in
+// HasExtension reports whether CRIU was built with the extension of this name, which is the NAME of patches in
 // cmd/vzcluster/packaging/criu. It reports false if CRIU does not start.
 func (c *Criu) HasExtension(name string) bool {
 	v, _ := c.cachedVersion()

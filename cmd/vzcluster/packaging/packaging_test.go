@@ -64,6 +64,24 @@ func TestOtherSourceOfCRIUIsRefused(t *testing.T) {
 	}
 }
 
+// The patches follow lines that have moved, and refuse a source in which their context has changed.
+func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
+	testenv.NeedRoot(t)
+	dir := t.TempDir()
+	const unpack = `rm -rf criu-*; tar -x -f "${VZCLUSTER_CACHE:-/var/cache/vzcluster}/criu-source.tar.xz"; cd criu-*; `
+	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
+		sh "$PACKAGING/criu/extend.sh" .
+		head -n 1 criu/cr-service.c`)
+	if want := `"vzcluster counters devices nodev omit quick share stage streams"`; !strings.HasSuffix(got, want) {
+		t.Errorf("CRIU would report %s, want %s", got, want)
+	}
+	got = sh(t, dir, unpack+`sed -i 's/rst_file_params/renamed/' criu/eventfd.c
+		if sh "$PACKAGING/criu/extend.sh" .; then exit 1; fi`)
+	if !strings.Contains(got, "counters-eventfd.patch does not apply") {
+		t.Errorf("the script printed %q", got)
+	}
+}
+
 // The package is unpacked, never installed. agent/e2e/install installs it on virtual machines.
 func TestContents(t *testing.T) {
 	testenv.NeedRoot(t)
@@ -80,7 +98,7 @@ func TestContents(t *testing.T) {
 		"share/bash-completion/completions/vzcluster", "share/zsh/*/_vzcluster", "share/fish/vendor_completions.d/vzcluster.fish",
 		"share/man/man1/vzcluster.1.gz", "share/man/man1/vzcluster-migrate.1.gz", "share/vzcluster/alerts.yaml",
 		"share/doc/vzcluster/copyright", "share/doc/vzcluster/source/criu-source.tar.xz", "share/doc/vzcluster/licenses/criu/COPYING",
-		"share/doc/vzcluster/source/criu/extend.sh",
+		"share/doc/vzcluster/source/criu/extend.sh", "share/doc/vzcluster/source/criu/01-*.patch",
 		"share/doc/vzcluster/licenses/github.com/opencontainers/runc@*/NOTICE",
 		"libexec/vzcluster/restic", "share/doc/vzcluster/licenses/github.com/restic/restic@*/LICENSE",
 		"share/doc/vzcluster/licenses/github.com/minio/minio-go/v7@*/LICENSE",

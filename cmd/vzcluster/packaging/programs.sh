@@ -25,7 +25,7 @@ CRIU_SHA256=335bf0a7b7333061e523b50d810ef0a63d314721a41a364a3d2a5450f2e78b45
 CRIU_OPTIONS='WERROR=0 PKG_CONFIG=false FEATURE_TEST_LIBBSD_DEV=none PLUGINDIR=/usr/libexec/vzcluster/criu-plugins'
 CRIU_CFLAGS='-g0 -I/usr/include/libnl3 -Wl,-z,now'
 
-PACKAGES='gcc make libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
+PACKAGES='gcc make patch libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
 libnl-3-dev libprotobuf-c-dev libprotobuf-dev protobuf-c-compiler protobuf-compiler uuid-dev'
 
 # Debian's restic is too old. The checksum is that of its Go module, whose own go.sum pins the libraries. They stay out of
@@ -124,6 +124,6 @@ work=$(mktemp -d "$CACHE/build.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' INT TERM
 runc_version=$("$GO" -C "$checkout" list -m -f '{{.Version}}' $RUNC)
-ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $(cat "$extensions"/* | sha256sum)"
+ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $(cd "$extensions" && sha256sum -- * | sha256sum)"
 ensure runc "$runc_version"
 ensure restic "$RESTIC_VERSION"

@@ -1,47 +1,33 @@
 #!/bin/sh
-# Adds the extensions in this directory to the source of CRIU:
+# Adds the extensions in this directory to an unchanged copy of CRIU's source:
 #
-#   extend.sh SOURCE [ORIGINAL]
+#   extend.sh SOURCE
 #
-#   vz-*.c     is compiled into CRIU
-#   vz-*.h     can be included from any of its files
-#   NAME.sed   inserts or replaces lines of its files. A line "#file PATH" names the file that the next commands edit.
-#              Addresses are line numbers of the unchanged file, which the checksum in programs.sh pins.
+#   vz-*.c                     is compiled into CRIU
+#   vz-*.h                     can be included from any of its files
+#   NN-NAME[-PURPOSE].patch    changes its files for one purpose. The header gives the reason.
+#
+# The patches are applied in the order of their numbers, and their context must match exactly. Each hunk has two lines of
+# context, or as many as make its place in the file unique. So a patch either fits another release of CRIU or fails.
 #
 # CRIU then reports each NAME in the name field of its version. Give an extension a new name when an agent could not
 # use its earlier form.
 #
-# To work on an extension, give an unchanged copy of the source as ORIGINAL. The script can then be repeated, and writes
-# only the files that change.
+# The patches quote CRIU, so they have its licence, GPL-2.0-only. The vz-* files may also be used under Apache-2.0.
 set -eu
 export LC_ALL=C
 here=$(cd "$(dirname "$0")" && pwd)
-source=$1
-original=${2:-$1}
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+source=$(cd "$1" && pwd)
+cd "$here"
 
-put() { cmp -s "$1" "$source/$2" || cat "$1" >"$source/$2"; }
-
-names='' objects=''
-: >"$work/all"
-for file in "$here"/*; do
-	name=${file##*/}
-	case $name in
-	vz-*.c) put "$file" "criu/$name" && objects="$objects ${name%.c}.o" ;;
-	vz-*.h) put "$file" "criu/include/$name" ;;
-	*.sed) cat "$file" >>"$work/all" && names="$names ${name%.sed}" ;;
-	esac
+for file in *.patch; do
+	patch --directory="$source" --strip=1 --fuzz=0 --force --silent --no-backup-if-mismatch <"$file" ||
+		{ echo "extend.sh: $file does not apply to $source; update the patch" >&2; exit 1; }
 done
-cat >>"$work/all" <<END
-#file criu/Makefile.crtools
-\$a obj-y +=$objects
-#file criu/cr-service.c
-1i #define CRIU_VERSION_NAME "vzcluster$names"
-END
+cp vz-*.c "$source/criu"
+cp vz-*.h "$source/criu/include"
 
-sed -n 's/^#file //p' "$work/all" | sort -u | while read -r path; do
-	awk -v path="$path" '$1 == "#file" { mine = $2 == path } mine' "$work/all" >"$work/script"
-	sed -f "$work/script" "$original/$path" >"$work/edited"
-	put "$work/edited" "$path"
-done
+objects=$(printf '%s\n' vz-*.c | sed 's/\.c$/.o/' | xargs)
+names=$(basename -s .patch -- *.patch | cut -d - -f 2 | sort -u | xargs)
+echo "obj-y += $objects" >>"$source/criu/Makefile.crtools"
+sed -i "1i #define CRIU_VERSION_NAME \"vzcluster $names\"" "$source/criu/cr-service.c"

@@ -7,19 +7,17 @@ PACKAGING = cmd/vzcluster/packaging
 VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
-ROOT_TESTS += test-guests test-backup test-long test-copies
-build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
-build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
+build demo check test-unit test test-long: export CGO_ENABLED = 0
+build demo check test-unit test-race test test-long: export GOFLAGS += -trimpath
 
 # These targets install what their tests need, so a missing prerequisite is a failure. See runtime/testenv.
-$(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
+test test-long: export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build package check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-downtime bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
+.PHONY: help setup machines unsetup dashboard build package demo check test-unit test-race test test-long fuzz need-go
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
+	@sed -n 's/^\([a-z%-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | sed s/%/SET/ | expand -t 14
 
 setup: need-go ## install what vzcluster needs on this host, and build CRIU, runc and restic (needs root)
 	@sh cmd/vzcluster/setup.sh install
@@ -43,6 +41,7 @@ out/tools/promtool: | setup
 CONDA = command -v micromamba >/dev/null || { echo "The backup tests need micromamba: install it." >&2; exit 1; }; \
 	micromamba create -q -y --override-channels -c conda-forge -p
 machines: out/tools/weed
+test-long: out/tools/openssh/bin/sshd
 out/tools/weed:
 	@$(CONDA) $(CURDIR)/out/tools/seaweedfs seaweedfs=4.18 && ln -sf seaweedfs/bin/weed $@
 out/tools/openssh/bin/sshd:
@@ -106,91 +105,24 @@ test: machines build ## run all tests, including end-to-end tests (needs root)
 	$(GO_TEST) ./agent/e2e || failed=1; \
 	exit $$failed
 
-test-long: machines build ## run the end-to-end tests and the planted bugs with all cases; about 20 minutes (needs root)
-	VZCLUSTER_TEST_LONG=1 $(GO_TEST) -run '^TestPlantedBugs$$' ./migrate/
-	VZCLUSTER_TEST_LONG=1 $(GO) test -count=1 -timeout 60m ./agent/e2e/
-
-test-soak: setup build ## migrate and suspend a busy Debian container for VZCLUSTER_SOAK, 20m by default (needs root)
-	VZCLUSTER_SOAK=$${VZCLUSTER_SOAK:-20m} $(GO) test -count=1 -v -timeout 0 -run '^TestSoak$$' ./agent/e2e/
-
-test-crash: machines build ## inject every fault at every step of a migration; about an hour (needs root)
-	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
-		$(GO) test -count=1 -timeout 100m -parallel 32 -v -run '^(TestCRIUIsKilledDuringDump|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
-
-test-verbs: setup build ## inject faults into create, start, snapshot and other commands; about an hour (needs root)
-	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-60} $(GO) test -count=1 -v -timeout 200m -run '^(TestCommandsAreInterrupted|TestFullDisk)$$' ./agent/e2e/
-
-test-plans: setup build ## run every kind of plan and kill the leader in each role; about ten minutes (needs root)
-	VZCLUSTER_PLANS=all $(GO) test -count=1 -v -timeout 40m -run '^TestPlansWithEveryLeader$$' ./agent/e2e/
-
-test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER_HA_MINUTES, 20 by default (needs root)
-	VZCLUSTER_HA=all $(GO) test -count=1 -timeout 30m ./cluster/lease/
-	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
-
-test-copies: need-go dashboard ## test the rule for copies at random for VZCLUSTER_HA_MINUTES, 20 by default, and then its planted bugs
-	$(GO) test -count=1 -v -timeout 0 -run '^TestCopies$$' ./agent/ -copies.for=$${VZCLUSTER_HA_MINUTES:-20}m -copies.jobs=6
-	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^TestCopiesFindsPlantedBugs$$' ./agent/
-
-test-access: setup build ## run the long tests of users, projects and certificates (needs root)
-	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/ ./agent/e2e/
-
-test-guests: setup build ## test network managers, cloud-init, imports and application images in real guests (needs root)
+# The packages take turns, because a campaign uses the whole machine. CONTRIBUTING.md explains the variables.
+test-long: machines package ## run all tests in their long form, for hours; PKG and RUN select tests (needs root)
 	@sh cmd/vzcluster/setup.sh packages ansible-core
-	VZCLUSTER_GUESTS=all $(GO) test -count=1 -v -timeout 60m -run '^TestGuest' ./agent/e2e/...
+	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
+	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
 
-test-backup: machines build out/tools/openssh/bin/sshd ## test backups with every fault, on a directory, S3 and SFTP (needs root)
-	VZCLUSTER_BACKUP=all $(GO) test -count=1 -timeout 30m ./runtime/backup/... ./agent/worker/backup/ ./agent/worker/capture/
-	VZCLUSTER_BACKUP=all $(GO) test -count=1 -v -timeout 60m -run '^TestBackup' ./agent/e2e/
-
-test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
-	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/
-
-test-package: machines package ## install, upgrade and purge the package on QEMU machines with Debian 12 and 13 (needs root)
-	VZCLUSTER_TEST_PACKAGE=$$(echo $(CURDIR)/dist/*.deb) $(GO) test -count=1 -v -timeout 90m ./agent/e2e/install/
-
-fuzz: need-go ## run each fuzz test for FUZZTIME, 1m by default (needs root)
+fuzz: need-go ## run each fuzz test for DURATION, 1m by default (needs root)
 	@failed=0; for t in $$(grep -rEo '^func Fuzz\w+' --include='*_test.go' . | sed 's,/[^/]*:func ,:,' | sort); do \
-		echo "== $$t"; $(GO) test -run '^$$' -fuzz "^$${t#*:}$$" -fuzztime "$${FUZZTIME:-1m}" -fuzzminimizetime 20x "$${t%:*}" || failed=1; \
+		echo "== $$t"; \
+		$(GO) test -run '^$$' -fuzz "^$${t#*:}$$" -fuzztime $(or $(DURATION),1m) -fuzzminimizetime 20x "$${t%:*}" || \
+			failed=1; \
 	done; exit $$failed
 
 demo: setup build ## start a cluster on this machine and show a live migration and a failover (needs root)
 	bin/vzcluster demo
 
-bench: setup build ## run the main benchmarks (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench
-
-bench-migrate: machines build ## run the live migration benchmarks; about 20 minutes (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set migrate -limit 2h
-
-bench-compare: setup build ## compare start time, exec and pgbench with the binary BASELINE; about ten minutes (needs root)
-	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
-
-bench-downtime: setup build ## compare live migrations and drains with the binary BASELINE; CASES and PAIRS select less; about an hour (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set downtime -baseline "$(BASELINE)" -baseline-criu "$(BASELINE_CRIU)" \
-		-case "$(CASES)" -n $(or $(PAIRS),0) -limit 2h
-
-bench-scheduler: setup build ## run the scheduler benchmarks; VZCLUSTER_TRACES names a directory of public traces (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set scheduler -limit 30m
-	VZCLUSTER_TEST_LONG=1 $(GO) test -count=1 -timeout 30m -v -run 'TestPackIsNoWorseThanBestFit|TestMixedTrace' ./scheduler/simulate/
-
-bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 containers; up to an hour (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set runtime -limit 1h
-
-bench-ha: setup build ## run the high availability benchmarks (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
-
-bench-backup: setup build ## compare backups with restic alone (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set backup -limit 30m
-
-bench-check: machines build ## run every benchmark once at a small size, to check that it works; about 15 minutes (needs root)
-	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set all -n 1 -shrink 20 -baseline bin/vzcluster -out out/bench-check -limit 1h
-
-.PHONY: bench-metrics bench-backup bench-check
-bench-metrics: need-go ## check that a scrape of 1,000 containers takes at most 250 ms
-	VZCLUSTER_BENCH=1 CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -run '^TestScrapeTime$$' ./agent/
-
-clean: ## remove bin, dist and out
-	rm -rf $(DASHBOARD)/* bin dist out
+bench-%: machines build ## run a set of benchmarks, such as bench-migrate; ARGS has flags for cmd/vzbench (needs root)
+	CGO_ENABLED=0 $(GO) run -trimpath ./cmd/vzbench -set $* -limit 2h $(ARGS)
 
 need-go:
 	@[ -n "$(GO)" ] || { echo "Go is missing: install Go 1.26 or newer from https://go.dev/dl." >&2; exit 1; }

@@ -28,24 +28,24 @@ import (
 
 // docs/internals/ownership.md describes this test.
 var (
-	copiesFor  = flag.Duration("copies.for", 0, "start episodes of TestCopies for this long; 0: one per worker")
 	copiesSeed = flag.Uint64("copies.seed", 0, "the seed of the first episode; 0: one from the clock")
-	copiesJobs = flag.Int("copies.jobs", 2, "how many episodes run at once")
+	copiesJobs = flag.Int("copies.jobs", 0, "how many episodes run at once; 0: two, or six in a long run")
 )
 
 // TestCopies runs four agents against random commands and faults, and checks the rule for copies all the time. A seed
 // repeats the choices, but not the timing of the agents.
 func TestCopies(t *testing.T) {
 	testenv.SkipIfShort(t, "waits for leases in real time")
-	t.Parallel()
+	end, rounds, jobs := time.Now(), 2, 2
+	if testenv.Long() {
+		end, rounds, jobs = end.Add(testenv.Duration(t, 20*time.Minute)), 5, 6
+	} else {
+		t.Parallel()
+	}
 	var seed, steps, failovers atomic.Uint64
 	seed.Store(cmp.Or(*copiesSeed, uint64(time.Now().Unix())*1000))
 	var workers sync.WaitGroup
-	end, rounds := time.Now().Add(*copiesFor), 2
-	if *copiesFor > 0 {
-		rounds = 5
-	}
-	for range *copiesJobs {
+	for range cmp.Or(*copiesJobs, jobs) {
 		workers.Go(func() {
 			for first := true; first || time.Now().Before(end) && !t.Failed(); first = false {
 				seed := seed.Add(1) - 1
@@ -443,7 +443,7 @@ func (e *episode) run(rounds int) (steps int) {
 }
 
 // TestCopiesFindsPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects TestCopies to find the
-// bug. That takes minutes for each, so it only checks that the patches apply unless VZCLUSTER_HA=all.
+// bug. That takes minutes for each, so it only checks that the patches apply unless the run is long.
 func TestCopiesFindsPlantedBugs(t *testing.T) {
 	testenv.SkipIfShort(t, "needs git")
 	patches, _ := filepath.Glob("testdata/bugs/*.patch")
@@ -453,10 +453,11 @@ func TestCopiesFindsPlantedBugs(t *testing.T) {
 	for _, patch := range patches {
 		t.Run(strings.TrimSuffix(filepath.Base(patch), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "..", patch)
-			if os.Getenv("VZCLUSTER_HA") != "all" {
+			if !testenv.Long() {
 				return
 			}
-			out, _ := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^TestCopies$", ".", "-copies.for=5m", "-copies.jobs=8").CombinedOutput()
+			t.Setenv(testenv.DurationVariable, "5m")
+			out, _ := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^TestCopies$", ".", "-copies.jobs=8").CombinedOutput()
 			_, found, ok := strings.Cut(string(out), "the rule for copies is broken: ")
 			if !ok {
 				t.Fatalf("the test did not find the bug:\n%s", out)

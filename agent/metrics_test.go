@@ -203,12 +203,10 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	})
 }
 
-// TestScrapeTime is the benchmark of make bench-metrics. It scrapes a follower with 1,000 running containers, with an
+// TestScrapeTime is a benchmark. It scrapes a follower with 1,000 running containers, with an
 // API token, TLS and gzip. The kernel is a fake, which hides at most the 50 ms that a scrape waits for samples.
 func TestScrapeTime(t *testing.T) {
-	if os.Getenv("VZCLUSTER_BENCH") == "" {
-		t.Skip("run make bench-metrics")
-	}
+	testenv.NeedLong(t)
 	const containers, scrapes, budget = 1000, 50, 250 * time.Millisecond
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, ram: 1 << 40, realTiming: true}
 	l.grow(2)

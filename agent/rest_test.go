@@ -76,9 +76,7 @@ func TestCurlExamples(t *testing.T) {
 }
 
 func TestAccessGeneratedClient(t *testing.T) {
-	if os.Getenv("VZCLUSTER_ACCESS") != "all" {
-		t.Skip("it downloads and builds a generator; run 'make test-access'")
-	}
+	testenv.NeedLong(t)
 	testenv.NeedPrograms(t, "bash", "curl", "go")
 	program, err := filepath.Abs("testdata/generated/main.go")
 	must(t, err)

@@ -23,8 +23,8 @@ func TestPlantedBugs(t *testing.T) {
 	for i, p := range patches {
 		t.Run(strings.TrimSuffix(filepath.Base(p), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "..", p)
-			if i > 0 && !testenv.Long() {
-				t.Skip("only `make test-long` simulates this bug")
+			if i > 0 {
+				testenv.NeedLong(t)
 			}
 			findBug(t, overlay)
 		})

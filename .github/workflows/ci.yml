@@ -27,12 +27,7 @@ jobs:
 
   test:
     name: make test
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
-      # The tests run containers, so they need root.
-      - run: sudo env "PATH=$PATH" make test
+    uses: ./.github/workflows/debian.yml
+    with:
+      arguments: test
+      minutes: 75

@@ -14,7 +14,7 @@ import (
 )
 
 func TestGuestAnsible(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	testenv.NeedPrograms(t, "ansible-playbook")
 	k := ownLab(t, "ansible", 1)
 	k.run("ansible", workloads, "--ram", "512M", "--cpus", "1")

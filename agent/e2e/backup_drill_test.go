@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // backupTimeout limits an operation on a few small containers on a busy machine.
@@ -100,7 +101,7 @@ func TestBackupDrill(t *testing.T) {
 	b := k.backupClient("host2")
 	target := b.addDirectory()
 	items := b.done(b.Create(ctx, api.BackupRequest{All: true})).Backup.Items
-	if os.Getenv("VZCLUSTER_BACKUP") == "all" { // web then has another CTID, and no backup of its own
+	if testenv.Long() { // web then has another CTID, and no backup of its own
 		k.inside("web", "echo mistake >/data")
 		k.vz("backup", "create", "web")
 		k.vz("backup", "restore", items[1].Backup, "-y")
@@ -145,7 +146,7 @@ func TestBackupDrill(t *testing.T) {
 }
 
 func TestBackupOfAProjectUser(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	ctx, k := t.Context(), ownLab(t, "tenant", 2)
 	k.ensureTemplate("busybox")
 	for _, project := range []string{"acme", "rival"} {
@@ -192,7 +193,7 @@ func TestBackupOfAProjectUser(t *testing.T) {
 }
 
 func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	ctx, k := t.Context(), ownLab(t, "schedule", 3)
 	k.ensureTemplate("busybox")
 	leader := k.leader()
@@ -268,7 +269,7 @@ func (b backupClient) stallExport(ct string) (finish func() ([]byte, error)) {
 }
 
 func TestBackupDelaysNoDrainFailoverOrDestroy(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	ctx, k := t.Context(), ownLab(t, "slow", 4)
 	k.ensureTemplate("busybox")
 	k.entry = k.leader()
@@ -316,7 +317,7 @@ func TestBackupDelaysNoDrainFailoverOrDestroy(t *testing.T) {
 }
 
 func TestBackupWhileAWitnessLeads(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	ctx, k := t.Context(), unjoinedLab(t, "witness", lab.Options{Hosts: 3, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
 	k.vz("init")
 	k.join("host2")

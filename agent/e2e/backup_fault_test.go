@@ -16,14 +16,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
-
-func onlyInTestBackup(t *testing.T) {
-	t.Helper()
-	if os.Getenv("VZCLUSTER_BACKUP") != "all" {
-		t.Skip("'make test-backup' runs this test")
-	}
-}
 
 // backupSubject is the container "subject" and the backups that were made of it.
 type backupSubject struct {
@@ -161,7 +155,7 @@ func (k *kit) restartAgent(host string) {
 }
 
 func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	k := ownLab(t, "bfull", 1)
 	onHost := func(script string) {
 		t.Helper()
@@ -232,7 +226,7 @@ func (k *kit) addSFTPTarget(host string) {
 }
 
 func TestBackupIsInterrupted(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	k := ownLab(t, "bfault", 2)
 	k.addSFTPTarget("host1")
 	s := k.newBackupSubject("host2")
@@ -282,7 +276,7 @@ func TestBackupIsInterrupted(t *testing.T) {
 // TestBackupOfBusyDatabase keeps PostgreSQL's tables in the private layer and its write-ahead log in a volume. The
 // database recovers only if the backup shows both at one instant.
 func TestBackupOfBusyDatabase(t *testing.T) {
-	onlyInTestBackup(t)
+	testenv.NeedLong(t)
 	dir := sharedDir(t)
 	k := ownLab(t, "bdb", 1)
 	k.vz("backup", "target", "add", "nas", dir+"/nas")

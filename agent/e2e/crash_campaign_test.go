@@ -9,20 +9,22 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // campaign runs many fault cases in its own labs, in an order that depends on the seed. An ordinary test run takes a
-// sample. With VZCLUSTER_CRASH=all, all cases run as far as time allows, in VZCLUSTER_CRASH_LABS concurrent labs.
+// sample. In a long run, all cases run as far as time allows, in several labs at once.
 type campaign[T fmt.Stringer] struct {
 	name    string
-	rounds  int     // how often each case runs
-	sample  int     // number of cases in an ordinary test run
-	share   float64 // fraction of the time for all campaigns; the last campaign gets the rest
+	rounds  int // how often each case runs
+	sample  int // number of cases in an ordinary test run
 	lab     func(t *testing.T, name string) *crashLab
 	runCase func(c *crashLab, what T) (outcome string)
 }
@@ -30,23 +32,15 @@ type campaign[T fmt.Stringer] struct {
 // failed is the outcome of a case that found a bug.
 const failed = "failed"
 
-// fullCampaign reports whether all cases are requested.
-func fullCampaign() bool { return os.Getenv("VZCLUSTER_CRASH") == "all" }
-
 // run runs the cases and returns how often each outcome occurred.
 func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	t.Helper()
 	requireLab(t)
 	b := newProgressLog(t, g.name)
-	turns := g.pendingRuns(b, cases)
+	turns := g.pendingRuns(b, cases, testenv.Only(t))
 	until, labs := time.Now().Add(sampleTime), 1
-	if fullCampaign() {
-		all := time.Duration(envInt(t, "VZCLUSTER_CRASH_MINUTES", 85)) * time.Minute
-		until = time.Now().Add(time.Duration(g.share * float64(all)))
-		if end := shared.started.Add(all); end.Before(until) {
-			until = end
-		}
-		labs = envInt(t, "VZCLUSTER_CRASH_LABS", 1)
+	if testenv.Long() {
+		until, labs = time.Now().Add(testenv.Duration(t, time.Hour)), 6
 	}
 	all := len(turns)
 	var mu sync.Mutex
@@ -102,12 +96,11 @@ func (t caseRun[T]) String() string { return fmt.Sprintf("%d\t%s", t.round, t.wh
 
 // pendingRuns lists the cases that have not passed yet. A case's position does not depend on the other cases, so a run
 // with the same seed can be resumed even if a rare failpoint was not reached this time.
-func (g campaign[T]) pendingRuns(b *progressLog, cases []T) (all []caseRun[T]) {
-	only := os.Getenv("VZCLUSTER_CRASH_ONLY")
+func (g campaign[T]) pendingRuns(b *progressLog, cases []T, only *regexp.Regexp) (all []caseRun[T]) {
 	for _, what := range cases {
 		for round := range max(1, g.rounds) {
 			next := caseRun[T]{round, what}
-			if strings.Contains(what.String(), only) && !b.passed[next.String()] {
+			if only.MatchString(what.String()) && !b.passed[next.String()] {
 				all = append(all, next)
 			}
 		}
@@ -120,7 +113,7 @@ func (g campaign[T]) pendingRuns(b *progressLog, cases []T) (all []caseRun[T]) {
 	slices.SortFunc(all, func(x, y caseRun[T]) int {
 		return cmp.Or(cmp.Compare(x.round, y.round), cmp.Compare(place(x), place(y)))
 	})
-	if !fullCampaign() && only == "" {
+	if !testenv.Long() {
 		all = all[:min(len(all), g.sample)]
 	}
 	return all
@@ -148,14 +141,14 @@ type progressLog struct {
 	outcomes map[string]int
 }
 
-// newProgressLog opens VZCLUSTER_CRASH_DIR/<seed>-<name>.
+// newProgressLog opens out/crash/<seed>-<name>. An ordinary run stores nothing.
 func newProgressLog(t *testing.T, name string) *progressLog {
 	t.Helper()
 	b := &progressLog{seed: seedOf(t), passed: map[string]bool{}, outcomes: map[string]int{}}
-	dir := os.Getenv("VZCLUSTER_CRASH_DIR")
-	if dir == "" {
+	if !testenv.Long() {
 		return b
 	}
+	dir := testenv.Path("out/crash")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -176,9 +169,9 @@ func newProgressLog(t *testing.T, name string) *progressLog {
 // resumeHint explains how to run the remaining cases.
 func (b *progressLog) resumeHint() string {
 	if b.file == "" {
-		return "progress is recorded only with VZCLUSTER_CRASH_DIR, so the next run starts over"
+		return "'make test-long' runs all cases"
 	}
-	return fmt.Sprintf("'VZCLUSTER_E2E_SEED=%d make test-crash' runs them", b.seed)
+	return fmt.Sprintf("'make test-long SEED=%d' runs them", b.seed)
 }
 
 func (b *progressLog) record(t *testing.T, what, outcome string, seconds float64) {

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Names of the objects that the commands act on.
@@ -231,7 +231,7 @@ const runcEstimate = 50 * time.Millisecond
 // awaitHold waits until a host is held at a failpoint or the command has finished.
 func (c *crashLab) awaitHold(hostOf roles, h injection, ended <-chan result) {
 	c.t.Helper()
-	c.waitFor(h.String(), c.timeout, func() error {
+	c.waitFor(h.String(), recoveryTimeout, func() error {
 		if !c.reached(hostOf, h) && len(ended) == 0 {
 			return errors.New("it is not reached")
 		}
@@ -367,23 +367,26 @@ func (c *crashLab) checkDone(v commandCase) error {
 
 // TestCommandsAreInterrupted kills the agent, runc or CRIU at each step of the commands for containers and templates.
 // Another container must not notice. An ordinary run tests one step of each command for as long as there is time,
-// starting with a command that depends on the seed. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of
-// each command, for VZCLUSTER_CRASH_MINUTES. VZCLUSTER_CRASH_ONLY selects commands, as in "clone|snapshot".
+// starting with a command that depends on the seed. A long run tests all steps.
 func TestCommandsAreInterrupted(t *testing.T) {
 	requireLab(t)
-	seed, only := seedOf(t), commandFilter()
+	seed, only := seedOf(t), testenv.Only(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	all := slices.DeleteFunc(commandCases(), func(v commandCase) bool { return !only.MatchString(v.String()) })
-	if !fullCampaign() && only.String() == "" {
+	if len(all) == 0 {
+		t.Skipf("no command matches %s", only)
+	}
+	if !testenv.Long() {
 		first := int((seed - 1) % uint64(len(all)))
-		interruptCommands(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sized(sampleTime/5, sampleTime)), true})
+		interruptCommands(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sampleTime / 5), true})
 		return
 	}
-	end := time.Now().Add(time.Duration(envInt(t, "VZCLUSTER_CRASH_MINUTES", 30)) * time.Minute)
-	interruptCommands(t, all, sampling{random, envInt(t, "VZCLUSTER_CRASH_SAMPLE", 1000), end, false})
+	end := time.Now().Add(testenv.Duration(t, time.Hour))
+	interruptCommands(t, all, sampling{random, everyStep, end, false})
 }
 
-func commandFilter() *regexp.Regexp { return regexp.MustCompile(os.Getenv("VZCLUSTER_CRASH_ONLY")) }
+// everyStep is a sample that is larger than the number of steps of any command.
+const everyStep = 1000
 
 // sampling selects the steps that are tested.
 type sampling struct {

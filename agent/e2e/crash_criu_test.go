@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // programRun is a run of CRIU or runc during a migration. It starts right after a failpoint.
@@ -81,13 +82,13 @@ func timedKills(w programRun, n int) (all []timedKill) {
 // TestCRIUIsKilledDuringDump kills CRIU at many moments of a dump. The container must resume on the source, with or
 // without its connection, or be restarted from disk and report that. Exactly one copy runs.
 func TestCRIUIsKilledDuringDump(t *testing.T) {
-	longOnly(t)
-	runKillCampaign(t, "dump", 5, timedKills(programRuns()["dump"], envInt(t, "VZCLUSTER_CRASH_KILLS", 200)))
+	testenv.NeedLong(t)
+	runKillCampaign(t, "dump", timedKills(programRuns()["dump"], 200))
 }
 
 // TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc. It also stalls each program for a while.
 func TestProgramsAreKilledAtWork(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	var all []timedKill
 	for _, name := range []string{"restore", "create", "start", "create again", "start again"} {
 		all = append(all, timedKills(programRuns()[name], 20)...)
@@ -98,12 +99,12 @@ func TestProgramsAreKilledAtWork(t *testing.T) {
 			all = append(all, s)
 		}
 	}
-	runKillCampaign(t, "work", 5, all)
+	runKillCampaign(t, "work", all)
 }
 
-func runKillCampaign(t *testing.T, name string, sample int, all []timedKill) {
+func runKillCampaign(t *testing.T, name string, all []timedKill) {
 	campaign[timedKill]{
-		name: name, sample: sample, share: 0.15,
+		name:    name,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
 		runCase: (*crashLab).killProgram,
 	}.run(t, all)
@@ -155,7 +156,7 @@ const programStartTimeout = 2 * time.Second
 func (c *crashLab) killAt(host string, s timedKill) (killed int) {
 	usual, known := c.runTime[s.name] // the first run is only measured
 	var started time.Time
-	for waited := time.Now(); started.IsZero() || time.Since(started) < c.timeout; time.Sleep(time.Millisecond) {
+	for waited := time.Now(); started.IsZero() || time.Since(started) < recoveryTimeout; time.Sleep(time.Millisecond) {
 		pids := c.programPIDs(host, s.program, s.startsAt.role == "source")
 		switch {
 		case len(pids) == 0 && started.IsZero():

@@ -30,7 +30,6 @@ type crashLab struct {
 	client    *counter
 	detector  *duplicateDetector
 	clients   map[string]*client.Client
-	timeout   time.Duration            // time allowed for recovery; recoveryTimeout unless VZCLUSTER_CRASH_WITHIN is set
 	restarted int                      // restart count after the last case
 	runTime   map[string]time.Duration // estimated run time of each program; see killProgram
 }
@@ -60,7 +59,6 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 	}
 	downAfter(t, l)
 	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{}, runTime: map[string]time.Duration{}}
-	c.timeout = time.Duration(envInt(t, "VZCLUSTER_CRASH_WITHIN", int(recoveryTimeout/time.Second))) * time.Second
 	c.logAgentsOnFailure()
 	for _, h := range l.Hosts() {
 		if c.clients[h], err = client.New(l.Endpoint(h), nil); err != nil {
@@ -134,7 +132,7 @@ type roles map[string]string
 func (c *crashLab) assignRoles() roles {
 	c.t.Helper()
 	var ct api.Container
-	c.waitFor("an agent returns the container", c.timeout, func() (err error) { ct, err = c.container(); return err })
+	c.waitFor("an agent returns the container", recoveryTimeout, func() (err error) { ct, err = c.container(); return err })
 	hosts := c.hosts
 	if len(hosts) == 0 {
 		hosts = c.lab.Hosts()
@@ -147,7 +145,7 @@ func (c *crashLab) assignRoles() roles {
 // agreedLeader waits for a leader that all agents agree on.
 func (c *crashLab) agreedLeader() (name string) {
 	c.t.Helper()
-	c.waitFor("all agents agree on a leader", c.timeout, func() error {
+	c.waitFor("all agents agree on a leader", recoveryTimeout, func() error {
 		name = ""
 		for _, h := range c.lab.Hosts() {
 			ctx, cancel := context.WithTimeout(c.t.Context(), requestTimeout)
@@ -235,12 +233,12 @@ func (c *crashLab) waitForOutcome(what string, stable time.Duration) (outcome st
 	var since time.Time // healthy since then
 	var from int64
 	var ct api.Container
-	c.waitFor(what+": exactly one copy", c.timeout, func() (err error) {
+	c.waitFor(what+": exactly one copy", recoveryTimeout, func() (err error) {
 		ct, err = c.checkSettled()
 		return err
 	})
 	// After a downtime the client's TCP backs off, so its next retransmission may take as long again.
-	c.waitFor(what+": the copy makes progress", 3*c.timeout, func() (err error) {
+	c.waitFor(what+": the copy makes progress", 3*recoveryTimeout, func() (err error) {
 		if ct, err = c.checkSettled(); err != nil {
 			since = time.Time{}
 			return err
@@ -268,7 +266,7 @@ func (c *crashLab) reconnect(what string, ct api.Container) string {
 	c.t.Helper()
 	c.client.abandon()
 	last := c.client.latest().Last
-	c.waitFor(what+": a new connection", c.timeout, func() error { // after a restart the server needs a moment to listen
+	c.waitFor(what+": a new connection", recoveryTimeout, func() error { // after a restart the server needs a moment to listen
 		if c.client.broken() {
 			c.client = c.startCount(c.addr, requestInterval)
 		}

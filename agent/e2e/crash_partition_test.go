@@ -86,7 +86,7 @@ func TestPartitionsAtEachStage(t *testing.T) {
 		}
 	}
 	campaign[partitionCase]{
-		name: "part", sample: sized(1, 3), share: 0.25, lab: newPartitionLab,
+		name: "part", sample: 1, lab: newPartitionLab,
 		runCase: func(c *crashLab, what partitionCase) string {
 			return c.runPartitionCase(what.String(), cluster.ModeLive, what.at, what.how)
 		},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // outage is a power loss at one stage.
@@ -30,7 +31,7 @@ func TestPowerIsLostDuringMigration(t *testing.T) {
 		}
 	}
 	campaign[outage]{
-		name: "power", sample: sized(1, 2), share: 0.07,
+		name: "power", sample: 1,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
 		runCase: func(c *crashLab, what outage) string { return c.cutPower(what.String(), what.at, what.role) },
 	}.run(t, all)
@@ -62,9 +63,9 @@ func (c *crashLab) cutPower(name string, at injection, role string) string {
 
 // TestSystemdContainerUnderFaults runs a part of the crash matrix with a container that has systemd and services.
 func TestSystemdContainerUnderFaults(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	campaign[crashCase]{
-		name: "systemd", sample: 3, share: 0.08,
+		name:    "systemd",
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLabOf(t, name, 3, debian) },
 		runCase: func(c *crashLab, what crashCase) string { return c.runCase(what, stableTime) },
 	}.run(t, systemdCases())
@@ -137,7 +138,7 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 // that when the agent dies, and the agent does it when the source dies. CRIU may then wait forever, and the cleanup
 // must not wait for it.
 func TestCopyIsKilledDuringRestore(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	c := newCrashLab(t, "under", 3)
 	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
 		hostOf, h := c.assignRoles(), injection{"target", point, 1, fault.Hold}
@@ -153,7 +154,7 @@ func TestCopyIsKilledDuringRestore(t *testing.T) {
 				t.Fatal(err)
 			}
 		} else {
-			c.waitFor("init has exited", c.timeout, func() error {
+			c.waitFor("init has exited", recoveryTimeout, func() error {
 				if left := c.initPIDs(hostOf["target"], c.id); len(left) > 0 {
 					return fmt.Errorf("got %v", left)
 				}

@@ -5,13 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // scenario is a kind of migration into which faults are injected. It may already contain faults of its own.
@@ -115,7 +115,7 @@ func (c *crashLab) runCase(cs crashCase, stable time.Duration) (outcome string) 
 func (c *crashLab) awaitPoint(hostOf roles, cs crashCase, started <-chan string) (reached bool) {
 	c.t.Helper()
 	op, known, over := "", false, time.Time{}
-	c.waitFor(cs.String()+": the failpoint is reached or the migration finishes", 2*c.timeout, func() error {
+	c.waitFor(cs.String()+": the failpoint is reached or the migration finishes", 2*recoveryTimeout, func() error {
 		if cs.injection.point != "" && c.reached(hostOf, cs.injection) {
 			reached = true
 			return nil
@@ -153,7 +153,7 @@ func (c *crashLab) awaitPoint(hostOf roles, cs crashCase, started <-chan string)
 // killWhileFrozen kills the container's processes while it is frozen.
 func (c *crashLab) killWhileFrozen(hostOf roles, cs crashCase) {
 	at := cs.scenario.injections[0]
-	deadline := time.After(2 * c.timeout)
+	deadline := time.After(2 * recoveryTimeout)
 	for !c.reached(hostOf, at) {
 		select {
 		case <-deadline:
@@ -308,7 +308,7 @@ func withActions(p crashCase) (all []crashCase) {
 func TestCrashMatrix(t *testing.T) {
 	requireLab(t)
 	these := scenarios()
-	if !fullCampaign() && os.Getenv("VZCLUSTER_CRASH_ONLY") == "" {
+	if !testenv.Long() {
 		these = []scenario{these[0], these[1+seededRandom(t).IntN(len(these)-1)]}
 	}
 	var places, all []crashCase
@@ -327,7 +327,7 @@ func TestCrashMatrix(t *testing.T) {
 	}
 	t.Logf("%d combinations", len(all))
 	campaign[crashCase]{
-		name: "crash", rounds: 3, sample: sized(5, 40), share: 1,
+		name: "crash", rounds: 3, sample: 5,
 		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
 		runCase: func(c *crashLab, what crashCase) string { return c.runCase(what, stableTime) },
 	}.run(t, all)
@@ -335,19 +335,6 @@ func TestCrashMatrix(t *testing.T) {
 
 // sampleTime is how long the sample of a campaign may take. It shares the machine with two other tests.
 const sampleTime = 75 * time.Second
-
-func envInt(t *testing.T, name string, otherwise int) int {
-	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return n
-}
 
 // killInit kills a host's copy of the container without involving its agent.
 func (c *crashLab) killInit(host string) {

@@ -15,8 +15,7 @@ import (
 )
 
 // TestDashboard runs the browser tests. They drain a host and compare whole lists, so they cannot share a lab.
-// VZCLUSTER_BROWSER_ONLY selects some by a regular expression, and VZCLUSTER_SCREENSHOTS names a directory for a
-// picture of each page.
+// VZCLUSTER_SCREENSHOTS names a directory for a picture of each page.
 func TestDashboard(t *testing.T) {
 	const web = "../server/dashboard/web"
 	testenv.NeedPrograms(t, "node", "chromium")
@@ -42,7 +41,8 @@ func TestDashboard(t *testing.T) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // Playwright then closes the browser
 	cmd.Dir, cmd.WaitDelay = web, 10*time.Second
 	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster, "VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
-		"BACKUP_DIR="+backups, "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
+		"BACKUP_DIR="+backups, "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir(),
+		"ONLY="+testenv.Only(t).String())
 	out, err := cmd.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
 		_, failures, _ = strings.Cut(string(out), "failing tests:")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // disruption is a change of a host's conditions while a command is held at a step.
@@ -59,9 +60,7 @@ func templateRemoved() disruption {
 	}
 }
 
-// fillDiskDuringCommands fills a host's disk at steps of the commands for containers and templates. `make test-long`
-// tests one step each of three commands. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of each
-// command. VZCLUSTER_CRASH_ONLY selects commands.
+// fillDiskDuringCommands fills a host's disk at every step of the commands for containers and templates.
 func (c *crashLab) fillDiskDuringCommands(host string) {
 	c.t.Helper()
 	c.entry = host
@@ -72,20 +71,14 @@ func (c *crashLab) fillDiskDuringCommands(host string) {
 			defer c.vz("host", "activate", h)
 		}
 	}
-	random, all, sample, only := seededRandom(c.t), commandCases(), 1, commandFilter()
+	random, all, only := seededRandom(c.t), commandCases(), testenv.Only(c.t)
 	all = slices.DeleteFunc(all, func(v commandCase) bool { return v.args[0] == "exec" || !only.MatchString(v.String()) })
-	if fullCampaign() || only.String() != "" {
-		sample = envInt(c.t, "VZCLUSTER_CRASH_SAMPLE", 1000)
-	} else {
-		random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-		all = all[:3]
-	}
 	for _, v := range all {
 		var points []injection
 		c.subtest(func() { points = c.steps(v) })
 		points = slices.DeleteFunc(points, func(h injection) bool { return h.action != fault.Kill })
 		random.Shuffle(len(points), func(i, j int) { points[i], points[j] = points[j], points[i] })
-		for _, h := range points[:min(sample, len(points))] {
+		for _, h := range points {
 			c.subtest(func() { c.disrupt(v, h, diskFills(host, random.IntN(2)*random.IntN(2*bigSize))) })
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A container that uses up a kernel resource gets no more than its share, and its neighbour keeps working.
@@ -33,9 +34,7 @@ func TestContainerCannotExhaustItsHost(t *testing.T) {
 
 // The kernel allows a million watches, so this test takes longer.
 func TestAccessWatchesAreBounded(t *testing.T) {
-	if os.Getenv("VZCLUSTER_ACCESS") != "all" {
-		t.Skip("run it with `make test-access`")
-	}
+	testenv.NeedLong(t)
 	runAlone(t) // labs share the kernel and use the same user IDs, so their containers share the inotify limits
 	k := sharedLab(t)
 	for _, name := range []string{"greedy", "neighbour"} {

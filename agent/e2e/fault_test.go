@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // faultSubject is a container that migrates while something is killed.
@@ -166,16 +166,7 @@ func rounds() int { return sized(1, 3) }
 // seedOf returns and logs the seed for the timing and order of a test's faults.
 func seedOf(t *testing.T) uint64 {
 	t.Helper()
-	seed := shared.seed
-	if text := os.Getenv("VZCLUSTER_E2E_SEED"); text != "" {
-		n, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatalf("VZCLUSTER_E2E_SEED: %v", err)
-		}
-		seed = n
-	}
-	t.Logf("VZCLUSTER_E2E_SEED=%d", seed)
-	return seed
+	return testenv.Seed(t, shared.seed)
 }
 
 // seededRandom returns the random source for a test's faults.

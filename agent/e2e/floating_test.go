@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The floating address of the tests, and the address of lab.Outside.
@@ -127,7 +128,7 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 			(&fleet{kit: f.kit}).serveHooks()
 			clients := []*counter{f.serveCounters("host1")}
 			f.handOverUnderWebClients(sized(4, 20))
-			if longRun() {
+			if testenv.Long() {
 				f.runNginx("web", "--network", "inner", "--publish", "8080:80")
 				clients = append(clients, f.webClients(floatingAddress+":8080"))
 			}
@@ -155,7 +156,7 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 }
 
 func TestFloatingAddressSurvivesFaults(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	f := newFloatingLab(t, "floatfault", 3)
 	in := f.serveCounters("host1")
 	for _, c := range []struct {

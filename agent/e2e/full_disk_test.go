@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // useSmallDisk moves a host's data directory to a separate small file system that a test can fill.
@@ -149,7 +150,7 @@ func TestFullDisk(t *testing.T) {
 			c.t.Errorf("the file has %s bytes", got)
 		}
 	})
-	if longRun() {
+	if testenv.Long() {
 		c.subtest(func() { c.commandsWhenFull(small) })
 	}
 	c.subtest(func() {
@@ -161,7 +162,7 @@ func TestFullDisk(t *testing.T) {
 	for _, args := range [][]string{{"destroy", "-y", "-f", "--now", small}, {"destroy", "-y", "-f", "--now", copied}, {"template", "rm", "another"}} {
 		c.vz(args...)
 	}
-	if !longRun() {
+	if !testenv.Long() {
 		c.subtest(c.migrateToFull)
 		return
 	}
@@ -207,13 +208,13 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 }
 
 // migrateToFull migrates a container to a host whose disk is full from the start, or becomes full at a failpoint. It
-// tests one or two failpoints, or all with VZCLUSTER_CRASH=all.
+// tests one failpoint, or all in a long run.
 func (c *crashLab) migrateToFull() {
 	free := c.fill("host2")
 	c.checkFailure(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
 	free()
-	points := []migrate.Failpoint{migrate.FailpointTargetCopy, migrate.FailpointTargetPrepared}[:sized(1, 2)]
-	if fullCampaign() {
+	points := []migrate.Failpoint{migrate.FailpointTargetCopy}
+	if testenv.Long() {
 		points = slices.DeleteFunc(migrate.Failpoints(), func(p migrate.Failpoint) bool { return !strings.HasPrefix(string(p), "target.") })
 	}
 	for _, point := range points {

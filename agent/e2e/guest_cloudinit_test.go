@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 const userData = `#cloud-config
@@ -17,7 +19,7 @@ runcmd:
 `
 
 func TestGuestCloudInit(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	lab := ownLab(t, "cloud", 2)
 	dir := t.TempDir()
 	write := func(name, content string) string {
@@ -102,7 +104,7 @@ func (k *kit) checkAdminTools(name string) {
 }
 
 func TestGuestPingSurvivesMigration(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	k := ownLab(t, "ping", 2)
 	k.vz("template", "build", "managers", "--suite", debian13, "--include", managerPackages)
 	k.run("guest", "managers", "--ram", "512M", "--cpus", "0")

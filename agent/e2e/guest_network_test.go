@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // managerPackages holds all network managers, so that one template for each release is enough. cloud-init counts as one.
@@ -81,7 +82,7 @@ func (k *kit) waitForNetworkFault(name, want string) {
 }
 
 func TestGuestNetworkManagers(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	lab := ownLab(t, "managers", 2)
 	lab.vz("network", "add-pool", "default", "fd77::/64")
 	lab.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")
@@ -226,7 +227,7 @@ func TestLostAddressIsReported(t *testing.T) {
 }
 
 func TestGuestNetworkFaults(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	k := ownLab(t, "faults", 1)
 	k.vz("network", "add-pool", "default", "fd77::/64")
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")

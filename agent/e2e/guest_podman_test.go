@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // runPodmanHost starts a Debian container that has podman.
@@ -20,7 +21,7 @@ func (k *kit) runPodmanHost(name string, flags ...string) {
 }
 
 func TestGuestRunsPodman(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	const driver = "podman info --format {{.Store.GraphDriverName}}"
 	k.runPodmanHost("outer")
@@ -59,7 +60,7 @@ func TestGuestRunsPodman(t *testing.T) {
 
 // TestGuestApplications runs Redis and nginx from images that podman has built, and migrates them.
 func TestGuestApplications(t *testing.T) {
-	requireGuests(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	k.runPodmanHost("builder", "--feature", "nesting")
 	k.vz("runscript", "builder", "testdata/images.sh")

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // haOutcome is what a fault does to a highly available container.
@@ -86,22 +86,17 @@ func (h *haLab) migrateInBackground(to string) {
 
 // TestHACampaign injects faults in a seeded order into a cluster whose container runs PostgreSQL under load. An
 // observer outside proves that the output of two copies never interleaves. After each round the database must be
-// consistent and contain what was synced. VZCLUSTER_HA_MINUTES sets the duration, and VZCLUSTER_HA_ONLY selects faults.
+// consistent and contain what was synced.
 func TestHACampaign(t *testing.T) {
-	onlyInTestHA(t)
+	testenv.NeedLong(t)
 	runAlone(t)
-	minutes := envInt(t, "VZCLUSTER_HA_MINUTES", 20)
-	if minutes < 1 || minutes > 30 {
-		t.Fatal("VZCLUSTER_HA_MINUTES must be from 1 to 30")
+	duration := testenv.Duration(t, 20*time.Minute)
+	if duration > 30*time.Minute {
+		t.Log("this campaign lasts at most 30 minutes")
+		duration = 30 * time.Minute
 	}
-	end := time.Now().Add(time.Duration(minutes)*time.Minute - 45*time.Second) // for the last round
-	seed := envInt(t, "VZCLUSTER_E2E_SEED", int(shared.started.Unix()))
-	t.Logf("VZCLUSTER_E2E_SEED=%d", seed)
-	random := rand.New(rand.NewPCG(uint64(seed), 0))
-	only, err := regexp.Compile(os.Getenv("VZCLUSTER_HA_ONLY"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	end := time.Now().Add(duration - 45*time.Second) // for the last round
+	random, only := rand.New(rand.NewPCG(seedOf(t), 0)), testenv.Only(t)
 	h := newHALab(t, "campaign", 3, workloads, "--ram", "1G", "--cpus", "2")
 	faults := slices.DeleteFunc(h.faults(random), func(f haFault) bool { return !only.MatchString(f.name) })
 	if len(faults) == 0 {

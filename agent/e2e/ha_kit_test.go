@@ -3,7 +3,6 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -15,14 +14,6 @@ import (
 
 // failoverTimeout limits the wait for a failover, or for a new standby. It is generous, because labs share the machine.
 const failoverTimeout = 4 * time.Minute
-
-// onlyInTestHA skips the test unless `make test-ha` runs it.
-func onlyInTestHA(t *testing.T) {
-	t.Helper()
-	if os.Getenv("VZCLUSTER_HA") != "all" {
-		t.Skip("only `make test-ha` runs this")
-	}
-}
 
 // haLab is a lab with one highly available container, whose beacon is observed from outside.
 type haLab struct {

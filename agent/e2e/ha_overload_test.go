@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // limitCPU gives a host of the lab a number of milliseconds of CPU time in every 100.
@@ -28,7 +29,7 @@ func (k *kit) limitCPU(host string, ms int) {
 
 // A host with 0.15 cores starts 30 containers and imports templates, beside busy programs of its own.
 func TestHAOverloadedHostKeepsItsLeases(t *testing.T) {
-	onlyInTestHA(t)
+	testenv.NeedLong(t)
 	runAlone(t)
 	const host, old, added = "host2", 10, 30
 	k := ownLab(t, "overload", 3)

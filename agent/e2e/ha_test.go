@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestHAFailover powers the owner off, and then breaks the disk of the next one. It runs by default.
@@ -66,7 +68,7 @@ func (h *haLab) checkContinued(what string, before observation, client *counter)
 
 // Nobody can take over if all hosts fail alike, so the fence must be undone.
 func TestHANeedlessFenceKeepsMemoryAndConnections(t *testing.T) {
-	onlyInTestHA(t)
+	testenv.NeedLong(t)
 	h := newHALab(t, "needless", 3, "busybox", "--ram", "128M")
 	client := h.countEvery(address(h.ct)+":"+port, requestInterval)
 	for _, c := range []struct {
@@ -92,7 +94,7 @@ func TestHANeedlessFenceKeepsMemoryAndConnections(t *testing.T) {
 }
 
 func TestHAIsNotInterrupted(t *testing.T) {
-	onlyInTestHA(t)
+	testenv.NeedLong(t)
 	runAlone(t)
 	h := newHALab(t, "steady", 4, "busybox", "--ram", "128M")
 	client := h.countEvery(address(h.ct)+":"+port, requestInterval)

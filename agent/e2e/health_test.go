@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // freezeDisk blocks all writes to the file system that useSmallDisk made. A separate process thaws it when its input
@@ -95,9 +96,7 @@ func (k *kit) waitForCommit(sick string) {
 
 // TestRepairUnhealthyHosts freezes the leader's file system, and blocks the port of a follower and of the leader.
 func TestRepairUnhealthyHosts(t *testing.T) {
-	if os.Getenv("VZCLUSTER_HA") != "all" {
-		t.Skip("takes minutes; run make test-ha")
-	}
+	testenv.NeedLong(t)
 	k := ownLab(t, "health", 3)
 	k.useSmallDisk("host2", "400M")
 	k.ensureTemplate("busybox")

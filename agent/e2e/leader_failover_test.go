@@ -371,9 +371,7 @@ func TestPlansOutliveTheirLeaders(t *testing.T) {
 // TestPlansWithEveryLeader extends TestPlansOutliveTheirLeaders. For every plan, the killed leader is once
 // a source, once a target and once neither.
 func TestPlansWithEveryLeader(t *testing.T) {
-	if os.Getenv("VZCLUSTER_PLANS") == "" {
-		t.Skip("only `make test-plans` runs this")
-	}
+	testenv.NeedLong(t)
 	f := newFleet(t, 10, "host1")
 	f.join("host4")
 	for _, role := range []string{source, target, neither} {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 const criuBinary = "/var/cache/vzcluster/bin/criu"
@@ -24,7 +25,7 @@ type suite struct {
 	load, objects           string // programs for the workloads; see testdata
 	skip                    string // why the tests cannot run here; empty: they can
 	started                 time.Time
-	seed                    uint64 // default for VZCLUSTER_E2E_SEED
+	seed                    uint64 // of all tests, unless testenv.Seed overrides it
 
 	labs       atomic.Int32 // number of lab names handed out
 	programs   sync.Map     // name -> func() error that builds it once
@@ -60,7 +61,7 @@ func TestMain(m *testing.M) {
 // prepare builds the programs in a directory that the lab's hosts can see. Each host has its own /tmp.
 func (w *suite) prepare() error {
 	w.started, w.seed = time.Now(), 1 // a fixed seed, so that a failure points to the change under test
-	if fullCampaign() {
+	if testenv.Long() {
 		w.seed = uint64(w.started.Unix())
 	}
 	if testing.Short() || os.Geteuid() != 0 {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // natFlow is the outside end of a flow with the container "echo". It sends no keep-alive probes.
@@ -288,7 +288,7 @@ func TestFlowsThroughNAT(t *testing.T) {
 		t.Errorf("want host1 only in the maps of hosts: %s", out)
 	}
 
-	if tcp, _ = k.take("host3"); os.Getenv("VZCLUSTER_TEST_LONG") != "" {
+	if tcp, _ = k.take("host3"); testenv.Long() {
 		if err := k.lab.PowerOff(t.Context(), "host3"); err != nil {
 			t.Fatal(err)
 		}

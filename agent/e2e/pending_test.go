@@ -45,9 +45,7 @@ const everyday = "everyday"
 // TestEverydayProgramsMigrate leaves real programs on terminals and two real VPNs running through each kind of
 // checkpoint. It builds a template of its own, so only the long run has it.
 func TestEverydayProgramsMigrate(t *testing.T) {
-	if !testenv.Long() {
-		t.Skip("set VZCLUSTER_TEST_LONG=1")
-	}
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	k.ensureTemplate(everyday)
 	c := k.run("everyday", everyday, "--ram", "512M", "--feature", "tun")

@@ -65,7 +65,7 @@ func TestPostCopy(t *testing.T) {
 		})
 	}
 	c.subtest(c.breakConnection)
-	if !longRun() {
+	if !testenv.Long() {
 		return
 	}
 	c.subtest(c.killGuard)
@@ -122,7 +122,7 @@ func (c *crashLab) killGuard() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.waitFor("the copy is killed", c.timeout, func() error { // before its memory can arrive
+	c.waitFor("the copy is killed", recoveryTimeout, func() error { // before its memory can arrive
 		if left, _ := c.on(hostOf["target"], fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null", ct.ID)); left != "" {
 			return errors.New("it has processes")
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // remoteUser creates a user and logs it in through a host, from the machine outside the cluster. It returns a function
@@ -63,9 +64,7 @@ func TestRemoteCommands(t *testing.T) {
 
 // TestAccessRemoteCommands runs the other client commands as the administrator of a project.
 func TestAccessRemoteCommands(t *testing.T) {
-	if os.Getenv("VZCLUSTER_ACCESS") != "all" {
-		t.Skip("set VZCLUSTER_ACCESS=all")
-	}
+	testenv.NeedLong(t)
 	k := ownLab(t, "remote", 3)
 	k.vz("project", "create", "acme")
 	run := k.remoteUser(k.otherHost(k.leader()), "ann", "--role", "admin", "--project", "acme")
@@ -86,9 +85,7 @@ func TestAccessRemoteCommands(t *testing.T) {
 
 // TestAccessFlood measures the memory of an agent under 5,000 unauthenticated connections of each kind.
 func TestAccessFlood(t *testing.T) {
-	if os.Getenv("VZCLUSTER_ACCESS") != "all" {
-		t.Skip("set VZCLUSTER_ACCESS=all")
-	}
+	testenv.NeedLong(t)
 	k := ownLab(t, "flood", 3)
 	host := k.leader()
 	k.run("moved", "busybox", "--host", k.otherHost(host))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A container that returns to a host transfers only the changes since it left, and all its files are intact.
@@ -44,7 +45,7 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 
 // The kernel writes to the layer of a systemd container when it is mounted and unmounted. That must not cost much.
 func TestQuickReturnWithSystemd(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := ownLab(t, "returns", 2, func(o *lab.Options) { o.KeepMemory = true }) // memory would outweigh the layer
 	k.runDebian("returns", "--disk", "1G", "--host", "host1")
 	k.inside("returns", "rm -r /usr/share/doc/bash; echo >>/etc/profile; chmod 700 /etc/cron.d")

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Most of an end-to-end test is waiting, so tests overlap in two queues. Tests of the shared lab take turns, because
@@ -63,7 +65,7 @@ func runAlone(t *testing.T) {
 }
 
 // schedule returns when it is the test's turn in q. Only the first call of a top-level test has an effect. A test that
-// asks for labs only in subtests runs alone. So do whole campaigns, which divide their time among themselves.
+// asks for labs only in subtests runs alone. So do all tests of a long run, whose campaigns use the whole machine.
 func schedule(t *testing.T, q *queue) {
 	t.Helper()
 	top, _, isSubtest := strings.Cut(t.Name(), "/")
@@ -73,7 +75,7 @@ func schedule(t *testing.T, q *queue) {
 		}
 		return
 	}
-	if isSubtest || fullCampaign() {
+	if isSubtest || testenv.Long() {
 		return
 	}
 	scheduled.Store(top, q)

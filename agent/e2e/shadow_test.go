@@ -10,7 +10,7 @@ import (
 )
 
 // TestEveryPageSurvivesMigrations migrates a workload that changes its memory in every way that it can, and that
-// compares each page with a shadow copy. VZCLUSTER_E2E_ROUNDS sets the number of round trips.
+// compares each page with a shadow copy.
 func TestEveryPageSurvivesMigrations(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("shadow", "busybox", "--ram", "1G", "--cpus", "2")
@@ -33,7 +33,7 @@ func TestEveryPageSurvivesMigrations(t *testing.T) {
 	}
 	k.inside(c.Name, shadowtest.Check+" && "+shadowtest.Resume)
 
-	for i := range 2 * setting(t, "VZCLUSTER_E2E_ROUNDS", sized(1, 15)) {
+	for i := range 2 * sized(1, 15) {
 		migrate([]string{c.Host, there}[i%2])
 		k.inside(c.Name, shadowtest.Check+" && "+shadowtest.Resume)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // forkedWorkers starts nine processes that share 40 MiB: a parent, four children and four grandchildren. Each changes
@@ -102,7 +103,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 		k.mustFail(7, []string{"as copies", "set CT --ram"}, args...)
 	}
 	alive("8")
-	if !longRun() {
+	if !testenv.Long() {
 		return
 	}
 	k.vz("set", name, "--ram", "256M")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 const (
@@ -35,15 +35,10 @@ found=$(dpkg --verify "$@" 2>&1 | grep -Ev '^missing +/usr/share/(doc|info|local
 )
 
 // TestSoak migrates and suspends a Debian container again and again while packages are reinstalled, users log in,
-// servers fork and databases commit. VZCLUSTER_SOAK is the duration, for example 20m.
+// servers fork and databases commit.
 func TestSoak(t *testing.T) {
-	if os.Getenv("VZCLUSTER_SOAK") == "" {
-		t.Skip("only `make test-soak` runs this")
-	}
-	duration, err := time.ParseDuration(os.Getenv("VZCLUSTER_SOAK"))
-	if err != nil || duration <= 0 {
-		t.Fatalf("VZCLUSTER_SOAK is %q; set it to a duration such as 20m", os.Getenv("VZCLUSTER_SOAK"))
-	}
+	testenv.NeedLong(t)
+	duration := testenv.Duration(t, 20*time.Minute)
 	s := newSoak(t)
 	defer s.logState() // before the cleanups end the clients
 	random := seededRandom(t)

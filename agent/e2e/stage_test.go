@@ -8,10 +8,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestStagedMemory migrates the workload with the shadow copy while none of its mappings is shared since a fork, so
-// that the restore takes most pages from the stage. VZCLUSTER_E2E_ROUNDS sets the number of round trips.
+// that the restore takes most pages from the stage.
 func TestStagedMemory(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("staged", "busybox", "--ram", "1G", "--cpus", "2")
@@ -30,7 +31,7 @@ func TestStagedMemory(t *testing.T) {
 	if kib, _ := strconv.Atoi(huge); kib == 0 && len(policy) > 0 && !strings.Contains(string(policy), "[never]") {
 		t.Error("the restore has taken no huge page from the stage")
 	}
-	for i := range 2 * setting(t, "VZCLUSTER_E2E_ROUNDS", sized(1, 15)) {
+	for i := range 2 * sized(1, 15) {
 		k.inside(c.Name, shadowtest.Check+" && "+shadowtest.Resume)
 		r := k.migrate(c.Name, hosts[(i+1)%2])
 		t.Logf("%s -> %s: downtime %.0f ms, total %.0f ms", r.From, r.To, r.DowntimeMS, r.TotalMS)
@@ -51,7 +52,7 @@ func TestStagedMemory(t *testing.T) {
 // TestFaultsDuringStaging injects the faults of the crash matrix that concern write tracking and the stage, and
 // requires that they occur.
 func TestFaultsDuringStaging(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	c := newCrashLab(t, "stage", 3)
 	for _, h := range []injection{
 		{"source", "tracer.started", 1, fault.Kill}, // the helper injects system calls

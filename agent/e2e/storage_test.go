@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // reservingLab creates a lab whose hosts reserve disk space, as real hosts do.
@@ -73,7 +74,7 @@ func TestDiskLimits(t *testing.T) {
 		t.Error("the limit did not grow at the next start")
 	}
 	k.checkSnapshotsAndClones("host2")
-	if longRun() {
+	if testenv.Long() {
 		k.checkSnapshotsAndClones("host1")
 	}
 }

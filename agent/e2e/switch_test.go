@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A switch to a snapshot with memory leaves the files, the processes and the settings all as they were, or all as in the
 // snapshot.
 func TestSwitchIsAllOrNothing(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	c := newCrashLab(t, "switch", 1)
 	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--hostname", "old")
 	c.inside(victim, "echo old > /root/note; hostname old-memory")

@@ -8,10 +8,9 @@ import (
 )
 
 // TestNoRequestFails migrates nginx under clients that never retry. No request may fail and no migration may be refused.
-// VZCLUSTER_E2E_MIGRATIONS sets their number.
 func TestNoRequestFails(t *testing.T) {
 	k := sharedLab(t)
-	migrations := setting(t, "VZCLUSTER_E2E_MIGRATIONS", sized(3, 101))
+	migrations := sized(3, 101)
 	migrate := func(t *testing.T, k *kit, c api.Container, address string) {
 		clients, hosts := k.webClients(address), k.lab.Hosts()
 		var downtimes []float64

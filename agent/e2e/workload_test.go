@@ -2,14 +2,11 @@ package e2e
 
 import (
 	"fmt"
-	"os"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // workloads is the name of the template with the workloads' programs.
@@ -43,8 +40,6 @@ var allWorkloads = []workload{
 
 // TestWorkloads migrates common programs under load to another host and back. In the long form, one more migration
 // happens at the end of a minute, so that timers of cron and systemd become due while the container is frozen.
-// VZCLUSTER_E2E_ROUNDS sets the number of round trips (default 1). VZCLUSTER_E2E_WORKLOADS selects workloads (default
-// all).
 func TestWorkloads(t *testing.T) {
 	k := sharedLab(t)
 	k.buildWorkloads()
@@ -52,7 +47,7 @@ func TestWorkloads(t *testing.T) {
 	k.waitForSystemd(c.Name)
 	var running []check
 	for _, w := range allWorkloads {
-		if only := os.Getenv("VZCLUSTER_E2E_WORKLOADS"); only == "" || slices.Contains(strings.Split(only, ","), w.name) {
+		if testenv.Only(t).MatchString(w.name) {
 			running = append(running, w.start(k, c))
 		}
 	}
@@ -64,11 +59,9 @@ func TestWorkloads(t *testing.T) {
 		}
 	}
 	there := k.otherHost(c.Host)
-	for range setting(t, "VZCLUSTER_E2E_ROUNDS", 1) {
-		migrate(there)
-		migrate(c.Host)
-	}
-	if longRun() {
+	migrate(there)
+	migrate(c.Host)
+	if testenv.Long() {
 		before := k.show(c.Name).LastMove
 		untilFreeze := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
 		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)))
@@ -80,20 +73,6 @@ func TestWorkloads(t *testing.T) {
 	k.waitForSystemd(c.Name)
 }
 
-// setting is a number of the environment.
-func setting(t *testing.T, name string, otherwise int) int {
-	t.Helper()
-	s := os.Getenv(name)
-	if s == "" {
-		return otherwise
-	}
-	n, err := strconv.Atoi(s)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return n
-}
-
 // buildWorkloads builds the workloads template unless the cluster has it. The first build takes minutes; then it is
 // cached.
 func (k *kit) buildWorkloads() {
@@ -102,12 +81,11 @@ func (k *kit) buildWorkloads() {
 }
 
 // TestManyConnections migrates a server with many established connections, all of which must continue.
-// VZCLUSTER_E2E_CONNECTIONS sets their number (default 250).
 func TestManyConnections(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("many", "busybox")
 	k.serveCounter(c)
-	n := setting(t, "VZCLUSTER_E2E_CONNECTIONS", 250)
+	const n = 250
 	client := k.client(shared.traffic, "count", address(c)+":"+port, "0s", fmt.Sprint(n))
 	for range 2 {
 		r := k.migrate(c.Name)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // timers sets up timers that log when they fire: cron and a calendar timer every minute, and another timer every 20
@@ -36,7 +37,7 @@ func startTimers(k *kit, c api.Container) check {
 		once++
 		k.inside(c.Name, fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> /var/log/fired-once'`, once))
 	}, func() {
-		if longRun() { // otherwise the test may end before a minute does
+		if testenv.Long() { // otherwise the test may end before a minute does
 			k.checkFiresOnce(c, "cron", time.Minute, began)
 			k.checkFiresOnce(c, "60", time.Minute, began)
 		}

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -11,7 +10,7 @@ import (
 )
 
 // TestPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects the simulation to find the
-// bug. Those in testdata/bugs/slow take long to build or to find, and are only checked to apply unless VZCLUSTER_HA=all.
+// bug. Those in testdata/bugs/slow take long to build or to find, and are only checked to apply unless the run is long.
 func TestPlantedBugs(t *testing.T) {
 	testenv.SkipIfShort(t, "builds this package once for each bug")
 	patches, _ := filepath.Glob("testdata/bugs/*.patch")
@@ -22,7 +21,7 @@ func TestPlantedBugs(t *testing.T) {
 	for i, patch := range append(patches, slow...) {
 		t.Run(strings.TrimSuffix(filepath.Base(patch), ".patch"), func(t *testing.T) {
 			overlay := testenv.Overlay(t, "../..", patch)
-			if i >= len(patches) && os.Getenv("VZCLUSTER_HA") != "all" {
+			if i >= len(patches) && !testenv.Long() {
 				return
 			}
 			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestSimulation$", ".", "-sim.schedules=100000").CombinedOutput()

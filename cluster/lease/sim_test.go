@@ -2,19 +2,19 @@ package lease
 
 import (
 	"flag"
-	"os"
 	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The simulation runs the production state, Holder, Grantor and Detector on four hosts. Clocks, network, raft, disks
 // and kernel are fake, and a seed decides everything. docs/internals/failover.md explains how to replay a seed.
 var (
-	simSchedules = flag.Int("sim.schedules", 0, "how many schedules to simulate; 0: 3,000, or 100,000 with VZCLUSTER_HA=all")
+	simSchedules = flag.Int("sim.schedules", 0, "how many schedules to simulate; 0: 3,000, or 100,000 in a long run")
 	simSeed      = flag.Uint64("sim.seed", 0, "simulate only this seed, and print its trace")
 )
 
@@ -29,7 +29,7 @@ func TestSimulation(t *testing.T) {
 	schedules := *simSchedules
 	switch {
 	case schedules != 0:
-	case os.Getenv("VZCLUSTER_HA") == "all":
+	case testenv.Long():
 		schedules = 100_000
 	case testing.Short():
 		schedules = 500

@@ -43,14 +43,6 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func long() bool { return os.Getenv("VZCLUSTER_BACKUP") == "all" }
-
-func needLong(t *testing.T) {
-	if !long() {
-		t.Skip("make test-backup runs it")
-	}
-}
-
 func repository(url, cache string) Repository {
 	return Repository{Program: config.FindProgram("restic"), CacheDir: cache, URL: url, Password: "a-test-password"}
 }
@@ -147,7 +139,7 @@ func TestWrongPasswordAndDamage(t *testing.T) {
 	_, err = wrong.Backup(t.Context(), s, nil)
 	wrong.expect(t, err, ErrPassword)
 
-	if !long() {
+	if !testenv.Long() {
 		return
 	}
 	must(t, r.Verify(t.Context(), true))
@@ -169,7 +161,7 @@ func TestWrongPasswordAndDamage(t *testing.T) {
 }
 
 func TestVerifyNamesTheAffectedSnapshots(t *testing.T) {
-	needLong(t)
+	testenv.NeedLong(t)
 	t.Parallel()
 	flip := func(name string) error {
 		data, err := os.ReadFile(name)
@@ -243,7 +235,7 @@ func eventually(t *testing.T, what string, condition func() bool) {
 
 func TestKilledAgent(t *testing.T) {
 	t.Parallel()
-	needLong(t)
+	testenv.NeedLong(t)
 	r, s := newRepository(t, t.TempDir()).mustInit(t), source(t, 100)
 	first, endless := r.mustBackUp(t, s), source(t, 0)
 	must(t, os.Truncate(filepath.Join(endless.Dir, "files/data"), 1<<40))
@@ -362,7 +354,7 @@ func (r Repository) loseConnection(t *testing.T, l *link) {
 	impatient := r
 	impatient.Patience = 3 * time.Second
 	for _, silent := range []bool{false, true} {
-		if silent && !long() {
+		if silent && !testenv.Long() {
 			continue
 		}
 		l.cutAfter(1<<20, silent)
@@ -373,7 +365,7 @@ func (r Repository) loseConnection(t *testing.T, l *link) {
 	r.mustRestore(t, first.ID, small)
 	second := r.mustBackUp(t, large)
 
-	if !long() {
+	if !testenv.Long() {
 		return
 	}
 	l.cutAfter(0, true)
@@ -414,7 +406,7 @@ func TestS3(t *testing.T) {
 
 func TestSFTP(t *testing.T) {
 	t.Parallel()
-	needLong(t)
+	testenv.NeedLong(t)
 	r, dir := newRepository(t, ""), t.TempDir()
 	read := func(name string) string {
 		text, err := os.ReadFile(filepath.Join(dir, name))

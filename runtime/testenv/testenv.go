@@ -3,6 +3,9 @@
 // With -short (make test-unit) such a test always skips, even as root. Otherwise it skips if the host lacks what it needs.
 // With VZCLUSTER_TEST_STRICT=1 (make test) it fails instead, so that a broken setup cannot hide tests.
 //
+// There is one switch for long tests, VZCLUSTER_TEST_LONG=1 (make test-long). A scheduled workflow runs every test with
+// it, so a test that calls NeedLong needs no entry in any list.
+//
 // The one rule for callers: call t.Skip directly only for what `make machines` cannot provide, such as a kernel feature.
 package testenv
 
@@ -37,15 +40,20 @@ func NeedPrograms(t testing.TB, programs ...string) {
 // NeedTool returns the path of a program that `make machines` unpacks to out/tools, or stops the test like NeedPrograms.
 func NeedTool(t testing.TB, name string) string {
 	t.Helper()
+	path := Path("out/tools/" + name)
+	NeedPrograms(t, path)
+	return path
+}
+
+// Path returns the absolute path of a file, given its path in the checkout.
+func Path(name string) string {
 	root, _ := os.Getwd()
 	for ; root != filepath.Dir(root); root = filepath.Dir(root) {
 		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
 			break
 		}
 	}
-	path := filepath.Join(root, "out", "tools", name)
-	NeedPrograms(t, path)
-	return path
+	return filepath.Join(root, name)
 }
 
 // SkipIfShort skips the test under -short.
@@ -75,9 +83,6 @@ func Scale[T any](short, full T) T {
 	}
 	return full
 }
-
-// Long reports whether `make test-long` runs the test. It adds the cases and repetitions that `make test` leaves out.
-func Long() bool { return os.Getenv("VZCLUSTER_TEST_LONG") == "1" }
 
 // WriteProgram writes an executable file that the test can run at once. With os.WriteFile, a child that a parallel test
 // forks can inherit the open file, and running the file then fails with ETXTBSY.

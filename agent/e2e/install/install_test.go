@@ -1,4 +1,4 @@
-// These tests use the .deb package on QEMU machines with a fresh Debian, as an administrator would. `make test-package`
+// These tests use the .deb package on QEMU machines with a fresh Debian, as an administrator would. `make test-long`
 // runs them.
 package install
 
@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -46,11 +45,12 @@ type scenario struct {
 }
 
 func TestPackage(t *testing.T) {
-	deb := os.Getenv("VZCLUSTER_TEST_PACKAGE")
-	if deb == "" {
-		t.Skip("only `make test-package` runs this")
+	testenv.NeedLong(t)
+	debs, _ := filepath.Glob(testenv.Path("dist/*.deb"))
+	if len(debs) != 1 {
+		testenv.Missing(t, "needs one package in dist; run `make package`")
 	}
-	s := boot(t, deb)
+	s := boot(t, debs[0])
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T)

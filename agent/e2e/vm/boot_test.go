@@ -14,12 +14,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // All hosts, including the only voter, reboot or lose power at once. Afterwards their containers must be back: with
 // their memory if it could be saved, and otherwise from disk.
 func TestContainersSurviveTheirHosts(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	h := sharedLab(t).newBootFixture()
 	defer func() { // the other tests need clocks that differ
 		k := sharedLab(t)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // clocks is the output of testdata/clocks.
@@ -34,7 +35,7 @@ func (k *kit) clocks(c api.Container) (v clocks, err error) {
 // The kernels booted at different times, and one wall clock is 20 minutes ahead. A program that measures time must not
 // notice. Each timer must fire once, at the right time of its own clock.
 func TestClocksDoNotJump(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	const wait = 120 // longer than the migrations below, or the timers prove nothing
 	c := k.run("clocks", "busybox")
@@ -81,7 +82,7 @@ func TestClocksDoNotJump(t *testing.T) {
 }
 
 func TestSystemdTimersFireOnce(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	k.run("timers", debian, "--ram", "256M")
 	k.waitForSystemd("timers")

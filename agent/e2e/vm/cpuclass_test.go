@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // model is the CPU of the shared lab.
@@ -17,7 +18,7 @@ const model = "max,aes=off,pclmulqdq=off,erms=off,fsrm=off"
 // labWithCPUs creates a lab for one test, with one machine for each CPU.
 func labWithCPUs(t *testing.T, cpus ...vm.CPU) *kit {
 	t.Helper()
-	longOnly(t)
+	testenv.NeedLong(t)
 	needMachines(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
 	defer cancel()

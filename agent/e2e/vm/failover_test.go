@@ -13,11 +13,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The machines' kernel is older than that of most developers, and has its own BPF verifier.
 func TestFenceOnMachines(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	if out := sharedLab(t).runTestBinary(shared.network, "FenceSilencesTheHostsProxy"); !strings.Contains(out, "--- PASS: TestFenceSilencesTheHostsProxy") {
 		t.Fatal(out)
 	}
@@ -25,7 +26,7 @@ func TestFenceOnMachines(t *testing.T) {
 
 // The owner loses its power and its page cache. The hosts have different kernels, uptimes and wall clocks.
 func TestFailoverBetweenMachines(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	needMachines(t)
 	k := ownLab(t, vm.Options{Hosts: 3, Binary: shared.vzcluster, Memory: 768 << 20, Ahead: []time.Duration{0, 20 * time.Minute, 10 * time.Minute}})
 	k.waitForCluster()

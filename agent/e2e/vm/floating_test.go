@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The machines' kernel has its own BPF verifier and conntrack.
 func TestFloatingRulesOnMachines(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	if out := sharedLab(t).runTestBinary(shared.network, "TestFloating"); !strings.Contains(out, "--- PASS: TestFloatingFlowsSurviveTheirTransfer") {
 		t.Fatal(out)
 	}
@@ -23,7 +24,7 @@ func TestFloatingRulesOnMachines(t *testing.T) {
 
 // Both machines lose their power in turn, under a kept connection and short ones. No client retries.
 func TestFloatingAddressSurvivesReboots(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	needMachines(t)
 	const floating = "10.78.0.200"
 	k := ownLab(t, vm.Options{Hosts: 2, Binary: shared.vzcluster, Memory: 768 << 20})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/e2e/identitytest"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Between separate kernels, files keep their device and inode numbers, and SQLite loses nothing.
@@ -34,7 +35,7 @@ func TestSQLiteMigrates(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "exit status 7") || !strings.Contains(err.Error(), "device number 7:"+minor) {
 		t.Errorf("a migration to a host on which the device number is in use: %v", err)
 	}
-	if !shared.long {
+	if !testenv.Long() {
 		return
 	}
 	k.migrateWithMode(cluster.ModePostCopy, "db")

@@ -50,14 +50,6 @@ func sharedLab(t *testing.T) *kit {
 	return k
 }
 
-// longOnly skips the test unless `make test-vm` runs it.
-func longOnly(t *testing.T) {
-	t.Helper()
-	if !shared.long {
-		t.Skip("only `make test-vm` runs this")
-	}
-}
-
 // logAgentsOnFailure prints the end of each agent's log if the test has failed.
 func (k *kit) logAgentsOnFailure() {
 	if !k.t.Failed() {

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // limits returns all limits in a container's cgroup and its descendants on a host.
@@ -15,7 +17,7 @@ func (k *kit) limits(host string, id int) string {
 
 // A container's cgroup v2 limits apply on the target from the first moment.
 func TestLimitsHold(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	c := k.run("tight", "busybox", "--ram", "64M", "--swap", "8M")
 	k.vz("set", "tight", "--cpus", "0.5")
@@ -40,7 +42,7 @@ func TestLimitsHold(t *testing.T) {
 
 // On cgroup v2 the write rate limit also covers writes through the page cache, before and after a migration.
 func TestWriteRateHolds(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	c := k.run("slow", "busybox")
 	k.vz("set", "slow", "--write-rate", "1M", "--read-iops", "400")
@@ -63,7 +65,7 @@ func TestWriteRateHolds(t *testing.T) {
 
 // The disk limit is enforced, is visible in the container, and can grow while the container runs.
 func TestDiskLimitHolds(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	k.run("small", "busybox", "--host", "host1", "--disk", "40M")
 	write := func(file string, size int) error {

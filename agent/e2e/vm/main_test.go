@@ -14,10 +14,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
-
-// long names the environment variable that enables all tests. `make test-vm` sets it.
-const long = "VZCLUSTER_TEST_VM"
 
 // timeout limits any action of an emulated machine. On a busy host a boot takes minutes.
 const timeout = 10 * time.Minute
@@ -27,7 +25,6 @@ type suite struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
 	memory, storage, network            string // test binaries of migrate/memory, runtime/disk/storage and runtime/network
-	long                                bool
 
 	once sync.Once
 	lab  *vm.Lab
@@ -52,7 +49,6 @@ func TestMain(m *testing.M) {
 }
 
 func (w *suite) prepare() (err error) {
-	w.long = os.Getenv(long) != ""
 	if vm.CheckHost() != nil || testing.Short() {
 		return nil // each test reports why it cannot run
 	}
@@ -72,7 +68,7 @@ func (w *suite) prepare() (err error) {
 		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/disk/storage"}},
 		{&w.network, "network.test", []string{"test", "-c", "../../../runtime/network"}},
 	}
-	if !w.long {
+	if !testenv.Long() {
 		programs = programs[:2] // only the long tests use the others
 	}
 	for _, p := range programs {

@@ -2,21 +2,22 @@ package vm
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The machines' kernel tracks written pages. This test runs the tests of migrate/memory that need that and skip
 // elsewhere. They compare the tracked pages with a full read of the memory.
 func TestWrittenPagesAreTracked(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	out := k.runTestBinary(shared.memory, "Tracked|Omitted|Merge")
 	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestTrackedRoundsAgreeWithReadingAll") {
@@ -27,7 +28,7 @@ func TestWrittenPagesAreTracked(t *testing.T) {
 
 // The storage tests also pass on the machines' kernel, where a mounted image can grow.
 func TestStorageOnMachines(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	if out := sharedLab(t).runTestBinary(shared.storage, "."); strings.Contains(out, "SKIP") {
 		t.Fatal(out)
 	}
@@ -54,7 +55,7 @@ func (k *kit) runTestBinary(program, which string) string {
 // A program holds much memory and writes to little of it. In half of the migrations the kernel tracks the written
 // pages, so little is read while the container is frozen. Both kinds alternate and run in both directions.
 func TestTrackedMemoryShortensTheDowntime(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	for _, m := range k.lab.Machines() { // touch the memory once, because the host allocates an emulated machine's memory on first use
 		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
@@ -94,11 +95,9 @@ func (k *kit) measureDowntimes(name string, mib int64, tracked ...bool) map[bool
 	return medians
 }
 
-// ballastMiB returns the memory size that is compared with 16 MiB: VZCLUSTER_TEST_VM_MIB, but at least 256.
-func ballastMiB() int64 {
-	mib, _ := strconv.ParseInt(os.Getenv("VZCLUSTER_TEST_VM_MIB"), 10, 64)
-	return max(mib, 256)
-}
+var ballastFlag = flag.Int64("ballast", 256, "the memory size in MiB that is compared with 16 MiB; at least 256")
+
+func ballastMiB() int64 { return max(*ballastFlag, 256) }
 
 // ballastPort is the port on which ballast reports whether its memory is intact.
 const ballastPort = ":9001"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The other tests assume that the machines have separate kernels, only cgroup v2, and different clocks.
@@ -74,7 +75,7 @@ func (k *kit) waitForSystemd(name string) {
 }
 
 func TestSystemdMigratesAndReturns(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	c := k.run("whole", debian, "--ram", "256M")
 	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // an exec during the boot must not cost units their limits

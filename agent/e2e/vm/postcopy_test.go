@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // runWithBallast runs a container that uses 100 MiB of memory.
@@ -24,7 +25,7 @@ func (k *kit) runWithBallast(name string, flags ...string) api.Container {
 
 // The container resumes on another kernel before its memory has arrived, and the memory arrives intact.
 func TestPostCopyBetweenKernels(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	c := k.runWithBallast("later")
 	k.installProgram("later", shared.traffic, "serve :9000 /var/log/counter")
@@ -44,7 +45,7 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 // If the source is lost while memory is outstanding, the container is restarted from disk and reports that. The
 // source's copy never runs again.
 func TestSourceIsLostInPostCopy(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	target, source := k.lab.Machines()[0], k.lab.Machines()[1]
 	const unit = "/run/systemd/system/vzcluster.service.d"

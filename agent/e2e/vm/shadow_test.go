@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Every page survives migrations between separate kernels, while a workload changes its memory in every way.
 func TestEveryPageSurvivesBetweenKernels(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	t.Log("Linux", k.on("host1", "uname -r"))
 	program, err := os.Open(shadowtest.Build(t))

@@ -3,11 +3,13 @@ package vm
 import (
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Containers of a VLAN reach each other over the hosts' uplinks, also after a migration.
 func TestVLANJoinsHosts(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	k := sharedLab(t)
 	k.vz("network", "create", "tagged", "--vlan", "77", "--pool", "10.77.0.0/24")
 	k.vzAfterTest("network", "rm", "tagged")
@@ -29,7 +31,7 @@ func TestVLANJoinsHosts(t *testing.T) {
 
 // The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
 func TestContainerNetworkSetupOnMachines(t *testing.T) {
-	longOnly(t)
+	testenv.NeedLong(t)
 	if out := sharedLab(t).runTestBinary(shared.network, "NetworkStateIsRestored/modules"); !strings.Contains(out, "--- PASS: TestNetworkStateIsRestored/modules") {
 		t.Fatal(out)
 	}

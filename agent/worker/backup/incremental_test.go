@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // withOldFiles returns a container with 16 MiB of files that its last backup on the target has as they are.
@@ -43,9 +44,8 @@ func TestSecondBackupCopiesOnlyChanges(t *testing.T) {
 
 // restic reads an unchanged file again if the repository has lost its contents. The copy does not have them either.
 func TestLostContentsAreNotReplacedByZeros(t *testing.T) {
-	if t.Parallel(); !long() {
-		t.Skip("make test-backup runs it")
-	}
+	t.Parallel()
+	testenv.NeedLong(t)
 	c, target := withOldFiles(t)
 	packs, _ := filepath.Glob(filepath.Join(target.URL, "data/*/*"))
 	for _, pack := range packs {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestDeadlineDoesNotWaitForAHungTarget(t *testing.T) {
@@ -43,9 +44,8 @@ func TestDownloadsAreLimited(t *testing.T) {
 }
 
 func TestDeletedParentAsksForARepeat(t *testing.T) {
-	if t.Parallel(); !long() {
-		t.Skip("make test-backup runs it")
-	}
+	t.Parallel()
+	testenv.NeedLong(t)
 	c := newHost(t).newContainer()
 	target := c.newTarget()
 	first, _ := c.backUp(target)

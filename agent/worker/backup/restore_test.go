@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/backup/tree"
 	"github.com/vzcluster/vzcluster/runtime/inside"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // changeTemplate changes the files of the template in each way that the overlay records differently.
@@ -149,7 +150,7 @@ func TestSingleFiles(t *testing.T) {
 		t.Errorf("the container saw\n%s\nand now sees\n%s", beforeInside, got)
 	}
 
-	if !long() {
+	if !testenv.Long() {
 		return
 	}
 	for path, want := range map[string]string{
@@ -162,8 +163,6 @@ func TestSingleFiles(t *testing.T) {
 		}
 	}
 }
-
-func long() bool { return os.Getenv("VZCLUSTER_BACKUP") == "all" }
 
 // list returns the names and contents of an archive's entries.
 func list(t *testing.T, archive io.Reader) string {
@@ -181,9 +180,8 @@ func list(t *testing.T, archive io.Reader) string {
 }
 
 func TestTemplateIsStoredOnce(t *testing.T) {
-	if t.Parallel(); !long() {
-		t.Skip("make test-backup runs it")
-	}
+	t.Parallel()
+	testenv.NeedLong(t)
 	h := newHost(t)
 	c, target := h.newContainer(), h.newTarget()
 	c.sh("head -c 2M /dev/urandom >data")

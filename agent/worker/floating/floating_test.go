@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -22,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 const grant = 7 * time.Second
@@ -382,7 +382,7 @@ func TestNeverAgainAfterATakeover(t *testing.T) {
 
 func TestNeverOnTwoHosts(t *testing.T) {
 	seeds := uint64(40)
-	if os.Getenv("VZCLUSTER_TEST_LONG") != "" {
+	if testenv.Long() {
 		seeds = 2000
 	}
 	for seed := range seeds {

@@ -7,7 +7,7 @@ import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { chromium } from "playwright-core";
 
-const { CHROMIUM, VZCLUSTER, HOST1_FAULTS, VZCLUSTER_BROWSER_ONLY = "", VZCLUSTER_SCREENSHOTS } = process.env;
+const { CHROMIUM, VZCLUSTER, HOST1_FAULTS, ONLY = "", VZCLUSTER_SCREENSHOTS } = process.env;
 
 /** Every wait ends with a condition. This limit only ends a test that has failed. */
 const timeoutMs = 60_000;
@@ -58,7 +58,7 @@ after(() => browser.close());
  * security policy or calls another site. `expectErrors(pattern)` excuses the errors that the test provokes.
  */
 export function browserTest(name, body) {
-  test(name, { skip: !new RegExp(VZCLUSTER_BROWSER_ONLY).test(name) }, async () => {
+  test(name, { skip: !new RegExp(ONLY).test(name) }, async () => {
     const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: desktop, reducedMotion: "reduce" });
     context.setDefaultTimeout(timeoutMs);
     const errors = [];

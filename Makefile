@@ -51,19 +51,17 @@ unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
 
 WEB = agent/server/dashboard/web
-DASHBOARD = agent/server/dashboard/dist
+NODE_MODULES = $(WEB)/node_modules/.package-lock.json
 
-dashboard: $(DASHBOARD)/index.html ## build the dashboard that the binary embeds (needs Node.js 18 or newer, and npm)
-
-# The directories are prerequisites too, so that deleting a file causes a build.
-$(DASHBOARD)/index.html: $(WEB)/node_modules/.package-lock.json $(shell find $(WEB)/src $(WEB)/tools)
+# The bundle is committed, so that `go build` needs no Node.js. `make check` fails if it is outdated.
+dashboard: $(NODE_MODULES) ## rebuild the dashboard's bundle after a change (needs Node.js 18 or newer, and npm)
 	cd $(WEB) && npm run --silent build
 
-$(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
+$(NODE_MODULES): $(WEB)/package-lock.json
 	@command -v npm >/dev/null || sh cmd/vzcluster/setup.sh packages npm
 	cd $(WEB) && npm ci --ignore-scripts
 
-build: need-go dashboard ## build the static binary bin/vzcluster
+build: need-go ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \
 		-ldflags '-X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
 
@@ -73,7 +71,7 @@ package: build ## write the .deb package, a tar archive and their checksums to d
 	@sh $(PACKAGING)/programs.sh
 	@sh $(PACKAGING)/package.sh bin/vzcluster '$(VERSION)' dist
 
-check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, import rules and the macOS build
+check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import rules, the bundle and the macOS build
 	$(GO) vet ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/vzcluster
 	$(GO) tool staticcheck ./...
@@ -83,7 +81,7 @@ check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, 
 	cd $(WEB) && npm run --silent check
 	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do sh -n $$f || exit 1; done
 
-test-unit: need-go dashboard ## run the unit tests; needs neither root nor setup
+test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor setup
 	$(GO) test -short -parallel 4 ./...
 	cd $(WEB) && npm test --silent
 
@@ -97,7 +95,7 @@ test-race: need-go ## run the unit tests with the race detector (needs a C compi
 # mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.
 BUSY = ./migrate/... ./scheduler/... ./cmd/...
 GO_TEST = $(GO) test -count=1 -timeout 30m
-test: machines build ## run all tests, including end-to-end tests (needs root)
+test: machines dashboard build ## run all tests, including end-to-end tests (needs root)
 	@later=$$($(GO) list $(BUSY) ./agent/e2e) && all=$$($(GO) list ./...) || exit 1; failed=0; \
 	$(GO_TEST) -p 3 $$(echo "$$all" | grep -vxF "$$later") || failed=1; \
 	(cd $(WEB) && npm test --silent) || failed=1; \
@@ -106,7 +104,7 @@ test: machines build ## run all tests, including end-to-end tests (needs root)
 	exit $$failed
 
 # The packages take turns, because a campaign uses the whole machine. CONTRIBUTING.md explains the variables.
-test-long: machines package ## run all tests in their long form, for hours; PKG and RUN select tests (needs root)
+test-long: machines dashboard package ## run all tests in their long form, for hours; PKG and RUN select (needs root)
 	@sh cmd/vzcluster/setup.sh packages ansible-core
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)

@@ -19,10 +19,8 @@ import (
 func TestDashboard(t *testing.T) {
 	const web = "../server/dashboard/web"
 	testenv.NeedPrograms(t, "node", "chromium")
-	for _, built := range []string{"node_modules/playwright-core", "../dist/index.html"} {
-		if _, err := os.Stat(filepath.Join(web, built)); err != nil {
-			testenv.Missing(t, "the dashboard is not built; run `make dashboard`")
-		}
+	if _, err := os.Stat(filepath.Join(web, "node_modules/playwright-core")); err != nil {
+		testenv.Missing(t, "needs Playwright; run `make dashboard`")
 	}
 	chromium, _ := exec.LookPath("chromium")
 	backups := sharedDir(t)

@@ -24,7 +24,7 @@ import (
 	"sync"
 )
 
-//go:embed all:dist missing.html
+//go:embed dist
 var embedded embed.FS
 
 // contentSecurityPolicy admits only the dashboard's own files, and no inline scripts or styles.
@@ -36,7 +36,6 @@ func Handlers() map[string]http.HandlerFunc { return handlers(embedded) }
 
 func handlers(fsys fs.FS) map[string]http.HandlerFunc {
 	all := map[string]http.HandlerFunc{
-		"GET /{$}": newFile(fsys, "missing.html").serve,
 		// Without these, the API would record a browser's requests as refused. A tab that was opened before an upgrade
 		// asks for assets that are gone.
 		"GET /assets/":     http.NotFound,
@@ -44,7 +43,7 @@ func handlers(fsys fs.FS) map[string]http.HandlerFunc {
 	}
 	_ = fs.WalkDir(fsys, "dist", func(name string, d fs.DirEntry, err error) error { // embedded files cannot fail
 		switch {
-		case err != nil, d.IsDir(), strings.HasPrefix(d.Name(), "."):
+		case err != nil, d.IsDir():
 		case name == "dist/index.html":
 			all["GET /{$}"] = newFile(fsys, name).serve
 		default:

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -27,7 +28,7 @@ func get(fsys fs.FS, path string, header ...string) *httptest.ResponseRecorder {
 func TestFiles(t *testing.T) {
 	script := strings.Repeat("console.log(1);", 100)
 	built := fstest.MapFS{
-		"dist/.gitkeep": {}, "dist/index.html": {Data: []byte("page")}, "dist/assets/app-12ab.js": {Data: []byte(script)},
+		"dist/index.html": {Data: []byte("page")}, "dist/assets/app-12ab.js": {Data: []byte(script)},
 	}
 	page := get(built, "/", "Accept-Encoding", "gzip")
 	if h := page.Header(); page.Body.String() != "page" || h.Get("Cache-Control") != "no-cache" ||
@@ -51,16 +52,21 @@ func TestFiles(t *testing.T) {
 			t.Errorf("%q: got %d bytes with %v", accept, len(text), h)
 		}
 	}
-	for _, path := range []string{"/.gitkeep", "/assets/", "/assets/gone.js", "/missing.html"} {
+	for _, path := range []string{"/assets/", "/assets/gone.js", "/dist/index.html"} {
 		if w := get(built, path); w.Code != http.StatusNotFound {
 			t.Errorf("%s has status %d", path, w.Code)
 		}
 	}
 }
 
-func TestPageWithoutBuild(t *testing.T) {
-	page, err := embedded.ReadFile("missing.html")
-	if w := get(fstest.MapFS{"dist/.gitkeep": {}, "missing.html": {Data: page}}, "/"); err != nil || !strings.Contains(w.Body.String(), "make build") {
-		t.Errorf("got %q, %v", w.Body, err)
+func TestBundleIsEmbedded(t *testing.T) {
+	paths := regexp.MustCompile(`/assets/[\w.-]+`).FindAllString(get(embedded, "/").Body.String(), -1)
+	if len(paths) < 3 {
+		t.Errorf("the page refers to %q, want a script, a style sheet and an icon", paths)
+	}
+	for _, path := range append(paths, "/licenses.txt") {
+		if w := get(embedded, path); w.Code != http.StatusOK || w.Body.Len() == 0 {
+			t.Errorf("%s has status %d and %d bytes", path, w.Code, w.Body.Len())
+		}
 	}
 }

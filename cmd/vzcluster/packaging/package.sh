@@ -100,8 +100,7 @@ add_licenses() {
 	for dir in "$("$GO" env GOROOT)" "$("$GO" list -m -f '{{.Dir}}' golang.org/x/sys)"; do
 		[ ! -f "$dir/LICENSE" ] || { echo "go $dir" >>"$work/libraries" && break; }
 	done
-	dashboard=agent/server/dashboard/dist/licenses.txt
-	[ ! -f $dashboard ] || put $dashboard share/doc/vzcluster/licenses/dashboard.txt
+	put agent/server/dashboard/dist/licenses.txt share/doc/vzcluster/licenses/dashboard.txt
 	licenses <"$work/libraries"
 }
 

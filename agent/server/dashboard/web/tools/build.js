@@ -1,4 +1,5 @@
 // Builds the dashboard into ../dist: index.html, assets/NAME-HASH.ext and licenses.txt.
+// With --check, it writes nothing and fails if ../dist differs.
 import { build } from "esbuild";
 import fs from "node:fs";
 import path from "node:path";
@@ -7,7 +8,8 @@ import { fileURLToPath } from "node:url";
 export const root = fileURLToPath(new URL("..", import.meta.url));
 export const dist = path.join(root, "../dist");
 
-export async function buildDashboard() {
+/** Returns the contents of the bundle's files, by their paths in dist. */
+async function bundle() {
   const { metafile, outputFiles } = await build({
     absWorkingDir: root,
     entryPoints: ["src/main.tsx", "src/icon.svg"],
@@ -35,16 +37,41 @@ export async function buildDashboard() {
     .replace("{style}", address(cssBundle))
     .replace("{icon}", address(icon));
 
-  fs.rmSync(path.join(dist, "assets"), { recursive: true, force: true });
-  fs.mkdirSync(path.join(dist, "assets"), { recursive: true });
+  const files = new Map([
+    ["index.html", Buffer.from(page)],
+    ["licenses.txt", Buffer.from(licenses(Object.keys(metafile.inputs)))],
+  ]);
   for (const file of outputFiles) {
     // The main style sheet also has the rules of the parts that load later, so their own sheets are not needed.
     if (!file.path.endsWith(".css") || address(file.path) === address(cssBundle)) {
-      fs.writeFileSync(file.path, file.contents);
+      files.set(path.relative(dist, file.path), Buffer.from(file.contents));
     }
   }
-  fs.writeFileSync(path.join(dist, "licenses.txt"), licenses(Object.keys(metafile.inputs)));
-  fs.writeFileSync(path.join(dist, "index.html"), page); // last, because make looks at this file
+  return files;
+}
+
+/** Returns the paths in dist that are missing, different, or not among the files. */
+function outdated(files) {
+  const present = fs.existsSync(dist) ? fs.readdirSync(dist, { recursive: true }) : [];
+  const same = (name) => present.includes(name) && files.get(name)?.equals(fs.readFileSync(path.join(dist, name)));
+  return [...new Set([...present, ...files.keys()])].filter((name) => name !== "assets" && !same(name));
+}
+
+/** Writes only what has changed, so that a build as root leaves the files of a checkout with their owner. */
+export async function buildDashboard() {
+  const files = await bundle();
+  fs.mkdirSync(path.join(dist, "assets"), { recursive: true });
+  for (const name of outdated(files)) {
+    if (files.has(name)) fs.writeFileSync(path.join(dist, name), files.get(name));
+    else fs.rmSync(path.join(dist, name), { recursive: true, force: true });
+  }
+}
+
+async function checkDashboard() {
+  const names = outdated(await bundle());
+  if (names.length === 0) return;
+  console.error(`the dashboard's bundle is outdated (${names.join(", ")}); run 'make dashboard' and commit the result`);
+  process.exitCode = 1;
 }
 
 /** Returns the license texts of the packages that the input files belong to. */
@@ -60,4 +87,6 @@ function licenses(inputs) {
   return ["The vzcluster dashboard contains these libraries.\n", ...texts].join("\n");
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) await buildDashboard();
+if (process.argv[1] === fileURLToPath(import.meta.url)) {
+  await (process.argv[2] === "--check" ? checkDashboard() : buildDashboard());
+}

@@ -116,8 +116,17 @@ fuzz: need-go ## run each fuzz test for DURATION, 1m by default (needs root)
 			failed=1; \
 	done; exit $$failed
 
-demo: setup build ## start a cluster on this machine and show a live migration and a failover (needs root)
+# The Go build runs while apt installs packages. The template is built by one core, which leaves the others to CRIU.
+.PHONY: demo-packages demo-programs demo-template
+demo: need-go ## start a cluster on this machine and show a live migration and a failover (needs root)
+	@$(MAKE) --no-print-directory -j 3 demo-programs demo-template
 	bin/vzcluster demo
+demo-packages:
+	@sh cmd/vzcluster/setup.sh install
+demo-programs: demo-packages
+	@nice sh $(PACKAGING)/programs.sh criu runc
+demo-template: demo-packages build
+	@bin/vzcluster demo --prepare
 
 bench-%: machines build ## run a set of benchmarks, such as bench-migrate; ARGS has flags for cmd/vzbench (needs root)
 	CGO_ENABLED=0 $(GO) run -trimpath ./cmd/vzbench -set $* -limit 2h $(ARGS)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the pinned CRIU, runc and restic into the cache, unless they are there already:
+# programs.sh [PROGRAM...] builds the pinned criu, runc and restic, or only the named ones, unless the cache has them:
 #
 #   CACHE/bin/criu, CACHE/bin/runc, CACHE/bin/restic
 #   CACHE/criu-source.tar.xz          what CRIU was built from, which packages carry as the GPL requires
@@ -37,6 +37,7 @@ RESTIC_SUM=h1:LQKkar5/gYxay1OCokAWPBNiLr1lTpt4fhdM4GWqSlY=
 RUNC=github.com/opencontainers/runc
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 GO=${GO:-go}
+wanted=${*:-criu runc restic}
 checkout=$(cd "$(dirname "$0")/../../.." && pwd)
 extensions=$(cd "$(dirname "$0")/criu" && pwd)
 
@@ -103,8 +104,9 @@ build_restic() {
 	echo $RESTIC@$RESTIC_VERSION >"$CACHE/restic.module"
 }
 
-# ensure PROGRAM VERSION [OPTIONS]: builds a program unless the cache has it with this version and these options.
+# ensure PROGRAM VERSION [OPTIONS]: builds a wanted program unless the cache has it with this version and these options.
 ensure() {
+	case " $wanted " in *" $1 "*) ;; *) return 0 ;; esac
 	stamp=$2${3:+ $3}
 	[ ! -x "$CACHE/bin/$1" ] || [ "$(cat "$CACHE/$1.version" 2>/dev/null)" != "$stamp" ] || return 0
 	say "building $1 $2"

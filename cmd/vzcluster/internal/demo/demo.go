@@ -59,6 +59,7 @@ failover, and removes the lab. Every step is verified and measured. The demo nee
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
 			&cli.BoolFlag{Name: "keep", Usage: "keep the lab running afterwards"},
+			&cli.BoolFlag{Name: "prepare", Hidden: true, Usage: "only build the template, which needs no CRIU"},
 		},
 		Action: command.WithEnv(0, 0, runDemo),
 	}
@@ -68,6 +69,10 @@ func runDemo(e *command.Env, c *cli.Context) error {
 	ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP) // remove the lab when the terminal closes
 	defer stop()
 	d := &demo{e: e, fresh: c.Bool("fresh"), keep: c.Bool("keep"), log: newNarrator(e.Stderr, e.IsTerminal(e.Stderr))}
+	if c.Bool("prepare") {
+		_, _, err := d.buildTree(ctx)
+		return err
+	}
 	if err := d.run(ctx); err != nil {
 		return err
 	}

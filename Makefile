@@ -26,26 +26,29 @@ setup: need-go ## install what vzcluster needs on this host, and build CRIU, run
 machines: setup ## run setup, install QEMU and the other test tools, and enable post-copy (needs root)
 	@sh cmd/vzcluster/setup.sh install --machines --post-copy
 
-# Prometheus is only unpacked, because its package starts a service. From Debian 13 on, promtool has its own package.
+# TEMPORARY enters a new directory, and $(call UNPACK,PACKAGE) unpacks a Debian package there.
 # apt downloads as the user _apt, and warns if that user cannot write to the directory.
-machines: out/tools/promtool
+TEMPORARY = mkdir -p out/tools && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
+	{ chown _apt . 2>/dev/null || :; }
+UNPACK = { apt-get -qq download $1 || { apt-get -qq update && apt-get -qq download $1; }; } && dpkg-deb -x $1_*.deb .
+
+# Prometheus and sshd are only unpacked, because their packages start services.
+machines: out/tools/promtool out/tools/s3server
+test-long: out/tools/sshd
+
+# From Debian 13 on, promtool has its own package.
 out/tools/promtool: | setup
-	@mkdir -p out/tools && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
-	{ chown _apt . 2>/dev/null || :; } && \
-	{ apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } && \
-	dpkg-deb -x prometheus_*.deb . && \
-	{ [ -e usr/bin/promtool ] || { apt-get -qq download promtool && dpkg-deb -x promtool_*.deb .; }; } && \
+	@$(TEMPORARY) && $(call UNPACK,prometheus) && { [ -e usr/bin/promtool ] || { $(call UNPACK,promtool); }; } && \
 	mv usr/bin/prometheus usr/bin/promtool $(CURDIR)/out/tools/
 
-# Debian has no S3 server, and its SSH server starts a service. The backup tests take both from conda-forge.
-CONDA = command -v micromamba >/dev/null || { echo "The backup tests need micromamba: install it." >&2; exit 1; }; \
-	micromamba create -q -y --override-channels -c conda-forge -p
-machines: out/tools/weed
-test-long: out/tools/openssh/bin/sshd
-out/tools/weed:
-	@$(CONDA) $(CURDIR)/out/tools/seaweedfs seaweedfs=4.18 && ln -sf seaweedfs/bin/weed $@
-out/tools/openssh/bin/sshd:
-	@$(CONDA) $(CURDIR)/out/tools/openssh openssh
+# From Debian 13 on, sshd runs further programs from usr/lib/openssh.
+out/tools/sshd: | setup
+	@sh cmd/vzcluster/setup.sh packages libwrap0 $$(apt-cache depends openssh-server | grep -o 'libwtmpdb[0-9]*')
+	@$(TEMPORARY) && $(call UNPACK,openssh-server) && \
+	find usr -type f -perm -100 -name 'sshd*' -exec mv -t $(CURDIR)/out/tools {} +
+
+out/tools/s3server: $(wildcard runtime/backup/testdata/s3server/*) | need-go
+	CGO_ENABLED=0 $(GO) -C runtime/backup/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
 
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
@@ -88,7 +91,7 @@ test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
 # cannot see. The architecture tests only read files, and `make check` runs them.
 test-race: need-go ## run the unit tests with the race detector (needs a C compiler)
-	@command -v "$$($(GO) env CC)" >/dev/null || { echo "The race detector needs a C compiler: install gcc." >&2; exit 1; }
+	@command -v "$$($(GO) env CC)" >/dev/null || sh cmd/vzcluster/setup.sh packages gcc libc6-dev
 	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m -skip '^TestSimulation(Replays)?$$|^TestArchitecture' ./...
 
 # The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that

@@ -27,7 +27,9 @@ AT_BOOT=/etc/sysctl.d/10-vzcluster-setup.conf
 # The dependencies in packaging/control, the libraries of CRIU and runc, and the workloads of the demo.
 PACKAGES='e2fsprogs lzop squashfs-tools-ng mmdebstrap debian-archive-keyring ca-certificates gpgv iproute2 nftables tar util-linux xz-utils zstd
 libnet1 libnl-3-200 libprotobuf-c1 libseccomp2 libuuid1 busybox-static openssh-client redis-tools libcap2-bin'
-MACHINES='qemu-system-x86 chromium iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish strace xfsprogs btrfs-progs' # what only tests need, when it is asked for
+# What only tests need.
+MACHINES='qemu-system-x86 chromium iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish strace
+xfsprogs btrfs-progs procps'
 
 # This is optional because it lets every user of the host stall the kernel on page faults.
 POST_COPY='vm.unprivileged_userfaultfd = 1'

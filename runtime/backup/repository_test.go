@@ -311,18 +311,17 @@ func (l *link) forward(in net.Conn, server string) {
 	}
 }
 
-// freePorts returns ports below the range that the kernel assigns to connections.
-func freePorts(t *testing.T, n int) (ports []int) {
-	for port := 12000 + os.Getpid()%500*32; len(ports) < n; port++ {
+// freePort returns a port below the range that the kernel assigns to connections.
+func freePort(t *testing.T) int {
+	for port := 12000 + os.Getpid()%500*32; ; port++ {
 		if _, taken := givenPorts.LoadOrStore(port, true); taken {
 			continue
 		}
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			must(t, l.Close())
-			ports = append(ports, port)
+			return port
 		}
 	}
-	return ports
 }
 
 var givenPorts sync.Map
@@ -381,19 +380,11 @@ func (r Repository) loseConnection(t *testing.T, l *link) {
 
 func TestS3(t *testing.T) {
 	t.Parallel()
-	r, dir := newRepository(t, ""), t.TempDir()
+	r := newRepository(t, "")
 	r.AccessKey, r.SecretKey = "test-access-key", "test-secret-key"
-	identities := fmt.Sprintf(`{"identities": [{"name": "test", "actions": ["Admin"], "credentials": [{"accessKey": %q, "secretKey": %q}]}]}`,
-		r.AccessKey, r.SecretKey)
-	must(t, os.WriteFile(filepath.Join(dir, "s3.json"), []byte(identities), 0o600))
-	weed := exec.Command(testenv.NeedTool(t, "weed"), "-logtostderr", "server", "-dir="+dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
-		"-master.volumeSizeLimitMB=64", "-master.telemetry=false", "-volume.minFreeSpace=0", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0")
-	ports := freePorts(t, 8)
-	for i, part := range []string{"s3", "master", "volume", "filer"} {
-		weed.Args = append(weed.Args, fmt.Sprintf("-%s.port=%d", part, ports[i]), fmt.Sprintf("-%s.port.grpc=%d", part, ports[4+i]))
-	}
-	weed.Dir = dir
-	l := newLink(t, serve(t, ports[0], weed))
+	port := freePort(t)
+	server := exec.Command(testenv.NeedTool(t, "s3server"), fmt.Sprint("127.0.0.1:", port), r.AccessKey, r.SecretKey)
+	l := newLink(t, serve(t, port, server))
 	r.URL = fmt.Sprintf("s3:http://%s/backups/cluster", l.Addr())
 	_, err := r.ID(t.Context())
 	r.expect(t, err, ErrNoRepository)
@@ -416,13 +407,19 @@ func TestSFTP(t *testing.T) {
 	for _, key := range []string{"host", "user"} {
 		must(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(dir, key)).Run())
 	}
-	port := freePorts(t, 1)[0]
+	port := freePort(t)
 	// sshd needs a user and an empty directory, which it gets in a mount namespace of its own.
 	const prepare = `printf 'root::0:0::/:/bin/sh\nsshd:*:1:1::/:/bin/false\n' >passwd; mount --bind passwd /etc/passwd
-		mount -t tmpfs -o mode=755 tmpfs /var; mkdir /var/empty; exec "$@"`
-	sshd := exec.Command("unshare", "-m", "sh", "-ec", prepare, "sh", testenv.NeedTool(t, "openssh/bin/sshd"),
+		mount -t tmpfs -o mode=755 tmpfs /run; mkdir /run/sshd; exec "$@"`
+	sshd := exec.Command("unshare", "-m", "sh", "-ec", prepare, "sh", testenv.NeedTool(t, "sshd"),
 		"-De", "-f", "/dev/null", "-h", filepath.Join(dir, "host"), fmt.Sprint("-oListenAddress=127.0.0.1:", port),
 		"-oAuthorizedKeysFile="+filepath.Join(dir, "user.pub"), "-oStrictModes=no", "-oPidFile=none", "-oSubsystem=sftp internal-sftp")
+	// Newer versions have these helpers, and older ones would reject the options.
+	for option, name := range map[string]string{"SshdSessionPath": "sshd-session", "SshdAuthPath": "sshd-auth"} {
+		if path, err := exec.LookPath(testenv.Path("out/tools/" + name)); err == nil {
+			sshd.Args = append(sshd.Args, "-o"+option+"="+path)
+		}
+	}
 	sshd.Dir = dir
 	l := newLink(t, serve(t, port, sshd))
 	r.URL, r.SSHKey = fmt.Sprintf("sftp://root@%s/%s/repository", l.Addr(), dir), read("user")

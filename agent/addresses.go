@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // addressBookFile is in the identity directory, so that it is deleted when the host leaves its cluster.
@@ -40,7 +40,7 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 // keeps the addresses in the record current until ctx is done, because the replica may have been behind at first.
 func (a *Agent) updateHostRecord(ctx context.Context) error {
 	n := a.node.Load()
-	want := cluster.UpdateHost{
+	want := state.UpdateHost{
 		Name: a.cfg.Name, Version: a.deps.Version,
 		Labels: map[string]string{}, // nil would mean unchanged
 	}
@@ -49,7 +49,7 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 	}
 	maps.Copy(want.Labels, a.cfg.Labels)
 	// A separate command: containers must start even if the addresses are refused.
-	moved := cluster.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
+	moved := state.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
 	h := n.store.State().Host(want.Name)
 	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity || want.Boot != "" && h.Boot != want.Boot ||
 		h.CPUClass != want.CPUClass || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
@@ -57,7 +57,7 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 			a.log.Error("failed to update this host's record", "error", err)
 		}
 	}
-	differs := func(s *cluster.State) bool {
+	differs := func(s *state.State) bool {
 		h := s.Host(moved.Name)
 		return h != nil && (h.Address != moved.Address || h.Gossip != moved.Gossip)
 	}
@@ -84,7 +84,7 @@ func (a *Agent) reportAddresses(ctx context.Context) error {
 		var own []netip.Addr
 		previous = err
 		own, err = a.deps.Addresses()
-		report := cluster.UpdateHost{Name: a.cfg.Name}
+		report := state.UpdateHost{Name: a.cfg.Name}
 		for _, address := range own {
 			if st.State().FloatingAt(address) == nil {
 				report.Addresses = append(report.Addresses, address.String())

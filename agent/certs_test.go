@@ -18,13 +18,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // rotated waits until a number of rotations have finished, and all running hosts use the result and see each other.
 func (l *testCluster) rotated(count uint64) *cluster.Settings {
 	l.t.Helper()
-	var s *cluster.State
+	var s *state.State
 	eventually(l.t, "the rotation has finished", func() error {
 		s = l.leader().node().store.State()
 		if t := s.Trust(); t.Rotating() || t.Rotations < count {
@@ -121,7 +122,7 @@ func TestRemovedHostIsCutOff(t *testing.T) {
 	defer open.Close()
 
 	// The host keeps running, as it would in the hands of an attacker.
-	_, err = leader.node().store.Commit(t.Context(), cluster.RemoveHost{Name: gone.cfg.Name, Force: true})
+	_, err = leader.node().store.Commit(t.Context(), state.RemoveHost{Name: gone.cfg.Name, Force: true})
 	must(t, err)
 	must(t, open.SetDeadline(time.Now().Add(waitTimeout)))
 	if _, err := io.ReadAll(open); errors.Is(err, os.ErrDeadlineExceeded) {
@@ -158,7 +159,7 @@ func TestHostReturnsToNewHosts(t *testing.T) {
 		must(t, err)
 		added = append(added, h)
 	}
-	_, err := first.node().store.Commit(t.Context(), cluster.RequestRotation{})
+	_, err := first.node().store.Commit(t.Context(), state.RequestRotation{})
 	must(t, err)
 	l.rotated(1)
 	eventually(t, "three voters", func() error { return threeVoters(first) })

@@ -22,6 +22,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -203,7 +204,7 @@ func (e *episode) undelete() {
 // protect switches high availability on, with times that the API would not accept.
 func (e *episode) protect() {
 	e.command("set --ha", func(ctx context.Context, h *testHost) error {
-		_, err := h.node().store.Commit(ctx, cluster.SetContainer{ID: e.world.id, RPOMS: new(worldRPO.Milliseconds()), MaxLagMS: new(worldMaxLag.Milliseconds())})
+		_, err := h.node().store.Commit(ctx, state.SetContainer{ID: e.world.id, RPOMS: new(worldRPO.Milliseconds()), MaxLagMS: new(worldMaxLag.Milliseconds())})
 		return err
 	})
 }

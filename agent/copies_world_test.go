@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -223,10 +224,10 @@ func (w *copyWorld) migrate(ctx context.Context, source *migrator.Host, op *clus
 		err = w.copyDisks(ctx, source, op)
 	}
 	if err == nil {
-		_, err = source.Store.Commit(ctx, cluster.CommitMigration{Operation: op.ID})
+		_, err = source.Store.Commit(ctx, state.CommitMigration{Operation: op.ID})
 	}
 	if err != nil {
-		_, err = source.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: err.Error(), At: time.Now()})
+		_, err = source.Store.Commit(ctx, state.AbortMigration{Operation: op.ID, Reason: err.Error(), At: time.Now()})
 		if !errors.Is(err, cluster.ErrStale) { // otherwise it was committed
 			return
 		}
@@ -237,7 +238,7 @@ func (w *copyWorld) migrate(ctx context.Context, source *migrator.Host, op *clus
 	_ = source.Guard.Cache(w.id, func() error {
 		return errors.Join(os.Rename(from.ImagePaths(w.id, nil)[0], from.StashPath(w.id)), from.Destroy(ctx, w.id))
 	})
-	_, _ = source.Store.Commit(ctx, cluster.FinishMigration{Operation: op.ID, At: time.Now()})
+	_, _ = source.Store.Commit(ctx, state.FinishMigration{Operation: op.ID, At: time.Now()})
 }
 
 func (w *copyWorld) copyDisks(ctx context.Context, source *migrator.Host, op *cluster.Operation) error {

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Apply distinguishes a command that certainly failed from one whose outcome is unknown.
@@ -17,7 +17,7 @@ func TestApplyWithoutLeaderFailsDefinitely(t *testing.T) {
 	hosts[0].stop()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*testTick)
 	defer cancel()
-	_, err := follower.node().store.Commit(ctx, cluster.AddTemplateCopy{Digest: "none", Host: "host2"})
+	_, err := follower.node().store.Commit(ctx, state.AddTemplateCopy{Digest: "none", Host: "host2"})
 	if err == nil || !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("without a leader: %v", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -153,7 +154,7 @@ func (e *fakeEngine) createData(spec runtime.Spec) error {
 }
 
 // receive creates what the target of a migration has before the commit.
-func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation, from *fakeEngine) (err error) {
+func (e *fakeEngine) receive(s *state.State, op *cluster.Operation, from *fakeEngine) (err error) {
 	c := s.Container(op.Container)
 	records := []cluster.OwnerRecord{s.ContainerRecord(c)}
 	for _, source := range op.Volumes {

@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -659,7 +660,7 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 	if f.fail != nil {
 		if why := f.fail(op); why != "" {
-			_, _ = f.a.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: why, At: time.Now()})
+			_, _ = f.a.Store.Commit(ctx, state.AbortMigration{Operation: op.ID, Reason: why, At: time.Now()})
 			f.a.Enqueue(op.Container)
 			return
 		}
@@ -677,14 +678,14 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 		return
 	}
 	spec.Mounted = nil // it belongs to the source's agent
-	if _, err := f.a.Store.Commit(ctx, cluster.CommitMigration{Operation: op.ID}); err != nil {
+	if _, err := f.a.Store.Commit(ctx, state.CommitMigration{Operation: op.ID}); err != nil {
 		return
 	}
 	if running {
 		_ = from.Destroy(ctx, op.Container)
 		_ = to.Start(ctx, spec)
 	}
-	_, _ = f.a.Store.Commit(ctx, cluster.FinishMigration{
+	_, _ = f.a.Store.Commit(ctx, state.FinishMigration{
 		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
 	})
 }
@@ -697,7 +698,7 @@ func awaitTarget(ctx context.Context, target *migrator.Host, op *cluster.Operati
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	if target.Store.WaitFor(ctx, func(s *cluster.State) bool { return s.Operation(op.ID) != nil }) == nil {
+	if target.Store.WaitFor(ctx, func(s *state.State) bool { return s.Operation(op.ID) != nil }) == nil {
 		_ = target.Idle(ctx, op.Container)
 	}
 }

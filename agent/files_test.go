@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestFiles(t *testing.T) {
@@ -72,7 +73,7 @@ func TestFilesInTheMountsOfAStoppedContainer(t *testing.T) {
 		return errorOf(h.PutFiles(t.Context(), "web", path, strings.NewReader("an archive"), true, true))
 	}
 	h.act("web", "stop", api.ActionRequest{})
-	_, err := h.node().store.Commit(t.Context(), cluster.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
+	_, err := h.node().store.Commit(t.Context(), state.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
 	must(t, err)
 	for _, path := range []string{"/", "/srv", "/srv/data", "/srv/data/", "/srv/data/a"} {
 		wantError(t, put(path), api.CodeConflict, "/srv/data is mounted only while")

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -55,7 +56,7 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 }
 
 // found saves the connection, the first command and the identity of a new cluster, and starts the node.
-func (a *Agent) found(p proposal.Proposal, first cluster.InitCluster, id *trust.Identity) error {
+func (a *Agent) found(p proposal.Proposal, first state.InitCluster, id *trust.Identity) error {
 	if err := a.saveConnection(connection{p.Attachment, p.NAT}); err != nil {
 		return err
 	}
@@ -110,8 +111,8 @@ func errAlreadyMember() error {
 func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile) }
 
 // newCluster generates the CA, keys and settings, and validates them against an empty state. It writes nothing.
-func (a *Agent) newCluster(p proposal.Proposal) (cluster.InitCluster, *trust.Identity, error) {
-	var first cluster.InitCluster
+func (a *Agent) newCluster(p proposal.Proposal) (state.InitCluster, *trust.Identity, error) {
+	var first state.InitCluster
 	var err error
 	pool := cluster.Settings{NAT: p.NAT, Pool: p.Pool.Prefix, PoolFirst: p.Pool.First, PoolLast: p.Pool.Last, Gateway: p.Pool.Gateway}
 	raw := make([]byte, 8)
@@ -128,8 +129,8 @@ func (a *Agent) newCluster(p proposal.Proposal) (cluster.InitCluster, *trust.Ide
 	if err != nil {
 		return first, nil, err
 	}
-	first = cluster.InitCluster{Settings: pool, Host: a.hostRecord(pinned)}
-	state, _, err := cluster.NewState().Apply(first)
+	first = state.InitCluster{Settings: pool, Host: a.hostRecord(pinned)}
+	state, _, err := state.NewState().Apply(first)
 	if err != nil {
 		return first, nil, err
 	}
@@ -150,7 +151,7 @@ func (a *Agent) hostRecord(key string) cluster.Host {
 }
 
 // finishInit bootstraps raft and commits the settings (idempotent).
-func (a *Agent) finishInit(ctx context.Context, s *store.Store, first cluster.InitCluster) error {
+func (a *Agent) finishInit(ctx context.Context, s *store.Store, first state.InitCluster) error {
 	if err := s.Raft.Bootstrap(a.cfg.Name, a.cfg.Name); err != nil {
 		return fmt.Errorf("failed to bootstrap the replicated state: %w", err)
 	}
@@ -161,7 +162,7 @@ func (a *Agent) finishInit(ctx context.Context, s *store.Store, first cluster.In
 	}
 	_, err := s.Commit(ctx, first)
 	if err == nil && s.State().Policy() == (cluster.Policy{}) { // keep a policy that was set after an interrupted init
-		_, err = s.Commit(ctx, cluster.SetPolicy{Policy: cluster.NewPolicy()})
+		_, err = s.Commit(ctx, state.SetPolicy{Policy: cluster.NewPolicy()})
 	}
 	if err != nil {
 		return fmt.Errorf("failed to commit the cluster's settings: %w", err)
@@ -175,7 +176,7 @@ func (a *Agent) resumeInit(s *store.Store) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var first cluster.InitCluster
+	var first state.InitCluster
 	if err == nil {
 		err = json.Unmarshal(raw, &first)
 	}

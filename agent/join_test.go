@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -184,32 +185,32 @@ func TestHostsCannotImpersonateOthers(t *testing.T) {
 	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	m := hosts[0].node()
-	for _, c := range []cluster.Command{
-		cluster.ReportContainer{ID: 101, Host: "host1"},
-		cluster.RemoveContainer{ID: 101, Host: "host1"},
-		cluster.UpdateHost{Name: "host1"},
-		cluster.AddTemplateCopy{Host: "host1"},
-		cluster.RemoveTemplateCopy{Host: "host1"},
-		cluster.RemoveHost{Name: "host1"},
-		cluster.CreateContainer{},
-		cluster.SetDesired{},
-		cluster.AddToken{},
-		cluster.InitCluster{},
-		cluster.PutTemplate{Template: cluster.Template{Hosts: []string{"host1", "host2"}}},
+	for _, c := range []state.Command{
+		state.ReportContainer{ID: 101, Host: "host1"},
+		state.RemoveContainer{ID: 101, Host: "host1"},
+		state.UpdateHost{Name: "host1"},
+		state.AddTemplateCopy{Host: "host1"},
+		state.RemoveTemplateCopy{Host: "host1"},
+		state.RemoveHost{Name: "host1"},
+		state.CreateContainer{},
+		state.SetDesired{},
+		state.AddToken{},
+		state.InitCluster{},
+		state.PutTemplate{Template: cluster.Template{Hosts: []string{"host1", "host2"}}},
 	} {
 		wantCode(t, store.CheckSender(m.store.State(), "host2", c), api.CodeDenied)
 	}
-	for _, c := range []cluster.Command{
-		cluster.ReportContainer{ID: 101, Host: "host2"},
-		cluster.UpdateHost{Name: "host2"},
-		cluster.AddTemplateCopy{Host: "host2"},
-		cluster.RemoveTemplateCopy{Host: "host2"},
-		cluster.PutTemplate{Template: cluster.Template{Hosts: []string{"host2"}}},
+	for _, c := range []state.Command{
+		state.ReportContainer{ID: 101, Host: "host2"},
+		state.UpdateHost{Name: "host2"},
+		state.AddTemplateCopy{Host: "host2"},
+		state.RemoveTemplateCopy{Host: "host2"},
+		state.PutTemplate{Template: cluster.Template{Hosts: []string{"host2"}}},
 	} {
 		must(t, store.CheckSender(m.store.State(), "host2", c))
 	}
 	// The error keeps its identity across the wire.
-	_, err := hosts[1].node().store.Commit(t.Context(), cluster.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
+	_, err := hosts[1].node().store.Commit(t.Context(), state.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
 	if !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("a report of an unknown container: %v, want ErrNotFound", err)
 	}

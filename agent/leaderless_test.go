@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestLastKnownStateIsServed(t *testing.T) {
@@ -170,7 +171,7 @@ func TestBootWithoutLeaderAsksOtherHosts(t *testing.T) {
 			// The leader cannot reach the host, whose advertised address is wrong.
 			h.cfg.Listen, h.cfg.Advertise = uniqueAddress(), uniqueAddress()
 			if meanwhile == "destroy" {
-				_, err := voter.node().store.Commit(t.Context(), cluster.SetDesired{ID: gone.ID, Desired: cluster.WantDestroyed})
+				_, err := voter.node().store.Commit(t.Context(), state.SetDesired{ID: gone.ID, Desired: cluster.WantDestroyed})
 				must(t, err)
 				h.start()
 				h.waitForDetail(gone, "changed, moved or removed")

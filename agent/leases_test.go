@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -124,7 +125,7 @@ func TestAFenceIsReversible(t *testing.T) {
 	r.waitUntil("its lease is shown as held", leaseIs(api.LeaseHeld))
 
 	r.waitUntil("high availability is switched off", func() bool {
-		_, err := r.owner.lab.leader().node().store.Commit(t.Context(), cluster.SetContainer{ID: r.id, RPOMS: new(int64)})
+		_, err := r.owner.lab.leader().node().store.Commit(t.Context(), state.SetContainer{ID: r.id, RPOMS: new(int64)})
 		return err == nil
 	})
 	r.waitUntil("its lease is removed", func() bool {
@@ -210,7 +211,7 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 	calls, works := filepath.Join(l.hooksDir, "calls"), filepath.Join(l.hooksDir, "works")
 	must(t, testenv.WriteProgram(filepath.Join(l.hooksDir, "pdu"), fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\ntest -e %s\n", calls, works)))
 	for _, h := range hosts {
-		_, err := l.leader().node().store.Commit(t.Context(), cluster.SetHost{Name: h.cfg.Name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
+		_, err := l.leader().node().store.Commit(t.Context(), state.SetHost{Name: h.cfg.Name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
 		must(t, err)
 	}
 	r := l.followers()[0].replicate("web", time.Second)
@@ -320,7 +321,7 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 	c, images, dir, st := r.record(), r.images(r.standby), r.copy().Dir, r.standby.node().store
 	r.owner.stop()
 	must(t, os.Rename(dir, dir+".away"))
-	_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation}) // the loss may be reported first
+	_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation}) // the loss may be reported first
 	r.waitUntil("the loss is reported", func() bool { return st.State().Container(r.id).HA.CopyLost })
 	if now := st.State().Container(r.id); now.HA.Ready || now.HA.Failover.Pending() || now.History[len(now.History)-1].What != cluster.EventCopyLost {
 		t.Errorf("after the loss it has %+v and the history %+v", now.HA, now.History)

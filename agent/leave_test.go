@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // waitUntilLeft waits until the agent exits because its host left the cluster, then restarts it.
@@ -130,7 +131,7 @@ func TestHostLeavesAfterItsMigrations(t *testing.T) {
 	_, err = stay.Leave(ctx, "host2", api.PlanRequest{})
 	must(t, err)
 	m := l.leader().node()
-	state := cluster.SetHostState{Name: "host2", State: cluster.HostLeaving, Settled: true}
+	state := state.SetHostState{Name: "host2", State: cluster.HostLeaving, Settled: true}
 	if _, _, err := m.store.State().Apply(state); !errors.Is(err, cluster.ErrConflict) {
 		t.Errorf("the target of a migration may leave: %v", err)
 	}
@@ -243,21 +244,21 @@ func TestSourceIsRemovedAfterCommit(t *testing.T) {
 	c, err := hosts[0].Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: source.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}})
 	must(t, err)
 	source.stop()
-	apply := func(c cluster.Command) {
+	apply := func(c state.Command) {
 		_, err := l.leader().node().store.Commit(ctx, c)
 		must(t, err)
 	}
-	apply(cluster.BeginMigration{Operation: cluster.Operation{
+	apply(state.BeginMigration{Operation: cluster.Operation{
 		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.cfg.Name, To: target.cfg.Name, Mode: cluster.ModeLive, Started: time.Now(),
 	}})
-	apply(cluster.CommitMigration{Operation: "m"})
+	apply(state.CommitMigration{Operation: "m"})
 	eventually(t, "it is down, and not removed", func() error {
 		if _, err := target.RemoveHost(ctx, source.cfg.Name); err == nil || !strings.Contains(err.Error(), "has not finished taking") {
 			return fmt.Errorf("failed to remove it: %w", err)
 		}
 		return nil
 	})
-	apply(cluster.FinishMigration{Operation: "m", At: time.Now()})
+	apply(state.FinishMigration{Operation: "m", At: time.Now()})
 	l.removeDeadHost(target, source)
 }
 

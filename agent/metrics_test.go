@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -153,9 +154,9 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		e.beans = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
 		e.cpu = map[int]int64{101: 1, 102: 1}
 	})
-	for _, c := range []cluster.Command{
-		cluster.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}}},
-		cluster.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)}},
+	for _, c := range []state.Command{
+		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}}},
+		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)}},
 	} {
 		_, err := l.leader().node().store.Commit(t.Context(), c)
 		must(t, err)
@@ -224,7 +225,7 @@ func TestScrapeTime(t *testing.T) {
 	s := scraper{l, l.hosts[0].newUser("prometheus", cluster.RoleViewer, "")}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	must(t, l.hosts[1].node().store.WaitFor(ctx, func(state *cluster.State) bool {
+	must(t, l.hosts[1].node().store.WaitFor(ctx, func(state *state.State) bool {
 		return state.Count() == containers && !slices.ContainsFunc(state.Containers(), func(c *cluster.Container) bool { return c.State != cluster.Running })
 	}))
 	s.want(containers*4096, "container_disk_used_bytes")

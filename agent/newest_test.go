@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -170,7 +171,7 @@ func TestRestoredVolumeIsNoticedWithoutTheStandby(t *testing.T) {
 	})
 	r.owner.act("web", "stop", api.ActionRequest{})
 	for _, h := range hosts { // so that the standby is not replaced
-		_, err := l.leader().node().store.Commit(t.Context(), cluster.SetHostState{Name: h.cfg.Name, State: cluster.HostCordoned})
+		_, err := l.leader().node().store.Commit(t.Context(), state.SetHostState{Name: h.cfg.Name, State: cluster.HostCordoned})
 		must(t, err)
 	}
 	r.standby.stop()

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -317,9 +318,9 @@ func (h *testHost) takeOver(id int) {
 	st, rpo, off := h.lab.leader().node().store, int64(5000), int64(0)
 	eventually(h.t, "the failover", func() error { // the leader's own duties may interfere
 		if c := st.State().Container(id); c.HA.CopyLost { // the standby has noticed that it has no copy
-			_, _ = st.Commit(h.t.Context(), cluster.AssignStandby{ID: id, Serial: c.HA.Serial})
+			_, _ = st.Commit(h.t.Context(), state.AssignStandby{ID: id, Serial: c.HA.Serial})
 		}
-		_, err := st.Commit(h.t.Context(), cluster.SetContainer{ID: id, RPOMS: &rpo, Labels: map[string]string{"to": h.cfg.Name}})
+		_, err := st.Commit(h.t.Context(), state.SetContainer{ID: id, RPOMS: &rpo, Labels: map[string]string{"to": h.cfg.Name}})
 		for step := 0; err == nil && step < 4; step++ {
 			s := st.State()
 			c := s.Container(id)
@@ -331,16 +332,16 @@ func (h *testHost) takeOver(id int) {
 				owners := ownership.Store{Dir: h.engine.dir}
 				must(h.t, errors.Join(owners.Write(record), owners.Write(volume), h.engine.createData(runtime.Spec{ID: id, Mounts: spec.Mounts(c)})))
 			}
-			_, err = st.Commit(h.t.Context(), []cluster.Command{
-				cluster.AssignStandby{ID: id, Host: h.cfg.Name, Serial: c.HA.Serial},
-				cluster.ReportStandby{ID: id, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()},
-				cluster.BeginFailover{ID: id, Host: c.Host, Generation: c.Generation, Forced: true},
-				cluster.CommitFailover{ID: id, Host: h.cfg.Name, Attempt: c.HA.Attempts, At: time.Now()},
+			_, err = st.Commit(h.t.Context(), []state.Command{
+				state.AssignStandby{ID: id, Host: h.cfg.Name, Serial: c.HA.Serial},
+				state.ReportStandby{ID: id, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()},
+				state.BeginFailover{ID: id, Host: c.Host, Generation: c.Generation, Forced: true},
+				state.CommitFailover{ID: id, Host: h.cfg.Name, Attempt: c.HA.Attempts, At: time.Now()},
 			}[step])
 		}
 		return err
 	})
-	_, err := st.Commit(h.t.Context(), cluster.SetContainer{ID: id, RPOMS: &off, Labels: map[string]string{"to": ""}})
+	_, err := st.Commit(h.t.Context(), state.SetContainer{ID: id, RPOMS: &off, Labels: map[string]string{"to": ""}})
 	must(h.t, err)
 }
 

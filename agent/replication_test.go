@@ -17,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
@@ -31,7 +32,7 @@ type replicated struct {
 func (h *testHost) replicate(name string, rpo time.Duration) replicated {
 	h.t.Helper()
 	r, ms := replicated{t: h.t, id: h.withData(name).ID, owner: h}, rpo.Milliseconds()
-	_, err := h.lab.leader().node().store.Commit(h.t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &ms})
+	_, err := h.lab.leader().node().store.Commit(h.t.Context(), state.SetContainer{ID: r.id, RPOMS: &ms})
 	must(h.t, err)
 	r.waitFor("the standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
 	r.standby = h.lab.named(r.record().HA.Standby)
@@ -181,7 +182,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.wantText(r.copies(), "three")
 
 	off := int64(0)
-	_, err := r.owner.node().store.Commit(t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &off})
+	_, err := r.owner.node().store.Commit(t.Context(), state.SetContainer{ID: r.id, RPOMS: &off})
 	must(t, err)
 	r.wantNoCopy()
 	r.standby.wantOrphans("web", "web-data") // it was the last copy of the layer
@@ -234,8 +235,8 @@ func TestPromotedCopyHasTheLastSync(t *testing.T) {
 	st := l.leader().node().store
 	eventually(t, "the failover", func() (err error) {
 		if now := st.State().Container(r.id); now.Host != r.standby.cfg.Name {
-			_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
-			_, err = st.Commit(t.Context(), cluster.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: st.State().Container(r.id).HA.Attempts, At: time.Now()})
+			_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
+			_, err = st.Commit(t.Context(), state.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: st.State().Container(r.id).HA.Attempts, At: time.Now()})
 		}
 		return err
 	})
@@ -291,7 +292,7 @@ func TestReplacedCopyStaysUntilTheNewOneIsReady(t *testing.T) {
 		if r.standby.node().store.State().Container(r.id).HA.Standby == next.cfg.Name {
 			return nil
 		}
-		_, err := st.Commit(t.Context(), cluster.AssignStandby{ID: r.id, Serial: c.HA.Serial, Host: next.cfg.Name})
+		_, err := st.Commit(t.Context(), state.AssignStandby{ID: r.id, Serial: c.HA.Serial, Host: next.cfg.Name})
 		return errors.Join(err, errors.New("not yet"))
 	})
 	l.removeDeadHost(next, r.owner)
@@ -317,8 +318,8 @@ func TestPromotionKeepsTheRestOfAnIncompleteCopy(t *testing.T) {
 		if r.record().Host == c.HA.Standby {
 			return nil
 		}
-		_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
-		_, err := st.Commit(t.Context(), cluster.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: r.record().HA.Attempts, At: time.Now()})
+		_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
+		_, err := st.Commit(t.Context(), state.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: r.record().HA.Attempts, At: time.Now()})
 		return err
 	})
 	r.standby.start()
@@ -383,13 +384,13 @@ func TestLostCopyIsNeverDeleted(t *testing.T) {
 	c, st := r.record(), h.node().store
 	r.owner.stop()
 	must(t, os.Remove(r.copy().Image(""))) // what is left must survive too
-	_, err := st.Commit(ctx, cluster.ReportCopy{ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+	_, err := st.Commit(ctx, state.ReportCopy{ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
 	must(t, err)
 	if _, err = h.Set(ctx, "web", api.SetRequest{HA: new(false)}); api.CodeOf(err) != api.CodeConflict {
 		t.Errorf("--ha=false while the owner is down: %v", err)
 	}
 
-	_, err = st.Commit(ctx, cluster.SetContainer{ID: r.id, RPOMS: new(int64)})
+	_, err = st.Commit(ctx, state.SetContainer{ID: r.id, RPOMS: new(int64)})
 	must(t, err)
 	h.lab.removeDeadHost(h, r.owner) // until then the rest waits for a proof
 	r.wantNoCopy()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -202,7 +203,7 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 	half := filepath.Join(h.engine.SavedDir(c.ID), runtime.SnapshotsDir, "cut"+".new", runtime.LayerImage)
 	must(t, os.MkdirAll(half, 0o755))
 	must(t, os.WriteFile(filepath.Join(half, "rubbish"), nil, 0o600))
-	_, err := m.store.Commit(t.Context(), cluster.BeginTask{Operation: cluster.Operation{
+	_, err := m.store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
 		ID: "t-1", Kind: cluster.OpSnapshot, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &cluster.Task{Snapshot: "cut"},
 	}})
 	must(t, err)

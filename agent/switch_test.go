@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -24,7 +25,7 @@ type switchCase struct {
 func newSwitchCase(t *testing.T) switchCase {
 	h, c := oneHost(t)
 	secret := cluster.ApplicationChange{Env: map[string]string{"KEY": "hush"}}
-	_, err := h.node().store.Commit(t.Context(), cluster.SetContainer{ID: c.ID, Application: secret})
+	_, err := h.node().store.Commit(t.Context(), state.SetContainer{ID: c.ID, Application: secret})
 	must(t, err)
 	h.writeLayerFile(c.ID, "motd", "old")
 	now, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "old", Memory: true})
@@ -129,7 +130,7 @@ func TestInterruptedSwitch(t *testing.T) {
 			}
 		})
 		stored := c.node().store.State().Container(c.id)
-		_, err := c.node().store.Commit(t.Context(), cluster.BeginTask{Operation: cluster.Operation{
+		_, err := c.node().store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
 			ID: "t-1", Kind: cluster.OpSwitch, Container: c.id, Generation: stored.Generation, From: stored.Host,
 			Task: &cluster.Task{Snapshot: "old"},
 		}})
@@ -154,7 +155,7 @@ func TestResumeIsRefusedAfterVolumeChanged(t *testing.T) {
 	t.Parallel()
 	h, c := oneHost(t)
 	mount := cluster.Mount{Source: t.TempDir(), Path: "/data"}
-	_, err := h.node().store.Commit(t.Context(), cluster.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{mount}})
+	_, err := h.node().store.Commit(t.Context(), state.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{mount}})
 	must(t, err)
 	h.act("web", "suspend", api.ActionRequest{})
 	switchCase{testHost: h}.failAt("check", runtime.ChangedFilesError{"/data/db"})

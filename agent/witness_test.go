@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestWitness(t *testing.T) {
@@ -69,7 +70,7 @@ func TestWitness(t *testing.T) {
 	}
 	_, err = witness.Doctor(ctx)
 	must(t, err)
-	_, err = witness.node().store.Commit(ctx, cluster.SetHostState{Name: "small", State: cluster.HostParking})
+	_, err = witness.node().store.Commit(ctx, state.SetHostState{Name: "small", State: cluster.HostParking})
 	if err == nil || !strings.Contains(err.Error(), "is a witness") {
 		t.Errorf("parking the witness gives %v", err)
 	}

@@ -152,8 +152,8 @@ func mergeEnv(base, over map[string]string) map[string]string {
 
 var userPattern = regexp.MustCompile(`^([^:\s]+(:[^:\s]+)?)?$`)
 
-// check validates the values. Its errors quote no value of a variable.
-func (a Application) check() error {
+// Check validates the values. Its errors quote no value of a variable.
+func (a Application) Check() error {
 	all := strings.Join(slices.Concat(a.Args(), a.Environment(), []string{a.User, a.WorkDir}), " ")
 	switch {
 	case len(all) > maxApplication:
@@ -197,37 +197,6 @@ func (a Application) Signal() int {
 		return base + n
 	}
 	return 0
-}
-
-// ApplicationOf returns what a container runs at its next start; see Application.Over.
-func (s *State) ApplicationOf(c *Container) Application {
-	var image Application
-	if t := s.TemplateOf(c, c.Digest); t != nil {
-		image = t.Image
-	}
-	return c.Application.Over(image)
-}
-
-// CheckApplication refuses a user's change from old to the settings of c if they are invalid, or if the change would
-// have no effect. Older settings may have none, because a reinstall keeps them.
-func (s *State) CheckApplication(c *Container, old Application) error {
-	a := c.Application
-	if err := a.check(); err != nil {
-		return err
-	}
-	if change := old.ChangeTo(a); change.Entrypoint == nil && change.Command == nil {
-		a = Application{}.With(change)
-	}
-	switch boots := len(s.ApplicationOf(c).Args()) == 0; {
-	case boots && slices.Equal(a.Args(), []string{""}):
-		return Refuse(ErrInvalid, "with an empty entry point the container has nothing to run; give a command after --")
-	case boots && a.User+a.WorkDir+a.StopSignal != "":
-		return Refuse(ErrInvalid, "template %s boots an init system, so a user, a working directory or a stop signal has no effect; "+
-			"give a command after --, or use 'vzcluster exec'", c.Template)
-	case boots && len(a.Args()) > 1:
-		return Refuse(ErrInvalid, "the init system %s cannot get arguments here; use 'vzcluster template import --init'", a.Args()[0])
-	}
-	return nil
 }
 
 // ExitedCleanly is the detail of a container whose application has finished without an error.

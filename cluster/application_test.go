@@ -38,7 +38,7 @@ func TestApplicationChanges(t *testing.T) {
 			t.Errorf("got %+v, not %+v", got, pair[1])
 		}
 	}
-	if hidden := a.WithoutSecrets(); hidden.check() == nil || !slices.Equal(a.Environment(), []string{"A=1", "B=2"}) {
+	if hidden := a.WithoutSecrets(); hidden.Check() == nil || !slices.Equal(a.Environment(), []string{"A=1", "B=2"}) {
 		t.Errorf("hiding the values of %+v gives %+v", a, hidden)
 	}
 }
@@ -57,23 +57,8 @@ func TestApplicationCheck(t *testing.T) {
 		{Env: map[string]string{"A=secret": ""}},
 		{Env: map[string]string{"A": strings.Repeat("secret", maxApplication)}},
 	} {
-		if err := bad.check(); err == nil || strings.Contains(err.Error(), "secret") {
+		if err := bad.Check(); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%.40v: %v", bad, err)
 		}
-	}
-}
-
-// A reinstall can leave settings without effect. They must not block a copy of the container, or another change.
-func TestOnlyNewSettingsNeedAnEffect(t *testing.T) {
-	c := create(101, "h1")
-	c.Container.Application = Application{User: "1000", WorkDir: "/data"}
-	s := must(t, must(t, NewState(), threeHosts()...), c)
-	if s.CheckApplication(s.Container(101), Application{}) == nil {
-		t.Error("a user may create such a container")
-	}
-	must(t, s, SetContainer{ID: 101, Application: ApplicationChange{Env: map[string]string{"A": "1"}}})
-	must(t, s, SetContainer{ID: 101, Application: ApplicationChange{User: new("")}})
-	if _, _, err := s.Apply(SetContainer{ID: 101, Application: ApplicationChange{User: new("app")}}); err == nil {
-		t.Error("a user may set a value without effect")
 	}
 }

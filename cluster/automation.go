@@ -78,21 +78,3 @@ func (a Automation) Check() error {
 	}
 	return a.Window.check()
 }
-
-func (c SetAutomation) apply(s *State) (any, error) {
-	if err := c.Automation.Check(); err != nil {
-		return nil, err
-	}
-	a := c.Automation
-	s.automation = &a
-	s.touch()
-	return &a, nil
-}
-
-// Automation returns the automation settings.
-func (s *State) Automation() Automation {
-	if s.automation == nil {
-		return Automation{}
-	}
-	return *s.automation
-}

@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"cmp"
-	"maps"
 	"net/url"
 	"path"
-	"slices"
 	"strings"
 	"time"
 )
@@ -115,7 +113,7 @@ type Origin struct {
 	Created   int64 `json:"created"`   // Unix time in nanoseconds
 }
 
-func (c *Container) lineage() Origin { return cmp.Or(c.Origin, Origin{c.ID, c.Created.UnixNano()}) }
+func (c *Container) Lineage() Origin { return cmp.Or(c.Origin, Origin{c.ID, c.Created.UnixNano()}) }
 
 // Lineage returns the origin of the backup's container, which is that container unless it was restored.
 func (b *Backup) Lineage() Origin { return cmp.Or(b.Origin, Origin{b.Container, b.Created.UnixNano()}) }
@@ -130,84 +128,4 @@ type BackupStatus struct {
 	Time   time.Time `json:"time,omitzero"`
 	Failed time.Time `json:"failed,omitzero"` // when the last attempt failed; zero if it succeeded
 	Error  string    `json:"error,omitempty"`
-}
-
-// Backups is the part of a State that concerns backups. The repositories alone know which backups exist.
-type Backups struct{ s *State }
-
-// Backups returns the backup targets, schedules and operations.
-func (s *State) Backups() Backups { return Backups{s} }
-
-// Target returns the named target, or nil.
-func (b Backups) Target(name string) *BackupTarget { return b.s.backupTargets[name] }
-
-// Targets returns all targets, sorted by name.
-func (b Backups) Targets() []*BackupTarget {
-	return slices.SortedFunc(maps.Values(b.s.backupTargets), func(a, b *BackupTarget) int { return cmp.Compare(a.Name, b.Name) })
-}
-
-// ChooseTarget returns the named target, or the only one if the name is empty.
-func (b Backups) ChooseTarget(name string) (*BackupTarget, error) {
-	switch all := b.Targets(); {
-	case b.Target(name) != nil:
-		return b.Target(name), nil
-	case name != "":
-		return nil, Refuse(ErrNotFound, "backup target %q not found; 'vzcluster backup target ls' shows the targets", name)
-	case len(all) == 0:
-		return nil, Refuse(ErrNotFound, "the cluster has no backup target; add one with 'vzcluster backup target add NAME URL'")
-	case len(all) > 1:
-		return nil, Refuse(ErrInvalid, "the cluster has %d backup targets; choose one with --target", len(all))
-	default:
-		return all[0], nil
-	}
-}
-
-// AddBackupTarget registers a repository that exists, and returns the *BackupTarget. For a registered target with the
-// same repository, it replaces the URL and the secrets.
-type AddBackupTarget struct {
-	Target BackupTarget `json:"target"`
-}
-
-func (c AddBackupTarget) apply(s *State) (any, error) {
-	t := c.Target
-	if err := t.Check(); err != nil {
-		return nil, err
-	}
-	for _, o := range s.Backups().Targets() {
-		switch {
-		case o.Name == t.Name && o.Repository == t.Repository:
-			t.Created, t.Damaged = o.Created, o.Damaged
-		case o.Name == t.Name:
-			return nil, Refuse(ErrConflict, "backup target %q already exists; choose another name", t.Name)
-		case o.Repository == t.Repository: // operations take turns by target
-			return nil, Refuse(ErrConflict, "that repository is already backup target %s; use that target", o.Name)
-		}
-	}
-	put(s, &s.backupTargets, t.Name, &t)
-	return &t, nil
-}
-
-// DropBackupTarget removes a target and leaves its repository unchanged. It fails with ErrConflict while a schedule or
-// an operation uses the target.
-type DropBackupTarget struct {
-	Name string `json:"name"`
-}
-
-func (c DropBackupTarget) apply(s *State) (any, error) {
-	t, err := s.Backups().ChooseTarget(c.Name)
-	if err != nil {
-		return nil, err
-	}
-	for _, plan := range s.Backups().Schedules() {
-		if plan.Target == t.Name {
-			return nil, Refuse(ErrConflict, "schedule %s writes to backup target %s; remove it first with 'vzcluster backup schedule rm %[1]s'", plan.Name, t.Name)
-		}
-	}
-	for _, op := range s.Backups().Active() {
-		if op.Backup.Target == t.Name {
-			return nil, Refuse(ErrConflict, "operation %s uses backup target %s; try again when it has finished", op.ID, t.Name)
-		}
-	}
-	drop(s, &s.backupTargets, t.Name)
-	return nil, nil
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"slices"
 	"strings"
-	"time"
 )
 
 // ManifestVersion must be incremented when an older version could no longer restore a backup correctly.
@@ -82,7 +81,7 @@ func (m *Manifest) Check(kind BackupKind) error {
 		return Refuse(ErrInvalid, "this is a backup of a container, not of the cluster's state; 'vzcluster backup ls' shows both kinds")
 	case m.Version < 1 || m.Backup.Kind != kind || kind == BackupOfCluster && m.Cluster == nil,
 		kind == BackupOfContainer && (c == nil || m.Template == nil || m.Template.Digest != c.Digest || m.Template.Size < 0 ||
-			c.Project != m.Backup.Project || len(m.Volumes) > MaxMounts || len(m.Networks) > maxNICs):
+			c.Project != m.Backup.Project || len(m.Volumes) > MaxMounts || len(m.Networks) > MaxNICs):
 		return Refuse(ErrInvalid, "the manifest of the backup is damaged; use another backup")
 	}
 	for _, v := range m.Volumes {
@@ -96,82 +95,7 @@ func (m *Manifest) Check(kind BackupKind) error {
 	if err := CheckName("template", m.Template.Name); err != nil {
 		return err
 	}
-	return checkDigest(c.Digest)
-}
-
-// describe returns the description of a container's backup.
-func (b Backups) describe(c *Container) Backup {
-	return Backup{
-		Kind: BackupOfContainer, Cluster: b.s.settings.ID, Project: c.Project, ProjectCreated: b.s.Project(c.Project).Created,
-		Name: c.Name, Container: c.ID, Created: c.Created, Host: c.Host, Digest: c.Digest, Origin: c.Origin,
-		RestoredFrom: c.RestoredFrom,
-	}
-}
-
-// Manifest returns the manifest for an operation of kind OpBackup, which shows the instant at. Call it while the
-// operation locks its container. It returns nil if the container no longer exists.
-func (b Backups) Manifest(op *Operation, at time.Time) *Manifest {
-	s, m := b.s, &Manifest{Version: ManifestVersion}
-	if op.Container == 0 {
-		b.addCluster(m)
-	} else if c := s.Container(op.Container); c != nil {
-		r := s.ContainerRecord(c)
-		m.Backup, m.Container, m.Running = b.describe(c), r.Settings, c.Desired == WantRunning
-		m.Container.Snapshots, m.Container.Placement = nil, ""
-		m.Projects = []Project{*s.Project(c.Project)}
-		if t := s.TemplateOf(c, c.Digest); t != nil {
-			m.Template = new(*t)
-			m.Template.Hosts = nil
-		}
-		for _, v := range r.Volumes {
-			if !slices.Contains(m.Volumes, v) {
-				m.Volumes = append(m.Volumes, v)
-			}
-		}
-		for _, n := range s.Networks()[1:] {
-			if slices.ContainsFunc(c.AllNICs(), func(nic NIC) bool { return nic.Network == n.Key() }) {
-				m.Networks = append(m.Networks, *n)
-			}
-		}
-	} else {
-		return nil
-	}
-	m.Backup.Time, m.Backup.Schedule = at.UTC(), op.Backup.Schedule
-	return m
-}
-
-func (b Backups) addCluster(m *Manifest) {
-	s := b.s
-	m.Backup = Backup{Kind: BackupOfCluster, Cluster: s.settings.ID}
-	m.Projects, m.Networks, m.Volumes = values(s.Projects()), values(s.Networks()[1:]), values(s.Volumes())
-	m.Cluster = &ClusterManifest{
-		Templates: values(s.Templates()), Users: values(s.Users()), APITokens: values(slices.DeleteFunc(s.APITokens(""), (*APIToken).IsLogin)),
-		Targets: values(b.Targets()), Schedules: values(b.Schedules()), Policy: s.policy, Automation: s.Automation(),
-	}
-	for i := range m.Cluster.Targets {
-		m.Cluster.Targets[i].Secrets = BackupSecrets{}
-	}
-	// A shared volume comes back with the first container that mounts it, which should be its writer.
-	reads := func(c *Container) int {
-		return len(slices.DeleteFunc(slices.Clone(c.Mounts), func(m Mount) bool { return !m.managed() || !m.ReadOnly }))
-	}
-	containers := b.Select(BackupSelector{})
-	slices.SortStableFunc(containers, func(a, b *Container) int { return reads(a) - reads(b) })
-	for _, v := range s.Volumes() {
-		if !slices.ContainsFunc(containers, func(c *Container) bool { return c.mounts(v, false) }) {
-			m.Cluster.Unattached = append(m.Cluster.Unattached, v.Key())
-		}
-	}
-	for _, c := range containers {
-		m.Cluster.Containers = append(m.Cluster.Containers, b.describe(c))
-	}
-}
-
-func values[T any](list []*T) (out []T) {
-	for _, p := range list {
-		out = append(out, *p)
-	}
-	return out
+	return CheckDigest(c.Digest)
 }
 
 // BackupSelector selects containers. The zero value selects all.
@@ -189,13 +113,4 @@ func (sel BackupSelector) Matches(c *Container) bool {
 		}
 	}
 	return sel.Project == "" || sel.Project == ProjectName(c.Project)
-}
-
-// Select returns the matching containers, sorted by CTID. It omits those that are in the trash, are being destroyed,
-// restored or imported, or have no host yet.
-func (b Backups) Select(sel BackupSelector) []*Container {
-	return slices.DeleteFunc(b.s.Containers(), func(c *Container) bool {
-		op := b.s.operations[c.Operation]
-		return !sel.Matches(c) || c.InTrash() || c.Desired == WantDestroyed || c.Waiting() || c.AwaitsImport() || op != nil && op.Kind == OpRestore
-	})
 }

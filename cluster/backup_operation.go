@@ -1,12 +1,6 @@
 package cluster
 
-import (
-	"cmp"
-	"fmt"
-	"slices"
-	"strings"
-	"time"
-)
+import "time"
 
 // The kinds of operation that have a BackupJob. Any of them can be ended early by EndBackup; its host must then stop.
 const (
@@ -67,349 +61,52 @@ type BackupItem struct {
 	Notes     []string        `json:"notes,omitempty"`
 }
 
-// Active returns the operations on backups that have not ended, in the order in which they began.
-func (b Backups) Active() (ops []*Operation) {
-	for _, op := range b.s.operations {
-		if op.Backup != nil && !op.Final() {
-			ops = append(ops, op)
-		}
-	}
-	slices.SortFunc(ops, func(a, b *Operation) int { return cmp.Compare(a.Backup.Serial, b.Backup.Serial) })
-	return ops
-}
-
-// HasTurn reports whether an operation may use its repository. Backups and restores share it; a prune or a verification
-// needs it alone. Operations get it in the order in which they began, and keep it until they end.
-func (b Backups) HasTurn(op *Operation) bool {
-	alone := func(o *Operation) bool { return o.Kind == OpPrune || o.Kind == OpVerify }
-	return !slices.ContainsFunc(b.Active(), func(o *Operation) bool {
-		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial && o.Status == OpRunning && !o.HasItems() && (alone(o) || alone(op))
-	})
-}
-
 // HasItems reports whether the operation only starts other operations on backups.
 func (o *Operation) HasItems() bool { return o.Kind == OpBackupMany || o.Kind == OpRestoreCluster }
 
-// edit returns a copy of an operation whose job and items may be changed.
-func (o *Operation) edit() *Operation {
-	op, job := *o, *o.Backup
-	job.Items, job.Notes = slices.Clone(job.Items), slices.Clip(job.Notes)
-	op.Backup = &job
-	return &op
+// RestoreOptions are a user's choices for a restore. With the zero value, the container gets its former name, and its
+// former CTID, addresses, ports and volume names where they are free.
+type RestoreOptions struct {
+	Name    string   `json:"name,omitempty"`    // another name; the container then gets a new CTID and new addresses
+	Project string   `json:"project,omitempty"` // spelled out; empty: the selected project, or else the former one
+	Host    string   `json:"host,omitempty"`    // empty: the host of the replaced container, or the scheduler's choice
+	Network string   `json:"network,omitempty"` // another network for eth0
+	IP      string   `json:"ip,omitempty"`      // other addresses for eth0, as in CreateContainer
+	Unbind  []string `json:"unbind,omitempty"`  // mounts to leave out, by their paths inside
+	// Replace restores in place if a container has the name: once the data is complete, that container goes to the trash,
+	// and the restored one takes its name, addresses, ports and volume names. Without Replace, a taken name is an error.
+	Replace bool `json:"replace,omitempty"`
+	// Start says whether to start the container. If it is nil, a container with its former name starts if it was running
+	// at the backup or replaces a running one, and a container with another name stays stopped.
+	Start     *bool `json:"start,omitempty"`
+	NoScripts bool  `json:"no_scripts,omitempty"` // leave out the action scripts
+	// Trust accepts what gives access to the hosts from a backup file: action scripts, directories, devices and networks
+	// of the hosts. Without it, such a file is refused.
+	Trust bool `json:"trust,omitempty"`
 }
 
-// prepare validates a new operation and returns its record, which is not stored yet.
-func (b Backups) prepare(given *Operation, kinds ...OperationKind) (*Operation, error) {
-	if given.Backup == nil {
-		return nil, Refuse(ErrInvalid, "an operation of kind %q needs backup parameters", given.Kind)
-	}
-	op := given.edit()
-	if err := b.s.checkNewOperation(op, kinds...); err != nil {
-		return nil, err
-	}
-	if op.Backup.Target != "" || !op.Kind.Local() {
-		t, err := b.ChooseTarget(op.Backup.Target)
-		if err != nil {
-			return nil, err
-		}
-		op.Backup.Target = t.Name
-	}
-	if op.Kind.Local() {
-		op.Task = &Task{}
-	}
-	op.Backup.Serial = 1
-	if active := b.Active(); len(active) > 0 {
-		op.Backup.Serial += active[len(active)-1].Backup.Serial
-	}
-	if op.Parent != "" {
-		_, err := b.waitingItem(op.Parent, op.Backup.Item)
-		return op, err
-	}
-	return op, nil
+// RestorePlan says what FinishRestore does.
+type RestorePlan struct {
+	Start    bool  `json:"start,omitempty"`
+	RPOMS    int64 `json:"rpo_ms,omitempty"`
+	MaxLagMS int64 `json:"max_lag_ms,omitempty"`
+	Template bool  `json:"template,omitempty"` // offer the template for new containers, if its name is free
+
+	Original        int       `json:"original,omitempty"` // CTID of the container to replace
+	OriginalCreated time.Time `json:"original_created,omitzero"`
+	Grants          string    `json:"grants,omitempty"`  // checksum of what the original was allowed when the restore began
+	Inherit         []string  `json:"inherit,omitempty"` // the interfaces that get the original's addresses
+	// Later holds the mounts, by their index, of the volumes that only the original may write to until it has stopped.
+	Later   map[int]Mount `json:"later,omitempty"`
+	Swapped bool          `json:"swapped,omitempty"` // the original is in the trash, but may still be running
 }
 
-// waitingItem returns the operation of an item that has not started, or ErrStale.
-func (b Backups) waitingItem(id string, item int) (*Operation, error) {
-	op := b.s.operations[id]
-	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) || op.Backup.Items[item].Status != "" {
-		return nil, Refuse(ErrStale, "item %d of operation %s is not waiting", item, id)
-	}
-	return op, nil
-}
-
-// record stores an operation, and copies its status to its parent and its schedule.
-func (b Backups) record(op *Operation) {
-	job := op.Backup
-	if op.Final() {
-		job.Restore = nil
-		b.s.finishOperation(op)
-	} else {
-		put(b.s, &b.s.operations, op.ID, op)
-	}
-	if parent := b.s.operations[op.Parent]; parent != nil {
-		b.setItem(parent, job.Item, op.Ended, BackupItem{
-			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status, Error: op.Error, Notes: job.Notes,
-		})
-		return
-	}
-	b.changeSchedule(job.Schedule, func(st *ScheduleStatus) {
-		switch {
-		case op.Kind == OpPrune:
-			st.PruneDue, st.Error = false, cmp.Or(st.Error, op.Error)
-		case !op.Final():
-			st.Started, st.Operation = op.Started, op.ID
-		case op.Status == OpDone:
-			st.Succeeded, st.Overdue, st.Error, st.PruneDue = op.Ended, false, "", true
-		default:
-			st.Error, st.PruneDue = op.Error, true
-		}
-	})
-}
-
-// setItem replaces an item, and ends its operation if it was the last to end.
-func (b Backups) setItem(parent *Operation, index int, at time.Time, item BackupItem) {
-	op := parent.edit()
-	op.Backup.Items[index] = item
-	if put(b.s, &b.s.operations, op.ID, op); !op.Final() {
-		b.settle(op.edit(), at)
-	}
-}
-
-// settle ends an operation whose items have all ended.
-func (b Backups) settle(op *Operation, at time.Time) {
-	var failed []BackupItem
-	for _, item := range op.Backup.Items {
-		switch item.Status {
-		case OpDone:
-		case OpFailed:
-			failed = append(failed, item)
-		default:
-			return
-		}
-	}
-	if op.Status, op.Ended = OpDone, at; len(failed) > 0 {
-		op.Status = OpFailed
-		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items), cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
-	}
-	b.record(op)
-}
-
-// BeginBackup starts an operation of kind OpBackup, OpBackupMany, OpVerify or OpPrune, and returns the *Operation. A
-// backup of a container locks it. That fails with ErrLocked during another operation or backup, and with ErrStale if
-// From or Generation is not the owner's.
-type BeginBackup struct {
-	Operation Operation `json:"operation"`
-}
-
-func (c BeginBackup) apply(s *State) (any, error) {
-	b := s.Backups()
-	op, err := b.prepare(&c.Operation, OpBackup, OpBackupMany, OpVerify, OpPrune)
-	if err != nil {
-		return nil, err
-	}
-	// A new backup would share the damaged data, and a retention would then delete intact backups in its favor.
-	if t := b.Target(op.Backup.Target); op.Kind == OpBackup && t != nil && !t.Damaged.IsZero() {
-		return nil, Refuse(ErrConflict, "backup target %s was found damaged at %s, so a new backup might not be restorable; "+
-			"use another target, or repair this one and run 'vzcluster backup verify'", t.Name, t.Damaged.Format(time.RFC3339))
-	}
-	if op.Kind == OpBackup && op.Container != 0 {
-		if err := b.lock(op); err != nil {
-			return nil, err
-		}
-	}
-	b.record(op)
-	return op, nil
-}
-
-func (b Backups) lock(op *Operation) error {
-	old, err := b.s.owned(op.Container, op.From, op.Generation)
-	switch {
-	case err != nil:
-		return err
-	case old.Desired == WantDestroyed:
-		return Refuse(ErrConflict, "%s is being destroyed", old.Ref())
-	case old.InTrash():
-		return errInTrash(old)
-	case old.AwaitsImport():
-		return old.CheckImported("back up")
-	}
-	for _, o := range b.Active() {
-		if o.Kind == OpBackup && o.Container == old.ID {
-			return Refuse(ErrLocked, "a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
-		}
-	}
-	if err := b.s.checkUnlocked(old); err != nil {
-		return err
-	}
-	if err := b.admitCopy(op, old); err != nil {
-		return err
-	}
-	job := op.Backup
-	job.Project, job.Name = ProjectName(old.Project), old.Key()
-	for _, m := range old.Mounts {
-		if !m.managed() {
-			job.Notes = append(job.Notes, fmt.Sprintf("the files in %s are not included, because it is a directory of a host", m.Path))
-		}
-	}
-	if len(old.Snapshots) > 0 {
-		job.Notes = append(job.Notes, "its snapshots are not included")
-	}
-	op.Task.Digest = old.Digest // the host keeps the template, even if the container leaves
-	ct := *old
-	ct.Operation = op.ID
-	b.s.putContainer(&ct)
-	return nil
-}
-
-// EndBackup ends any operation on backups and returns the *Operation. It is idempotent. A restore cannot succeed this
-// way, and cannot fail once it has moved the original to the trash.
-type EndBackup struct {
-	Operation string       `json:"operation"`
-	Error     string       `json:"error,omitempty"`
-	ID        string       `json:"id,omitempty"` // of a new backup
-	Result    BackupResult `json:"result,omitzero"`
-	Notes     []string     `json:"notes,omitempty"`
-	At        time.Time    `json:"at"`
-}
-
-func (c EndBackup) apply(s *State) (any, error) {
-	old, err := s.mustOperation(c.Operation, OpBackup, OpRestore, OpBackupMany, OpRestoreCluster, OpVerify, OpPrune)
-	if err != nil || old.Final() || old.Status == OpCommitted && old.Backup.Restore.Swapped {
-		return old, err
-	}
-	if c.Error == "" && (old.Kind == OpRestore || old.HasItems()) {
-		return nil, Refuse(ErrInvalid, "a %s can only be ended with an error", old.Kind)
-	}
-	b, op := s.Backups(), old.edit()
-	op.Status, op.Error, op.Ended = OpDone, c.Error, c.At
-	if c.Error != "" {
-		op.Status = OpFailed
-	}
-	job := op.Backup
-	job.ID, job.Result, job.Notes = cmp.Or(c.ID, job.ID), c.Result, append(job.Notes, c.Notes...)
-	if op.Kind == OpRestore {
-		b.discardRestored(op)
-	}
-	s.unlock(op, func(*Container) {})
-	if op.Kind == OpBackup && job.Target != "" {
-		b.setStatus(op)
-	}
-	if op.Kind == OpVerify {
-		b.setDamaged(op)
-	}
-	b.record(op)
-	for _, item := range job.Items {
-		if item.Status == OpRunning {
-			if _, err := (EndBackup{Operation: item.Operation, Error: c.Error, At: c.At}).apply(s); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return s.operations[op.ID], nil
-}
-
-// setDamaged records the result of a verification in its target.
-func (b Backups) setDamaged(op *Operation) {
-	old := b.Target(op.Backup.Target)
-	if old == nil {
-		return
-	}
-	t := *old
-	switch {
-	case strings.Contains(op.Error, RepositoryDamaged):
-		t.Damaged = op.Ended
-	case op.Error == "" && op.Backup.ReadData:
-		t.Damaged = time.Time{}
-	}
-	put(b.s, &b.s.backupTargets, t.Name, &t)
-}
-
-// setStatus records the result of a backup in its container.
-func (b Backups) setStatus(op *Operation) {
-	old := b.s.Container(op.Container)
-	if old == nil || old.Created.After(op.Started) { // a CTID can be used again
-		return
-	}
-	ct := *old
-	if ct.Backup.Failed, ct.Backup.Error = op.Ended, op.Error; op.Error == "" {
-		ct.Backup = BackupStatus{ID: op.Backup.ID, Target: op.Backup.Target, Time: op.Started}
-	}
-	b.s.putContainer(&ct)
-}
-
-// endTask is EndTask for a backup or a restore.
-func (b Backups) endTask(old *Operation, end EndTask) (any, error) {
-	switch {
-	case end.Error != "":
-		return EndBackup{Operation: old.ID, Error: end.Error, At: end.At}.apply(b.s)
-	case old.Kind == OpBackup:
-		b.s.unlock(old, func(*Container) {})
-	case old.Status == OpRunning:
-		op := old.edit()
-		op.Status, op.Backup.Notes = OpCommitted, append(op.Backup.Notes, end.Notes...)
-		b.record(op)
-	}
-	return b.s.operations[old.ID], nil
-}
-
-// SkipBackupItem ends an item that cannot or need not start: with an error, or else successfully with a note. It fails
-// with ErrStale if the item has started.
-type SkipBackupItem struct {
-	Operation string    `json:"operation"`
-	Item      int       `json:"item"`
-	Error     string    `json:"error,omitempty"`
-	Note      string    `json:"note,omitempty"`
-	At        time.Time `json:"at"`
-}
-
-func (c SkipBackupItem) apply(s *State) (any, error) {
-	b := s.Backups()
-	parent, err := b.waitingItem(c.Operation, c.Item)
-	if err != nil {
-		return nil, err
-	}
-	item := parent.Backup.Items[c.Item]
-	if item.Status, item.Error = OpFailed, c.Error; c.Error == "" {
-		item.Status, item.Notes = OpDone, []string{c.Note}
-	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == OpBackupMany {
-		b.setStatus(&Operation{Container: ct.ID, Error: c.Error, Started: c.At, Ended: c.At})
-		s.reported = append(s.reported, ct.NewEvent(TypeBackupFailed, "was not backed up", c.Error))
-	}
-	b.setItem(parent, c.Item, c.At, item)
-	return nil, nil
-}
-
-// backupEvents describes the end of an operation on backups.
-func backupEvents(op *Operation) []TimelineEvent {
-	if !op.Final() {
+// CheckStandbyNotNeeded refuses to replace a container whose host is down and that can fail over, because a container
+// in the trash loses its standby.
+func (c *Container) CheckStandbyNotNeeded() error {
+	if !c.HA.Ready {
 		return nil
 	}
-	job := op.Backup
-	e := TimelineEvent{Type: TypeBackupDone, Project: job.Project, Container: op.Container, Host: op.From, Operation: op.ID, Detail: op.Error}
-	_, e.Name = SplitName(job.Name, "")
-	var done, failed string
-	switch {
-	case op.Kind == OpRestore:
-		e.Type, done, failed = TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"), "was not restored from backup "+cmp.Or(job.ID, "file")
-	case op.Kind == OpRestoreCluster:
-		e.Type, done, failed = TypeBackupRestored, "the cluster was restored from backup "+job.ID, "the cluster was not restored completely from backup "+job.ID
-	case op.Kind == OpBackup && job.Target == "":
-		done, failed = "was exported to a file", "was not exported to a file"
-	case op.Kind == OpBackup && op.Container != 0:
-		done, failed = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID), "was not backed up"
-	case op.Kind == OpBackup:
-		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target, job.ID), "the cluster's state was not backed up"
-	case op.Kind == OpVerify:
-		done, failed = "backup target "+job.Target+" was verified", "the verification of backup target "+job.Target+" failed"
-	case op.Kind == OpPrune:
-		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target, job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
-	case job.Schedule != "" && op.Status != OpDone:
-		failed = "a run of schedule " + job.Schedule + " failed"
-	default: // each item has its own event
-		return nil
-	}
-	if e.Message = done; op.Status != OpDone {
-		e.Type, e.Message = TypeBackupFailed, failed
-	}
-	return []TimelineEvent{e}
+	return Refuse(ErrConflict, "the host of %s is down, and a restore in place would delete its only recent copy, on %s; run 'vzcluster failover %s' first, or restore with --name",
+		c.Ref(), c.HA.Standby, c.Key())
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -56,7 +55,7 @@ func (p *BackupSchedule) Deadline() time.Time {
 	return cmp.Or(p.Status.Succeeded, p.Created).Add(2 * p.Every())
 }
 
-func (p *BackupSchedule) check() error {
+func (p *BackupSchedule) Check() error {
 	const year = 366 * 24 * time.Hour
 	k := p.Keep
 	if _, err := time.Parse("15:04", p.At); err != nil && p.At != "" {
@@ -121,77 +120,4 @@ func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 		}
 	}
 	return ids
-}
-
-// Schedule returns the named schedule, or nil.
-func (b Backups) Schedule(name string) *BackupSchedule { return b.s.backupSchedules[name] }
-
-// Schedules returns all schedules, sorted by name.
-func (b Backups) Schedules() []*BackupSchedule {
-	return slices.SortedFunc(maps.Values(b.s.backupSchedules), func(a, b *BackupSchedule) int { return cmp.Compare(a.Name, b.Name) })
-}
-
-// changeSchedule changes the status of a schedule, if it exists.
-func (b Backups) changeSchedule(name string, change func(*ScheduleStatus)) {
-	if old := b.Schedule(name); old != nil {
-		p := *old
-		change(&p.Status)
-		put(b.s, &b.s.backupSchedules, name, &p)
-	}
-}
-
-// AddBackupSchedule creates a schedule and returns the *BackupSchedule. An empty target selects the only one.
-type AddBackupSchedule struct {
-	Schedule BackupSchedule `json:"schedule"`
-}
-
-func (c AddBackupSchedule) apply(s *State) (any, error) {
-	p := c.Schedule
-	if err := p.check(); err != nil {
-		return nil, err
-	}
-	t, err := s.Backups().ChooseTarget(p.Target)
-	switch {
-	case err != nil:
-		return nil, err
-	case s.backupSchedules[p.Name] != nil:
-		return nil, Refuse(ErrConflict, "schedule %q already exists; choose another name, or remove it first", p.Name)
-	case s.Project(p.Selector.Project) == nil:
-		return nil, ErrNoProject(p.Selector.Project)
-	}
-	p.Target, p.Status = t.Name, ScheduleStatus{}
-	put(s, &s.backupSchedules, p.Name, &p)
-	return &p, nil
-}
-
-// DropBackupSchedule removes a schedule. Its backups stay, and a run that has started continues.
-type DropBackupSchedule struct {
-	Name string `json:"name"`
-}
-
-func (c DropBackupSchedule) apply(s *State) (any, error) {
-	if s.backupSchedules[c.Name] == nil {
-		return nil, Refuse(ErrNotFound, "schedule %q not found; 'vzcluster backup schedule ls' shows the schedules", c.Name)
-	}
-	drop(s, &s.backupSchedules, c.Name)
-	return nil, nil
-}
-
-// ReportOverdue marks a schedule as overdue and records an event, if its deadline has passed. It is idempotent.
-type ReportOverdue struct {
-	Name string    `json:"name"`
-	At   time.Time `json:"at"`
-}
-
-func (c ReportOverdue) apply(s *State) (any, error) {
-	p := s.backupSchedules[c.Name]
-	if p == nil || p.Status.Overdue || !c.At.After(p.Deadline()) {
-		return nil, nil
-	}
-	s.Backups().changeSchedule(p.Name, func(st *ScheduleStatus) { st.Overdue = true })
-	s.reported = append(s.reported, TimelineEvent{
-		Type: TypeBackupOverdue, Project: p.Selector.Project, Detail: p.Status.Error,
-		Message: fmt.Sprintf("schedule %s is overdue: no run has succeeded since %s", p.Name, cmp.Or(p.Status.Succeeded, p.Created).Format(time.RFC3339)),
-	})
-	return nil, nil
 }

@@ -13,7 +13,7 @@ const (
 // MaxBootOrder limits the absolute value of Container.BootOrder.
 const MaxBootOrder = 1000
 
-func checkBoot(c *Container) error {
+func CheckBoot(c *Container) error {
 	if c.OnBoot != BootAsBefore && c.OnBoot != BootYes && c.OnBoot != BootNo {
 		return Refuse(ErrInvalid, "invalid onboot value %q; use yes, no or as-before", c.OnBoot)
 	}

@@ -2,9 +2,27 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
+
+// FirstCTID is the lowest container id.
+const FirstCTID = 101
+
+// MergeLabels returns old with the changes; an empty value removes a label.
+func MergeLabels(old, change map[string]string) map[string]string {
+	if len(change) == 0 {
+		return old
+	}
+	labels := map[string]string{}
+	maps.Copy(labels, old)
+	maps.Copy(labels, change)
+	maps.DeleteFunc(labels, func(_, v string) bool { return v == "" })
+	return labels
+}
 
 // ContainerState is the state that the container's host last reported.
 type ContainerState string
@@ -159,18 +177,39 @@ func (c *Container) StartWarning() string {
 // Ref returns "name (CTID)" for use in messages.
 func (c *Container) Ref() string { return fmt.Sprintf("%s (%d)", c.Name, c.ID) }
 
-// describeAsOwner names the container in an error about a CTID or address that it uses.
-func (c *Container) describeAsOwner() string {
-	text := fmt.Sprintf("container %d", c.ID)
-	if c.InTrash() {
-		text += fmt.Sprintf(" in the trash (delete it with 'vzcluster trash empty %d')", c.ID)
-	}
-	return text
-}
-
 // Arrival holds the generation and the epoch that a container had at its last migration commit. From it, the target
 // knows whether a restart was requested before it first saw the container.
 type Arrival struct {
 	Generation uint64 `json:"generation"`
 	Epoch      uint64 `json:"epoch"`
 }
+
+// Digests returns the templates that the container and its snapshots use.
+func (c *Container) Digests() []string {
+	out := []string{c.Digest}
+	for _, s := range c.Snapshots {
+		if !slices.Contains(out, s.Digest) {
+			out = append(out, s.Digest)
+		}
+	}
+	return out
+}
+
+func (c *Container) BareAddresses() []netip.Addr {
+	var out []netip.Addr
+	for _, n := range c.AllNICs() {
+		for _, text := range n.Addresses {
+			if p, err := netip.ParsePrefix(text); err == nil {
+				out = append(out, p.Addr())
+			}
+		}
+	}
+	return out
+}
+
+// TrashTick is how far one TickTrash advances the trash clock. The trash clock counts the time for which a leader has
+// watched a trash that is not empty. It does not depend on any wall clock, so a wrong one cannot empty the trash.
+const TrashTick = time.Minute
+
+// InTrash reports whether the container was destroyed and can still be restored.
+func (c *Container) InTrash() bool { return !c.Trashed.IsZero() }

@@ -27,13 +27,6 @@ type FileSettings struct {
 	SoftFiles   int64       `json:"files_soft,omitempty"`
 }
 
-func (c *Container) fileSettings() *FileSettings {
-	return &FileSettings{
-		Template: c.Template, Application: c.Application, Hostname: c.Hostname,
-		Disk: c.Limits.Disk, Files: c.Limits.Files, SoftDisk: c.Limits.SoftDisk, SoftFiles: c.Limits.SoftFiles,
-	}
-}
-
 // AtSnapshot returns a copy of the container with the settings that belong to the files of a snapshot.
 func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 	ct := *c
@@ -44,25 +37,6 @@ func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 		ct.Limits.SoftDisk, ct.Limits.SoftFiles = f.SoftDisk, f.SoftFiles
 	}
 	return &ct
-}
-
-// checkSwitch checks that the hosts and the project of a container have capacity for the disk size of a snapshot. It
-// returns the bytes by which the disk grows.
-func (s *State) checkSwitch(old *Container, snap *Snapshot) (growth int64, err error) {
-	ct := old.AtSnapshot(snap)
-	more := ct.Need().Sub(old.Need()).Positive()
-	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
-		return 0, Refuse(ErrNoFit, "snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
-			"migrate the container first", snap.Name, ct.Ref(), Bytes(ct.Limits.Disk), ct.Host, why)
-	}
-	if err := s.checkStandbyChange(old, ct); err != nil {
-		return 0, err
-	}
-	if p := s.Project(ct.Project); p != nil && p.Quota != (Quota{}) {
-		before := s.Usage(ct.Project)
-		err = p.admit(before, before.plus(old.usage(), -1).plus(ct.usage(), 1))
-	}
-	return more.Disk, err
 }
 
 // MaxSnapshots limits the snapshots of one container.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 )
 
@@ -17,26 +16,7 @@ const (
 	maxDomainLength  = 253
 )
 
-// setDNS replaces the name servers and search domains that are not nil.
-func (c *Container) setDNS(servers, domains []string) error {
-	if servers != nil {
-		c.NameServers = ownDNS(servers)
-	}
-	if domains != nil {
-		c.SearchDomains = ownDNS(domains)
-	}
-	return c.checkDNS()
-}
-
-// ownDNS returns a copy of words, or nil if they select the default.
-func ownDNS(words []string) []string {
-	if len(words) == 0 || len(words) == 1 && words[0] == DefaultDNS {
-		return nil
-	}
-	return slices.Clone(words)
-}
-
-func (c *Container) checkDNS() error {
+func (c *Container) CheckDNS() error {
 	if len(c.NameServers) > maxNameServers {
 		return Refuse(ErrInvalid, "a container can have at most %d name servers, the limit of resolv.conf", maxNameServers)
 	}
@@ -66,9 +46,4 @@ func isDomain(name string) bool {
 	lower := strings.ToLower(strings.TrimSuffix(name, "."))
 	return lower != "" && len(lower) <= maxDomainLength && strings.Trim(lower, charset) == "" &&
 		strings.Trim(lower, "-.") == lower && !strings.Contains(lower, "..")
-}
-
-// sameDNS reports whether two records of a container have the same resolver.
-func (c *Container) sameDNS(o *Container) bool {
-	return slices.Equal(c.NameServers, o.NameServers) && slices.Equal(c.SearchDomains, o.SearchDomains)
 }

@@ -1,7 +1,6 @@
-// Package cluster defines the cluster's records (hosts, containers, templates, operations), the commands that change
-// them, and the replicated State that the commands apply to.
+// Package cluster defines the cluster's records, such as hosts, containers, templates and operations, and checks their
+// values. Package cluster/state holds the replicated records, and the commands that change them.
 //
-// It owns cluster-wide facts and knows nothing about a host's kernel. It uses no clock, goroutine, file or socket:
-// commands carry their own times and IDs. The one rule for callers: values returned by State are shared and must not be
-// modified.
+// It knows nothing about a host's kernel, and uses no clock, goroutine, file or socket. The one rule for callers:
+// records that come from the state are shared and must not be modified.
 package cluster

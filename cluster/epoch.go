@@ -36,19 +36,3 @@ type Epoch struct {
 func (e Epoch) Supersedes(o Epoch) bool {
 	return cmp.Or(cmp.Compare(e.Number, o.Number), o.Created.Compare(e.Created), cmp.Compare(o.ID, e.ID)) > 0
 }
-
-// Predates reports whether a stamp proves that the cluster had a later state than s.
-func (s *State) Predates(st Stamp) bool {
-	if s.settings == nil || st.Cluster != s.settings.ID {
-		return false
-	}
-	if st.Volume != "" {
-		v := s.VolumeBySource(st.Volume)
-		return v != nil && st.Same(s.VolumeStamp(v)) && st.Generation > v.Generation
-	}
-	if c := s.containers.get(st.Container); c != nil && st.Same(s.ContainerStamp(c)) {
-		return st.Generation > c.Generation
-	}
-	// The state must have removed the container, and would then remember its CTID and generation.
-	return st.Container > s.highID || st.Generation > s.generation
-}

@@ -1,12 +1,6 @@
 package cluster
 
-import (
-	"slices"
-	"time"
-)
-
-// maxEvents limits the events in a container's history.
-const maxEvents = 8
+import "time"
 
 // The kinds of event.
 const (
@@ -29,17 +23,6 @@ type Event struct {
 	Why        string    `json:"why,omitempty"`
 	Operation  string    `json:"operation,omitempty"`
 	DiskFailed bool      `json:"disk_failed,omitempty"` // EventFailedOver: the disks on From could not be used
-}
-
-// recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so
-// an earlier event about the standby goes first.
-func (c *Container) recordEvent(e Event) {
-	history := append(slices.Clone(c.History), e)
-	recurs := func(e Event) bool { return e.What == EventLagging || e.What == EventCopyLost || e.What == EventBlocked }
-	if i := slices.IndexFunc(c.History, recurs); i >= 0 && len(history) > maxEvents {
-		history = slices.Delete(history, i, i+1)
-	}
-	c.History = history[max(0, len(history)-maxEvents):]
 }
 
 // Waiting reports whether the container has no host yet because none has capacity.

@@ -70,7 +70,7 @@ func FeatureWarning(feature string) string {
 	return "the container gets the same access to the device as the host, and no live migration is possible while a process has it open"
 }
 
-func (f Features) check() error {
+func (f Features) Check() error {
 	if len(f) > maxFeatures {
 		return Refuse(ErrInvalid, "a container can have at most %d features and devices, not %d", maxFeatures, len(f))
 	}
@@ -86,16 +86,4 @@ func (f Features) check() error {
 		}
 	}
 	return nil
-}
-
-// setFeatures changes a container's features. All but FeatureDHCPServer apply from its next start on.
-func (c SetContainer) setFeatures(ct *Container) error {
-	old := ct.Features
-	ct.Features = old.With(c.Features)
-	if slices.Contains(old, FeatureNesting) != slices.Contains(ct.Features, FeatureNesting) { // only nesting affects saved memory
-		if err := ct.checkNoSavedMemory("features"); err != nil {
-			return err
-		}
-	}
-	return ct.Features.check()
 }

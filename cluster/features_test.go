@@ -19,11 +19,11 @@ func TestFeatures(t *testing.T) {
 		t.Errorf("all off are %v", f)
 	}
 	for name, says := range map[string]string{"nfs": "--bind", "x": "there is no feature", "/etc/passwd": "there is no feature", "/dev/../etc": "there is no feature", "/dev/a b": "there is no feature"} {
-		if err := (Features{name}).check(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) {
+		if err := (Features{name}).Check(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := (Features{"/dev/ttyS0", "fuse", "nesting", "tun"}).check(); err != nil {
+	if err := (Features{"/dev/ttyS0", "fuse", "nesting", "tun"}).Check(); err != nil {
 		t.Error(err)
 	}
 }

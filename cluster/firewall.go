@@ -31,7 +31,7 @@ const (
 	Deny  = "deny"
 )
 
-const maxFirewallRules = 200
+const MaxFirewallRules = 200
 
 // Empty reports whether the firewall allows everything.
 func (f *Firewall) Empty() bool {
@@ -48,8 +48,8 @@ func (f *Firewall) Check() error {
 			return Refuse(ErrInvalid, "invalid firewall policy %q; use allow or deny", policy)
 		}
 	}
-	if len(f.Rules) > maxFirewallRules {
-		return Refuse(ErrInvalid, "a firewall can have at most %d rules", maxFirewallRules)
+	if len(f.Rules) > MaxFirewallRules {
+		return Refuse(ErrInvalid, "a firewall can have at most %d rules", MaxFirewallRules)
 	}
 	for i, r := range f.Rules {
 		if err := r.check(); err != nil {
@@ -122,11 +122,4 @@ func (r FirewallRule) Match() string {
 		return fmt.Sprintf("%s/%d", what, r.First)
 	}
 	return fmt.Sprintf("%s/%d-%d", what, r.First, r.Last)
-}
-
-func (f *Firewall) equal(o *Firewall) bool {
-	if f.Empty() || o.Empty() {
-		return f.Empty() && o.Empty()
-	}
-	return f.In == o.In && f.Out == o.Out && slices.Equal(f.Rules, o.Rules)
 }

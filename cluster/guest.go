@@ -36,29 +36,5 @@ func UserDataDigest(data string) string {
 	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(data)))
 }
 
-// ReportNetworkFault stores what a running container lacks of its network configuration, and returns the *Container. An
-// empty Fault means that it lacks nothing. It fails with ErrStale if Host or Generation is not the owner's, and is
-// ignored if the container is not running.
-type ReportNetworkFault struct {
-	ID         int    `json:"id"`
-	Host       string `json:"host"`
-	Generation uint64 `json:"generation"`
-	Fault      string `json:"fault,omitempty"`
-}
-
 // DescribeNetworkFault joins faults into the text that the replicated state keeps.
-func DescribeNetworkFault(faults []string) string { return truncate(strings.Join(faults, "; ")) }
-
-func (c ReportNetworkFault) apply(s *State) (any, error) {
-	old, err := s.owned(c.ID, c.Host, c.Generation)
-	if err != nil {
-		return nil, err
-	}
-	if old.State != Running || old.NetworkFault == truncate(c.Fault) {
-		return old, nil
-	}
-	ct := *old
-	ct.NetworkFault = truncate(c.Fault)
-	s.putContainer(&ct)
-	return &ct, nil
-}
+func DescribeNetworkFault(faults []string) string { return Shorten(strings.Join(faults, "; ")) }

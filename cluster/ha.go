@@ -54,8 +54,8 @@ type LeftBehind struct {
 	At     time.Time `json:"at"`      // of the failover
 }
 
-// settings returns what the user has chosen.
-func (h HA) settings() HA { return HA{RPOMS: h.RPOMS, MaxLagMS: h.MaxLagMS} }
+// Settings returns what the user has chosen.
+func (h HA) Settings() HA { return HA{RPOMS: h.RPOMS, MaxLagMS: h.MaxLagMS} }
 
 // MaxLag returns the lag above which the standby takes over only if a user accepts the loss.
 func (h HA) MaxLag() time.Duration {
@@ -91,24 +91,10 @@ type Failover struct {
 // Pending reports whether f is a failover and not the zero value.
 func (f Failover) Pending() bool { return f.Attempt != 0 }
 
-// setStandby replaces the standby. The new one has no copy, so a pending failover ends.
-func (h *HA) setStandby(host string) {
-	if h.Leased() {
-		h.Replaced = h.Standby
-	}
-	if h.CopyLost {
-		h.LostSerial = h.Serial
-	}
-	h.Standby = host
-	h.Serial++
-	h.Ready, h.Lagging, h.CopyLost, h.Failover = false, false, false, Failover{}
-	h.Stale, h.Synced = false, ""
-}
-
 // ReplicatedVolumes returns the sorted sources of the container's managed volumes.
 func (c *Container) ReplicatedVolumes() (sources []string) {
 	for _, m := range c.Mounts {
-		if m.managed() {
+		if m.Managed() {
 			sources = append(sources, m.Source)
 		}
 	}
@@ -118,132 +104,12 @@ func (c *Container) ReplicatedVolumes() (sources []string) {
 
 // WritesShared reports whether the container has a writable mount of shared storage, which no fence can cut off.
 func (c *Container) WritesShared() bool {
-	return slices.ContainsFunc(c.Mounts, Mount.sharedWritable)
+	return slices.ContainsFunc(c.Mounts, Mount.SharedWritable)
 }
 
 // DiskLayout identifies the template and the volumes of a container. A copy is usable only with the same layout.
 func (c *Container) DiskLayout() string {
 	return strings.Join(append([]string{c.Digest}, c.ReplicatedVolumes()...), " ")
-}
-
-// updateHA keeps the standby consistent with any other change from old, which may be nil, to c. The standby of a container
-// in the trash stays until the leader has seen that the owner is up.
-func (c *Container) updateHA(old *Container) {
-	switch {
-	case old == nil || c.HA.Standby == "":
-	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.Desired == WantDestroyed:
-		c.HA.setStandby("")
-	case c.HA.Leased() && c.DiskLayout() != old.DiskLayout():
-		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, Failover{}
-		c.HA.Stale, c.HA.Synced = false, ""
-	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
-		c.HA.Failover = Failover{}
-	}
-	if !c.AwaitsStandby() || c.HA.Replaced == c.Host {
-		c.HA.Replaced = ""
-	}
-}
-
-func (c AssignStandby) apply(s *State) (any, error) {
-	old, err := s.mustContainer(c.ID)
-	switch {
-	case err != nil:
-		return nil, err
-	case old.HA.Serial != c.Serial:
-		return nil, Refuse(ErrStale, "the standby of %s has changed", old.Ref())
-	case c.Host == old.HA.Standby:
-		return old, nil
-	}
-	ct := *old
-	if err := s.assignStandby(&ct, c.Host); err != nil {
-		return nil, err
-	}
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-func (c ReportStandby) apply(s *State) (any, error) {
-	old, err := s.owned(c.ID, c.Host, c.Generation)
-	if err != nil {
-		return nil, err
-	}
-	if old.HA.CopyLost { // the owner may not know of the loss yet
-		return nil, Refuse(ErrStale, "the standby of %s has lost its copy", old.Ref())
-	}
-	if old.HA.Standby == "" || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
-		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
-	}
-	if !old.HA.Ready && s.ActiveMigration(c.ID) != nil { // the target may hold no lease from this standby
-		return nil, s.checkUnlocked(old)
-	}
-	ct := *old
-	ct.HA.Ready, ct.HA.Lagging = true, c.Lagging
-	if ct.HA == old.HA {
-		return old, nil
-	}
-	if c.Lagging {
-		ct.recordEvent(Event{At: c.At, What: EventLagging, From: ct.Host, To: ct.HA.Standby, Why: c.Why})
-	}
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-func (c ReportLag) apply(s *State) (any, error) {
-	old, err := s.owned(c.ID, c.Host, c.Generation)
-	if err != nil {
-		return nil, err
-	}
-	if !old.HA.Leased() || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
-		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
-	}
-	ct := *old
-	ct.HA.Stale = c.Stale && (old.DiskFault == nil || old.HA.Stale) // nothing is written after a fault
-	if ct.HA.Synced = cmp.Or(c.Synced, old.HA.Synced); ct.HA == old.HA {
-		return old, nil
-	}
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-func (c ReportCopy) apply(s *State) (any, error) {
-	old, err := s.mustContainer(c.ID)
-	switch {
-	case err != nil:
-		return nil, err
-	case old.HA.Standby != c.Host || old.HA.Serial != c.Serial || old.Generation != c.Generation || old.DiskLayout() != c.Layout:
-		return nil, Refuse(ErrStale, "the owner, the standby or the disks of %s have changed", old.Ref())
-	case !old.HA.Leased() || old.HA.Ready == c.Usable: // only the owner can make a standby ready for the first time
-		return old, nil
-	case c.Usable && s.ActiveMigration(c.ID) != nil:
-		return nil, s.checkUnlocked(old)
-	}
-	ct := *old
-	ct.HA.Ready, ct.HA.CopyLost, ct.HA.Lagging, ct.HA.Failover = c.Usable, !c.Usable, false, Failover{}
-	if !c.Usable {
-		ct.recordEvent(Event{At: c.At, What: EventCopyLost, From: ct.Host, To: c.Host})
-	}
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-func (c BeginFailover) apply(s *State) (any, error) {
-	old, err := s.owned(c.ID, c.Host, c.Generation)
-	if err != nil {
-		return nil, err
-	}
-	if err := old.CheckFailover(); err != nil {
-		return nil, err
-	}
-	if f := old.HA.Failover; f.Pending() && (f.Forced || !c.Forced) && (f.AcceptLoss || !c.AcceptLoss) {
-		return old, nil
-	}
-	ct := *old
-	ct.HA.Attempts++
-	ct.HA.Failover = Failover{
-		Attempt: ct.HA.Attempts, Forced: c.Forced, AcceptLoss: c.AcceptLoss, DiskFailed: old.DiskFailed(), Started: cmp.Or(old.HA.Failover.Started, c.At),
-	}
-	s.putContainer(&ct)
-	return &ct, nil
 }
 
 // CheckFailover returns ErrConflict unless the container's standby could take over.
@@ -260,128 +126,4 @@ func (c *Container) CheckFailover() error {
 		return Refuse(ErrConflict, "the standby of %s on %s has no complete copy yet; wait for the first sync", c.Ref(), c.HA.Standby)
 	}
 	return nil
-}
-
-// failingOver returns the container if attempt is its pending failover.
-func (s *State) failingOver(id int, attempt uint64) (*Container, error) {
-	ct, err := s.mustContainer(id)
-	if err == nil && (!ct.HA.Failover.Pending() || ct.HA.Failover.Attempt != attempt) {
-		return nil, Refuse(ErrStale, "the failover of %s has already ended", ct.Ref())
-	}
-	return ct, err
-}
-
-func (c AbortFailover) apply(s *State) (any, error) {
-	old, err := s.failingOver(c.ID, c.Attempt)
-	if err != nil {
-		return nil, err
-	}
-	if c.Host != old.Host && c.Host != old.HA.Standby {
-		return nil, Refuse(ErrStale, "host %q is neither the owner nor the standby of %s", c.Host, old.Ref())
-	}
-	ct := *old
-	ct.HA.Failover = Failover{}
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-func (c BlockFailover) apply(s *State) (any, error) {
-	old, err := s.failingOver(c.ID, c.Attempt)
-	switch {
-	case err != nil:
-		return nil, err
-	case old.HA.Standby != c.Host:
-		return nil, Refuse(ErrStale, "host %q is not the standby of %s", c.Host, old.Ref())
-	case old.HA.Failover.Blocked == c.Why:
-		return old, nil
-	}
-	ct := *old
-	if ct.HA.Failover.Blocked = c.Why; ct.HA.Failover.Forced {
-		ct.HA.Failover = Failover{}
-	}
-	ct.recordEvent(Event{At: c.At, What: EventBlocked, From: ct.Host, To: c.Host, Why: c.Why})
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-// failedOverFrom starts the Detail of a container that has failed over.
-const failedOverFrom = "failed over from "
-
-func (c CommitFailover) apply(s *State) (any, error) {
-	old, err := s.failingOver(c.ID, c.Attempt)
-	if err != nil {
-		return nil, err
-	}
-	if old.HA.Standby != c.Host {
-		return nil, Refuse(ErrStale, "host %q is not the standby of %s", c.Host, old.Ref())
-	}
-	if old.WritesShared() && !old.HA.Failover.PoweredOff {
-		ct := *old
-		ct.HA.Failover.Expired = true
-		s.putContainer(&ct)
-		return &ct, nil
-	}
-	if err := s.interruptOperation(old, c.At); err != nil {
-		return nil, err
-	}
-	s.abandon(old, c.Host, c.At)
-	ct := *s.containers.get(c.ID)
-	ct.Host = c.Host
-	ct.Generation++
-	ct.HA.TakenOver = ct.Generation
-	ct.HA.setStandby("")
-	if ct.HA.Left = (LeftBehind{}); c.LossMS > 0 {
-		ct.HA.Left = LeftBehind{Host: old.Host, LossMS: c.LossMS, At: c.At}
-	}
-	ct.State, ct.Detail, ct.Lost, ct.Preflight = Stopped, failedOverFrom+old.Host, "", nil
-	ct.Snapshots = nil // they are part of the former owner's copy only
-	switch ct.Desired {
-	case WantRunning:
-		ct.State = Starting
-		ct.Restarted++
-	case WantSuspended:
-		ct.Desired = WantStopped
-	}
-	ct.recordEvent(Event{At: c.At, What: EventFailedOver, From: old.Host, To: c.Host, Why: c.Why, DiskFailed: old.DiskFault != nil})
-	for _, source := range ct.ReplicatedVolumes() {
-		if v := s.VolumeBySource(source); v != nil {
-			moved := *v
-			moved.Generation++
-			s.moveVolume(&moved, c.Host)
-		}
-	}
-	s.putContainer(&ct)
-	for _, snapshot := range old.Snapshots {
-		s.dropUnused(snapshot.Digest)
-	}
-	return &ct, nil
-}
-
-func (c ReportPowerOff) apply(s *State) (any, error) {
-	old, err := s.failingOver(c.ID, c.Attempt)
-	if err != nil {
-		return nil, err
-	}
-	if !old.HA.Failover.Expired { // the owner could start again under a grant of the standby
-		return nil, Refuse(ErrConflict, "the lease of %s has not expired yet", old.Ref())
-	}
-	ct := *old
-	ct.HA.Failover.PoweredOff = true
-	s.putContainer(&ct)
-	return &ct, nil
-}
-
-// interruptOperation ends the migration or task that locks a container whose owner is being replaced.
-func (s *State) interruptOperation(ct *Container, at time.Time) (err error) {
-	const why = "the container failed over to its standby"
-	switch op := s.lockingOperation(ct.ID); {
-	case op == nil:
-	case op.Kind != OpMigrate:
-		_, err = EndTask{Operation: op.ID, Error: why, At: at}.apply(s)
-	case op.Status == OpRunning:
-		_, err = AbortMigration{Operation: op.ID, Reason: why, At: at}.apply(s)
-	default:
-		_, err = FinishMigration{Operation: op.ID, At: at}.apply(s)
-	}
-	return err
 }

@@ -67,35 +67,12 @@ func SortHosts(hs []*Host) {
 	slices.SortFunc(hs, func(a, b *Host) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with
-// the agent's next report.
-func (h *Host) setUserLabels(labels map[string]string) {
-	h.UserLabels = mergeLabels(h.UserLabels, labels)
-	h.Labels = mergeLabels(h.Labels, labels)
-	if len(h.UserLabels) == 0 {
-		h.UserLabels = nil
-	}
-}
-
 // LabelsWith returns the configured labels overridden by the user's.
 func (h *Host) LabelsWith(configured map[string]string) map[string]string {
-	return mergeLabels(maps.Clone(configured), h.UserLabels)
+	return MergeLabels(maps.Clone(configured), h.UserLabels)
 }
 
 // Awake reports whether a host in this state is expected to be on and to stay on.
 func (s HostState) Awake() bool {
 	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
-}
-
-// CheckRunsContainers returns ErrNoFit if the named host is a witness.
-func (s *State) CheckRunsContainers(host string) error {
-	if h := s.hosts[host]; h != nil && h.Witness {
-		return Refuse(ErrNoFit, "host %q is a witness, which only votes; choose another host", host)
-	}
-	return nil
-}
-
-// Workers returns the hosts that are not witnesses, sorted by name.
-func (s *State) Workers() []*Host {
-	return slices.DeleteFunc(s.Hosts(), func(h *Host) bool { return h.Witness })
 }

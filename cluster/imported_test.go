@@ -14,19 +14,3 @@ func TestImportedDigestsStay(t *testing.T) {
 		}
 	}
 }
-
-func TestIncompleteImportCannotBeUsed(t *testing.T) {
-	c, start := create(101, "h1"), SetDesired{ID: 101, Desired: WantRunning}
-	c.Container.Template = ImportedSystemd
-	s := must(t, must(t, NewState(), threeHosts()...), PutTemplate{ImportedTemplate(ImportedSystemd)}, c)
-	s = must(t, s, addTarget())
-	snapshot := BeginTask{Operation: Operation{ID: "t", Kind: OpSnapshot, Container: 101, From: "h1", Generation: 1, Task: &Task{Snapshot: "a"}}}
-	complete := must(t, s, ReportData{ID: 101, Created: at(3), Host: "h1"})
-	for _, use := range []Command{start, beginBackup("b"), snapshot} {
-		refuses(t, s, use, ErrConflict)
-		must(t, complete, use)
-	}
-	if all := (BackupSelector{}); len(s.Backups().Select(all)) != 0 || len(complete.Backups().Select(all)) != 1 {
-		t.Error("a schedule must select it only once it has its files")
-	}
-}

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 )
@@ -47,12 +46,4 @@ func (l ProjectLinks) ConnectAll() bool {
 }
 
 // MACRange returns the lowest and the highest MAC address that a container can have.
-func MACRange() (first, last string) { return macOf(0, 0), macOf(maxCTID, maxNICs-1) }
-
-// ContainerAt returns the container that has an address, or nil.
-func (s *State) ContainerAt(a netip.Addr) *Container {
-	if id, ok := s.containers.addresses.get(a.AsSlice()); ok {
-		return s.containers.get(id)
-	}
-	return nil
-}
+func MACRange() (first, last string) { return MACOf(0, 0), MACOf(MaxCTID, MaxNICs-1) }

@@ -38,7 +38,7 @@ func (m Mount) String() string {
 // Check returns ErrInvalid if the mount's paths are invalid.
 func (m Mount) Check() error {
 	dirs := []string{m.Source, m.Path}
-	if m.managed() {
+	if m.Managed() {
 		dirs = dirs[1:]
 	}
 	for _, p := range dirs {
@@ -59,19 +59,19 @@ func (m Mount) Check() error {
 	return nil
 }
 
-// managed reports whether the mount is a managed volume.
-func (m Mount) managed() bool { return m.Volume != "" && !path.IsAbs(m.Source) }
+// Managed reports whether the mount is a managed volume.
+func (m Mount) Managed() bool { return m.Volume != "" && !path.IsAbs(m.Source) }
 
-// localMount returns a mount of a directory that only the container's host has, or nil.
-func (c *Container) localMount() *Mount {
-	if i := slices.IndexFunc(c.Mounts, func(m Mount) bool { return !m.Shared && !m.managed() }); i >= 0 {
+// LocalMount returns a mount of a directory that only the container's host has, or nil.
+func (c *Container) LocalMount() *Mount {
+	if i := slices.IndexFunc(c.Mounts, func(m Mount) bool { return !m.Shared && !m.Managed() }); i >= 0 {
 		return &c.Mounts[i]
 	}
 	return nil
 }
 
-// checkMounts validates a container's mounts. A host-local directory requires a pin to that host.
-func (c *Container) checkMounts() error {
+// CheckMounts validates a container's mounts. A host-local directory requires a pin to that host.
+func (c *Container) CheckMounts() error {
 	if len(c.Mounts) > MaxMounts {
 		return Refuse(ErrInvalid, "a container can have at most %d mounts, not %d", MaxMounts, len(c.Mounts))
 	}
@@ -83,57 +83,13 @@ func (c *Container) checkMounts() error {
 			return Refuse(ErrInvalid, "cannot mount two directories on %s", m.Path)
 		}
 	}
-	m := c.localMount()
+	m := c.LocalMount()
 	switch {
 	case m == nil:
 	case c.Rules.Pinned == "":
 		return Refuse(ErrInvalid, "%s is a directory on one host; choose the host with --host, or mark it as shared storage (%s)", m.Source, m.String()+":shared")
 	case c.Host != "" && c.Rules.Pinned != c.Host:
 		return Refuse(ErrInvalid, "the container mounts the directory %s of %s and must stay pinned there", m.Source, c.Host)
-	}
-	return nil
-}
-
-// setMounts changes a container's mounts from its next start on. A host-local directory pins the container.
-func (c SetContainer) setMounts(s *State, ct *Container) error {
-	if len(c.MountAdd)+len(c.MountDel) == 0 {
-		return nil
-	}
-	if err := ct.checkNoSavedMemory("mounts"); err != nil {
-		return err
-	}
-	ct.Mounts = slices.Clone(ct.Mounts)
-	for _, path := range c.MountDel {
-		i := slices.IndexFunc(ct.Mounts, func(m Mount) bool { return m.Path == path })
-		if i < 0 {
-			return Refuse(ErrInvalid, "%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
-		}
-		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !ct.isQuiescent() { // it can write until it stops, so no other writer may be added
-			return Refuse(ErrConflict, "%s may write to volume %s until it is stopped; stop it before you unbind the volume", ct.Ref(), m.Volume)
-		}
-		ct.Mounts = slices.Delete(ct.Mounts, i, i+1)
-	}
-	ct.Mounts = append(ct.Mounts, c.MountAdd...)
-	if len(ct.Mounts) == 0 {
-		ct.Mounts = nil
-	}
-	if err := s.MountVolumes(ct); err != nil {
-		return err
-	}
-	if ct.localMount() != nil && ct.Rules.Pinned == "" {
-		ct.Rules.Pinned = ct.Host
-	}
-	s.assignVolumes(ct)
-	return ct.checkMounts()
-}
-
-// checkNoSavedMemory fails if the container has saved memory, which depends on the settings named by what.
-func (c *Container) checkNoSavedMemory(what string) error {
-	if c.State == Suspended || c.Desired == WantSuspended {
-		return Refuse(ErrConflict, "the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first", what, c.Ref())
-	}
-	if i := slices.IndexFunc(c.Snapshots, func(s Snapshot) bool { return s.Memory }); i >= 0 {
-		return Refuse(ErrConflict, "the %s of %s cannot be changed: the memory in its snapshot %q depends on them; delete the snapshot first", what, c.Ref(), c.Snapshots[i].Name)
 	}
 	return nil
 }

@@ -1,5 +1,25 @@
 package cluster
 
+import (
+	"fmt"
+	"slices"
+)
+
+// PlanKinds lists the kinds of operation that have steps.
+func PlanKinds() []OperationKind {
+	return []OperationKind{OpDrain, OpConsolidate, OpRebalance, OpMaintain, OpPreempt}
+}
+
+// IsPlan reports whether the operation consists of migrations.
+func (o *Operation) IsPlan() bool { return slices.Contains(PlanKinds(), o.Kind) }
+
+// Active reports whether a plan may have moves in progress.
+func (o *Operation) Active() bool { return o.Status == OpRunning || o.Status == OpPaused }
+
+// StepMigration returns the ID of the migration that step i of a plan starts. It is deterministic, so that the
+// migration is found even if the step has not recorded it.
+func StepMigration(plan string, i int) string { return fmt.Sprintf("%s-%d", plan, i) }
+
 // Move is one step of a plan.
 type Move struct {
 	Container int    `json:"container"`

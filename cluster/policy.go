@@ -28,8 +28,8 @@ func NewPolicy() Policy { return Policy{CPUPercent: 1000} }
 // maxPercent limits overcommit; higher values are probably typos.
 const maxPercent = 10_000
 
-// unlimited is the capacity of a resource that a host does not declare. Sums over 10,000 hosts do not overflow.
-const unlimited = 1 << 45
+// Unlimited is the capacity of a resource that a host does not declare. Sums over 10,000 hosts do not overflow.
+const Unlimited = 1 << 45
 
 // Offer returns the capacity that a host offers to containers: its capacity minus its reserve, times the overcommit
 // ratio. Undeclared network capacity and container counts are unlimited.
@@ -55,7 +55,7 @@ func percent(n, p int64) int64 {
 
 func declared[T ~int64](capacity, offer T) T {
 	if capacity == 0 {
-		return unlimited
+		return Unlimited
 	}
 	return offer
 }
@@ -74,15 +74,4 @@ func (p Policy) Check() error {
 		return Refuse(ErrInvalid, "migration limits cannot be negative; use 0 for no limit")
 	}
 	return p.ProjectLinks.check()
-}
-
-func (c SetPolicy) apply(s *State) (any, error) {
-	if err := c.Policy.Check(); err != nil {
-		return nil, err
-	}
-	if c.Policy != s.policy {
-		s.policy = c.Policy
-		s.touch()
-	}
-	return &c.Policy, nil
 }

@@ -27,8 +27,8 @@ type Blocker struct {
 
 // Size limits of a PreflightResult in the replicated state.
 const (
-	MaxBlockers    = 8
-	maxBlockerText = 200 // bytes of one field
+	MaxBlockers = 8
+	MaxText     = 200 // bytes of one field
 )
 
 // String describes the blocker in one sentence.
@@ -57,19 +57,19 @@ func NewPreflightResult(found []Blocker) PreflightResult {
 	v := PreflightResult{Blockers: []Blocker{}, More: max(0, len(found)-MaxBlockers)}
 	for _, b := range found[:min(len(found), MaxBlockers)] {
 		for _, text := range []*string{&b.Process, &b.Unit, &b.What, &b.Remedy} {
-			*text = truncate(*text)
+			*text = Shorten(*text)
 		}
 		v.Blockers = append(v.Blockers, b)
 	}
 	return v
 }
 
-func truncate(text string) string {
+func Shorten(text string) string {
 	const ellipsis = "..."
-	if len(text) <= maxBlockerText {
+	if len(text) <= MaxText {
 		return text
 	}
-	n := maxBlockerText - len(ellipsis)
+	n := MaxText - len(ellipsis)
 	for n > 0 && !utf8.RuneStart(text[n]) {
 		n--
 	}
@@ -116,52 +116,4 @@ func (v *PreflightResult) Failures() []Blocker {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(v.Blockers), func(b Blocker) bool { return !b.Failed })
-}
-
-// withFailure returns a copy of v that records this failure instead of an earlier one. An empty failure records none.
-func (v *PreflightResult) withFailure(failure string) *PreflightResult {
-	if v == nil && failure == "" {
-		return nil
-	}
-	out := PreflightResult{Blockers: []Blocker{}}
-	if v != nil {
-		out.More, out.Blockers = v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b Blocker) bool { return b.Failed })
-	}
-	if failure != "" {
-		out.Blockers = append(out.Blockers, Blocker{
-			What: truncate("on the last attempt, " + failure), Failed: true,
-			Remedy: "restart the container, migrate it with --mode auto, or remove the cause and migrate it live",
-		})
-	}
-	return &out
-}
-
-// recordFailure records a failed dump or restore of a running container. It ignores an empty failure.
-func (c *Container) recordFailure(failure string) {
-	if failure != "" && c.State == Running {
-		c.Preflight = c.Preflight.withFailure(failure)
-	}
-}
-
-func (c ReportPreflight) apply(s *State) (any, error) {
-	old, err := s.owned(c.ID, c.Host, c.Generation)
-	if err != nil {
-		return nil, err
-	}
-	if len(c.Result.Blockers) > MaxBlockers {
-		return nil, Refuse(ErrInvalid, "a preflight result can have at most %d blockers, not %d", MaxBlockers, len(c.Result.Blockers))
-	}
-	for _, b := range c.Result.Blockers {
-		if max(len(b.Process), len(b.Unit), len(b.What), len(b.Remedy)) > maxBlockerText {
-			return nil, Refuse(ErrInvalid, "the description of a blocker of container %d is too long", c.ID)
-		}
-	}
-	ct, v := *old, c.Result
-	v.Blockers = append(slices.Clip(v.Blockers), old.Preflight.Failures()...)
-	if old.State != Running || old.Preflight != nil && reflect.DeepEqual(*old.Preflight, v) {
-		return old, nil
-	}
-	ct.Preflight = &v
-	s.putContainer(&ct)
-	return &ct, nil
 }

@@ -9,38 +9,9 @@ func blocker(process, what string) Blocker {
 	return Blocker{Process: process, What: what, Remedy: "stop it"}
 }
 
-func TestReportPreflight(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	found := NewPreflightResult([]Blocker{blocker("12 dockerd", "it has a BPF program open")})
-	report := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: found}
-	if _, ct := apply[*Container](t, s, report); ct.Preflight != nil {
-		t.Error("a container that does not run has a verdict")
-	}
-	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running})
-	s, ct := apply[*Container](t, s, report)
-	if ct.Immovable() != "12 dockerd: it has a BPF program open; stop it" {
-		t.Errorf("it says %q", ct.Immovable())
-	}
-	unchanged(t, s, report)
-	if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h2", Generation: 1}); err == nil {
-		t.Error("another host could judge it")
-	}
-	for _, bad := range []PreflightResult{{Blockers: make([]Blocker, MaxBlockers+1)}, {Blockers: []Blocker{blocker("", strings.Repeat("x", 10_000))}}} {
-		if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: bad}); err == nil {
-			t.Error("a verdict without bounds was kept")
-		}
-	}
-	if _, ct := apply[*Container](t, s, ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: NewPreflightResult(nil)}); ct.Preflight == nil || ct.Immovable() != "" {
-		t.Errorf("after all blockers were fixed: %+v", ct.Preflight)
-	}
-	if _, ct := apply[*Container](t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped}); ct.Preflight != nil {
-		t.Error("a stopped container keeps its verdict")
-	}
-}
-
 func TestPreflightResultsAreBoundedAndCompared(t *testing.T) {
 	many := NewPreflightResult([]Blocker{blocker("1 a", strings.Repeat("ä", 500)), {}, {}, {}, {}, {}, {}, {}, {}, {}})
-	if len(many.Blockers) != MaxBlockers || many.More != 2 || len(many.Blockers[0].What) > maxBlockerText || !strings.HasSuffix(many.Blockers[0].What, "ä...") {
+	if len(many.Blockers) != MaxBlockers || many.More != 2 || len(many.Blockers[0].What) > MaxText || !strings.HasSuffix(many.Blockers[0].What, "ä...") {
 		t.Errorf("it was cut to %+v", many)
 	}
 	a := NewPreflightResult([]Blocker{blocker("1 a", "x"), blocker("2 b", "x")})
@@ -48,22 +19,5 @@ func TestPreflightResultsAreBoundedAndCompared(t *testing.T) {
 	less := NewPreflightResult([]Blocker{blocker("9 a", "x")})
 	if !a.Same(b) || a.Same(less) || !less.SubsetOf(a) || a.SubsetOf(less) {
 		t.Error("verdicts are told apart by the numbers of processes, or not by their names")
-	}
-}
-
-func TestFailedDumpOutlastsLaterPreflights(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	migration := Operation{ID: "m", Container: 101, From: "h1", To: "h2", Generation: 1}
-	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, BeginMigration{Operation: migration},
-		AbortMigration{Operation: "m", Reason: "why", CheckpointFailure: "the dump failed: why"})
-	clean := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: NewPreflightResult(nil)}
-	unchanged(t, s, clean)
-	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") || !ct.Preflight.Same(clean.Result) {
-		t.Errorf("after the failure the verdict is %+v", ct.Preflight)
-	}
-	migration.ID = "again"
-	s = must(t, s, BeginMigration{Operation: migration}, CommitMigration{Operation: "again"})
-	if why := s.Container(101).Immovable(); why != "" {
-		t.Errorf("after a migration it is still immovable: %s", why)
 	}
 }

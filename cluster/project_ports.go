@@ -26,7 +26,7 @@ func (r HostPorts) Contains(port int) bool {
 	return ok && first <= port && port <= last
 }
 
-func (r HostPorts) check() error {
+func (r HostPorts) Check() error {
 	if _, _, ok := r.bounds(); !ok && r != "" {
 		return Refuse(ErrInvalid, "%q is not a range of ports; use a port or a range such as 20000-20099", string(r))
 	}

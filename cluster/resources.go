@@ -105,9 +105,9 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 
 // Bytes formats a size in powers of 1024 (K, M, G, T).
 func Bytes(n int64) string {
-	ellipsis := ""
+	sign := ""
 	if n < 0 {
-		ellipsis, n = "-", -n
+		sign, n = "-", -n
 	}
 	units := []string{"", "K", "M", "G", "T", "P"}
 	f, i := float64(n), 0
@@ -116,9 +116,9 @@ func Bytes(n int64) string {
 		i++
 	}
 	if f == float64(int64(f)) {
-		return fmt.Sprintf("%s%d%s", ellipsis, int64(f), units[i])
+		return fmt.Sprintf("%s%d%s", sign, int64(f), units[i])
 	}
-	return fmt.Sprintf("%s%.1f%s", ellipsis, f, units[i])
+	return fmt.Sprintf("%s%.1f%s", sign, f, units[i])
 }
 
 // Cores formats millicores as cores, without rounding.
@@ -131,4 +131,4 @@ func (r Resources) Positive() Resources {
 	}
 }
 
-func (r Resources) negative() bool { return r.MilliCPU < 0 || r.RAM < 0 || r.Disk < 0 || r.Network < 0 }
+func (r Resources) Negative() bool { return r.MilliCPU < 0 || r.RAM < 0 || r.Disk < 0 || r.Network < 0 }

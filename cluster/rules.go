@@ -9,6 +9,14 @@ import (
 	"time"
 )
 
+// Group returns the qualified name of the container's group, or "". Groups of different projects are unrelated.
+func (c *Container) Group() string {
+	if c.Rules.Group == "" || strings.Contains(c.Rules.Group, "/") { // the scheduler's copies are already qualified
+		return c.Rules.Group
+	}
+	return Qualify(c.Project, c.Rules.Group)
+}
+
 // Placement is a policy for choosing among the hosts on which a container fits.
 type Placement string
 

@@ -48,8 +48,8 @@ func (s Script) Timeout() time.Duration {
 // Scripts maps events to a container's scripts.
 type Scripts map[string]Script
 
-// with returns the scripts after a change. An empty text removes a script.
-func (s Scripts) with(change Scripts) Scripts {
+// With returns the scripts after a change. An empty text removes a script.
+func (s Scripts) With(change Scripts) Scripts {
 	if len(change) == 0 {
 		return s
 	}
@@ -75,7 +75,7 @@ func (s Scripts) Names() Scripts {
 	return out
 }
 
-func (s Scripts) check() error {
+func (s Scripts) Check() error {
 	for _, when := range slices.Sorted(maps.Keys(s)) {
 		switch one := s[when]; {
 		case !slices.Contains(ScriptEvents(), when):

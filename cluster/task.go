@@ -11,13 +11,13 @@ const (
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
 )
 
-func localKinds() []OperationKind {
+func TaskKinds() []OperationKind {
 	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall}
 }
 
 // Local reports whether the operation is a task, which the container's host runs alone.
 func (k OperationKind) Local() bool {
-	return slices.Contains(localKinds(), k) || k == OpBackup || k == OpRestore
+	return slices.Contains(TaskKinds(), k) || k == OpBackup || k == OpRestore
 }
 
 // ProcessesEnded ends the error of a failed switch or reinstall after which the container cannot continue to run.

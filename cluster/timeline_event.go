@@ -7,6 +7,11 @@ import (
 	"unicode/utf8"
 )
 
+// NewEvent returns an event about the container.
+func (c *Container) NewEvent(t EventType, message, detail string) TimelineEvent {
+	return TimelineEvent{Type: t, Project: ProjectName(c.Project), Container: c.ID, Name: c.Name, Host: c.Host, Message: message, Detail: detail}
+}
+
 // EventType classifies an event of the timeline. The part before the dot is its group.
 type EventType string
 
@@ -126,7 +131,7 @@ type TimelineEvent struct {
 // Limits of an event's texts, in bytes.
 const (
 	maxEventWord = 64
-	maxEventText = 400
+	MaxEventText = 400
 )
 
 // Clean returns the event with short, printable texts, so that no text can forge a line or control a terminal.
@@ -135,7 +140,7 @@ func (e TimelineEvent) Clean() TimelineEvent {
 		*word = printable(*word, maxEventWord)
 	}
 	for _, text := range []*string{&e.Message, &e.Detail, &e.Request} {
-		*text = printable(*text, maxEventText)
+		*text = printable(*text, MaxEventText)
 	}
 	e.Time = e.Time.UTC().Truncate(time.Millisecond)
 	return e
@@ -164,7 +169,7 @@ func printable(s string, limit int) string {
 // eventUnit is the amount of text, in bytes, for which an event is charged one unit of its budget.
 const eventUnit = 256
 
-func (e *TimelineEvent) units() int {
+func (e *TimelineEvent) Units() int {
 	return 1 + (len(e.Type)+len(e.Project)+len(e.Name)+len(e.Host)+len(e.Operation)+len(e.Resource)+len(e.Message)+
 		len(e.Detail)+len(e.User)+len(e.Address)+len(e.Request)+len(e.Outcome))/eventUnit
 }
@@ -172,11 +177,11 @@ func (e *TimelineEvent) units() int {
 // eventClass separates events that must not push each other out.
 type eventClass struct {
 	name      string
-	units     int // of one project, or of the cluster
-	perSource int // of one container, or of one user
+	Units     int // of one project, or of the cluster
+	PerSource int // of one container, or of one user
 }
 
-func (e *TimelineEvent) class() eventClass {
+func (e *TimelineEvent) Class() eventClass {
 	switch e.Type {
 	case TypeContainerStarted, TypeContainerStopped, TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted:
 		return eventClass{"runs", 4000, 200}
@@ -208,10 +213,10 @@ func (e *TimelineEvent) requester() string {
 
 // Budget names the part of the timeline that stores the event. Events push out only events of the same budget, until
 // the whole timeline is full.
-func (e *TimelineEvent) Budget() string { return e.Project + "/" + e.class().name }
+func (e *TimelineEvent) Budget() string { return e.Project + "/" + e.Class().name }
 
-// sameSource reports whether two events of one budget come from the same user, container or host.
-func (e *TimelineEvent) sameSource(o *TimelineEvent) bool {
+// SameSource reports whether two events of one budget come from the same user, container or host.
+func (e *TimelineEvent) SameSource(o *TimelineEvent) bool {
 	switch {
 	case e.Request != "":
 		return e.User == o.User

@@ -1,119 +1,14 @@
 package cluster
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
 )
 
-func logged(t *testing.T, s *State, commands ...Command) *State {
-	t.Helper()
-	for _, c := range commands {
-		var err error
-		if s, _, err = s.ApplyAt(c, at(10)); err != nil {
-			t.Fatalf("%+v: %v", c, err)
-		}
-	}
-	return s
-}
-
-func typesAfter(s *State, id uint64, project string) (types []EventType) {
-	events, _ := s.Timeline().After(id, project)
-	for _, e := range events {
-		types = append(types, e.Type)
-	}
-	return types
-}
-
-// recorded adds n events, in as many batches as that takes.
-func recorded(t *testing.T, s *State, n int, e TimelineEvent) *State {
-	t.Helper()
-	for batch := range slices.Chunk(slices.Repeat([]TimelineEvent{e}, n), MaxEventBatch) {
-		s = logged(t, s, RecordEvents{Host: "h1", Run: "r", Batch: s.timeline.hosts["h1"].Batch + 1, Events: batch})
-	}
-	return s
-}
-
-func TestTimelineFollowsTheState(t *testing.T) {
-	start := logged(t, NewState(), threeHosts()...)
-	s := logged(t, start, create(101, "h1"))
-	generation := s.Container(101).Generation
-	down, batch := ReportCondition{Host: "h3", Condition: TypeHostDown}, RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []TimelineEvent{{Type: TypeLimitHit}}}
-	s = logged(t, s,
-		ReportContainer{ID: 101, Host: "h1", Generation: generation, State: Running},
-		begin("m", 101, "h1", "h2", generation), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(2)},
-		down, down, batch, batch,
-		SetDesired{ID: 101, Desired: WantDestroyed}, RemoveContainer{101, "h2", generation + 1})
-	want := []EventType{TypeContainerCreated, TypeContainerStarted, TypeMigrationStarted, TypeMigrationDone, TypeHostDown, TypeLimitHit, TypeContainerDestroyed}
-	if got := typesAfter(s, start.Timeline().LastID(), ""); !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-	if got := typesAfter(start, start.Timeline().LastID(), ""); got != nil {
-		t.Errorf("the earlier state has got %v", got)
-	}
-	restored, err := ReadState(strings.NewReader(dump(t, s)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	more := []Command{down, batch, create(102, "h1")}
-	if got, want := dump(t, logged(t, restored, more...)), dump(t, logged(t, s, more...)); got != want {
-		t.Errorf("a replica that started from a snapshot has\n%s\nwant\n%s", got, want)
-	}
-}
-
-func TestTimelineBudgets(t *testing.T) {
-	s := logged(t, NewState(), threeHosts()...)
-	others := []TimelineEvent{
-		{Type: TypeContainerFailed, Project: "a", Container: 102},
-		{Type: TypeMigrationDone, Project: "a", Container: 101},
-		{Type: TypeRequestChange, Project: "a", User: "ann", Confined: true, Request: "POST /"},
-		{Type: TypeRequestRefused, Project: "b", User: "bob", Confined: true, Request: "POST /"},
-		{Type: TypeRequestRefused, User: "eve", Request: "POST /"},
-	}
-	for _, e := range others {
-		e.Message = "keep"
-		s = recorded(t, s, 1, e)
-	}
-	before := s.Timeline().LastID()
-	s = recorded(t, s, 4100, TimelineEvent{Type: TypeContainerFailed, Project: "a", Container: 101})
-	s = recorded(t, s, 1100, TimelineEvent{Type: TypeRequestRefused, Project: "a", User: "ann", Confined: true, Request: "POST /"})
-	s = recorded(t, s, 1100, TimelineEvent{Type: TypeRequestRefused, Request: "GET /", Message: strings.Repeat("x", 1000)})
-	events, dropped := s.Timeline().After(0, "")
-	if flood := len(typesAfter(s, before, "")); flood != 200+500+250 || dropped <= before {
-		t.Errorf("%d events of the floods are kept, and the last dropped one is %d", flood, dropped)
-	}
-	if kept := slices.DeleteFunc(events, func(e *TimelineEvent) bool { return e.Message != "keep" }); len(kept) != len(others) {
-		t.Errorf("%d of %d other events are kept", len(kept), len(others))
-	}
-	if _, dropped := s.Timeline().After(0, "b"); dropped != 0 {
-		t.Error("project b is told of the losses of others")
-	}
-
-	long := strings.Repeat("x", maxEventText)
-	for i := range 130 {
-		name := fmt.Sprint("p", i)
-		s = recorded(t, logged(t, s, AddProject{Project{Name: name}}), 100, TimelineEvent{Type: TypeTaskDone, Project: name, Message: long, Detail: long})
-	}
-	if s.timeline.units > maxTimelineUnits || len(typesAfter(s, 0, "p0")) < 90 || typesAfter(s, 0, "a") != nil {
-		t.Errorf("a full timeline has %d units, and %d events of p0; those of projects that do not exist must go first", s.timeline.units, len(typesAfter(s, 0, "p0")))
-	}
-}
-
-func TestNewProjectInheritsNoEvents(t *testing.T) {
-	old := TimelineEvent{Time: at(2), Type: TypeLimitHit, Project: "acme"}
-	s := logged(t, NewState(), append(threeHosts(), AddProject{Project{Name: "acme", Created: at(1)}})...)
-	s = logged(t, recorded(t, s, 1, old), DropProject{"acme"}, AddProject{Project{Name: "acme", Created: at(3)}})
-	s = recorded(t, s, 1, old) // it was delayed on its host
-	if own, all := typesAfter(s, 0, "acme"), typesAfter(s, 0, ""); own != nil || !slices.Equal(all[len(all)-2:], []EventType{TypeLimitHit, TypeLimitHit}) {
-		t.Errorf("the project has %v, and the cluster %v", own, all)
-	}
-}
-
 func TestEventTextIsCleaned(t *testing.T) {
 	e := TimelineEvent{Message: "a\nb\r\x1b[2J\u202e\u2028\u0085", Detail: strings.Repeat("é", 1000) + "\xff"}.Clean()
-	if e.Message != "a?b??[2J???" || len(e.Detail) > maxEventText || !utf8.ValidString(e.Detail) {
+	if e.Message != "a?b??[2J???" || len(e.Detail) > MaxEventText || !utf8.ValidString(e.Detail) {
 		t.Errorf("got %q and %q", e.Message, e.Detail)
 	}
 }

@@ -10,7 +10,7 @@ import (
 // such as "host".
 func CheckName(what, name string) error {
 	const charset = "abcdefghijklmnopqrstuvwxyz0123456789-."
-	ok := len(name) >= 1 && len(name) <= maxName &&
+	ok := len(name) >= 1 && len(name) <= MaxName &&
 		strings.Trim(name, charset) == "" &&
 		strings.Trim(name, "-.") == name &&
 		!strings.Contains(name, "..")
@@ -25,7 +25,7 @@ func CheckName(what, name string) error {
 	return nil
 }
 
-func checkHostname(name string) error {
+func CheckHostname(name string) error {
 	if err := CheckName("host name", strings.ToLower(name)); err != nil {
 		return Refuse(ErrInvalid,
 			"%q is not a valid host name; use at most 63 letters, digits, '-' and '.', with a letter or digit at both ends", name)
@@ -81,8 +81,8 @@ func (r *Rules) Check() error {
 	return r.Window.check()
 }
 
-// checkRules checks rules against the container's limits.
-func checkRules(r *Rules, l Limits) error {
+// CheckRules checks rules against the container's limits.
+func CheckRules(r *Rules, l Limits) error {
 	if err := r.Check(); err != nil {
 		return err
 	}
@@ -160,8 +160,8 @@ func (w Window) check() error {
 	return nil
 }
 
-// checkDigest validates a digest, which also makes it safe as a file name.
-func checkDigest(digest string) error {
+// CheckDigest validates a digest, which also makes it safe as a file name.
+func CheckDigest(digest string) error {
 	sum, ok := strings.CutPrefix(digest, "sha256:")
 	if raw, err := hex.DecodeString(sum); !ok || err != nil || len(raw) != 32 || sum != strings.ToLower(sum) {
 		return Refuse(ErrInvalid, "invalid template digest %q; it must be sha256: and 64 hex digits", digest)
@@ -169,31 +169,5 @@ func checkDigest(digest string) error {
 	return nil
 }
 
-func (s *State) mustHost(name string) (*Host, error) {
-	if h := s.hosts[name]; h != nil {
-		return h, nil
-	}
-	return nil, Refuse(ErrNotFound, "host %q not found; 'vzcluster host ls' shows the hosts", name)
-}
-
-func (s *State) mustContainer(id int) (*Container, error) {
-	if c := s.containers.get(id); c != nil {
-		return c, nil
-	}
-	return nil, Refuse(ErrNotFound, "container %d not found; 'vzcluster ls' shows the containers", id)
-}
-
-func (s *State) mustOperation(id string, kinds ...OperationKind) (*Operation, error) {
-	if o := s.operations[id]; o != nil {
-		for _, k := range kinds {
-			if o.Kind == k {
-				return o, nil
-			}
-		}
-		return nil, Refuse(ErrInvalid, "operation %s is a %s", id, o.Kind)
-	}
-	return nil, Refuse(ErrNotFound, "operation %q not found", id)
-}
-
-// maxName is the length of the longest name, as of a DNS label.
-const maxName = 63
+// MaxName is the length of the longest name, as of a DNS label.
+const MaxName = 63

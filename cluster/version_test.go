@@ -40,32 +40,3 @@ func TestVersionOrder(t *testing.T) {
 		t.Errorf("a version can take %d bytes, which is more than a sector", longest)
 	}
 }
-
-func TestCopyIsDeletedOnlyWithAProof(t *testing.T) {
-	s := must(t, NewState(), append(threeHosts(), protected()...)...)
-	s = must(t, s, ReportData{ID: 101, Host: "h1", Created: s.Container(101).Created})
-	with := func(v Version, role CopyRole) Stamp {
-		st := s.ContainerStamp(s.Container(101))
-		st.Version, st.Role = v, role
-		return st
-	}
-	old := Version("").Branch(1)
-	own := with(old.Next(), StandbyCopy)
-	faulty := must(t, s, ReportDiskFault{ID: 101, Host: "h1", Generation: 1, Fault: DiskFault{Reason: "errors", Epoch: 1}})
-	for name, c := range map[string]struct {
-		held Stamp
-		want Disposition
-	}{
-		"a newer copy":       {s.Vouch("h1", own, with(old.Next().Next(), "")), DeleteData},
-		"an older copy":      {s.Vouch("h1", own, with(old, "")), OrphanData},
-		"a diverged copy":    {s.Vouch("h1", own, with(old.Branch(2), "")), OrphanData},
-		"no copy":            {s.Vouch("h1", own, Stamp{}), OrphanData},
-		"no answer":          {Stamp{}, AwaitProof},
-		"not from the owner": {s.Vouch("h3", own, with(old.Next(), "")), AwaitProof},
-		"on a failed disk":   {faulty.Vouch("h1", own, with(old.Next(), "")), AwaitProof},
-	} {
-		if got := s.Judge("h2", own).Given(own, c.held); got.Disposition != c.want {
-			t.Errorf("%s: the ruling is %+v, want %s", name, got, c.want)
-		}
-	}
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -15,11 +16,11 @@ import (
 // means that the result is unknown.
 type Cluster interface {
 	// Commit commits a command through the leader and returns its result.
-	Commit(ctx context.Context, c cluster.Command) (any, error)
+	Commit(ctx context.Context, c state.Command) (any, error)
 	// Read returns a container as the leader sees it after a barrier.
 	Read(ctx context.Context, container int) (*cluster.Container, error)
 	// State returns this host's replica, which may be stale.
-	State() *cluster.State
+	State() *state.State
 	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
 }
@@ -37,7 +38,7 @@ const requestTimeout = 3 * time.Second
 func (l *ClusterCoordinator) Commit(ctx context.Context, operation string) (Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err := l.Cluster.Commit(ctx, cluster.CommitMigration{Operation: operation})
+	_, err := l.Cluster.Commit(ctx, state.CommitMigration{Operation: operation})
 	if err == nil {
 		return Committed, nil
 	}
@@ -52,7 +53,7 @@ func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	reason = runtime.Explain(errors.New(reason), l.Host)
-	_, err := l.Cluster.Commit(ctx, cluster.AbortMigration{
+	_, err := l.Cluster.Commit(ctx, state.AbortMigration{
 		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()), At: time.Now().UTC(),
 		CheckpointFailure: runtime.CheckpointFailure(reason),
 	})
@@ -116,7 +117,7 @@ func (l *ClusterCoordinator) Restarted(ctx context.Context, operation string, ru
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	report := cluster.ReportContainer{
+	report := state.ReportContainer{
 		ID: ct.ID, Host: l.Host, Generation: ct.Generation, State: cluster.Starting, Restarted: true, Operation: op.ID,
 		Detail: fmt.Sprintf("restarted from disk after a failure in the migration from %s to %s", op.From, op.To),
 	}
@@ -140,6 +141,6 @@ func (l *ClusterCoordinator) Finish(ctx context.Context, operation string, resul
 func (l *ClusterCoordinator) finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err := l.Cluster.Commit(ctx, cluster.FinishMigration{Operation: operation, Result: result, At: time.Now().UTC()})
+	_, err := l.Cluster.Commit(ctx, state.FinishMigration{Operation: operation, Result: result, At: time.Now().UTC()})
 	return err
 }

@@ -5,27 +5,28 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func (r *run) makeReady(owner, standby string) {
-	r.must(cluster.AssignStandby{ID: ctid, Serial: r.container().HA.Serial, Host: standby})
+	r.must(state.AssignStandby{ID: ctid, Serial: r.container().HA.Serial, Host: standby})
 	c := r.container()
-	r.must(cluster.ReportStandby{ID: ctid, Host: owner, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+	r.must(state.ReportStandby{ID: ctid, Host: owner, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
 }
 
 func (r *run) failOver() {
 	c := r.container()
-	r.must(cluster.BeginFailover{ID: ctid, Host: c.Host, Generation: c.Generation})
-	r.must(cluster.CommitFailover{ID: ctid, Host: c.HA.Standby, Attempt: 1})
+	r.must(state.BeginFailover{ID: ctid, Host: c.Host, Generation: c.Generation})
+	r.must(state.CommitFailover{ID: ctid, Host: c.HA.Standby, Attempt: 1})
 }
 
 // fixedCluster is a leader whose state does not change.
 type fixedCluster struct {
 	Cluster
-	state *cluster.State
+	state *state.State
 }
 
-func (f fixedCluster) State() *cluster.State    { return f.state }
+func (f fixedCluster) State() *state.State      { return f.state }
 func (f fixedCluster) Changed() <-chan struct{} { return nil }
 func (f fixedCluster) Read(_ context.Context, id int) (*cluster.Container, error) {
 	return f.state.Container(id), nil
@@ -34,10 +35,10 @@ func (f fixedCluster) Read(_ context.Context, id int) (*cluster.Container, error
 // A failover to the target leaves the same owner and generation as a commit would.
 func TestAFailoverIsNotReadAsACommit(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	r.must(cluster.AbortMigration{Operation: operation})
-	r.must(cluster.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.must(state.AbortMigration{Operation: operation})
+	r.must(state.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
 	r.makeReady("a", "b")
-	r.must(cluster.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", To: "b"}})
+	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", To: "b"}})
 	r.failOver()
 	op, _, err := (&ClusterCoordinator{Host: "a", Cluster: fixedCluster{state: r.state}}).Read(testContext(t), "op2")
 	if err != nil || outcomeOf(op) != Aborted {
@@ -48,8 +49,8 @@ func TestAFailoverIsNotReadAsACommit(t *testing.T) {
 func TestRecoverDoesNotRestoreWhatHasFailedOver(t *testing.T) {
 	r := committedCheckpoint(t)
 	op := r.op()
-	r.must(cluster.FinishMigration{Operation: operation})
-	r.must(cluster.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.must(state.FinishMigration{Operation: operation})
+	r.must(state.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
 	r.makeReady("b", "a")
 	r.failOver()
 	if err := r.target(r.agents["b"]).Recover(testContext(t), op, spec()); err != nil {

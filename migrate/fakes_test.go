@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -31,7 +32,7 @@ type world struct {
 	mu sync.Mutex
 
 	copies     map[string]*fakeCopy // by host
-	state      *cluster.State       // the production state machine
+	state      *state.State         // the production state machine
 	volumes    string               // directory
 	violations []string             // violated invariants
 
@@ -56,22 +57,22 @@ type fakeCopy struct {
 }
 
 // firstState returns a state with two hosts and a container on a.
-func firstState() *cluster.State {
+func firstState() *state.State {
 	capacity := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	host := func(name string) cluster.Host {
 		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity, Key: "5e" + name}
 	}
 	digest := "sha256:" + fmt.Sprintf("%064d", 1)
-	s := cluster.NewState()
-	for _, c := range []cluster.Command{
-		cluster.InitCluster{
+	s := state.NewState()
+	for _, c := range []state.Command{
+		state.InitCluster{
 			Settings: cluster.Settings{ID: "test", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.100", PoolLast: "10.0.0.200", CACert: []byte("x"), CAKey: []byte("x"), GossipKey: make([]byte, 32)},
 			Host:     host("a"),
 		},
-		cluster.AddToken{Token: cluster.Token{ID: "t", Hash: fmt.Sprintf("%064d", 0), Created: time.Unix(1, 0), Expires: time.Unix(1e9, 0)}},
-		cluster.AddHost{Host: host("b"), TokenID: "t", At: time.Unix(2, 0)},
-		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Size: 1, Init: []string{"/sbin/init"}, Hosts: []string{"a"}}},
-		cluster.CreateContainer{Container: cluster.Container{
+		state.AddToken{Token: cluster.Token{ID: "t", Hash: fmt.Sprintf("%064d", 0), Created: time.Unix(1, 0), Expires: time.Unix(1e9, 0)}},
+		state.AddHost{Host: host("b"), TokenID: "t", At: time.Unix(2, 0)},
+		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Size: 1, Init: []string{"/sbin/init"}, Hosts: []string{"a"}}},
+		state.CreateContainer{Container: cluster.Container{
 			ID: ctid, Name: "ct", Host: "a", Desired: cluster.WantRunning, Template: "tiny", Digest: digest,
 			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 100, Disk: 1 << 20},
 		}},
@@ -95,14 +96,14 @@ func newWorld(t *testing.T) *world {
 }
 
 // must applies a command that cannot be refused.
-func (w *world) must(c cluster.Command) {
+func (w *world) must(c state.Command) {
 	w.t.Helper()
 	if _, err := w.apply(c); err != nil {
 		w.t.Fatalf("%T: %v", c, err)
 	}
 }
 
-func (w *world) apply(c cluster.Command) (any, error) {
+func (w *world) apply(c state.Command) (any, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	next, result, err := w.state.Apply(c)
@@ -431,7 +432,7 @@ func (a *agent) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
 }
 
 // ask applies a command for the agent. The reply may be lost.
-func (a *agent) ask(what string, c cluster.Command) error {
+func (a *agent) ask(what string, c state.Command) error {
 	defer a.enter()()
 	next, _, err := a.w.state.Apply(c)
 	a.w.state = next
@@ -443,7 +444,7 @@ func (a *agent) ask(what string, c cluster.Command) error {
 }
 
 func (a *agent) Commit(_ context.Context, op string) (Outcome, error) {
-	err := a.ask("commit", cluster.CommitMigration{Operation: op})
+	err := a.ask("commit", state.CommitMigration{Operation: op})
 	if errors.Is(err, cluster.ErrStale) {
 		return Aborted, nil
 	}
@@ -451,7 +452,7 @@ func (a *agent) Commit(_ context.Context, op string) (Outcome, error) {
 }
 
 func (a *agent) Abort(_ context.Context, op, reason string) (Outcome, error) {
-	err := a.ask("abort", cluster.AbortMigration{Operation: op, Reason: reason, At: time.Unix(9, 0)})
+	err := a.ask("abort", state.AbortMigration{Operation: op, Reason: reason, At: time.Unix(9, 0)})
 	if errors.Is(err, cluster.ErrStale) {
 		return Committed, nil
 	}
@@ -467,7 +468,7 @@ func (a *agent) Read(_ context.Context, op string) (*cluster.Operation, *cluster
 }
 
 func (a *agent) Restarted(_ context.Context, _ string, running bool) error {
-	report := cluster.ReportContainer{ID: ctid, Host: a.host, Generation: a.w.container().Generation, State: cluster.Starting, Restarted: true, Operation: operation}
+	report := state.ReportContainer{ID: ctid, Host: a.host, Generation: a.w.container().Generation, State: cluster.Starting, Restarted: true, Operation: operation}
 	if running {
 		report.State = cluster.Running
 	}
@@ -475,7 +476,7 @@ func (a *agent) Restarted(_ context.Context, _ string, running bool) error {
 }
 
 func (a *agent) Finish(_ context.Context, op string, r cluster.MoveResult) error {
-	return a.ask("finish", cluster.FinishMigration{Operation: op, Result: r, At: time.Unix(9, 0)})
+	return a.ask("finish", state.FinishMigration{Operation: op, Result: r, At: time.Unix(9, 0)})
 }
 
 // newLayer names the image of a private layer, in a directory of its own.

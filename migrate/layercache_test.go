@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
@@ -119,7 +120,7 @@ func (tr *trip) migrate(from, to string, wrap func(net.Conn, int) net.Conn) erro
 func (tr *trip) begin(from, to string) {
 	tr.t.Helper()
 	tr.legs++
-	tr.must(cluster.BeginMigration{Operation: cluster.Operation{
+	tr.must(state.BeginMigration{Operation: cluster.Operation{
 		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid, Generation: tr.container().Generation,
 		From: from, To: to, Mode: tr.wayBack, Started: time.Unix(int64(10+tr.legs), 0),
 	}})
@@ -204,8 +205,8 @@ func TestVolumeIsMigrated(t *testing.T) {
 	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	tr.must(cluster.AddVolume{Volume: cluster.Volume{Name: "data", Source: "data.1"}})
-	tr.must(cluster.SetContainer{ID: ctid, MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
+	tr.must(state.AddVolume{Volume: cluster.Volume{Name: "data", Source: "data.1"}})
+	tr.must(state.SetContainer{ID: ctid, MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
 	file := func(host string) string { return tr.agents[host].images("data.1")[1] }
 	write := func(path, text string) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

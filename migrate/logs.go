@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // maxLog is how many bytes of a CRIU log are saved. A longer log loses its middle.
@@ -72,7 +72,7 @@ func (mgr *Manager) Logs(operation string) (map[string][]byte, error) {
 const minLogAge = time.Hour
 
 // pruneLogs removes the logs of operations that have left the state.
-func (mgr *Manager) pruneLogs(s *cluster.State) {
+func (mgr *Manager) pruneLogs(s *state.State) {
 	dir, err := mgr.source.Disk.Open(mgr.source.Dir, os.O_RDONLY, 0)
 	if err != nil {
 		return // there are none

@@ -10,12 +10,13 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Agent is the part of the host's agent that a Manager uses.
 type Agent interface {
 	// State returns this host's replica of the cluster state, which may be stale.
-	State() *cluster.State
+	State() *state.State
 	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
 	// Idle waits until the reconciler is not acting on the container. The reconciler then skips the container as long

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -54,7 +55,7 @@ func newRunWithLimit(t *testing.T, mode string, most time.Duration) *run {
 		world: newWorld(t), dirs: map[string]string{"a": t.TempDir(), "b": t.TempDir()}, agents: map[string]*agent{},
 		sourceDone: make(chan error, 1), targetDone: make(chan error, 1),
 	}
-	r.must(cluster.BeginMigration{Operation: cluster.Operation{
+	r.must(state.BeginMigration{Operation: cluster.Operation{
 		ID: operation, Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "a", To: "b", Mode: mode, Started: time.Unix(5, 0), MaxDowntimeMS: most.Milliseconds(),
 	}})
 	r.agents["a"], r.agents["b"] = r.newAgent("a"), r.newAgent("b")
@@ -348,11 +349,11 @@ func TestKillAfterAbort(t *testing.T) {
 func TestRecoverIgnoresOldMigration(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.must(cluster.CommitMigration{Operation: operation})
-	r.must(cluster.FinishMigration{Operation: operation, At: time.Unix(6, 0)})
-	r.must(cluster.BeginMigration{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b", To: "a", Started: time.Unix(7, 0)}})
-	r.must(cluster.CommitMigration{Operation: "op2"})
-	r.must(cluster.FinishMigration{Operation: "op2", At: time.Unix(8, 0)})
+	r.must(state.CommitMigration{Operation: operation})
+	r.must(state.FinishMigration{Operation: operation, At: time.Unix(6, 0)})
+	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b", To: "a", Started: time.Unix(7, 0)}})
+	r.must(state.CommitMigration{Operation: "op2"})
+	r.must(state.FinishMigration{Operation: "op2", At: time.Unix(8, 0)})
 	if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); err != nil {
 		t.Fatal(err)
 	}
@@ -365,7 +366,7 @@ func TestRecoverIgnoresOldMigration(t *testing.T) {
 func TestRecoverRestoresLostCopy(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.must(cluster.CommitMigration{Operation: operation})
+	r.must(state.CommitMigration{Operation: operation})
 	a := r.agents["b"]
 	images := filepath.Join(r.dirs["b"], operation)
 	content := append([]byte("counter=42"), make([]byte, 100)...)
@@ -408,7 +409,7 @@ func (n *noLeader) Restarted(ctx context.Context, op string, running bool) error
 // committedCheckpoint returns a committed migration of which the target has only the images.
 func committedCheckpoint(t *testing.T) *run {
 	r := newRun(t, cluster.ModeLive)
-	r.must(cluster.CommitMigration{Operation: operation})
+	r.must(state.CommitMigration{Operation: operation})
 	images := filepath.Join(r.dirs["b"], operation)
 	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), []byte("counter=42"), 0o600),
 		r.writePreparedJournal(images))
@@ -643,7 +644,7 @@ func TestFailedDumpCancelsDiskPass(t *testing.T) {
 	if mgr.pruneLogs(r.state); logsOf(t, mgr) != 1 {
 		t.Error("the log of a known operation was removed")
 	}
-	if mgr.pruneLogs(cluster.NewState()); logsOf(t, mgr) != 0 {
+	if mgr.pruneLogs(state.NewState()); logsOf(t, mgr) != 0 {
 		t.Error("the log of a removed operation was kept")
 	}
 }

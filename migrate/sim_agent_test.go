@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -148,7 +149,7 @@ func (a *simAgent) ask(ctx context.Context, what string, f func() (any, error)) 
 	}
 }
 
-func (a *simAgent) Commit(ctx context.Context, c cluster.Command) (any, error) {
+func (a *simAgent) Commit(ctx context.Context, c state.Command) (any, error) {
 	return a.ask(ctx, fmt.Sprintf("%T %v", c, commandOf(c)), func() (any, error) {
 		s := a.h.s
 		next, v, err := s.state().Apply(c)
@@ -160,15 +161,15 @@ func (a *simAgent) Commit(ctx context.Context, c cluster.Command) (any, error) {
 }
 
 // commandOf tells commands of the same type apart.
-func commandOf(c cluster.Command) string {
+func commandOf(c state.Command) string {
 	switch c := c.(type) {
-	case cluster.CommitMigration:
+	case state.CommitMigration:
 		return c.Operation
-	case cluster.AbortMigration:
+	case state.AbortMigration:
 		return c.Operation
-	case cluster.FinishMigration:
+	case state.FinishMigration:
 		return c.Operation
-	case cluster.ReportContainer:
+	case state.ReportContainer:
 		return string(c.State)
 	}
 	return ""
@@ -187,7 +188,7 @@ func (a *simAgent) Read(ctx context.Context, id int) (*cluster.Container, error)
 	return v.(*cluster.Container), nil
 }
 
-func (a *simAgent) State() *cluster.State { return a.h.s.log[a.h.replica] }
+func (a *simAgent) State() *state.State { return a.h.s.log[a.h.replica] }
 
 func (a *simAgent) Changed() <-chan struct{} { return a.changed }
 
@@ -307,8 +308,8 @@ func (a *simAgent) recordApplied(ct *cluster.Container) error {
 	return a.do("reconcile: note", func() error { a.h.applied = ct.Generation; return nil })
 }
 
-func (a *simAgent) report(ctx context.Context, ct *cluster.Container, state cluster.ContainerState) (*cluster.Container, error) {
-	v, err := a.Commit(ctx, cluster.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: state})
+func (a *simAgent) report(ctx context.Context, ct *cluster.Container, now cluster.ContainerState) (*cluster.Container, error) {
+	v, err := a.Commit(ctx, state.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: state})
 	if errors.Is(err, cluster.ErrStale) {
 		return nil, nil
 	}

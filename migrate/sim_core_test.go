@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // errDead is returned by a dead agent's calls. They have no effect, and only let its goroutines exit.
@@ -38,8 +39,8 @@ type sim struct {
 
 	hosts      []*simHost
 	conns      []*simConn
-	conn       int              // number of connections so far
-	log        []*cluster.State // every state that was committed
+	conn       int            // number of connections so far
+	log        []*state.State // every state that was committed
 	mode       string
 	migrations int // migrations still to start
 	begun      int
@@ -74,7 +75,7 @@ func newSim(seed uint64) *sim {
 		s.faults = append(s.faults, s.rng.IntN(250))
 	}
 	slices.Sort(s.faults)
-	s.log = []*cluster.State{firstState()}
+	s.log = []*state.State{firstState()}
 	for i, name := range []string{"a", "b"} {
 		s.hosts = append(s.hosts, newSimHost(s, i, name))
 	}
@@ -111,7 +112,7 @@ func (s *sim) park(e *event) bool {
 }
 
 // state returns the latest committed state.
-func (s *sim) state() *cluster.State         { return s.log[len(s.log)-1] }
+func (s *sim) state() *state.State           { return s.log[len(s.log)-1] }
 func (s *sim) container() *cluster.Container { return s.state().Container(ctid) }
 func (s *sim) operation() *cluster.Operation {
 	return s.state().Operation(fmt.Sprintf("op%d", s.begun))
@@ -218,7 +219,7 @@ func (s *sim) begin() {
 		ID: fmt.Sprintf("op%d", s.begun+1), Kind: cluster.OpMigrate, Container: ctid, Generation: ct.Generation, From: ct.Host, To: to,
 		Mode: s.mode, Started: time.Now(),
 	}
-	next, _, err := s.state().Apply(cluster.BeginMigration{Operation: op})
+	next, _, err := s.state().Apply(state.BeginMigration{Operation: op})
 	if err != nil {
 		s.violate("a migration cannot begin: %v", err)
 		return

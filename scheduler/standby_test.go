@@ -10,36 +10,37 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // haCluster is a real state, which checks every decision again.
 type haCluster struct {
 	t interface{ Fatalf(string, ...any) }
-	s *cluster.State
+	s *state.State
 }
 
 // newHACluster returns hosts h1, h2 and so on in the given zones, each with memory for slots containers.
 func newHACluster(t interface{ Fatalf(string, ...any) }, slots int64, zones ...string) *haCluster {
-	w := &haCluster{t, cluster.NewState()}
+	w := &haCluster{t, state.NewState()}
 	for i, zone := range zones {
 		h := cluster.Host{
 			Name: fmt.Sprint("h", i+1), Address: fmt.Sprintf("10.0.0.%d:1", i+1), Labels: map[string]string{cluster.ZoneLabel: zone},
 			Capacity: cluster.Resources{MilliCPU: 4000, RAM: slots << 30, Disk: 1 << 40},
 		}
 		if i == 0 {
-			w.must(cluster.InitCluster{Host: h, Settings: cluster.Settings{ID: "c", Pool: "10.1.0.0/16", PoolFirst: "10.1.0.2", PoolLast: "10.1.9.0"}})
+			w.must(state.InitCluster{Host: h, Settings: cluster.Settings{ID: "c", Pool: "10.1.0.0/16", PoolFirst: "10.1.0.2", PoolLast: "10.1.9.0"}})
 			continue
 		}
-		w.must(cluster.AddToken{Token: cluster.Token{ID: h.Name, Hash: "h", Expires: time.Unix(1, 0)}})
-		w.must(cluster.AddHost{Host: h, TokenID: h.Name})
+		w.must(state.AddToken{Token: cluster.Token{ID: h.Name, Hash: "h", Expires: time.Unix(1, 0)}})
+		w.must(state.AddHost{Host: h, TokenID: h.Name})
 	}
-	w.must(cluster.PutTemplate{Template: cluster.Template{Name: "deb", Digest: "sha256:" + strings.Repeat("a", 64), Init: []string{"/init"}, Hosts: []string{"h1"}}})
+	w.must(state.PutTemplate{Template: cluster.Template{Name: "deb", Digest: "sha256:" + strings.Repeat("a", 64), Init: []string{"/init"}, Hosts: []string{"h1"}}})
 	return w
 }
 
-func (w *haCluster) must(c cluster.Command) any {
+func (w *haCluster) must(c state.Command) any {
 	next, result, err := w.s.Apply(c)
-	if created, ok := result.([]cluster.Created); ok {
+	if created, ok := result.([]state.Created); ok {
 		err = created[0].Err
 	}
 	if err != nil {
@@ -71,20 +72,20 @@ func haSpec(slots int64, ha bool) cluster.Container {
 }
 
 func (w *haCluster) create(c cluster.Container, host, standby string) *cluster.Container {
-	create := cluster.CreateContainers{Specs: []cluster.Container{c}, Items: []cluster.NewContainer{{Host: host, Standby: standby}}}
-	return w.must(create).([]cluster.Created)[0].Container
+	create := state.CreateContainers{Specs: []cluster.Container{c}, Items: []state.NewContainer{{Host: host, Standby: standby}}}
+	return w.must(create).([]state.Created)[0].Container
 }
 
 func (w *haCluster) run(plan Plan) {
 	for _, m := range plan.Moves {
 		c := w.s.Container(m.Container)
 		id := fmt.Sprint(c.ID, "-", c.Generation)
-		w.must(cluster.BeginMigration{Operation: cluster.Operation{ID: id, Container: c.ID, Generation: c.Generation, From: m.From, To: m.To}})
-		w.must(cluster.CommitMigration{Operation: id})
-		w.must(cluster.FinishMigration{Operation: id})
+		w.must(state.BeginMigration{Operation: cluster.Operation{ID: id, Container: c.ID, Generation: c.Generation, From: m.From, To: m.To}})
+		w.must(state.CommitMigration{Operation: id})
+		w.must(state.FinishMigration{Operation: id})
 	}
 	for _, m := range plan.Standbys {
-		w.must(cluster.AssignStandby{ID: m.Container, Serial: w.s.Container(m.Container).HA.Serial, Host: m.To})
+		w.must(state.AssignStandby{ID: m.Container, Serial: w.s.Container(m.Container).HA.Serial, Host: m.To})
 	}
 }
 
@@ -179,7 +180,7 @@ func TestCapacityCountsStandbys(t *testing.T) {
 func TestPlansWithStandbys(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newHACluster(t, 8, rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b"}), 2, 12).Draw(t, "zones")...)
-		w.must(cluster.SetPolicy{Policy: cluster.Policy{Survive: rapid.Bool().Draw(t, "survive")}})
+		w.must(state.SetPolicy{Policy: cluster.Policy{Survive: rapid.Bool().Draw(t, "survive")}})
 		placer := NewPlacer(w.snapshot())
 		for range rapid.IntRange(1, 14).Draw(t, "containers") {
 			c := haSpec(rapid.Int64Range(1, 4).Draw(t, "size"), rapid.Bool().Draw(t, "ha"))

@@ -57,7 +57,7 @@ type Adoption struct {
 	Notes     []string   `json:"notes,omitempty"`     // settings that could not be kept
 }
 
-// NewAdoption converts the result of cluster.AdoptOrphan.
+// NewAdoption converts the result of state.AdoptOrphan.
 func NewAdoption(a *cluster.Adoption) Adoption {
 	return Adoption{optionalContainer(a.Container), ConvertAll(a.Volumes, NewVolume), a.Notes}
 }

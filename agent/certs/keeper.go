@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -72,7 +73,7 @@ func signal(c chan<- struct{}) {
 }
 
 // update applies a state, unless it is older than the identity.
-func (k *Keeper) update(s *cluster.State) {
+func (k *Keeper) update(s *state.State) {
 	k.seen = s.Settings()
 	creds, t := k.Peers.Credentials, s.Trust()
 	old := creds.Identity()
@@ -157,7 +158,7 @@ func (k *Keeper) keepReporting(ctx context.Context, wake <-chan struct{}) {
 		if h := k.Store.State().Host(name); h == nil || report.CA == "" || h.Certificate == report {
 			continue
 		}
-		if _, err := k.Store.Commit(ctx, cluster.ReportCertificate{Host: name, Certificate: report}); err != nil && ctx.Err() == nil {
+		if _, err := k.Store.Commit(ctx, state.ReportCertificate{Host: name, Certificate: report}); err != nil && ctx.Err() == nil {
 			k.Log.Warn("failed to report this host's certificate", "error", err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -42,7 +43,7 @@ func (r *Rotation) Tick(ctx context.Context, now time.Time) (err error) {
 	switch {
 	case t.Phase != cluster.RotationDone:
 		if !r.waits(s, now) {
-			_, err = r.Store.Commit(ctx, cluster.AdvanceRotation{Version: t.Version})
+			_, err = r.Store.Commit(ctx, state.AdvanceRotation{Version: t.Version})
 		}
 	case t.Due:
 		err = r.begin(ctx, s, now)
@@ -54,7 +55,7 @@ func (r *Rotation) Tick(ctx context.Context, now time.Time) (err error) {
 }
 
 // waits reports whether a host that is up has yet to reach the current phase.
-func (r *Rotation) waits(s *cluster.State, now time.Time) bool {
+func (r *Rotation) waits(s *state.State, now time.Time) bool {
 	settled := now.Sub(r.Started) >= r.Timing.DeadHost/4 // a new leader first gives gossip time to see all hosts
 	return now.Sub(r.since) < phaseTimeout && slices.ContainsFunc(s.Hosts(), func(h *cluster.Host) bool {
 		return !h.Certificate.Reached(s.Trust()) && (r.Peers.Follows(h.Name) || !settled && h.State.Awake())
@@ -62,7 +63,7 @@ func (r *Rotation) waits(s *cluster.State, now time.Time) bool {
 }
 
 // begin commits new secrets, once no removed host can receive the log.
-func (r *Rotation) begin(ctx context.Context, s *cluster.State, now time.Time) error {
+func (r *Rotation) begin(ctx context.Context, s *state.State, now time.Time) error {
 	if slices.ContainsFunc(r.Store.Raft.Members(), func(m raftstore.Member) bool { return s.Host(m.Name) == nil }) {
 		return nil
 	}
@@ -71,7 +72,7 @@ func (r *Rotation) begin(ctx context.Context, s *cluster.State, now time.Time) e
 	if err != nil {
 		return err
 	}
-	_, err = r.Store.Commit(ctx, cluster.BeginRotation{Version: s.Trust().Version, CACert: cert, CAKey: key, GossipKey: trust.NewGossipKey(), At: now.UTC()})
+	_, err = r.Store.Commit(ctx, state.BeginRotation{Version: s.Trust().Version, CACert: cert, CAKey: key, GossipKey: trust.NewGossipKey(), At: now.UTC()})
 	if err == nil {
 		fingerprint, _ := trust.CAHash(cert) // NextCA has made it
 		r.Log.Info("replaced the cluster's CA", "fingerprint", fingerprint)

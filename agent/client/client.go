@@ -559,7 +559,7 @@ func (c *Client) Orphans(ctx context.Context) (api.OrphanList, error) {
 	return call[api.OrphanList](ctx, c, api.RouteOrphans, nil)
 }
 
-// AdoptOrphan creates a container or volume from an orphan. A refusal changes nothing; see cluster.AdoptOrphan.
+// AdoptOrphan creates a container or volume from an orphan. A refusal changes nothing; see state.AdoptOrphan.
 func (c *Client) AdoptOrphan(ctx context.Context, host, id string, o cluster.AdoptOptions) (api.Adoption, error) {
 	return call[api.Adoption](ctx, c, api.RouteOrphanAdopt.With(host, id), o)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // TrashCollector is the leader's duty to delete containers that have been in the trash for the retention time. It
@@ -29,7 +30,7 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 	if !slices.ContainsFunc(t.Store.State().Containers(), (*cluster.Container).InTrash) {
 		return nil
 	}
-	if _, err := t.Store.Commit(ctx, cluster.TickTrash{}); err != nil {
+	if _, err := t.Store.Commit(ctx, state.TickTrash{}); err != nil {
 		return err
 	}
 	for _, listed := range t.Store.State().Containers() {
@@ -38,7 +39,7 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 		if c == nil || !s.TrashExpired(c, t.Retention) || c.Desired == cluster.WantDestroyed || c.Operation != "" {
 			continue
 		}
-		if _, err := t.Store.Commit(ctx, cluster.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {
+		if _, err := t.Store.Commit(ctx, state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {
 			return err
 		}
 		t.Log.Info("deleting a container from the trash", "container", c.ID, "name", c.Name, "destroyed", c.Trashed)

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Voters is the duty that keeps the raft configuration in line with the hosts. Each term needs a new one.
@@ -68,7 +69,7 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 		if err := vt.Store.Raft.SetMember(h.Name, h.Name, vote); err != nil || h.Voter == vote {
 			return err
 		}
-		_, err := vt.Store.Commit(ctx, cluster.SetVoter{Name: h.Name, Voter: vote})
+		_, err := vt.Store.Commit(ctx, state.SetVoter{Name: h.Name, Voter: vote})
 		return err
 	}
 	for _, h := range hosts {

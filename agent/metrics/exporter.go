@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Exporter serves the metrics of a host that belongs to a cluster.
@@ -95,7 +96,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 // scrape is one pass over a state.
 type scrape struct {
 	*Exporter
-	state  *cluster.State
+	state  *state.State
 	leader string
 	leads  bool
 	// replayed is false while the state may be older than at an earlier scrape. Its counters are then omitted, because

@@ -11,10 +11,11 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Unclaimed reports whether a CTID has a directory that this host does not need, according to a state.
-func (g *Guard) Unclaimed(s *cluster.State, id int) (bool, error) {
+func (g *Guard) Unclaimed(s *state.State, id int) (bool, error) {
 	defer g.lock(id)()
 	r, present, err := g.readContainer(id)
 	return present && s.Judge(g.Host, r.Stamp).Disposition != cluster.KeepData, err
@@ -141,7 +142,7 @@ func (g *Guard) removeVolumeRecord(r cluster.OwnerRecord) error {
 
 // FinishAdoptions moves the data of the orphans that a state shows as adopted to their containers and volumes. The
 // state is the only journal of an adoption, so this also completes one that a crash interrupted.
-func (g *Guard) FinishAdoptions(ctx context.Context, s *cluster.State) error {
+func (g *Guard) FinishAdoptions(ctx context.Context, s *state.State) error {
 	ids, err := g.Store.OrphanIDs()
 	if len(ids) == 0 {
 		return err
@@ -159,7 +160,7 @@ func (g *Guard) FinishAdoptions(ctx context.Context, s *cluster.State) error {
 
 // finishAdoption completes the adoption of a locked container and its volumes. It leaves the container's data where it
 // is while the CTID's directory is occupied.
-func (g *Guard) finishAdoption(s *cluster.State, c *cluster.Container) error {
+func (g *Guard) finishAdoption(s *state.State, c *cluster.Container) error {
 	for _, v := range volumesOf(s, c) {
 		if err := g.finishVolumeAdoption(s, v); err != nil {
 			return err
@@ -186,7 +187,7 @@ func (g *Guard) finishAdoption(s *cluster.State, c *cluster.Container) error {
 	return g.moveIn(c.AdoptedFrom, to)
 }
 
-func (g *Guard) finishVolumeAdoption(s *cluster.State, v *cluster.Volume) error {
+func (g *Guard) finishVolumeAdoption(s *state.State, v *cluster.Volume) error {
 	if v.AdoptedFrom == "" || v.Host != g.Host {
 		return nil
 	}

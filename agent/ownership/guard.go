@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Engine checks, renames and deletes the directories of containers and volumes. runtime/engine implements it.
@@ -36,9 +37,9 @@ type Engine interface {
 // Cluster is this host's access to the replicated state.
 type Cluster interface {
 	// State returns the local replica, which may be behind.
-	State() *cluster.State
+	State() *state.State
 	// Commit commits an idempotent command.
-	Commit(ctx context.Context, c cluster.Command) (any, error)
+	Commit(ctx context.Context, c state.Command) (any, error)
 	// Judge asks the leader, after a barrier, what to do with directories of this host. It returns one ruling per
 	// stamp.
 	Judge(ctx context.Context, stamps []cluster.Stamp) ([]cluster.Ruling, error)
@@ -156,7 +157,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 }
 
 // volumesOf returns the volumes that migrate with a container.
-func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
+func volumesOf(s *state.State, c *cluster.Container) (all []*cluster.Volume) {
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil && v.Managed() {
 			all = append(all, v)
@@ -219,7 +220,7 @@ func (g *Guard) readContainer(id int) (r cluster.OwnerRecord, present bool, err 
 // from now on. It commits nothing if the cluster already knows, or if there is still no layer.
 func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 	s := g.Cluster.State()
-	report := cluster.ReportData{ID: c.ID, Created: c.Created, Host: g.Host}
+	report := state.ReportData{ID: c.ID, Created: c.Created, Host: g.Host}
 	for _, v := range volumesOf(s, c) {
 		if v.HasData {
 			continue
@@ -250,7 +251,7 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 }
 
 // recordNewVolumes writes the records of those volumes of a container that have no data yet.
-func (g *Guard) recordNewVolumes(s *cluster.State, c *cluster.Container) (err error) {
+func (g *Guard) recordNewVolumes(s *state.State, c *cluster.Container) (err error) {
 	g.volumes.Lock()
 	defer g.volumes.Unlock()
 	for _, v := range volumesOf(s, c) {
@@ -263,7 +264,7 @@ func (g *Guard) recordNewVolumes(s *cluster.State, c *cluster.Container) (err er
 
 // Refresh brings the existing records of a container of this host, and of its volumes, up to date with the state. It
 // also moves the data of an adopted container into place.
-func (g *Guard) Refresh(s *cluster.State, c *cluster.Container) error {
+func (g *Guard) Refresh(s *state.State, c *cluster.Container) error {
 	defer g.lock(c.ID)()
 	if err := g.finishAdoption(s, c); err != nil {
 		return err

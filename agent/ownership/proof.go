@@ -45,7 +45,7 @@ func find(all []cluster.Stamp, one cluster.Stamp) cluster.Stamp {
 	return cluster.Stamp{}
 }
 
-// Prove answers the Rule of another host with one stamp for each disk; see cluster.State.Vouch.
+// Prove answers the Rule of another host with one stamp for each disk; see state.State.Vouch.
 func (g *Guard) Prove(disks []cluster.Stamp) []cluster.Stamp {
 	held := make([]cluster.Stamp, len(disks))
 	for i, disk := range disks {

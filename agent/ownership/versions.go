@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // versionFile lies beside the image of a layer or volume, so that a backup of the directory has both. It is one sector and
@@ -108,7 +109,7 @@ func (b *branches) advance(s Store, of cluster.Stamp, count func() bool) (cluste
 }
 
 // disksOf returns the stamps of a container's layer and managed volumes in a state, without versions.
-func disksOf(s *cluster.State, c *cluster.Container) []cluster.Stamp {
+func disksOf(s *state.State, c *cluster.Container) []cluster.Stamp {
 	disks := []cluster.Stamp{s.ContainerStamp(c)}
 	for _, source := range c.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {

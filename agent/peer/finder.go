@@ -20,14 +20,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // Membership is what a Finder needs to know about the cluster. Its answers may be stale.
 type Membership interface {
 	// State returns the local replica.
-	State() *cluster.State
+	State() *state.State
 	// MayBeMember reports whether a key may be that of a host of the cluster.
 	MayBeMember(name, key string) bool
 	// Leader returns the name of the leader, or "", and whether it is this host.

@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // report is what a host says about itself.
@@ -94,7 +95,7 @@ func newestLog(survivors []report) report {
 
 // plan decides the outcome for each host and container. The first survivor is this host, state is the result of the log of
 // source, and keep names unreachable hosts. It also returns the keys of the hosts that follow the new epoch.
-func plan(survivors []report, source report, state *cluster.State, keep []string) (p api.RecoverPlan, kept []string, err error) {
+func plan(survivors []report, source report, state *state.State, keep []string) (p api.RecoverPlan, kept []string, err error) {
 	self := survivors[0]
 	if state.Settings() == nil {
 		return p, nil, api.Errorf(api.CodeRefused, "start a host that has one, restore the raft directory from a backup, or see 'Start over without a raft log' in docs/repairs.md",
@@ -139,7 +140,7 @@ func plan(survivors []report, source report, state *cluster.State, keep []string
 }
 
 // affected lists the containers of the hosts that are off, and the survivors' containers that are newer than the state.
-func affected(state *cluster.State, p api.RecoverPlan, survivors []report) []api.AffectedContainer {
+func affected(state *state.State, p api.RecoverPlan, survivors []report) []api.AffectedContainer {
 	all := []api.AffectedContainer{}
 	for _, host := range slices.Concat(p.Lost, p.Kept) {
 		for _, c := range state.On(host) {
@@ -174,9 +175,9 @@ func affected(state *cluster.State, p api.RecoverPlan, survivors []report) []api
 }
 
 // withSoleVoter returns the state in which only host votes.
-func withSoleVoter(state *cluster.State, host string) *cluster.State {
-	for _, h := range state.Hosts() {
-		state, _, _ = state.Apply(cluster.SetVoter{Name: h.Name, Voter: h.Name == host}) // the host exists
+func withSoleVoter(s *state.State, host string) *state.State {
+	for _, h := range s.Hosts() {
+		s, _, _ = s.Apply(state.SetVoter{Name: h.Name, Voter: h.Name == host}) // the host exists
 	}
-	return state
+	return s
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Handlers returns the handlers of 'vzcluster recover'.
@@ -87,21 +88,21 @@ func (w *Watcher) survivors(ctx context.Context) ([]report, error) {
 
 // stateOf returns the state at the end of a survivor's log, and updates that position in the report. The state includes
 // entries that are not known to be committed, because the lost hosts may have committed them and acted on them.
-func (w *Watcher) stateOf(ctx context.Context, source *report) (state *cluster.State, err error) {
+func (w *Watcher) stateOf(ctx context.Context, source *report) (s *state.State, err error) {
 	if source.Name == w.Self.Name {
-		state, source.Log.Last, err = w.Store.Guard().FinalState()
-		return state, err
+		s, source.Log.Last, err = w.Store.Guard().FinalState()
+		return s, err
 	}
 	a, err := ask(ctx, w.Peers, source.Address, question{From: w.report(), State: true})
 	if err != nil {
 		return nil, err
 	}
 	source.Log.Last = a.From.Log.Last
-	return cluster.ReadState(bytes.NewReader(a.State))
+	return state.ReadState(bytes.NewReader(a.State))
 }
 
 // found prepares the raft directory of a new epoch, and restarts the agent in that epoch. The record commits the change.
-func (w *Watcher) found(e cluster.Epoch, state *cluster.State, self report) error {
+func (w *Watcher) found(e cluster.Epoch, state *state.State, self report) error {
 	dir := w.Disk.staged(e)
 	err := raftstore.Seed(dir, withSoleVoter(state.StartingAt(e.Start), self.Name), e.Start, self.Name)
 	if err == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // backupAPI serves the routes of backups, their targets and their schedules.
@@ -26,12 +27,12 @@ func (ba backupAPI) handlers() rpc.Handlers {
 		}),
 		api.RouteBackupTargetAdd: rpc.WithBody(func(r *http.Request, req api.BackupTargetRequest) (any, error) { return ba.AddTarget(r.Context(), req) }),
 		api.RouteBackupTargetDelete: rpc.JSON(func(r *http.Request) (any, error) {
-			return ba.Store.Commit(r.Context(), cluster.DropBackupTarget{Name: r.PathValue("name")})
+			return ba.Store.Commit(r.Context(), state.DropBackupTarget{Name: r.PathValue("name")})
 		}),
 		api.RouteBackupSchedules:   rpc.JSON(ba.handleSchedules),
 		api.RouteBackupScheduleAdd: rpc.WithBody(ba.handleScheduleAdd),
 		api.RouteBackupScheduleDelete: rpc.JSON(func(r *http.Request) (any, error) {
-			return ba.Store.Commit(r.Context(), cluster.DropBackupSchedule{Name: r.PathValue("name")})
+			return ba.Store.Commit(r.Context(), state.DropBackupSchedule{Name: r.PathValue("name")})
 		}),
 		api.RouteBackups:              rpc.JSON(ba.handleList),
 		api.RouteBackup:               rpc.JSON(ba.handleGet),
@@ -72,7 +73,7 @@ func (ba backupAPI) handleScheduleAdd(r *http.Request, req api.BackupScheduleReq
 		Name: req.Name, Target: req.Target, Selector: cluster.BackupSelector{Project: cmp.Or(req.Project, caller.Project), Labels: req.Labels},
 		EveryMS: cmp.Or(req.EveryMS, (24 * time.Hour).Milliseconds()), At: req.At, Keep: req.Keep, Created: time.Now().UTC(),
 	}
-	return toWire(api.NewBackupSchedule)(store.CommitAs[*cluster.BackupSchedule](r.Context(), ba.Store, cluster.AddBackupSchedule{Schedule: p}))
+	return toWire(api.NewBackupSchedule)(store.CommitAs[*cluster.BackupSchedule](r.Context(), ba.Store, state.AddBackupSchedule{Schedule: p}))
 }
 
 func (ba backupAPI) handleList(r *http.Request) (any, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -26,7 +27,7 @@ func (ca *certificateAPI) handlers() rpc.Handlers {
 		api.RouteCertificatesRotate: rpc.JSON(ca.handleRotate),
 		api.RouteCertificateInstall: rpc.WithBody(ca.handleInstall),
 		api.RouteCertificateUninstall: rpc.JSON(func(r *http.Request) (any, error) {
-			return ca.store.Commit(r.Context(), cluster.InstallCertificate{})
+			return ca.store.Commit(r.Context(), state.InstallCertificate{})
 		}),
 	}
 }
@@ -73,18 +74,18 @@ func describeCertificate(certPEM []byte) (api.Certificate, error) {
 
 // handleRotate requests a rotation, which the leader's duty performs, and waits for it.
 func (ca *certificateAPI) handleRotate(r *http.Request) (any, error) {
-	before, err := store.CommitAs[cluster.Trust](r.Context(), ca.store, cluster.RequestRotation{})
+	before, err := store.CommitAs[cluster.Trust](r.Context(), ca.store, state.RequestRotation{})
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), rotationWait)
 	defer cancel()
-	if ca.store.WaitFor(ctx, func(s *cluster.State) bool { return s.Trust().Rotations > before.Rotations && !s.Trust().Rotating() }) != nil {
+	if ca.store.WaitFor(ctx, func(s *state.State) bool { return s.Trust().Rotations > before.Rotations && !s.Trust().Rotating() }) != nil {
 		return nil, api.Errorf(api.CodeTimeout, "it continues by itself; see 'vzcluster cert status'", "the rotation has not finished within %s", rotationWait)
 	}
 	ctx, cancel = context.WithTimeout(ctx, peer.DialTimeout)
 	defer cancel()
-	_ = ca.store.WaitFor(ctx, func(s *cluster.State) bool { // the status shows a host that reports later
+	_ = ca.store.WaitFor(ctx, func(s *state.State) bool { // the status shows a host that reports later
 		for _, h := range s.Hosts() {
 			if ca.peers.Follows(h.Name) && !h.Certificate.Reached(s.Trust()) {
 				return false
@@ -100,7 +101,7 @@ func (ca *certificateAPI) handleInstall(r *http.Request, req api.InstallCertific
 	if err != nil {
 		return nil, err
 	}
-	if _, err := ca.store.Commit(r.Context(), cluster.InstallCertificate{Cert: chain, Key: []byte(req.Key)}); err != nil {
+	if _, err := ca.store.Commit(r.Context(), state.InstallCertificate{Cert: chain, Key: []byte(req.Key)}); err != nil {
 		return nil, err
 	}
 	return ca.handleStatus(r)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // containerAPI serves the routes of containers.
@@ -180,7 +181,7 @@ func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (an
 			cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther)
 	}
 	if t := cluster.ImportedTemplate(req.Template); ca.Store.State().Template(t.Name) == nil {
-		if _, err := ca.Store.Commit(r.Context(), cluster.PutTemplate{Template: t}); err != nil {
+		if _, err := ca.Store.Commit(r.Context(), state.PutTemplate{Template: t}); err != nil {
 			return nil, err
 		}
 	}
@@ -231,7 +232,7 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 	return reply, nil
 }
 
-func newCreated(s *cluster.State, c *cluster.Container) api.Created {
+func newCreated(s *state.State, c *cluster.Container) api.Created {
 	v := api.Created{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
 	v.Notes = standbys.Notes(s, nil, c)
 	return v
@@ -243,7 +244,7 @@ func (ca *containerAPI) handleScript(r *http.Request, s cluster.Script) (any, er
 	if err != nil {
 		return nil, err
 	}
-	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, cluster.SetContainer{ID: c.ID, Scripts: cluster.Scripts{r.PathValue("when"): s}})
+	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, state.SetContainer{ID: c.ID, Scripts: cluster.Scripts{r.PathValue("when"): s}})
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +268,7 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	if err != nil {
 		return nil, err
 	}
-	restore := cluster.RestoreContainer{ID: c.ID, Name: req.Name, Replaced: c.Replaced}
+	restore := state.RestoreContainer{ID: c.ID, Name: req.Name, Replaced: c.Replaced}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&restore); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -48,7 +49,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	if err := ha.removeReplaced(r.Context(), req.Name); err != nil {
 		return nil, err
 	}
-	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.AddHost{
+	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.AddHost{
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
 			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness, CPUClass: req.CPUClass,
@@ -84,7 +85,7 @@ func (ha *hostAPI) removeReplaced(ctx context.Context, name string) error {
 	if h := s.Host(name); h == nil || h.Voter || ha.Peers.Alive(name) {
 		return nil
 	}
-	_, err := ha.Store.Commit(ctx, cluster.RemoveHost{Name: name})
+	_, err := ha.Store.Commit(ctx, state.RemoveHost{Name: name})
 	if errors.Is(err, cluster.ErrConflict) {
 		return nil
 	}
@@ -98,7 +99,7 @@ func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any
 	// The token names the CA, so it must not be one that is about to be replaced or that some hosts do not use yet.
 	ctx, cancel := context.WithTimeout(r.Context(), rotationWait)
 	defer cancel()
-	if ha.Store.WaitFor(ctx, func(s *cluster.State) bool { return !s.Trust().Due && s.Trust().Phase != cluster.RotationDistribute }) != nil {
+	if ha.Store.WaitFor(ctx, func(s *state.State) bool { return !s.Trust().Due && s.Trust().Phase != cluster.RotationDistribute }) != nil {
 		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster cert status', and try again", "cannot create a join token while the CA is being rotated")
 	}
 	settings := ha.Store.State().Settings()
@@ -109,7 +110,7 @@ func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any
 	if err != nil {
 		return nil, err
 	}
-	if _, err := store.CommitAs[*cluster.Token](r.Context(), ha.Store, cluster.AddToken{Token: rec}); err != nil {
+	if _, err := store.CommitAs[*cluster.Token](r.Context(), ha.Store, state.AddToken{Token: rec}); err != nil {
 		return nil, err
 	}
 	return api.TokenReply{Token: text, ID: rec.ID, Expires: rec.Expires}, nil
@@ -121,14 +122,14 @@ func (ha *hostAPI) handleTokens(*http.Request) (any, error) {
 }
 
 func (ha *hostAPI) handleTokenRevoke(r *http.Request) (any, error) {
-	return ha.Store.Commit(r.Context(), cluster.RevokeToken{ID: r.PathValue("id")})
+	return ha.Store.Commit(r.Context(), state.RevokeToken{ID: r.PathValue("id")})
 }
 
 // handleMembership tells a host whether it was removed. Only the leader ever reports that it was.
 func (ha *hostAPI) handleMembership(w http.ResponseWriter, r *http.Request) {
 	name, key, _ := trust.PeerOf(*r.TLS)
 	if r.Method == http.MethodPost { // the removed host has stopped its containers
-		_, err := ha.Store.Commit(r.Context(), cluster.ReleaseVolumes{Key: key})
+		_, err := ha.Store.Commit(r.Context(), state.ReleaseVolumes{Key: key})
 		rpc.Respond(w, struct{}{}, err)
 		return
 	}

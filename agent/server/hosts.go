@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -47,7 +48,7 @@ func (ha *hostAPI) handleHosts(*http.Request) (any, error) {
 }
 
 func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (any, error) {
-	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.SetHostState{Name: r.PathValue("host"), State: req.State})
+	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.SetHostState{Name: r.PathValue("host"), State: req.State})
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +67,7 @@ func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, 
 			return nil, err
 		}
 	}
-	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.SetHost{
+	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.SetHost{
 		Name: r.PathValue("host"), Reserve: req.Reserve, MaxContainers: req.MaxContainers, Labels: req.Labels, Power: req.Power,
 		Watts: req.Watts,
 	})
@@ -127,7 +128,7 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 		}
 	}
 	removed := lostWith(ha.Store.State(), name)
-	kept, err := store.CommitAs[[]*cluster.Volume](r.Context(), ha.Store, cluster.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
+	kept, err := store.CommitAs[[]*cluster.Volume](r.Context(), ha.Store, state.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
 	for _, v := range kept {
 		removed.Kept = append(removed.Kept, api.NewVolume(v))
 	}
@@ -135,7 +136,7 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 }
 
 // lostWith lists the containers and volumes that only a host has.
-func lostWith(s *cluster.State, host string) api.RemovedHost {
+func lostWith(s *state.State, host string) api.RemovedHost {
 	lost := api.RemovedHost{Containers: api.ConvertAll(s.On(host), api.NewContainer), Volumes: []api.Volume{}}
 	for _, v := range s.Volumes() {
 		if v.Host == host {
@@ -163,10 +164,10 @@ func (ha *hostAPI) handleSettingsUpdate(r *http.Request) (any, error) {
 	if err := req.Automation.Check(); err != nil {
 		return nil, err
 	}
-	if _, err := store.CommitAs[*cluster.Policy](r.Context(), ha.Store, cluster.SetPolicy{Policy: req.Policy}); err != nil {
+	if _, err := store.CommitAs[*cluster.Policy](r.Context(), ha.Store, state.SetPolicy{Policy: req.Policy}); err != nil {
 		return nil, err
 	}
-	if _, err := store.CommitAs[*cluster.Automation](r.Context(), ha.Store, cluster.SetAutomation{Automation: req.Automation}); err != nil {
+	if _, err := store.CommitAs[*cluster.Automation](r.Context(), ha.Store, state.SetAutomation{Automation: req.Automation}); err != nil {
 		return nil, err
 	}
 	return ha.handleSettings(r)

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func (ra *resourceAPI) handleNetworks(r *http.Request) (any, error) {
@@ -32,7 +33,7 @@ func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (an
 			return nil, err
 		}
 	}
-	add, float := cluster.AddNetwork{Network: n}, cluster.SetFloating{Network: n.Key()}
+	add, float := state.AddNetwork{Network: n}, state.SetFloating{Network: n.Key()}
 	if req.Floating != nil {
 		float.Addresses = req.Floating.Addresses
 		if err := ra.checkFloating(r.Context(), float, add); err != nil {
@@ -51,7 +52,7 @@ func (ra *resourceAPI) handleNetworkFloating(r *http.Request, req api.FloatingRe
 	if err != nil {
 		return nil, err
 	}
-	set := cluster.SetFloating{Network: key, Addresses: req.Addresses}
+	set := state.SetFloating{Network: key, Addresses: req.Addresses}
 	if err := ra.checkFloating(r.Context(), set); err != nil {
 		return nil, err
 	}
@@ -59,7 +60,7 @@ func (ra *resourceAPI) handleNetworkFloating(r *http.Request, req api.FloatingRe
 }
 
 // checkFloating checks that set would succeed after other commands, and that an active host could hold the addresses.
-func (ra *resourceAPI) checkFloating(ctx context.Context, set cluster.SetFloating, before ...cluster.Command) (err error) {
+func (ra *resourceAPI) checkFloating(ctx context.Context, set state.SetFloating, before ...state.Command) (err error) {
 	s := ra.Store.State()
 	next := s
 	for _, c := range append(before, set) {
@@ -83,14 +84,14 @@ func (ra *resourceAPI) checkFloating(ctx context.Context, set cluster.SetFloatin
 }
 
 // setFloating commits the addresses, and waits until a host has them.
-func (ra *resourceAPI) setFloating(ctx context.Context, set cluster.SetFloating) (any, error) {
+func (ra *resourceAPI) setFloating(ctx context.Context, set state.SetFloating) (any, error) {
 	n, err := store.CommitAs[*cluster.Network](ctx, ra.Store, set)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait/2)
 	defer cancel()
-	if ra.Store.WaitFor(ctx, func(s *cluster.State) bool { f := s.Floating(n.Key()); return f == nil || f.Settled() }) != nil {
+	if ra.Store.WaitFor(ctx, func(s *state.State) bool { f := s.Floating(n.Key()); return f == nil || f.Settled() }) != nil {
 		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster network show "+n.Key()+"' and the log of its host",
 			"the change of the floating address is stored, but no host has applied it yet")
 	}
@@ -102,7 +103,7 @@ func (ra *resourceAPI) handleNetworkDelete(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = ra.Store.Commit(r.Context(), cluster.DropNetwork{Name: key})
+	_, err = ra.Store.Commit(r.Context(), state.DropNetwork{Name: key})
 	return nil, err
 }
 
@@ -118,7 +119,7 @@ func (ra *resourceAPI) handleNetworkPool(r *http.Request, pool cluster.AddressPo
 	if err := fillPool(&pool, n); err != nil {
 		return nil, err
 	}
-	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, cluster.AddPool{Network: key, Pool: pool})
+	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, state.AddPool{Network: key, Pool: pool})
 	return toWire(ra.network)(created, err)
 }
 

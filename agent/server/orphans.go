@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // orphanAPI serves the routes of orphans on the leader.
@@ -87,7 +88,7 @@ func (oa *orphanAPI) find(r *http.Request) (peer.Orphan, []peer.Orphan, error) {
 
 // adopt commits an adoption and waits until the orphan's host has moved the data.
 func (oa *orphanAPI) adopt(r *http.Request) (any, error) {
-	command := cluster.AdoptOrphan{At: time.Now().UTC()}
+	command := state.AdoptOrphan{At: time.Now().UTC()}
 	if err := rpc.ReadJSON(r, &command.AdoptOptions); err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // projectAPI serves the routes of projects.
@@ -58,7 +59,7 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 	if req.Backups != nil {
 		p.Backups = *req.Backups
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.AddProject{Project: p}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.AddProject{Project: p}))
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
@@ -74,11 +75,11 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if req, err = req.WithSizes(p.Quota); err != nil {
 		return nil, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {
-	return pa.Store.Commit(r.Context(), cluster.DropProject{Name: r.PathValue("name")})
+	return pa.Store.Commit(r.Context(), state.DropProject{Name: r.PathValue("name")})
 }
 
 // requireProject returns a handler that refuses a request that selects an unknown project, so that a typing mistake
@@ -122,6 +123,6 @@ func keyOf(r *http.Request, what string) (string, error) {
 }
 
 // seenContainers returns the containers that the request covers, including the trash.
-func seenContainers(r *http.Request, s *cluster.State) []*cluster.Container {
+func seenContainers(r *http.Request, s *state.State) []*cluster.Container {
 	return seen(r, s.Containers(), func(c *cluster.Container) string { return c.Project })
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Even a viewer writes to the raft log with each login link, so the leader limits their rate for each user.
@@ -83,7 +84,7 @@ func (sa *sessionAPI) handleOpen(r *http.Request, req api.SessionRequest) (any, 
 
 func (sa *sessionAPI) handleEnd(r *http.Request) (any, error) {
 	if id := auth.SessionID(r.Context()); id != "" {
-		return sa.store.Commit(r.Context(), cluster.RevokeAPIToken{ID: id})
+		return sa.store.Commit(r.Context(), state.RevokeAPIToken{ID: id})
 	}
 	return nil, nil
 }

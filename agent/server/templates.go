@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // resourceAPI serves the routes of templates, volumes and networks.
@@ -60,7 +61,7 @@ func (ra *resourceAPI) handleTemplateDelete(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ra.Store.Commit(r.Context(), cluster.DropTemplate{Name: key})
+	return ra.Store.Commit(r.Context(), state.DropTemplate{Name: key})
 }
 
 // handleTemplateGC deletes unused template copies. It calls the hosts sequentially, so that the last copy of a template is

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // userAPI serves the routes of users and API tokens.
@@ -37,16 +38,16 @@ func (ua *userAPI) handleUsers(r *http.Request) (any, error) {
 
 func (ua *userAPI) handleCreate(r *http.Request, req api.UserRequest) (any, error) {
 	u := cluster.User{Name: req.Name, Role: req.Role, Project: cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project), Created: time.Now().UTC()}
-	return toWire(api.NewUser)(store.CommitAs[*cluster.User](r.Context(), ua.store, cluster.AddUser{User: u}))
+	return toWire(api.NewUser)(store.CommitAs[*cluster.User](r.Context(), ua.store, state.AddUser{User: u}))
 }
 
 func (ua *userAPI) handleSet(r *http.Request, req api.UserSetRequest) (any, error) {
-	set := cluster.SetUser{Name: r.PathValue("name"), Role: req.Role, Project: req.Project}
+	set := state.SetUser{Name: r.PathValue("name"), Role: req.Role, Project: req.Project}
 	return toWire(api.NewUser)(store.CommitAs[*cluster.User](r.Context(), ua.store, set))
 }
 
 func (ua *userAPI) handleDelete(r *http.Request) (any, error) {
-	return ua.store.Commit(r.Context(), cluster.DropUser{Name: r.PathValue("name")})
+	return ua.store.Commit(r.Context(), state.DropUser{Name: r.PathValue("name")})
 }
 
 func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
@@ -62,7 +63,7 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {
 	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(), cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
-	if _, err := ua.store.Commit(r.Context(), cluster.AddAPIToken{Token: record}); err != nil {
+	if _, err := ua.store.Commit(r.Context(), state.AddAPIToken{Token: record}); err != nil {
 		return nil, err
 	}
 	token := api.NewAPIToken(&record)
@@ -71,5 +72,5 @@ func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (
 }
 
 func (ua *userAPI) handleTokenRevoke(r *http.Request) (any, error) {
-	return ua.store.Commit(r.Context(), cluster.RevokeAPIToken{ID: r.PathValue("id")})
+	return ua.store.Commit(r.Context(), state.RevokeAPIToken{ID: r.PathValue("id")})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -51,7 +52,7 @@ func (vw *views) hosts() []api.Host {
 	return out
 }
 
-func (vw *views) host(s *cluster.State, h *cluster.Host) api.Host {
+func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	leader, _ := vw.Store.Leader()
 	v := api.NewHost(h)
 	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
@@ -76,7 +77,7 @@ func (vw *views) containers(r *http.Request) []api.Container {
 }
 
 // container returns the wire form of c. Its state is unknown while its host is down or cannot follow the log.
-func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container {
+func (vw *views) container(s *state.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
 	v.LastMove, v.TemplateOutdated = s.LastMove(c.ID), s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {

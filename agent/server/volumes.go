@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func (ra *resourceAPI) handleVolumes(r *http.Request) (any, error) {
@@ -31,7 +32,7 @@ func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest
 	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
 		v.Source, v.Created = v.Name+"."+store.NewID(), time.Now().UTC()
 	}
-	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, cluster.AddVolume{Volume: v})
+	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, state.AddVolume{Volume: v})
 	return toWire(api.NewVolume)(created, err)
 }
 
@@ -61,7 +62,7 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 	if err := placement.CheckDiskSize("a volume", *size); err != nil {
 		return nil, err
 	}
-	s, resize := ra.Store.State(), cluster.ResizeVolume{Name: key, Size: *size}
+	s, resize := ra.Store.State(), state.ResizeVolume{Name: key, Size: *size}
 	if v := s.Volume(key); v != nil && v.Host != "" {
 		if err := containers.CheckNextStart(r.Context(), ra.Peers, s, resize, s.On(v.Host)...); err != nil {
 			return nil, err
@@ -76,7 +77,7 @@ func (ra *resourceAPI) handleVolumeRelease(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = ra.Store.Commit(r.Context(), cluster.ReleaseVolumes{Name: key})
+	_, err = ra.Store.Commit(r.Context(), state.ReleaseVolumes{Name: key})
 	return nil, err
 }
 
@@ -85,6 +86,6 @@ func (ra *resourceAPI) handleVolumeDelete(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = ra.Store.Commit(r.Context(), cluster.DropVolume{Name: key})
+	_, err = ra.Store.Commit(r.Context(), state.DropVolume{Name: key})
 	return nil, err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -45,7 +46,7 @@ func resolverNICs(c *cluster.Container) []cluster.NIC {
 
 // overlayResolvers returns the name servers of a container that depends on an overlay, or nil. The addresses of hosts
 // would not do: without NAT they are unreachable, and NAT hides who asks.
-func overlayResolvers(s *cluster.State, c *cluster.Container) (servers []string) {
+func overlayResolvers(s *state.State, c *cluster.Container) (servers []string) {
 	nics := resolverNICs(c)
 	if len(nics) == 0 && len(c.NameServers) == 0 {
 		nics = c.AllNICs()[:1] // the default network may be an overlay
@@ -63,7 +64,7 @@ func overlayResolvers(s *cluster.State, c *cluster.Container) (servers []string)
 
 // Zone returns what the DNS server shows to a client: the containers of its project. Only the default project also sees
 // the hosts. It returns nil if the client is not a container.
-func Zone(s *cluster.State, client netip.Addr) *runtime.Zone {
+func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 	asker := s.ContainerAt(client)
 	if asker == nil {
 		return nil
@@ -90,7 +91,7 @@ func Zone(s *cluster.State, client netip.Addr) *runtime.Zone {
 }
 
 // findName returns the container of a project with a name or CTID, or else the first with that hostname.
-func findName(s *cluster.State, project, name string) *cluster.Container {
+func findName(s *state.State, project, name string) *cluster.Container {
 	if c := s.FindIn(cluster.ProjectName(project), name); c != nil && c.Project == project {
 		return c
 	}

@@ -4,13 +4,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // addFloating adds the floating addresses to r, and makes the holder of each the exit of its pool. It leaves out
 // the reserved ports.
-func addFloating(r *runtime.Routes, s *cluster.State, reserved func(runtime.Forward) bool) {
+func addFloating(r *runtime.Routes, s *state.State, reserved func(runtime.Forward) bool) {
 	for _, f := range s.FloatingAddresses() {
 		out := runtime.Floating{Reserved: f.Reserved()}
 		if n := s.Network(f.Network); n != nil && n.NAT {
@@ -33,7 +33,7 @@ func addFloating(r *runtime.Routes, s *cluster.State, reserved func(runtime.Forw
 
 // forwardsInto returns the published ports of the containers with an address in a pool. Clients keep their address
 // unless the container has a second NIC, through which it might answer them.
-func forwardsInto(s *cluster.State, pool netip.Prefix) (all []runtime.Forward) {
+func forwardsInto(s *state.State, pool netip.Prefix) (all []runtime.Forward) {
 	for _, c := range s.Containers() {
 		if len(c.Ports) == 0 || c.InTrash() {
 			continue

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -26,7 +27,7 @@ func substituteAddress(host string) netip.Addr {
 	return netip.AddrFrom16(a)
 }
 
-func hasIPv6NAT(s *cluster.State) bool {
+func hasIPv6NAT(s *state.State) bool {
 	return slices.ContainsFunc(s.Networks(), func(n *cluster.Network) bool {
 		return n.NAT && slices.ContainsFunc(n.Pools, func(p cluster.AddressPool) bool { return strings.Contains(p.Prefix, ":") })
 	})
@@ -35,7 +36,7 @@ func hasIPv6NAT(s *cluster.State) bool {
 // gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway must
 // identify it, so the one on which its agent listens is preferred. Of the other IP version all are listed, so that a
 // new one does not strand the flows of an earlier one.
-func gateways(s *cluster.State, host string, exits []runtime.Egress) (self runtime.Gateway, others []runtime.Gateway) {
+func gateways(s *state.State, host string, exits []runtime.Egress) (self runtime.Gateway, others []runtime.Gateway) {
 	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
 		return self, nil
 	}

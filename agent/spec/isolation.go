@@ -11,11 +11,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Isolation returns whom containers may reach, for the host with the configuration cfg.
-func Isolation(s *cluster.State, cfg config.Config) runtime.Isolation {
+func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 	i := runtime.Isolation{Hosts: hostAddresses(s), ClusterPorts: clusterPorts(s, cfg, !s.Policy().ContainerAPIAccess)}
 	i.FirstMAC, i.LastMAC = cluster.MACRange()
 	for _, n := range s.Networks() {
@@ -47,7 +48,7 @@ func Isolation(s *cluster.State, cfg config.Config) runtime.Isolation {
 }
 
 // SeparatesProjects reports whether some containers must be kept from others.
-func SeparatesProjects(s *cluster.State) bool {
+func SeparatesProjects(s *state.State) bool {
 	return len(s.Projects()) > 1 && !s.Policy().ProjectLinks.ConnectAll()
 }
 
@@ -71,7 +72,7 @@ func isClosed(n *cluster.Network) bool {
 }
 
 // pools returns the ranges of containers' addresses, except those of closed overlays.
-func pools(s *cluster.State) (all []runtime.AddressRange) {
+func pools(s *state.State) (all []runtime.AddressRange) {
 	for _, n := range s.Networks() {
 		for _, pool := range n.Pools {
 			if e := egress(0, netip.Prefix{}, pool); e.First.IsValid() && e.Last.IsValid() && !isClosed(n) {
@@ -84,7 +85,7 @@ func pools(s *cluster.State) (all []runtime.AddressRange) {
 
 // hostAddresses returns the addresses of all hosts in order. It omits those that a container has too, because the rules
 // trust them.
-func hostAddresses(s *cluster.State) (all []netip.Addr) {
+func hostAddresses(s *state.State) (all []netip.Addr) {
 	ipv6 := hasIPv6NAT(s)
 	for _, h := range s.Hosts() {
 		address, _, _ := net.SplitHostPort(h.Address)
@@ -118,7 +119,7 @@ func parseAddrs(texts []string) (all []netip.Addr) {
 }
 
 // clusterPorts returns the ports on which hosts talk to each other, with or without that of the API.
-func clusterPorts(s *cluster.State, cfg config.Config, api bool) []runtime.Port {
+func clusterPorts(s *state.State, cfg config.Config, api bool) []runtime.Port {
 	all := []runtime.Port{{Proto: unix.IPPROTO_UDP, Number: cluster.OverlayPort}}
 	add := func(proto byte, address string) {
 		_, text, _ := net.SplitHostPort(address)

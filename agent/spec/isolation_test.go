@@ -12,10 +12,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func commit(t *testing.T, s *cluster.State, commands ...cluster.Command) *cluster.State {
+func commit(t *testing.T, s *state.State, commands ...state.Command) *state.State {
 	t.Helper()
 	for _, c := range commands {
 		var err error
@@ -31,39 +32,39 @@ var (
 	h1     = config.Config{Name: "h1", Listen: ":7443", Gossip: config.Gossip{Bind: ":7946"}}
 )
 
-func overlay(name string, n int, nat bool) cluster.Command {
+func overlay(name string, n int, nat bool) state.Command {
 	pool := cluster.AddressPool{Prefix: fmt.Sprintf("10.%d.0.0/24", n), First: fmt.Sprintf("10.%d.0.2", n), Last: fmt.Sprintf("10.%d.0.99", n)}
 	if nat {
 		pool.Gateway = fmt.Sprintf("10.%d.0.1", n)
 	}
-	return cluster.AddNetwork{Network: cluster.Network{Name: name, Kind: cluster.NetworkOverlay, NAT: nat, Pools: []cluster.AddressPool{pool}}}
+	return state.AddNetwork{Network: cluster.Network{Name: name, Kind: cluster.NetworkOverlay, NAT: nat, Pools: []cluster.AddressPool{pool}}}
 }
 
-func project(name string) cluster.Command {
-	return cluster.AddProject{Project: cluster.Project{Name: name}}
+func project(name string) state.Command {
+	return state.AddProject{Project: cluster.Project{Name: name}}
 }
 
-func container(project, name, network string) cluster.Command {
-	return cluster.CreateContainer{Container: cluster.Container{
+func container(project, name, network string) state.Command {
+	return state.CreateContainer{Container: cluster.Container{
 		Project: project, Name: name, Network: network, Host: "h1", Template: "t", Digest: digest,
 		Limits: cluster.Limits{RAM: 1 << 28, MilliCPU: 100, Disk: 1 << 30},
 	}}
 }
 
 // oneHost returns a cluster with the containers web (10.77.1.1), inner (10.10.0.2, NAT) and closed (10.12.0.2).
-func oneHost(t *testing.T) *cluster.State {
-	return commit(t, cluster.NewState(),
-		cluster.InitCluster{
+func oneHost(t *testing.T) *state.State {
+	return commit(t, state.NewState(),
+		state.InitCluster{
 			Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.99", Gateway: "10.77.0.1"},
 			Host:     cluster.Host{Name: "h1", Address: "10.77.0.11:7443", Gossip: "10.77.0.11:7946", Capacity: cluster.Resources{MilliCPU: 8000, RAM: 1 << 34, Disk: 1 << 40}},
 		},
-		cluster.PutTemplate{Template: cluster.Template{Name: "t", Digest: digest, Hosts: []string{"h1"}}},
+		state.PutTemplate{Template: cluster.Template{Name: "t", Digest: digest, Hosts: []string{"h1"}}},
 		overlay("nat", 10, true), overlay("closed", 12, false),
 		container("", "web", ""), container("", "inner", "nat"), container("", "closed", "closed"))
 }
 
 // withProjects adds web (10.77.1.2) and cart (10.77.1.3) in the project shop, and sql (10.77.1.4) in db.
-func withProjects(t *testing.T) *cluster.State {
+func withProjects(t *testing.T) *state.State {
 	return commit(t, oneHost(t), project("shop"), project("db"), container("shop", "web", ""), container("shop", "cart", ""), container("db", "sql", ""))
 }
 
@@ -79,7 +80,7 @@ func TestProjectLinks(t *testing.T) {
 		"*:*":             "",
 	} {
 		got := ""
-		for _, g := range Isolation(commit(t, s, cluster.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}), h1).Groups {
+		for _, g := range Isolation(commit(t, s, state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}), h1).Groups {
 			got += fmt.Sprintf("%s %d %v ", g.Name, len(g.Members), g.Peers)
 		}
 		if got != want {
@@ -87,31 +88,31 @@ func TestProjectLinks(t *testing.T) {
 		}
 	}
 	for _, links := range []cluster.ProjectLinks{"shop", "shop:", "a:b:c", "a:b,", "a: b"} {
-		if _, _, err := s.Apply(cluster.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}); !errors.Is(err, cluster.ErrInvalid) {
+		if _, _, err := s.Apply(state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}); !errors.Is(err, cluster.ErrInvalid) {
 			t.Errorf("%q: %v", links, err)
 		}
 	}
 }
 
 func TestClusterPorts(t *testing.T) {
-	publish := func(port uint16, proto string) cluster.Command {
-		return cluster.SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: port, Container: 80, Proto: proto}}}
+	publish := func(port uint16, proto string) state.Command {
+		return state.SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: port, Container: 80, Proto: proto}}}
 	}
-	s := commit(t, oneHost(t), cluster.UpdateHost{Name: "h1", Addresses: []string{"192.0.2.1", "fd77::11", "10.77.1.1"}}, publish(8443, "tcp"))
+	s := commit(t, oneHost(t), state.UpdateHost{Name: "h1", Addresses: []string{"192.0.2.1", "fd77::11", "10.77.1.1"}}, publish(8443, "tcp"))
 	i := Isolation(s, h1)
 	if got := fmt.Sprint(i.ClusterPorts, i.Hosts); got != "[{17 4789} {6 7946} {17 7946} {6 7443}] [10.10.0.1 10.77.0.11 192.0.2.1 fd77::11]" {
 		t.Errorf("closed are %s", got)
 	}
-	open := commit(t, s, cluster.SetPolicy{Policy: cluster.Policy{ContainerAPIAccess: true}})
+	open := commit(t, s, state.SetPolicy{Policy: cluster.Policy{ContainerAPIAccess: true}})
 	if got := fmt.Sprint(Isolation(open, h1).ClusterPorts); got != "[{17 4789} {6 7946} {17 7946}]" {
 		t.Errorf("with access to the API, closed are %s", got)
 	}
-	for _, c := range []cluster.Command{publish(7443, "tcp"), publish(7946, "tcp"), publish(7946, "udp"), publish(4789, "udp")} {
+	for _, c := range []state.Command{publish(7443, "tcp"), publish(7946, "tcp"), publish(7946, "udp"), publish(4789, "udp")} {
 		if _, _, err := open.Apply(c); !errors.Is(err, cluster.ErrConflict) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	moved := commit(t, open, cluster.UpdateHost{Name: "h1", Address: "10.77.0.11:8443"})
+	moved := commit(t, open, state.UpdateHost{Name: "h1", Address: "10.77.0.11:8443"})
 	if before, after := Routes(open, h1).Forwards, Routes(moved, h1).Forwards; len(before) != 1 || len(after) != 0 {
 		t.Errorf("the forwards are %v, and %v once the agent uses their port", before, after)
 	}
@@ -119,13 +120,13 @@ func TestClusterPorts(t *testing.T) {
 
 func TestPublishedPortClients(t *testing.T) {
 	ports := []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 8443, Container: 443, Proto: "tcp"}}
-	s := commit(t, oneHost(t), cluster.SetContainer{ID: 101, Publish: ports, Firewall: &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
+	s := commit(t, oneHost(t), state.SetContainer{ID: 101, Publish: ports, Firewall: &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
 		{Action: cluster.Allow, Proto: "tcp", First: 443, Last: 443},
 		{Action: cluster.Allow, Proto: "udp", Peer: "192.0.2.0/24"},
 		{Action: cluster.Deny, Out: true},
 		{Action: cluster.Deny, Peer: "203.0.113.9/32"},
 		{Action: cluster.Allow, Proto: "tcp", First: 1, Last: 1000, Peer: "203.0.113.0/24"},
-	}}}, cluster.SetContainer{ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}}})
+	}}}, state.SetContainer{ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}}})
 	want := []runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("203.0.113.9/32")}, {Peer: netip.MustParsePrefix("203.0.113.0/24")}, {Deny: true}}
 	if f := Isolation(s, h1).Filters; len(f) != 1 || f[0].Number != 8080 || fmt.Sprint(f[0].To) != "[10.77.1.1:80]" || !slices.Equal(f[0].Clients, want) {
 		t.Errorf("the filters are %+v", f)
@@ -140,7 +141,7 @@ func TestPublishedPortClients(t *testing.T) {
 	if f := Routes(s, h1).Forwards; f[0].Link.IsValid() {
 		t.Errorf("a host that is not the gateway of the LAN should replace the client's address: %+v", f)
 	}
-	if f := Routes(commit(t, s, cluster.UpdateHost{Name: "h1", Addresses: []string{"10.77.0.1"}}), h1).Forwards; !f[0].Link.IsValid() {
+	if f := Routes(commit(t, s, state.UpdateHost{Name: "h1", Addresses: []string{"10.77.0.1"}}), h1).Forwards; !f[0].Link.IsValid() {
 		t.Errorf("the gateway of the LAN should keep the client's address: %+v", f)
 	}
 }

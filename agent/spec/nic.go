@@ -9,11 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // NICs returns the network interfaces of c. The first one in a network with a gateway gets the default route.
-func NICs(s *cluster.State, c *cluster.Container) ([]runtime.NIC, error) {
+func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 	var nics []runtime.NIC
 	firewall, err := firewallOf(c.Firewall)
 	if err != nil {
@@ -75,7 +76,7 @@ func WithRates(nics []runtime.NIC, r runtime.Rates) []runtime.NIC {
 }
 
 // NetworkFingerprint returns the Fingerprint of the NICs of c.
-func NetworkFingerprint(s *cluster.State, c *cluster.Container) (string, error) {
+func NetworkFingerprint(s *state.State, c *cluster.Container) (string, error) {
 	nics, err := NICs(s, c)
 	return Fingerprint(nics), err
 }

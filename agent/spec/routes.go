@@ -7,11 +7,12 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Routes returns the routes, overlay peers, NAT rules and port forwards for the host with the configuration cfg.
-func Routes(s *cluster.State, cfg config.Config) runtime.Routes {
+func Routes(s *state.State, cfg config.Config) runtime.Routes {
 	host := cfg.Name
 	r := runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s)}
 	for _, n := range s.Networks() {
@@ -77,7 +78,7 @@ func egress(vni int, prefix netip.Prefix, pool cluster.AddressPool) runtime.Egre
 
 // forwardsTo returns the port forwards from host to the first reachable IPv4 and IPv6 address of c, which it prefers
 // outside of overlays. They do not depend on where c runs.
-func forwardsTo(s *cluster.State, c *cluster.Container, host string) (all []runtime.Forward) {
+func forwardsTo(s *state.State, c *cluster.Container, host string) (all []runtime.Forward) {
 	if len(c.Ports) == 0 || c.InTrash() {
 		return nil
 	}
@@ -113,7 +114,7 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 // linkBehind returns the pool of an address of c on the LAN if host is the only way from c to everything else. Replies
 // then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the host after a
 // migration.
-func linkBehind(s *cluster.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
+func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
 	n, h := s.Network(c.Network), s.Host(host)
 	if len(c.NICs) > 0 || n == nil || h == nil {
 		return netip.Prefix{}
@@ -127,7 +128,7 @@ func linkBehind(s *cluster.State, c *cluster.Container, host string, a netip.Add
 	return netip.Prefix{}
 }
 
-func hostAddress(s *cluster.State, name string) (netip.Addr, bool) {
+func hostAddress(s *state.State, name string) (netip.Addr, bool) {
 	h := s.Host(name)
 	if h == nil {
 		return netip.Addr{}, false

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -23,7 +24,7 @@ type Builder struct {
 }
 
 // Build returns what the runtime needs to run c. An unknown template or network is cluster.ErrNotFound.
-func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, error) {
+func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, error) {
 	t := s.TemplateOf(c, c.Digest)
 	if t == nil {
 		return runtime.Spec{}, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
@@ -58,7 +59,7 @@ func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, er
 
 // nameServers returns this host and then other hosts, so that names still resolve after a migration and while this
 // host is down. Without a resolver it returns the configured name servers.
-func (b Builder) nameServers(s *cluster.State) []string {
+func (b Builder) nameServers(s *state.State) []string {
 	if !b.Resolver {
 		return b.Config.Network.DNS
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Commit commits a command and returns its result. A refusal by the state is one of the errors of package cluster.
@@ -21,7 +22,7 @@ import (
 // A host command (see hostCommand) is idempotent. Commit sends it to the leader and retries across elections until
 // ctx is done. Any other command records a decision of the leader: Commit tries it once, and only if this host leads.
 // If the command may have been committed despite an error, the error wraps raftstore.ErrUnknownOutcome.
-func (s *Store) Commit(ctx context.Context, c cluster.Command) (any, error) {
+func (s *Store) Commit(ctx context.Context, c state.Command) (any, error) {
 	if result, _ := hostCommand(s.State(), s.host, c); result != nil {
 		return s.commitOnLeader(ctx, c, result)
 	}
@@ -34,8 +35,8 @@ func (s *Store) Commit(ctx context.Context, c cluster.Command) (any, error) {
 
 // CommitThroughAny is Commit for a host command while this host's disk may not respond. Its replica then does not know the
 // leader, so the command also goes to every other voter. Only the leader accepts it.
-func (s *Store) CommitThroughAny(ctx context.Context, c cluster.Command) error {
-	entry, err := cluster.Encode(c)
+func (s *Store) CommitThroughAny(ctx context.Context, c state.Command) error {
+	entry, err := state.Encode(c)
 	if err != nil {
 		return err
 	}
@@ -58,15 +59,15 @@ func (s *Store) CommitThroughAny(ctx context.Context, c cluster.Command) error {
 }
 
 // CommitAs calls Commit for a leader command and returns its result as an R.
-func CommitAs[R any](ctx context.Context, s *Store, c cluster.Command) (R, error) {
+func CommitAs[R any](ctx context.Context, s *Store, c state.Command) (R, error) {
 	result, err := s.Commit(ctx, c)
 	r, _ := result.(R)
 	return r, err
 }
 
 // apply is the only caller of the raft node's Apply.
-func (s *Store) apply(ctx context.Context, c cluster.Command) (any, error) {
-	result, err := s.node.Apply(ctx, cluster.Once(c, rpc.IdempotencyKey(ctx)))
+func (s *Store) apply(ctx context.Context, c state.Command) (any, error) {
+	result, err := s.node.Apply(ctx, state.Once(c, rpc.IdempotencyKey(ctx)))
 	if err == nil && awaitedByFollowers(c) && len(s.State().Hosts()) > 1 {
 		// Followers learn of a commit with the next entry, which may take long. Without a quorum there is none to tell.
 		go func() { _ = s.node.Barrier(s.ctx) }()
@@ -75,8 +76,8 @@ func (s *Store) apply(ctx context.Context, c cluster.Command) (any, error) {
 }
 
 // commitOnLeader decodes the result into remote if another host leads.
-func (s *Store) commitOnLeader(ctx context.Context, c cluster.Command, remote any) (result any, err error) {
-	entry, err := cluster.Encode(c)
+func (s *Store) commitOnLeader(ctx context.Context, c state.Command, remote any) (result any, err error) {
+	entry, err := state.Encode(c)
 	if err != nil {
 		return nil, err
 	}
@@ -131,83 +132,83 @@ func (s *Store) retryOnLeader(ctx context.Context, try func(ctx context.Context,
 // hostCommand recognizes the commands in which a host reports about itself, its containers or its operations. It
 // returns a value to decode the command's result into, and whether host may send the command. For a leader command it
 // returns nil and false.
-func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, allowed bool) {
+func hostCommand(s *state.State, host string, c state.Command) (result any, allowed bool) {
 	party := func(id string) bool {
 		op := s.Operation(id)
 		return op == nil || op.From == host || op.To == host // the state refuses an unknown operation
 	}
 	switch c := c.(type) {
-	case cluster.ReportContainer:
+	case state.ReportContainer:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportPreflight:
+	case state.ReportPreflight:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportNetworkFault:
+	case state.ReportNetworkFault:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportStandby:
+	case state.ReportStandby:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportCopy:
+	case state.ReportCopy:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportLag:
+	case state.ReportLag:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ReportDiskFault:
+	case state.ReportDiskFault:
 		return &cluster.Container{}, c.Host == host
-	case cluster.BlockFailover:
+	case state.BlockFailover:
 		return &cluster.Container{}, c.Host == host
-	case cluster.AbortFailover:
+	case state.AbortFailover:
 		return &cluster.Container{}, c.Host == host
-	case cluster.CommitFailover:
+	case state.CommitFailover:
 		return &cluster.Container{}, c.Host == host
-	case cluster.ClaimFloating:
+	case state.ClaimFloating:
 		return &cluster.Floating{}, c.Host == host
-	case cluster.ReportCertificate:
+	case state.ReportCertificate:
 		return &struct{}{}, c.Host == host
-	case cluster.ReportData:
+	case state.ReportData:
 		return &struct{}{}, c.Host == host
-	case cluster.RecordEvents:
+	case state.RecordEvents:
 		return &struct{}{}, c.Host == host
-	case cluster.RemoveContainer:
+	case state.RemoveContainer:
 		return &struct{}{}, c.Host == host
-	case cluster.UpdateHost:
+	case state.UpdateHost:
 		return &cluster.Host{}, c.Name == host
-	case cluster.AddTemplateCopy:
+	case state.AddTemplateCopy:
 		return &cluster.Template{}, c.Host == host
-	case cluster.RemoveTemplateCopy:
+	case state.RemoveTemplateCopy:
 		return &struct{}{}, c.Host == host
-	case cluster.PutTemplate:
+	case state.PutTemplate:
 		return &cluster.Template{}, slices.Equal(c.Template.Hosts, []string{host})
-	case cluster.CommitMigration:
+	case state.CommitMigration:
 		return &cluster.Container{}, party(c.Operation)
-	case cluster.AbortMigration:
+	case state.AbortMigration:
 		return &cluster.Operation{}, party(c.Operation)
-	case cluster.FinishMigration:
+	case state.FinishMigration:
 		return &cluster.Operation{}, party(c.Operation)
-	case cluster.EndBackup:
+	case state.EndBackup:
 		return &cluster.Operation{}, party(c.Operation)
-	case cluster.EndTask:
+	case state.EndTask:
 		return &cluster.Operation{}, party(c.Operation)
 	}
 	return nil, false
 }
 
 // awaitedByFollowers reports whether other hosts must act on a command at once.
-func awaitedByFollowers(c cluster.Command) bool {
+func awaitedByFollowers(c state.Command) bool {
 	switch c.(type) {
-	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
-		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
-		cluster.BeginBackup, cluster.EndBackup, cluster.BeginRestore, cluster.FinishRestore, cluster.AddBackupTarget,
-		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
-		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken, cluster.AddLoginLink, cluster.OpenSession,
-		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork, cluster.SetFloating, cluster.ClaimFloating,
-		cluster.RemoveHost, cluster.BeginRotation, cluster.AdvanceRotation, cluster.InstallCertificate,
-		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff,
-		cluster.ReportDiskFault, cluster.BlockFailover:
+	case state.CreateContainers, state.SetContainer, state.SetDesired, state.TrashContainer, state.RestoreContainer,
+		state.BeginTask, state.BeginMigration, state.AbortMigration, state.AdoptOrphan,
+		state.BeginBackup, state.EndBackup, state.BeginRestore, state.FinishRestore, state.AddBackupTarget,
+		state.AddVolume, state.ResizeVolume, state.ReleaseVolumes, state.DropVolume,
+		state.SetUser, state.DropUser, state.AddAPIToken, state.RevokeAPIToken, state.AddLoginLink, state.OpenSession,
+		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
+		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
+		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover, state.ReportPowerOff,
+		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}
 	return false
 }
 
 // CheckSender returns an error with api.CodeDenied unless host may send c to the leader.
-func CheckSender(s *cluster.State, host string, c cluster.Command) error {
+func CheckSender(s *state.State, host string, c state.Command) error {
 	if _, allowed := hostCommand(s, host, c); !allowed {
 		return api.Errorf(api.CodeDenied, "", "host %s is not allowed to send the command %T", host, c)
 	}
@@ -220,7 +221,7 @@ func (s *Store) handleApply(r *http.Request) (any, error) {
 	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&entry); err != nil {
 		return nil, api.Errorf(api.CodeUsage, "", "failed to decode the command: %v", err)
 	}
-	c, err := cluster.Decode(entry)
+	c, err := state.Decode(entry)
 	if err != nil {
 		return nil, err
 	}

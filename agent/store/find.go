@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // findTimeout is how long FindLatest waits for the leader's answer. It is short, because containers must stay
@@ -33,7 +34,7 @@ func (s *Store) FindLatest(ctx context.Context, nameOrID string) (*cluster.Conta
 		return nil, rpc.NotFound("container", nameOrID, "vzcluster ls")
 	}
 	latest := found[0]
-	arrived := func(state *cluster.State) bool {
+	arrived := func(state *state.State) bool {
 		c := state.Container(latest.ID)
 		return c != nil && c.Created.Equal(latest.Created) // a CTID can be used again
 	}

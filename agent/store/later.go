@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // lastKnownReply is what a replica knows about the host that asks.
@@ -34,7 +35,7 @@ func (s *Store) handleLastKnown(r *http.Request) (any, error) {
 // Later returns this host's containers in each state that may have followed known, which is the current replica: after
 // each entry of its log that is not known to be committed, and on each reachable host that has applied more. It needs no
 // leader. It fails if known is no basis for any decision, for example because this host was removed.
-func (s *Store) Later(ctx context.Context, known *cluster.State) ([][]*cluster.Container, error) {
+func (s *Store) Later(ctx context.Context, known *state.State) ([][]*cluster.Container, error) {
 	if !s.Guard().Trusted() {
 		return nil, errors.New("this host's raft log is outdated")
 	}
@@ -68,7 +69,7 @@ func (s *Store) Later(ctx context.Context, known *cluster.State) ([][]*cluster.C
 }
 
 // askLastKnown returns the replies of the hosts that respond, by name.
-func (s *Store) askLastKnown(ctx context.Context, known *cluster.State) map[string]lastKnownReply {
+func (s *Store) askLastKnown(ctx context.Context, known *state.State) map[string]lastKnownReply {
 	var names []string
 	for _, h := range known.Hosts() {
 		names = append(names, h.Name)

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // ReadTimeout limits a read from the leader that no user request waits for.
@@ -96,7 +97,7 @@ func (s *Store) Guard() *raftstore.Guard { return s.node.Guard() }
 func (s *Store) Close() error { return s.node.Close() }
 
 // State returns the local replica, which may lag behind the leader.
-func (s *Store) State() *cluster.State { return s.node.State() }
+func (s *Store) State() *state.State { return s.node.State() }
 
 // Changed returns a channel that is closed at the next change of the replica. Call it before State.
 func (s *Store) Changed() <-chan struct{} { return s.node.Changed() }

@@ -6,10 +6,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // WaitFor blocks until the replica satisfies cond, or returns the error of ctx.
-func (s *Store) WaitFor(ctx context.Context, cond func(*cluster.State) bool) error {
+func (s *Store) WaitFor(ctx context.Context, cond func(*state.State) bool) error {
 	for {
 		changed := s.Changed()
 		if cond(s.State()) {
@@ -90,7 +91,7 @@ func (s *Store) Replayed() bool {
 // WaitOperation blocks until an operation has ended or ctx is done. It returns the operation as last seen, or nil if
 // it is unknown.
 func (s *Store) WaitOperation(ctx context.Context, id string) (op *cluster.Operation, err error) {
-	err = s.WaitFor(ctx, func(state *cluster.State) bool {
+	err = s.WaitFor(ctx, func(state *state.State) bool {
 		op = state.Operation(id)
 		return op == nil || op.Final()
 	})
@@ -101,7 +102,7 @@ func (s *Store) WaitOperation(ctx context.Context, id string) (op *cluster.Opera
 func (s *Store) Owned(ctx context.Context, id int) (c *cluster.Container, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timing.Quorum)
 	defer cancel()
-	owned := func(state *cluster.State) bool {
+	owned := func(state *state.State) bool {
 		c = state.Container(id)
 		return c != nil && c.Host == s.host
 	}

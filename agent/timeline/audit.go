@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 // Auditor records changes, accesses to containers and refusals, on the host that receives them from their user.
 type Auditor struct {
 	Recorder  *Recorder
-	State     func() *cluster.State
+	State     func() *state.State
 	Forwarded func(context.Context) bool // reports whether another host has received, and records, the request
 
 	rates sync.Map // of *rate.Limiter, by user

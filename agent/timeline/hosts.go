@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // HostWatcher is the leader's duty that records when hosts go down and come up. Each term needs a new one.
@@ -23,7 +24,7 @@ type HostWatcher struct {
 func (hw *HostWatcher) Tick(ctx context.Context, now time.Time) error {
 	s, before := hw.Store.State(), hw.watched
 	hw.watched = map[string]time.Time{}
-	var reports []cluster.ReportCondition
+	var reports []state.ReportCondition
 	for _, h := range s.Hosts() {
 		if !h.State.Awake() {
 			continue
@@ -33,7 +34,7 @@ func (hw *HostWatcher) Tick(ctx context.Context, now time.Time) error {
 			since = now
 		}
 		hw.watched[h.Name] = since
-		report := cluster.ReportCondition{Host: h.Name, Condition: cluster.TypeHostUp, Why: hw.Peers.Fault(h.Name).Reason}
+		report := state.ReportCondition{Host: h.Name, Condition: cluster.TypeHostUp, Why: hw.Peers.Fault(h.Name).Reason}
 		switch {
 		case !hw.Peers.Alive(h.Name):
 			report.Condition = cluster.TypeHostDown

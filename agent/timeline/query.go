@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // query is a caller's selection of events.
@@ -57,7 +58,7 @@ func parseQuery(v url.Values, caller rpc.Caller, now time.Time) (q query, err er
 }
 
 // resolve looks up the selected container. A first request fails if the container neither exists nor has any event.
-func (q *query) resolve(s *cluster.State) error {
+func (q *query) resolve(s *state.State) error {
 	if q.Container == "" {
 		return nil
 	}
@@ -74,7 +75,7 @@ func (q *query) resolve(s *cluster.State) error {
 }
 
 // page returns the first selected events. Its Next is never 0, so that a client that goes on is told what it has missed.
-func (q *query) page(s *cluster.State) api.EventPage {
+func (q *query) page(s *state.State) api.EventPage {
 	events, dropped := s.Timeline().After(q.After, q.caller.Project)
 	page := api.EventPage{Events: []api.Event{}, Next: max(q.After, 1), Missed: q.After != 0 && dropped > q.After}
 	for _, stored := range events {
@@ -91,7 +92,7 @@ func (q *query) page(s *cluster.State) api.EventPage {
 }
 
 // lastPage returns the last selected events. Its More says that there are older ones.
-func (q *query) lastPage(s *cluster.State) api.EventPage {
+func (q *query) lastPage(s *state.State) api.EventPage {
 	events, _ := s.Timeline().After(q.After, q.caller.Project)
 	page := api.EventPage{Events: []api.Event{}, Next: max(q.After, 1)}
 	for _, stored := range slices.Backward(events) {

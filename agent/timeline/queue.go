@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const (
@@ -136,7 +137,7 @@ func (q *queue) take(host string, now time.Time) []cluster.TimelineEvent {
 			})
 		}
 	}
-	n := min(len(q.waiting), cluster.MaxEventBatch)
+	n := min(len(q.waiting), state.MaxEventBatch)
 	batch := slices.Clone(q.waiting[:n])
 	if q.waiting = q.waiting[n:]; len(q.waiting) == 0 {
 		q.waiting = nil

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
@@ -29,7 +30,7 @@ const (
 
 // Committer commits a host command; see store.Store.Commit.
 type Committer interface {
-	Commit(ctx context.Context, c cluster.Command) (any, error)
+	Commit(ctx context.Context, c state.Command) (any, error)
 }
 
 // Recorder commits this host's events in batches, in the background. It is safe for concurrent use.
@@ -42,23 +43,23 @@ type Recorder struct {
 
 	mu    sync.Mutex
 	queue *queue
-	batch cluster.RecordEvents // has events until its commit is confirmed
-	dirty bool                 // the file lacks waiting events
-	idle  chan struct{}        // closed when nothing waits any more; nil if nothing waits
+	batch state.RecordEvents // has events until its commit is confirmed
+	dirty bool               // the file lacks waiting events
+	idle  chan struct{}      // closed when nothing waits any more; nil if nothing waits
 
 	saved bool // the file may exist; only Run uses it
 }
 
 // spool is the content of the recorder's file.
 type spool struct {
-	Batch   cluster.RecordEvents    `json:"batch"`
+	Batch   state.RecordEvents      `json:"batch"`
 	Waiting []cluster.TimelineEvent `json:"waiting"`
 }
 
 // NewRecorder returns a recorder that keeps events in file while it cannot commit them.
 func NewRecorder(host string, st Committer, file string, log *slog.Logger) *Recorder {
 	rc := &Recorder{host: host, store: st, file: file, log: log, wake: make(chan struct{}, 1), queue: newQueue()}
-	rc.batch = cluster.RecordEvents{Host: host, Run: store.NewID()}
+	rc.batch = state.RecordEvents{Host: host, Run: store.NewID()}
 	raw, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return rc
@@ -134,7 +135,7 @@ func (rc *Recorder) Run(ctx context.Context) error {
 }
 
 // next returns the batch to commit, which may be empty, and the time at which a repeat is due.
-func (rc *Recorder) next(now time.Time) (cluster.RecordEvents, time.Time) {
+func (rc *Recorder) next(now time.Time) (state.RecordEvents, time.Time) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	due := rc.queue.release(now)
@@ -148,7 +149,7 @@ func (rc *Recorder) next(now time.Time) (cluster.RecordEvents, time.Time) {
 }
 
 // commit tries to commit a batch, and returns the pause before the next attempt.
-func (rc *Recorder) commit(ctx context.Context, batch cluster.RecordEvents) time.Duration {
+func (rc *Recorder) commit(ctx context.Context, batch state.RecordEvents) time.Duration {
 	if rc.saved {
 		rc.save() // after a crash, the file must not offer these events under another number
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // request is what is known about a request and its response.
@@ -34,7 +35,7 @@ type request struct {
 	status         int    // 0: no response yet
 }
 
-func newRequest(route api.RouteInfo, r *http.Request, s *cluster.State) request {
+func newRequest(route api.RouteInfo, r *http.Request, s *state.State) request {
 	q := request{
 		route: route, kind: kindOf(route), caller: rpc.CallerOf(r.Context()), started: time.Now(),
 		method: r.Method, path: r.URL.Path, query: r.URL.RawQuery, values: map[string]string{},
@@ -87,7 +88,7 @@ func (q *request) preview() bool {
 }
 
 // event describes the request as far as it has got, and reports whether it belongs in the timeline.
-func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool) {
+func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	// To a project's user, the objects of other projects do not exist.
 	hidden := q.status == http.StatusNotFound && q.caller.Confined
 	denied := hidden || slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
@@ -160,7 +161,7 @@ func (q *request) action() string {
 
 // attribute sets the event's project and container. An attempt belongs to no project that its sender could choose freely,
 // because every project has its own budgets.
-func (q *request) attribute(e *cluster.TimelineEvent, s *cluster.State, fields, reply map[string]any) {
+func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, reply map[string]any) {
 	if e.Confined {
 		e.Project = q.caller.Project
 	}

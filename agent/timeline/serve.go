@@ -9,7 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // writeTimeout is how long a stream waits for a client that does not read.
@@ -17,7 +17,7 @@ const writeTimeout = time.Minute
 
 // Replica is the host's copy of the state; see store.Store.
 type Replica interface {
-	State() *cluster.State
+	State() *state.State
 	Changed() <-chan struct{}
 }
 
@@ -38,7 +38,7 @@ func Handlers(st Replica) rpc.Handlers {
 	}
 }
 
-func queryOf(r *http.Request, s *cluster.State) (query, error) {
+func queryOf(r *http.Request, s *state.State) (query, error) {
 	values := r.URL.Query()
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		values.Set("after", id)

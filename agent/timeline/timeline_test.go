@@ -22,18 +22,19 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // replica applies commands to a real state, without raft.
 type replica struct {
 	mu      sync.Mutex
-	state   *cluster.State
+	state   *state.State
 	commits int
 	unknown bool // commands are applied, but their outcome is not reported
 }
 
 func newReplica(t *testing.T) *replica {
-	s, err := cluster.ReadState(strings.NewReader(`{"version": 1, "settings": {}, "hosts": [{"name": "host1"}],
+	s, err := state.ReadState(strings.NewReader(`{"version": 1, "settings": {}, "hosts": [{"name": "host1"}],
 		"containers": [{"id": 101, "name": "web", "project": "a", "host": "host1"}, {"id": 102, "name": "db", "project": "b", "host": "host1"}]}`))
 	if err != nil {
 		t.Fatal(err)
@@ -41,7 +42,7 @@ func newReplica(t *testing.T) *replica {
 	return &replica{state: s}
 }
 
-func (r *replica) State() *cluster.State {
+func (r *replica) State() *state.State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state
@@ -49,7 +50,7 @@ func (r *replica) State() *cluster.State {
 
 func (*replica) Changed() <-chan struct{} { return nil }
 
-func (r *replica) Commit(_ context.Context, c cluster.Command) (_ any, err error) {
+func (r *replica) Commit(_ context.Context, c state.Command) (_ any, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.commits++
@@ -188,7 +189,7 @@ func TestStreamReportsMissedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplica(t)
 		failures := slices.Repeat([]cluster.TimelineEvent{{Type: cluster.TypeContainerFailed, Project: "a", Container: 101}}, 300)
-		if _, err := r.Commit(t.Context(), cluster.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: failures}); err != nil {
+		if _, err := r.Commit(t.Context(), state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: failures}); err != nil {
 			t.Fatal(err)
 		}
 		last := r.State().Timeline().LastID()
@@ -210,7 +211,7 @@ func TestReadBackwards(t *testing.T) {
 	events := slices.Repeat([]cluster.TimelineEvent{
 		{Type: cluster.TypeContainerFailed, Project: "a", Container: 101}, {Type: cluster.TypeContainerFailed, Project: "b", Container: 102},
 	}, 7)
-	if _, err := r.Commit(t.Context(), cluster.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: events}); err != nil {
+	if _, err := r.Commit(t.Context(), state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: events}); err != nil {
 		t.Fatal(err)
 	}
 	for _, caller := range []rpc.Caller{{}, {Project: "a", Confined: true}} {

@@ -8,10 +8,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // RunningCTID returns the CTID of a request, or an error for the user if that container does not run on this host.
-func RunningCTID(r *http.Request, host Inspector, s *cluster.State) (int, error) {
+func RunningCTID(r *http.Request, host Inspector, s *state.State) (int, error) {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return 0, err

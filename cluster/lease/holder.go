@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 var (
@@ -229,11 +229,11 @@ func (h *Holder) Skipped(now time.Duration, id int, attempt uint64) {
 
 // Aborts returns the commands that end the failovers of a host that is alive. A forced failover is aborted only if the
 // last sync failed, or if the standby has not taken over in time. An owner whose disk has failed gains nothing by that.
-func (h *Holder) Aborts(now time.Duration) (all []cluster.AbortFailover) {
+func (h *Holder) Aborts(now time.Duration) (all []state.AbortFailover) {
 	for _, l := range h.Leases() {
 		late := l.YieldedAt != 0 && !l.DiskFailed && now > l.YieldedAt+2*h.duration.Grant()
 		if l.active() && l.Attempt != 0 && (!l.Yielding || l.Refused || late) {
-			all = append(all, cluster.AbortFailover{ID: l.ID, Host: h.host, Attempt: l.Attempt})
+			all = append(all, state.AbortFailover{ID: l.ID, Host: h.host, Attempt: l.Attempt})
 		}
 	}
 	return all

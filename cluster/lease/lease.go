@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Duration is the time for which a grant keeps a standby from taking over. All hosts must use the same. The other
@@ -41,7 +42,7 @@ type View struct {
 }
 
 // ViewOf returns what a state says about a container.
-func ViewOf(s *cluster.State, id int) View {
+func ViewOf(s *state.State, id int) View {
 	c := s.Container(id)
 	if c == nil {
 		return View{ID: id}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // host is one machine. Its fields outlive the agent.
@@ -174,7 +175,7 @@ func (a *agent) watchCopy() {
 	v := e.view
 	if usable := a.hasCopy(v.HA.Serial); v.HA.Standby == a.name && usable != v.HA.Ready && a.w.rand.IntN(4) == 0 {
 		layout := e.state.Container(ctid).DiskLayout()
-		a.onLeader(cluster.ReportCopy{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout, Usable: usable}, nil)
+		a.onLeader(state.ReportCopy{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout, Usable: usable}, nil)
 	}
 }
 
@@ -239,9 +240,9 @@ func (a *agent) takeOver() {
 		if a.takeovers = a.grantor.Takeovers(); a.standbySerial == 0 {
 			a.w.fail("%s takes over without a copy", a.name)
 		}
-		a.onLeader(cluster.CommitFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
+		a.onLeader(state.CommitFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
 	} else if v.HA.Failover.Forced && !a.hasCopy(v.HA.Serial) {
-		a.onLeader(cluster.AbortFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
+		a.onLeader(state.AbortFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
 	}
 }
 
@@ -273,7 +274,7 @@ func (a *agent) start(v View) {
 			answered, a.starting = true, false
 		}
 	})
-	a.onLeader(cluster.ReportContainer{ID: ctid, Host: a.name, Generation: v.Generation, State: cluster.Starting}, func(e *entry, err error) {
+	a.onLeader(state.ReportContainer{ID: ctid, Host: a.name, Generation: v.Generation, State: cluster.Starting}, func(e *entry, err error) {
 		if answered {
 			return
 		}
@@ -319,7 +320,7 @@ func (a *agent) replicate() {
 		}
 		if a.update(); a.clock() < a.expiry {
 			layout := e.state.Container(ctid).DiskLayout()
-			a.onLeader(cluster.ReportStandby{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout}, nil)
+			a.onLeader(state.ReportStandby{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout}, nil)
 		}
 	})
 }
@@ -342,7 +343,7 @@ func (a *agent) stepMigration() {
 			a.setCopy(nil)
 		}
 	case m != nil && !m.decided && a.w.now > m.deadline:
-		a.onLeader(cluster.AbortMigration{Operation: m.op.ID}, func(_ *entry, err error) { a.conclude(m, err != nil) })
+		a.onLeader(state.AbortMigration{Operation: m.op.ID}, func(_ *entry, err error) { a.conclude(m, err != nil) })
 	}
 }
 
@@ -369,7 +370,7 @@ func (a *agent) offer(m *migration) {
 					if now == b && b.migration == incoming && !incoming.decided {
 						b.setCopy(&process{generation: m.op.Generation + 1, frozen: true})
 						b.disk = contents
-						b.onLeader(cluster.CommitMigration{Operation: m.op.ID}, func(_ *entry, err error) {
+						b.onLeader(state.CommitMigration{Operation: m.op.ID}, func(_ *entry, err error) {
 							if err == nil {
 								b.conclude(incoming, true)
 							}
@@ -391,7 +392,7 @@ func (a *agent) conclude(m *migration, committed bool) {
 	}
 	a.admitted = func() {
 		a.setFrozen(false)
-		a.onLeader(cluster.FinishMigration{Operation: m.op.ID}, nil)
+		a.onLeader(state.FinishMigration{Operation: m.op.ID}, nil)
 	}
 	a.update()
 }

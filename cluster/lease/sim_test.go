@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -166,7 +166,7 @@ func (w *world) fault() {
 		w.force()
 	case 14:
 		v := w.last().view
-		w.decide(cluster.AssignStandby{ID: ctid, Serial: v.HA.Serial, Host: w.anyHost().name})
+		w.decide(state.AssignStandby{ID: ctid, Serial: v.HA.Serial, Host: w.anyHost().name})
 	case 15:
 		if w.rand.IntN(2) == 0 {
 			w.logf(h, "cannot read its standby copy for %v", length)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const (
@@ -19,18 +20,18 @@ const (
 
 // entry is the replicated state after one command.
 type entry struct {
-	state *cluster.State
+	state *state.State
 	view  View
 	op    *cluster.Operation // the active migration
 }
 
-func entryOf(s *cluster.State) *entry { return &entry{s, ViewOf(s, ctid), s.ActiveMigration(ctid)} }
+func entryOf(s *state.State) *entry { return &entry{s, ViewOf(s, ctid), s.ActiveMigration(ctid)} }
 
 // firstEntries are clusters of four hosts with one container, without and with a writable shared mount.
 var firstEntries = sync.OnceValue(func() map[bool]*entry {
 	all := map[bool]*entry{}
 	for _, shared := range []bool{false, true} {
-		s := cluster.NewState()
+		s := state.NewState()
 		for _, c := range firstCommands(shared) {
 			var err error
 			if s, _, err = s.Apply(c); err != nil {
@@ -42,7 +43,7 @@ var firstEntries = sync.OnceValue(func() map[bool]*entry {
 	return all
 })
 
-func firstCommands(shared bool) (all []cluster.Command) {
+func firstCommands(shared bool) (all []state.Command) {
 	at := time.Unix(1e9, 0).UTC()
 	for i := 1; i <= 4; i++ {
 		name := fmt.Sprint("h", i)
@@ -51,15 +52,15 @@ func firstCommands(shared bool) (all []cluster.Command) {
 			Capacity: cluster.Resources{MilliCPU: 4000, RAM: 4 << 30, Disk: 100 << 30},
 		}
 		if i == 1 {
-			all = append(all, cluster.InitCluster{Host: h, Settings: cluster.Settings{
+			all = append(all, state.InitCluster{Host: h, Settings: cluster.Settings{
 				ID: "c", CACert: []byte("cert"), CAKey: []byte("key"), GossipKey: []byte("0123456789abcdef"),
 				Pool: "10.77.0.0/24", PoolFirst: "10.77.0.10", PoolLast: "10.77.0.20", Gateway: "10.77.0.1",
 			}})
 		} else {
-			all = append(all, cluster.AddToken{Token: cluster.Token{ID: name, Hash: name, Created: at, Expires: at.Add(time.Hour)}},
-				cluster.AddHost{Host: h, TokenID: name, At: at})
+			all = append(all, state.AddToken{Token: cluster.Token{ID: name, Hash: name, Created: at, Expires: at.Add(time.Hour)}},
+				state.AddHost{Host: h, TokenID: name, At: at})
 		}
-		all = append(all, cluster.SetHost{Name: name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
+		all = append(all, state.SetHost{Name: name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
 	}
 	c := cluster.Container{
 		ID: ctid, Host: "h1", Template: "t", Desired: cluster.WantRunning, Created: at, HA: cluster.HA{RPOMS: 5000},
@@ -69,7 +70,7 @@ func firstCommands(shared bool) (all []cluster.Command) {
 		c.Mounts = []cluster.Mount{{Source: "/nfs", Path: "/data", Shared: true}}
 	}
 	template := cluster.Template{Name: "t", Digest: "sha256:" + strings.Repeat("a", 64), Size: 1, Init: []string{"/init"}, Hosts: []string{"h1"}}
-	return append(all, cluster.PutTemplate{Template: template}, cluster.CreateContainer{Container: c})
+	return append(all, state.PutTemplate{Template: template}, state.CreateContainer{Container: c})
 }
 
 type event struct {
@@ -321,7 +322,7 @@ func (w *world) elect() {
 }
 
 // apply commits a command.
-func (w *world) apply(c cluster.Command) error {
+func (w *world) apply(c state.Command) error {
 	old := w.last()
 	s, _, err := old.state.Apply(c)
 	if err != nil || s == old.state {
@@ -337,7 +338,7 @@ func (w *world) apply(c cluster.Command) error {
 			a.later(w.between(0, 20*time.Millisecond), a.follow)
 		}
 	}
-	if _, migrated := c.(cluster.CommitMigration); migrated {
+	if _, migrated := c.(state.CommitMigration); migrated {
 		w.migrations++
 	}
 	if old.view.HA.CopyLost && v.HA.Ready {
@@ -350,7 +351,7 @@ func (w *world) apply(c cluster.Command) error {
 }
 
 // decide commits a user's request, if there is a leader.
-func (w *world) decide(c cluster.Command) {
+func (w *world) decide(c state.Command) {
 	if w.leader != nil && w.leads(w.leader.agent) {
 		_ = w.apply(c) // it may be refused
 	}
@@ -358,18 +359,18 @@ func (w *world) decide(c cluster.Command) {
 
 func (w *world) force() {
 	v := w.last().view
-	w.decide(cluster.BeginFailover{ID: ctid, Host: v.Host, Generation: v.Generation, Forced: true})
+	w.decide(state.BeginFailover{ID: ctid, Host: v.Host, Generation: v.Generation, Forced: true})
 }
 
 func (w *world) migrate(to *host) {
 	v := w.last().view
-	w.decide(cluster.BeginMigration{Operation: cluster.Operation{
+	w.decide(state.BeginMigration{Operation: cluster.Operation{
 		ID: fmt.Sprint("m", len(w.log)), Container: ctid, From: v.Host, To: to.name, Generation: v.Generation,
 	}})
 }
 
 // onLeader commits a command, or for nil passes a barrier, and calls then with the state at that moment.
-func (a *agent) onLeader(c cluster.Command, then func(*entry, error)) {
+func (a *agent) onLeader(c state.Command, then func(*entry, error)) {
 	w := a.w
 	if w.leader == nil || w.now < a.leaderlessUntil {
 		return
@@ -406,7 +407,7 @@ func (l *leader) tick() {
 	v, owner := e.view, w.host(e.view.Host)
 	if standby := w.host(v.HA.Standby); (standby == nil || !standby.powered) && w.connected(l.host, owner) {
 		if h := w.hosts[(owner.index+1+w.rand.IntN(3))%4]; h.powered {
-			_ = w.apply(cluster.AssignStandby{ID: ctid, Serial: v.HA.Serial, Host: h.name}) // refused during a failover
+			_ = w.apply(state.AssignStandby{ID: ctid, Serial: v.HA.Serial, Host: h.name}) // refused during a failover
 		}
 	}
 	if v.HA.Ready && !l.probing {
@@ -418,14 +419,14 @@ func (l *leader) tick() {
 			w.powerOff(owner, w.between(0, 10*time.Second))
 			l.later(w.between(0, time.Second), func() {
 				l.switchingOff = false
-				l.onLeader(cluster.ReportPowerOff{ID: ctid, Attempt: f.Attempt}, nil)
+				l.onLeader(state.ReportPowerOff{ID: ctid, Attempt: f.Attempt}, nil)
 			})
 		})
 	}
 	if e.op != nil && e.op.ID != l.operation {
 		l.operation, l.operationAt = e.op.ID, w.now
-	} else if e.op != nil && w.now > l.operationAt+15*time.Second && w.apply(cluster.AbortMigration{Operation: e.op.ID}) != nil {
-		_ = w.apply(cluster.FinishMigration{Operation: e.op.ID}) // it is committed
+	} else if e.op != nil && w.now > l.operationAt+15*time.Second && w.apply(state.AbortMigration{Operation: e.op.ID}) != nil {
+		_ = w.apply(state.FinishMigration{Operation: e.op.ID}) // it is committed
 	}
 }
 
@@ -438,7 +439,7 @@ func (l *leader) probe(owner *host) {
 		ended, l.probing, l.detector.Duration = true, false, duration
 		for _, c := range l.detector.Probed(l.clock(), p, l.w.last().state.On(owner.name)) {
 			if l.w.host(c.HA.Standby).powered {
-				l.onLeader(cluster.BeginFailover{ID: ctid, Host: c.Host, Generation: c.Generation}, nil)
+				l.onLeader(state.BeginFailover{ID: ctid, Host: c.Host, Generation: c.Generation}, nil)
 			}
 		}
 	}

@@ -9,11 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // State returns this replica's state without blocking. It may be stale on a follower, and on a new leader before its
 // first Barrier. After a restart it is the last state that the replica knew to be committed, even without a leader.
-func (s *Store) State() *cluster.State { return s.fsm.shown() }
+func (s *Store) State() *state.State { return s.fsm.shown() }
 
 // Changed returns a channel that is closed at the next change of the State. To miss nothing, take the channel before
 // reading the State.
@@ -21,21 +22,21 @@ func (s *Store) Changed() <-chan struct{} { return s.fsm.watch() }
 
 // Apply commits a command and returns its result. It works only on the leader, and waits at most Config.CallTimeout.
 // The error is from package cluster, or ErrNotLeader, ErrFull, ErrFreeFirst or ErrUnknownOutcome.
-func (s *Store) Apply(ctx context.Context, command cluster.Command) (any, error) {
-	entry, err := cluster.Encode(command)
+func (s *Store) Apply(ctx context.Context, command state.Command) (any, error) {
+	entry, err := state.Encode(command)
 	if err != nil {
 		return nil, err
 	}
 	if len(entry) > maxCommand {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the request is too large: %d bytes, at most %d", len(entry), maxCommand)
 	}
-	if _, err := cluster.Decode(entry); err != nil { // an undecodable entry would stop every replica
+	if _, err := state.Decode(entry); err != nil { // an undecodable entry would stop every replica
 		return nil, err
 	}
 	if err := s.fsm.failpoint("raft.asked." + commandName(command)); err != nil {
 		return nil, err
 	}
-	if !cluster.FreesSpace(command) && s.Full() && s.soleVoter() {
+	if !state.FreesSpace(command) && s.Full() && s.soleVoter() {
 		return nil, ErrFreeFirst
 	}
 	future, err := await(ctx, s, func(timeout time.Duration) raft.ApplyFuture { return s.raft.Apply(entry, timeout) })

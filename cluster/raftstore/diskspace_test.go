@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // smallDisk is a disk whose free space the test controls.
@@ -38,7 +39,7 @@ func TestFullDiskOfTheOnlyVoter(t *testing.T) {
 		if _, err := s.Apply(testContext(t), tokenCommand("a")); !errors.Is(err, ErrFreeFirst) || !errors.Is(err, ErrFull) || !s.Full() {
 			t.Errorf("without space it says %v", err)
 		}
-		if _, err := s.Apply(testContext(t), cluster.DropTemplate{Name: "none"}); !errors.Is(err, cluster.ErrNotFound) {
+		if _, err := s.Apply(testContext(t), state.DropTemplate{Name: "none"}); !errors.Is(err, cluster.ErrNotFound) {
 			t.Errorf("what frees space: %v", err)
 		}
 		if err := s.Close(); err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // While leaders are cut off again and again, many clients add tokens, each once. In the end every acknowledged token
@@ -141,7 +141,7 @@ func TestLaggingFollowerCatchesUp(t *testing.T) {
 	mustApply(t, leader, tokenCommand("before"))
 	eventually(t, "it has what came before", func() bool { return hasToken(away, "before") })
 	n.isolate(away.cfg.Name)
-	mustApply(t, leader, cluster.RevokeToken{ID: "before"})
+	mustApply(t, leader, state.RevokeToken{ID: "before"})
 	for i := range 20 {
 		mustApply(t, leader, tokenCommand(fmt.Sprintf("t%d", i)))
 	}

@@ -9,17 +9,17 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // fsm feeds committed log entries to the State. Raft calls it from one goroutine.
 type fsm struct {
-	state     atomic.Pointer[cluster.State]
+	state     atomic.Pointer[state.State]
 	failed    chan struct{} // closed by fail
 	failpoint func(point string) error
 	index     atomic.Uint64 // of the last applied command
 	// lastKnown is shown instead of state while raft replays the entries that led to it.
-	lastKnown atomic.Pointer[cluster.State]
+	lastKnown atomic.Pointer[state.State]
 	applying  atomic.Bool // Apply is running
 
 	mu      sync.Mutex
@@ -39,7 +39,7 @@ func newFSM(failpoint func(string) error) *fsm {
 		failpoint = func(string) error { return nil }
 	}
 	f := &fsm{failpoint: failpoint, failed: make(chan struct{}), changed: make(chan struct{})}
-	f.state.Store(cluster.NewState())
+	f.state.Store(state.NewState())
 	return f
 }
 
@@ -51,7 +51,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	}
 	f.applying.Store(true)
 	defer f.applying.Store(false)
-	command, err := cluster.Decode(entry.Data)
+	command, err := state.Decode(entry.Data)
 	if err != nil {
 		return applied{err: f.fail(fmt.Errorf("log entry %d: %w", entry.Index, err))}
 	}
@@ -66,18 +66,18 @@ func (f *fsm) Apply(entry *raft.Log) any {
 }
 
 // hitFailpoint calls the failpoint hook. It ignores errors, because a committed command cannot fail.
-func (f *fsm) hitFailpoint(step string, command cluster.Command) {
+func (f *fsm) hitFailpoint(step string, command state.Command) {
 	_ = f.failpoint(fmt.Sprintf("%s.%s", step, commandName(command)))
 }
 
 // commandName returns the type name without the package, such as "CommitMigration".
-func commandName(command cluster.Command) string {
+func commandName(command state.Command) string {
 	_, name, _ := strings.Cut(fmt.Sprintf("%T", command), ".")
 	return name
 }
 
 // shown returns the newest state that is known to be committed.
-func (f *fsm) shown() *cluster.State {
+func (f *fsm) shown() *state.State {
 	if s := f.lastKnown.Load(); s != nil {
 		return s
 	}
@@ -85,7 +85,7 @@ func (f *fsm) shown() *cluster.State {
 }
 
 // showLastKnown shows s, the state at a position, until raft has applied that position.
-func (f *fsm) showLastKnown(s *cluster.State, at position) {
+func (f *fsm) showLastKnown(s *state.State, at position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s != nil && f.at.index < at.index {
@@ -163,7 +163,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // Restore replaces the state with a snapshot.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer func() { _ = r.Close() }()
-	state, err := cluster.ReadState(r)
+	state, err := state.ReadState(r)
 	if err != nil {
 		return f.fail(fmt.Errorf("failed to restore a snapshot: %w", err))
 	}
@@ -172,7 +172,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-type snapshot struct{ state *cluster.State }
+type snapshot struct{ state *state.State }
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.state.Snapshot(sink); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // errOutdated is the refusal of a candidate or leader that the mark does not admit.
@@ -147,13 +148,13 @@ func (g *Guard) Contradicts(e Entry) bool {
 }
 
 // FinalState returns the state after all entries of the log, committed or not, and the position of the last one.
-func (g *Guard) FinalState() (*cluster.State, cluster.LogPosition, error) {
+func (g *Guard) FinalState() (*state.State, cluster.LogPosition, error) {
 	last := g.last()
-	state, _, err := g.store.history.latestSnapshot()
+	final, _, err := g.store.history.latestSnapshot()
 	if err == nil {
-		err = g.store.history.replay(last.Index, func(_ uint64, s *cluster.State) { state = s })
+		err = g.store.history.replay(last.Index, func(_ uint64, s *state.State) { final = s })
 	}
-	return state, last, err
+	return final, last, err
 }
 
 func (g *Guard) raise(to Mark) {

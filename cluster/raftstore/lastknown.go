@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // position identifies a log entry. Two logs that have the same position agree on all entries up to it.
@@ -79,21 +79,21 @@ func (h history) record(f *fsm, stop <-chan struct{}) error {
 
 // lastKnown returns the state at the recorded position. It returns nil if the log does not have that entry, or if the
 // latest snapshot includes it.
-func (h history) lastKnown() (*cluster.State, position, error) {
+func (h history) lastKnown() (*state.State, position, error) {
 	raw, _ := os.ReadFile(h.path()) // a missing file is an empty one
 	at := decodePosition(raw)
 	var entry raft.Log
 	if at.index == 0 || h.log.GetLog(at.index, &entry) != nil || entry.Term != at.term {
 		return nil, at, nil
 	}
-	var last *cluster.State
-	err := h.replay(at.index, func(_ uint64, s *cluster.State) { last = s })
+	var last *state.State
+	err := h.replay(at.index, func(_ uint64, s *state.State) { last = s })
 	return last, at, err
 }
 
 // replay calls visit with the state after each command, from the latest snapshot up to the index end.
-func (h history) replay(end uint64, visit func(index uint64, s *cluster.State)) error {
-	state, start, err := h.latestSnapshot()
+func (h history) replay(end uint64, visit func(index uint64, s *state.State)) error {
+	s, start, err := h.latestSnapshot()
 	if err != nil {
 		return fmt.Errorf("failed to read the latest snapshot: %w", err)
 	}
@@ -105,34 +105,34 @@ func (h history) replay(end uint64, visit func(index uint64, s *cluster.State)) 
 		if entry.Type != raft.LogCommand {
 			continue
 		}
-		command, err := cluster.Decode(entry.Data)
+		command, err := state.Decode(entry.Data)
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", i, err)
 		}
-		state, _, _ = state.ApplyAt(command, entry.AppendedAt) // a refused command changes nothing
-		visit(i, state)
+		s, _, _ = s.ApplyAt(command, entry.AppendedAt) // a refused command changes nothing
+		visit(i, s)
 	}
 	return nil
 }
 
-func (h history) latestSnapshot() (*cluster.State, uint64, error) {
+func (h history) latestSnapshot() (*state.State, uint64, error) {
 	all, err := h.snapshots.List()
 	if err != nil || len(all) == 0 {
-		return cluster.NewState(), 0, err
+		return state.NewState(), 0, err
 	}
 	meta, r, err := h.snapshots.Open(all[0].ID)
 	if err != nil {
 		return nil, 0, err
 	}
-	state, err := cluster.ReadState(r)
+	state, err := state.ReadState(r)
 	return state, meta.Index, errors.Join(err, r.Close())
 }
 
 // Unconfirmed returns the state after each command in the log that State does not include. These commands may or may
 // not be committed, so the states are only evidence of what may have happened. It reads the whole log.
-func (s *Store) Unconfirmed() (states []*cluster.State, err error) {
+func (s *Store) Unconfirmed() (states []*state.State, err error) {
 	known := s.fsm.position().index
-	err = s.history.replay(s.raft.LastIndex(), func(index uint64, state *cluster.State) {
+	err = s.history.replay(s.raft.LastIndex(), func(index uint64, state *state.State) {
 		if index > known {
 			states = append(states, state)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const testTimeout = 30 * time.Second
@@ -77,16 +78,16 @@ func leaderOf(t *testing.T, stores ...*Store) *Store {
 	return leader
 }
 
-func initCommand() cluster.InitCluster {
-	return cluster.InitCluster{Settings: cluster.Settings{ID: "c1"}, Host: cluster.Host{Name: "h1"}}
+func initCommand() state.InitCluster {
+	return state.InitCluster{Settings: cluster.Settings{ID: "c1"}, Host: cluster.Host{Name: "h1"}}
 }
 
-func tokenCommand(id string) cluster.AddToken {
+func tokenCommand(id string) state.AddToken {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	return cluster.AddToken{Token: cluster.Token{ID: id, Hash: "h", Created: now, Expires: now.Add(time.Hour)}}
+	return state.AddToken{Token: cluster.Token{ID: id, Hash: "h", Created: now, Expires: now.Add(time.Hour)}}
 }
 
-func mustApply(t *testing.T, s *Store, c cluster.Command) any {
+func mustApply(t *testing.T, s *Store, c state.Command) any {
 	t.Helper()
 	result, err := s.Apply(testContext(t), c)
 	if err != nil {
@@ -146,7 +147,7 @@ func TestSingleReplica(t *testing.T) {
 	}
 	<-changed
 	changed = s.Changed()
-	if _, err := s.Apply(testContext(t), cluster.RevokeToken{ID: "nope"}); !errors.Is(err, cluster.ErrNotFound) {
+	if _, err := s.Apply(testContext(t), state.RevokeToken{ID: "nope"}); !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("a refused command: %v", err)
 	}
 	mustApply(t, s, initCommand())
@@ -394,7 +395,7 @@ func mustFirstIndex(t *testing.T, s *Store) uint64 {
 	return 0
 }
 
-func text(t *testing.T, s *cluster.State) string {
+func text(t *testing.T, s *state.State) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := s.Snapshot(&b); err != nil {
@@ -411,7 +412,7 @@ func TestNewerCommandStopsTheReplica(t *testing.T) {
 	}
 	leaderOf(t, s)
 	mustApply(t, s, initCommand())
-	ignorable := append(binary.BigEndian.AppendUint16(nil, uint16(999|cluster.Ignorable)), "{}"...)
+	ignorable := append(binary.BigEndian.AppendUint16(nil, uint16(999|state.Ignorable)), "{}"...)
 	if err := s.raft.Apply(ignorable, 0).Error(); err != nil || s.Err() != nil {
 		t.Fatalf("an ignorable command: %v, %v", err, s.Err())
 	}
@@ -439,7 +440,7 @@ func TestFSM(t *testing.T) {
 	if a := f.Apply(&raft.Log{Index: 7, Data: []byte{0}}).(applied); !errors.Is(a.err, ErrStopped) || !strings.Contains(a.err.Error(), "entry 7") {
 		t.Errorf("a broken entry: %v", a.err)
 	}
-	good, err := cluster.Encode(tokenCommand("t"))
+	good, err := state.Encode(tokenCommand("t"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // DamageError reports a file or directory that a replica cannot start from.
@@ -232,7 +233,7 @@ func (w pageWalk) node(p, low, high []byte) error {
 
 // Seed creates a raft directory whose only content is a snapshot of a state at a position, with one voter.
 // The name of that voter is also its address.
-func Seed(dir string, state *cluster.State, at cluster.LogPosition, name string) error {
+func Seed(dir string, state *state.State, at cluster.LogPosition, name string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

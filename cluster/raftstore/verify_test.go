@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func openForWriting(t *testing.T, path string) *raftboltdb.BoltStore {
@@ -85,7 +86,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 
 func TestVerifyFindsDamagedSnapshot(t *testing.T) {
 	dir := t.TempDir()
-	if err := errors.Join(Seed(dir, cluster.NewState(), cluster.LogPosition{Term: 1, Index: 9}, "host1"), Verify(dir)); err != nil {
+	if err := errors.Join(Seed(dir, state.NewState(), cluster.LogPosition{Term: 1, Index: 9}, "host1"), Verify(dir)); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := filepath.Glob(filepath.Join(dir, "snapshots", "*", "state.bin"))

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Roster holds the pinned keys of a cluster's hosts, as of one version of the replicated state.
@@ -21,7 +21,7 @@ type Roster struct {
 }
 
 // RosterOf returns the roster of a state.
-func RosterOf(s *cluster.State, lineage string) Roster {
+func RosterOf(s *state.State, lineage string) Roster {
 	r := Roster{Version: s.Trust().Version, Lineage: lineage, Keys: map[string]string{}}
 	for _, h := range s.Hosts() {
 		r.Keys[h.Name] = h.Key

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Credentials are the current identity of a running host. Its TLS configurations follow every change. It is safe for
@@ -21,7 +21,7 @@ type Credentials struct {
 
 	keys      atomic.Pointer[keyring]
 	installed atomic.Pointer[tls.Certificate]
-	replica   atomic.Pointer[func() *cluster.State]
+	replica   atomic.Pointer[func() *state.State]
 }
 
 // NewCredentials returns credentials that start with id.
@@ -52,7 +52,7 @@ func (c *Credentials) Replace(id *Identity) error {
 func (c *Credentials) Install(cert *tls.Certificate) { c.installed.Store(cert) }
 
 // Follow makes the roster of a replica apply whenever it is newer than that of the identity.
-func (c *Credentials) Follow(replica func() *cluster.State) { c.replica.Store(&replica) }
+func (c *Credentials) Follow(replica func() *state.State) { c.replica.Store(&replica) }
 
 // roster returns the newest roster that this host knows. A replica is behind while it replays or has lost its log.
 func (c *Credentials) roster() Roster {

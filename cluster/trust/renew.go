@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // renewBefore is how long before its end a host's certificate is renewed.
@@ -18,7 +18,7 @@ const renewBefore = 30 * 24 * time.Hour
 // Updated returns the identity with the roster and the secrets of s, and with a new certificate if the present one is from
 // another CA, lacks one of addrs, or is near the end of its life. It returns id itself if nothing changes, or if s is older
 // than the identity.
-func (id *Identity) Updated(s *cluster.State, addrs []string, now time.Time) (*Identity, error) {
+func (id *Identity) Updated(s *state.State, addrs []string, now time.Time) (*Identity, error) {
 	set := s.Settings()
 	if set == nil || set.Trust.Version < id.Roster.Version {
 		return id, nil

@@ -99,13 +99,14 @@ type rule struct {
 func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const cliDir = "cmd/vzcluster/internal"
-	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/lease", "scheduler", "runtime"}
+	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state", "cluster/lease", "scheduler", "runtime"}
 	client := []string{"agent/api", "agent/client", "cluster"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
-		{"cluster", nil, "the replicated state must run anywhere, so it knows nothing of a host", nil},
+		{"cluster", nil, "every client links the records, so they know nothing of the state or a host", nil},
+		{"cluster/state", []string{"cluster"}, "replaying the log depends on nothing but the records", nil},
 		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
-		{"cluster/...", []string{"cluster", "cluster/connlimit"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
+		{"cluster/...", []string{"cluster", "cluster/state", "cluster/connlimit"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
 		{"runtime/disk/loop", []string{"runtime"}, library, nil},
@@ -126,7 +127,7 @@ func rules() []rule {
 		{"runtime/...", []string{"runtime", "runtime/guest", "runtime/tarfile", "runtime/idmap", "runtime/disk/loop", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/openfiles", "runtime/rootdir"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
 		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},
-		{"migrate", []string{"cluster", "runtime", "runtime/disk/blockcopy", "migrate/..."}, "migrations see kernel and cluster only through contracts", nil},
+		{"migrate", []string{"cluster", "cluster/state", "runtime", "runtime/disk/blockcopy", "migrate/..."}, "migrations see kernel and cluster only through contracts", nil},
 		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan", nil},
 		{"migrate/wire", nil, "framing does not depend on the messages", nil},
 		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
@@ -134,20 +135,20 @@ func rules() []rule {
 		{"agent/api/openapi", []string{"agent/api"}, "it describes the wire format", nil},
 		{"docs", nil, "it only embeds files", nil},
 		{"agent/client", []string{"agent/api", "cluster"}, "the client stays small and depends on no host adapter", nil},
-		{"agent/ownership", []string{"cluster", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
+		{"agent/ownership", []string{"cluster", "cluster/state", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
 		{"agent/config", []string{"cluster", "runtime/disk/anondev"}, "the configuration depends on nothing that it configures", nil},
 		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
-		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
-		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore", "cluster/trust"}, "both the leader and the workers depend on it", nil},
+		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/state", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
+		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/state", "cluster/lease", "cluster/raftstore", "cluster/trust"}, "both the leader and the workers depend on it", nil},
 		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
 		{"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"), "it only reads what other parts know", nil},
 		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"), "it keeps credentials and knows nothing of containers", nil},
 		{"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
-		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
+		{"agent/spec", []string{"agent/config", "cluster", "cluster/state", "runtime"}, "it is a pure translation", nil},
 		{"agent/proposal", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},

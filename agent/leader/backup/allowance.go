@@ -6,6 +6,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // allowance is the number of backups, for each container of a project, up to which its users may make more in a target.
@@ -37,7 +38,7 @@ func (c *Controller) checkAllowance(ctx context.Context, t *cluster.BackupTarget
 
 // manualBackups returns the number and the size of a project's stored and running backups that no schedule has started.
 // A running one counts with the size of its container's disks.
-func manualBackups(s *cluster.State, project string, stored []Entry) (count int, bytes int64) {
+func manualBackups(s *state.State, project string, stored []Entry) (count int, bytes int64) {
 	templates := map[string]bool{} // a target stores each once
 	for _, e := range stored {
 		if e.Schedule != "" {

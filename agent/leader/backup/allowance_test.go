@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestManualBackupsCountEachTemplateOnce(t *testing.T) {
@@ -13,7 +14,7 @@ func TestManualBackupsCountEachTemplateOnce(t *testing.T) {
 		{Backup: cluster.Backup{Bytes: 4, Digest: "b", TemplateBytes: 200}},
 		{Backup: cluster.Backup{Bytes: 8, Digest: "c", TemplateBytes: 400, Schedule: "nightly"}},
 	}
-	if count, bytes := manualBackups(cluster.NewState(), "acme", stored); count != 3 || bytes != 307 {
+	if count, bytes := manualBackups(state.NewState(), "acme", stored); count != 3 || bytes != 307 {
 		t.Errorf("%d backups with %d bytes, want 3 with 307", count, bytes)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestChooseBackups(t *testing.T) {
@@ -93,11 +94,11 @@ func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 			Container: &cluster.Container{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
 		},
 	} {
-		begin := &cluster.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: m}
-		if err := checkTrust(cluster.NewState(), begin); api.CodeOf(err) != api.CodeDenied {
+		begin := &state.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: m}
+		if err := checkTrust(state.NewState(), begin); api.CodeOf(err) != api.CodeDenied {
 			t.Errorf("%s: got %v", name, err)
 		}
-		if begin.Options.Trust = true; checkTrust(cluster.NewState(), begin) != nil {
+		if begin.Options.Trust = true; checkTrust(state.NewState(), begin) != nil {
 			t.Errorf("%s is refused despite trust", name)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Catalog adds targets, and finds the backups that the caller of a request may see.
@@ -53,7 +54,7 @@ func (c *Catalog) AddTarget(ctx context.Context, req api.BackupTargetRequest) (a
 	}
 	// The probes come first: the sooner the response follows the commit, the less likely a generated password is lost.
 	notes := c.probe(ctx, &t)
-	stored, err := store.CommitAs[*cluster.BackupTarget](ctx, c.Store, cluster.AddBackupTarget{Target: t})
+	stored, err := store.CommitAs[*cluster.BackupTarget](ctx, c.Store, state.AddBackupTarget{Target: t})
 	if err != nil && created && generated != "" {
 		return api.BackupTarget{}, api.Errorf(rpc.ToAPI(err).Code, "remove the target if it is listed, delete the empty repository at "+t.URL+", and try again",
 			"failed to add backup target %s: %v", t.Name, err)
@@ -116,7 +117,7 @@ type Entry struct {
 
 // visible reports whether a caller may see a backup. The users of a project do not see the backups of an earlier
 // project, or of another cluster's project, that had the same name.
-func visible(s *cluster.State, caller rpc.Caller, b cluster.Backup) bool {
+func visible(s *state.State, caller rpc.Caller, b cluster.Backup) bool {
 	if b.Kind != cluster.BackupOfContainer {
 		return caller.Project == ""
 	}
@@ -162,7 +163,7 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 }
 
 // isOf reports whether a backup has the name or CTID in ref, or is of the container that has that name now.
-func isOf(s *cluster.State, caller rpc.Caller, b cluster.Backup, ref string) bool {
+func isOf(s *state.State, caller rpc.Caller, b cluster.Backup, ref string) bool {
 	now := s.FindIn(caller.Project, ref)
 	return b.Kind == cluster.BackupOfContainer && (ref == strconv.Itoa(b.Container) || b.Key() == cluster.Qualify(cluster.SplitName(ref, caller.Project)) ||
 		now != nil && now.ID == b.Container && now.Created.Equal(b.Created))

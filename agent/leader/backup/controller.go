@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Controller starts the operations that users request.
@@ -49,7 +50,7 @@ func backupOfMany(containers []*cluster.Container, state bool, job cluster.Backu
 }
 
 func (c *Controller) begin(ctx context.Context, op cluster.Operation) (*cluster.Operation, error) {
-	return store.CommitAs[*cluster.Operation](ctx, c.Store, cluster.BeginBackup{Operation: op})
+	return store.CommitAs[*cluster.Operation](ctx, c.Store, state.BeginBackup{Operation: op})
 }
 
 // Create starts the backups of a request.
@@ -145,14 +146,14 @@ func (c *Controller) Verify(ctx context.Context, req api.BackupVerifyRequest) (*
 
 // Stop ends an operation on backups with an error. A restore cannot be stopped once the original is in the trash.
 func (c *Controller) Stop(ctx context.Context, id string) (*cluster.Operation, error) {
-	op, err := c.end(ctx, cluster.EndBackup{Operation: id, Error: "a user stopped it"})
+	op, err := c.end(ctx, state.EndBackup{Operation: id, Error: "a user stopped it"})
 	if err == nil && !op.Final() {
 		return nil, api.Errorf(api.CodeConflict, "wait until it has finished", "the restore %s has already replaced the original and can no longer be stopped", id)
 	}
 	return op, err
 }
 
-func (c *Controller) end(ctx context.Context, end cluster.EndBackup) (*cluster.Operation, error) {
+func (c *Controller) end(ctx context.Context, end state.EndBackup) (*cluster.Operation, error) {
 	end.At = time.Now().UTC()
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, end)
 }
@@ -171,7 +172,7 @@ func (c *Controller) abort(ctx context.Context, op *cluster.Operation, cause err
 	if !c.Peers.Reachable(ctx, op.From) {
 		message = hostLost(op)
 	}
-	if ended, err := c.end(ctx, cluster.EndBackup{Operation: op.ID, Error: message}); err == nil && ended.Error != "" {
+	if ended, err := c.end(ctx, state.EndBackup{Operation: op.ID, Error: message}); err == nil && ended.Error != "" {
 		message = ended.Error
 	}
 	return errors.New(message)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Duty advances the operations on backups and runs the schedules, during one term of a leader. All that it needs is in
@@ -49,9 +50,9 @@ func overran(p *cluster.BackupSchedule, now time.Time) bool {
 
 // due returns the commands that a schedule needs now. A backup that is still running when the next run is due does not
 // hold back that run.
-func due(s *cluster.State, p *cluster.BackupSchedule, now time.Time) (commands []cluster.Command) {
+func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []state.Command) {
 	if !p.Status.Overdue && now.After(p.Deadline()) {
-		commands = append(commands, cluster.ReportOverdue{Name: p.Name, At: now})
+		commands = append(commands, state.ReportOverdue{Name: p.Name, At: now})
 	}
 	running, earlierRun := map[int]bool{}, false
 	for _, o := range s.Backups().Active() {
@@ -84,7 +85,7 @@ func due(s *cluster.State, p *cluster.BackupSchedule, now time.Time) (commands [
 		op = backupOfMany(containers, true, job)
 	}
 	op.Started = now
-	return append(commands, cluster.BeginBackup{Operation: op})
+	return append(commands, state.BeginBackup{Operation: op})
 }
 
 func (d *Duty) gone(host string) bool { return d.Store.State().Host(host) == nil || d.Dead(host) }
@@ -95,14 +96,14 @@ type liveness struct{ alive, gone func(host string) bool }
 func (d *Duty) hosts() liveness { return liveness{d.Peers.Alive, d.gone} }
 
 // finishRestore returns the next command for a restore whose data is complete, or nil if it must wait.
-func finishRestore(s *cluster.State, op *cluster.Operation, now time.Time, hosts liveness) cluster.Command {
-	plan, finish := op.Backup.Restore, cluster.FinishRestore{Operation: op.ID, At: now}
+func finishRestore(s *state.State, op *cluster.Operation, now time.Time, hosts liveness) state.Command {
+	plan, finish := op.Backup.Restore, state.FinishRestore{Operation: op.ID, At: now}
 	original := s.Container(plan.Original)
 	finish.Unreachable = original != nil && hosts.gone(original.Host)
 	switch {
 	case plan.Swapped:
 	case hosts.gone(op.From):
-		return cluster.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
+		return state.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
 	case !hosts.alive(op.From), original != nil && original.HA.Ready && !finish.Unreachable && !hosts.alive(original.Host):
 		return nil
 	}
@@ -119,11 +120,11 @@ func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time
 		if c := finishRestore(s, op, now, d.hosts()); c != nil {
 			_, err = d.Store.Commit(ctx, c)
 		}
-	case op.Kind == cluster.OpRestore && op.Backup.Restore.CheckOriginal(s) != nil: // FinishRestore would refuse it
-		_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: op.Backup.Restore.CheckOriginal(s).Error()})
+	case op.Kind == cluster.OpRestore && state.CheckOriginal(op.Backup.Restore, s) != nil: // FinishRestore would refuse it
+		_, err = d.end(ctx, state.EndBackup{Operation: op.ID, Error: state.CheckOriginal(op.Backup.Restore, s).Error()})
 	case op.From != "":
 		if d.gone(op.From) {
-			_, err = d.end(ctx, cluster.EndBackup{Operation: op.ID, Error: hostLost(op)})
+			_, err = d.end(ctx, state.EndBackup{Operation: op.ID, Error: hostLost(op)})
 		}
 	case op.Kind == cluster.OpBackupMany:
 		err = d.startBackups(ctx, op, now)
@@ -162,7 +163,7 @@ const backupsPerHost = 3
 
 // queue decides on the waiting items of an operation on many containers.
 type queue struct {
-	s       *cluster.State
+	s       *state.State
 	parent  *cluster.Operation
 	hosts   liveness
 	overran bool                       // the next run of its schedule is due
@@ -170,7 +171,7 @@ type queue struct {
 	running map[int]*cluster.Operation // the backups, by CTID; 0: of the cluster's state, for the same schedule
 }
 
-func newQueue(s *cluster.State, parent *cluster.Operation, now time.Time, hosts liveness) *queue {
+func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts liveness) *queue {
 	q := &queue{s, parent, hosts, overran(s.Backups().Schedule(parent.Backup.Schedule), now), map[string]int{}, map[int]*cluster.Operation{}}
 	for _, op := range s.Backups().Active() {
 		if op.Kind != cluster.OpBackup || op.Container == 0 && op.Backup.Schedule != parent.Backup.Schedule {
@@ -233,7 +234,7 @@ func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation, now 
 		}
 		var err error
 		start, failure, note := q.next(item)
-		skip := cluster.SkipBackupItem{Operation: parent.ID, Item: i, Error: failure, Note: note, At: now}
+		skip := state.SkipBackupItem{Operation: parent.ID, Item: i, Error: failure, Note: note, At: now}
 		if start {
 			err = d.startBackup(ctx, parent, i, q.s.Container(item.Container))
 		} else if failure == "" && note == "" {
@@ -271,7 +272,7 @@ func (d *Duty) startBackup(ctx context.Context, parent *cluster.Operation, item 
 func (d *Duty) startRestores(ctx context.Context, parent *cluster.Operation) error {
 	for i := range parent.Backup.Items {
 		var item cluster.BackupItem
-		err := d.Store.WaitFor(ctx, func(s *cluster.State) bool {
+		err := d.Store.WaitFor(ctx, func(s *state.State) bool {
 			now := cmp.Or(s.Operation(parent.ID), parent)
 			item = now.Backup.Items[i]
 			children := slices.DeleteFunc(s.Backups().Active(), func(op *cluster.Operation) bool { return op.Parent != parent.ID })
@@ -289,7 +290,7 @@ func (d *Duty) startRestores(ctx context.Context, parent *cluster.Operation) err
 }
 
 func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, index int, item cluster.BackupItem) error {
-	s, skip := d.Store.State(), cluster.SkipBackupItem{Operation: parent.ID, Item: index}
+	s, skip := d.Store.State(), state.SkipBackupItem{Operation: parent.ID, Item: index}
 	if ct := s.Find(item.Name); ct != nil {
 		skip.Note = fmt.Sprintf("%s exists already, and was left unchanged", ct.Ref())
 	} else if m, err := d.Manifest(ctx, s.Backups().Target(parent.Backup.Target), item.Backup, cluster.BackupOfContainer); err != nil {
@@ -303,7 +304,7 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 			changed := d.Store.Changed()
 			op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: parent.Backup.Target, ID: item.Backup, Item: index})
 			op.Parent = parent.ID
-			if _, err = d.restore(ctx, cluster.BeginRestore{Operation: op, Manifest: *m}); !errors.Is(err, cluster.ErrLocked) {
+			if _, err = d.restore(ctx, state.BeginRestore{Operation: op, Manifest: *m}); !errors.Is(err, cluster.ErrLocked) {
 				break
 			}
 			select { // another container is restoring a volume that this one mounts too
@@ -325,7 +326,7 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 // run does the work of an operation that needs no container's host, and ends it.
 func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
 	s, job := d.Store.State(), op.Backup
-	t, end := s.Backups().Target(job.Target), cluster.EndBackup{Operation: op.ID}
+	t, end := s.Backups().Target(job.Target), state.EndBackup{Operation: op.ID}
 	var err error
 	switch op.Kind {
 	case cluster.OpBackup:
@@ -344,7 +345,7 @@ func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		end = cluster.EndBackup{Operation: op.ID, Error: err.Error()}
+		end = state.EndBackup{Operation: op.ID, Error: err.Error()}
 	}
 	_, err = d.end(ctx, end)
 	return err

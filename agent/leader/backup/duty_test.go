@@ -6,18 +6,19 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // fixture is a cluster with the containers 101 to 103 on one host.
 type fixture struct {
 	t     *testing.T
-	s     *cluster.State
+	s     *state.State
 	hosts liveness
 }
 
 func minute(n int) time.Time { return time.Date(2026, 1, 1, 0, n, 0, 0, time.UTC) }
 
-func (f *fixture) apply(commands ...cluster.Command) {
+func (f *fixture) apply(commands ...state.Command) {
 	f.t.Helper()
 	for _, c := range commands {
 		var err error
@@ -28,16 +29,16 @@ func (f *fixture) apply(commands ...cluster.Command) {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t, cluster.NewState(), liveness{func(string) bool { return true }, func(string) bool { return false }}}
+	f := &fixture{t, state.NewState(), liveness{func(string) bool { return true }, func(string) bool { return false }}}
 	digest := "sha256:" + strings.Repeat("a", 64)
-	f.apply(cluster.InitCluster{
+	f.apply(state.InitCluster{
 		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
 		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
 	},
-		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
-		cluster.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"}}})
+		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
+		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"}}})
 	for _, name := range []string{"a", "b", "c"} {
-		f.apply(cluster.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: cluster.Limits{RAM: 64 << 20}}})
+		f.apply(state.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: cluster.Limits{RAM: 64 << 20}}})
 	}
 	return f
 }
@@ -47,7 +48,7 @@ func (f *fixture) tick(now time.Time, stuck int) {
 	for range 8 {
 		for _, op := range f.s.Backups().Active() {
 			if !op.HasItems() && op.Container != stuck && op.Backup.Schedule != "" && f.s.Backups().HasTurn(op) {
-				f.apply(cluster.EndBackup{Operation: op.ID, ID: "abc", At: now})
+				f.apply(state.EndBackup{Operation: op.ID, ID: "abc", At: now})
 			}
 			q := newQueue(f.s, op, now, f.hosts)
 			for i, item := range op.Backup.Items {
@@ -57,9 +58,9 @@ func (f *fixture) tick(now time.Time, stuck int) {
 				if start, failure, _ := q.next(item); start {
 					child := backupOf(f.s.Container(item.Container), cluster.BackupJob{Target: "nas", Schedule: "s", Item: i})
 					child.Parent, child.Started = op.ID, now
-					f.apply(cluster.BeginBackup{Operation: child})
+					f.apply(state.BeginBackup{Operation: child})
 				} else if failure != "" {
-					f.apply(cluster.SkipBackupItem{Operation: op.ID, Item: i, Error: failure, At: now})
+					f.apply(state.SkipBackupItem{Operation: op.ID, Item: i, Error: failure, At: now})
 				}
 			}
 		}
@@ -70,9 +71,9 @@ func (f *fixture) tick(now time.Time, stuck int) {
 func TestOneContainerDoesNotStopASchedule(t *testing.T) {
 	for _, export := range []bool{true, false} {
 		f := newFixture(t)
-		f.apply(cluster.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0)}})
+		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0)}})
 		if export {
-			f.apply(cluster.BeginBackup{Operation: backupOf(f.s.Container(101), cluster.BackupJob{})})
+			f.apply(state.BeginBackup{Operation: backupOf(f.s.Container(101), cluster.BackupJob{})})
 		}
 		for _, n := range []int{0, 10, 20, 30} {
 			f.tick(minute(n), 101)
@@ -90,7 +91,7 @@ func TestRestoreKeepsTheOriginalIfItsOwnHostDies(t *testing.T) {
 	f := newFixture(t)
 	op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"})
 	m := f.s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, minute(0))
-	f.apply(cluster.BeginRestore{Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Replace: true}}, cluster.EndTask{Operation: op.ID})
+	f.apply(state.BeginRestore{Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Replace: true}}, state.EndTask{Operation: op.ID})
 	f.hosts.alive = func(string) bool { return false }
 	if c := finishRestore(f.s, f.s.Operation(op.ID), minute(1), f.hosts); c != nil {
 		t.Errorf("while its host does not respond: %+v", c)

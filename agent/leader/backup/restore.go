@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -31,7 +32,7 @@ func (c *Controller) Restore(ctx context.Context, id string, req api.BackupResto
 		return nil, err
 	}
 	op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: e.Target.Name, ID: e.ID})
-	return c.restore(ctx, cluster.BeginRestore{Operation: op, Manifest: *m, Options: req.RestoreOptions})
+	return c.restore(ctx, state.BeginRestore{Operation: op, Manifest: *m, Options: req.RestoreOptions})
 }
 
 // Import restores a container from a backup file. It checks the manifest before it reads the rest, and returns when the
@@ -45,7 +46,7 @@ func (c *Controller) Import(ctx context.Context, file io.Reader, options cluster
 	if err := m.Check(cluster.BackupOfContainer); err != nil {
 		return nil, err
 	}
-	op, err := c.restore(ctx, cluster.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: *m, Options: options})
+	op, err := c.restore(ctx, state.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: *m, Options: options})
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +61,7 @@ func (c *Controller) Import(ctx context.Context, file io.Reader, options cluster
 }
 
 // restore checks a restore against the rights of the caller, chooses its host, and commits it.
-func (c *Controller) restore(ctx context.Context, begin cluster.BeginRestore) (op *cluster.Operation, err error) {
+func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op *cluster.Operation, err error) {
 	caller, o, old := rpc.CallerOf(ctx), &begin.Options, begin.Manifest.Container
 	if o.Project != "" || caller.Project != "" || strings.Contains(o.Name, "/") {
 		project, name, err := caller.NewName(o.Project, o.Name)
@@ -99,7 +100,7 @@ func (c *Controller) restore(ctx context.Context, begin cluster.BeginRestore) (o
 
 // checkTrust refuses a backup file that gives access to the hosts, unless the user trusts it. Anyone can write such a
 // file, whereas a repository is protected by its password.
-func checkTrust(s *cluster.State, begin *cluster.BeginRestore) error {
+func checkTrust(s *state.State, begin *state.BeginRestore) error {
 	if begin.Operation.Backup.Target != "" || begin.Options.Trust {
 		return nil
 	}
@@ -136,7 +137,7 @@ func checkSizes(m *cluster.Manifest) error {
 }
 
 // chooseHost returns the requested host, that of a volume which stays, that of the original, or the scheduler's choice.
-func (c *Controller) chooseHost(begin *cluster.BeginRestore) (string, error) {
+func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 	s, want := c.Store.State(), *begin.Manifest.Container
 	if begin.Options.Host != "" {
 		return begin.Options.Host, nil
@@ -202,7 +203,7 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 	}
 	items, notes := chooseBackups(m, all)
 	op := newOperation(cluster.OpRestoreCluster, cluster.BackupJob{Target: t.Name, ID: req.ID, Items: items, Notes: notes})
-	return store.CommitAs[*cluster.Operation](ctx, c.Store, cluster.BeginClusterRestore{Operation: op, Manifest: *m})
+	return store.CommitAs[*cluster.Operation](ctx, c.Store, state.BeginClusterRestore{Operation: op, Manifest: *m})
 }
 
 // newestState returns the newest backup of a cluster's state. All is sorted by time. It does not guess between clusters,

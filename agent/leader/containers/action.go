@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
@@ -61,7 +62,7 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 		return nil, err
 	}
 	restart := action == "restart" || want == cluster.WantRunning && c.State == cluster.Failed
-	now, err := store.CommitAs[*cluster.Container](request, cc.Store, cluster.SetDesired{
+	now, err := store.CommitAs[*cluster.Container](request, cc.Store, state.SetDesired{
 		ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds(),
 	})
 	if err != nil {
@@ -149,7 +150,7 @@ func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container
 
 // trash stops a container and moves it to the trash.
 func (cc *Controller) trash(ctx context.Context, c *cluster.Container, req api.ActionRequest) (*cluster.Container, error) {
-	now, err := store.CommitAs[*cluster.Container](ctx, cc.Store, cluster.TrashContainer{ID: c.ID, At: time.Now().UTC()})
+	now, err := store.CommitAs[*cluster.Container](ctx, cc.Store, state.TrashContainer{ID: c.ID, At: time.Now().UTC()})
 	if err != nil {
 		return nil, err
 	}

@@ -9,12 +9,13 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // CheckNextStart asks the hosts of the given containers whether they could start them after a command. It returns nil
 // for a command that the state refuses, so that the commit reports why.
-func CheckNextStart(ctx context.Context, peers *peer.Client, s *cluster.State, command cluster.Command, affected ...*cluster.Container) error {
+func CheckNextStart(ctx context.Context, peers *peer.Client, s *state.State, command state.Command, affected ...*cluster.Container) error {
 	after, _, err := s.Apply(command)
 	if err != nil {
 		return nil

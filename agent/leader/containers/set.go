@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
@@ -39,7 +40,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 	if req, err = req.WithSizes(old); err != nil {
 		return nil, nil, err
 	}
-	set := cluster.SetContainer{
+	set := state.SetContainer{
 		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.RulesOver(old.Rules), IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
 		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
 		Application: req.ApplicationChange,
@@ -202,8 +203,8 @@ func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container)
 }
 
 // inverse returns the command that changes now back to old. It omits equal fields to preserve concurrent changes.
-func inverse(old, now *cluster.Container) cluster.SetContainer {
-	set := cluster.SetContainer{
+func inverse(old, now *cluster.Container) state.SetContainer {
+	set := state.SetContainer{
 		ID: old.ID, Name: ifChanged(old.Name, now.Name), Hostname: ifChanged(old.Hostname, now.Hostname), Text: ifChanged(old.Text, now.Text),
 		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
 		Restart: ifChanged(old.Restart, now.Restart), RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},

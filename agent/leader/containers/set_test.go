@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // A rollback restores only the fields that the rejected request changed, because others may have changed since.
@@ -15,7 +16,7 @@ func TestRollbackKeepsOtherChanges(t *testing.T) {
 	}
 	now := *old
 	now.Limits.RAM, now.Labels = 1<<20, map[string]string{"tier": "back", "rack": "7", "new": "yes"}
-	want := cluster.SetContainer{ID: 101, Limits: &old.Limits, Labels: map[string]string{"tier": "front", "new": ""}, Features: map[string]bool{}}
+	want := state.SetContainer{ID: 101, Limits: &old.Limits, Labels: map[string]string{"tier": "front", "new": ""}, Features: map[string]bool{}}
 	if got := inverse(old, &now); !reflect.DeepEqual(got, want) {
 		t.Errorf("the undo is %+v, want %+v", got, want)
 	}

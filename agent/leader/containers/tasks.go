@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // defaultTaskWait is the default timeout for a task. It is long because a task may copy a lot of data.
@@ -34,7 +35,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 		}
 	}
 	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory)}
-	return cc.runTask(ctx, c, cluster.OpSnapshot, task, cluster.BeginTask{}, req.Wait)
+	return cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
 }
 
 // Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.
@@ -49,7 +50,7 @@ func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.Switc
 		}
 	}
 	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory}
-	return cc.runTask(ctx, c, cluster.OpSwitch, task, cluster.BeginTask{}, req.Wait)
+	return cc.runTask(ctx, c, cluster.OpSwitch, task, state.BeginTask{}, req.Wait)
 }
 
 // DeleteSnapshot deletes a snapshot.
@@ -58,7 +59,7 @@ func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*clu
 	if err != nil {
 		return nil, err
 	}
-	return cc.runTask(ctx, c, cluster.OpDropSnapshot, cluster.Task{Snapshot: name}, cluster.BeginTask{}, 0)
+	return cc.runTask(ctx, c, cluster.OpDropSnapshot, cluster.Task{Snapshot: name}, state.BeginTask{}, 0)
 }
 
 // Clone creates a copy of a container on the same host and returns the copy.
@@ -81,11 +82,11 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	if req.Start {
 		as.Desired = cluster.WantRunning
 	}
-	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot}, cluster.BeginTask{Clone: as, IP: req.IP}, req.Wait)
+	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot}, state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
 }
 
 // cloneMounts returns the mounts of old with the changes in req applied.
-func cloneMounts(s *cluster.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
+func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
 	for _, path := range req.MountDel {
 		if !slices.ContainsFunc(old.Mounts, func(m cluster.Mount) bool { return m.Path == path }) {
 			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Key()+"' lists its mounts", "%s has no directory mounted on %q", old.Ref(), path)
@@ -117,7 +118,7 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 	for i, p := range task.Keep {
 		task.Keep[i] = strings.TrimSuffix(p, "/")
 	}
-	return cc.runTask(ctx, c, cluster.OpReinstall, task, cluster.BeginTask{}, req.Wait)
+	return cc.runTask(ctx, c, cluster.OpReinstall, task, state.BeginTask{}, req.Wait)
 }
 
 // CheckHasFiles refuses a template of imported containers, from which no container can be installed.
@@ -130,7 +131,7 @@ func CheckHasFiles(template string) error {
 }
 
 // runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
-func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin cluster.BeginTask, wait api.Duration) (*cluster.Container, error) {
+func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask, wait api.Duration) (*cluster.Container, error) {
 	if cc.Peers.Down(ctx, c.Host) {
 		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // defaultWait limits the wait for a failover unless the request sets a limit.
@@ -33,7 +34,7 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.FailoverRequ
 	if err != nil {
 		return nil, err
 	}
-	begun, err := store.CommitAs[*cluster.Container](ctx, fc.Store, cluster.BeginFailover{
+	begun, err := store.CommitAs[*cluster.Container](ctx, fc.Store, state.BeginFailover{
 		ID: old.ID, Host: old.Host, Generation: old.Generation, Forced: true, AcceptLoss: req.Force, At: time.Now().UTC(),
 	})
 	if err != nil {
@@ -42,7 +43,7 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.FailoverRequ
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(req.Wait), defaultWait))
 	defer cancel()
 	var now *cluster.Container
-	err = fc.Store.WaitFor(ctx, func(s *cluster.State) bool {
+	err = fc.Store.WaitFor(ctx, func(s *state.State) bool {
 		now = s.Container(old.ID)
 		return now == nil || now.HA.Failover.Attempt != begun.HA.Failover.Attempt
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -100,7 +101,7 @@ func (w *Watcher) probe(ctx context.Context, host string) lease.Probe {
 }
 
 func (w *Watcher) begin(ctx context.Context, c *cluster.Container) {
-	_, err := w.Store.Commit(ctx, cluster.BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation, At: time.Now().UTC()})
+	_, err := w.Store.Commit(ctx, state.BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation, At: time.Now().UTC()})
 	if err == nil {
 		w.Log.Warn("began a failover", "container", c.ID, "owner", c.Host, "standby", c.HA.Standby)
 	} else if ctx.Err() == nil {
@@ -126,7 +127,7 @@ func (w *Watcher) switchOff(ctx context.Context, host string) {
 			break
 		}
 		for _, c := range waiting {
-			_, failed := w.Store.Commit(ctx, cluster.ReportPowerOff{ID: c.ID, Attempt: c.HA.Failover.Attempt})
+			_, failed := w.Store.Commit(ctx, state.ReportPowerOff{ID: c.ID, Attempt: c.HA.Failover.Attempt})
 			err = errors.Join(err, failed)
 		}
 	}

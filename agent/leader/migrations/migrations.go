@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -183,7 +184,7 @@ func (mc *Controller) Begin(ctx context.Context, ct *cluster.Container, op clust
 	if err := placement.CheckCores(s, op.To, s.NeedElsewhere(ct).Cores); err != nil {
 		return nil, err
 	}
-	return store.CommitAs[*cluster.Operation](ctx, mc.Store, cluster.BeginMigration{Operation: op})
+	return store.CommitAs[*cluster.Operation](ctx, mc.Store, state.BeginMigration{Operation: op})
 }
 
 // AbortOnHost aborts the running migrations from and to a host that is down.
@@ -192,7 +193,7 @@ func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
 		if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != host && op.To != host {
 			continue
 		}
-		_, err := mc.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: "host " + host + " went down", At: time.Now().UTC()})
+		_, err := mc.Store.Commit(ctx, state.AbortMigration{Operation: op.ID, Reason: "host " + host + " went down", At: time.Now().UTC()})
 		if err != nil && !errors.Is(err, cluster.ErrStale) {
 			return err
 		}

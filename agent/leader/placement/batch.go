@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -129,7 +130,7 @@ func (ps *Service) commit(ctx context.Context, requests []*createRequest, last b
 
 // commitEntry commits the requests as separate parts of one log entry.
 func (ps *Service) commitEntry(ctx context.Context, requests []*createRequest) {
-	c := cluster.CreateContainers{At: time.Now().UTC()}
+	c := state.CreateContainers{At: time.Now().UTC()}
 	for _, o := range requests {
 		for _, item := range o.placed {
 			item.Spec += len(c.Specs)
@@ -138,7 +139,7 @@ func (ps *Service) commitEntry(ctx context.Context, requests []*createRequest) {
 		c.Keys = append(c.Keys, o.key)
 		c.Specs, c.Parts = append(c.Specs, o.specs...), append(c.Parts, len(o.placed))
 	}
-	result, err := store.CommitAs[[]cluster.Created](ctx, ps.Store, c)
+	result, err := store.CommitAs[[]state.Created](ctx, ps.Store, c)
 	for _, o := range requests {
 		if err != nil {
 			o.fail(err)
@@ -179,7 +180,7 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 		if d.Host == "" && d.Why == c.Detail || d.Host != "" && !ps.Peers.Reachable(ctx, d.Host) {
 			continue
 		}
-		_, err := ps.Store.Commit(ctx, cluster.PlaceContainer{ID: c.ID, Host: d.Host, Standby: d.Standby, Why: d.Why, At: time.Now().UTC()})
+		_, err := ps.Store.Commit(ctx, state.PlaceContainer{ID: c.ID, Host: d.Host, Standby: d.Standby, Why: d.Why, At: time.Now().UTC()})
 		switch {
 		case errors.Is(err, cluster.ErrNoFit), errors.Is(err, cluster.ErrStale), errors.Is(err, cluster.ErrNotFound):
 			continue // retried at the next state change

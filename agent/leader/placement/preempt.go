@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -89,7 +90,7 @@ func (ps *Service) preempt(ctx context.Context, round *preemptionRound, c *clust
 		Steps: result.Moves, Why: fmt.Sprintf("%s for %s, whose priority is %d", result.Why, c.Ref(), c.Rules.Priority), Parallel: api.DefaultParallel,
 		Offline: c.Rules.Preempt == cluster.PreemptOffline,
 	}
-	started, err := store.CommitAs[*cluster.Operation](ctx, ps.Store, cluster.BeginPlan{Operation: op})
+	started, err := store.CommitAs[*cluster.Operation](ctx, ps.Store, state.BeginPlan{Operation: op})
 	switch {
 	case errors.Is(err, cluster.ErrConflict), errors.Is(err, cluster.ErrNotFound), errors.Is(err, cluster.ErrStale):
 		return why, nil // retried at the next state change
@@ -113,7 +114,7 @@ func migrationsText(n int) string {
 
 // nextPreemption returns the earliest time of the next preemption for c. The backoff is derived from the recorded
 // plans, so it survives a change of leader.
-func nextPreemption(s *cluster.State, c *cluster.Container) (at time.Time) {
+func nextPreemption(s *state.State, c *cluster.Container) (at time.Time) {
 	wait := preemptRetry
 	for _, op := range s.Operations() {
 		if op.Kind != cluster.OpPreempt || op.Container != c.ID || !op.Final() {
@@ -133,7 +134,7 @@ func nextPreemption(s *cluster.State, c *cluster.Container) (at time.Time) {
 }
 
 // reservedCapacity returns, by host, the capacity that preemptions have reserved for waiting containers.
-func reservedCapacity(s *cluster.State) map[string]cluster.Resources {
+func reservedCapacity(s *state.State) map[string]cluster.Resources {
 	reserved := map[string]cluster.Resources{}
 	for _, op := range s.Preemptions() {
 		if c := s.Container(op.Container); c != nil && c.Waiting() {

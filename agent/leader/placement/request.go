@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
@@ -37,7 +38,7 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 
 // Create creates all containers of reqs, or none. If waits is set, containers that fit nowhere wait for capacity. If a
 // template is replaced concurrently, Create retries once with the new one.
-func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.CreateRequest) ([]cluster.Created, error) {
+func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.CreateRequest) ([]state.Created, error) {
 	for again := false; ; again = true {
 		o := &createRequest{key: key, waits: waits}
 		for _, req := range reqs {
@@ -110,7 +111,7 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	}
 	spec := o.specIndex(want)
 	for i := range n {
-		item := cluster.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP, Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
+		item := state.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP, Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
 		if n > 1 && req.Name != "" {
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
 		}
@@ -149,7 +150,7 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	}
 	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
 	c.ID, c.Name, c.Hostname, c.Host = req.ID, req.Name, req.Hostname, host
-	_, _, err := s.Apply(cluster.CreateContainer{Container: c, IP: req.IP})
+	_, _, err := s.Apply(state.CreateContainer{Container: c, IP: req.IP})
 	return err
 }
 
@@ -158,12 +159,12 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 type createRequest struct {
 	key   *cluster.IdempotencyKey // nil: none
 	specs []cluster.Container
-	items []cluster.NewContainer // Host is set only if the user chose one
-	waits bool                   // containers that fit nowhere wait for capacity
+	items []state.NewContainer // Host is set only if the user chose one
+	waits bool                 // containers that fit nowhere wait for capacity
 
-	placed     []cluster.NewContainer // items with their chosen hosts
-	taken      []scheduler.Placement  // capacity taken per item; no host if the item waits
-	created    []cluster.Created
+	placed     []state.NewContainer  // items with their chosen hosts
+	taken      []scheduler.Placement // capacity taken per item; no host if the item waits
+	created    []state.Created
 	err        error
 	noCapacity bool // failed for lack of capacity
 	done       bool

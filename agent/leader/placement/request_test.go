@@ -5,6 +5,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestEqualContainersShareASpecification(t *testing.T) {
@@ -18,7 +19,7 @@ func TestEqualContainersShareASpecification(t *testing.T) {
 }
 
 func TestFirstPreemptionIsNotDelayed(t *testing.T) {
-	s := cluster.NewState()
+	s := state.NewState()
 	if at := nextPreemption(s, &cluster.Container{ID: 101}); !at.IsZero() {
 		t.Errorf("nothing was tried, and yet it may be tried after %s", at)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -55,7 +56,7 @@ func (ps *Service) Snapshot(digest string) scheduler.Snapshot {
 	return ps.snapshotOf(ps.Store.State(), digest)
 }
 
-func (ps *Service) snapshotOf(s *cluster.State, digest string) scheduler.Snapshot {
+func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot {
 	a := s.Automation().WithDefaults()
 	snap := scheduler.Snapshot{Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain)}
 	t := s.TemplateByDigest(digest)
@@ -79,7 +80,7 @@ func (ps *Service) snapshotOf(s *cluster.State, digest string) scheduler.Snapsho
 }
 
 // hostViews returns the scheduler's view of the hosts.
-func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
+func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
 	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
 	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
@@ -95,11 +96,11 @@ func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
 // grow with the number of containers. Service.mu guards it.
 type placerCache struct {
 	placer *scheduler.Placer
-	at     *cluster.State // state of the last update; the placer tracks later placements itself
+	at     *state.State // state of the last update; the placer tracks later placements itself
 }
 
 // update passes the changed containers to the placer. It returns false if the changes are not known.
-func (k *placerCache) update(s *cluster.State) bool {
+func (k *placerCache) update(s *state.State) bool {
 	ids, known := s.ChangedSince(k.at)
 	for _, id := range ids {
 		k.placer.Set(id, s.Container(id))
@@ -137,7 +138,7 @@ func (ps *Service) PlaceStandby(req scheduler.StandbyRequest, exclude ...string)
 
 // CheckCores rejects a container that needs more cores than host has, regardless of overcommit. need is in thousandths
 // of a core. Call it before a commit, because only the scheduler checks this and State.Apply does not.
-func CheckCores(s *cluster.State, host string, need int64) error {
+func CheckCores(s *state.State, host string, need int64) error {
 	h := s.Host(host)
 	if h == nil {
 		return nil // the container is waiting, or Apply reports the unknown host

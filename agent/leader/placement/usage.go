@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -25,7 +26,7 @@ type UsageCache struct {
 }
 
 // Record stores a host's report. It ignores containers that the host does not own.
-func (h *UsageCache) Record(s *cluster.State, host string, r peer.UsageReport, now time.Time) {
+func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.uses == nil {
@@ -45,7 +46,7 @@ func (h *UsageCache) Record(s *cluster.State, host string, r peer.UsageReport, n
 
 // CPUByHost returns the total CPU usage of each host's containers in thousandths of a core. The result is cached for a
 // second, so that a placement need not visit every container.
-func (h *UsageCache) CPUByHost(s *cluster.State) map[string]int64 {
+func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
 	h.mu.Lock()
 	sums, fresh := h.sums, time.Since(h.summed) < time.Second
 	h.mu.Unlock()
@@ -73,7 +74,7 @@ type cachedUsage struct {
 }
 
 // each calls do for every running container with known usage.
-func (h *UsageCache) each(s *cluster.State, do func(c *cluster.Container, use scheduler.Use)) {
+func (h *UsageCache) each(s *state.State, do func(c *cluster.Container, use scheduler.Use)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, use := range h.uses {

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -72,7 +73,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	au.neededSince = time.Time{}
 	op.ID, op.Started, op.Steps, op.Why, op.Freed, op.Kept = store.NewID(), now.UTC(), plan.Moves, plan.Why, plan.Freed, plan.Kept
 	op.Standbys = plan.Standbys
-	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, cluster.BeginPlan{Operation: op})
+	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, state.BeginPlan{Operation: op})
 	return err
 }
 
@@ -86,7 +87,7 @@ func pauseAfterSearch(took time.Duration) time.Duration {
 }
 
 // cooledDown reports whether no plan is active and the cooldown after the last one has passed.
-func (au *Automation) cooledDown(s *cluster.State, a cluster.Automation, now time.Time) bool {
+func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.Time) bool {
 	for _, op := range s.Operations() {
 		if op.IsPlan() && (op.Active() || op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond) {
 			return false
@@ -115,7 +116,7 @@ const maxExchanged = 16
 
 // consolidation plans to empty one host, if enough spare capacity remains. Otherwise it tries to exchange several hosts
 // for empty ones. Hosts with pinned containers stay in use.
-func (au *Automation) consolidation(s *cluster.State, a cluster.Automation, now time.Time) scheduler.Plan {
+func (au *Automation) consolidation(s *state.State, a cluster.Automation, now time.Time) scheduler.Plan {
 	snap := au.SteadySnapshot(a, now)
 	var parked []string
 	if a.Park {
@@ -152,7 +153,7 @@ func exchangeable(snap scheduler.Snapshot, parked []string) bool {
 const wakeBackoff = 24 * time.Hour
 
 // failedToFill reports whether a recent consolidation did not complete a migration to the host.
-func failedToFill(s *cluster.State, host string, now time.Time) bool {
+func failedToFill(s *state.State, host string, now time.Time) bool {
 	return slices.ContainsFunc(s.Operations(), func(op *cluster.Operation) bool {
 		return op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff &&
 			slices.ContainsFunc(latestSteps(op.Steps), func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
@@ -161,7 +162,7 @@ func failedToFill(s *cluster.State, host string, now time.Time) bool {
 
 // sparePercent returns the free percentage of memory or CPU, whichever is lower, on the active hosts. It leaves out the
 // hosts in without, and includes those in with.
-func (au *Automation) sparePercent(s *cluster.State, without, with []string) int {
+func (au *Automation) sparePercent(s *state.State, without, with []string) int {
 	var capacity, used cluster.Resources
 	for _, h := range s.Workers() {
 		used = used.Add(s.Reserved(h.Name))
@@ -220,7 +221,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, []string{host.Name}, nil) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
-		parking := cluster.SetHostState{Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(), Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second))}
+		parking := state.SetHostState{Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(), Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second))}
 		if _, _, err := s.Apply(parking); err == nil {
 			_, err = store.CommitAs[*cluster.Host](ctx, au.Store, parking)
 			return err
@@ -235,7 +236,7 @@ func stillShuttingDown(peers *peer.Client, timing config.Timing, h *cluster.Host
 }
 
 // awaited returns the hosts that an active plan, or the one that is about to start, has yet to fill.
-func (au *Automation) awaited(s *cluster.State) []string {
+func (au *Automation) awaited(s *state.State) []string {
 	hosts := slices.Clone(au.wanted)
 	for _, op := range s.Operations() {
 		if op.IsPlan() && op.Active() {
@@ -246,7 +247,7 @@ func (au *Automation) awaited(s *cluster.State) []string {
 }
 
 // shortage returns why another host is needed, or "".
-func (au *Automation) shortage(s *cluster.State, a cluster.Automation) string {
+func (au *Automation) shortage(s *state.State, a cluster.Automation) string {
 	if w := s.Waiting(); len(w) > 0 {
 		return w[0].Ref() + " is waiting for capacity"
 	}

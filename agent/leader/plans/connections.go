@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // flowsOn counts the connections through NAT that depend on a host. A host that does not answer has none.
@@ -39,7 +40,7 @@ func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off boo
 	defer cancel()
 	go func() {
 		defer cancel()
-		_ = ex.Store.WaitFor(ctx, func(*cluster.State) bool { return !ex.isRunning(plan) })
+		_ = ex.Store.WaitFor(ctx, func(*state.State) bool { return !ex.isRunning(plan) })
 	}()
 	ended, err := ex.Power.ReleaseFlows(ctx, host, off)
 	if ended > 0 {

@@ -9,12 +9,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
 // consolidate plans to empty up to limit hosts (0: no limit). The plan may fill the given parked hosts, but only if
 // that gains more and every freed host can be parked instead.
-func consolidate(s *cluster.State, snap scheduler.Snapshot, limit int, parked []string) scheduler.Plan {
+func consolidate(s *state.State, snap scheduler.Snapshot, limit int, parked []string) scheduler.Plan {
 	plan := scheduler.Consolidate(snap, limit)
 	if len(parked) == 0 {
 		return plan
@@ -40,7 +41,7 @@ func asIfAwake(snap scheduler.Snapshot, parked []string) scheduler.Snapshot {
 }
 
 // wakeable returns the parked hosts that can be powered on.
-func wakeable(s *cluster.State) (hosts []string) {
+func wakeable(s *state.State) (hosts []string) {
 	for _, h := range s.Workers() {
 		if h.State == cluster.HostParked && h.Power.Method != "" {
 			hosts = append(hosts, h.Name)
@@ -50,7 +51,7 @@ func wakeable(s *cluster.State) (hosts []string) {
 }
 
 // canPark reports whether the hosts can be parked once they are empty and others have been woken.
-func canPark(s *cluster.State, hosts []string, woken int) bool {
+func canPark(s *state.State, hosts []string, woken int) bool {
 	awake, all := woken, s.Hosts()
 	for _, h := range all {
 		if slices.Contains(hosts, h.Name) {

@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -160,7 +161,7 @@ func (ex *Executor) runStep(ctx context.Context, plan *cluster.Operation, i int)
 	if op := ex.Store.State().Operation(plan.ID); end.err != nil || op == nil || op.Final() {
 		return end
 	}
-	_, end.err = ex.Store.Commit(ctx, cluster.StepPlan{Operation: plan.ID, Step: i, Status: end.status, Reason: end.reason})
+	_, end.err = ex.Store.Commit(ctx, state.StepPlan{Operation: plan.ID, Step: i, Status: end.status, Reason: end.reason})
 	return end
 }
 
@@ -197,7 +198,7 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 }
 
 // sameClass reports whether both hosts of a move have one CPU class.
-func sameClass(s *cluster.State, move cluster.Move) bool {
+func sameClass(s *state.State, move cluster.Move) bool {
 	from, to := s.Host(move.From), s.Host(move.To)
 	return from == nil || to == nil || from.CPUClass == to.CPUClass // the commit reports a missing host
 }
@@ -207,7 +208,7 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	move := plan.Steps[i]
 	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
 	// A schedule can lock any container at any time, but only while its disks are captured.
-	if err := ex.Store.WaitFor(ctx, func(s *cluster.State) bool {
+	if err := ex.Store.WaitFor(ctx, func(s *state.State) bool {
 		task := s.ActiveTask(move.Container)
 		return task == nil || task.Kind != cluster.OpBackup || !ex.isRunning(plan.ID)
 	}); err != nil {
@@ -241,7 +242,7 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			return withdrawn("%v", err)
 		}
 	}
-	if _, err := ex.Store.Commit(ctx, cluster.StepPlan{Operation: plan.ID, Step: i, Migration: migration, Status: cluster.StepRunning}); err != nil {
+	if _, err := ex.Store.Commit(ctx, state.StepPlan{Operation: plan.ID, Step: i, Migration: migration, Status: cluster.StepRunning}); err != nil {
 		if op := ex.Store.State().Operation(plan.ID); op == nil || !op.Final() {
 			return stepResult{err: err}
 		}
@@ -274,7 +275,7 @@ func (ex *Executor) fail(ctx context.Context, plan *cluster.Operation, failed st
 }
 
 func (ex *Executor) end(ctx context.Context, id string, status cluster.OperationStatus, reason string) error {
-	_, err := ex.Store.Commit(ctx, cluster.EndPlan{Operation: id, Status: status, Error: reason, At: time.Now().UTC()})
+	_, err := ex.Store.Commit(ctx, state.EndPlan{Operation: id, Status: status, Error: reason, At: time.Now().UTC()})
 	return err
 }
 
@@ -376,7 +377,7 @@ func replans(plan *cluster.Operation) (most int) {
 }
 
 func (ex *Executor) extend(ctx context.Context, plan *cluster.Operation, steps []cluster.Move, maint *cluster.Maintenance) error {
-	_, err := ex.Store.Commit(ctx, cluster.ExtendPlan{Operation: plan.ID, Known: len(plan.Steps), Steps: steps, Maintenance: maint})
+	_, err := ex.Store.Commit(ctx, state.ExtendPlan{Operation: plan.ID, Known: len(plan.Steps), Steps: steps, Maintenance: maint})
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // waitForFloating waits until no floating address depends on a host that is no longer active. The holder of an address
@@ -14,7 +15,7 @@ func (ex *Executor) waitForFloating(ctx context.Context, host string) (stays str
 	limited, cancel := context.WithTimeout(ctx, 8*ex.Timing.Lease)
 	defer cancel()
 	var f *cluster.Floating
-	_ = ex.Store.WaitFor(limited, func(s *cluster.State) bool {
+	_ = ex.Store.WaitFor(limited, func(s *state.State) bool {
 		f = s.FloatingOn(host)
 		return f == nil || f.Holder == host && !slices.ContainsFunc(s.Hosts(), (*cluster.Host).TakesFloating)
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // removeHost removes an empty host from the cluster. The host is demoted, notified and then removed, so that a new
@@ -42,7 +43,7 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 			notified = true
 			continue
 		case !h.Voter:
-			if _, err := ex.Store.Commit(ctx, cluster.RemoveHost{Name: h.Name}); err != nil {
+			if _, err := ex.Store.Commit(ctx, state.RemoveHost{Name: h.Name}); err != nil {
 				return false, err
 			}
 			continue

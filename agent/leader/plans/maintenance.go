@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // nextMaintenanceStage advances a maintenance plan whose steps have finished.
@@ -125,7 +126,7 @@ func (ex *Executor) waitForMigrations(ctx context.Context, plan, host string) er
 
 func (ex *Executor) pause(ctx context.Context, plan *cluster.Operation, why string) error {
 	ex.Log.Info("pausing a plan", "operation", plan.ID, "why", why)
-	_, err := ex.Store.Commit(ctx, cluster.SetPlan{Operation: plan.ID, Status: cluster.OpPaused, Why: why})
+	_, err := ex.Store.Commit(ctx, state.SetPlan{Operation: plan.ID, Status: cluster.OpPaused, Why: why})
 	return err
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -176,7 +177,7 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
 	op.Why, op.Freed, op.Kept, op.Standbys = plan.Why, plan.Freed, plan.Kept, plan.Standbys
 	if !req.DryRun && !req.Save { // report a conflicting plan first: it may be why this one is empty or incomplete
-		if _, _, err := pl.Store.State().Apply(cluster.BeginPlan{Operation: op}); err != nil {
+		if _, _, err := pl.Store.State().Apply(state.BeginPlan{Operation: op}); err != nil {
 			return nil, err
 		}
 	}
@@ -195,7 +196,7 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 		}
 		return &op, nil
 	}
-	begin := cluster.BeginPlan{Operation: op}
+	begin := state.BeginPlan{Operation: op}
 	if req.Save {
 		begin.Operation.Status = cluster.OpProposed
 		return store.CommitAs[*cluster.Operation](ctx, pl.Store, begin)
@@ -223,7 +224,7 @@ func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operati
 	}
 	switch action {
 	case "approve":
-		if _, _, err := pl.Store.State().Apply(cluster.SetPlan{Operation: id, Status: cluster.OpRunning}); err != nil {
+		if _, _, err := pl.Store.State().Apply(state.SetPlan{Operation: id, Status: cluster.OpRunning}); err != nil {
 			return nil, err
 		}
 		if op.Kind == cluster.OpDrain {
@@ -231,13 +232,13 @@ func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operati
 				return nil, err
 			}
 		}
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpRunning})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpRunning})
 	case "resume":
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpRunning})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpRunning})
 	case "pause":
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpPaused})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpPaused})
 	case "reject":
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.EndPlan{Operation: id, Status: cluster.OpAborted, Error: "rejected", At: time.Now().UTC()})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.EndPlan{Operation: id, Status: cluster.OpAborted, Error: "rejected", At: time.Now().UTC()})
 	case "stop":
 		return pl.stop(ctx, op)
 	}
@@ -262,7 +263,7 @@ func (pl *Planner) stop(ctx context.Context, op *cluster.Operation) (*cluster.Op
 			left++
 		}
 	}
-	return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.EndPlan{
+	return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.EndPlan{
 		Operation: op.ID, Status: cluster.OpAborted, Error: fmt.Sprintf("stopped by the user; %d of %d migrations were not started", left, len(op.Steps)), At: time.Now().UTC(),
 	})
 }
@@ -324,11 +325,11 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 	if req.Save {
 		op.Status = cluster.OpProposed
 	}
-	return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.BeginPlan{Operation: op})
+	return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.BeginPlan{Operation: op})
 }
 
 // checkLeave returns an error if host cannot leave the cluster now.
-func (pl *Planner) checkLeave(s *cluster.State, host string) error {
+func (pl *Planner) checkLeave(s *state.State, host string) error {
 	switch owned := s.CountOn(host); {
 	case len(s.Hosts()) == 1:
 		return api.Errorf(api.CodeConflict, "add another host first; to dissolve the cluster, destroy its containers", "host %s is the last host in the cluster", host)
@@ -345,7 +346,7 @@ func (pl *Planner) checkLeave(s *cluster.State, host string) error {
 	return s.CheckNoUnusedVolumes(host)
 }
 
-func (pl *Planner) othersAlive(s *cluster.State, host string) bool {
+func (pl *Planner) othersAlive(s *state.State, host string) bool {
 	for _, h := range s.Hosts() {
 		if h.Name != host && h.State.Awake() && pl.Peers.Follows(h.Name) {
 			return true

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Controller is the duty that parks and wakes hosts.
@@ -106,9 +107,9 @@ func (pc *Controller) Park(ctx context.Context, host, why string) error {
 }
 
 // SetHostState commits the state of a host. Parking and leaving fail while a migration involves the host.
-func (pc *Controller) SetHostState(ctx context.Context, host string, state cluster.HostState, why string) error {
-	departing := state == cluster.HostParking || state == cluster.HostLeaving
-	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, cluster.SetHostState{Name: host, State: state, Detail: why, At: time.Now().UTC(), Settled: departing})
+func (pc *Controller) SetHostState(ctx context.Context, host string, to cluster.HostState, why string) error {
+	departing := to == cluster.HostParking || to == cluster.HostLeaving
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, state.SetHostState{Name: host, State: to, Detail: why, At: time.Now().UTC(), Settled: departing})
 	return err
 }
 
@@ -117,7 +118,7 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 	if h := pc.Store.State().Host(host); h == nil || h.State != cluster.HostActive {
 		return nil
 	}
-	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, cluster.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, state.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
 	return err
 }
 

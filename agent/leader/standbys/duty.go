@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Duty gives each highly available container a standby, and replaces those that are lost or misplaced. Each term needs
@@ -34,7 +35,7 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 	if d.busy.CompareAndSwap(false, true) {
 		d.running.Go(func() {
 			defer d.busy.Store(false)
-			for s := (*cluster.State)(nil); s != d.Assigner.Store.State() && ctx.Err() == nil; now = time.Now() {
+			for s := (*state.State)(nil); s != d.Assigner.Store.State() && ctx.Err() == nil; now = time.Now() {
 				s = d.Assigner.Store.State()
 				if !d.round(ctx, s, now) {
 					return
@@ -52,7 +53,7 @@ func (d *Duty) Wait() {
 }
 
 // round reports whether there are highly available containers.
-func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool {
+func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 	as, was := d.Assigner, d.hosts
 	d.hosts = map[string]health{}
 	for _, h := range s.Hosts() {
@@ -117,7 +118,7 @@ func (d *Duty) settled(host string, healthy bool, now time.Time) bool {
 
 // whyReplace returns why a container needs a new standby now, or "". With otherZone, only a host in another zone than
 // the owner's is worth the new copy.
-func (d *Duty) whyReplace(s *cluster.State, c *cluster.Container, now time.Time) (why string, otherZone bool) {
+func (d *Duty) whyReplace(s *state.State, c *cluster.Container, now time.Time) (why string, otherZone bool) {
 	switch standby := c.HA.Standby; {
 	case !d.Assigner.Peers.Follows(c.Host), c.HA.Failover.Pending(), s.ActiveMigration(c.ID) != nil:
 		return "", false

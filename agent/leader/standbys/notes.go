@@ -6,10 +6,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Notes returns what the user must know after a change from old, which is nil for a new container, to c.
-func Notes(s *cluster.State, old, c *cluster.Container) (notes []string) {
+func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 	switch {
 	case !c.HA.Enabled():
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Observe adds the lag, the last error and a warning to the highly available containers among cs. It asks their hosts.
@@ -63,7 +64,7 @@ func addReports(c *api.Container, reports []api.Replication) {
 }
 
 // warning returns why a container is not protected as requested, or "".
-func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA) string {
+func (as *Assigner) warning(s *state.State, c *cluster.Container, seen api.HA) string {
 	noHost := as.whyNoHost(c.ID)
 	because := func(text, why string) string {
 		if why == "" {

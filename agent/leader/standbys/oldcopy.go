@@ -9,10 +9,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // addOldCopies says what the last failovers of cs have left behind. It asks the former owners for their orphans.
-func (as *Assigner) addOldCopies(ctx context.Context, s *cluster.State, cs []api.Container) {
+func (as *Assigner) addOldCopies(ctx context.Context, s *state.State, cs []api.Container) {
 	asked := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool {
 		return h.Orphans == 0 || !slices.ContainsFunc(cs, func(c api.Container) bool { return c.HA.Left.Host == h.Name })
 	})

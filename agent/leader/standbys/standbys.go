@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -91,7 +92,7 @@ func (as *Assigner) assign(ctx context.Context, c *cluster.Container, host, why 
 	if err := as.checkOwner(ctx, c); err != nil {
 		return err
 	}
-	if _, err := as.Store.Commit(ctx, cluster.AssignStandby{ID: c.ID, Serial: c.HA.Serial, Host: host}); err != nil {
+	if _, err := as.Store.Commit(ctx, state.AssignStandby{ID: c.ID, Serial: c.HA.Serial, Host: host}); err != nil {
 		return err
 	}
 	as.Log.Info("changed the standby of a container", "container", c.ID, "from", c.HA.Standby, "to", host, "why", why)
@@ -100,7 +101,7 @@ func (as *Assigner) assign(ctx context.Context, c *cluster.Container, host, why 
 
 // Prepare adds a standby to a change of old that enables high availability, or after which the current standby would
 // not fit. It fails if no host can take that standby. Other errors are left to the commit.
-func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *cluster.SetContainer) error {
+func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *state.SetContainer) error {
 	s := as.Store.State()
 	_, result, misfit := s.Apply(*set)
 	if errors.Is(misfit, cluster.ErrStandbyNoFit) {

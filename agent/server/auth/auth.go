@@ -17,12 +17,13 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // Cluster is the part of the store that knows hosts and API tokens.
 type Cluster interface {
-	State() *cluster.State
+	State() *state.State
 	Changed() <-chan struct{}
 	Leader() (name string, mine bool)
 	IsMember(name, key string) bool

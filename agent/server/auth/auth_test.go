@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestAccessWithoutToken(t *testing.T) {
@@ -75,12 +76,12 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 
 // fakeCluster has a replica that never changes, and a leader that may know better or be unreachable.
 type fakeCluster struct {
-	replica *cluster.State
-	leader  atomic.Pointer[cluster.State]
+	replica *state.State
+	leader  atomic.Pointer[state.State]
 	reads   atomic.Int32
 }
 
-func (f *fakeCluster) State() *cluster.State      { return f.replica }
+func (f *fakeCluster) State() *state.State        { return f.replica }
 func (*fakeCluster) Changed() <-chan struct{}     { return nil }
 func (*fakeCluster) IsMember(string, string) bool { return false }
 
@@ -103,8 +104,8 @@ func (f *fakeCluster) ReadCredential(ctx context.Context, id string) (cluster.Cr
 // newGuard returns a function that sends a request with a token through a guard, and a token that lasts one hour.
 func newGuard(t *testing.T, next http.HandlerFunc) (f *fakeCluster, send func(address, token string) int, token string) {
 	token, record := NewToken("ann", time.Now(), time.Hour)
-	f = &fakeCluster{replica: cluster.NewState()}
-	for _, c := range []cluster.Command{cluster.AddUser{User: cluster.User{Name: "ann", Role: cluster.RoleViewer}}, cluster.AddAPIToken{Token: record}} {
+	f = &fakeCluster{replica: state.NewState()}
+	for _, c := range []state.Command{state.AddUser{User: cluster.User{Name: "ann", Role: cluster.RoleViewer}}, state.AddAPIToken{Token: record}} {
 		var err error
 		if f.replica, _, err = f.replica.Apply(c); err != nil {
 			t.Fatal(err)
@@ -125,10 +126,10 @@ func newGuard(t *testing.T, next http.HandlerFunc) (f *fakeCluster, send func(ad
 func TestLeaderDecidesOnTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})
-		with, without := f.replica, cluster.NewState()
+		with, without := f.replica, state.NewState()
 		for _, tc := range []struct {
 			name            string
-			replica, leader *cluster.State
+			replica, leader *state.State
 			want            int
 		}{
 			{"the replica missed the revocation", with, without, http.StatusUnauthorized},

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 
 // NewLoginLink returns the code of a login link for user, and the command that stores it. An empty user is the caller.
 // Host has received the request from the caller.
-func NewLoginLink(ctx context.Context, user, host string, now time.Time) (code string, add cluster.AddLoginLink, err error) {
+func NewLoginLink(ctx context.Context, user, host string, now time.Time) (code string, add state.AddLoginLink, err error) {
 	s, _ := ctx.Value(senderKey{}).(sender)
 	if user != "" && user != s.User && (s.Confined || s.Role != cluster.RoleAdmin) {
 		return "", add, api.Errorf(api.CodeDenied, "leave out the user", "user %s may not create a login link for another user", s.User)
@@ -34,21 +35,21 @@ func NewLoginLink(ctx context.Context, user, host string, now time.Time) (code s
 	if s.Token == "" {
 		link.Login.Host = host
 	}
-	return codePrefix + strings.TrimPrefix(text, api.APITokenPrefix), cluster.AddLoginLink{Link: link}, nil
+	return codePrefix + strings.TrimPrefix(text, api.APITokenPrefix), state.AddLoginLink{Link: link}, nil
 }
 
 // OpenSession returns the token of a session for the code of a login link, and the command that makes the exchange.
-func OpenSession(s *cluster.State, code string, now time.Time) (token string, open cluster.OpenSession, err error) {
+func OpenSession(s *state.State, code string, now time.Time) (token string, open state.OpenSession, err error) {
 	link, ok := findLink(s, code, now)
 	if !ok {
 		return "", open, cluster.ErrLoginLink()
 	}
 	token, record := NewToken("", now, 0)
-	return token, cluster.OpenSession{Link: link, ID: record.ID, Hash: record.Hash, At: now}, nil
+	return token, state.OpenSession{Link: link, ID: record.ID, Hash: record.Hash, At: now}, nil
 }
 
 // findLink refuses an expired link, so that a stranger cannot cause commits with it.
-func findLink(s *cluster.State, code string, now time.Time) (id string, ok bool) {
+func findLink(s *state.State, code string, now time.Time) (id string, ok bool) {
 	rest, prefixed := strings.CutPrefix(code, codePrefix)
 	id, secret, ok := parseToken(api.APITokenPrefix + rest)
 	link := s.LoginLink(id)
@@ -65,7 +66,7 @@ func SessionID(ctx context.Context) string {
 
 // LimitGuesses wraps the handler of api.RouteSessionCreate. A code that the replica does not know counts as a failed
 // login. It still reaches the leader, because the replica may be behind, unless its address has too many failures.
-func (g *Guard) LimitGuesses(state func() *cluster.State, next http.HandlerFunc) http.HandlerFunc {
+func (g *Guard) LimitGuesses(state func() *state.State, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := rpc.ReadBody(r)
 		if err != nil {

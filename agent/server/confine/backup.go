@@ -9,12 +9,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // checkRestore admits the settings of a backup that the caller could give to a new container, or that the replaced
 // container has now. The caller may have written the manifest. It sets begin.Base, so that the commit fails if the
 // restore would no longer replace that container.
-func (p *policy) checkRestore(begin *cluster.BeginRestore) error {
+func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	if err := p.checkFields(begin.Options, cluster.RestoreOptions{}); err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func settingsOf(c *cluster.Container) api.CreateRequest {
 
 // checkReplaced lets a replaced container leave the trash only with settings that the caller could give to a new one.
 // The restored container has taken over the others, so they would exist twice.
-func (p *policy) checkReplaced(restore *cluster.RestoreContainer) error {
+func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 	c, base := p.state().Container(restore.ID), &cluster.Container{Limits: api.DefaultLimits()}
 	if c == nil || !restore.Replaced || !p.caller.Confined {
 		return nil
@@ -95,7 +96,7 @@ func hasUnlimited(c *cluster.Container, volume string) bool {
 }
 
 // checkSharedVolumes checks the existing volumes that a restored container mounts.
-func (p *policy) checkSharedVolumes(begin *cluster.BeginRestore) error {
+func (p *policy) checkSharedVolumes(begin *state.BeginRestore) error {
 	var mounts []cluster.Mount
 	for _, v := range begin.Manifest.Volumes {
 		if begin.SharedVolume(p.state(), v) != nil {

@@ -7,11 +7,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestRestoreGivesNoMoreThanCreate(t *testing.T) {
-	p := &policy{state: cluster.NewState, caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "acme", Confined: true}}
-	type restore = cluster.BeginRestore
+	p := &policy{state: state.NewState, caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "acme", Confined: true}}
+	type restore = state.BeginRestore
 	volume := func(b *restore, c *cluster.Container, v cluster.Volume) {
 		c.Mounts, b.Manifest.Volumes = []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}, []cluster.Volume{v}
 	}
@@ -42,16 +43,16 @@ func TestRestoreGivesNoMoreThanCreate(t *testing.T) {
 }
 
 func TestReplacedContainerDoesNotDoubleGrants(t *testing.T) {
-	s, digest := cluster.NewState(), "sha256:"+strings.Repeat("a", 64)
-	create := func(name string, features ...string) cluster.Command {
-		return cluster.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: api.DefaultLimits(), Features: features}}
+	s, digest := state.NewState(), "sha256:"+strings.Repeat("a", 64)
+	create := func(name string, features ...string) state.Command {
+		return state.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: api.DefaultLimits(), Features: features}}
 	}
-	for _, c := range []cluster.Command{
-		cluster.InitCluster{
+	for _, c := range []state.Command{
+		state.InitCluster{
 			Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
 			Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 64000, RAM: 1 << 40, Disk: 1 << 40}},
 		},
-		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
+		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
 		create("plain"), create("granted", "nesting"),
 	} {
 		var err error
@@ -59,8 +60,8 @@ func TestReplacedContainerDoesNotDoubleGrants(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p := &policy{state: func() *cluster.State { return s }, caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "default", Confined: true}}
-	for restore, allowed := range map[cluster.RestoreContainer]bool{{ID: 101, Replaced: true}: true, {ID: 102}: true, {ID: 102, Replaced: true}: false} {
+	p := &policy{state: func() *state.State { return s }, caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "default", Confined: true}}
+	for restore, allowed := range map[state.RestoreContainer]bool{{ID: 101, Replaced: true}: true, {ID: 102}: true, {ID: 102, Replaced: true}: false} {
 		if err := p.CheckRequest(&restore); (err == nil) != allowed {
 			t.Errorf("%+v: %v", restore, err)
 		}

@@ -15,11 +15,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // policy implements rpc.Policy for one request of a user who is not an administrator of the cluster.
 type policy struct {
-	state  func() *cluster.State
+	state  func() *state.State
 	caller rpc.Caller
 	ref    string // the container in the request's path, if any
 	id     int    // its CTID when the request arrived; 0 if there was none
@@ -27,7 +28,7 @@ type policy struct {
 
 // Wrap returns a handler that applies the restrictions to next. Wrap the handler that does the work, not the one that
 // forwards the request, so that the checks see the same replica.
-func Wrap(route api.Route, state func() *cluster.State, next http.HandlerFunc) http.HandlerFunc {
+func Wrap(route api.Route, state func() *state.State, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := &policy{state: state, caller: rpc.CallerOf(r.Context())}
 		if !p.caller.Confined && (p.caller.Role == cluster.RoleAdmin || p.caller.User == "") {
@@ -80,7 +81,7 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 			return p.deny("delete template " + t.Name + ", which belongs to the project default")
 		}
 		if key, err := p.caller.Key("template", r.PathValue("name")); err == nil {
-			return p.checkKeepsInit(cluster.DropTemplate{Name: key})
+			return p.checkKeepsInit(state.DropTemplate{Name: key})
 		}
 	case api.RouteVolumeDelete:
 		key, _ := p.caller.Key("volume", r.PathValue("name")) // the handler reports the error
@@ -106,7 +107,7 @@ func (p *policy) checkEnter(c *cluster.Container) error {
 
 // checkKeepsInit refuses a change of templates that gives another init command to a container with access to its host.
 // A container keeps its archive, but takes that command from a template that has the archive.
-func (p *policy) checkKeepsInit(change cluster.Command) error {
+func (p *policy) checkKeepsInit(change state.Command) error {
 	before := p.state()
 	after, _, err := before.Apply(change)
 	if err != nil {

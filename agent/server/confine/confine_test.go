@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // structOf returns the struct that t holds, or nil.
@@ -75,12 +76,12 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 }
 
 func TestHandlerGetsTheCheckedContainer(t *testing.T) {
-	s := cluster.NewState()
+	s := state.NewState()
 	digest := "sha256:" + strings.Repeat("0", 64)
-	for _, c := range []cluster.Command{
-		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest}},
-		cluster.CreateContainers{
-			Specs: []cluster.Container{{Template: "tiny", Limits: api.DefaultLimits()}}, Items: []cluster.NewContainer{{Name: "web", Waits: true}},
+	for _, c := range []state.Command{
+		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest}},
+		state.CreateContainers{
+			Specs: []cluster.Container{{Template: "tiny", Limits: api.DefaultLimits()}}, Items: []state.NewContainer{{Name: "web", Waits: true}},
 		},
 	} {
 		var err error
@@ -92,7 +93,7 @@ func TestHandlerGetsTheCheckedContainer(t *testing.T) {
 	r := httptest.NewRequestWithContext(rpc.WithCaller(t.Context(), caller), http.MethodPost, "/", nil)
 	r.SetPathValue("ct", "web")
 	got := ""
-	Wrap(api.RouteReinstall, func() *cluster.State { return s }, func(_ http.ResponseWriter, r *http.Request) { got = r.PathValue("ct") })(httptest.NewRecorder(), r)
+	Wrap(api.RouteReinstall, func() *state.State { return s }, func(_ http.ResponseWriter, r *http.Request) { got = r.PathValue("ct") })(httptest.NewRecorder(), r)
 	if got != "101" {
 		t.Errorf("the handler looks up %q, which a rename can give to another container", got)
 	}
@@ -127,7 +128,7 @@ func TestHostPathsAreHidden(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	p := &policy{state: cluster.NewState, caller: rpc.Caller{User: "ann", Project: "acme", Confined: true}}
+	p := &policy{state: state.NewState, caller: rpc.Caller{User: "ann", Project: "acme", Confined: true}}
 	if _, err := p.FilterResponse(nil, api.Errorf(api.CodeFailed, "", "open /run/vzcluster/a")); err.Error() != "open /(hidden)" {
 		t.Errorf("got %v", err)
 	}

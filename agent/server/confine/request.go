@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Bounds for the users of a project.
@@ -51,13 +52,13 @@ func (p *policy) CheckRequest(body any) error {
 		if err := p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText); err != nil {
 			return err
 		}
-	case *cluster.BeginRestore:
+	case *state.BeginRestore:
 		return p.checkRestore(req)
-	case *cluster.RestoreContainer:
+	case *state.RestoreContainer:
 		return p.checkReplaced(req)
 	case *cluster.Manifest: // its files are read
 		return p.checkEnter(req.Container)
-	case *cluster.PutTemplate:
+	case *state.PutTemplate:
 		return p.checkTemplate(*req)
 	case *api.HostStateRequest:
 		if req.State != cluster.HostActive && req.State != cluster.HostCordoned {

@@ -6,6 +6,7 @@ import (
 	"maps"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Every host keeps every record in memory and listens on every published port, and no quota covers either. These bounds
@@ -45,7 +46,7 @@ func labelBytes(labels map[string]string) (n int) {
 }
 
 // checkTemplate checks a template whose archive was uploaded. The disk quota counts an archive once, whatever its names.
-func (p *policy) checkTemplate(put cluster.PutTemplate) error {
+func (p *policy) checkTemplate(put state.PutTemplate) error {
 	others := 0
 	for _, t := range p.state().Templates() {
 		if t.Project == put.Template.Project && t.Name != put.Template.Name {

@@ -6,6 +6,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestViewersDoNotSeeTheDigestOfUserData(t *testing.T) {
@@ -23,17 +24,17 @@ func TestSecretsCannotBeGuessedWithoutAccess(t *testing.T) {
 		Template: "tiny", Limits: api.DefaultLimits(), UserData: "#!/bin/sh\n", Features: cluster.Features{"/dev/ttyUSB0"},
 		Application: cluster.Application{Env: map[string]string{"PASSWORD": "hush"}},
 	}
-	s := cluster.NewState()
-	for _, c := range []cluster.Command{
-		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: cluster.UserDataDigest("any")}},
-		cluster.CreateContainers{Specs: []cluster.Container{ct}, Items: []cluster.NewContainer{{Name: "web", Waits: true}}},
+	s := state.NewState()
+	for _, c := range []state.Command{
+		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: cluster.UserDataDigest("any")}},
+		state.CreateContainers{Specs: []cluster.Container{ct}, Items: []state.NewContainer{{Name: "web", Waits: true}}},
 	} {
 		var err error
 		if s, _, err = s.Apply(c); err != nil {
 			t.Fatal(err)
 		}
 	}
-	p := &policy{caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}, id: 101, state: func() *cluster.State { return s }}
+	p := &policy{caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}, id: 101, state: func() *state.State { return s }}
 	if got := p.filterContainer(api.NewContainer(&ct)).UserDataDigest; got != api.HiddenDigest {
 		t.Errorf("an operator sees %q", got)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
@@ -83,7 +84,7 @@ func (s *Service) whileActive(ctx context.Context, operation string) (context.Co
 }
 
 func (s *Service) waitEnded(ctx context.Context, operation string) error {
-	return s.Store.WaitFor(ctx, func(state *cluster.State) bool {
+	return s.Store.WaitFor(ctx, func(state *state.State) bool {
 		op := state.Operation(operation)
 		return op == nil || op.Final()
 	})
@@ -99,7 +100,7 @@ func (s *Service) target(op *cluster.Operation) (*cluster.BackupTarget, error) {
 
 // awaitTurn waits until an operation may use its repository.
 func (s *Service) awaitTurn(ctx context.Context, op *cluster.Operation, j *job) error {
-	hasTurn := func(state *cluster.State) bool { return state.Backups().HasTurn(op) }
+	hasTurn := func(state *state.State) bool { return state.Backups().HasTurn(op) }
 	if !hasTurn(s.Store.State()) {
 		j.begin("wait for the target")
 	}
@@ -143,7 +144,7 @@ func (s *Service) capture(ctx context.Context, op *cluster.Operation, c *cluster
 func (s *Service) finishBackup(agent context.Context, op *cluster.Operation, taken *captured, j *job) {
 	ctx, cancel := s.whileActive(agent, op.ID)
 	defer cancel()
-	end := cluster.EndBackup{Operation: op.ID, Result: taken.result()}
+	end := state.EndBackup{Operation: op.ID, Result: taken.result()}
 	if !taken.view.Flushed {
 		end.Notes = []string{"the container wrote too fast for a short pause, so the backup shows its disks as after a power failure"}
 	}
@@ -165,13 +166,13 @@ func (s *Service) finishBackup(agent context.Context, op *cluster.Operation, tak
 	}
 	if err != nil {
 		s.Log.Error("a backup failed", "container", op.Container, "operation", op.ID, "error", err)
-		end = cluster.EndBackup{Operation: op.ID, Error: runtime.Explain(err, s.Repositories.Host)}
+		end = state.EndBackup{Operation: op.ID, Error: runtime.Explain(err, s.Repositories.Host)}
 	}
 	s.end(agent, end)
 }
 
 // end commits the end of an operation, and waits until the replica shows it.
-func (s *Service) end(ctx context.Context, end cluster.EndBackup) {
+func (s *Service) end(ctx context.Context, end state.EndBackup) {
 	for end.At = time.Now().UTC(); ctx.Err() == nil; sleep(ctx, time.Second) {
 		_, err := s.Store.Commit(ctx, end)
 		if op := s.Store.State().Operation(end.Operation); err == nil || op == nil || op.Final() {
@@ -226,7 +227,7 @@ func (s *Service) restore(ctx context.Context, op *cluster.Operation, c *cluster
 		err = s.Repositories.restore(ctx, stored{s.Repositories, t, op.Backup.ID}, spec, volumes, &j.progress)
 	}
 	if err == nil {
-		_, err = s.Store.Commit(ctx, cluster.AddTemplateCopy{Digest: c.Digest, Host: s.Repositories.Host})
+		_, err = s.Store.Commit(ctx, state.AddTemplateCopy{Digest: c.Digest, Host: s.Repositories.Host})
 	}
 	if err != nil {
 		return err
@@ -253,12 +254,12 @@ func (s *Service) Run(ctx context.Context) error {
 	})
 	for ctx.Err() == nil {
 		var lost *cluster.Operation
-		_ = s.Store.WaitFor(ctx, func(state *cluster.State) bool { // fails only if ctx has ended
+		_ = s.Store.WaitFor(ctx, func(state *state.State) bool { // fails only if ctx has ended
 			lost = s.findLost(state)
 			return lost != nil
 		})
 		if lost != nil {
-			s.end(ctx, cluster.EndBackup{
+			s.end(ctx, state.EndBackup{
 				Operation: lost.ID, Error: fmt.Sprintf("the agent of %s was restarted during the backup; try again", lost.From),
 			})
 		}
@@ -267,7 +268,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // findLost returns a backup of this host that neither the reconciler nor a job will finish, or nil.
-func (s *Service) findLost(state *cluster.State) *cluster.Operation {
+func (s *Service) findLost(state *state.State) *cluster.Operation {
 	for _, op := range state.Backups().Active() {
 		if op.Kind != cluster.OpBackup || op.Container == 0 || op.From != s.Repositories.Host || s.job(op.ID) != nil {
 			continue

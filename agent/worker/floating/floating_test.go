@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -36,7 +37,7 @@ type world struct {
 
 	mu       sync.Mutex // guards the rest, and the hosts
 	random   *rand.Rand
-	log      []*cluster.State
+	log      []*state.State
 	quorum   bool
 	maxDelay time.Duration // of a message
 }
@@ -60,21 +61,21 @@ type host struct {
 
 func newWorld(t *testing.T, seed uint64, hosts, voters int) *world {
 	w := &world{t: t, dir: t.TempDir(), began: time.Now().Add(-time.Hour), random: rand.New(rand.NewPCG(seed, 0)), quorum: true}
-	w.log = []*cluster.State{cluster.NewState()}
+	w.log = []*state.State{state.NewState()}
 	for i := range hosts {
 		h := &host{world: w, name: fmt.Sprint("h", i), changed: make(chan struct{})}
 		w.hosts = append(w.hosts, h)
 		record := cluster.Host{Name: h.name, Voter: i < voters}
 		if i == 0 {
-			w.must(cluster.InitCluster{Host: record, Settings: cluster.Settings{
+			w.must(state.InitCluster{Host: record, Settings: cluster.Settings{
 				ID: "c", NAT: true, Pool: "10.1.0.0/24", PoolFirst: "10.1.0.2", PoolLast: "10.1.0.9", Gateway: "10.1.0.1",
 			}})
 			continue
 		}
-		w.must(cluster.AddToken{Token: cluster.Token{ID: h.name, Hash: "x", Expires: time.Now()}})
-		w.must(cluster.AddHost{Host: record, TokenID: h.name})
+		w.must(state.AddToken{Token: cluster.Token{ID: h.name, Hash: "x", Expires: time.Now()}})
+		w.must(state.AddHost{Host: record, TokenID: h.name})
 	}
-	w.must(cluster.SetFloating{Addresses: []string{"192.0.2.50"}})
+	w.must(state.SetFloating{Addresses: []string{"192.0.2.50"}})
 	for _, h := range w.hosts {
 		h.start()
 	}
@@ -103,16 +104,16 @@ func (w *world) do(f func()) {
 	}
 }
 
-func (w *world) apply(c cluster.Command) (result any, err error) {
+func (w *world) apply(c state.Command) (result any, err error) {
 	w.do(func() {
-		var next *cluster.State
+		var next *state.State
 		next, result, err = w.log[len(w.log)-1].Apply(c)
 		w.log = append(w.log, next)
 	})
 	return result, err
 }
 
-func (w *world) must(c cluster.Command) {
+func (w *world) must(c state.Command) {
 	if _, err := w.apply(c); err != nil {
 		w.t.Fatal(err)
 	}
@@ -176,7 +177,7 @@ func (h *host) powerOff() {
 	})
 }
 
-func (h *host) State() (s *cluster.State)    { h.do(func() { s = h.log[h.applied] }); return s }
+func (h *host) State() (s *state.State)      { h.do(func() { s = h.log[h.applied] }); return s }
 func (h *host) Changed() (c <-chan struct{}) { h.do(func() { c = h.changed }); return c }
 func (h *host) Replayed() bool               { return true }
 func (h *host) Follows(string) bool          { return true }
@@ -215,7 +216,7 @@ func (h *host) send(ctx context.Context, connected func() bool, deliver func() e
 	}
 }
 
-func (h *host) Commit(ctx context.Context, c cluster.Command) (any, error) {
+func (h *host) Commit(ctx context.Context, c state.Command) (any, error) {
 	var result any
 	if err := h.send(ctx, func() bool { return h.quorum && h.side == 0 }, func() (err error) { result, err = h.apply(c); return err }); err != nil {
 		return nil, err
@@ -306,8 +307,8 @@ func TestAddressStays(t *testing.T) {
 		"loss of the standby":        func(_ *world, _, standby *host) { standby.powerOff() },
 		"holder and standby cut off": func(w *world, holder, standby *host) { w.do(func() { holder.side, standby.side = 1, 1 }) },
 		"maintenance of a standby that is needed for the quorum": func(w *world, holder, standby *host) {
-			w.must(cluster.SetHostState{Name: w.hosts[2].name, State: cluster.HostCordoned})
-			w.must(cluster.SetHostState{Name: standby.name, State: cluster.HostCordoned})
+			w.must(state.SetHostState{Name: w.hosts[2].name, State: cluster.HostCordoned})
+			w.must(state.SetHostState{Name: standby.name, State: cluster.HostCordoned})
 			for s := standby; s != nil; _, s = w.roles() {
 				time.Sleep(time.Millisecond / 2)
 			}
@@ -331,7 +332,7 @@ func TestAddressMovesWithItsConnections(t *testing.T) {
 		within time.Duration
 		fault  func(*host)
 	}{
-		"cordon":        {time.Second, func(h *host) { h.must(cluster.SetHostState{Name: h.name, State: cluster.HostCordoned}) }},
+		"cordon":        {time.Second, func(h *host) { h.must(state.SetHostState{Name: h.name, State: cluster.HostCordoned}) }},
 		"shutdown":      {0, func(h *host) { _ = h.service.Leave(context.Background()); h.powerOff() }},
 		"reboot":        {2 * time.Second, func(h *host) { h.powerOff(); h.start() }},
 		"power failure": {grant + time.Second, (*host).powerOff},
@@ -399,8 +400,8 @@ func TestNeverOnTwoHosts(t *testing.T) {
 					func() { w.do(func() { h.side = 1 - h.side }); h.powerOff(); h.start() },
 					func() { w.do(func() { w.quorum = !w.quorum }) },
 					func() { w.do(func() { w.maxDelay = time.Duration(random.IntN(3)) * time.Second }) },
-					func() { w.must(cluster.SetHostState{Name: h.name, State: cluster.HostCordoned}) },
-					func() { w.must(cluster.SetFloating{Addresses: []string{"192.0.2.50"}[random.IntN(2):]}) },
+					func() { w.must(state.SetHostState{Name: h.name, State: cluster.HostCordoned}) },
+					func() { w.must(state.SetFloating{Addresses: []string{"192.0.2.50"}[random.IntN(2):]}) },
 					w.heal,
 				}
 				faults[random.IntN(len(faults))]()
@@ -417,10 +418,10 @@ func TestNeverOnTwoHosts(t *testing.T) {
 
 func (w *world) heal() {
 	w.do(func() { w.quorum, w.maxDelay = true, 0 })
-	w.must(cluster.SetFloating{Addresses: []string{"192.0.2.50"}})
+	w.must(state.SetFloating{Addresses: []string{"192.0.2.50"}})
 	for _, h := range w.hosts {
 		w.do(func() { h.side = 0 })
-		w.must(cluster.SetHostState{Name: h.name, State: cluster.HostActive})
+		w.must(state.SetHostState{Name: h.name, State: cluster.HostActive})
 		h.start()
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // hold takes a step on the host that f names as the holder.
@@ -50,7 +51,7 @@ func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error 
 }
 
 // onlyVoter reports whether no other host could commit a takeover while host is down.
-func onlyVoter(s *cluster.State, host string) bool {
+func onlyVoter(s *state.State, host string) bool {
 	return !slices.ContainsFunc(s.Hosts(), func(h *cluster.Host) bool { return h.Voter && h.Name != host })
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // forever is the expiry of a lease while no host may take over.
@@ -157,7 +158,7 @@ func (k *keeper) willing() error {
 func (k *keeper) commit(ctx context.Context, f *cluster.Floating, standby string, yielded bool) error {
 	ctx, cancel := context.WithTimeout(ctx, k.Duration.Valid()/2) // tend must get its turn before the lease ends
 	defer cancel()
-	result, err := k.Store.Commit(ctx, cluster.ClaimFloating{
+	result, err := k.Store.Commit(ctx, state.ClaimFloating{
 		Network: k.network, Term: f.Term, Addresses: f.Addresses, Host: k.Host, Standby: standby, Yielded: yielded,
 	})
 	if err != nil {

@@ -26,16 +26,17 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Store is the replicated state.
 type Store interface {
-	State() *cluster.State
+	State() *state.State
 	Changed() <-chan struct{}
 	Replayed() bool
 	Leader() (name string, mine bool)
-	Commit(ctx context.Context, c cluster.Command) (any, error)
+	Commit(ctx context.Context, c state.Command) (any, error)
 }
 
 // Peers calls other hosts.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -176,7 +176,7 @@ func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 }
 
 // abort ends a failover, because this host is alive.
-func (r *Renewer) abort(ctx context.Context, command cluster.AbortFailover) {
+func (r *Renewer) abort(ctx context.Context, command state.AbortFailover) {
 	ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant()/2)
 	defer cancel()
 	if _, err := r.Store.Commit(ctx, command); err == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
@@ -129,14 +130,14 @@ func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 
 // decide returns the command that takes a container over, or says why this host does not. It returns nil if there is
 // nothing to commit. No other code promotes a copy.
-func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool) cluster.Command {
+func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool) state.Command {
 	f := c.HA.Failover
-	block := func(why string) cluster.Command {
+	block := func(why string) state.Command {
 		if why == f.Blocked {
 			return nil
 		}
 		sb.Log.Error("did not take over a container", "container", c.ID, "owner", c.Host, "reason", why)
-		return cluster.BlockFailover{ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: why, At: time.Now().UTC()}
+		return state.BlockFailover{ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: why, At: time.Now().UTC()}
 	}
 	cp, usable := sb.Copies.Describe(c)
 	if !usable {
@@ -159,7 +160,7 @@ func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool)
 		sb.Log.Error("failed to record a takeover", "container", c.ID, "error", err)
 		return block(sb.Host + " cannot write " + sb.File)
 	}
-	return cluster.CommitFailover{
+	return state.CommitFailover{
 		ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: sb.reason(c, cp, loss), LossMS: loss.Milliseconds(), At: time.Now().UTC(),
 	}
 }
@@ -201,7 +202,7 @@ func (sb *Standby) save() error {
 }
 
 // commit accepts a nil command.
-func (sb *Standby) commit(ctx context.Context, id int, command cluster.Command) {
+func (sb *Standby) commit(ctx context.Context, id int, command state.Command) {
 	if command == nil {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // PreflightChecker records in the replicated state what blocks live migration of this host's running containers, so
@@ -123,7 +124,7 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
-	if _, err = pc.Store.Commit(ctx, cluster.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
+	if _, err = pc.Store.Commit(ctx, state.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
 		return pc.confirmDelay() // it may have migrated, or there is no leader
 	}
 	l.unconfirmed, l.last = nil, time.Now()

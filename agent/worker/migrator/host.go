@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -110,7 +111,7 @@ func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
 }
 
 // State implements migrate.Agent.
-func (mh *Host) State() *cluster.State { return mh.Store.State() }
+func (mh *Host) State() *state.State { return mh.Store.State() }
 
 // Changed implements migrate.Agent.
 func (mh *Host) Changed() <-chan struct{} { return mh.Store.Changed() }

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -77,7 +78,7 @@ func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault r
 		dw.Log.Error("a disk of a container has failed", "container", c.ID, "reason", fault.Reason)
 	}
 	reason := fmt.Sprintf("its disk has failed on %s: %s; repair the host's disk, then run 'vzcluster start %s'", c.Host, fault.Reason, c.Key())
-	err := dw.Store.CommitThroughAny(ctx, cluster.ReportDiskFault{
+	err := dw.Store.CommitThroughAny(ctx, state.ReportDiskFault{
 		ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: cluster.DiskFault{Reason: reason, Epoch: c.Epoch, LagMS: lag.Milliseconds()},
 	})
 	if err != nil && !errors.Is(err, cluster.ErrStale) {

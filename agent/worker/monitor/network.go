@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // NetworkWatcher records in the replicated state that a container of this host has lost an address or its default
@@ -57,7 +58,7 @@ const networkIdleFactor = 200
 
 // check inspects one container and reports a change. It reports a fault only when it finds it twice for the same
 // record, because the record gets a new address before the container does.
-func (nw *NetworkWatcher) check(ctx context.Context, s *cluster.State, c *cluster.Container, last networkCheck) networkCheck {
+func (nw *NetworkWatcher) check(ctx context.Context, s *state.State, c *cluster.Container, last networkCheck) networkCheck {
 	cpu, err := nw.Stats.CPUTime(c.ID)
 	idle := c == last.record && cpu == last.cpu && time.Since(last.at) < 2*nw.Timing.Survey
 	if err != nil || idle && last.fault == "" && c.NetworkFault == "" {
@@ -85,7 +86,7 @@ func (nw *NetworkWatcher) check(ctx context.Context, s *cluster.State, c *cluste
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
-	report := cluster.ReportNetworkFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: now.fault}
+	report := state.ReportNetworkFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: now.fault}
 	if _, err := nw.Store.Commit(ctx, report); err != nil { // the next check repeats it
 		nw.Log.Debug("failed to report the network of a container", "container", c.ID, "error", err)
 	}

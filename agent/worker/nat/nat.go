@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -106,7 +107,7 @@ func (tr *Translator) dependent(off bool) ([]runtime.Flow, error) {
 
 // containersOf returns the containers for which the host translates a flow: a client whose source it replaces, and a
 // server. A container's connection to a port that another program forwards has neither.
-func containersOf(s *cluster.State, f runtime.Flow) (all []*cluster.Container) {
+func containersOf(s *state.State, f runtime.Flow) (all []*cluster.Container) {
 	if c := containerAt(s, f.Ends[0].From.Addr()); c != nil && f.Ends[0].From != f.Ends[1].To {
 		all = append(all, c)
 	}
@@ -118,7 +119,7 @@ func containersOf(s *cluster.State, f runtime.Flow) (all []*cluster.Container) {
 
 // containerAt returns the container that has an address, or nil. An overlay without NAT does not count, because it may
 // reuse the addresses of other machines.
-func containerAt(s *cluster.State, a netip.Addr) *cluster.Container {
+func containerAt(s *state.State, a netip.Addr) *cluster.Container {
 	c := s.ContainerAt(a)
 	if c == nil {
 		return nil
@@ -231,7 +232,7 @@ func outcomeOf(was, now *cluster.Container) outcome {
 	return kept
 }
 
-func (tr *Translator) endLost(ctx context.Context, was, now *cluster.State) error {
+func (tr *Translator) endLost(ctx context.Context, was, now *state.State) error {
 	if !slices.ContainsFunc(was.Containers(), func(c *cluster.Container) bool { return outcomeOf(c, now.Container(c.ID)) != kept }) {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Handlers returns the handlers of the routes that sw serves.
@@ -56,7 +57,7 @@ func (sw *Sweeper) handleRemove(r *http.Request) (any, error) {
 
 func (sw *Sweeper) handleAdopted(r *http.Request) (any, error) {
 	orphan := &cluster.Orphan{ID: r.PathValue("id"), Host: sw.Host}
-	if err := sw.Store.WaitFor(r.Context(), func(s *cluster.State) bool { return s.Adopter(orphan) != "" }); err != nil {
+	if err := sw.Store.WaitFor(r.Context(), func(s *state.State) bool { return s.Adopter(orphan) != "" }); err != nil {
 		return nil, err
 	}
 	err := sw.Guard.FinishAdoptions(r.Context(), sw.Store.State())

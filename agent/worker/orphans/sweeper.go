@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // sweepInterval is the longest time between two sweeps.
@@ -128,7 +129,7 @@ func (sw *Sweeper) reportOrphans(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
 	count := len(ids)
-	_, err = sw.Store.Commit(ctx, cluster.UpdateHost{Name: sw.Host, Orphans: &count})
+	_, err = sw.Store.Commit(ctx, state.UpdateHost{Name: sw.Host, Orphans: &count})
 	return err
 }
 

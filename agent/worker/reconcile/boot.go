@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
@@ -61,7 +62,7 @@ func (rc *Reconciler) writeBoot(found map[int]bool) {
 
 // findBooted records which containers were here at boot. It does nothing until the replica shows the boot token, which
 // proves that the replica has caught up.
-func (rc *Reconciler) findBooted(s *cluster.State) {
+func (rc *Reconciler) findBooted(s *state.State) {
 	rc.mu.Lock()
 	known := rc.found != nil
 	rc.mu.Unlock()

@@ -6,12 +6,13 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // bootedDisks is what a boot has done with the disks of a container. It is zero after a resume.
 type bootedDisks struct {
-	LayerSpace int64  `json:"layer_space,omitempty"` // as in cluster.ReportContainer
+	LayerSpace int64  `json:"layer_space,omitempty"` // as in state.ReportContainer
 	Problems   string `json:"problems,omitempty"`    // of the disks that were not resized or reserved
 }
 
@@ -32,7 +33,7 @@ func (d *bootedDisks) add(c *cluster.Container, e runtime.DiskError) {
 }
 
 // completed returns the report that the container runs, with the result added.
-func (d bootedDisks) completed(report cluster.ReportContainer) cluster.ReportContainer {
+func (d bootedDisks) completed(report state.ReportContainer) state.ReportContainer {
 	if report.LayerSpace = d.LayerSpace; d.Problems != "" {
 		report.Detail = joinDetails(report.Detail, cluster.StartedBut+d.Problems)
 	}

@@ -6,11 +6,12 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // evidence is what a host can find out without a leader about the owners of its containers.
 type evidence struct {
-	known *cluster.State // the last known state
+	known *state.State // the last known state
 	// later holds this host's containers by CTID in each state that may follow known: after the entries of its own log
 	// that are not known to be committed, and on the reachable hosts that have applied more.
 	later      []map[int]*cluster.Container
@@ -50,7 +51,7 @@ func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) st
 }
 
 // sameIntent reports whether two records of a container differ only in what its host has reported. Later may be nil.
-func sameIntent(s *cluster.State, c, later *cluster.Container) bool {
+func sameIntent(s *state.State, c, later *cluster.Container) bool {
 	if later == nil || later.Operation != "" || later.Desired != c.Desired || later.Epoch != c.Epoch {
 		return false
 	}

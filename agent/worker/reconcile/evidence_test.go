@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestObjection(t *testing.T) {
-	known, _, err := cluster.NewState().Apply(cluster.InitCluster{
+	known, _, err := state.NewState().Apply(state.InitCluster{
 		Settings: cluster.Settings{ID: "c", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.10", PoolLast: "10.0.0.20"}, Host: cluster.Host{Name: "h1"},
 	})
 	if err != nil {

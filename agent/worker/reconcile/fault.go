@@ -6,6 +6,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -69,7 +70,7 @@ func reportFault(ctx context.Context, rc *Reconciler, c *cluster.Container, a ap
 	if a.Fault != faultOutdated && c.HA.Leased() {
 		f.LagMS = rc.Takeover.Unsynced(c).Milliseconds()
 	}
-	_, err := rc.Store.Commit(ctx, cluster.ReportDiskFault{ID: c.ID, Host: rc.Host, Generation: c.Generation, Fault: f})
+	_, err := rc.Store.Commit(ctx, state.ReportDiskFault{ID: c.ID, Host: rc.Host, Generation: c.Generation, Fault: f})
 	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
 		return nil
 	}

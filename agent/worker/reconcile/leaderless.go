@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -269,7 +270,7 @@ func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memo
 // reportStart makes the reports of an ordinary start for a container that was started without a leader.
 func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l observedState) error {
 	a := l.Applied
-	now, err := rc.commitReport(ctx, cluster.ReportContainer{
+	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
 		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier, Booted: a.Unreported.OnBoot,
 	})
@@ -286,7 +287,7 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	if err := rc.record(c.ID, a); err != nil || !l.Running {
 		return err
 	}
-	running := cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
 	_, err = rc.commitReport(ctx, a.Disks.completed(running))
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // LeaderlessRestart applies the restart policy while there is no leader. It needs the same evidence as a start at boot.
@@ -36,7 +37,7 @@ func (lr LeaderlessRestart) Run(ctx context.Context) error {
 }
 
 // restart takes the steps that the reconciler would take after an exit, without their reports.
-func (lr LeaderlessRestart) restart(ctx context.Context, s *cluster.State, c *cluster.Container) error {
+func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *cluster.Container) error {
 	rc := lr.Boot.rc
 	if status, err := rc.Inspector.Status(c.ID); err != nil || status.Running || rc.shuttingDown.Load() {
 		return err

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -138,7 +139,7 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 	if err := rc.relist(); err != nil {
 		return err
 	}
-	seen, first := cluster.NewState(), true
+	seen, first := state.NewState(), true
 	for {
 		changed := rc.Store.Changed()
 		now := rc.Store.State()
@@ -166,11 +167,11 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 }
 
 // enqueueChanged enqueues the containers of this host that changed between two states.
-func (rc *Reconciler) enqueueChanged(old, now *cluster.State) {
+func (rc *Reconciler) enqueueChanged(old, now *state.State) {
 	ids, known := now.ChangedSince(old)
 	if !known {
 		ids = rc.known()
-		for _, s := range []*cluster.State{old, now} {
+		for _, s := range []*state.State{old, now} {
 			for _, c := range s.On(rc.Host) {
 				ids = append(ids, c.ID)
 			}

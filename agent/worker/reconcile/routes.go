@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -26,7 +26,7 @@ type RouteSyncer struct {
 
 	mu       sync.Mutex         // orders the calls of Isolate by the age of their state
 	isolated *runtime.Isolation // what is installed; nil: unknown
-	checked  *cluster.State     // the state that isolated was last compared with
+	checked  *state.State       // the state that isolated was last compared with
 }
 
 const (

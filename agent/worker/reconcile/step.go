@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -134,7 +135,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 }
 
 // observe returns the observed state of a container, including its status from the kernel.
-func (rc *Reconciler) observe(s *cluster.State, id int) (observedState, error) {
+func (rc *Reconciler) observe(s *state.State, id int) (observedState, error) {
 	status, err := rc.Inspector.Status(id)
 	if err != nil {
 		return observedState{}, fmt.Errorf("failed to get the status of container %d: %w", id, err)
@@ -157,7 +158,7 @@ func (rc *Reconciler) observe(s *cluster.State, id int) (observedState, error) {
 }
 
 // observeCached returns the part of the observed state that needs no query of the kernel.
-func (rc *Reconciler) observeCached(s *cluster.State, id int) (observedState, error) {
+func (rc *Reconciler) observeCached(s *state.State, id int) (observedState, error) {
 	network := ""
 	if c := s.Container(id); c != nil && c.Host == rc.Host {
 		var err error
@@ -178,7 +179,7 @@ func (rc *Reconciler) observeCached(s *cluster.State, id int) (observedState, er
 
 // upToDate reports whether a container runs as desired. It relies on watchExit instead of querying the kernel, which
 // would take 0.1 s per thousand containers.
-func (rc *Reconciler) upToDate(s *cluster.State, id int) bool {
+func (rc *Reconciler) upToDate(s *state.State, id int) bool {
 	l, err := rc.observeCached(s, id)
 	if err != nil || !l.Watched || l.BootPending {
 		return false
@@ -190,10 +191,10 @@ func (rc *Reconciler) upToDate(s *cluster.State, id int) bool {
 // report commits the state of a container and returns its record as of that commit. It returns nil and no error if this
 // host is no longer the owner; the replica will show that.
 func (rc *Reconciler) report(ctx context.Context, c *cluster.Container, s cluster.ContainerState, detail string) (*cluster.Container, error) {
-	return rc.commitReport(ctx, cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: s, Detail: detail})
+	return rc.commitReport(ctx, state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: s, Detail: detail})
 }
 
-func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportContainer) (*cluster.Container, error) {
+func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportContainer) (*cluster.Container, error) {
 	if report.State == cluster.Suspended {
 		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0) // without it, the memory limit counts
 		report.SavedMemory = saved.Restored(true)
@@ -228,7 +229,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	if fault == "" && c.State == cluster.Starting && takenOver(c, l.Applied) {
 		detail = c.Detail // it names the former owner
 	}
-	now, err := rc.commitReport(ctx, cluster.ReportContainer{
+	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: detail, Restarted: fault != "",
 	})
 	if err != nil {
@@ -294,7 +295,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))
-	running := cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
 	_, err = rc.commitReport(ctx, done.Disks.completed(running))
 	return false, err
 }
@@ -354,7 +355,7 @@ func (rc *Reconciler) destroy(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	rc.Templates.Use(c.Digest) // it was in use until now
-	_, err := rc.Store.Commit(ctx, cluster.RemoveContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation})
+	_, err := rc.Store.Commit(ctx, state.RemoveContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation})
 	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, cluster.ErrStale) {
 		return nil
 	}
@@ -362,9 +363,9 @@ func (rc *Reconciler) destroy(ctx context.Context, c *cluster.Container) error {
 }
 
 // halt reports that a container must no longer run, because it shut itself down or its host booted.
-func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, state cluster.ContainerState, detail string) error {
-	_, err := rc.commitReport(ctx, cluster.ReportContainer{
-		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: state, Detail: detail, Halted: true,
+func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, now cluster.ContainerState, detail string) error {
+	_, err := rc.commitReport(ctx, state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Detail: detail, Halted: true,
 	})
 	if err == nil {
 		err = rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch + 1})
@@ -374,11 +375,11 @@ func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, state clus
 
 // startOnBoot reports that a container must start because its host booted.
 func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) error {
-	state := c.State
-	if state == cluster.Running { // outdated, since the host has just booted
-		state = cluster.Stopped
+	now := c.State
+	if now == cluster.Running { // outdated, since the host has just booted
+		now = cluster.Stopped
 	}
-	_, err := rc.commitReport(ctx, cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: state, Booted: true})
+	_, err := rc.commitReport(ctx, state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Booted: true})
 	return err
 }
 

@@ -6,12 +6,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // The periodic scan skips a container that runs as it should, and no other one.
 func TestUpToDate(t *testing.T) {
-	s := cluster.NewState()
-	apply := func(c cluster.Command) {
+	s := state.NewState()
+	apply := func(c state.Command) {
 		t.Helper()
 		var err error
 		if s, _, err = s.Apply(c); err != nil {
@@ -19,16 +20,16 @@ func TestUpToDate(t *testing.T) {
 		}
 	}
 	digest := "sha256:" + strings.Repeat("a", 64)
-	apply(cluster.InitCluster{
+	apply(state.InitCluster{
 		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
 		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
 	})
-	apply(cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
-	apply(cluster.CreateContainer{Container: cluster.Container{
+	apply(state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
+	apply(state.CreateContainer{Container: cluster.Container{
 		Name: "web", Host: "host1", Template: "tiny", Digest: digest, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 64 << 20},
 	}})
 	c := s.Find("web")
-	apply(cluster.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: cluster.Running})
+	apply(state.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: cluster.Running})
 	network, err := spec.NetworkFingerprint(s, c)
 	if err != nil {
 		t.Fatal(err)

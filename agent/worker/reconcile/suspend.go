@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -42,12 +43,12 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 	if err := rc.record(c.ID, a); err != nil {
 		return err
 	}
-	_, err = rc.commitReport(ctx, cluster.ReportContainer{
+	_, err = rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Running, Detail: peer.NotSuspended + runtime.Explain(err, rc.Host), Resumed: true,
 		CheckpointFailure: runtime.CheckpointFailure(err.Error()),
 	})
 	if err != nil {
 		return err
 	}
-	return rc.Store.WaitFor(ctx, func(s *cluster.State) bool { return s.Container(c.ID) != c }) // or the next step would retry
+	return rc.Store.WaitFor(ctx, func(s *state.State) bool { return s.Container(c.ID) != c }) // or the next step would retry
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -23,7 +24,7 @@ func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
 		return rc.waitTaskEnded(ctx, c)
 	}
 	rc.Log.Info("started a task", "container", c.ID, "operation", op.ID, "kind", op.Kind)
-	end := cluster.EndTask{Operation: op.ID}
+	end := state.EndTask{Operation: op.ID}
 	if op.Backup != nil {
 		end.Notes, err = rc.Tasks.Backups.RunTask(ctx, op, now)
 	} else {
@@ -79,7 +80,7 @@ func (rc *Reconciler) RecoverAfterTask(ctx context.Context, kind cluster.Operati
 
 // waitTaskEnded waits until the replica shows that the task has ended, so that it is not run again.
 func (rc *Reconciler) waitTaskEnded(ctx context.Context, c *cluster.Container) error {
-	return rc.Store.WaitFor(ctx, func(s *cluster.State) bool {
+	return rc.Store.WaitFor(ctx, func(s *state.State) bool {
 		op := s.ActiveTask(c.ID)
 		return op == nil || op.ID != c.Operation
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -40,7 +41,7 @@ func explainRefusal(c *cluster.Container, err error) string {
 }
 
 // updateNetwork applies changed NICs. It records a failure for handleSync.
-func (rc *Reconciler) updateNetwork(s *cluster.State, c *cluster.Container, a appliedState) error {
+func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appliedState) error {
 	nics, err := spec.NICs(s, c)
 	if err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
 
@@ -51,7 +52,7 @@ type label struct {
 }
 
 // labelOf returns the label of a copy of c whose disks have the versions of some stamps.
-func (k *Keeper) labelOf(s *cluster.State, c *cluster.Container, disks []cluster.Stamp) label {
+func (k *Keeper) labelOf(s *state.State, c *cluster.Container, disks []cluster.Stamp) label {
 	versioned := func(r cluster.OwnerRecord) cluster.OwnerRecord {
 		if i := slices.IndexFunc(disks, r.Same); i >= 0 {
 			r.Version = disks[i].Version

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/standby"
 )
@@ -68,7 +69,7 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 	}
 	waiting, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
-	_ = in.Store.WaitFor(waiting, func(s *cluster.State) bool { _, err := in.container(s); return err == nil })
+	_ = in.Store.WaitFor(waiting, func(s *state.State) bool { _, err := in.container(s); return err == nil })
 	c, err := in.container(in.Store.State())
 	if err != nil {
 		return err
@@ -91,7 +92,7 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 }
 
 // container returns the container if a state agrees with the hello.
-func (in *incoming) container(s *cluster.State) (*cluster.Container, error) {
+func (in *incoming) container(s *state.State) (*cluster.Container, error) {
 	c := s.Container(in.id)
 	if c == nil || c.Host != in.owner || c.HA.Standby != in.Host || assignmentOf(c) != in.hello.assignment {
 		return nil, fmt.Errorf("%s does not know %s as the owner and itself as the standby of container %d in generation %d",

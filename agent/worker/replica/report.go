@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 const (
@@ -66,7 +67,7 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	if left > 0 {
 		wait = left + time.Millisecond
 	}
-	command := cluster.ReportLag{ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale}
+	command := state.ReportLag{ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale}
 	if p.confirmed != "" && p.confirmed != c.HA.Synced {
 		due := c.HA.MaxLag()/2 - time.Since(r.versionAt) // a busy container has a new version with every sync
 		if due > 0 {
@@ -111,7 +112,7 @@ func (l *link) commitReport(c *cluster.Container, lagging bool, why string) erro
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, reportTimeout)
 	defer cancel()
-	_, err := l.Store.Commit(ctx, cluster.ReportStandby{
+	_, err := l.Store.Commit(ctx, state.ReportStandby{
 		ID: l.id, Host: l.Host, Generation: l.Generation, Serial: l.Serial, Layout: l.Layout,
 		Lagging: lagging, Why: why, At: time.Now().UTC(),
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // sweepInterval is the longest time between two sweeps.
@@ -48,7 +49,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // sweep disposes of a copy that a state does not need. It reports false if the copy stays until its container changes.
-func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
+func (k *Keeper) sweep(ctx context.Context, s *state.State, id int) bool {
 	l, _, err := k.read(id)
 	if err == nil && needed(k.Host, s.Container(id), l) {
 		return false

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // watchInterval is the time between two checks of the copies.
@@ -44,7 +45,7 @@ func (k *Keeper) Watch(ctx context.Context) error {
 func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bool) {
 	limited, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := k.Store.Commit(limited, cluster.ReportCopy{
+	_, err := k.Store.Commit(limited, state.ReportCopy{
 		ID: c.ID, Host: k.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(), Usable: usable, At: time.Now().UTC(),
 	})
 	switch {

@@ -29,6 +29,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
@@ -134,7 +135,7 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	t.CloudInit, t.Unpacked = info.CloudInit, info.Unpacked
 	tc.removed.Delete(info.Digest)
 	t.Image = cluster.Application(info.Image)
-	put := cluster.PutTemplate{Template: *t}
+	put := state.PutTemplate{Template: *t}
 	if err := rpc.PolicyOf(r.Context()).CheckRequest(&put); err != nil {
 		return err
 	}
@@ -214,7 +215,7 @@ func (tc *Cache) fetch(ctx context.Context, digest string) error {
 		}
 		for _, host := range tc.aliveFirst(t.Hosts) {
 			if last = tc.fetchFrom(ctx, host, digest); last == nil {
-				_, err := tc.Store.Commit(ctx, cluster.AddTemplateCopy{Digest: digest, Host: tc.Host})
+				_, err := tc.Store.Commit(ctx, state.AddTemplateCopy{Digest: digest, Host: tc.Host})
 				return err
 			}
 			tc.Log.Warn("failed to fetch a template", "template", t.Name, "from", host, "error", last)

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
@@ -101,7 +102,7 @@ func (tc *Cache) whyKept(i image.Info, older time.Duration) string {
 
 // removeCopy commits the removal of a copy and then deletes it.
 func (tc *Cache) removeCopy(ctx context.Context, digest string) error {
-	if _, err := tc.Store.Commit(ctx, cluster.RemoveTemplateCopy{Digest: digest, Host: tc.Host}); err != nil {
+	if _, err := tc.Store.Commit(ctx, state.RemoveTemplateCopy{Digest: digest, Host: tc.Host}); err != nil {
 		return err
 	}
 	tc.Log.Info("deleting an unused template", "digest", digest)
@@ -110,7 +111,7 @@ func (tc *Cache) removeCopy(ctx context.Context, digest string) error {
 
 // Sweep deletes the templates that are in state old but not in state now. Absence from now alone proves nothing,
 // because this host's replica may lag.
-func (tc *Cache) Sweep(old, now *cluster.State) {
+func (tc *Cache) Sweep(old, now *state.State) {
 	for _, digest := range now.DigestsRemovedSince(old) {
 		tc.removed.Store(digest, true)
 	}

@@ -8,17 +8,18 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
 // allowance returns the bytes that the disk quota leaves for the archive of t, so that an upload stops before it fills
 // the host's disk. It returns 0 if the quota does not limit the archive.
-func allowance(s *cluster.State, t *cluster.Template) int64 {
+func allowance(s *state.State, t *cluster.Template) int64 {
 	p := s.Project(t.Project)
 	if p == nil || p.Quota.Disk == 0 {
 		return 0
 	}
-	if without, _, err := s.Apply(cluster.DropTemplate{Name: t.Key()}); err == nil { // t replaces an unused template
+	if without, _, err := s.Apply(state.DropTemplate{Name: t.Key()}); err == nil { // t replaces an unused template
 		s = without
 	}
 	if left := p.Quota.Disk - s.Usage(t.Project).Disk; left < image.DefaultMaxBytes {
@@ -28,7 +29,7 @@ func allowance(s *cluster.State, t *cluster.Template) int64 {
 }
 
 // errBeyondQuota returns the error for an archive that is larger than its allowance.
-func errBeyondQuota(s *cluster.State, t *cluster.Template, allowed int64) error {
+func errBeyondQuota(s *state.State, t *cluster.Template, allowed int64) error {
 	p := s.Project(t.Project)
 	if p == nil {
 		return cluster.ErrNoProject(t.Project)

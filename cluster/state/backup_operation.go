@@ -1,0 +1,355 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Active returns the operations on backups that have not ended, in the order in which they began.
+func (b Backups) Active() (ops []*cluster.Operation) {
+	for _, op := range b.s.operations {
+		if op.Backup != nil && !op.Final() {
+			ops = append(ops, op)
+		}
+	}
+	slices.SortFunc(ops, func(a, b *cluster.Operation) int { return cmp.Compare(a.Backup.Serial, b.Backup.Serial) })
+	return ops
+}
+
+// HasTurn reports whether an operation may use its repository. Backups and restores share it; a prune or a verification
+// needs it alone. Operations get it in the order in which they began, and keep it until they end.
+func (b Backups) HasTurn(op *cluster.Operation) bool {
+	alone := func(o *cluster.Operation) bool { return o.Kind == cluster.OpPrune || o.Kind == cluster.OpVerify }
+	return !slices.ContainsFunc(b.Active(), func(o *cluster.Operation) bool {
+		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial && o.Status == cluster.OpRunning && !o.HasItems() && (alone(o) || alone(op))
+	})
+}
+
+// editOperation returns a copy of an operation whose job and items may be changed.
+func editOperation(o *cluster.Operation) *cluster.Operation {
+	op, job := *o, *o.Backup
+	job.Items, job.Notes = slices.Clone(job.Items), slices.Clip(job.Notes)
+	op.Backup = &job
+	return &op
+}
+
+// prepare validates a new operation and returns its record, which is not stored yet.
+func (b Backups) prepare(given *cluster.Operation, kinds ...cluster.OperationKind) (*cluster.Operation, error) {
+	if given.Backup == nil {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "an operation of kind %q needs backup parameters", given.Kind)
+	}
+	op := editOperation(given)
+	if err := b.s.checkNewOperation(op, kinds...); err != nil {
+		return nil, err
+	}
+	if op.Backup.Target != "" || !op.Kind.Local() {
+		t, err := b.ChooseTarget(op.Backup.Target)
+		if err != nil {
+			return nil, err
+		}
+		op.Backup.Target = t.Name
+	}
+	if op.Kind.Local() {
+		op.Task = &cluster.Task{}
+	}
+	op.Backup.Serial = 1
+	if active := b.Active(); len(active) > 0 {
+		op.Backup.Serial += active[len(active)-1].Backup.Serial
+	}
+	if op.Parent != "" {
+		_, err := b.waitingItem(op.Parent, op.Backup.Item)
+		return op, err
+	}
+	return op, nil
+}
+
+// waitingItem returns the operation of an item that has not started, or ErrStale.
+func (b Backups) waitingItem(id string, item int) (*cluster.Operation, error) {
+	op := b.s.operations[id]
+	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) || op.Backup.Items[item].Status != "" {
+		return nil, cluster.Refuse(cluster.ErrStale, "item %d of operation %s is not waiting", item, id)
+	}
+	return op, nil
+}
+
+// record stores an operation, and copies its status to its parent and its schedule.
+func (b Backups) record(op *cluster.Operation) {
+	job := op.Backup
+	if op.Final() {
+		job.Restore = nil
+		b.s.finishOperation(op)
+	} else {
+		put(b.s, &b.s.operations, op.ID, op)
+	}
+	if parent := b.s.operations[op.Parent]; parent != nil {
+		b.setItem(parent, job.Item, op.Ended, cluster.BackupItem{
+			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status, Error: op.Error, Notes: job.Notes,
+		})
+		return
+	}
+	b.changeSchedule(job.Schedule, func(st *cluster.ScheduleStatus) {
+		switch {
+		case op.Kind == cluster.OpPrune:
+			st.PruneDue, st.Error = false, cmp.Or(st.Error, op.Error)
+		case !op.Final():
+			st.Started, st.Operation = op.Started, op.ID
+		case op.Status == cluster.OpDone:
+			st.Succeeded, st.Overdue, st.Error, st.PruneDue = op.Ended, false, "", true
+		default:
+			st.Error, st.PruneDue = op.Error, true
+		}
+	})
+}
+
+// setItem replaces an item, and ends its operation if it was the last to end.
+func (b Backups) setItem(parent *cluster.Operation, index int, at time.Time, item cluster.BackupItem) {
+	op := editOperation(parent)
+	op.Backup.Items[index] = item
+	if put(b.s, &b.s.operations, op.ID, op); !op.Final() {
+		b.settle(editOperation(op), at)
+	}
+}
+
+// settle ends an operation whose items have all ended.
+func (b Backups) settle(op *cluster.Operation, at time.Time) {
+	var failed []cluster.BackupItem
+	for _, item := range op.Backup.Items {
+		switch item.Status {
+		case cluster.OpDone:
+		case cluster.OpFailed:
+			failed = append(failed, item)
+		default:
+			return
+		}
+	}
+	if op.Status, op.Ended = cluster.OpDone, at; len(failed) > 0 {
+		op.Status = cluster.OpFailed
+		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items), cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
+	}
+	b.record(op)
+}
+
+// BeginBackup starts an operation of kind OpBackup, OpBackupMany, OpVerify or OpPrune, and returns the *Operation. A
+// backup of a container locks it. That fails with ErrLocked during another operation or backup, and with ErrStale if
+// From or Generation is not the owner's.
+type BeginBackup struct {
+	Operation cluster.Operation `json:"operation"`
+}
+
+func (c BeginBackup) apply(s *State) (any, error) {
+	b := s.Backups()
+	op, err := b.prepare(&c.Operation, cluster.OpBackup, cluster.OpBackupMany, cluster.OpVerify, cluster.OpPrune)
+	if err != nil {
+		return nil, err
+	}
+	// A new backup would share the damaged data, and a retention would then delete intact backups in its favor.
+	if t := b.Target(op.Backup.Target); op.Kind == cluster.OpBackup && t != nil && !t.Damaged.IsZero() {
+		return nil, cluster.Refuse(cluster.ErrConflict, "backup target %s was found damaged at %s, so a new backup might not be restorable; "+
+			"use another target, or repair this one and run 'vzcluster backup verify'", t.Name, t.Damaged.Format(time.RFC3339))
+	}
+	if op.Kind == cluster.OpBackup && op.Container != 0 {
+		if err := b.lock(op); err != nil {
+			return nil, err
+		}
+	}
+	b.record(op)
+	return op, nil
+}
+
+func (b Backups) lock(op *cluster.Operation) error {
+	old, err := b.s.owned(op.Container, op.From, op.Generation)
+	switch {
+	case err != nil:
+		return err
+	case old.Desired == cluster.WantDestroyed:
+		return cluster.Refuse(cluster.ErrConflict, "%s is being destroyed", old.Ref())
+	case old.InTrash():
+		return errInTrash(old)
+	case old.AwaitsImport():
+		return old.CheckImported("back up")
+	}
+	for _, o := range b.Active() {
+		if o.Kind == cluster.OpBackup && o.Container == old.ID {
+			return cluster.Refuse(cluster.ErrLocked, "a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
+		}
+	}
+	if err := b.s.checkUnlocked(old); err != nil {
+		return err
+	}
+	if err := b.admitCopy(op, old); err != nil {
+		return err
+	}
+	job := op.Backup
+	job.Project, job.Name = cluster.ProjectName(old.Project), old.Key()
+	for _, m := range old.Mounts {
+		if !m.Managed() {
+			job.Notes = append(job.Notes, fmt.Sprintf("the files in %s are not included, because it is a directory of a host", m.Path))
+		}
+	}
+	if len(old.Snapshots) > 0 {
+		job.Notes = append(job.Notes, "its snapshots are not included")
+	}
+	op.Task.Digest = old.Digest // the host keeps the template, even if the container leaves
+	ct := *old
+	ct.Operation = op.ID
+	b.s.putContainer(&ct)
+	return nil
+}
+
+// EndBackup ends any operation on backups and returns the *Operation. It is idempotent. A restore cannot succeed this
+// way, and cannot fail once it has moved the original to the trash.
+type EndBackup struct {
+	Operation string               `json:"operation"`
+	Error     string               `json:"error,omitempty"`
+	ID        string               `json:"id,omitempty"` // of a new backup
+	Result    cluster.BackupResult `json:"result,omitzero"`
+	Notes     []string             `json:"notes,omitempty"`
+	At        time.Time            `json:"at"`
+}
+
+func (c EndBackup) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, cluster.OpBackup, cluster.OpRestore, cluster.OpBackupMany, cluster.OpRestoreCluster, cluster.OpVerify, cluster.OpPrune)
+	if err != nil || old.Final() || old.Status == cluster.OpCommitted && old.Backup.Restore.Swapped {
+		return old, err
+	}
+	if c.Error == "" && (old.Kind == cluster.OpRestore || old.HasItems()) {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a %s can only be ended with an error", old.Kind)
+	}
+	b, op := s.Backups(), editOperation(old)
+	op.Status, op.Error, op.Ended = cluster.OpDone, c.Error, c.At
+	if c.Error != "" {
+		op.Status = cluster.OpFailed
+	}
+	job := op.Backup
+	job.ID, job.Result, job.Notes = cmp.Or(c.ID, job.ID), c.Result, append(job.Notes, c.Notes...)
+	if op.Kind == cluster.OpRestore {
+		b.discardRestored(op)
+	}
+	s.unlock(op, func(*cluster.Container) {})
+	if op.Kind == cluster.OpBackup && job.Target != "" {
+		b.setStatus(op)
+	}
+	if op.Kind == cluster.OpVerify {
+		b.setDamaged(op)
+	}
+	b.record(op)
+	for _, item := range job.Items {
+		if item.Status == cluster.OpRunning {
+			if _, err := (EndBackup{Operation: item.Operation, Error: c.Error, At: c.At}).apply(s); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s.operations[op.ID], nil
+}
+
+// setDamaged records the result of a verification in its target.
+func (b Backups) setDamaged(op *cluster.Operation) {
+	old := b.Target(op.Backup.Target)
+	if old == nil {
+		return
+	}
+	t := *old
+	switch {
+	case strings.Contains(op.Error, cluster.RepositoryDamaged):
+		t.Damaged = op.Ended
+	case op.Error == "" && op.Backup.ReadData:
+		t.Damaged = time.Time{}
+	}
+	put(b.s, &b.s.backupTargets, t.Name, &t)
+}
+
+// setStatus records the result of a backup in its container.
+func (b Backups) setStatus(op *cluster.Operation) {
+	old := b.s.Container(op.Container)
+	if old == nil || old.Created.After(op.Started) { // a CTID can be used again
+		return
+	}
+	ct := *old
+	if ct.Backup.Failed, ct.Backup.Error = op.Ended, op.Error; op.Error == "" {
+		ct.Backup = cluster.BackupStatus{ID: op.Backup.ID, Target: op.Backup.Target, Time: op.Started}
+	}
+	b.s.putContainer(&ct)
+}
+
+// endTask is EndTask for a backup or a restore.
+func (b Backups) endTask(old *cluster.Operation, end EndTask) (any, error) {
+	switch {
+	case end.Error != "":
+		return EndBackup{Operation: old.ID, Error: end.Error, At: end.At}.apply(b.s)
+	case old.Kind == cluster.OpBackup:
+		b.s.unlock(old, func(*cluster.Container) {})
+	case old.Status == cluster.OpRunning:
+		op := editOperation(old)
+		op.Status, op.Backup.Notes = cluster.OpCommitted, append(op.Backup.Notes, end.Notes...)
+		b.record(op)
+	}
+	return b.s.operations[old.ID], nil
+}
+
+// SkipBackupItem ends an item that cannot or need not start: with an error, or else successfully with a note. It fails
+// with ErrStale if the item has started.
+type SkipBackupItem struct {
+	Operation string    `json:"operation"`
+	Item      int       `json:"item"`
+	Error     string    `json:"error,omitempty"`
+	Note      string    `json:"note,omitempty"`
+	At        time.Time `json:"at"`
+}
+
+func (c SkipBackupItem) apply(s *State) (any, error) {
+	b := s.Backups()
+	parent, err := b.waitingItem(c.Operation, c.Item)
+	if err != nil {
+		return nil, err
+	}
+	item := parent.Backup.Items[c.Item]
+	if item.Status, item.Error = cluster.OpFailed, c.Error; c.Error == "" {
+		item.Status, item.Notes = cluster.OpDone, []string{c.Note}
+	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == cluster.OpBackupMany {
+		b.setStatus(&cluster.Operation{Container: ct.ID, Error: c.Error, Started: c.At, Ended: c.At})
+		s.reported = append(s.reported, ct.NewEvent(cluster.TypeBackupFailed, "was not backed up", c.Error))
+	}
+	b.setItem(parent, c.Item, c.At, item)
+	return nil, nil
+}
+
+// backupEvents describes the end of an operation on backups.
+func backupEvents(op *cluster.Operation) []cluster.TimelineEvent {
+	if !op.Final() {
+		return nil
+	}
+	job := op.Backup
+	e := cluster.TimelineEvent{Type: cluster.TypeBackupDone, Project: job.Project, Container: op.Container, Host: op.From, Operation: op.ID, Detail: op.Error}
+	_, e.Name = cluster.SplitName(job.Name, "")
+	var done, failed string
+	switch {
+	case op.Kind == cluster.OpRestore:
+		e.Type, done, failed = cluster.TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"), "was not restored from backup "+cmp.Or(job.ID, "file")
+	case op.Kind == cluster.OpRestoreCluster:
+		e.Type, done, failed = cluster.TypeBackupRestored, "the cluster was restored from backup "+job.ID, "the cluster was not restored completely from backup "+job.ID
+	case op.Kind == cluster.OpBackup && job.Target == "":
+		done, failed = "was exported to a file", "was not exported to a file"
+	case op.Kind == cluster.OpBackup && op.Container != 0:
+		done, failed = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID), "was not backed up"
+	case op.Kind == cluster.OpBackup:
+		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target, job.ID), "the cluster's state was not backed up"
+	case op.Kind == cluster.OpVerify:
+		done, failed = "backup target "+job.Target+" was verified", "the verification of backup target "+job.Target+" failed"
+	case op.Kind == cluster.OpPrune:
+		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target, job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
+	case job.Schedule != "" && op.Status != cluster.OpDone:
+		failed = "a run of schedule " + job.Schedule + " failed"
+	default: // each item has its own event
+		return nil
+	}
+	if e.Message = done; op.Status != cluster.OpDone {
+		e.Type, e.Message = cluster.TypeBackupFailed, failed
+	}
+	return []cluster.TimelineEvent{e}
+}

@@ -1,0 +1,121 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestRestoreKeepsALateDisable(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}), SetDesired{ID: 101, Desired: cluster.WantStopped}, SetContainer{ID: 101, Disabled: new(true)},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+	if c := s.Find("acme/web"); c.ID == 101 || !c.Disabled || c.Desired != cluster.WantStopped {
+		t.Errorf("web is %+v", c)
+	}
+}
+
+func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
+	s, _ := withWeb(t)
+	s = must(t, s, SetContainer{ID: 101, Features: map[string]bool{cluster.FeatureNesting: true}})
+	m := *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9))
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}))
+	slower := s.Container(101).Limits
+	slower.NetOut = 1 << 20
+	for name, change := range map[string]SetContainer{
+		"feature":  {Features: map[string]bool{cluster.FeatureNesting: false}},
+		"limit":    {Limits: &slower},
+		"rules":    {Rules: &cluster.Rules{Priority: -1}},
+		"network":  {NICDel: []string{"eth1"}},
+		"mount":    {MountAdd: []cluster.Mount{{Source: "/mnt", Path: "/mnt", Shared: true}}},
+		"firewall": {Firewall: &cluster.Firewall{In: cluster.Deny}},
+		"script":   {Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "#!/bin/sh\ntrue"}}},
+		"":         {Text: new("a description"), Labels: map[string]string{"a": "b"}},
+	} {
+		change.ID = 101
+		s := must(t, s, change, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+		if failed := strings.Contains(s.Operation("r").Error, "during the restore"); failed != (name != "") || failed != (s.Find("acme/web").ID == 101) {
+			t.Errorf("%q: the operation is %+v", name, s.Operation("r"))
+		}
+	}
+}
+
+func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
+	inPlace, rename := cluster.RestoreOptions{Host: "h2", Replace: true}, SetContainer{ID: 101, Name: new("web2")}
+	checked := beginRestore("r2", m, inPlace)
+	checked.Base = 101
+	refuses(t, must(t, s, rename), checked, cluster.ErrConflict)
+	if checked.Original(must(t, s, rename, TrashContainer{101, at(9)})) != nil {
+		t.Error("a container in the trash with another name is the original")
+	}
+	s = must(t, s, beginRestore("r", m, inPlace))
+	for _, name := range []string{"web2", s.Container(102).Name} {
+		refuses(t, must(t, s, rename), beginRestore("r2", m, cluster.RestoreOptions{Host: "h3", Name: name, Replace: true}), cluster.ErrLocked)
+	}
+	s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}, SetContainer{ID: 102, Name: new("web3")})
+	if checked.Original(s) != nil {
+		t.Error("a replaced container is the original again")
+	}
+	refuses(t, s, RestoreContainer{ID: 101}, cluster.ErrConflict)
+	if must(t, s, RestoreContainer{ID: 101, Replaced: true}).Container(101).Replaced {
+		t.Error("the mark stays outside the trash")
+	}
+}
+
+func TestRestoreDoesNotStartATwin(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}}, SetContainer{ID: 101, Name: new("web2")})
+	for start, want := range map[*bool]cluster.Desired{nil: cluster.WantStopped, new(true): cluster.WantRunning} {
+		s := must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Start: start}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+		if notes := fmt.Sprint(s.Operation("r").Backup.Notes); s.Find("acme/web").Desired != want || strings.Contains(notes, "still exists") != (start == nil) {
+			t.Errorf("want %s, got %s with %s", want, s.Find("acme/web").Desired, notes)
+		}
+	}
+}
+
+func TestRestoreKeepsTheStandbyOfADeadHost(t *testing.T) {
+	s := must(t, NewState(), slices.Concat(threeHosts(), protected(), []Command{
+		addTarget(), ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 1, Layout: digest("a")},
+	})...)
+	m := *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9))
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h3", Replace: true}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12), Unreachable: true})
+	if !s.Container(101).HA.Ready || !strings.Contains(s.Operation("r").Error, "vzcluster failover") {
+		t.Errorf("the operation is %+v", s.Operation("r"))
+	}
+}
+
+func TestRetentionTellsContainersApart(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}))
+	restored := s.Backups().describe(s.Container(102))
+	restored.Name = "web"
+	unrelated, otherProject := m.Backup, m.Backup
+	unrelated.Created, otherProject.ProjectCreated = at(50), at(50)
+	for name, c := range map[string]struct {
+		newer   cluster.Backup
+		expired int
+	}{"restored": {restored, 1}, "unrelated": {unrelated, 0}, "other project": {otherProject, 0}} {
+		old := m.Backup
+		old.ID, old.Schedule, c.newer.ID, c.newer.Schedule, c.newer.Time = "old", "s", "new", "s", at(60)
+		if got := (&cluster.BackupSchedule{Name: "s", Keep: cluster.Retention{Last: 1}}).Expired(old.Cluster, []cluster.Backup{old, c.newer}); len(got) != c.expired {
+			t.Errorf("%s: %v expire", name, got)
+		}
+	}
+}
+
+func TestSecondRestoreReportsAnotherAddress(t *testing.T) {
+	s, m := withWeb(t)
+	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped},
+		beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)},
+		TrashContainer{102, at(13)}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h3"}), EndTask{Operation: "r2"}, FinishRestore{Operation: "r2", At: at(14)})
+	if notes := fmt.Sprint(s.Operation("r2").Backup.Notes); !strings.Contains(notes, "its addresses are") || strings.Contains(notes, "replaced container") {
+		t.Errorf("the notes are %s", notes)
+	}
+}

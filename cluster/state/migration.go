@@ -1,0 +1,233 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// maxFinishedOperations limits the finished operations that the state keeps.
+const maxFinishedOperations = 200
+
+// BeginMigration locks a container, reserves capacity on the target, and returns the *Operation. It fails with ErrStale
+// if From or Generation is not the owner's.
+type BeginMigration struct {
+	Operation cluster.Operation `json:"operation"`
+}
+
+func (c BeginMigration) apply(s *State) (any, error) {
+	op := c.Operation
+	if err := s.checkNewOperation(&op, cluster.OpMigrate); err != nil {
+		return nil, err
+	}
+	if op.Mode == "" {
+		op.Mode = cluster.ModeLive
+	}
+	if !slices.Contains(cluster.Modes(), op.Mode) {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid migration mode %q; use %s", op.Mode, strings.Join(cluster.Modes(), ", "))
+	}
+	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !cluster.IsLiveMode(op.Mode) {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a downtime limit must be positive and requires a %s migration", cluster.ModeLive)
+	}
+	old, err := s.owned(op.Container, op.From, op.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if old.Desired == cluster.WantDestroyed {
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed; it cannot be migrated", old.Ref())
+	}
+	if err := s.checkUnlocked(old); err != nil {
+		return nil, err
+	}
+	if op.To == op.From {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
+	}
+	if err := s.checkFits(op.To, old); err != nil {
+		return nil, err
+	}
+	op.Volumes = s.MigratingVolumes(old)
+	ct := *old
+	ct.Operation = op.ID
+	put(s, &s.operations, op.ID, &op)
+	s.putContainer(&ct)
+	return &op, nil
+}
+
+// checkNewOperation validates the common fields of a new operation and resets its status.
+func (s *State) checkNewOperation(op *cluster.Operation, kinds ...cluster.OperationKind) error {
+	if op.ID == "" {
+		return cluster.Refuse(cluster.ErrInvalid, "an operation needs an id")
+	}
+	if s.operations[op.ID] != nil {
+		return cluster.Refuse(cluster.ErrConflict, "operation %q already exists; choose another id", op.ID)
+	}
+	if op.Kind == "" && len(kinds) == 1 {
+		op.Kind = kinds[0]
+	}
+	for _, k := range kinds {
+		if op.Kind == k {
+			op.Status, op.Error, op.Result = cluster.OpRunning, "", nil
+			return nil
+		}
+	}
+	return cluster.Refuse(cluster.ErrInvalid, "an operation of kind %q cannot be started by this command", op.Kind)
+}
+
+// CommitMigration makes the target the owner, increments the generation, and returns the *Container. It is idempotent,
+// and fails with ErrStale after an abort.
+type CommitMigration struct {
+	Operation string `json:"operation"`
+}
+
+func (c CommitMigration) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, cluster.OpMigrate)
+	if err != nil {
+		return nil, err
+	}
+	switch old.Status {
+	case cluster.OpCommitted:
+		return s.containers.get(old.Container), nil
+	case cluster.OpRunning:
+	default:
+		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s; it can no longer be committed", old.ID, old.Container, old.Status)
+	}
+	was, err := s.owned(old.Container, old.From, old.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if was.Operation != old.ID {
+		return nil, cluster.Refuse(cluster.ErrStale, "container %d is no longer locked by migration %s", was.ID, old.ID)
+	}
+	ct, op := *was, *old
+	ct.Host = op.To
+	ct.Generation++
+	ct.Arrival = cluster.Arrival{Generation: ct.Generation, Epoch: ct.Epoch}
+	ct.Lost = "" // it runs on the target, from its memory or from disk
+	ct.Preflight = withFailure(ct.Preflight, "")
+	if strings.HasPrefix(ct.Detail, failedOverFrom) {
+		ct.Detail = ""
+	}
+	op.Status = cluster.OpCommitted
+	for _, v := range s.Volumes() {
+		if slices.Contains(op.Volumes, v.Source) {
+			moved := *v
+			moved.Generation++
+			s.moveVolume(&moved, op.To)
+		}
+	}
+	s.putContainer(&ct)
+	put(s, &s.operations, op.ID, &op)
+	return &ct, nil
+}
+
+// AbortMigration aborts an uncommitted migration and returns the *Operation. It is idempotent, and fails with ErrStale
+// after a commit.
+type AbortMigration struct {
+	Operation string    `json:"operation"`
+	Reason    string    `json:"reason"`
+	At        time.Time `json:"at"`
+	Refused   bool      `json:"refused"` // nothing was frozen yet, or the downtime limit was exceeded
+	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
+	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
+}
+
+func (c AbortMigration) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, cluster.OpMigrate)
+	if err != nil {
+		return nil, err
+	}
+	switch old.Status {
+	case cluster.OpAborted:
+		return old, nil
+	case cluster.OpRunning:
+	default:
+		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s; it can no longer be aborted", old.ID, old.Container, old.Status)
+	}
+	op := *old
+	op.Status, op.Error, op.Ended, op.Refused = cluster.OpAborted, c.Reason, c.At, c.Refused
+	op.CheckpointFailed = c.CheckpointFailure != ""
+	s.unlock(&op, func(ct *cluster.Container) {
+		recordFailure(ct, c.CheckpointFailure)
+		recordEvent(ct, cluster.Event{At: c.At, What: cluster.EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID})
+	})
+	s.finishOperation(&op)
+	return &op, nil
+}
+
+// FinishMigration finishes a committed migration, unlocks the container, and returns the *Operation. It is idempotent.
+type FinishMigration struct {
+	Operation string             `json:"operation"`
+	Result    cluster.MoveResult `json:"result"`
+	At        time.Time          `json:"at"`
+}
+
+func (c FinishMigration) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, cluster.OpMigrate)
+	if err != nil {
+		return nil, err
+	}
+	switch old.Status {
+	case cluster.OpDone:
+		return old, nil
+	case cluster.OpCommitted:
+	default:
+		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s, not committed; it cannot be finished", old.ID, old.Container, old.Status)
+	}
+	op, result := *old, c.Result
+	result.Restarted = result.Restarted || old.Restarted
+	op.Status, op.Ended, op.Result, op.Restarted = cluster.OpDone, c.At, &result, result.Restarted
+	s.unlock(&op, func(ct *cluster.Container) {
+		ct.Lost, ct.Traffic = "", ct.Traffic.Plus(result.Traffic)
+		recordEvent(ct, cluster.Event{At: c.At, What: cluster.EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID})
+		if result.Restarted && !old.Restarted {
+			ct.Restarted++
+		}
+		if result.Restarted {
+			ct.Detail = fmt.Sprintf("restarted from disk after a fault during the migration from %s to %s", op.From, op.To)
+		}
+	})
+	put(s, &s.moves, op.Container, &result)
+	s.finishOperation(&op)
+	return &op, nil
+}
+
+// unlock releases the container of an operation and applies change to it.
+func (s *State) unlock(op *cluster.Operation, change func(*cluster.Container)) {
+	old := s.containers.get(op.Container)
+	if old == nil || old.Operation != op.ID {
+		return
+	}
+	ct := *old
+	ct.Operation = ""
+	change(&ct)
+	s.putContainer(&ct)
+}
+
+// finishOperation stores a finished operation and drops the oldest beyond maxFinishedOperations.
+func (s *State) finishOperation(op *cluster.Operation) {
+	put(s, &s.operations, op.ID, op)
+	if op.IsPlan() {
+		s.settleSteps(op.ID)
+	} else {
+		s.settleSteps(op.Parent)
+	}
+	// An operation on backups can outlast hundreds of others, and its user has yet to read the result.
+	age := func(o *cluster.Operation) time.Time {
+		if o.Backup != nil {
+			return o.Ended
+		}
+		return o.Started
+	}
+	all := s.Operations()
+	slices.SortStableFunc(all, func(a, b *cluster.Operation) int { return age(a).Compare(age(b)) })
+	var final []string
+	for _, o := range all {
+		if o.Final() {
+			final = append(final, o.ID)
+		}
+	}
+	drop(s, &s.operations, final[:max(0, len(final)-maxFinishedOperations)]...)
+}

@@ -1,0 +1,357 @@
+package state
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// SetContainer atomically changes the non-nil settings and returns the *Container. Labels are merged, and an empty
+// value removes one. It fails with ErrNoFit if the new limits or rules do not allow the container on its host.
+type SetContainer struct {
+	ID        int                    `json:"id"`
+	Limits    *cluster.Limits        `json:"limits"`
+	Name      *string                `json:"name"`
+	Hostname  *string                `json:"hostname"`
+	Text      *string                `json:"text"`
+	OnBoot    *cluster.OnBoot        `json:"onboot,omitempty"`
+	Restart   *cluster.RestartPolicy `json:"restart,omitempty"`
+	BootOrder *int                   `json:"boot_order,omitempty"`
+	Disabled  *bool                  `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
+	Labels    map[string]string      `json:"labels"`
+	Rules     *cluster.Rules         `json:"rules,omitempty"`
+	RPOMS     *int64                 `json:"rpo_ms,omitempty"`     // see HA.RPOMS
+	MaxLagMS  *int64                 `json:"max_lag_ms,omitempty"` // see HA.MaxLagMS
+	Standby   *string                `json:"standby,omitempty"`    // replaces the standby, as AssignStandby does
+
+	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
+	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
+	IPDel []string `json:"ip_del,omitempty"` // applied before IPAdd
+
+	Firewall *cluster.Firewall `json:"firewall,omitempty"` // replaces the whole firewall
+
+	NameServers   []string `json:"name_servers,omitempty"`   // replaces the list; DefaultDNS alone selects the cluster's
+	SearchDomains []string `json:"search_domains,omitempty"` // like NameServers
+
+	NICDel    []string                `json:"nic_del,omitempty"` // names; applied before NICAdd
+	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // Addresses holds values as in IP; index 0 selects a free one
+	Unpublish []cluster.PublishedPort `json:"unpublish,omitempty"`
+	Publish   []cluster.PublishedPort `json:"publish,omitempty"`
+
+	Application cluster.ApplicationChange `json:"application,omitzero"` // takes effect at the next start
+
+	Features map[string]bool `json:"features,omitempty"`  // merged; false disables one
+	MountDel []string        `json:"mount_del,omitempty"` // container paths; applied before MountAdd
+	MountAdd []cluster.Mount `json:"mount_add,omitempty"`
+	Scripts  cluster.Scripts `json:"scripts,omitempty"` // merged; an empty text removes one
+
+	// Rollback marks the undoing of a change that the host rejected. No quota refuses it.
+	Rollback bool `json:"rollback,omitempty"`
+}
+
+func (c SetContainer) apply(s *State) (any, error) {
+	old, err := s.unlocked(c.ID)
+	if err != nil {
+		return nil, err
+	}
+	if old.Desired == cluster.WantDestroyed {
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed; it can no longer be changed", old.Ref())
+	}
+	if old.InTrash() {
+		return nil, errInTrash(old)
+	}
+	ct := *old
+	if c.Text != nil {
+		ct.Text = *c.Text
+	}
+	if c.RPOMS != nil {
+		ct.HA.RPOMS = *c.RPOMS
+	}
+	if c.MaxLagMS != nil {
+		ct.HA.MaxLagMS = *c.MaxLagMS
+	}
+	if c.OnBoot != nil {
+		ct.OnBoot = *c.OnBoot
+	}
+	if c.Restart != nil {
+		ct.Restart = *c.Restart
+	}
+	if c.BootOrder != nil {
+		ct.BootOrder = *c.BootOrder
+	}
+	if err := cluster.CheckBoot(&ct); err != nil {
+		return nil, err
+	}
+	if c.Disabled != nil {
+		if *c.Disabled && old.Desired != cluster.WantStopped {
+			return nil, cluster.Refuse(cluster.ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Key())
+		}
+		ct.Disabled = *c.Disabled
+	}
+	if c.Name != nil {
+		ct.Name = *c.Name
+		if err := s.checkContainerName(&ct); err != nil {
+			return nil, err
+		}
+	}
+	if c.Hostname != nil {
+		ct.Hostname = *c.Hostname
+		if err := cluster.CheckHostname(ct.Hostname); err != nil {
+			return nil, err
+		}
+	}
+	if c.Limits != nil {
+		setLimits(&ct, *c.Limits, c.Rollback)
+	}
+	if c.Rules != nil {
+		ct.Rules = *c.Rules
+	}
+	if err := c.setMounts(s, &ct); err != nil {
+		return nil, err
+	}
+	if c.Limits != nil || c.Rules != nil || len(c.MountAdd) > 0 {
+		if err := s.checkChange(old, &ct); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.setNetwork(s, &ct); err != nil {
+		return nil, err
+	}
+	ct.Scripts = old.Scripts.With(c.Scripts)
+	if err := errors.Join(c.setFeatures(&ct), ct.Scripts.Check()); err != nil {
+		return nil, err
+	}
+	if ct.Application = old.Application.With(c.Application); !ct.Application.Equal(old.Application) {
+		if err := s.CheckApplication(&ct, old.Application); err != nil {
+			return nil, err
+		}
+	}
+	ct.Labels = cluster.MergeLabels(old.Labels, c.Labels)
+	if err := c.setHA(s, old, &ct); err != nil {
+		return nil, err
+	}
+	if ct.Application.Equal(old.Application) && ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.Restart == old.Restart && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && sameNetwork(&ct, old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
+		return old, nil
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+// checkChange checks that the host has capacity for increased limits and satisfies new rules. Shrinking always
+// succeeds, even on an overcommitted host.
+func (s *State) checkChange(old, ct *cluster.Container) error {
+	if err := ct.Limits.Check(); err != nil {
+		return err
+	}
+	if err := cluster.CheckRules(&ct.Rules, ct.Limits); err != nil {
+		return err
+	}
+	if err := ct.CheckMounts(); err != nil {
+		return err
+	}
+	pinned := ct.Rules.Pinned
+	if err := s.MountVolumes(ct); err != nil { // a waiting container could be pinned to a host without its volume
+		return err
+	}
+	if ct.Rules.Pinned != pinned {
+		return cluster.Refuse(cluster.ErrConflict, "%s must stay on %s, because it shares a volume with other containers; unbind the volume first", ct.Ref(), ct.Rules.Pinned)
+	}
+	if old.Waiting() {
+		return nil // capacity is checked when it is placed
+	}
+	more := ct.Need().Sub(old.Need()).Positive()
+	if free := s.Free(ct.Host).Positive(); !free.Fits(more) {
+		return cluster.Refuse(cluster.ErrNoFit, "host %q lacks capacity to raise the limits of %s: %s; choose lower limits or migrate it first",
+			ct.Host, ct.Ref(), free.Lacks(more))
+	}
+	h := s.hosts[ct.Host]
+	if h == nil || ct.Rules.Equal(old.Rules) {
+		return nil
+	}
+	why := ct.Rules.HostViolation(h)
+	if why == "" {
+		why = ct.Rules.GroupViolation(s.groupTallies(ct, h))
+	}
+	if why != "" {
+		return cluster.Refuse(cluster.ErrNoFit, "%s is on host %q, which its new rules do not allow: %s; migrate it first or choose other rules", ct.Ref(), ct.Host, why)
+	}
+	return nil
+}
+
+// setDNS replaces the name servers and search domains that are not nil.
+func setDNS(c *cluster.Container, servers, domains []string) error {
+	if servers != nil {
+		c.NameServers = ownDNS(servers)
+	}
+	if domains != nil {
+		c.SearchDomains = ownDNS(domains)
+	}
+	return c.CheckDNS()
+}
+
+// ownDNS returns a copy of words, or nil if they select the default.
+func ownDNS(words []string) []string {
+	if len(words) == 0 || len(words) == 1 && words[0] == cluster.DefaultDNS {
+		return nil
+	}
+	return slices.Clone(words)
+}
+
+// sameDNS reports whether two records of a container have the same resolver.
+func sameDNS(c *cluster.Container, o *cluster.Container) bool {
+	return slices.Equal(c.NameServers, o.NameServers) && slices.Equal(c.SearchDomains, o.SearchDomains)
+}
+
+// setFeatures changes a container's features. All but FeatureDHCPServer apply from its next start on.
+func (c SetContainer) setFeatures(ct *cluster.Container) error {
+	old := ct.Features
+	ct.Features = old.With(c.Features)
+	if slices.Contains(old, cluster.FeatureNesting) != slices.Contains(ct.Features, cluster.FeatureNesting) { // only nesting affects saved memory
+		if err := checkNoSavedMemory(ct, "features"); err != nil {
+			return err
+		}
+	}
+	return ct.Features.Check()
+}
+
+func sameFirewall(f *cluster.Firewall, o *cluster.Firewall) bool {
+	if f.Empty() || o.Empty() {
+		return f.Empty() && o.Empty()
+	}
+	return f.In == o.In && f.Out == o.Out && slices.Equal(f.Rules, o.Rules)
+}
+
+// setMounts changes a container's mounts from its next start on. A host-local directory pins the container.
+func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
+	if len(c.MountAdd)+len(c.MountDel) == 0 {
+		return nil
+	}
+	if err := checkNoSavedMemory(ct, "mounts"); err != nil {
+		return err
+	}
+	ct.Mounts = slices.Clone(ct.Mounts)
+	for _, path := range c.MountDel {
+		i := slices.IndexFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Path == path })
+		if i < 0 {
+			return cluster.Refuse(cluster.ErrInvalid, "%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
+		}
+		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !isQuiescent(ct) { // it can write until it stops, so no other writer may be added
+			return cluster.Refuse(cluster.ErrConflict, "%s may write to volume %s until it is stopped; stop it before you unbind the volume", ct.Ref(), m.Volume)
+		}
+		ct.Mounts = slices.Delete(ct.Mounts, i, i+1)
+	}
+	ct.Mounts = append(ct.Mounts, c.MountAdd...)
+	if len(ct.Mounts) == 0 {
+		ct.Mounts = nil
+	}
+	if err := s.MountVolumes(ct); err != nil {
+		return err
+	}
+	if ct.LocalMount() != nil && ct.Rules.Pinned == "" {
+		ct.Rules.Pinned = ct.Host
+	}
+	s.assignVolumes(ct)
+	return ct.CheckMounts()
+}
+
+// checkNoSavedMemory fails if the container has saved memory, which depends on the settings named by what.
+func checkNoSavedMemory(c *cluster.Container, what string) error {
+	if c.State == cluster.Suspended || c.Desired == cluster.WantSuspended {
+		return cluster.Refuse(cluster.ErrConflict, "the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first", what, c.Ref())
+	}
+	if i := slices.IndexFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Memory }); i >= 0 {
+		return cluster.Refuse(cluster.ErrConflict, "the %s of %s cannot be changed: the memory in its snapshot %q depends on them; delete the snapshot first", what, c.Ref(), c.Snapshots[i].Name)
+	}
+	return nil
+}
+
+// setNetwork applies the command's changes to interfaces, DNS, firewall and published ports.
+func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
+	if c.Firewall != nil {
+		if err := c.Firewall.Check(); err != nil {
+			return err
+		}
+		if ct.Firewall = c.Firewall; ct.Firewall.Empty() {
+			ct.Firewall = nil
+		}
+	}
+	if c.IP != nil {
+		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{NICs: ct.NICs}, ct.Network, *c.IP, ct.Addresses); err != nil {
+			return err
+		}
+	}
+	if ct.Addresses, err = dropAddresses(ct, ct.Addresses, c.IPDel); err != nil {
+		return err
+	}
+	if len(c.IPAdd) > 0 {
+		if ct.Addresses, err = s.addAddresses(ct.Network, ct.Addresses, c.IPAdd); err != nil {
+			return err
+		}
+	}
+	if err := setDNS(ct, c.NameServers, c.SearchDomains); err != nil {
+		return err
+	}
+	if err := c.setNICs(s, ct); err != nil {
+		return err
+	}
+	return c.setPorts(s, ct)
+}
+
+func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {
+	ct.NICs = slices.Clone(ct.NICs)
+	for _, name := range c.NICDel {
+		i := slices.IndexFunc(ct.NICs, func(n cluster.NIC) bool { return n.Name == name })
+		if i < 0 {
+			return cluster.Refuse(cluster.ErrInvalid, "%s has no additional network interface %q, and eth0 cannot be removed; 'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Key())
+		}
+		ct.NICs = slices.Delete(ct.NICs, i, i+1)
+	}
+	for _, n := range c.NICAdd {
+		if err := s.addNIC(ct, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setPorts applies the command's changes to the published ports.
+func (c SetContainer) setPorts(s *State, ct *cluster.Container) error {
+	ct.Ports = slices.Clone(ct.Ports)
+	for _, p := range c.Unpublish {
+		i := slices.IndexFunc(ct.Ports, func(o cluster.PublishedPort) bool { return o.Host == p.Host && o.Proto == p.Proto })
+		if i < 0 {
+			return cluster.Refuse(cluster.ErrInvalid, "port %d/%s is not published for %s", p.Host, p.Proto, ct.Ref())
+		}
+		ct.Ports = slices.Delete(ct.Ports, i, i+1)
+	}
+	for _, p := range c.Publish {
+		if slices.Contains(ct.Ports, p) {
+			continue
+		}
+		if err := s.checkPort(ct, p); err != nil {
+			return err
+		}
+		ct.Ports = append(ct.Ports, p)
+	}
+	return nil
+}
+
+// setHA is the last step of SetContainer, because high availability depends on the other settings.
+func (c SetContainer) setHA(s *State, old, ct *cluster.Container) error {
+	if err := s.CheckHA(ct); err != nil {
+		return err
+	}
+	for _, m := range old.Mounts {
+		if ct.HA.Enabled() && m.SharedWritable() && !slices.Contains(ct.Mounts, m) && !isQuiescent(ct) {
+			return cluster.Refuse(cluster.ErrConflict, "%s may write to the shared mount %s until it is stopped, and a failover must know that; stop it before you unbind the mount", ct.Ref(), m.Path)
+		}
+	}
+	if c.Standby != nil {
+		if err := s.assignStandby(ct, *c.Standby); err != nil {
+			return err
+		}
+	}
+	return s.checkStandbyChange(old, ct)
+}

@@ -1,0 +1,147 @@
+package state
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// snapshotVersion must be incremented when an older version could no longer read a snapshot correctly.
+const snapshotVersion = 1
+
+// snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
+type snapshot struct {
+	Version    int                         `json:"version"`
+	Settings   *cluster.Settings           `json:"settings"`
+	Hosts      []*cluster.Host             `json:"hosts"`
+	Containers []*cluster.Container        `json:"containers"`
+	Templates  []*cluster.Template         `json:"templates"`
+	Replaced   []*cluster.Template         `json:"replaced"`
+	Operations []*cluster.Operation        `json:"operations"`
+	Tokens     []*cluster.Token            `json:"tokens"`
+	Users      []*cluster.User             `json:"users,omitempty"`
+	APITokens  []*cluster.APIToken         `json:"api_tokens,omitempty"`
+	Moves      map[int]*cluster.MoveResult `json:"moves"`
+	Policy     cluster.Policy              `json:"policy,omitzero"`
+	Automation *cluster.Automation         `json:"automation,omitempty"`
+	Networks   []*cluster.Network          `json:"networks,omitempty"`
+	Volumes    []*cluster.Volume           `json:"volumes,omitempty"`
+	Projects   []*cluster.Project          `json:"projects,omitempty"`
+	NextID     int                         `json:"next_id"`
+	HighID     int                         `json:"high_id"`
+	Generation uint64                      `json:"generation"`
+	Tombstones []cluster.Stamp             `json:"tombstones,omitempty"`
+	Abandoned  []abandonedCopy             `json:"abandoned,omitempty"`
+	TrashClock int64                       `json:"trash_clock,omitempty"`
+	Receipts   []*cluster.Receipt          `json:"receipts,omitempty"`
+
+	BackupTargets   []*cluster.BackupTarget   `json:"backup_targets,omitempty"`
+	BackupSchedules []*cluster.BackupSchedule `json:"backup_schedules,omitempty"`
+
+	Floating     []*cluster.Floating `json:"floating,omitempty"`
+	FloatingTerm uint64              `json:"floating_term,omitempty"`
+
+	Timeline storedTimeline `json:"timeline,omitzero"`
+}
+
+// Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
+func (s *State) Snapshot(w io.Writer) error {
+	err := json.NewEncoder(w).Encode(snapshot{
+		Version:    snapshotVersion,
+		Settings:   s.settings,
+		Hosts:      s.Hosts(),
+		Containers: s.Containers(),
+		Templates:  s.Templates(),
+		Replaced: slices.SortedFunc(maps.Values(s.replaced), func(a, b *cluster.Template) int {
+			return strings.Compare(replacedKey(a), replacedKey(b))
+		}),
+		Operations: s.Operations(),
+		Tokens:     s.Tokens(),
+		Users:      s.Users(),
+		APITokens:  s.APITokens(""),
+		Moves:      s.moves,
+		Policy:     s.policy,
+		Automation: s.automation,
+		Networks:   s.Networks()[1:],
+		Volumes:    s.Volumes(),
+		Projects:   sortedProjects(s.projects),
+		NextID:     s.nextID,
+		HighID:     s.highID,
+		Generation: s.generation,
+		Tombstones: s.tombstones,
+		Abandoned:  s.abandoned,
+		TrashClock: s.trashClock,
+		Receipts:   s.receipts,
+
+		BackupTargets:   s.Backups().Targets(),
+		BackupSchedules: s.Backups().Schedules(),
+
+		Floating:     s.FloatingAddresses(),
+		FloatingTerm: s.floatingTerm,
+
+		Timeline: s.timeline.stored(),
+	})
+	if err != nil {
+		return fmt.Errorf("failed to write the snapshot: %w", err)
+	}
+	return nil
+}
+
+// ReadState reads the output of Snapshot. It returns ErrNewer for a snapshot from a later version.
+func ReadState(r io.Reader) (*State, error) {
+	var snap snapshot
+	if err := json.NewDecoder(r).Decode(&snap); err != nil {
+		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
+	}
+	switch {
+	case snap.Version > snapshotVersion:
+		return nil, cluster.Refuse(cluster.ErrNewer, "the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
+			snap.Version, snapshotVersion)
+	case snap.Version < 1:
+		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
+	}
+	s := NewState()
+	s.settings, s.timeline = snap.Settings, snap.Timeline.load()
+	fill(s.hosts, snap.Hosts, func(h *cluster.Host) string { return h.Name })
+	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
+	fill(s.replaced, snap.Replaced, func(t *cluster.Template) string { return replacedKey(t) })
+	fill(s.operations, snap.Operations, func(o *cluster.Operation) string { return o.ID })
+	s.containers.begin()
+	for _, c := range snap.Containers {
+		if c != nil {
+			s.putContainer(c)
+		}
+	}
+	s.containers.end()
+	s.touch()
+	fill(s.tokens, snap.Tokens, func(t *cluster.Token) string { return t.ID })
+	fill(s.users, snap.Users, func(u *cluster.User) string { return u.Name })
+	fill(s.apiTokens, snap.APITokens, func(t *cluster.APIToken) string { return t.ID })
+	maps.Copy(s.moves, snap.Moves)
+	s.policy, s.automation = snap.Policy, snap.Automation
+	fill(s.networks, snap.Networks, func(n *cluster.Network) string { return n.Key() })
+	fill(s.floating, snap.Floating, func(f *cluster.Floating) string { return f.Network })
+	fill(s.volumes, snap.Volumes, func(v *cluster.Volume) string { return v.Key() })
+	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
+	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
+	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
+	s.hostsChanged()
+	s.changed, s.writes = false, nil
+	s.nextID, s.highID, s.generation = max(snap.NextID, cluster.FirstCTID), snap.HighID, snap.Generation
+	s.tombstones, s.abandoned, s.trashClock, s.floatingTerm = snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
+	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })
+	return s, nil
+}
+
+func fill[K comparable, V any](m map[K]*V, list []*V, key func(*V) K) {
+	for _, v := range list {
+		if v != nil {
+			m[key(v)] = v
+		}
+	}
+}

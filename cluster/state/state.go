@@ -1,0 +1,337 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// State is everything that the cluster has agreed on. It is immutable: Apply returns a new State that shares the
+// unchanged parts, so any number of goroutines may read one without a lock.
+type State struct {
+	settings   *cluster.Settings
+	hosts      map[string]*cluster.Host
+	containers table
+	templates  map[string]*cluster.Template // by qualified name
+	replaced   map[string]*cluster.Template // by project and digest: replaced under their name, but still in use
+	operations map[string]*cluster.Operation
+	tokens     map[string]*cluster.Token
+	moves      map[int]*cluster.MoveResult // last finished migration of each container
+	policy     cluster.Policy
+	networks   map[string]*cluster.Network // without the default one
+	volumes    map[string]*cluster.Volume
+	projects   map[string]*cluster.Project // the default one only if its quota was set
+
+	users     map[string]*cluster.User
+	apiTokens map[string]*cluster.APIToken // by ID
+
+	automation *cluster.Automation // nil: none
+
+	floating     map[string]*cluster.Floating // by network
+	floatingTerm uint64                       // the highest term that a floating address ever had
+
+	backupTargets   map[string]*cluster.BackupTarget
+	backupSchedules map[string]*cluster.BackupSchedule
+
+	nextID     int    // next CTID to try
+	highID     int    // the highest CTID ever used
+	generation uint64 // the highest generation that a removed container ever had
+
+	tombstones []cluster.Stamp    // of the most recently deleted containers and volumes, oldest first
+	abandoned  []abandonedCopy    // the latest of each container or volume on each host
+	trashClock int64              // in units of TrashTick
+	receipts   []*cluster.Receipt // oldest first
+
+	timeline Timeline
+	reported []cluster.TimelineEvent // carried by the last command, for ApplyAt
+
+	last    *change  // latest container change
+	writes  []string // projects whose objects the command being applied has written
+	changed bool     // the command being applied has changed something
+	// Computed lazily, once per State.
+	hostList      func() []*cluster.Host
+	hostAddresses func() map[netip.Addr]string
+	list          func() []*cluster.Container
+}
+
+// NewState returns the empty state, before init.
+func NewState() *State {
+	s := &State{
+		hosts:      map[string]*cluster.Host{},
+		containers: newTable(),
+		templates:  map[string]*cluster.Template{},
+		replaced:   map[string]*cluster.Template{},
+		operations: map[string]*cluster.Operation{},
+		tokens:     map[string]*cluster.Token{},
+		users:      map[string]*cluster.User{},
+		apiTokens:  map[string]*cluster.APIToken{},
+		moves:      map[int]*cluster.MoveResult{},
+		networks:   map[string]*cluster.Network{},
+		floating:   map[string]*cluster.Floating{},
+		volumes:    map[string]*cluster.Volume{},
+		projects:   map[string]*cluster.Project{},
+		nextID:     cluster.FirstCTID,
+		last:       &change{},
+		timeline:   storedTimeline{}.load(),
+
+		backupTargets:   map[string]*cluster.BackupTarget{},
+		backupSchedules: map[string]*cluster.BackupSchedule{},
+	}
+	s.hostsChanged()
+	s.touch()
+	s.changed = false
+	return s
+}
+
+// Apply returns the state after a command, and the command's result. It is deterministic and has no side effects. After
+// an error or a no-op, next is s itself. The result is shared and must not be modified.
+func (s *State) Apply(c Command) (next *State, result any, err error) {
+	n := *s
+	n.changed, n.reported = false, nil
+	result, err = c.apply(&n)
+	if err == nil && !recordsFact(c) {
+		err = n.checkProjects(s)
+	}
+	if err != nil {
+		return s, nil, err
+	}
+	if !n.changed {
+		return s, result, nil
+	}
+	n.changed, n.writes = false, nil
+	return &n, result, nil
+}
+
+// touch marks the state as changed and invalidates the container list.
+func (s *State) touch() {
+	s.changed = true
+	if s.containers.byID.txn != nil {
+		return // done once, at the end of the batch
+	}
+	containers := s.containers
+	s.list = sync.OnceValue(containers.all)
+}
+
+// hostsChanged invalidates everything derived from the hosts.
+func (s *State) hostsChanged() {
+	hosts := s.hosts
+	s.hostList = sync.OnceValue(func() []*cluster.Host {
+		list := slices.Collect(maps.Values(hosts))
+		cluster.SortHosts(list)
+		return list
+	})
+	s.hostAddresses = sync.OnceValue(func() map[netip.Addr]string { return addressesOf(hosts) })
+	s.containers.low = nil // a host may have released its address
+}
+
+func (s *State) putHost(h *cluster.Host) {
+	put(s, &s.hosts, h.Name, h)
+	s.hostsChanged()
+}
+
+// put and drop replace a map with a modified copy, so that older States keep theirs.
+func put[K comparable, V any](s *State, m *map[K]V, k K, v V) {
+	*m = maps.Clone(*m)
+	(*m)[k] = v
+	s.touch()
+}
+
+func drop[K comparable, V any](s *State, m *map[K]V, keys ...K) {
+	if len(keys) == 0 {
+		return
+	}
+	*m = maps.Clone(*m)
+	for _, k := range keys {
+		delete(*m, k)
+	}
+	s.touch()
+}
+
+// Settings returns the cluster-wide settings, or nil before init.
+func (s *State) Settings() *cluster.Settings { return s.settings }
+
+// Host returns the named host, or nil.
+func (s *State) Host(name string) *cluster.Host { return s.hosts[name] }
+
+// Hosts returns all hosts, sorted by name.
+func (s *State) Hosts() []*cluster.Host { return slices.Clone(s.hostList()) }
+
+// Container returns the container with a CTID, or nil.
+func (s *State) Container(id int) *cluster.Container { return s.containers.get(id) }
+
+// Find is FindIn without a selected project.
+func (s *State) Find(ref string) *cluster.Container { return s.FindIn("", ref) }
+
+// Containers returns all containers, sorted by CTID.
+func (s *State) Containers() []*cluster.Container { return slices.Clone(s.list()) }
+
+// On returns the containers of a host, sorted by CTID.
+func (s *State) On(host string) []*cluster.Container { return s.containers.on(host) }
+
+// Waiting returns the containers that are waiting for capacity, sorted by CTID.
+func (s *State) Waiting() []*cluster.Container { return s.containers.on("") }
+
+// Count returns the number of containers.
+func (s *State) Count() int { return s.containers.len() }
+
+// CountOn returns the number of containers on a host.
+func (s *State) CountOn(host string) int { return s.containers.usage(host).containers }
+
+// Template returns the template with a qualified name, or nil.
+func (s *State) Template(key string) *cluster.Template { return s.templates[key] }
+
+// TemplateByDigest returns a template of any project, including a replaced one that is still in use. If it returns nil,
+// no host needs a copy. Only its digest, size and hosts apply to other projects; see TemplateOf.
+func (s *State) TemplateByDigest(digest string) *cluster.Template {
+	for _, t := range s.Templates() {
+		if t.Digest == digest {
+			return t
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(s.replaced)) {
+		if s.replaced[key].Digest == digest {
+			return s.replaced[key]
+		}
+	}
+	return nil
+}
+
+// Templates returns the templates available for new containers, sorted by project and name.
+func (s *State) Templates() []*cluster.Template {
+	return slices.SortedFunc(maps.Values(s.templates), func(a, b *cluster.Template) int {
+		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// Operation returns an operation, or nil if it is unknown or finished long ago.
+func (s *State) Operation(id string) *cluster.Operation { return s.operations[id] }
+
+// Operations returns all operations, sorted by start time.
+func (s *State) Operations() []*cluster.Operation {
+	return slices.SortedFunc(maps.Values(s.operations), func(a, b *cluster.Operation) int {
+		return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// ActiveMigration returns the running or committed migration that locks the container, or nil.
+func (s *State) ActiveMigration(ct int) *cluster.Operation {
+	if op := s.lockingOperation(ct); op != nil && op.Kind == cluster.OpMigrate {
+		return op
+	}
+	return nil
+}
+
+// ActiveTask returns the task to run on the container, or nil. A new clone is locked by the task of its source, and has
+// none itself.
+func (s *State) ActiveTask(ct int) *cluster.Operation {
+	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct && op.Status == cluster.OpRunning {
+		return op
+	}
+	return nil
+}
+
+func (s *State) lockingOperation(ct int) *cluster.Operation {
+	if c := s.containers.get(ct); c != nil {
+		return s.operations[c.Operation]
+	}
+	return nil
+}
+
+// LastMigration returns the measurements of the container's last finished migration, or nil.
+func (s *State) LastMove(ct int) *cluster.MoveResult { return s.moves[ct] }
+
+// Token returns a join token, or nil.
+func (s *State) Token(id string) *cluster.Token { return s.tokens[id] }
+
+// Tokens returns the join tokens, sorted by creation time.
+func (s *State) Tokens() []*cluster.Token {
+	return slices.SortedFunc(maps.Values(s.tokens), func(a, b *cluster.Token) int {
+		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// Reserved returns the resources reserved on a host, including stopped containers, standbys and incoming migrations.
+func (s *State) Reserved(host string) cluster.Resources { return s.containers.usage(host).reserved }
+
+// NeedElsewhere returns what a container needs on a migration target.
+func (s *State) NeedElsewhere(c *cluster.Container) cluster.Resources {
+	if h := s.hosts[c.Host]; h != nil {
+		return c.NeedFrom(h.Capacity.MilliCPU)
+	}
+	return c.Need()
+}
+
+// Policy returns the placement policy.
+func (s *State) Policy() cluster.Policy { return s.policy }
+
+// Free returns the unreserved capacity of a host. Values are negative if the capacity shrank. Cores is zero, because
+// the leader checks cores before it commits and Apply does not.
+func (s *State) Free(host string) cluster.Resources {
+	h := s.hosts[host]
+	if h == nil {
+		return cluster.Resources{}
+	}
+	free := s.policy.Offer(h).Sub(s.Reserved(host))
+	free.Cores = 0
+	return free
+}
+
+// maxChanges limits the length of the change list.
+const maxChanges = 1 << 14
+
+// change records that one container was written or removed. It is a node in a list that runs backwards in time.
+type change struct {
+	id     int
+	count  int
+	before *change
+}
+
+func (s *State) recordChange(id int) {
+	last := &change{id: id, count: s.last.count + 1}
+	if last.count%maxChanges != 0 {
+		last.before = s.last
+	}
+	s.last = last
+}
+
+// ChangedSince returns the containers written or removed since an earlier State, possibly with duplicates. known is
+// false if earlier is too old or not an ancestor of s; then any container may have changed.
+func (s *State) ChangedSince(earlier *State) (ids []int, known bool) {
+	for c := s.last; c != earlier.last; c = c.before {
+		if c == nil {
+			return nil, false
+		}
+		ids = append(ids, c.id)
+	}
+	return ids, true
+}
+
+func (s *State) mustHost(name string) (*cluster.Host, error) {
+	if h := s.hosts[name]; h != nil {
+		return h, nil
+	}
+	return nil, cluster.Refuse(cluster.ErrNotFound, "host %q not found; 'vzcluster host ls' shows the hosts", name)
+}
+
+func (s *State) mustContainer(id int) (*cluster.Container, error) {
+	if c := s.containers.get(id); c != nil {
+		return c, nil
+	}
+	return nil, cluster.Refuse(cluster.ErrNotFound, "container %d not found; 'vzcluster ls' shows the containers", id)
+}
+
+func (s *State) mustOperation(id string, kinds ...cluster.OperationKind) (*cluster.Operation, error) {
+	if o := s.operations[id]; o != nil {
+		for _, k := range kinds {
+			if o.Kind == k {
+				return o, nil
+			}
+		}
+		return nil, cluster.Refuse(cluster.ErrInvalid, "operation %s is a %s", id, o.Kind)
+	}
+	return nil, cluster.Refuse(cluster.ErrNotFound, "operation %q not found", id)
+}

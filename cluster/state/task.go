@@ -1,0 +1,252 @@
+package state
+
+import (
+	"path"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// BeginTask locks a container for a local operation and returns the *Operation. It fails with ErrStale if From or
+// Generation is not the owner's. A clone also creates and locks the new container on the same host.
+type BeginTask struct {
+	Operation cluster.Operation `json:"operation"`
+	Clone     cluster.Container `json:"clone"` // as in CreateContainer; host and template come from the source
+	IP        string            `json:"ip"`
+}
+
+func (c BeginTask) apply(s *State) (any, error) {
+	op := c.Operation
+	if op.Task == nil {
+		return nil, cluster.Refuse(cluster.ErrInvalid, "an operation of kind %q needs task parameters", op.Kind)
+	}
+	if err := s.checkNewOperation(&op, cluster.TaskKinds()...); err != nil {
+		return nil, err
+	}
+	old, err := s.owned(op.Container, op.From, op.Generation)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case old.Desired == cluster.WantDestroyed:
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed", old.Ref())
+	case old.InTrash():
+		return nil, errInTrash(old)
+	case old.AwaitsImport():
+		return nil, old.CheckImported(string(op.Kind))
+	}
+	if err := s.checkUnlocked(old); err != nil {
+		return nil, err
+	}
+	task := *op.Task
+	op.Task, op.To = &task, ""
+	if err := s.checkTask(old, op.Kind, &task); err != nil {
+		return nil, err
+	}
+	if op.Kind == cluster.OpClone {
+		if err := s.beginClone(old, &op, c.Clone, c.IP); err != nil {
+			return nil, err
+		}
+	}
+	ct := *old
+	ct.Operation = op.ID
+	put(s, &s.operations, op.ID, &op)
+	s.putContainer(&ct)
+	return &op, nil
+}
+
+// checkTask validates a task and fills in the fields that follow from the state.
+func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *cluster.Task) (err error) {
+	switch kind {
+	case cluster.OpSnapshot:
+		if err := cluster.CheckName("snapshot", t.Snapshot); err != nil {
+			return err
+		}
+		if ct.Snapshot(t.Snapshot) != nil {
+			return cluster.Refuse(cluster.ErrConflict, "%s already has a snapshot %q; choose another name", ct.Ref(), t.Snapshot)
+		}
+		if len(ct.Snapshots) >= cluster.MaxSnapshots {
+			return cluster.Refuse(cluster.ErrConflict, "%s has the maximum of %d snapshots; delete one first", ct.Ref(), cluster.MaxSnapshots)
+		}
+		if t.Memory && ct.Desired == cluster.WantStopped {
+			return cluster.Refuse(cluster.ErrConflict, "cannot save the memory of %s: it is not running", ct.Ref())
+		}
+	case cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpClone:
+		if kind == cluster.OpClone && t.Snapshot == "" {
+			return nil
+		}
+		snap := ct.Snapshot(t.Snapshot)
+		if snap == nil {
+			return cluster.Refuse(cluster.ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
+		}
+		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
+			return errDisabled(ct)
+		}
+		if kind == cluster.OpSwitch {
+			t.Bytes, err = s.checkSwitch(ct, snap)
+		}
+	case cluster.OpReinstall:
+		for _, p := range t.Keep {
+			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
+				return cluster.Refuse(cluster.ErrInvalid, "cannot keep %q; use an absolute path inside the container, such as /var/www", p)
+			}
+		}
+		from := cluster.Container{Project: ct.Project, Template: t.Template, Digest: t.Digest}
+		if t.Template == "" {
+			from.Template, from.Digest = ct.Template, ct.Digest
+			if newer := s.NewerTemplate(ct); newer != nil {
+				from.Digest = newer.Digest
+			}
+		}
+		if err := s.resolveTemplate(&from); err != nil {
+			return err
+		}
+		t.Template, t.Digest = from.Template, from.Digest
+	}
+	return err
+}
+
+// beginClone creates the target container of a clone, and locks it until the copy is complete.
+func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cluster.Container, ip string) error {
+	as.Project, as.Host, as.Template, as.Digest = from.Project, from.Host, from.Template, from.Digest
+	as.Network = cluster.ExactNetwork(as.Network)
+	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
+		hostname := as.Hostname
+		as = *as.AtSnapshot(snap)
+		as.Hostname = hostname
+	}
+	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
+	if err != nil {
+		return err
+	}
+	ct := *created.(*cluster.Container)
+	if ct.Operation = op.ID; from.LayerSpace() > from.Limits.DiskSpace() { // it gets the larger disk image
+		ct.FormerSpace = from.LayerSpace()
+	}
+	op.Task.Clone = ct.ID
+	s.putContainer(&ct)
+	return nil
+}
+
+// EndTask finishes a local operation, unlocks the container, and returns the *Operation. It is idempotent. A failed
+// clone is destroyed.
+type EndTask struct {
+	Operation string    `json:"operation"`
+	Error     string    `json:"error"`
+	Bytes     int64     `json:"bytes"`           // of a snapshot
+	Notes     []string  `json:"notes,omitempty"` // what a restore has dropped
+	At        time.Time `json:"at"`
+	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
+	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
+}
+
+func (c EndTask) apply(s *State) (any, error) {
+	if op := s.operations[c.Operation]; op != nil && op.Backup != nil {
+		return s.Backups().endTask(op, c)
+	}
+	old, err := s.mustOperation(c.Operation, cluster.TaskKinds()...)
+	if err != nil {
+		return nil, err
+	}
+	if old.Final() {
+		return old, nil
+	}
+	op := *old
+	op.Status, op.Error, op.Ended = cluster.OpDone, c.Error, c.At
+	if c.Error != "" {
+		op.Status = cluster.OpFailed
+	}
+	digests := []string{op.Task.Digest} // templates that may now be unused
+	s.unlock(&op, func(ct *cluster.Container) {
+		if c.Error != "" {
+			recordFailure(ct, c.CheckpointFailure)
+			return
+		}
+		digests = append(digests, ct.Digest)
+		if snap := ct.Snapshot(op.Task.Snapshot); snap != nil {
+			digests = append(digests, snap.Digest)
+		}
+		applyTask(ct, &op, c)
+	})
+	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil && created.Operation == op.ID {
+		ct := *created
+		ct.Operation = ""
+		if c.Error != "" {
+			ct.Desired = cluster.WantDestroyed // discard the partial copy
+			ct.Epoch++
+		}
+		s.putContainer(&ct)
+	}
+	s.finishOperation(&op)
+	for _, d := range digests {
+		s.dropUnused(d)
+	}
+	return &op, nil
+}
+
+// applyTask applies the result of a successful task to the container.
+func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
+	t := op.Task
+	switch op.Kind {
+	case cluster.OpSnapshot:
+		c.Snapshots = append(slices.Clone(c.Snapshots), cluster.Snapshot{
+			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
+			Settings:    fileSettingsOf(c),
+			FormerSpace: c.FormerSpace,
+		})
+	case cluster.OpDropSnapshot:
+		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(s cluster.Snapshot) bool { return s.Name == t.Snapshot })
+	case cluster.OpSwitch:
+		snap := c.Snapshot(t.Snapshot)
+		*c = *c.AtSnapshot(snap)
+		c.FormerSpace = snap.FormerSpace
+		resetAfterLayerChange(c, snap.Memory && !t.DiscardMemory)
+	case cluster.OpReinstall:
+		c.Template, c.Digest = t.Template, t.Digest
+		resetAfterLayerChange(c, false)
+	}
+}
+
+// resetAfterLayerChange prepares a container whose layer was replaced. With memory, it resumes from the saved memory;
+// otherwise it starts if it was requested to run.
+func resetAfterLayerChange(c *cluster.Container, memory bool) {
+	c.Epoch++
+	c.Detail, c.Preflight, c.State = "", nil, cluster.Stopped
+	switch {
+	case memory:
+		c.Desired, c.State = cluster.WantRunning, cluster.Suspended
+	case c.Desired == cluster.WantSuspended:
+		c.Desired = cluster.WantStopped
+	}
+}
+
+func errDisabled(c *cluster.Container) error {
+	return cluster.Refuse(cluster.ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'", c.Ref(), c.Key())
+}
+
+func fileSettingsOf(c *cluster.Container) *cluster.FileSettings {
+	return &cluster.FileSettings{
+		Template: c.Template, Application: c.Application, Hostname: c.Hostname,
+		Disk: c.Limits.Disk, Files: c.Limits.Files, SoftDisk: c.Limits.SoftDisk, SoftFiles: c.Limits.SoftFiles,
+	}
+}
+
+// checkSwitch checks that the hosts and the project of a container have capacity for the disk size of a snapshot. It
+// returns the bytes by which the disk grows.
+func (s *State) checkSwitch(old *cluster.Container, snap *cluster.Snapshot) (growth int64, err error) {
+	ct := old.AtSnapshot(snap)
+	more := ct.Need().Sub(old.Need()).Positive()
+	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
+		return 0, cluster.Refuse(cluster.ErrNoFit, "snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
+			"migrate the container first", snap.Name, ct.Ref(), cluster.Bytes(ct.Limits.Disk), ct.Host, why)
+	}
+	if err := s.checkStandbyChange(old, ct); err != nil {
+		return 0, err
+	}
+	if p := s.Project(ct.Project); p != nil && p.Quota != (cluster.Quota{}) {
+		before := s.Usage(ct.Project)
+		err = p.Admit(before, before.Plus(old.Usage(), -1).Plus(ct.Usage(), 1))
+	}
+	return more.Disk, err
+}

@@ -1,0 +1,108 @@
+package state
+
+import (
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// TickTrash advances the trash clock by one TrashTick. It is not idempotent.
+type TickTrash struct{}
+
+func (TickTrash) apply(s *State) (any, error) {
+	s.trashClock++
+	s.touch()
+	return nil, nil
+}
+
+// TrashExpired reports whether a container has been in the trash for at least the retention time.
+func (s *State) TrashExpired(c *cluster.Container, retention time.Duration) bool {
+	// The first tick may have come right after the container was trashed, so it does not count.
+	return c.InTrash() && time.Duration(s.trashClock-c.TrashedTick-1)*cluster.TrashTick >= retention
+}
+
+func errInTrash(c *cluster.Container) error {
+	return cluster.Refuse(cluster.ErrConflict, "%s is in the trash; restore it with 'vzcluster trash restore %d'", c.Ref(), c.ID)
+}
+
+// TrashContainer stops and hides a container, frees its name, and returns the *Container. It is idempotent.
+type TrashContainer struct {
+	ID int       `json:"id"`
+	At time.Time `json:"at"`
+}
+
+func (c TrashContainer) apply(s *State) (any, error) {
+	old, err := s.unlocked(c.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case old.Desired == cluster.WantDestroyed:
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed; this cannot be undone", old.Ref())
+	case old.InTrash():
+		return old, nil
+	case c.At.IsZero():
+		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot move a container to the trash without a timestamp")
+	case old.Waiting(): // it has no data to keep
+		s.remove(old)
+		return old, nil
+	}
+	ct := *old
+	ct.Trashed, ct.TrashedTick = c.At, s.trashClock
+	if ct.Desired == cluster.WantRunning {
+		ct.Desired = cluster.WantStopped // a suspended container keeps its memory
+		ct.Epoch++
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+// RestoreContainer takes a container out of the trash, renames it if Name is set, and returns the *Container. It is
+// idempotent. It fails with ErrConflict if the name is taken, and with ErrNoFit if the host lacks capacity.
+type RestoreContainer struct {
+	// Replaced must be set for a container that a restore has replaced, because that needs the caller's checks.
+	Replaced bool `json:"replaced,omitempty"`
+
+	ID   int    `json:"id"`
+	Name string `json:"name"`
+}
+
+func (c RestoreContainer) apply(s *State) (any, error) {
+	old, err := s.unlocked(c.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case !old.InTrash() && (c.Name == "" || c.Name == old.Name):
+		return old, nil
+	case !old.InTrash():
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is not in the trash", old.Ref())
+	case old.Desired == cluster.WantDestroyed:
+		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being deleted; this cannot be undone", old.Ref())
+	case old.Replaced && !c.Replaced:
+		return nil, cluster.Refuse(cluster.ErrConflict, "a restore has just replaced %s; try again", old.Ref())
+	}
+	ct := *old
+	if c.Name != "" {
+		ct.Name = c.Name
+	}
+	if err := s.checkContainerName(&ct); err != nil {
+		return nil, err
+	}
+	if err := s.MountVolumes(&ct); err != nil {
+		return nil, err
+	}
+	ct.Trashed, ct.TrashedTick, ct.Replaced = time.Time{}, 0, false
+	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
+		ct.HA.RPOMS, ct.HA.MaxLagMS = 0, 0
+	}
+	if why := cluster.Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
+		return nil, cluster.Refuse(cluster.ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
+	}
+	if err := s.checkStandbyChange(old, &ct); err != nil { // it was kept, because the owner is down
+		return nil, err
+	}
+	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports), func(p cluster.PublishedPort) bool { return s.portOwner(p, old) != nil })
+	s.assignVolumes(&ct)
+	s.putContainer(&ct)
+	return &ct, nil
+}

@@ -308,8 +308,8 @@ func (a *simAgent) recordApplied(ct *cluster.Container) error {
 	return a.do("reconcile: note", func() error { a.h.applied = ct.Generation; return nil })
 }
 
-func (a *simAgent) report(ctx context.Context, ct *cluster.Container, now cluster.ContainerState) (*cluster.Container, error) {
-	v, err := a.Commit(ctx, state.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: state})
+func (a *simAgent) report(ctx context.Context, ct *cluster.Container, seen cluster.ContainerState) (*cluster.Container, error) {
+	v, err := a.Commit(ctx, state.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: seen})
 	if errors.Is(err, cluster.ErrStale) {
 		return nil, nil
 	}

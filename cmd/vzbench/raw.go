@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -61,6 +62,12 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 			dump := []string{"dump", "-t", string(pid), "-D", dir, "-o", "dump.log", "--tcp-established", "--network-lock", "skip"}
 			if out, err := exec.CommandContext(ctx, "criu", dump...).CombinedOutput(); err != nil {
 				return criuError(fmt.Errorf("failed to dump a bare process: %w: %s", err, out), filepath.Join(dir, "dump.log"))
+			}
+			for ctx.Err() == nil { // the restore needs the PID, which is taken until init has reaped the process
+				if _, err := os.Stat("/proc/" + string(pid)); err != nil {
+					break
+				}
+				time.Sleep(time.Millisecond)
 			}
 			restore := []string{"restore", "-d", "-D", dir, "-o", "restore.log", "--tcp-established", "--network-lock", "skip"}
 			if out, err := exec.CommandContext(ctx, "criu", restore...).CombinedOutput(); err != nil {

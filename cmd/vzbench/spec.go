@@ -43,6 +43,8 @@ func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, e
 		switch {
 		case m.Destination == "/dev/pts":
 			s.Mounts[i] = terminals()
+		case m.Source == runtime.DevMountPoint(oldRoot):
+			s.Mounts[i].Source = runtime.DevMountPoint(at.root)
 		case m.Source == oldRoot || strings.HasPrefix(m.Source, oldRoot+"/"):
 			s.Mounts[i].Source = filepath.Join(at.root, strings.TrimPrefix(m.Source, oldRoot))
 		case strings.HasSuffix(m.Source, oldCgroup) && m.Type == "bind":

@@ -92,7 +92,7 @@ func serve(port, mib string) error {
 	}
 	_, _ = rand.Read(s.memory) // never fails
 	go s.keepDirty()
-	var config net.ListenConfig
+	config := net.ListenConfig{KeepAlive: -1}
 	config.SetMultipathTCP(false) // CRIU cannot dump MPTCP, and a bare process has no namespace that disables it
 	l, err := config.Listen(context.Background(), "tcp4", ":"+port)
 	if err != nil {
@@ -256,7 +256,9 @@ func ask(addr string, words []string) error {
 
 // dial opens an echo connection.
 func dial(addr string) (net.Conn, error) {
-	c, err := net.DialTimeout("tcp4", addr, 10*time.Second)
+	// A keep-alive probe would be answered with a reset while plain CRIU, which locks no network, has the process dumped.
+	dialer := net.Dialer{Timeout: 10 * time.Second, KeepAlive: -1}
+	c, err := dialer.Dial("tcp4", addr)
 	if err != nil {
 		return nil, err
 	}

@@ -82,8 +82,16 @@ func (ps *Service) noFitHint(why string) string {
 	if strings.Contains(why, "cpu: needs ") {
 		return "use --cpus 0 to reserve no cores, or overcommit them with 'vzcluster settings set --cpu-percent N'"
 	}
-	if strings.Contains(why, "disk: needs ") && slices.ContainsFunc(ps.Store.State().Containers(), (*cluster.Container).InTrash) {
-		return "run 'vzcluster trash empty' to free the disk space of destroyed containers"
+	if strings.Contains(why, "disk: needs ") {
+		var trash int64
+		for _, c := range ps.Store.State().Containers() {
+			if c.InTrash() {
+				trash += c.Need().Disk
+			}
+		}
+		if trash > 0 {
+			return "choose a lower --disk, or run 'vzcluster trash empty' to free " + cluster.Bytes(trash) + " in all"
+		}
 	}
 	return "run 'vzcluster place --why' for details on each host, or use --wait-for-capacity to wait until a host has capacity"
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
-// flowsOn counts the connections through NAT that depend on a host. A host that does not answer has none.
-func (pl *Planner) flowsOn(ctx context.Context, host string) (count peer.FlowCount) {
+// flowsOn counts the connections through NAT that depend on a host. A host that is down has none.
+func (pl *Planner) flowsOn(ctx context.Context, host string) (count peer.FlowCount, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
 	defer cancel()
 	if pl.Peers.Alive(host) {
-		_ = pl.Peers.Call(ctx, host, api.RoutePeerFlows, nil, &count)
+		err = pl.Peers.Call(ctx, host, api.RoutePeerFlows, nil, &count)
 	}
-	return count
+	return count, err
 }
 
 // Progress returns what a plan waits for besides its migrations, or nil.
@@ -32,7 +32,7 @@ func (pl *Planner) Progress(plan string) *cluster.Progress {
 // the host is about to go off. It returns a sentence for the user if any connection did not close by itself. After an
 // error, connections may still depend on the host.
 func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off bool) (notes []string, err error) {
-	if count := ex.Planner.flowsOn(ctx, host); count.Open > 0 {
+	if count, _ := ex.Planner.flowsOn(ctx, host); count.Open > 0 {
 		ex.Planner.waiting.Store(plan, fmt.Sprintf("waiting up to %g s for %s through NAT on %s to close", count.WaitSeconds, connections(count.Open), host))
 		defer ex.Planner.waiting.Delete(plan)
 	}

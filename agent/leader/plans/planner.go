@@ -187,7 +187,8 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
 	waits = waits || op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil
 	if op.Kind == cluster.OpDrain && plan.Empty() && !req.DryRun && !req.Save {
-		waits = waits || pl.flowsOn(ctx, op.Host).Open > 0
+		flows, err := pl.flowsOn(ctx, op.Host)
+		waits = waits || flows.Open > 0 || err != nil // the plan then reports whether they could be ended
 	}
 	if req.DryRun || plan.Empty() && !op.Leave && !waits {
 		op.ID, op.Error = "", plan.Why

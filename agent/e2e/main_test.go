@@ -37,7 +37,7 @@ type suite struct {
 	err  error
 }
 
-// TestMain fills shared before the first test.
+// shared is filled by TestMain before the first test.
 var shared suite
 
 func TestMain(m *testing.M) {

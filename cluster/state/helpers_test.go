@@ -99,7 +99,7 @@ func dump(t testing.TB, s *State) string {
 	return b.String()
 }
 
-// refusal is a command that a state must refuse without changing.
+// refused is a command that a state must refuse without changing.
 type refused struct {
 	name    string
 	before  []Command // after threeHosts

@@ -75,7 +75,7 @@ func (s *State) mustNetwork(name string) (*cluster.Network, error) {
 	return n, nil
 }
 
-// CreateNetwork registers a network and returns the *Network. It is idempotent.
+// AddNetwork registers a network and returns the *Network. It is idempotent.
 type AddNetwork struct {
 	Network cluster.Network `json:"network"`
 }
@@ -146,7 +146,7 @@ func (s *State) freeVNI() int {
 	return vni
 }
 
-// DeleteNetwork removes a network. It fails with ErrConflict while containers use it.
+// DropNetwork removes a network. It fails with ErrConflict while containers use it.
 type DropNetwork struct {
 	Name string `json:"name"`
 }

@@ -241,7 +241,7 @@ func (s *State) lockingOperation(ct int) *cluster.Operation {
 	return nil
 }
 
-// LastMigration returns the measurements of the container's last finished migration, or nil.
+// LastMove returns the measurements of the container's last finished migration, or nil.
 func (s *State) LastMove(ct int) *cluster.MoveResult { return s.moves[ct] }
 
 // Token returns a join token, or nil.

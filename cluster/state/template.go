@@ -179,7 +179,7 @@ func (s *State) MayRemoveCopy(digest, host string) error {
 	return nil
 }
 
-// DeleteTemplate removes a template by name. It fails with ErrConflict while containers use it.
+// DropTemplate removes a template by name. It fails with ErrConflict while containers use it.
 type DropTemplate struct {
 	Name string `json:"name"`
 }

@@ -47,7 +47,7 @@ func volumeSettings(v *cluster.Volume) cluster.Volume {
 	return cluster.Volume{Name: v.Name, Project: v.Project, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, Created: v.Created}
 }
 
-// CreateVolume registers a volume and returns the *Volume. It is idempotent.
+// AddVolume registers a volume and returns the *Volume. It is idempotent.
 type AddVolume struct {
 	Volume cluster.Volume `json:"volume"`
 }
@@ -136,7 +136,7 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 	return &v, nil
 }
 
-// DeleteVolume removes a volume. It fails with ErrConflict while containers mount it. Hosts delete the data of a managed
+// DropVolume removes a volume. It fails with ErrConflict while containers mount it. Hosts delete the data of a managed
 // volume unless it was lost. Files in a user's directory stay.
 type DropVolume struct {
 	Name string `json:"name"`

@@ -7,6 +7,8 @@ import (
 	"io"
 )
 
+// recordKind is the first byte of a record.
+//
 // A pass is a sequence of records. Each has a header of headerSize bytes: kind, CRIU's flags, part mask, one unused
 // byte, page count, space, first page number, and the space to copy from. The pages of a space ascend within a pass.
 type recordKind byte

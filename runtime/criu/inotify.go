@@ -22,7 +22,7 @@ const inotifyLink = "anon_inode:inotify"
 // fanotifyLink is the target of the link to a fanotify descriptor in /proc.
 const fanotifyLink = "anon_inode:[fanotify]"
 
-// A queue counts as one that nothing reads if it is non-empty at queuePolls polls, a millisecond apart.
+// queuePolls is the number of polls, a millisecond apart, after which a non-empty queue counts as unread.
 const queuePolls = 100
 
 // WaitForIO implements runtime.Checkpointer.

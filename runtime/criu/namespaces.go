@@ -16,6 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// enteredNamespaces are the namespaces that CRIU can run in.
+//
 // During a dump, CRIU forks for every namespace that it is not in and scans all of the host's conntrack entries. Both
 // add to the downtime. CRIU therefore runs inside the container's namespaces if those hold only settings. It then
 // treats them as its own and omits them from the checkpoint, so we write their images.

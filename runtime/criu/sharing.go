@@ -16,6 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// shareExtension names our extension of CRIU that keeps more pages shared.
+//
 // CRIU restores a page as shared only between a process and its parent, if both run the same executable and have a
 // mapping with the same bounds (prepare_cow_vmas in its mem.c). The extension "share" also accepts an anonymous mapping
 // that starts inside one of the parent. Every other page of a process becomes a new page.

@@ -59,7 +59,7 @@ func (d *Directories) Unstash(id int) error { return d.layers.Unstash(id) }
 // DropStashed deletes a stashed layer (idempotent).
 func (d *Directories) DropStashed(id int) error { return d.layers.DropStashed(id) }
 
-// DeleteVolume removes a volume at once. The returned function deletes its data.
+// DropVolume removes a volume at once. The returned function deletes its data.
 func (d *Directories) DropVolume(name string) (purge func() error, err error) {
 	return d.volumes.DropVolume(name)
 }

@@ -10,7 +10,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// Other systems only read archives and directories, for the client commands.
+// errNeedsLinux is returned on other systems, which only read archives and directories for the client commands.
 var errNeedsLinux = errors.New("unpacking an image needs Linux")
 
 func unpack(io.Reader, string, ImportOptions, *spool) ([]string, error) { return nil, errNeedsLinux }

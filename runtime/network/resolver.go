@@ -14,6 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// resolverTable is the routing table for the replies of the DNS server.
+//
 // Containers in an overlay reach the DNS server of their host at runtime.Resolver. The address is a local route and
 // belongs to no interface, so the host never chooses it as a source. Only its replies use resolverTable, which leads
 // into the overlays: the pool of an overlay without NAT may overlap with a network that the host uses.

@@ -72,7 +72,7 @@ func (v *Volumes) Volumes() (names []string, err error) {
 	return names, nil
 }
 
-// DeleteVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
+// DropVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
 // after a crash.
 func (v *Volumes) DropVolume(name string) (purge func() error, err error) {
 	gone := filepath.Join(v.dir, fmt.Sprintf("%s%s-%d", removedPrefix, name, time.Now().UnixNano()))

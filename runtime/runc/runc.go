@@ -247,7 +247,7 @@ func (r *Runc) fifo(id int) string {
 	return filepath.Join(r.cfg.State, strconv.Itoa(id), "exec.fifo")
 }
 
-// startTimeout returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
+// startTime returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
 func startTime(pid int) (uint64, bool) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

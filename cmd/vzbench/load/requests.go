@@ -166,7 +166,7 @@ func (r redis) batch(writes int) error {
 	return r.replies(reads + writes)
 }
 
-// Each row has a block of 8 KiB to itself. The rest of the shared buffers holds the index.
+// rowsPerMiB gives each row a block of 8 KiB. The rest of the shared buffers holds the index.
 const rowsPerMiB = 124
 
 type postgres struct {

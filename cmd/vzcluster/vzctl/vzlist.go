@@ -96,7 +96,6 @@ func status(c api.Container) string {
 	return "stopped"
 }
 
-// listArgs holds the options of vzlist.
 const listUsage = `vzlist lists the containers of a vzcluster cluster.
 
 vzlist [-a | -S] [-n] [-H] [-t] [-j] [-1] [-o field[,field...]] [-s [-]field]
@@ -106,6 +105,7 @@ vzlist -L
 -L lists the fields.
 `
 
+// listArgs holds the options of vzlist.
 type listArgs struct {
 	help                                                   bool
 	all, stopped, names, noHeader, noTrim, json, list, one bool

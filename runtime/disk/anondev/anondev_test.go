@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// The tests use numbers above those of the labs that may run on this kernel at the same time.
+// high is above the numbers of the labs that may run on this kernel at the same time.
 const high = 1500
 
 func newPool(t *testing.T, size int) *Pool {

@@ -28,7 +28,7 @@ const (
 	alignment = 4096     // of buffers, for direct I/O; also the block size of the images
 )
 
-// A stream is a sequence of records. Each record starts with a header.
+// header starts each record. A stream is a sequence of records.
 type header struct {
 	kind   byte
 	disk   int

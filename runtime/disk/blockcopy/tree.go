@@ -17,6 +17,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// entry describes one file or directory.
+//
 // A tree is sent as a sequence of entries: two bytes of length, the entry in JSON and, for a file, one pass. A length
 // of zero ends the tree.
 type entry struct {

@@ -24,7 +24,7 @@ func mustJSON(t *testing.T, v any) []byte {
 	return b
 }
 
-// TestEveryFlagHasAKey ties the keys of a manifest to the flags. This test ties them to GET, POST and PATCH.
+// TestOneVocabulary ties the keys of a manifest to GET, POST and PATCH. TestEveryFlagHasAKey ties them to the flags.
 func TestOneVocabulary(t *testing.T) {
 	ct := fullContainer()
 	ct.Rules.Preempt, ct.Rules.Policy, ct.Desired, ct.State = cluster.PreemptNever, cluster.Pack, cluster.WantStopped, cluster.Stopped

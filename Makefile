@@ -82,7 +82,8 @@ check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import 
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
 	$(GO) test -run TestArchitecture ./cmd/vzcluster/
 	cd $(WEB) && npm run --silent check
-	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do sh -n $$f || exit 1; done
+	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do \
+		sh -n $$f || exit 1; done
 
 test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor setup
 	$(GO) test -short -parallel 4 ./...
@@ -92,7 +93,8 @@ test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor
 # cannot see. The architecture tests only read files, and `make check` runs them.
 test-race: need-go ## run the unit tests with the race detector (needs a C compiler)
 	@command -v "$$($(GO) env CC)" >/dev/null || sh cmd/vzcluster/setup.sh packages gcc libc6-dev
-	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m -skip '^TestSimulation(Replays)?$$|^TestArchitecture' ./...
+	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m \
+		-skip '^TestSimulation(Replays)?$$|^TestArchitecture' ./...
 
 # The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that
 # mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.

@@ -25,8 +25,9 @@ BEFORE=$CACHE/sysctl.before         # "key value", as it was before the first ch
 AT_BOOT=/etc/sysctl.d/10-vzcluster-setup.conf
 
 # The dependencies in packaging/control, the libraries of CRIU and runc, and the workloads of the demo.
-PACKAGES='e2fsprogs lzop squashfs-tools-ng mmdebstrap debian-archive-keyring ca-certificates gpgv iproute2 nftables tar util-linux xz-utils zstd
-libnet1 libnl-3-200 libprotobuf-c1 libseccomp2 libuuid1 busybox-static openssh-client redis-tools libcap2-bin'
+PACKAGES='e2fsprogs lzop squashfs-tools-ng mmdebstrap debian-archive-keyring ca-certificates gpgv iproute2
+nftables tar util-linux xz-utils zstd libnet1 libnl-3-200 libprotobuf-c1 libseccomp2 libuuid1 busybox-static
+openssh-client redis-tools libcap2-bin'
 # What only tests need.
 MACHINES='qemu-system-x86 chromium iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish strace
 xfsprogs btrfs-progs procps'
@@ -65,7 +66,8 @@ install_packages() {
 	apt-get update >/dev/null 2>&1 9<&- || say "apt-get update failed, continuing with the existing package lists"
 	echo "$want" >>"$INSTALLED"
 	log=$(DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends --no-upgrade \
-		-o DPkg::Lock::Timeout=600 --no-remove $want 2>&1 </dev/null 9<&-) || die "apt-get install failed: $(echo "$log" | tail -n 20)"
+		-o DPkg::Lock::Timeout=600 --no-remove $want 2>&1 </dev/null 9<&-) ||
+		die "apt-get install failed: $(echo "$log" | tail -n 20)"
 }
 
 sysctl_file() { echo "/proc/sys/$(echo "$1" | tr . /)"; }

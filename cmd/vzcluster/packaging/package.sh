@@ -42,7 +42,8 @@ licenses() {
 	sort -u | while read -r name dir; do
 		[ -n "$name" ] || continue
 		mkdir -p "$doc/licenses/$name"
-		find "$dir/" -maxdepth 1 -type f \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.go' \
+		find "$dir/" -maxdepth 1 -type f \
+			\( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.go' \
 			-exec install -m 644 -t "$doc/licenses/$name" {} +
 		[ -n "$(ls "$doc/licenses/$name")" ] || { echo "package: found no licence of $name in $dir" >&2; exit 1; }
 	done
@@ -77,7 +78,8 @@ add_help() {
 	gzip -9n "$usr/share/man/man1"/*
 	gzip -9n <CHANGELOG.md | put - share/doc/vzcluster/NEWS.gz
 	printf 'vzcluster (%s) unstable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' \
-		"$version" "$maintainer" "$(date -u -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n | put - share/doc/vzcluster/changelog.gz
+		"$version" "$maintainer" "$(date -u -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n |
+		put - share/doc/vzcluster/changelog.gz
 }
 
 add_licenses() {
@@ -87,14 +89,16 @@ add_licenses() {
 	put "$here/copyright" share/doc/vzcluster/copyright
 	install -D -m 644 -t "$doc/source" "$cache/criu-source.tar.xz" "$here/programs.sh"
 	install -D -m 644 -t "$doc/source/criu" "$here"/criu/*
-	tar -x -f "$cache/criu-source.tar.xz" -C "$work" --strip-components=1 --wildcards --no-wildcards-match-slash '*/COPYING'
+	tar -x -f "$cache/criu-source.tar.xz" -C "$work" --strip-components=1 \
+		--wildcards --no-wildcards-match-slash '*/COPYING'
 	{
 		echo "vzcluster $PWD"
 		echo "criu $work"
 		CGO_ENABLED=1 "$GO" list -buildvcs=false -deps -tags seccomp,urfave_cli_no_docs -f "$modules" \
 			./cmd/vzcluster github.com/opencontainers/runc
 		echo "$restic $restic_dir"
-		CGO_ENABLED=0 "$GO" -C "$restic_dir" list -buildvcs=false -deps -tags disable_grpc_modules -f "$modules" ./cmd/restic
+		CGO_ENABLED=0 "$GO" -C "$restic_dir" list -buildvcs=false -deps -tags disable_grpc_modules \
+			-f "$modules" ./cmd/restic
 	} >"$work/libraries"
 	# Some distributions of Go keep its licence elsewhere.
 	for dir in "$("$GO" env GOROOT)" "$("$GO" list -m -f '{{.Dir}}' golang.org/x/sys)"; do
@@ -108,12 +112,14 @@ write_deb() {
 	mkdir "$root/DEBIAN"
 	install -t "$root/DEBIAN" "$here/postinst" "$here/prerm" "$here/postrm"
 	printf 'Source: vzcluster\n' >"$work/debian/control" # dpkg-shlibdeps needs one
-	libraries=$(cd "$work" && dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster/criu" "$usr/libexec/vzcluster/runc")
+	libraries=$(cd "$work" &&
+		dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster/criu" "$usr/libexec/vzcluster/runc")
 	sed -e "s|@VERSION@|$version|" -e "s|@ARCH@|$arch|" -e "s|@SIZE@|$(du -sk --apparent-size "$usr" | cut -f 1)|" \
 		-e "s|@MAINTAINER@|$(printf %s "$maintainer" | sed 's/[&|\\]/\\&/g')|" -e "s|@LIBRARIES@|${libraries#*=}|" \
 		"$here/control" >"$root/DEBIAN/control"
 	(cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
-	dpkg-deb --root-owner-group -Zxz -z "${XZ_LEVEL:-6}" --build "$root" "$work/out/vzcluster_${version}_$arch.deb" >/dev/null
+	dpkg-deb --root-owner-group -Zxz -z "${XZ_LEVEL:-6}" \
+		--build "$root" "$work/out/vzcluster_${version}_$arch.deb" >/dev/null
 }
 
 # The archive has no entries for directories, so unpacking it keeps the owners, modes and links in /usr/local.

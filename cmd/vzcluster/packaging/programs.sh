@@ -20,16 +20,16 @@ CRIU_VERSION=4.2.1
 CRIU_SHA256=335bf0a7b7333061e523b50d810ef0a63d314721a41a364a3d2a5450f2e78b45
 
 # CRIU forks about a dozen times during the downtime, and every library makes each fork slower. PKG_CONFIG=false hides
-# the optional libraries, such as gnutls and nftables, and the failing feature test hides libbsd. The agent needs none of
-# them. PLUGINDIR keeps out the plugins of another CRIU installation.
+# the optional libraries, such as gnutls and nftables, and the failing feature test hides libbsd. The agent needs none
+# of them. PLUGINDIR keeps out the plugins of another CRIU installation.
 CRIU_OPTIONS='WERROR=0 PKG_CONFIG=false FEATURE_TEST_LIBBSD_DEV=none PLUGINDIR=/usr/libexec/vzcluster/criu-plugins'
 CRIU_CFLAGS='-g0 -I/usr/include/libnl3 -Wl,-z,now'
 
 PACKAGES='gcc make patch libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
 libnl-3-dev libprotobuf-c-dev libprotobuf-dev protobuf-c-compiler protobuf-compiler uuid-dev'
 
-# Debian's restic is too old. The checksum is that of its Go module, whose own go.sum pins the libraries. They stay out of
-# the go.mod of vzcluster.
+# Debian's restic is too old. The checksum is that of its Go module, whose own go.sum pins the libraries. They stay out
+# of the go.mod of vzcluster.
 RESTIC=github.com/restic/restic
 RESTIC_VERSION=v0.19.1
 RESTIC_SUM=h1:LQKkar5/gYxay1OCokAWPBNiLr1lTpt4fhdM4GWqSlY=
@@ -52,7 +52,8 @@ unpack() {
 
 fetch_criu() {
 	if [ -n "${CRIU_ARCHIVE:-}" ]; then
-		unpack "$CRIU_ARCHIVE" || die "$CRIU_ARCHIVE is not the source archive of CRIU $CRIU_VERSION: its checksum differs"
+		unpack "$CRIU_ARCHIVE" ||
+			die "$CRIU_ARCHIVE is not the source archive of CRIU $CRIU_VERSION: its checksum differs"
 		return
 	fi
 	! unpack "$CACHE/criu-source.tar.xz" || return 0
@@ -98,7 +99,8 @@ build_runc() {
 
 build_restic() {
 	module=$("$GO" -C "$work" mod download -json $RESTIC@$RESTIC_VERSION) || die "failed to download restic: $module"
-	echo "$module" | grep -qF "\"Sum\": \"$RESTIC_SUM\"" || die "the Go module of restic $RESTIC_VERSION has the wrong checksum"
+	echo "$module" | grep -qF "\"Sum\": \"$RESTIC_SUM\"" ||
+		die "the Go module of restic $RESTIC_VERSION has the wrong checksum"
 	CGO_ENABLED=0 "$GO" -C "$(echo "$module" | sed -n 's/^.*"Dir": "\(.*\)",$/\1/p')" build -trimpath -buildvcs=false \
 		-tags disable_grpc_modules -o "$work/restic" ./cmd/restic || die "failed to build restic; see above"
 	echo $RESTIC@$RESTIC_VERSION >"$CACHE/restic.module"

@@ -47,7 +47,8 @@ $tool image import unified.tar.xz --alias tiny
 $tool init tiny web -c limits.memory=256MiB -c limits.cpu=2 -c limits.cpu.allowance=50ms/100ms -c boot.autostart=true \
 	-c security.nesting=true -c user.team=shop -c environment.MODE=live -c snapshots.schedule=@daily
 $tool config device override web root size=3GiB
-$tool config device add web eth0 nic nictype=routed ipv4.address=10.77.0.50 hwaddr=00:16:3e:01:02:03 limits.egress=10Mbit
+$tool config device add web eth0 nic nictype=routed ipv4.address=10.77.0.50 \
+	hwaddr=00:16:3e:01:02:03 limits.egress=10Mbit
 $tool config device add web data disk source=/tmp path=/data
 $tool config device add web http proxy listen=tcp:0.0.0.0:8080 connect=tcp:127.0.0.1:80
 $tool config device add web tun unix-char path=/dev/net/tun required=false

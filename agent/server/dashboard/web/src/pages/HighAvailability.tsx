@@ -161,7 +161,8 @@ function Actions({ container: { id, name, host, ha } }: { container: Container }
       title: `Fail ${name} over to ${ha!.standby}?`,
       text:
         `${name} loses its memory and its running processes, and its snapshots stay behind on ${host}. If ${host} ` +
-        `cannot send a last sync, the writes since the previous one are lost too. To keep it running, migrate it instead.`,
+        `cannot send a last sync, the writes since the previous one are lost too. ` +
+        `To keep it running, migrate it instead.`,
       action: "Fail over",
       danger: true,
       onSubmit: () => api.post(path`/v1/containers/${id}/failover`, {}).then(() => toast(`${name} has failed over.`)),

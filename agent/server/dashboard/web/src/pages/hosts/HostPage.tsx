@@ -95,7 +95,8 @@ function Summary({ host, containers }: { host: Host; containers: Container[] }) 
               Address: <code>{host.address}</code>,
               Capacity:
                 !host.witness &&
-                `${count(capacity.milli_cpu / 1000, "core")}, ${bytes(capacity.ram)} memory, ${bytes(capacity.disk)} disk`,
+                `${count(capacity.milli_cpu / 1000, "core")}, ${bytes(capacity.ram)} memory, ` +
+                  `${bytes(capacity.disk)} disk`,
               Pressure:
                 pressure &&
                 `CPU ${pressure.cpu.toFixed(0)}%, memory ${pressure.ram.toFixed(0)}%, I/O ${pressure.io.toFixed(0)}%`,
@@ -153,7 +154,8 @@ function WhatIf({ name }: { name: string }) {
           <Notice tone={quorum ? "good" : "bad"}>
             {quorum
               ? `The cluster would keep its quorum without ${name}.`
-              : `The cluster would lose its quorum without ${name}. It would accept no changes, and nothing would fail over.`}
+              : `The cluster would lose its quorum without ${name}. ` +
+                `It would accept no changes, and nothing would fail over.`}
           </Notice>
           <Panel
             title="What would happen to each container"

@@ -141,7 +141,7 @@ export function picture(offers: Offer[], guests: Guest[], plan: Plan, resource: 
 /** The reserved part of a host, where 1 is all of it. */
 export const share = (row: Row, side: Side) => (row.offer > 0 ? side.reserved / row.offer : 0);
 
-/** The share of a host at which the bars end. It is below 1 in a nearly empty cluster, so that containers are visible. */
+/** The share of a host at which the bars end. It is below 1 in a nearly empty cluster, to keep containers visible. */
 export function scale(rows: Row[]): number {
   const most = Math.max(0, ...rows.flatMap((row) => [share(row, row.before), share(row, row.after)]));
   return [0.05, 0.1, 0.25, 0.5, 1].find((end) => most <= end) ?? most;

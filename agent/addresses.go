@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // addressBookFile is in the identity directory, so that it is deleted when the host leaves its cluster.
@@ -65,10 +66,8 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 		if _, err := n.store.Commit(ctx, moved); err != nil && ctx.Err() == nil {
 			a.log.Error("failed to record this host's new address", "address", moved.Address, "error", err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, a.deps.Timing.DeadHost) != nil {
 			return nil
-		case <-time.After(a.deps.Timing.DeadHost):
 		}
 	}
 	return nil
@@ -96,10 +95,8 @@ func (a *Agent) reportAddresses(ctx context.Context) error {
 		if err != nil && previous == nil && ctx.Err() == nil {
 			a.log.Warn("failed to record this host's IP addresses", "error", err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, interval) != nil {
 			return nil
-		case <-time.After(interval):
 		}
 	}
 }

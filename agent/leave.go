@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // ErrLeft is returned by Run when the host is no longer a member of its cluster. Its templates, layers and volumes
@@ -49,12 +50,7 @@ func (a *Agent) handleLeave(r *http.Request) (any, error) {
 func (a *Agent) watchMembership(ctx context.Context) error {
 	n := a.node.Load()
 	alone := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(a.deps.Timing.DeadHost / 4):
-		}
+	for wait.Sleep(ctx, a.deps.Timing.DeadHost/4) == nil {
 		if leader, _ := n.store.Raft.Leader(); leader != "" {
 			alone = time.Now()
 		} else if time.Since(alone) > a.deps.Timing.DeadHost && a.wasRemoved(ctx, n) {
@@ -65,6 +61,7 @@ func (a *Agent) watchMembership(ctx context.Context) error {
 			return a.leave(f)
 		}
 	}
+	return nil
 }
 
 // knownHosts returns the names in the raft configuration and in the address book. The state of a restarted replica may

@@ -41,6 +41,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // wireLeader creates the components that decide while this host is the leader.
@@ -140,7 +141,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	}
 	n.orphans = &orphans.Sweeper{
 		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
-		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
+		Migrations: n.migrator.Runner, Wake: wait.NewBell(),
 		Expiry: &orphans.Expiry{
 			Host: host, Store: st, Peers: peers, Log: log, Guard: guard, Retention: a.failoverRetention(),
 		},

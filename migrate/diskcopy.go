@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Before the freeze, the source redials a broken connection and the copy continues. It dials at most maxDials times and
@@ -21,7 +22,7 @@ const (
 
 // copyDisks greets the target and copies the disks while the container runs.
 func (m *outgoing) copyDisks(ctx context.Context) error {
-	pause := firstDelay
+	pause := wait.Backoff{First: firstDelay, Max: firstDelay << maxDials}
 	for {
 		err := m.tryCopy(ctx)
 		var lost *wire.ConnError
@@ -36,12 +37,9 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 		if m.s != nil {
 			m.s, m.sent = nil, m.s.Bytes
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pause.Next()) != nil {
 			return err
-		case <-time.After(pause):
 		}
-		pause *= 2
 	}
 }
 
@@ -300,8 +298,8 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 		return err
 	}
 	if a.prepared() { // otherwise takeOver syncs the disks
-		a.root = startBackground(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
-		a.synced = startBackground(a.sync)
+		a.root.Go(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
+		a.synced.Go(a.sync)
 	}
 	return nil
 }

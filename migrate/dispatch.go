@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // workFor returns what this host must do for an unclaimed operation, or nil. A source that has started has work even if
@@ -91,10 +92,8 @@ func (mgr *Manager) asSource(ctx context.Context, op *cluster.Operation, do func
 		}
 		log.Error("failed to apply the outcome of a migration", "error", err)
 		do = mgr.source.Recover
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, recoverInterval) != nil {
 			return
-		case <-time.After(recoverInterval):
 		}
 	}
 }
@@ -130,10 +129,7 @@ func (mgr *Manager) recoverTarget(ctx context.Context, op *cluster.Operation) {
 			return
 		}
 		log.Error("failed to recover an incoming migration", "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(recoverInterval):
-		}
+		_ = wait.Sleep(ctx, recoverInterval)
 	}
 }
 

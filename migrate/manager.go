@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Agent is the part of the host's agent that a Manager uses.
@@ -42,14 +43,14 @@ type Manager struct {
 	volumeClaims claimCount      // migrations with volumes
 	swept        map[string]bool // final operations whose files were removed
 	finished     map[string]bool // operations that are done here but not yet final in the replica
-	wake         chan struct{}   // signaled when an operation is released
+	wake         wait.Bell       // rings when an operation is released
 }
 
 // NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
 func NewManager(a Agent, source *Source, target *Target) *Manager {
 	return &Manager{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
-		busy: map[int]string{}, swept: map[string]bool{}, finished: map[string]bool{}, wake: make(chan struct{}, 1),
+		busy: map[int]string{}, swept: map[string]bool{}, finished: map[string]bool{}, wake: wait.NewBell(),
 	}
 }
 
@@ -167,10 +168,7 @@ func (mgr *Manager) release(op *cluster.Operation) {
 	}
 	mgr.mu.Unlock()
 	mgr.agent.Enqueue(op.Container)
-	select {
-	case mgr.wake <- struct{}{}:
-	default:
-	}
+	mgr.wake.Ring()
 }
 
 // done records that this process has finished an operation, which the replica may not show yet.

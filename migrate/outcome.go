@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // retryInterval is the delay between attempts to reach the coordinator or the target.
@@ -20,10 +21,8 @@ func retryUntilKnown(ctx context.Context, ask func() (Outcome, error)) (Outcome,
 		if err == nil {
 			return outcome, nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return Undecided, fmt.Errorf("the outcome of the migration is unknown: %w", errors.Join(err, ctx.Err()))
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // A connection that breaks during post-copy only costs time. The source's copy stays frozen, the source reconnects, and
@@ -48,10 +49,8 @@ func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages 
 		if reached {
 			end = time.Now().Add(reconnectTimeout)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return
-		case <-time.After(retryInterval):
 		}
 	}
 	src.Log.Error("failed to reach the target during post-copy", "container", op.Container, "for", reconnectTimeout)

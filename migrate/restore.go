@@ -28,7 +28,7 @@ func (a *incoming) closeStage() {
 // restore restores and holds the copy. It retries once, because CRIU occasionally loses a race with systemd's inotify
 // watches.
 func (a *incoming) restore(ctx context.Context) error {
-	if err := a.root.wait(); err != nil {
+	if err := a.root.Wait(); err != nil {
 		return err
 	}
 	err := a.restoreOnce(ctx)

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/estimate"
 	"github.com/vzcluster/vzcluster/migrate/memory"
@@ -368,7 +370,8 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 			stop() // the rollback must not wait for the disk pass
 		}
 	}()
-	rechecked := startBackground(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
+	var rechecked errgroup.Group
+	rechecked.Go(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
 	err := errors.Join(m.checkExecProcesses(), m.Hook.at(FailpointSourceDelta, m.op.ID))
 	if err == nil {
 		err = m.lastPass(passCtx)
@@ -376,7 +379,7 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 	if err == nil {
 		err = m.syncShared()
 	}
-	if err = errors.Join(rechecked.wait(), err); err != nil {
+	if err = errors.Join(rechecked.Wait(), err); err != nil {
 		<-ended // CRIU is never interrupted
 		if dumpErr != nil && passCtx.Err() != nil && ctx.Err() == nil {
 			return dumpErr // the failed dump canceled the pass

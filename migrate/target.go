@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
@@ -75,7 +77,7 @@ type incoming struct {
 	committed       bool // the commit was confirmed
 	running         bool // the container must run after the migration
 	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
-	root, synced background
+	root, synced errgroup.Group
 
 	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Check has found disk space for them
 }
@@ -110,11 +112,11 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer a.closePostCopy()
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.ClassifyDiskFull(a.spec.ID, err)
-		_ = a.root.wait() // do not remove what is still being set up
+		_ = a.root.Wait() // do not remove what is still being set up
 		a.closeStage()
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.sendError(conn, err)
-		_ = a.synced.wait() // likewise, but the source need not wait for it
+		_ = a.synced.Wait() // likewise, but the source need not wait for it
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err, t.recoverWithReason(ctx, a.op, a.spec, "the migration failed on the target: "+err.Error()))
@@ -339,7 +341,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("held")
-	if err := a.synced.wait(); err != nil { // data that was durable on the source must be durable here before the commit
+	if err := a.synced.Wait(); err != nil { // data that was durable on the source must be durable here before the commit
 		return err
 	}
 	a.clock.lap("sync")

@@ -24,6 +24,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Client calls one agent. It is safe for concurrent use. It returns an *api.Error for every failure, except that it
@@ -387,10 +388,8 @@ func (c *Client) TailLogs(ctx context.Context, ct string, lines int, follow bool
 			return err
 		}
 		q = url.Values{"follow": {"1"}, "offset": {offset}}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(100 * time.Millisecond): // for the agent to learn the new host
+		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil { // for the agent to learn the new host
+			return err
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // EventPage returns the first page of the events that q selects.
@@ -71,10 +72,7 @@ func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHand
 		case err == nil && h.Interrupted != nil:
 			h.Interrupted(api.Errorf(api.CodeFailed, "", "lost the connection to the agent at %s", c.endpoint))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(resumeDelay):
-		}
+		_ = wait.Sleep(ctx, resumeDelay)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Streams are the caller's side of an exec session.
@@ -83,10 +84,7 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'", "the exec session was lost: the container's host is unreachable")
 		}
 		e.Attach = e.Attach || !exit.Again
-		select {
-		case <-ctx.Done():
-		case <-time.After(reconnectDelay):
-		}
+		_ = wait.Sleep(ctx, reconnectDelay)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Monitor diagnoses this host, gossips the result, and keeps the faults of all hosts in Peers up to date. It never
@@ -49,8 +50,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	interval := m.Timing.Unhealthy / patience
-	workers.Go(func() { every(ctx, interval, func() { m.pingLeader(ctx) }) })
-	workers.Go(func() { every(ctx, m.Timing.Unhealthy/2, m.handOver) })
+	workers.Go(func() { wait.Every(ctx.Done(), interval, func() { m.pingLeader(ctx) }) })
+	workers.Go(func() { wait.Every(ctx.Done(), m.Timing.Unhealthy/2, m.handOver) })
 	var d diagnosis
 	var own gossip.Health
 	var known map[string]peer.Fault
@@ -75,17 +76,6 @@ func (m *Monitor) Run(ctx context.Context) error {
 func (m *Monitor) Stuck() bool {
 	last := m.diagnosed.Load()
 	return last != nil && time.Since(*last) > m.Timing.Unhealthy
-}
-
-func every(ctx context.Context, interval time.Duration, f func()) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(interval):
-			f()
-		}
-	}
 }
 
 func (m *Monitor) observe() observation {

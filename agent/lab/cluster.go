@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // formTimeout bounds how long a cluster may take to form.
@@ -107,10 +108,8 @@ func pollFor(ctx context.Context, what string, check func() error) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
 			return errors.Join(fmt.Errorf("%s: %w", what, ctx.Err()), err)
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

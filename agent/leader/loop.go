@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // tickInterval is the longest time between two rounds of the duties. Some of them depend on time alone.
@@ -74,10 +75,8 @@ func (l *Loop) startTerm(ctx context.Context) (stop func()) {
 func (l *Loop) lead(ctx context.Context) {
 	// The replica may lack committed entries until the first barrier.
 	for l.Store.Raft.Barrier(ctx) != nil {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, l.Timing.Retry) != nil {
 			return
-		case <-time.After(l.Timing.Retry):
 		}
 	}
 	if ctx.Err() != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster/connlimit"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // ALPN protocols of the agent's TCP port. The default is HTTP.
@@ -66,10 +67,7 @@ func (s *Listener) Run(ctx context.Context) error {
 				return err
 			}
 			s.log.Warn("failed to accept a connection", "error", err)
-			select { // out of file descriptors, most likely
-			case <-ctx.Done():
-			case <-time.After(100 * time.Millisecond):
-			}
+			_ = wait.Sleep(ctx, 100*time.Millisecond) // out of file descriptors, most likely
 			continue
 		}
 		go s.dispatch(ctx, pool.Add(conn))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Fenced is all that runs on a host that has met a newer epoch that does not include it. The host has no replica, and
@@ -66,10 +67,8 @@ func (f *Fenced) Run(ctx context.Context) error {
 		f.mu.Unlock()
 		r := f.Disk.record
 		f.askAll(ctx, addresses, question{From: report{Address: f.Self.Address, Epoch: r.Epoch, Newer: r.Newer}}, func(answer) {})
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, f.interval()) != nil {
 			return nil
-		case <-time.After(f.interval()):
 		}
 	}
 }

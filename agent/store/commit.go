@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Commit commits a command and returns its result. A refusal by the state is one of the errors of package cluster.
@@ -104,7 +105,7 @@ func (s *Store) commitOnLeader(ctx context.Context, c state.Command, remote any)
 // retryOnLeader calls try with each leader until it succeeds, fails permanently, or ctx is done. The context of a
 // try on another host ends when that host no longer leads.
 func (s *Store) retryOnLeader(ctx context.Context, try func(ctx context.Context, leader string, mine bool) error) error {
-	delay := s.timing.Retry / 4
+	delay := wait.Backoff{First: s.timing.Retry / 4, Max: 5 * s.timing.Retry}
 	err := rpc.ErrNoQuorum()
 	for {
 		leader, mine := s.Leader()
@@ -119,13 +120,12 @@ func (s *Store) retryOnLeader(ctx context.Context, try func(ctx context.Context,
 				return err
 			}
 		}
-		pause, done := context.WithTimeout(ctx, delay)
+		pause, done := context.WithTimeout(ctx, delay.Next())
 		s.waitLeaderChange(pause, leader)
 		done()
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
 		}
-		delay = min(2*delay, 5*s.timing.Retry)
 	}
 }
 

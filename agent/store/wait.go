@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // WaitFor blocks until the replica satisfies cond, or returns the error of ctx.
@@ -51,12 +52,7 @@ func (s *Store) WhileLeads(ctx context.Context, host string) (context.Context, c
 
 // waitLeaderChange blocks until the leader is no longer the given one, which may be "", or ctx is done.
 func (s *Store) waitLeaderChange(ctx context.Context, leader string) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(leaderPollInterval):
-		}
+	for wait.Sleep(ctx, leaderPollInterval) == nil {
 		if now, _ := s.Leader(); now != leader {
 			return
 		}

@@ -104,18 +104,6 @@ func (l watchedLog) StoreLogs(entries []*raft.Log) error {
 	return l.disk.write(&l.disk.logErr, func() error { return l.LogStore.StoreLogs(entries) })
 }
 
-// every calls f at an interval until the replica is closed.
-func (s *Store) every(interval time.Duration, f func()) {
-	for {
-		select {
-		case <-s.stop:
-			return
-		case <-time.After(interval):
-			f()
-		}
-	}
-}
-
 // probeDisk overwrites one byte next to the log, so that a stall is also noticed while the log is idle.
 func (s *Store) probeDisk() {
 	_ = s.disk.write(&s.disk.probeErr, func() error {

@@ -23,6 +23,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Errors for requests that raft did not complete.
@@ -192,8 +193,8 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.workers.Go(func() { s.relay(notify) })
 	s.workers.Go(s.watchSpace)
 	s.workers.Go(s.watchLeader)
-	s.workers.Go(func() { s.every(cfg.StallTimeout/2, s.probeDisk) })
-	s.workers.Go(func() { s.every(cfg.StallTimeout/stallTicks, s.checkStall) })
+	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/2, s.probeDisk) })
+	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/stallTicks, s.checkStall) })
 	end := s.raft.LastIndex()
 	s.workers.Go(func() { s.watchReplay(log, end) })
 	return s, nil

@@ -117,6 +117,7 @@ func rules() []rule {
 		{"runtime/disk/anondev", []string{"runtime"}, library, nil},
 		{"runtime/cpu", []string{"runtime"}, "it only describes the CPU", nil},
 		{"runtime/openfiles", nil, library, nil},
+		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/packet", nil, library, nil},
 		{"runtime/guest", []string{"runtime"}, library, nil},
@@ -204,7 +205,7 @@ func importFaults(all []goFile) []string {
 		}
 		for _, p := range s.imports {
 			ours, is := strings.CutPrefix(p, module+"/")
-			if is && !within(ours, "runtime/atomicfile") && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
+			if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
 			}
 		}

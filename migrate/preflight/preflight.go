@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // A starting service can block a migration for a few milliseconds, because systemd gives it temporary namespaces,
@@ -37,10 +38,8 @@ func Run(
 		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
 			return found, nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, rescanInterval) != nil {
 			return nil, ctx.Err()
-		case <-time.After(rescanInterval):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Checkpointer freezes containers and writes their memory to disk.
@@ -153,10 +154,8 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 		if err := c.thaw(ctx, id); err != nil {
 			return fmt.Errorf("failed to retry the freeze of container %d: %w", id, err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Duration(try)*retryDelay) != nil {
 			return fmt.Errorf("failed to retry the freeze of container %d: %w", id, ctx.Err())
-		case <-time.After(time.Duration(try) * retryDelay):
 		}
 	}
 	if err := c.network.Close(id); err != nil {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -23,7 +25,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 	if err := r.cpu.CheckRestore(images); err != nil { // callers check earlier, but every restore passes here
 		return err
 	}
-	var plug background
+	var plug errgroup.Group
 	kills := r.oomKills(s.ID)
 	defer func() {
 		if r.oomKills(s.ID) > kills { // CRIU may not notice: it sets the limits of inner cgroups last
@@ -53,14 +55,14 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 	}
 	pid, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
-			plug.start(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
+			plug.Go(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
 			return nil
 		},
-		Connected: plug.wait,
+		Connected: plug.Wait,
 		Firewall:  func(pid int) error { return r.restoreFirewall(s, pid, images, !opts.resumed) },
 		Restored:  func(int) error { return r.cgroups.Hold(s.ID) },
 	})
-	if err := errors.Join(err, plug.wait()); err != nil {
+	if err := errors.Join(err, plug.Wait()); err != nil {
 		return err
 	}
 	frozen, err := r.cgroups.Frozen(s.ID)
@@ -92,24 +94,6 @@ func (r *restorer) Resume(ctx context.Context, s runtime.Spec, opened func()) er
 func (r *restorer) oomKills(id int) int64 {
 	u, _ := r.cgroups.Usage(id)
 	return u.OOMKills
-}
-
-// background runs a step concurrently with CRIU.
-type background struct{ done chan error }
-
-func (b *background) start(step func() error) {
-	b.done = make(chan error, 1)
-	go func() { b.done <- step() }()
-}
-
-// wait returns the error of the step, or nil if it was never started.
-func (b *background) wait() error {
-	if b.done == nil {
-		return nil
-	}
-	err := <-b.done
-	b.done <- err // for the next caller
-	return err
 }
 
 // restoreOptions selects the kind of restore.

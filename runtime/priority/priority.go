@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // nice gives a thread nine times the CPU time of one with the default priority. CRIU's priority is still higher.
@@ -25,7 +27,8 @@ const minInterval, maxInterval = 100 * time.Millisecond, 2 * time.Second
 // leaves a thread alone whose nice value or scheduling policy is not the default.
 func Keep(ctx context.Context) error {
 	var seen map[int]bool
-	for interval := minInterval; ; interval = min(2*interval, maxInterval) {
+	interval := wait.Backoff{First: minInterval, Max: maxInterval}
+	for {
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
 			return fmt.Errorf("failed to list the threads: %w", err)
@@ -36,16 +39,14 @@ func Keep(ctx context.Context) error {
 			if now[id] = true; seen[id] {
 				continue
 			}
-			interval = minInterval
+			interval.Reset()
 			if err := raise(id); err != nil && !errors.Is(err, unix.ESRCH) {
 				return fmt.Errorf("failed to set the nice value of thread %d to %d: %w", id, nice, err)
 			}
 		}
 		seen = now
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, interval.Next()) != nil {
 			return nil
-		case <-time.After(interval):
 		}
 	}
 }

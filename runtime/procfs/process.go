@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Files returns the paths of the served files, which are the same below the mount point and in a container.
@@ -55,10 +57,8 @@ func (p *Process) Ensure(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for !p.Serves() {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 5*time.Millisecond) != nil {
 			return fmt.Errorf("the procfs server did not mount %s; see %s", p.Dir, p.logFile())
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 	return p.rebindAll()
@@ -66,26 +66,23 @@ func (p *Process) Ensure(ctx context.Context) error {
 
 // Run restarts the server whenever it dies, until ctx is done. The server keeps running afterwards.
 func (p *Process) Run(ctx context.Context) error {
-	lastErr, pause := "", checkInterval
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(pause):
-		}
+	lastErr, pause, retry := "", checkInterval, wait.Backoff{First: 2 * checkInterval, Max: time.Minute}
+	for wait.Sleep(ctx, pause) == nil {
 		dead := !p.Serves()
 		err := p.Ensure(ctx)
 		switch {
 		case err != nil && ctx.Err() == nil:
-			if pause = min(2*pause, time.Minute); err.Error() != lastErr {
+			if pause = retry.Next(); err.Error() != lastErr {
 				p.Log.Warn("failed to start the procfs server; containers see the host's values in /proc", "error", err)
 			}
 			lastErr = err.Error()
 		case dead && err == nil:
 			p.Log.Info("restarted the procfs server")
 			lastErr, pause = "", checkInterval
+			retry.Reset()
 		}
 	}
+	return nil
 }
 
 // Serves reports whether the server is mounted and responds.

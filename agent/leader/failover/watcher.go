@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Watcher is the duty that probes the owners of highly available containers.
@@ -133,9 +134,6 @@ func (w *Watcher) switchOff(ctx context.Context, host string) {
 	}
 	if err != nil && ctx.Err() == nil {
 		w.Log.Error("failed to switch a host off for a failover", "owner", host, "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(w.Duration.Grant()):
-		}
+		_ = wait.Sleep(ctx, w.Duration.Grant())
 	}
 }

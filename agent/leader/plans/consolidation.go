@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -113,10 +114,8 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 		if time.Since(start) > wakeTimeout {
 			return fmt.Sprintf("failed to wake %s within %s; check the power control, and run the command again", strings.Join(late, ", "), wakeTimeout), nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, ex.Timing.Retry) != nil {
 			return "", ctx.Err()
-		case <-time.After(ex.Timing.Retry):
 		}
 	}
 	return "", nil

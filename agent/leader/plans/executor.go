@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -59,10 +60,7 @@ func (ex *Executor) Tick(ctx context.Context, _ time.Time) error {
 			defer ex.executing.Delete(id)
 			if err := ex.execute(ctx, id); err != nil && ctx.Err() == nil {
 				ex.Log.Warn("plan interrupted; will retry", "operation", id, "error", err)
-				select { // Tick starts it again
-				case <-ctx.Done():
-				case <-time.After(10 * ex.Timing.Retry):
-				}
+				_ = wait.Sleep(ctx, 10*ex.Timing.Retry) // Tick starts it again
 			}
 		})
 	}

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // nextMaintenanceStage advances a maintenance plan whose steps have finished.
@@ -155,10 +155,8 @@ func (ex *Executor) waitForReturn(ctx context.Context, plan, host string) error 
 		if ex.Peers.Follows(host) && ex.Peers.Reachable(ctx, host) {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(10 * ex.Timing.Retry):
+		if err := wait.Sleep(ctx, 10*ex.Timing.Retry); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // maxTries limits the attempts of a plan to migrate one container.
@@ -57,10 +58,8 @@ func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...stri
 			if time.Since(since.(time.Time)) >= ex.Timing.DeadHost {
 				return
 			}
-			select {
-			case <-ctx.Done():
+			if wait.Sleep(ctx, ex.Timing.Retry) != nil {
 				return
-			case <-time.After(ex.Timing.Retry):
 			}
 		}
 		if ex.Peers.Follows(host) {

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // offTimeout limits one attempt to switch a failed host off.
@@ -37,10 +38,8 @@ func (pc *Controller) SwitchOff(ctx context.Context, host string) error {
 		if err == nil && strings.Contains(string(status), "Power is off") {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 500*time.Millisecond) != nil {
 			return fmt.Errorf("the management controller of %s does not report that the power is off: %w", host, ctx.Err())
-		case <-time.After(500 * time.Millisecond):
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Service runs the backups and restores of this host's containers. All exported fields must be set.
@@ -173,20 +174,13 @@ func (s *Service) finishBackup(agent context.Context, op *cluster.Operation, tak
 
 // end commits the end of an operation, and waits until the replica shows it.
 func (s *Service) end(ctx context.Context, end state.EndBackup) {
-	for end.At = time.Now().UTC(); ctx.Err() == nil; sleep(ctx, time.Second) {
+	for end.At = time.Now().UTC(); ctx.Err() == nil; _ = wait.Sleep(ctx, time.Second) {
 		_, err := s.Store.Commit(ctx, end)
 		if op := s.Store.State().Operation(end.Operation); err == nil || op == nil || op.Final() {
 			_ = s.waitEnded(ctx, end.Operation) // fails only if the agent stops
 			return
 		}
 		s.Log.Warn("failed to report the end of a backup", "operation", end.Operation, "error", err)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 
@@ -245,7 +239,7 @@ func (s *Service) Run(ctx context.Context) error {
 		s.Repositories.cutOff.Store(t.Name, time.Now())
 	}
 	s.Go(func(ctx context.Context) error {
-		for ; ctx.Err() == nil; sleep(ctx, 5*time.Second) {
+		for err := ctx.Err(); err == nil; err = wait.Sleep(ctx, 5*time.Second) {
 			for _, t := range s.Store.State().Backups().Targets() {
 				s.Repositories.releaseLocks(ctx, t)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // hold takes a step on the host that f names as the holder.
@@ -180,7 +181,7 @@ func (k *keeper) current() *claim {
 
 // renew extends the lease with the standby's grants. It needs neither a leader nor the replica.
 func (k *keeper) renew(ctx context.Context) {
-	for next := true; next; next = sleep(ctx, k.Duration.Renew()) {
+	for next := true; next; next = wait.Sleep(ctx, k.Duration.Renew()) == nil {
 		c, asked := k.current(), k.Now()
 		if c == nil || c.Standby == "" {
 			continue
@@ -200,7 +201,7 @@ func (k *keeper) renew(ctx context.Context) {
 // sync sends the open connections to the standby, so that they survive a takeover.
 func (k *keeper) sync(ctx context.Context) {
 	const pausePerWork = 50 // a host with many connections sends them less often
-	for took := time.Duration(0); sleep(ctx, max(4*k.Duration.Renew(), pausePerWork*took)); {
+	for took := time.Duration(0); wait.Sleep(ctx, max(4*k.Duration.Renew(), pausePerWork*took)) == nil; {
 		c, began := cmp.Or(k.current(), &claim{}), k.Now()
 		if took = 0; c.Standby == "" {
 			continue

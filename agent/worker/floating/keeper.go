@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // forever is the expiry of a lease while no host may take over.
@@ -63,7 +64,7 @@ func (k *keeper) decide(ctx context.Context) {
 			logged = err.Error()
 			k.Log.Warn("failed to update a floating address", "network", k.network, "error", err)
 		}
-		if !sleep(ctx, k.Duration.Renew()/10) { // a busy cluster changes its state all the time
+		if wait.Sleep(ctx, k.Duration.Renew()/10) != nil { // a busy cluster changes its state all the time
 			return
 		}
 		select {
@@ -72,14 +73,6 @@ func (k *keeper) decide(ctx context.Context) {
 		case <-time.After(k.Duration.Renew()):
 		}
 	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }
 
 // latest returns the newest record that this host knows, or nil.

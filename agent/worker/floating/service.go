@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Store is the replicated state.
@@ -146,7 +147,7 @@ func (s *Service) Leave(ctx context.Context) error {
 	defer cancel()
 	for _, f := range s.Store.State().FloatingAddresses() {
 		for s.keeper(f.Network).hasRole(ctx) && slices.ContainsFunc(s.Store.State().Hosts(), s.isCandidate) {
-			if !sleep(ctx, s.Duration.Renew()/10) {
+			if wait.Sleep(ctx, s.Duration.Renew()/10) != nil {
 				return fmt.Errorf("%s still depends on this host, so its connections may end; see 'vzcluster network show %s'", f, f.Network)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // grant promises not to take over for the Duration. This host can promise that however old its replica is.
@@ -92,7 +93,7 @@ func (k *keeper) insertFlows(f *cluster.Floating) error {
 // connections that it did not know, or their peers reset them. An idle end would otherwise wait for ever.
 func (k *keeper) nudge(ctx context.Context) {
 	seen, left := -1, 0
-	for sleep(ctx, 2*k.Duration.Renew()) { // this host must first have learned the way to the new holder
+	for wait.Sleep(ctx, 2*k.Duration.Renew()) == nil { // this host must first have learned the way to the new holder
 		state := k.Store.State()
 		if left > 0 {
 			left--

@@ -161,7 +161,7 @@ func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 				h.Synced(now, l.ID, l.Attempt, err == nil)
 			}
 		})
-		r.renewSoon()
+		r.wake.Ring()
 	}
 	// A disk that does not respond blocks the calls below beyond their deadline. Only the first report counts.
 	defer context.AfterFunc(limited, func() { report(false, limited.Err()) })()
@@ -181,6 +181,6 @@ func (r *Renewer) abort(ctx context.Context, command state.AbortFailover) {
 	defer cancel()
 	if _, err := r.Store.Commit(ctx, command); err == nil {
 		r.Log.Info("aborted a failover", "container", command.ID)
-		r.renewSoon()
+		r.wake.Ring()
 	}
 }

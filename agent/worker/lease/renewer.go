@@ -27,6 +27,7 @@ import (
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Renewer holds the leases of this host's containers. Set all exported fields, then call Open.
@@ -50,7 +51,7 @@ type Renewer struct {
 	// Pacer is slowed while renewals are late.
 	Pacer *pace.Pacer
 
-	wake   chan struct{} // size 1; requests a renewal
+	wake   wait.Bell // requests a renewal before the next interval
 	tasks  tasks
 	extra  coalescer  // of the renewals between two intervals, by standby
 	owning sync.Mutex // held by own; taken before mu
@@ -84,7 +85,7 @@ func (r *Renewer) Open() error {
 		file.Leases[i].Outdated = l.Outdated || file.Epoch != r.Epoch
 	}
 	r.holder = protocol.NewHolder(r.Host, r.Duration, file.Leases)
-	r.wake, r.changed = make(chan struct{}, 1), make(chan struct{})
+	r.wake, r.changed = wait.NewBell(), make(chan struct{})
 	r.installed, r.changing, r.interrupted = map[int]time.Duration{}, map[int]bool{}, map[int]bool{}
 	return nil
 }
@@ -181,14 +182,6 @@ func (r *Renewer) install(expiry map[int]time.Duration) (err error) {
 	return err
 }
 
-// renewSoon requests a renewal before the next interval.
-func (r *Renewer) renewSoon() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
-
 // Admit returns when a container of this host may start: it has a valid lease, or no standby. The record must come
 // from the leader. Admit also serves to put a running container under a lease before its standby is reported as ready.
 func (r *Renewer) Admit(ctx context.Context, c *cluster.Container) error {
@@ -225,7 +218,7 @@ func (r *Renewer) Expect(c *cluster.Container) error {
 	if _, held := r.lease(c.ID); !held && c.HA.Standby == "" {
 		return nil
 	}
-	defer r.renewSoon()
+	defer r.wake.Ring()
 	return r.update(func(h *protocol.Holder, now time.Duration) error {
 		h.Expect(now, protocol.RecordView(c))
 		return nil
@@ -245,7 +238,7 @@ func (r *Renewer) Await(ctx context.Context, id int) error {
 		case !held || open:
 			return nil
 		case first:
-			r.renewSoon()
+			r.wake.Ring()
 		}
 		select {
 		case <-changed:

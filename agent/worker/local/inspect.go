@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // logPoll is the polling interval of a followed log.
@@ -74,10 +75,8 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		_ = out.Flush()
-		select {
-		case <-r.Context().Done():
+		if wait.Sleep(r.Context(), logPoll) != nil {
 			return
-		case <-time.After(logPoll):
 		}
 	}
 }

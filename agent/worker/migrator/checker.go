@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // PreflightChecker records in the replicated state what blocks live migration of this host's running containers, so
@@ -47,10 +48,8 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 			}
 		}
 		next.Stop()
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pc.minInterval()) != nil {
 			return nil
-		case <-time.After(pc.minInterval()):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // DiskWatcher reports the running containers of this host whose disks have failed. The reconciler then stops them, and the
@@ -36,10 +37,8 @@ type DiskWatcher struct {
 // Run checks the disks until ctx is done.
 func (dw *DiskWatcher) Run(ctx context.Context) error {
 	for took := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval)) != nil {
 			return nil
-		case <-time.After(min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval)):
 		}
 		start, users := time.Now(), map[string][]*cluster.Container{}
 		var images []string

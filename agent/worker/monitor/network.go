@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // NetworkWatcher records in the replicated state that a container of this host has lost an address or its default
@@ -37,10 +38,8 @@ type networkCheck struct {
 func (nw *NetworkWatcher) Run(ctx context.Context) error {
 	checks := map[int]networkCheck{}
 	for took := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, max(nw.Timing.Survey/30, 50*time.Millisecond, min(networkIdleFactor*took, nw.Timing.Survey))) != nil {
 			return nil
-		case <-time.After(max(nw.Timing.Survey/30, 50*time.Millisecond, min(networkIdleFactor*took, nw.Timing.Survey))):
 		}
 		s, start, last := nw.Store.State(), time.Now(), checks
 		checks = make(map[int]networkCheck, len(last))

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // SoftLimitWatcher counts the resources that no cgroup counts, and records an event when a container of this host
@@ -42,12 +43,7 @@ func (sw *SoftLimitWatcher) Handlers() rpc.Handlers {
 
 // Run checks the soft limits until ctx is done.
 func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
-	for took := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(max(sw.Timing.Survey, softIdleFactor*took)):
-		}
+	for took := time.Duration(0); wait.Sleep(ctx, max(sw.Timing.Survey, softIdleFactor*took)) == nil; {
 		s, start := sw.Store.State(), time.Now()
 		for _, c := range s.On(sw.Host) {
 			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
@@ -62,6 +58,7 @@ func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 		})
 		sw.mu.Unlock()
 	}
+	return nil
 }
 
 // check counts the resources that have a soft limit and, for a user request, also those that are cheap to count.

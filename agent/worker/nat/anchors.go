@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Anchors removes the anchors of this host whose flows have ended. If a flow was lost with its host, it resets the
@@ -56,16 +57,12 @@ func (an *Anchors) remove(gateway string, ends []runtime.FlowEnd) error {
 
 // Run checks the anchors until ctx ends.
 func (an *Anchors) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(20 * an.Timing.Retry):
-		}
+	for wait.Sleep(ctx, 20*an.Timing.Retry) == nil {
 		if err := an.check(ctx); err != nil && ctx.Err() == nil {
 			an.Log.Warn("failed to check the connections through NAT on other hosts", "error", err)
 		}
 	}
+	return nil
 }
 
 func (an *Anchors) check(ctx context.Context) error {

@@ -24,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Translator looks after the flows that this host translates.
@@ -197,10 +198,8 @@ func (tr *Translator) Run(ctx context.Context) error {
 			tr.Log.Warn("failed to end the connections of stopped and restarted containers", "error", err)
 		}
 		was = now
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 5*tr.Timing.Retry) != nil { // bounds the readings of the conntrack table
 			return nil
-		case <-time.After(5 * tr.Timing.Retry): // bounds the readings of the conntrack table
 		}
 		select {
 		case <-ctx.Done():

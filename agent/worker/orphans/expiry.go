@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // ageTick is the time that one Expiry.Tick counts.
@@ -29,16 +30,12 @@ type Expiry struct {
 
 // Run calls Tick every minute until ctx ends.
 func (e *Expiry) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(ageTick):
-		}
+	for wait.Sleep(ctx, ageTick) == nil {
 		if err := e.Tick(ctx); err != nil && ctx.Err() == nil {
 			e.Log.Warn("failed to expire the old copy of a container that failed over", "error", err)
 		}
 	}
+	return nil
 }
 
 // Tick deletes the orphans that have expired, and counts one minute for the others.

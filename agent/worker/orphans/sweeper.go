@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // sweepInterval is the longest time between two sweeps.
@@ -41,8 +42,7 @@ type Sweeper struct {
 	Log        *slog.Logger
 	Migrations Migrations
 	Expiry     *Expiry
-	// Wake must have a buffer of one. A value in it triggers a sweep.
-	Wake chan struct{}
+	Wake       wait.Bell // triggers a sweep
 }
 
 // Run finishes adoptions, disposes of the volumes that this host does not need, and reports the number of orphans,
@@ -160,8 +160,5 @@ func (sw *Sweeper) settled() bool {
 
 // Notify triggers a sweep. It does not block.
 func (sw *Sweeper) Notify() {
-	select {
-	case sw.Wake <- struct{}{}:
-	default:
-	}
+	sw.Wake.Ring()
 }

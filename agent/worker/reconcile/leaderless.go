@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // unreportedStart describes a start without a leader, until it is reported. The zero value is no such start.
@@ -48,10 +49,8 @@ func NewLeaderlessBoot(rc *Reconciler, migrations func() ([]string, error)) *Lea
 func (lb *LeaderlessBoot) Run(ctx context.Context) error {
 	rc, last := lb.rc, ""
 	for since := time.Now(); lb.bootOpen(); {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, rc.Timing.Retry) != nil {
 			return nil
-		case <-time.After(rc.Timing.Retry):
 		}
 		if !lb.leaderless() {
 			since = time.Now()
@@ -176,7 +175,7 @@ func (lb *LeaderlessBoot) note(c *cluster.Container, err error) {
 // while the reconciler works on the container.
 func (lb *LeaderlessBoot) asStep(id int, do func()) {
 	rc, stepped := lb.rc, make(chan struct{})
-	j := &job{wake: make(chan struct{}, 1), stepped: stepped}
+	j := &job{wake: wait.NewBell(), stepped: stepped}
 	rc.mu.Lock()
 	busy := rc.jobs[id] != nil
 	if !busy {

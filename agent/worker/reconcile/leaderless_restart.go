@@ -6,6 +6,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // LeaderlessRestart applies the restart policy while there is no leader. It needs the same evidence as a start at boot.
@@ -15,12 +16,7 @@ type LeaderlessRestart struct{ Boot *LeaderlessBoot }
 // reconciler of an agent that has never reached a leader watches no container.
 func (lr LeaderlessRestart) Run(ctx context.Context) error {
 	rc := lr.Boot.rc
-	for since := time.Now(); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(10 * rc.Timing.Retry):
-		}
+	for since := time.Now(); wait.Sleep(ctx, 10*rc.Timing.Retry) == nil; {
 		if !lr.Boot.leaderless() {
 			since = time.Now()
 		}
@@ -34,6 +30,7 @@ func (lr LeaderlessRestart) Run(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 // restart takes the steps that the reconciler would take after an exit, without their reports.

@@ -30,6 +30,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Reconciler runs the containers of this host. A container has one goroutine while it needs work, and another one
@@ -127,7 +128,7 @@ func startTurn(ctx context.Context, q *pace.Queue, takeover bool) (done func()) 
 // job is the reconciliation of one container.
 type job struct {
 	again   bool          // something changed since the step started
-	wake    chan struct{} // size 1, never closed; interrupts the retry delay
+	wake    wait.Bell     // interrupts the retry delay
 	stepped chan struct{} // closed when the current step ends; nil between steps
 }
 
@@ -249,13 +250,10 @@ func (rc *Reconciler) Enqueue(id int) {
 	defer rc.mu.Unlock()
 	if j := rc.jobs[id]; j != nil {
 		j.again = true
-		select {
-		case j.wake <- struct{}{}:
-		default:
-		}
+		j.wake.Ring()
 		return
 	}
-	j := &job{wake: make(chan struct{}, 1)}
+	j := &job{wake: wait.NewBell()}
 	rc.jobs[id] = j
 	rc.Go(func(ctx context.Context) error {
 		rc.work(ctx, id, j)
@@ -265,7 +263,7 @@ func (rc *Reconciler) Enqueue(id int) {
 
 // work runs steps until nothing is left to do. It retries a failed step with exponential backoff.
 func (rc *Reconciler) work(ctx context.Context, id int, j *job) {
-	backoff := rc.Timing.Retry
+	retry := wait.Backoff{First: rc.Timing.Retry, Max: 20 * rc.Timing.Retry}
 	for rc.Store.WaitReplayed(ctx) && ctx.Err() == nil {
 		stepped := make(chan struct{})
 		rc.mu.Lock()
@@ -278,15 +276,10 @@ func (rc *Reconciler) work(ctx context.Context, id int, j *job) {
 		close(stepped)
 		if err != nil && ctx.Err() == nil {
 			rc.Log.Warn("failed to reconcile a container", "container", id, "error", err)
-			select {
-			case <-ctx.Done():
-			case <-j.wake:
-			case <-time.After(backoff):
-			}
-			backoff, more = min(2*backoff, 20*rc.Timing.Retry), true
+			more = j.wake.Sleep(ctx, retry.Next()) == nil
 		}
 		if err == nil {
-			backoff = rc.Timing.Retry
+			retry.Reset()
 		}
 		rc.mu.Lock()
 		if !more && !j.again {
@@ -344,10 +337,7 @@ func (rc *Reconciler) watchExit(id int) {
 		end, err := rc.Inspector.WaitExit(ctx, id)
 		if err != nil && !errors.Is(err, context.Canceled) {
 			rc.Log.Warn("failed to wait for a container to exit", "container", id, "error", err)
-			select { // do not spin
-			case <-ctx.Done():
-			case <-time.After(10 * rc.Timing.Retry):
-			}
+			_ = wait.Sleep(ctx, 10*rc.Timing.Retry) // do not spin
 		}
 		rc.mu.Lock()
 		delete(rc.waiting, id)

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 const (
@@ -44,7 +45,7 @@ type link struct {
 	container                atomic.Pointer[cluster.Container] // the latest record with this assignment
 	follower                 atomic.Pointer[blockcopy.Follower]
 	urgent                   atomic.Bool // SyncNow waits
-	wakeSender, wakeReporter bell
+	wakeSender, wakeReporter wait.Bell
 	progress                 tracker
 
 	// The sender's own fields.
@@ -55,7 +56,7 @@ type link struct {
 func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 	l := &link{
 		Syncer: s, assignment: assignmentOf(c), id: c.ID, standby: c.HA.Standby, volumes: c.ReplicatedVolumes(),
-		wakeSender: make(bell, 1), wakeReporter: make(bell, 1),
+		wakeSender: wait.NewBell(), wakeReporter: wait.NewBell(),
 	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.progress.changed, l.progress.now.syncedAt = make(chan struct{}), time.Now()
@@ -87,29 +88,29 @@ func (l *link) interval() time.Duration { return l.container.Load().HA.RPO() / 2
 
 // run opens one session after the other until the link ends.
 func (l *link) run() {
-	for retry := firstRetry; l.ctx.Err() == nil; {
+	retry := wait.Backoff{First: firstRetry}
+	for l.ctx.Err() == nil {
 		before, _ := l.progress.get()
 		err := l.attempt()
 		if now, _ := l.progress.get(); now.syncs != before.syncs {
-			retry = firstRetry
+			retry.Reset()
 		}
 		switch {
 		case l.ctx.Err() != nil:
 		case err == nil:
-			l.wakeSender.wait(l.ctx, min(l.interval(), probeInterval))
+			_ = l.wakeSender.Sleep(l.ctx, min(l.interval(), probeInterval))
 		case errors.Is(err, errBusy):
-			retry = firstRetry
+			retry.Reset()
 			l.fail(err)
-			l.wakeSender.wait(l.ctx, maxDialRetry)
+			_ = l.wakeSender.Sleep(l.ctx, maxDialRetry)
 		default:
 			if l.fail(err) {
 				l.Log.Warn("failed to sync a container", "container", l.id, "standby", l.standby, "error", err)
 			}
-			if errors.Is(err, peer.ErrDial) {
-				retry = min(retry, maxDialRetry)
+			if retry.Max = maxRetry; errors.Is(err, peer.ErrDial) {
+				retry.Max = maxDialRetry
 			}
-			l.wakeSender.wait(l.ctx, retry)
-			retry = min(2*retry, maxRetry)
+			_ = l.wakeSender.Sleep(l.ctx, retry.Next())
 		}
 	}
 }
@@ -186,7 +187,7 @@ func (l *link) synced(at time.Time, stat *api.SyncStat) {
 		p.usable, p.lost, p.syncedAt, p.problem = true, false, at, ""
 		p.answered, p.failingSince, p.unusable = true, time.Time{}, nil
 	})
-	l.wakeReporter.ring()
+	l.wakeReporter.Ring()
 }
 
 // fail records why a session has failed, and reports whether the reason is new.
@@ -243,23 +244,4 @@ func (t *tracker) update(change func(*progress)) {
 	change(&t.now)
 	close(t.changed)
 	t.changed = make(chan struct{})
-}
-
-// bell wakes one goroutine. It needs a buffer of one.
-type bell chan struct{}
-
-func (b bell) ring() {
-	select {
-	case b <- struct{}{}:
-	default:
-	}
-}
-
-// wait returns when the bell has rung, the time has passed or ctx is done.
-func (b bell) wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-b:
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

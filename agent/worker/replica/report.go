@@ -40,7 +40,7 @@ func (l *link) report() {
 			}
 			wait = reportRetry
 		}
-		l.wakeReporter.wait(l.ctx, min(wait, maxLag.report(c, p)))
+		_ = l.wakeReporter.Sleep(l.ctx, min(wait, maxLag.report(c, p)))
 	}
 }
 

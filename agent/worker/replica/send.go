@@ -112,7 +112,7 @@ func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
 		}
 		p.usable, p.lost = r.Usable, !r.Usable
 	})
-	out.wakeReporter.ring()
+	out.wakeReporter.Ring()
 	return false, nil
 }
 
@@ -190,7 +190,7 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		}
 		// A change of the record may be a stop, whose final sync should not wait.
 		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil && time.Since(start) < wait {
-			out.wakeSender.wait(ctx, wait-time.Since(start))
+			_ = out.wakeSender.Sleep(ctx, wait-time.Since(start))
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -78,8 +78,8 @@ func (s *Syncer) update(ctx context.Context) (added []*link) {
 			added = append(added, l)
 		}
 		if s.links[c.ID] = l; l.container.Swap(c) != c {
-			l.wakeSender.ring()
-			l.wakeReporter.ring()
+			l.wakeSender.Ring()
+			l.wakeReporter.Ring()
 		}
 	}
 	for _, l := range old {
@@ -155,7 +155,7 @@ func (s *Syncer) SyncNow(ctx context.Context, id int) error {
 			return fmt.Errorf("failed to sync container %d to %s: %s", id, l.standby, p.problem)
 		}
 		l.urgent.Store(true)
-		l.wakeSender.ring()
+		l.wakeSender.Ring()
 		select {
 		case <-changed:
 		case <-l.ctx.Done():

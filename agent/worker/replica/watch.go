@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // watchInterval is the time between two checks of the copies.
@@ -16,12 +17,7 @@ const watchInterval = 3 * time.Second
 // It changes no copy, so one whose disk is mounted late can still take over.
 func (k *Keeper) Watch(ctx context.Context) error {
 	var missed map[int]bool // the copies that the previous check did not find
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(watchInterval):
-		}
+	for wait.Sleep(ctx, watchInterval) == nil {
 		s, missing := k.Store.State(), map[int]bool{}
 		for _, c := range s.StandbysOn(k.Host) {
 			if !c.HA.Leased() {
@@ -40,6 +36,7 @@ func (k *Keeper) Watch(ctx context.Context) error {
 		}
 		missed = missing
 	}
+	return nil
 }
 
 func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bool) {

@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // An interrupted download is resumed up to maxResumes times, each after resumeDelay.
@@ -57,10 +59,8 @@ func (b *blob) Read(p []byte) (int, error) {
 func (b *blob) resume() (err error) {
 	for b.etag != "" && b.tries < maxResumes {
 		b.tries++
-		select {
-		case <-b.ctx.Done():
-			return b.ctx.Err()
-		case <-time.After(b.delay):
+		if err := wait.Sleep(b.ctx, b.delay); err != nil {
+			return err
 		}
 		var res *http.Response
 		res, err = b.request(b.ctx, http.Header{"Range": {fmt.Sprintf("bytes=%d-", b.n)}, "If-Range": {b.etag}})

@@ -32,6 +32,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Cache manages the local copies of templates. It is safe for concurrent use.
@@ -203,10 +204,8 @@ func (tc *Cache) fetch(ctx context.Context, digest string) error {
 	var last error
 	for round := range fetchRounds {
 		if round > 0 {
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(fetchDelay):
+			if err := wait.Sleep(ctx, fetchDelay); err != nil {
+				return err
 			}
 		}
 		t := tc.Store.State().TemplateByDigest(digest)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // EndSessions terminates what a checkpoint cannot include: processes that other programs have started in the container
@@ -41,13 +42,11 @@ func (m *Manager) signalExternal(ctx context.Context, id int, sig unix.Signal) e
 				return fmt.Errorf("failed to terminate session %d of container %d: %w", p.PID, id, err)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			if sig == unix.SIGKILL {
 				return fmt.Errorf("session %d %s of container %d does not exit", found[0].PID, found[0].Name, id)
 			}
 			return nil
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

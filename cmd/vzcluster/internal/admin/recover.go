@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // recoverWait limits how long recover waits for the restarted agent and the other survivors.
@@ -142,10 +143,8 @@ func waitForStatus(ctx context.Context, cl *client.Client, otherwise string, don
 		if st, err := cl.Status(ctx); err == nil && (!st.Joined || st.Leader != "" && !st.Stale) && done(st) {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 100*time.Millisecond) != nil {
 			return api.Errorf(api.CodeTimeout, "see 'vzcluster status'", "this host has entered the new cluster epoch, but %s within %s", otherwise, recoverWait)
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Env is a command's access to the outside world. Tests replace its fields.
@@ -32,7 +33,7 @@ type Env struct {
 
 // NewEnv returns an Env with the given streams and the real environment, terminal and clock.
 func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
-	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Columns: columns, Sleep: sleep}
+	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Columns: columns, Sleep: wait.Sleep}
 }
 
 // Progressf prints a line to standard error, with control characters escaped.
@@ -52,15 +53,4 @@ func columns(stream any) int {
 	}
 	width, _, _ := term.GetSize(int(f.Fd())) // 0 on failure
 	return max(width, 0)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // errAddressChanged is the cause with which an agent is stopped so that it can start again with its new address.
@@ -25,16 +26,12 @@ func detectAdvertise(cfg config.Config) string {
 // watchAddress returns errAddressChanged once detect has returned the same new address twice in a row, which ignores
 // the steps of a reconfiguration. Detect returns "" if it finds no address. The result is nil if ctx is done first.
 func watchAddress(ctx context.Context, current string, detect func() string) error {
-	for last := current; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(addressInterval):
-		}
+	for last := current; wait.Sleep(ctx, addressInterval) == nil; {
 		now := detect()
 		if now != "" && now != current && now == last {
 			return errAddressChanged
 		}
 		last = now
 	}
+	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // detachKey is ctrl-].
@@ -65,10 +66,8 @@ func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, ct str
 		if !told {
 			fmt.Fprintf(e.Stderr, "%s is %s; waiting for it to start", c.Name, c.State)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(200 * time.Millisecond):
+		if err := wait.Sleep(ctx, 200*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

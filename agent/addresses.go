@@ -46,7 +46,7 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 		Labels: map[string]string{}, // nil would mean unchanged
 	}
 	if !n.witness {
-		want.Capacity, want.Boot, want.CPUClass = a.cfg.Capacity.Resources(), n.reconciler.BootToken(), a.deps.CPUClass
+		want.Capacity, want.Boot, want.CPUClass = a.cfg.Capacity.Resources(), n.applied.BootToken(), a.deps.CPUClass
 	}
 	maps.Copy(want.Labels, a.cfg.Labels)
 	// A separate command: containers must start even if the addresses are refused.

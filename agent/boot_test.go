@@ -120,7 +120,7 @@ func TestHostBoots(t *testing.T) {
 	var record struct{ Found []int }
 	raw, err := os.ReadFile(filepath.Join(dir, "booted"))
 	must(t, errors.Join(err, json.Unmarshal(raw, &record)))
-	bootID := h.node().reconciler.BootID()
+	bootID := h.node().reconciler.Applied.BootID()
 	if slices.Contains(record.Found, late.ID) {
 		t.Error("what was created after the boot is as the boot has found it")
 	}

@@ -322,7 +322,7 @@ func (e *episode) passDays() {
 		e.world.cached[h.cfg.Name] = false
 		e.world.mu.Unlock()
 		sweeper := h.node().orphans
-		sweeper.Notify()
+		sweeper.Wake.Ring()
 		all, _ := sweeper.Guard.Store.Orphans()
 		expiring := holdings{}
 		for _, o := range all {

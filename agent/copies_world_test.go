@@ -248,7 +248,7 @@ func (w *copyWorld) copyDisks(ctx context.Context, source *migrator.Host, op *cl
 		return errors.New("the target is down")
 	}
 	awaitTarget(ctx, target, op)
-	if err := errors.Join(source.Idle(ctx, w.id), source.Guard.Prepare(ctx, c, 0)); err != nil {
+	if err := errors.Join(source.Quiesce(ctx, w.id), source.Guard.Prepare(ctx, c, 0)); err != nil {
 		return err
 	}
 	if err := target.Guard.PrepareTarget(ctx, c); err != nil {

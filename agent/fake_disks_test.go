@@ -77,3 +77,8 @@ func (e *fakeEngine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (dis
 	}
 	return disks, nil
 }
+
+// WriteDisks fails, because the fake migrator copies the images itself.
+func (e *fakeEngine) WriteDisks(runtime.Spec, []string, []int64) ([]runtime.RawImage, error) {
+	return nil, errors.ErrUnsupported
+}

@@ -699,19 +699,13 @@ func awaitTarget(ctx context.Context, target *migrator.Host, op *cluster.Operati
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	if target.Store.WaitFor(ctx, func(s *state.State) bool { return s.Operation(op.ID) != nil }) == nil {
-		_ = target.Idle(ctx, op.Container)
+		_ = target.Quiesce(ctx, op.Container)
 	}
 }
 
 // Progress returns fake progress that identifies its origin.
 func (f *fakeMigrator) Progress(operation string) cluster.Progress {
 	return cluster.Progress{Stages: []cluster.Stage{{Name: operation + " on " + f.a.Config.Name, Bytes: 1, Of: 2}}}
-}
-
-func (f *fakeMigrator) Busy(int) bool { return false }
-
-func (f *fakeMigrator) IdleGuard() func(func()) bool {
-	return func(do func()) bool { do(); return true }
 }
 
 func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return f.copies.cachedOn(f.a.Config.Name) }

@@ -145,7 +145,7 @@ func TestBootWithoutLeader(t *testing.T) {
 		h.waitForState(c.Name, cluster.Running, 1)
 	}
 	eventually(t, "always is wanted running", func() error {
-		if c := h.node().store.State().Container(always.ID); c.Desired != cluster.WantRunning || c.State != cluster.Running || !h.node().reconciler.Applied(c) {
+		if c := h.node().store.State().Container(always.ID); c.Desired != cluster.WantRunning || c.State != cluster.Running || !h.node().reconciler.Applied.Current(c) {
 			return fmt.Errorf("it is %+v", c)
 		}
 		return nil

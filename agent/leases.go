@@ -10,36 +10,35 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
-	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// wireLeases creates the components that hold and grant leases, and connects them to those that start containers.
+// wireLeases creates the components that hold and grant leases, and those that copy disks to standbys.
 func (a *Agent) wireLeases(n *node) error {
-	rt, rc, duration := a.deps.Runtime, n.reconciler, protocol.Duration(a.deps.Timing.Lease)
+	rt, duration := a.deps.Runtime, protocol.Duration(a.deps.Timing.Lease)
 	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
 	epoch := fmt.Sprintf("%.16s/%s", n.peers.Credentials.Founder, n.peers.Epoch)
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
-		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncForFailover,
-		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) }, Pacer: n.pacer,
+		File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: n.applied.BootID(), Epoch: epoch, Pacer: n.pacer,
+	}
+	a.wireReplication(n)
+	n.enforcer = &lease.Enforcer{
+		Renewer: n.renewer, Locks: n.locks, Applied: n.applied, Spec: n.spec, SyncNow: n.syncer.SyncForFailover,
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,
 		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), Epoch: epoch, Copies: n.keeper,
 		Retention: a.failoverRetention(),
 	}
-	rc.Leases, n.migrator.Host.Leases, n.syncer.Arm, n.services.Fenced = n.renewer, n.renewer, n.renewer.Admit, n.renewer.Fenced
-	n.syncer.LeaseStatus = n.renewer.Status
-	rc.Takeover = reconcile.Takeover{Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced}
 	if err := n.renewer.Open(); err != nil {
 		return err
 	}
 	n.floating = &floating.Service{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration, Now: runtime.BootTime,
 		ClaimFile: filepath.Join(a.cfg.RunDir, "floating.json"), TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
-		Epoch: epoch, BootID: rc.BootID(),
+		Epoch: epoch, BootID: n.applied.BootID(),
 		PID: func(id int) int { status, _ := rt.Inspector.Status(id); return status.PID },
 	}
 	if err := n.floating.Open(); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/certs"
 	"github.com/vzcluster/vzcluster/agent/health"
 	"github.com/vzcluster/vzcluster/agent/leader"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -19,9 +20,12 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/timeline"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
@@ -50,10 +54,12 @@ type node struct {
 	services server.Services
 	loop     *leader.Loop
 
-	repositories *backup.Repositories // for both sides; nil on a witness
-
 	// The worker side, which a witness lacks.
 	witness    bool
+	spec       worker.SpecFunc
+	locks      *lock.Table
+	applied    *applied.Records
+	guard      *ownership.Guard
 	templates  *templates.Cache
 	reconciler *reconcile.Reconciler
 	boot       *reconcile.LeaderlessBoot
@@ -65,9 +71,11 @@ type node struct {
 	keeper     *replica.Keeper
 	pacer      *pace.Pacer
 	renewer    *lease.Renewer
+	enforcer   *lease.Enforcer
 	standby    *lease.Standby
 	floating   *floating.Service
 	migrator   *migrator.Service
+	checker    *migrator.PreflightChecker
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
 	networks   *monitor.NetworkWatcher
@@ -123,7 +131,6 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 	}
 	n.events = timeline.NewRecorder(a.cfg.Name, n.store, a.eventSpoolPath(), a.log)
-	a.wireLeader(n)
 	wire := a.wireWorker
 	if n.witness {
 		wire = a.wireWitness
@@ -132,6 +139,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	if err != nil {
 		return nil, err
 	}
+	a.wireLeader(n)
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
 	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
 	handlers = append(handlers, timeline.Handlers(n.store), a.wireMetrics(n))
@@ -190,7 +198,7 @@ func (a *Agent) runNode(n *node, key string) {
 	if n.witness {
 		return
 	}
-	a.spawn("leases", n.renewer.Run)
+	a.spawn("leases", n.enforcer.Run)
 	a.spawn("floating addresses", n.floating.Run)
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("boot without a leader", n.boot.Run)
@@ -217,7 +225,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("usage", n.usage.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)
-	a.spawn("preflight", n.migrator.Host.Checker.Run)
+	a.spawn("preflight", n.checker.Run)
 	a.spawn("migration listener", func(ctx context.Context) error {
 		return n.migrator.Serve(ctx, n.listener.For(peer.ProtoMigrate))
 	})

@@ -25,9 +25,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/timeline"
-	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
@@ -44,7 +45,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
-// wireLeader creates the components that decide while this host is the leader.
+// wireLeader creates the components that decide while this host is the leader. Call it after wireWorker.
 func (a *Agent) wireLeader(n *node) {
 	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
 	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
@@ -56,15 +57,25 @@ func (a *Agent) wireLeader(n *node) {
 		Host: host, Store: st, Peers: peers, Timing: timing, Log: log,
 		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator, Standbys: assigner,
 	}
+	changer := &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0}
+	var repositories backup.Repositories = backup.Remote{Store: st, Peers: peers}
+	var observe func(*cluster.Container) (cluster.ContainerState, string)
+	var fenced func(id int) bool
+	if !n.witness {
+		repositories, observe, fenced = n.backups.Repositories, n.boot.Observe, n.renewer.Fenced
+	}
 	n.services = server.Services{
 		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
 		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator, Standbys: assigner,
 		Epoch: n.recovery.Disk.Epoch(), Problem: n.recovery.Problem, DashboardURL: a.cfg.DashboardURL,
-		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
+		Containers: changer, Failovers: &failover.Controller{Store: st, Peers: peers, Containers: changer},
+		Backups: &backup.Controller{
+			Catalog:   &backup.Catalog{Host: host, Store: st, Peers: peers, Repositories: repositories},
+			Placement: placer, ReadManifest: backupdata.ReadManifest,
+		},
+		Audit:   (&timeline.Auditor{Recorder: n.events, State: st.State, Forwarded: auth.Forwarded}).Observe,
+		Observe: observe, Fenced: fenced,
 	}
-	n.services.Audit = (&timeline.Auditor{Recorder: n.events, State: st.State, Forwarded: auth.Forwarded}).Observe
-	n.services.Failovers = &failover.Controller{Store: st, Peers: peers, Containers: n.services.Containers}
-	n.services.Backups = a.wireBackups(n, placer)
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
@@ -93,69 +104,53 @@ func (a *Agent) wireLeader(n *node) {
 	}}
 }
 
-// wireBackups creates the leader's side of backups. Except on a witness, it shares the repositories with the worker's.
-func (a *Agent) wireBackups(n *node, placer *placement.Service) *backup.Controller {
-	catalog := &backup.Catalog{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Repositories: backup.Remote{Store: n.store, Peers: n.peers}}
-	if !n.witness {
-		n.repositories = &backupdata.Repositories{
-			Host: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "backups"), Restic: a.cfg.Runtime.Restic, Runtime: a.deps.Runtime, Templates: a.deps.Images,
-		}
-		catalog.Repositories = n.repositories
-	}
-	return &backup.Controller{Catalog: catalog, Placement: placer, ReadManifest: backupdata.ReadManifest}
-}
-
-// wireWorker creates the components that run this host's containers, and returns their handlers.
-func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
+// wireWorker creates the components that run this host's containers, and returns their handlers. Each component gets
+// only those that were created before it.
+func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	host, st, peers, log, rt := a.cfg.Name, n.store, n.peers, a.log, a.deps.Runtime
-	builder := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}
-	specOf := func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
-	guard := &ownership.Guard{Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log}
-	n.pacer = pace.New()
-	n.templates = &templates.Cache{
-		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector, Owners: guard.Store,
-		Turns: n.pacer.Transfers,
-	}
-	n.backups = &backupdata.Service{
-		Repositories: n.repositories, Store: st, Guard: guard, Templates: n.templates, Spec: specOf, Log: log,
-		Go: func(f func(context.Context) error) { a.spawn("backup", f) }, Turns: n.pacer.Copies,
-	}
-	n.reconciler = a.newReconciler(n, guard, specOf)
-	if err := n.reconciler.Open(); err != nil {
+	if n.applied, err = applied.Open(a.recoveryPaths().Applied, log); err != nil {
 		return nil, err
 	}
-	n.boot = reconcile.NewLeaderlessBoot(n.reconciler, func() ([]string, error) { return migrator.Unfinished(a.cfg) })
-	n.services.Observe = n.boot.Observe
-	n.routes = &reconcile.RouteSyncer{Config: a.cfg, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
-	rt.Network.BeforeConnect(n.routes.SeparateProjects)
+	builder, sweep := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}, wait.NewBell()
+	n.spec = func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
+	n.locks, n.pacer = &lock.Table{Host: host, State: st.State, Log: log}, pace.New()
+	n.guard = &ownership.Guard{
+		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
+		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
+	}
+	n.templates = &templates.Cache{
+		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector,
+		Owners: n.guard.Store, Turns: n.pacer.Transfers,
+	}
+	isolator := &reconcile.Isolator{Config: a.cfg, Store: st, Network: rt.Network}
+	rt.Network.BeforeConnect(isolator.SeparateProjects) // the adapter is older than the host's membership
+	if err := a.wireLeases(n); err != nil {
+		return nil, err
+	}
+	a.wireMonitor(n)
+	a.wireReconciler(n)
+	a.wireMigrator(n)
+	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Reconciler: n.reconciler, Log: log}
 	n.translator = &nat.Translator{
 		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,
 		Wait: time.Duration(a.cfg.Network.DrainSeconds) * time.Second,
 	}
 	n.anchors = &nat.Anchors{Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log}
-	a.wireMigrator(n)
-	a.wireMonitor(n)
-	a.wireReplication(n)
-	if err := a.wireLeases(n); err != nil {
-		return nil, err
-	}
 	n.orphans = &orphans.Sweeper{
-		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
-		Migrations: n.migrator.Runner, Wake: wait.NewBell(),
+		Host: host, Store: st, Log: log, Guard: n.guard, Templates: n.templates, Volumes: rt.Volumes,
+		Locks: n.locks, CachedLayers: n.migrator.Runner.CachedLayers, Wake: sweep,
 		Expiry: &orphans.Expiry{
-			Host: host, Store: st, Peers: peers, Log: log, Guard: guard, Retention: a.failoverRetention(),
+			Host: host, Store: st, Peers: peers, Log: log, Guard: n.guard, Retention: a.failoverRetention(),
 		},
 	}
-	guard.Removed, guard.OrphansChanged = n.reconciler.Remove, n.orphans.Notify
-	n.reconciler.Migrating, n.reconciler.KilledByOOM = n.migrator.Runner.Busy, n.limits.KilledByOOM
-
 	sessions := &session.Handler{Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer}
 	containerAPI := &local.ContainerAPI{
-		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, Templates: n.templates, Reconciler: n.reconciler,
-		Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
-		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats, Layers: rt.Layers, DataDir: a.cfg.DataDir,
+		Runtime: rt, Host: host, Store: st, Log: log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
+		Locks: n.locks, DataDir: a.cfg.DataDir,
 	}
-	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID() + a.bootMark()}
+	hostAPI := &local.HostAPI{
+		Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.applied.BootID() + a.bootMark(),
+	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
@@ -171,44 +166,56 @@ func (a *Agent) wireWitness(n *node) ([]rpc.Handlers, error) {
 	return []rpc.Handlers{(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers()}, nil
 }
 
-func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.SpecFunc) *reconcile.Reconciler {
+func (a *Agent) wireReconciler(n *node) {
 	rt := a.deps.Runtime
-	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
-	return &reconcile.Reconciler{
-		Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log, Dir: filepath.Join(a.cfg.RunDir, "containers"),
-		Guard: guard, Spec: specOf, Templates: n.templates, Scripts: scripts, Turns: n.pacer.Starts,
-		Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender,
-		Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
-		Go:       func(f func(context.Context) error) { a.spawn("reconciler", f) },
-		Scripted: &reconcile.ScriptedLifecycle{Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: guard, Spec: specOf, Log: a.log},
-		Tasks: &tasks.Runner{
-			Store: n.store, Log: a.log, Guard: guard, Spec: specOf, Templates: n.templates,
-			Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer,
-			RootFS: rt.RootFS, Layers: rt.Layers, Snapshots: rt.Snapshots, DiskStats: rt.DiskStats, Backups: n.backups,
+	n.backups = &backupdata.Service{
+		Store: n.store, Guard: n.guard, Templates: n.templates, Spec: n.spec, Log: a.log,
+		Go: func(f func(context.Context) error) { a.spawn("backup", f) }, Turns: n.pacer.Copies,
+		Repositories: &backupdata.Repositories{
+			Host: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "backups"), Restic: a.cfg.Runtime.Restic,
+			Runtime: rt, Templates: a.deps.Images,
 		},
 	}
+	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
+	n.reconciler = &reconcile.Reconciler{
+		Runtime: rt, Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log,
+		Locks: n.locks, Applied: n.applied, Guard: n.guard, Spec: n.spec, Templates: n.templates, Scripts: scripts,
+		Leases: n.renewer, Limits: n.limits, Turns: n.pacer.Starts,
+		Go: func(f func(context.Context) error) { a.spawn("reconciler", f) },
+		Takeover: reconcile.Takeover{
+			Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote, Unsynced: n.syncer.Unsynced,
+		},
+		Scripted: &reconcile.ScriptedLifecycle{
+			Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: n.guard, Spec: n.spec, Log: a.log,
+		},
+		Tasks: &tasks.Runner{
+			Runtime: rt, Store: n.store, Log: a.log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
+			Backups: n.backups,
+		},
+	}
+	n.reconciler.Open()
+	n.boot = reconcile.NewLeaderlessBoot(n.reconciler, func() ([]string, error) { return migrator.Unfinished(a.cfg) })
 }
 
 func (a *Agent) wireMigrator(n *node) {
 	rt, rc := a.deps.Runtime, n.reconciler
 	host := &migrator.Host{
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
-		Guard: rc.Guard, Scripts: rc.Scripts, Scripted: rc.Scripted, Spec: rc.Spec, RootFS: rt.RootFS, Suspender: rt.Suspender,
+		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
+		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
 	}
 	runner, preflight := a.deps.Migrator(host)
-	host.Checker = &migrator.PreflightChecker{
-		Host: host, Store: n.store, Timing: a.deps.Timing, Log: a.log,
-		Runner: runner, Preflight: preflight, Execer: rt.Execer, Stats: rt.Stats,
+	n.checker = &migrator.PreflightChecker{
+		Host: host, Store: n.store, Timing: a.deps.Timing, Log: a.log, Preflight: preflight,
+		Execer: rt.Execer, Stats: rt.Stats,
 	}
-	host.Checker.Open()
 	n.migrator = &migrator.Service{Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats}
 }
 
 func (a *Agent) wireMonitor(n *node) {
 	host, timing, rt := a.cfg.Name, a.deps.Timing, a.deps.Runtime
 	n.limits = &monitor.LimitWatcher{
-		Host: host, Store: n.store, Timing: timing, Reconciler: n.reconciler, Stats: rt.Stats, DiskStats: rt.DiskStats,
-		Record: n.events.Record, Execer: rt.Execer,
+		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{

@@ -20,9 +20,11 @@ type Agent interface {
 	State() *state.State
 	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
-	// Idle waits until the reconciler is not acting on the container. The reconciler then skips the container as long
-	// as the replica shows its migration.
-	Idle(ctx context.Context, container int) error
+	// Lock takes the lock of an operation's container, unless another migration holds it. The reconciler skips the
+	// container until unlock is called.
+	Lock(op *cluster.Operation) (unlock func(), ok bool)
+	// Quiesce waits until neither the reconciler nor a request is acting on the container.
+	Quiesce(ctx context.Context, container int) error
 	// RestartDue reports whether the container runs here and is about to be restarted.
 	RestartDue(container int) bool
 	// Enqueue tells the reconciler that the container is no longer busy.
@@ -38,19 +40,18 @@ type Manager struct {
 	target *Target
 	log    *slog.Logger
 
-	mu           sync.Mutex
-	busy         map[int]string  // container -> operation in progress
-	volumeClaims claimCount      // migrations with volumes
-	swept        map[string]bool // final operations whose files were removed
-	finished     map[string]bool // operations that are done here but not yet final in the replica
-	wake         wait.Bell       // rings when an operation is released
+	mu       sync.Mutex
+	claimed  map[string]func() // unlocks the container, by operation in progress
+	swept    map[string]bool   // final operations whose files were removed
+	finished map[string]bool   // operations that are done here but not yet final in the replica
+	wake     wait.Bell         // rings when an operation is released
 }
 
 // NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
 func NewManager(a Agent, source *Source, target *Target) *Manager {
 	return &Manager{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
-		busy: map[int]string{}, swept: map[string]bool{}, finished: map[string]bool{}, wake: wait.NewBell(),
+		claimed: map[string]func(){}, swept: map[string]bool{}, finished: map[string]bool{}, wake: wait.NewBell(),
 	}
 }
 
@@ -103,11 +104,11 @@ func (mgr *Manager) Run(ctx context.Context) error {
 // confirmAndRun reads the operation from the leader before it works on it. The replica may show a finished operation as
 // active, especially after a restart.
 func (mgr *Manager) confirmAndRun(ctx context.Context, op *cluster.Operation) {
-	if op.To == mgr.name { // first: Idle could block on a copy that a previous agent's CRIU still traces
+	if op.To == mgr.name { // first: Quiesce could block on a copy that a previous agent's CRIU still traces
 		_ = mgr.target.Host.WaitForCRIU(ctx, mgr.target.imagesOf(op.ID)) // recovery repeats this and handles the error
 	}
 	now, err := mgr.source.Confirm(ctx, op)
-	if err != nil || mgr.agent.Idle(ctx, op.Container) != nil {
+	if err != nil || mgr.agent.Quiesce(ctx, op.Container) != nil {
 		return // the agent is shutting down
 	}
 	if now == nil { // the container was deleted; the reconciler removes what is left
@@ -144,28 +145,25 @@ func (mgr *Manager) Handle(ctx context.Context, conn io.ReadWriteCloser, peer st
 	mgr.release(op)
 }
 
-// claim reserves an operation and reports whether it succeeded. A container has one claim at a time, so that an earlier
-// operation cannot thaw what a later one froze.
+// claim reserves an operation and reports whether it succeeded.
 func (mgr *Manager) claim(op *cluster.Operation) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	if _, taken := mgr.busy[op.Container]; taken || mgr.finished[op.ID] {
+	if mgr.finished[op.ID] {
 		return false
 	}
-	mgr.busy[op.Container] = op.ID
-	if len(op.Volumes) > 0 {
-		mgr.volumeClaims.started++
+	unlock, ok := mgr.agent.Lock(op)
+	if ok {
+		mgr.claimed[op.ID] = unlock
 	}
-	return true
+	return ok
 }
 
 // release gives up a claim. Run picks up any remaining work.
 func (mgr *Manager) release(op *cluster.Operation) {
 	mgr.mu.Lock()
-	delete(mgr.busy, op.Container)
-	if len(op.Volumes) > 0 {
-		mgr.volumeClaims.ended++
-	}
+	mgr.claimed[op.ID]()
+	delete(mgr.claimed, op.ID)
 	mgr.mu.Unlock()
 	mgr.agent.Enqueue(op.Container)
 	mgr.wake.Ring()
@@ -183,7 +181,7 @@ func (mgr *Manager) done(op *cluster.Operation) {
 func (mgr *Manager) removeFiles(ctx context.Context, op *cluster.Operation) {
 	mgr.mu.Lock()
 	delete(mgr.finished, op.ID)
-	keep := mgr.busy[op.Container] == op.ID || mgr.swept[op.ID]
+	keep := mgr.claimed[op.ID] != nil || mgr.swept[op.ID]
 	if !keep {
 		mgr.swept[op.ID] = true
 	}
@@ -199,32 +197,4 @@ func (mgr *Manager) removeFiles(ctx context.Context, op *cluster.Operation) {
 	if err != nil {
 		mgr.log.Warn("failed to remove the files of a migration", "operation", op.ID, "error", err)
 	}
-}
-
-// claimCount counts claims since the process started.
-type claimCount struct{ started, ended int }
-
-// IdleGuard returns a function that calls do only if no volume migration has run since IdleGuard was called. It reports
-// whether do ran. No migration starts while do runs.
-func (mgr *Manager) IdleGuard() func(do func()) bool {
-	mgr.mu.Lock()
-	defer mgr.mu.Unlock()
-	was := mgr.volumeClaims
-	return func(do func()) bool {
-		mgr.mu.Lock()
-		defer mgr.mu.Unlock()
-		if was.started != was.ended || mgr.volumeClaims != was {
-			return false
-		}
-		do()
-		return true
-	}
-}
-
-// Busy reports whether this host is working on a migration of the container.
-func (mgr *Manager) Busy(container int) bool {
-	mgr.mu.Lock()
-	defer mgr.mu.Unlock()
-	_, busy := mgr.busy[container]
-	return busy
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate/memory"
@@ -25,7 +26,7 @@ type simAgent struct {
 	asked   map[string]int
 
 	poked chan struct{}
-	step  chan struct{} // closed when the current reconciliation step ends; nil between steps
+	locks lock.Table
 }
 
 // start starts an agent, with a replica that may be behind.
@@ -47,7 +48,7 @@ func (h *simHost) start() {
 	target := &Target{
 		Name: h.name, Host: kernel{a, "target: "}, Coordinator: coordinator, Copy: kernel{a, "target: "}, MemoryComplete: kernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
-			return spec(), a.Idle(ctx, ct.ID)
+			return spec(), a.Quiesce(ctx, ct.ID)
 		},
 	}
 	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) { return simPageSource{kernel{a, "source: "}}, nil }
@@ -201,20 +202,9 @@ func (a *simAgent) Enqueue(int) {
 	}
 }
 
-func (a *simAgent) Idle(ctx context.Context, _ int) error {
-	a.h.s.mu.Lock()
-	step := a.step
-	a.h.s.mu.Unlock()
-	if step == nil {
-		return nil
-	}
-	select {
-	case <-step:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+func (a *simAgent) Lock(op *cluster.Operation) (func(), bool) { return a.locks.Migrate(op) }
+
+func (a *simAgent) Quiesce(ctx context.Context, id int) error { return a.locks.Quiesce(ctx, id) }
 
 // confirmTimeout is how long reconciliation waits for the leader.
 const confirmTimeout = 10 * time.Second
@@ -225,20 +215,14 @@ func (a *simAgent) reconcile() {
 	ctx := context.WithValue(a.ctx, asker{}, "reconcile: ")
 	for a.ctx.Err() == nil {
 		changed := a.changed
-		step := make(chan struct{})
-		a.h.s.mu.Lock()
-		a.step = step
-		a.h.s.mu.Unlock()
+		unlock, _ := a.locks.Try(ctid, lock.Step, "a step")
 		pause := 30 * time.Second
 		once, cancel := context.WithTimeout(ctx, confirmTimeout)
 		if more, err := a.reconcileOnce(once); err != nil || more {
 			pause = time.Second
 		}
 		cancel()
-		a.h.s.mu.Lock()
-		a.step = nil
-		a.h.s.mu.Unlock()
-		close(step)
+		unlock()
 		select {
 		case <-a.ctx.Done():
 		case <-changed:
@@ -260,7 +244,7 @@ func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	moving := a.mover.Busy(ctid) || op != nil
+	moving := a.locks.Held(ctid, lock.Migration) || op != nil
 	switch {
 	case moving || ct.Operation != "":
 		if ct.Host == a.h.name && st.Running {

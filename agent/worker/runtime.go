@@ -1,7 +1,7 @@
 // Package worker declares what the packages below it need from the host's runtime, as one interface per role. Those
 // packages run the containers of this host. They reach the leader only through the store and the peer client.
 //
-// The one rule for callers: a component holds only the roles that it uses, never a whole Runtime.
+// The one rule for callers: hold a container's lock (package lock) while you change it through a role.
 package worker
 
 import (
@@ -25,12 +25,12 @@ type Runtime struct {
 	Checkpointer Checkpointer
 	RootFS       RootFS
 	Execer       Execer
-	Layers       Layers
+	Layers       runtime.Layers
 	Disks        Disks
-	Images       Images
+	Images       runtime.Storage // for temporary images, which reserve no space
 	Snapshots    Snapshots
 	Volumes      Volumes
-	Network      Network
+	Network      runtime.HostNetwork
 	Flows        runtime.Flows
 	Fencer       Fencer
 	Floating     runtime.FloatingHost
@@ -156,27 +156,6 @@ type Execer interface {
 	FindProcess(pid int) (id int, p runtime.ProcessInfo, err error)
 }
 
-// Layers copies and replaces private layers. A replacement is prepared as the container's next layer.
-type Layers interface {
-	// Layer returns the upper directory of the private layer, or fs.ErrNotExist.
-	Layer(id int) (string, error)
-	// CopyLayer starts a copy of the layer to a new image. Unless withMemory is set, it omits the files that a boot deletes.
-	CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error)
-	// NextLayer creates the next layer from an image, or empty, and returns its upper directory.
-	NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error)
-	// NextImage returns the path of the next layer's image, for CopyLayer.
-	NextImage(id int) (string, error)
-	// DropNextLayer deletes the next layer. It is idempotent.
-	DropNextLayer(id int) error
-	// HasNextLayer reports whether the image of a next layer exists.
-	HasNextLayer(id int) (bool, error)
-	// ReserveLayer reserves the space of an unmounted layer. With spec.OnNextLayer, the next layer gets it instead.
-	ReserveLayer(spec runtime.Spec) error
-	// ExchangeLayer atomically replaces the layer with the next layer. The container must not run, unless
-	// spec.OnNextLayer is set.
-	ExchangeLayer(spec runtime.Spec) error
-}
-
 // Disks gives replication access to the blocks of layers and volumes.
 type Disks interface {
 	// ReadDisks opens the layer and then the named volumes. It creates those that do not exist.
@@ -187,16 +166,6 @@ type Disks interface {
 	StashPath(id int) string
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
 	WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
-}
-
-// Images manages temporary disk images, which reserve no space. The methods are those of runtime.Storage.
-type Images interface {
-	Create(image string, limit runtime.Space) error
-	Resize(image string, limit runtime.Space, live bool) error
-	Remove(image string) error
-	Open(image string) (*os.File, error)
-	Mount(image, dir string, minor uint32, limit runtime.Space) error
-	Unmount(dir string) error
 }
 
 // Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.
@@ -210,19 +179,6 @@ type Snapshots interface {
 type Volumes interface {
 	Volumes() ([]string, error)
 	VolumeSize(name string) (bytes int64, err error)
-}
-
-// Network configures the host's side of the container networks.
-type Network interface {
-	// SetRoutes sets the routes to containers and the published ports. It is idempotent.
-	SetRoutes(r runtime.Routes) error
-	// Isolate sets whom containers may reach. It is idempotent.
-	Isolate(i runtime.Isolation) error
-	// BeforeConnect sets a function that must succeed before a container gets or changes its NICs.
-	BeforeConnect(f func() error)
-	// Flushed reports whether the host's firewall rules were flushed since the last call. The caller must then call
-	// SetRoutes, Isolate, and Connect for each running container.
-	Flushed(ctx context.Context) (bool, error)
 }
 
 // Fencer enforces leases. The kernel drops every frame from and to a container whose lease has expired, whatever

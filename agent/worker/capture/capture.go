@@ -46,7 +46,7 @@ type Freezer interface {
 // Capturer takes views.
 type Capturer struct {
 	Disks   worker.Disks
-	Images  worker.Images
+	Images  runtime.Storage
 	Freezer Freezer
 }
 

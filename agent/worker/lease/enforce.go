@@ -6,6 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -14,6 +17,18 @@ import (
 // lastSyncTimeout limits the sync of a forced failover, during which the container is frozen.
 // A disk that has failed may not respond at all, so its sync gets only as long as a takeover from a dead host takes.
 const lastSyncTimeout = time.Minute
+
+// Enforcer drives a Renewer, fences the containers whose leases expire, and gives way to failovers. It waits for no
+// container's lock. All fields must be set.
+type Enforcer struct {
+	*Renewer
+	Locks   *lock.Table
+	Applied *applied.Records
+	Spec    worker.SpecFunc
+	// SyncNow returns when the standby has everything that a container has written, or reports that there is nothing
+	// to send.
+	SyncNow func(ctx context.Context, id int) (skipped bool, err error)
+}
 
 // tasks runs work in the background, so that one container delays no other.
 type tasks struct {
@@ -39,7 +54,7 @@ func (t *tasks) start(kind string, id int, do func()) {
 
 // enforce starts the work that the leases call for. It returns the events after which there may be more. Retry is set
 // once per renewal, and limits how often a command is repeated.
-func (r *Renewer) enforce(ctx context.Context, retry bool) (changed <-chan struct{}, expires <-chan time.Time) {
+func (r *Enforcer) enforce(ctx context.Context, retry bool) (changed <-chan struct{}, expires <-chan time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := runtime.BootTime()
@@ -68,9 +83,10 @@ func (r *Renewer) enforce(ctx context.Context, retry bool) (changed <-chan struc
 }
 
 // settle freezes a container whose lease has expired, and thaws it once the lease is renewed or released.
-func (r *Renewer) settle(ctx context.Context, id int) error {
+func (r *Enforcer) settle(ctx context.Context, id int) error {
 	l, held := r.lease(id)
-	unused := l.Superseded && !r.InUse(id) // before the status: a start may be in progress
+	// The holder of the lock records a start, and the status shows it, so they are read in this order.
+	unused := l.Superseded && !r.Locks.Held(id, lock.Queued|lock.Migration) && !r.Applied.Has(id)
 	status, err := r.Inspector.Status(id)
 	switch {
 	case err != nil || !held:
@@ -113,7 +129,7 @@ func (r *Renewer) remove(l protocol.Lease, forget bool) error {
 }
 
 // thaw lets a container continue. It then deletes a released lease.
-func (r *Renewer) thaw(ctx context.Context, l protocol.Lease, status runtime.Status) error {
+func (r *Enforcer) thaw(ctx context.Context, l protocol.Lease, status runtime.Status) error {
 	if status.Running {
 		c := r.Store.State().Container(l.ID)
 		if c == nil {
@@ -140,7 +156,7 @@ func (r *Renewer) thaw(ctx context.Context, l protocol.Lease, status runtime.Sta
 }
 
 // yield sends the last sync of a failover to which this host gives way. The kernel's fence is closed.
-func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
+func (r *Enforcer) yield(ctx context.Context, l protocol.Lease) {
 	timeout := lastSyncTimeout
 	if l.DiskFailed {
 		timeout = r.Duration.Grant()
@@ -176,7 +192,7 @@ func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
 }
 
 // abort ends a failover, because this host is alive.
-func (r *Renewer) abort(ctx context.Context, command state.AbortFailover) {
+func (r *Enforcer) abort(ctx context.Context, command state.AbortFailover) {
 	ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant()/2)
 	defer cancel()
 	if _, err := r.Store.Commit(ctx, command); err == nil {

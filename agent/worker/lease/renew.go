@@ -11,7 +11,7 @@ import (
 )
 
 // Run renews and enforces the leases until ctx is done. It needs neither a leader nor a current replica.
-func (r *Renewer) Run(ctx context.Context) error {
+func (r *Enforcer) Run(ctx context.Context) error {
 	defer r.tasks.Wait()
 	r.tasks.Go(func() { r.claimMissing(ctx) })
 	tick := time.NewTicker(r.Duration.Renew())

@@ -1,5 +1,6 @@
 // Package lease runs the lease protocol of package cluster/lease on this host. Renewer holds the leases of the
-// containers that run here and fences those without one. Standby grants leases to other hosts and commits takeovers.
+// containers that run here, and Enforcer fences those without one. Standby grants leases to other hosts and
+// commits takeovers.
 //
 // The one rule for callers: call Renewer.Admit before a container starts, and Renewer.Await before a migration thaws it.
 package lease
@@ -39,15 +40,10 @@ type Renewer struct {
 	Duration  protocol.Duration
 	Fencer    worker.Fencer
 	Inspector worker.Inspector
-	Spec      worker.SpecFunc
 	// File holds the leases. It is in run_dir, so that a slow data disk cannot delay a renewal.
 	File   string
 	BootID string
 	Epoch  string // identifies the cluster and its epoch
-	// InUse reports whether the reconciler or a migration may still start a container here.
-	InUse func(id int) bool
-	// SyncNow returns when the standby has everything that a container has written, or reports that there is nothing to send.
-	SyncNow func(ctx context.Context, id int) (skipped bool, err error)
 	// Pacer is slowed while renewals are late.
 	Pacer *pace.Pacer
 

@@ -16,7 +16,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -27,7 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -35,26 +34,15 @@ import (
 
 // ContainerAPI serves the requests about the containers of this host.
 type ContainerAPI struct {
-	Host         string
-	Store        *store.Store
-	Guard        *ownership.Guard
-	Templates    *templates.Cache
-	Reconciler   *reconcile.Reconciler
-	Spec         worker.SpecFunc
-	Log          *slog.Logger
-	Inspector    worker.Inspector
-	Updater      worker.Updater
-	Suspender    worker.Suspender
-	Checkpointer worker.Checkpointer
-	RootFS       worker.RootFS
-	Execer       worker.Execer
-	Snapshots    worker.Snapshots
-	Volumes      worker.Volumes
-	DiskStats    worker.DiskStats
-	Layers       worker.Layers
-	DataDir      string // of the agent
-
-	importing sync.Map // by CTID: the containers that are receiving their root file system
+	worker.Runtime
+	Host      string
+	Store     *store.Store
+	Guard     *ownership.Guard
+	Templates *templates.Cache
+	Locks     *lock.Table
+	Spec      worker.SpecFunc
+	Log       *slog.Logger
+	DataDir   string // of the agent
 }
 
 // Handlers returns the handlers of the routes that ca serves.
@@ -171,7 +159,7 @@ func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, writ
 	if err := ca.checkImported(ctx, c, "access the files of"); err != nil {
 		return err
 	}
-	ctx, done, err := ca.Reconciler.LockRoot(ctx, c)
+	ctx, done, err := ca.Locks.Share(ctx, c, lock.Root, "a copy of files")
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/wait"
@@ -264,7 +265,7 @@ func (ca *ContainerAPI) checkOpenFiles(ctx context.Context, id int, images strin
 	if err != nil || len(c.Mounts) == 0 {
 		return err
 	}
-	ctx, done, err := ca.Reconciler.LockRoot(ctx, c)
+	ctx, done, err := ca.Locks.Share(ctx, c, lock.Root, "a check of open files")
 	if err != nil {
 		return err
 	}
@@ -306,7 +307,7 @@ func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest
 	if err != nil {
 		return nil, err
 	}
-	ctx, done, err := ca.Reconciler.LockRoot(r.Context(), c)
+	ctx, done, err := ca.Locks.Share(r.Context(), c, lock.Root, "a change of the hostname")
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -22,7 +23,7 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 	if err := ca.checkImported(r.Context(), c, "mount"); err != nil {
 		return nil, err
 	}
-	ctx, done, err := ca.Reconciler.LockRoot(r.Context(), c)
+	ctx, done, err := ca.Locks.Share(r.Context(), c, lock.Root, "a mount")
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +81,7 @@ func (ca *ContainerAPI) handleUnmount(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, done, err := ca.Reconciler.LockRoot(r.Context(), c)
+	_, done, err := ca.Locks.Share(r.Context(), c, lock.Root, "an unmount")
 	if err != nil {
 		return nil, err
 	}

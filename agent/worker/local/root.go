@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -30,11 +31,12 @@ func (ca *ContainerAPI) putRoot(w http.ResponseWriter, r *http.Request) (reply a
 	if err != nil {
 		return reply, err
 	}
-	if _, busy := ca.importing.LoadOrStore(id, true); busy { // root locks do not exclude each other
+	unlock, alone := ca.Locks.Try(id, lock.Import, "an import")
+	if !alone {
 		return reply, api.Errorf(api.CodeConflict, "", "%s is already receiving its files", c.Ref())
 	}
-	defer ca.importing.Delete(id)
-	ctx, done, err := ca.Reconciler.LockRoot(r.Context(), c)
+	defer unlock()
+	ctx, done, err := ca.Locks.Share(r.Context(), c, lock.Root, "an import")
 	if err != nil {
 		return reply, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/wait"
@@ -24,10 +25,8 @@ type PreflightChecker struct {
 	Timing    config.Timing
 	Log       *slog.Logger
 	Host      *Host
-	Runner    Runner
 	Preflight Preflight
 
-	urgent chan int // CTIDs; if it is full, the periodic check catches up
 	states map[int]*checkState
 }
 
@@ -40,7 +39,7 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-changed:
 		case <-next.C:
-		case id := <-pc.urgent:
+		case id := <-pc.Host.Recheck:
 			for ; id != 0; id = pc.nextUrgent() {
 				if l := pc.states[id]; l != nil {
 					l.due, l.last = earlier(l.due, time.Now().Add(pc.minInterval())), time.Time{}
@@ -54,11 +53,11 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 	}
 }
 
-// CheckSoon schedules an early check after a failed migration or a user's query. Starts and incoming migrations need no
+// checkSoon schedules an early check after a failed migration or a user's query. Starts and incoming migrations need no
 // call, because they show in the replicated state.
-func (pc *PreflightChecker) CheckSoon(id int) {
+func (mh *Host) checkSoon(id int) {
 	select {
-	case pc.urgent <- id:
+	case mh.Recheck <- id:
 	default:
 	}
 }
@@ -93,7 +92,7 @@ func (pc *PreflightChecker) checkDue(ctx context.Context) time.Duration {
 // check scans one container and returns the delay until its next check, with jitter to spread the load.
 func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *checkState) time.Duration {
 	delay := pc.Timing.Survey/2 + rand.N(pc.Timing.Survey)
-	if pc.Runner.Busy(c.ID) { // a migration is still cleaning up
+	if pc.Host.Locks.Held(c.ID, lock.Migration) { // a migration is still cleaning up
 		return pc.confirmDelay()
 	}
 	if err := pc.Execer.EndAbandoned(ctx, c.ID); err != nil {
@@ -130,9 +129,6 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	return delay
 }
 
-// Open prepares the checker. Call it first.
-func (pc *PreflightChecker) Open() { pc.urgent = make(chan int, 64) }
-
 // confirmDelay is the time until a new blocker is checked again.
 func (pc *PreflightChecker) confirmDelay() time.Duration {
 	return min(pc.Timing.Survey/12, 2500*time.Millisecond)
@@ -145,7 +141,7 @@ func (pc *PreflightChecker) minInterval() time.Duration {
 // nextUrgent returns the next queued CTID, or 0.
 func (pc *PreflightChecker) nextUrgent() int {
 	select {
-	case id := <-pc.urgent:
+	case id := <-pc.Host.Recheck:
 		return id
 	default:
 		return 0

@@ -16,7 +16,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -32,16 +35,17 @@ type Host struct {
 	Guard      *ownership.Guard
 	Templates  *templates.Cache
 	Reconciler *reconcile.Reconciler
-	Leases     Leases
+	Locks      *lock.Table
+	Leases     *lease.Renewer
+	Keeper     *replica.Keeper
 	Scripts    *hooks.Scripts
 	Scripted   *reconcile.ScriptedLifecycle
 	Spec       worker.SpecFunc
 	RootFS     worker.RootFS
 	Suspender  worker.Suspender
 	Log        *slog.Logger
-	Checker    *PreflightChecker
-	// Seed creates the missing images of an incoming container from what this host has of them.
-	Seed func(ctx context.Context, c *cluster.Container, volumes []string) error
+	// Recheck passes CTIDs to the PreflightChecker. If its buffer is full, the periodic check catches up.
+	Recheck chan int
 }
 
 // Runner runs this host's side of migrations.
@@ -50,10 +54,6 @@ type Runner interface {
 	Run(ctx context.Context) error
 	// Handle serves one connection from a source host and closes it.
 	Handle(ctx context.Context, conn net.Conn, source string)
-	// Busy reports whether a migration still works on a container here, even if its record has ended.
-	Busy(container int) bool
-	// IdleGuard returns a function that calls do only if no volume migration has run since, and reports whether it did.
-	IdleGuard() func(do func()) bool
 	// CachedLayers lists the cached layers of containers that have left.
 	CachedLayers() []api.CachedLayer
 	// Logs returns CRIU's logs of a failed migration on this host, by file name.
@@ -116,14 +116,23 @@ func (mh *Host) State() *state.State { return mh.Store.State() }
 // Changed implements migrate.Agent.
 func (mh *Host) Changed() <-chan struct{} { return mh.Store.Changed() }
 
-// Idle implements migrate.Agent.
-func (mh *Host) Idle(ctx context.Context, id int) error { return mh.Reconciler.Idle(ctx, id) }
+// Lock implements migrate.Agent.
+func (mh *Host) Lock(op *cluster.Operation) (unlock func(), ok bool) { return mh.Locks.Migrate(op) }
+
+// Quiesce implements migrate.Agent.
+func (mh *Host) Quiesce(ctx context.Context, id int) error { return mh.Locks.Quiesce(ctx, id) }
 
 // RestartDue implements migrate.Agent.
-func (mh *Host) RestartDue(id int) bool { return mh.Reconciler.RestartDue(id) }
+func (mh *Host) RestartDue(id int) bool {
+	c, a := mh.Store.State().Container(id), mh.Reconciler.Applied.Get(id)
+	if c != nil && a.Unreported.Pending { // the leader chose the mode without knowing that the container runs
+		return c.State != cluster.Running
+	}
+	return c != nil && a.Generation == c.Generation && a.Epoch != c.Epoch && c.Desired == cluster.WantRunning
+}
 
 // Enqueue implements migrate.Agent.
 func (mh *Host) Enqueue(id int) {
 	mh.Reconciler.Enqueue(id)
-	mh.Checker.CheckSoon(id) // the migration may have failed
+	mh.checkSoon(id) // the migration may have failed
 }

@@ -10,16 +10,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Leases keeps highly available containers from running without a lease.
-type Leases interface {
-	// Admit returns when a container may start. The record must come from the leader.
-	Admit(ctx context.Context, c *cluster.Container) error
-	// Expect begins to hold the lease of a container that migrates to this host.
-	Expect(c *cluster.Container) error
-	// Await returns when a frozen copy may continue, normally at once. It fails if the container has failed over.
-	Await(ctx context.Context, id int) error
-}
-
 // receive records an incoming container. Its lease is renewed during the copy, and so adds no downtime.
 func (mh *Host) receive(c *cluster.Container) error {
 	if err := mh.Leases.Expect(c); err != nil {

@@ -95,10 +95,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
-		Seed: func(ctx context.Context, c *cluster.Container, volumes []string) error {
-			return h.Seed(ctx, c, volumes)
-		},
-		NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
+		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
 	if err := os.RemoveAll(mv.memoryCacheDir()); err != nil {
@@ -201,7 +198,7 @@ func (mv *manager) dial(ctx context.Context, host string) (io.ReadWriteCloser, e
 // spec waits until the reconciler is done with ct, fetches its template and returns its runtime spec. Data that the
 // migration would overwrite becomes an orphan, unless it is an older copy.
 func (mv *manager) spec(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
-	if err := mv.host.Reconciler.Idle(ctx, ct.ID); err != nil {
+	if err := mv.host.Quiesce(ctx, ct.ID); err != nil {
 		return runtime.Spec{}, err
 	}
 	if ct.Host != mv.host.Config.Name {
@@ -234,12 +231,6 @@ func (mv *manager) CachedLayers() []api.CachedLayer {
 	}
 	return kept
 }
-
-// IdleGuard implements Runner.
-func (mv *manager) IdleGuard() func(do func()) bool { return mv.migrations.IdleGuard() }
-
-// Busy implements Runner.
-func (mv *manager) Busy(container int) bool { return mv.migrations.Busy(container) }
 
 // Progress implements Runner.
 func (mv *manager) Progress(operation string) cluster.Progress {

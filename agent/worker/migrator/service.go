@@ -64,7 +64,7 @@ func (ms *Service) handleCheck(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ms.Host.Checker.CheckSoon(id)
+	ms.Host.checkSoon(id)
 	keeps := runtime.CheckpointKeepsIdentity
 	if to := r.URL.Query().Get("to"); to != "" {
 		keeps = ms.Host.keepsIdentity(to)

@@ -15,23 +15,21 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // LimitWatcher records an event when a container of this host hits a limit. It also trims the boot logs.
 type LimitWatcher struct {
-	Host       string
-	Store      *store.Store
-	Reconciler *reconcile.Reconciler
-	Stats      worker.Stats
-	DiskStats  worker.DiskStats
-	Execer     worker.Execer
-	Timing     config.Timing
-	Record     func(cluster.TimelineEvent)
+	worker.Runtime
+	Host    string
+	Store   *store.Store
+	Applied *applied.Records
+	Timing  config.Timing
+	Record  func(cluster.TimelineEvent)
 
-	inherited map[int]reconcile.Run // runs found at startup; the previous agent recorded their hits
+	inherited map[int]applied.Run // runs found at startup; the previous agent recorded their hits
 
 	pollMu sync.Mutex // guards seen
 	seen   map[int]counterSample
@@ -65,9 +63,9 @@ type counterSample struct {
 	rateTotals        map[string]int64 // totals by rate name
 }
 
-// Open notes which containers are running already. Call it after the reconciler's Open and before its Run.
+// Open notes which containers are running already. Call it before the reconciler runs.
 func (lw *LimitWatcher) Open() {
-	lw.inherited, lw.seen = lw.Reconciler.Runs(), map[int]counterSample{}
+	lw.inherited, lw.seen = lw.Applied.Runs(), map[int]counterSample{}
 	lw.hits = map[hitKey]Hits{}
 }
 
@@ -211,10 +209,10 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 	if known = known && old.generation == c.Generation && old.epoch == c.Epoch; !known {
 		old = counterSample{}
 	}
-	if !lw.Reconciler.Applied(c) { // about to restart: the counters belong to the previous run
+	if !lw.Applied.Current(c) { // about to restart: the counters belong to the previous run
 		return false
 	}
-	fresh := !known && lw.inherited[c.ID] != reconcile.Run{Generation: c.Generation, Epoch: c.Epoch}
+	fresh := !known && lw.inherited[c.ID] != applied.Run{Generation: c.Generation, Epoch: c.Epoch}
 	next := counterSample{
 		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{}, rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
 	}

@@ -1,7 +1,7 @@
 // Package orphans does the periodic ownership work of a host, and serves the requests about its orphans. The rules of
 // ownership belong to package ownership.
 //
-// The one rule for callers: call Notify whenever an orphan was added or removed.
+// The one rule for callers: ring Sweeper.Wake whenever an orphan was added or removed.
 package orphans
 
 import (
@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -24,25 +25,19 @@ import (
 // sweepInterval is the longest time between two sweeps.
 const sweepInterval = 30 * time.Second
 
-// Migrations gives the sweeper access to the migrations of this host.
-type Migrations interface {
-	// IdleGuard returns a function that calls do only if no volume migration has run since, and reports whether do ran.
-	IdleGuard() func(do func()) bool
-	// CachedLayers lists the cached layers of containers that have left.
-	CachedLayers() []api.CachedLayer
-}
-
 // Sweeper finishes adoptions, releases unneeded volumes and cached layers, and reports the number of orphans.
 type Sweeper struct {
-	Host       string
-	Store      *store.Store
-	Guard      *ownership.Guard
-	Templates  *templates.Cache
-	Volumes    worker.Volumes
-	Log        *slog.Logger
-	Migrations Migrations
-	Expiry     *Expiry
-	Wake       wait.Bell // triggers a sweep
+	Host      string
+	Store     *store.Store
+	Guard     *ownership.Guard
+	Templates *templates.Cache
+	Volumes   worker.Volumes
+	Log       *slog.Logger
+	Locks     *lock.Table
+	Expiry    *Expiry
+	Wake      wait.Bell // triggers a sweep
+	// CachedLayers lists the cached layers of containers that have left.
+	CachedLayers func() []api.CachedLayer
 }
 
 // Run finishes adoptions, disposes of the volumes that this host does not need, and reports the number of orphans,
@@ -80,7 +75,7 @@ func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
 	if err != nil || len(stray) == 0 {
 		return err
 	}
-	return sw.Guard.DisposeVolumes(ctx, stray, sw.Migrations.IdleGuard())
+	return sw.Guard.DisposeVolumes(ctx, stray, sw.Locks.WatchVolumes())
 }
 
 // disposeCached disposes of the layers that the cache has given up, or that an earlier agent has cached.
@@ -89,7 +84,7 @@ func (sw *Sweeper) disposeCached(ctx context.Context) error {
 	if len(ids) == 0 {
 		return err
 	}
-	kept := sw.Migrations.CachedLayers()
+	kept := sw.CachedLayers()
 	for _, id := range ids {
 		if !slices.ContainsFunc(kept, func(k api.CachedLayer) bool { return k.Container == id }) {
 			err = errors.Join(err, sw.Guard.DisposeCached(ctx, id))
@@ -110,7 +105,7 @@ func (sw *Sweeper) strayVolumes() ([]string, error) {
 	if len(stray) == 0 {
 		return stray, nil
 	}
-	for _, k := range sw.Migrations.CachedLayers() {
+	for _, k := range sw.CachedLayers() {
 		if ct := s.Container(k.Container); ct != nil {
 			stray = slices.DeleteFunc(stray, func(source string) bool {
 				return slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Source == source })
@@ -156,9 +151,4 @@ func (sw *Sweeper) settled() bool {
 	stray, _ := sw.strayVolumes()
 	orphans, _ := sw.Guard.Store.OrphanIDs()
 	return len(stray) == 0 && (s.Host(sw.Host) == nil || s.Host(sw.Host).Orphans == len(orphans))
-}
-
-// Notify triggers a sweep. It does not block.
-func (sw *Sweeper) Notify() {
-	sw.Wake.Ring()
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -22,31 +23,11 @@ type observedState struct {
 	NeedsRules  bool   // the firewall rules of its NICs were flushed
 	BootPending bool   // it was here at boot and is not handled yet
 	BootUnknown bool   // the containers that were here at boot are not known yet
-	Applied     appliedState
+	Applied     applied.State
 	Uptime      time.Duration
 
 	Unclaimed bool   // the directory under its CTID holds other data
 	Missing   string // which of its data is absent; empty: none
-}
-
-// appliedState is the state that the agent last applied to a container. It is stored in run_dir, so a reboot clears it.
-type appliedState struct {
-	Boot         string         `json:"boot"` // kernel boot ID; records of other boots are ignored
-	Generation   uint64         `json:"generation"`
-	Epoch        uint64         `json:"epoch"`
-	Limits       cluster.Limits `json:"limits"` // as enforced by the kernel
-	Guarantee    int64          `json:"guarantee,omitempty"`
-	LimitsError  string         `json:"refused,omitempty"`    // why the kernel refused Limits
-	Failed       string         `json:"failed,omitempty"`     // why it failed in this epoch
-	Fault        fault          `json:"fault,omitempty"`      // it failed because of its disks
-	Network      string         `json:"network,omitempty"`    // fingerprint of the applied NICs
-	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied
-	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
-	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
-
-	Unreported unreportedStart `json:"unreported,omitzero"`
-	Disks      bootedDisks     `json:"disks,omitzero"`
-	Backoff    backoff         `json:"backoff,omitzero"`
 }
 
 // verb names one transition.
@@ -91,7 +72,7 @@ func decide(host string, c *cluster.Container, l observedState) action {
 		return adoptMigrated(host, c, l)
 	case l.Unclaimed:
 		return action{Do: doRelease}
-	case c != nil && c.Host == host && l.Applied.newer(c):
+	case c != nil && c.Host == host && l.Applied.Newer(c):
 		return action{Do: doNothing} // the replica is behind the leader's response and will catch up
 	case c == nil || c.Host != host:
 		if l.Present || l.Running {
@@ -178,8 +159,8 @@ func adoptMigrated(host string, c *cluster.Container, l observedState) action {
 
 // adopted returns the applied state of a container that was found running. If a migration has brought it, it has the
 // epoch of the commit, so that a restart that was requested since is still carried out.
-func adopted(c *cluster.Container, before appliedState) appliedState {
-	a := appliedState{Generation: c.Generation, Epoch: c.Epoch}
+func adopted(c *cluster.Container, before applied.State) applied.State {
+	a := applied.State{Generation: c.Generation, Epoch: c.Epoch}
 	if c.Arrival.Generation == c.Generation && before.Generation != c.Generation && c.State == cluster.Running {
 		a.Epoch = min(c.Arrival.Epoch, c.Epoch)
 	}
@@ -218,7 +199,7 @@ func getRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was resuming"}
 	case l.Applied.Generation == 0 && c.State == cluster.Running: // nothing was applied since this host booted
 		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"}
-	case !l.Applied.current(c):
+	case !l.Applied.Current(c):
 		return action{Do: doStart}
 	case l.Applied.Failed == "":
 		return action{Do: doHandleExit}
@@ -233,14 +214,4 @@ func report(c *cluster.Container, s cluster.ContainerState, detail string) actio
 		return action{Do: doNothing}
 	}
 	return action{Do: doReport, State: s, Detail: detail}
-}
-
-// current reports whether a has the generation and epoch of c.
-func (a appliedState) current(c *cluster.Container) bool {
-	return a.Generation == c.Generation && a.Epoch == c.Epoch
-}
-
-// newer reports whether a has a later generation or epoch than c.
-func (a appliedState) newer(c *cluster.Container) bool {
-	return a.Generation > c.Generation || a.Generation == c.Generation && a.Epoch > c.Epoch
 }

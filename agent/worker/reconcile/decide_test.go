@@ -3,6 +3,7 @@ package reconcile
 import (
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -19,7 +20,7 @@ func TestDecide(t *testing.T) {
 		}
 		return c
 	}
-	did := appliedState{Generation: 3, Epoch: 5, Limits: limits}
+	did := applied.State{Generation: 3, Epoch: 5, Limits: limits}
 	up, down := observedState{Running: true, Present: true, Applied: did}, observedState{Present: true, Applied: did}
 	with := func(l observedState, change func(*observedState)) observedState {
 		change(&l)
@@ -46,7 +47,7 @@ func TestDecide(t *testing.T) {
 		"started, not yet reported": {
 			ct(func(c *cluster.Container) { c.State = cluster.Starting }), up, action{Do: doReport, State: cluster.Running},
 		},
-		"running after the agent's record was lost": {ct(nil), with(up, func(l *observedState) { l.Applied = appliedState{} }), action{Do: doAdopt}},
+		"running after the agent's record was lost": {ct(nil), with(up, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doAdopt}},
 		"somebody has flushed the host's firewall":  {ct(nil), with(up, func(l *observedState) { l.NeedsRules = true }), action{Do: doConnect}},
 		"restart":                   {ct(func(c *cluster.Container) { c.Epoch = 6 }), up, action{Do: doStop}},
 		"restart, stopped by now":   {ct(func(c *cluster.Container) { c.Epoch = 6 }), down, action{Do: doStart}},
@@ -68,10 +69,10 @@ func TestDecide(t *testing.T) {
 			action{Do: doStart},
 		},
 		"after a reboot": {
-			ct(nil), with(down, func(l *observedState) { l.Applied = appliedState{} }), action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"},
+			ct(nil), with(down, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"},
 		},
 		"after a reboot during its start": {
-			ct(func(c *cluster.Container) { c.State = cluster.Starting }), with(down, func(l *observedState) { l.Applied = appliedState{} }), action{Do: doStart},
+			ct(func(c *cluster.Container) { c.State = cluster.Starting }), with(down, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doStart},
 		},
 		"new limits":                      {ct(func(c *cluster.Container) { c.Limits.RAM = 2 << 20 }), up, action{Do: doUpdate}},
 		"another resolver":                {ct(func(c *cluster.Container) { c.NameServers = []string{"10.0.0.1"} }), up, action{Do: doResolve}},
@@ -115,7 +116,7 @@ func TestDecide(t *testing.T) {
 func TestDecideConverges(t *testing.T) {
 	for _, desired := range []cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed} {
 		for _, running := range []bool{true, false} {
-			for _, old := range []appliedState{{}, {Generation: 1, Epoch: 1}, {Generation: 1, Epoch: 2}, {Generation: 1, Epoch: 2, Failed: "why"}} {
+			for _, old := range []applied.State{{}, {Generation: 1, Epoch: 1}, {Generation: 1, Epoch: 2}, {Generation: 1, Epoch: 2, Failed: "why"}} {
 				c := &cluster.Container{ID: 101, Host: "host1", Generation: 1, Epoch: 2, Desired: desired, State: cluster.Pending}
 				l := observedState{Running: running, Present: true, Applied: old}
 				steps := 0
@@ -160,7 +161,7 @@ func simulateAction(c **cluster.Container, l *observedState, a action) {
 	case doAdopt:
 		l.Applied = adopted(*c, l.Applied)
 	case doStart:
-		l.Running, l.Applied = true, appliedState{Generation: (*c).Generation, Epoch: (*c).Epoch, Limits: (*c).Limits}
+		l.Running, l.Applied = true, applied.State{Generation: (*c).Generation, Epoch: (*c).Epoch, Limits: (*c).Limits}
 	case doStop:
 		l.Running = false
 	case doHandleExit:
@@ -178,7 +179,7 @@ func TestDecideWithSavedMemory(t *testing.T) {
 	ct := func(want cluster.Desired, state cluster.ContainerState) *cluster.Container {
 		return &cluster.Container{ID: 101, Host: "host1", Generation: 3, Epoch: 5, Desired: want, State: state}
 	}
-	did := appliedState{Generation: 3, Epoch: 5}
+	did := applied.State{Generation: 3, Epoch: 5}
 	for name, c := range map[string]struct {
 		c    *cluster.Container
 		l    observedState

@@ -5,29 +5,21 @@ import (
 	"errors"
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// fault says which kind of disk fault has ended a container's run or its start.
-type fault string
-
-const (
-	faultMissing  fault = "missing"  // it is started again when its data is back
-	faultOutdated fault = "outdated" // its standby has newer disks
-	faultErrors   fault = "errors"
-)
-
 // faultOf classifies the error of a start. Without a standby, errors of the disk are left to the restart policy.
-func faultOf(c *cluster.Container, err error) fault {
+func faultOf(c *cluster.Container, err error) applied.Fault {
 	switch {
 	case errors.As(err, new(*ownership.MissingError)):
-		return faultMissing
+		return applied.FaultMissing
 	case errors.As(err, new(*ownership.OutdatedError)):
-		return faultOutdated
+		return applied.FaultOutdated
 	case c.HA.Ready && runtime.IsDiskFault(err) && !errors.As(err, new(ScriptError)):
-		return faultErrors
+		return applied.FaultErrors
 	}
 	return ""
 }
@@ -36,11 +28,11 @@ func faultOf(c *cluster.Container, err error) fault {
 // any other.
 func afterFault(c *cluster.Container, l observedState) (action, bool) {
 	switch a := l.Applied; {
-	case !a.current(c):
+	case !a.Current(c):
 		return action{}, false
 	case a.Fault == "":
 		return action{Do: doFail}, c.DiskFailed()
-	case a.Fault == faultMissing && l.Missing == "":
+	case a.Fault == applied.FaultMissing && l.Missing == "":
 		return action{Do: doStart}, true
 	case !c.DiskFailed():
 		return action{Do: doReportFault}, true
@@ -49,7 +41,7 @@ func afterFault(c *cluster.Container, l observedState) (action, bool) {
 }
 
 // fail kills a container whose disk was reported as failed while it ran. It could write nothing in a shutdown.
-func fail(ctx context.Context, rc *Reconciler, c *cluster.Container, a appliedState) error {
+func fail(ctx context.Context, rc *Reconciler, c *cluster.Container, a applied.State) error {
 	c, err := rc.Store.Read(ctx, c.ID) // the replica may still show the fault of an earlier run
 	if err != nil {
 		return err
@@ -60,14 +52,14 @@ func fail(ctx context.Context, rc *Reconciler, c *cluster.Container, a appliedSt
 	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
 		return err
 	}
-	a.Failed, a.Fault, a.Backoff = c.DiskFault.Reason, faultErrors, backoff{}
-	return rc.record(c.ID, a)
+	a.Failed, a.Fault, a.Backoff = c.DiskFault.Reason, applied.FaultErrors, applied.Backoff{}
+	return rc.Applied.Record(c.ID, a)
 }
 
 // reportFault commits the disk fault that has ended a start.
-func reportFault(ctx context.Context, rc *Reconciler, c *cluster.Container, a appliedState) error {
+func reportFault(ctx context.Context, rc *Reconciler, c *cluster.Container, a applied.State) error {
 	f := cluster.DiskFault{Reason: a.Failed, Epoch: a.Epoch}
-	if a.Fault != faultOutdated && c.HA.Leased() {
+	if a.Fault != applied.FaultOutdated && c.HA.Leased() {
 		f.LagMS = rc.Takeover.Unsynced(c).Milliseconds()
 	}
 	_, err := rc.Store.Commit(ctx, state.ReportDiskFault{ID: c.ID, Host: rc.Host, Generation: c.Generation, Fault: f})

@@ -12,19 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
-
-// unreportedStart describes a start without a leader, until it is reported. The zero value is no such start.
-type unreportedStart struct {
-	Pending bool   `json:"pending,omitempty"`
-	OnBoot  bool   `json:"onboot,omitempty"`  // it was not wanted running, but its onboot setting is yes
-	Fault   string `json:"fault,omitempty"`   // why it counts as a restart; empty: it does not
-	Earlier int    `json:"earlier,omitempty"` // number of unreported restarts before this one
-}
 
 // LeaderlessBoot starts the containers of a host that has booted and finds no leader. It starts only those that the
 // evidence allows, and leaves all others to the reconciler.
@@ -48,7 +42,7 @@ func NewLeaderlessBoot(rc *Reconciler, migrations func() ([]string, error)) *Lea
 // has taken over the boot.
 func (lb *LeaderlessBoot) Run(ctx context.Context) error {
 	rc, last := lb.rc, ""
-	for since := time.Now(); lb.bootOpen(); {
+	for since := time.Now(); lb.rc.Applied.BootUnknown(); {
 		if wait.Sleep(ctx, rc.Timing.Retry) != nil {
 			return nil
 		}
@@ -78,10 +72,10 @@ func (lb *LeaderlessBoot) WaitNeeded(ctx context.Context) bool {
 // Observe returns the state and detail to show for a container of this host. Until the host has reported after a boot,
 // the record describes the time before the boot.
 func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState, string) {
-	if !lb.bootOpen() {
+	if !lb.rc.Applied.BootUnknown() {
 		return c.State, c.Detail
 	}
-	a := lb.rc.lastApplied(c.ID)
+	a := lb.rc.Applied.Get(c.ID).State
 	status, err := lb.rc.Inspector.Status(c.ID)
 	state, detail := c.State, c.Detail
 	switch {
@@ -102,13 +96,6 @@ func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState,
 	return state, detail
 }
 
-// bootOpen reports whether the host has booted and the reconciler is still waiting for the leader's state.
-func (lb *LeaderlessBoot) bootOpen() bool {
-	lb.rc.mu.Lock()
-	defer lb.rc.mu.Unlock()
-	return lb.rc.bootUnknown()
-}
-
 func (lb *LeaderlessBoot) leaderless() bool {
 	leader, _ := lb.rc.Store.Leader()
 	return leader == ""
@@ -120,7 +107,7 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 	e := evidence{known: rc.Store.State()}
 	var due []*cluster.Container
 	for _, c := range e.known.On(rc.Host) {
-		if !rc.lastApplied(c.ID).Unreported.Pending && (c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
+		if !rc.Applied.Get(c.ID).Unreported.Pending && (c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
 			due = append(due, c)
 		}
 	}
@@ -142,7 +129,7 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 			_ = g.Wait() // always nil
 		}
 		g.Go(func() error {
-			lb.asStep(c.ID, func() { lb.note(c, lb.start(ctx, e, c)) })
+			rc.asStep(c.ID, func() { lb.note(c, lb.start(ctx, e, c)) })
 			return nil
 		})
 	}
@@ -171,35 +158,10 @@ func (lb *LeaderlessBoot) note(c *cluster.Container, err error) {
 	}
 }
 
-// asStep calls do as a step of the reconciler, so that steps, migrations and root locks wait for it. It does nothing
-// while the reconciler works on the container.
-func (lb *LeaderlessBoot) asStep(id int, do func()) {
-	rc, stepped := lb.rc, make(chan struct{})
-	j := &job{wake: wait.NewBell(), stepped: stepped}
-	rc.mu.Lock()
-	busy := rc.jobs[id] != nil
-	if !busy {
-		rc.jobs[id] = j
-	}
-	rc.mu.Unlock()
-	if busy {
-		return
-	}
-	do()
-	rc.mu.Lock()
-	delete(rc.jobs, id)
-	again := j.again
-	rc.mu.Unlock()
-	close(stepped)
-	if again {
-		rc.Enqueue(id)
-	}
-}
-
 // start starts a container if the reconciler would, and the evidence allows it. The error says why it did not.
 func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Container) error {
 	rc := lb.rc
-	if rc.shuttingDown.Load() || !lb.bootOpen() || !lb.leaderless() || rc.Store.State() != e.known {
+	if rc.Locks.ShuttingDown() || !lb.rc.Applied.BootUnknown() || !lb.leaderless() || rc.Store.State() != e.known {
 		return nil
 	}
 	l, err := rc.observe(e.known, c.ID)
@@ -213,11 +175,11 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	if a.Do != doStart && a.Do != doStartOnBoot {
 		return nil
 	}
-	return lb.launchIfSafe(ctx, e, c, l, unreportedStart{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
+	return lb.launchIfSafe(ctx, e, c, l, applied.Unreported{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
 }
 
 // launchIfSafe calls launch if the evidence allows it. The error says why it did not.
-func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *cluster.Container, l observedState, how unreportedStart) error {
+func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *cluster.Container, l observedState, how applied.Unreported) error {
 	rc := lb.rc
 	stored, err := rc.Guard.Store.Record(c.ID)
 	switch why := e.objection(c, stored); {
@@ -230,16 +192,16 @@ func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *clust
 	case !rc.Templates.Use(c.Digest):
 		return errors.New("its template is not on this host")
 	}
-	if err := rc.revokeLocks(ctx, c.ID, false); err != nil {
+	if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
 		return err
 	}
 	return lb.launch(ctx, c, l.Memory, how)
 }
 
 // launch starts or resumes a container, and records the outcome for the reconciler.
-func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memory runtime.Suspension, how unreportedStart) (err error) {
+func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memory runtime.Suspension, how applied.Unreported) (err error) {
 	rc := lb.rc
-	done := appliedState{
+	done := applied.State{
 		Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee,
 		DNS: spec.ResolverFingerprint(c), Unreported: how,
 	}
@@ -254,8 +216,8 @@ func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memo
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(c, err)
 	}
-	done.Backoff = backoffAfterStart(rc.lastApplied(c.ID), done, uptime(), rc.Timing.Restart)
-	if err := rc.record(c.ID, done); err != nil || done.Failed != "" {
+	done.Backoff = backoffAfterStart(rc.Applied.Get(c.ID).State, done, uptime(), rc.Timing.Restart)
+	if err := rc.Applied.Record(c.ID, done); err != nil || done.Failed != "" {
 		return err
 	}
 	rc.watchExit(c.ID)
@@ -282,11 +244,11 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	if a.Unreported.OnBoot { // the report has requested the start that already happened
 		a.Epoch = now.Epoch
 	}
-	a.Unreported = unreportedStart{}
-	if err := rc.record(c.ID, a); err != nil || !l.Running {
+	a.Unreported = applied.Unreported{}
+	if err := rc.Applied.Record(c.ID, a); err != nil || !l.Running {
 		return err
 	}
 	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
-	_, err = rc.commitReport(ctx, a.Disks.completed(running))
+	_, err = rc.commitReport(ctx, a.Disks.Completed(running))
 	return err
 }

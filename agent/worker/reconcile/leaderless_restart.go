@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime/wait"
@@ -25,8 +27,8 @@ func (lr LeaderlessRestart) Run(ctx context.Context) error {
 		}
 		s := rc.Store.State()
 		for _, c := range s.On(rc.Host) {
-			if c.Desired == cluster.WantRunning && rc.Applied(c) {
-				lr.Boot.asStep(c.ID, func() { lr.Boot.note(c, lr.restart(ctx, s, c)) })
+			if c.Desired == cluster.WantRunning && rc.Applied.Current(c) {
+				rc.asStep(c.ID, func() { lr.Boot.note(c, lr.restart(ctx, s, c)) })
 			}
 		}
 	}
@@ -36,7 +38,7 @@ func (lr LeaderlessRestart) Run(ctx context.Context) error {
 // restart takes the steps that the reconciler would take after an exit, without their reports.
 func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *cluster.Container) error {
 	rc := lr.Boot.rc
-	if status, err := rc.Inspector.Status(c.ID); err != nil || status.Running || rc.shuttingDown.Load() {
+	if status, err := rc.Inspector.Status(c.ID); err != nil || status.Running || rc.Locks.ShuttingDown() {
 		return err
 	}
 	l, err := rc.observe(s, c.ID)
@@ -44,10 +46,10 @@ func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *clus
 		return err
 	}
 	how := l.Applied.Unreported
-	l.Applied.Unreported, l.BootPending = unreportedStart{}, false
+	l.Applied.Unreported, l.BootPending = applied.Unreported{}, false
 	switch a := decide(rc.Host, c, l); {
 	case a.Do == doHandleExit:
-		if err := rc.revokeLocks(ctx, c.ID, false); err != nil {
+		if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
 			return err
 		}
 		return rc.handleExit(ctx, c)

@@ -5,15 +5,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestBackoffGrowsAndResets(t *testing.T) {
-	var b backoff
+	var b applied.Backoff
 	var delays []time.Duration
 	for _, ran := range []time.Duration{0, 0, 59, 0, 0, 0, 0, 0, 60, 0} {
 		b.Started = b.Due
-		b = b.ended(b.Started+ran*time.Second, time.Second, false)
+		b = b.Ended(b.Started+ran*time.Second, time.Second, false)
 		delays = append(delays, b.Delay/time.Second)
 	}
 	if want := []time.Duration{1, 2, 4, 8, 16, 32, 60, 60, 1, 2}; !slices.Equal(delays, want) {
@@ -38,7 +39,7 @@ func TestRestartPolicy(t *testing.T) {
 		{cluster.RestartAlways, true, 10, doStart, 0},
 	} {
 		ct := &cluster.Container{Host: "h", Generation: 1, Epoch: 1, Desired: cluster.WantRunning, State: cluster.Running, Restart: c.policy}
-		l := observedState{Uptime: c.now, Applied: appliedState{Generation: 1, Epoch: 1, Failed: "why", Backoff: backoff{Due: 10, Clean: c.clean}}}
+		l := observedState{Uptime: c.now, Applied: applied.State{Generation: 1, Epoch: 1, Failed: "why", Backoff: applied.Backoff{Due: 10, Clean: c.clean}}}
 		if got := decide("h", ct, l); got.Do != c.do || got.Wake != c.wake {
 			t.Errorf("%+v gives %+v", c, got)
 		}

@@ -11,18 +11,22 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
-	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // RouteSyncer keeps the host's routes and firewall rules in line with the replicated state.
 type RouteSyncer struct {
-	Config     config.Config
-	Store      *store.Store
-	Network    worker.Network
+	*Isolator
 	Reconciler *Reconciler
 	Log        *slog.Logger
+}
+
+// Isolator installs the rules that say whom containers may reach.
+type Isolator struct {
+	Config  config.Config
+	Store   *store.Store
+	Network runtime.HostNetwork
 
 	mu       sync.Mutex         // orders the calls of Isolate by the age of their state
 	isolated *runtime.Isolation // what is installed; nil: unknown
@@ -78,14 +82,14 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 
 // SeparateProjects applies the current state to the rules between projects. It must succeed before a container gets its
 // NICs: other hosts may not know the container yet, so its own host must know all others.
-func (rs *RouteSyncer) SeparateProjects() error {
+func (rs *Isolator) SeparateProjects() error {
 	if !spec.SeparatesProjects(rs.Store.State()) {
 		return nil
 	}
 	return rs.isolate()
 }
 
-func (rs *RouteSyncer) isolate() error {
+func (rs *Isolator) isolate() error {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	s := rs.Store.State()
@@ -110,7 +114,8 @@ func (rs *RouteSyncer) checkFlushed(ctx context.Context) bool {
 	if err != nil {
 		rs.Log.Warn("failed to check the firewall rules of containers", "error", err)
 	}
-	if flushed && rs.Reconciler.reapplyRules() {
+	if flushed && rs.Reconciler.Applied.LoseRules() {
+		rs.Reconciler.EnqueueAll()
 		rs.Log.Info("the firewall rules of containers were missing; reapplying them")
 	}
 	return flushed

@@ -23,7 +23,7 @@ const reportTimeout = 5 * time.Second
 // state is unchanged, so they run again when the host is back. Afterwards this agent starts no more containers.
 func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err error) {
 	ctx = context.WithoutCancel(ctx) // the caller may disconnect
-	rc.shuttingDown.Store(true)
+	rc.Locks.ShutDown()
 	wait, cancel := context.WithTimeout(ctx, rc.Timing.Quorum)
 	defer cancel()
 	replayed := rc.Store.WaitReplayed(wait)
@@ -32,7 +32,7 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 	}
 	here := slices.Clone(rc.Store.State().On(rc.Host))
 	for i, c := range here {
-		if rc.lastApplied(c.ID).Unreported.OnBoot {
+		if rc.Applied.Get(c.ID).Unreported.OnBoot {
 			started := *c
 			started.Desired, here[i] = cluster.WantRunning, &started
 		}
@@ -68,7 +68,7 @@ func shutdownOrder(cs []*cluster.Container, host string) (groups [][]*cluster.Co
 // suspendOrStop suspends or stops a container, as how requests, and stops it if suspending fails. Unless the replica is
 // current, it skips a frozen container, which may belong to a migration.
 func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, how string, replayed bool) error {
-	if err := rc.Idle(ctx, c.ID); err != nil {
+	if err := rc.Locks.Quiesce(ctx, c.ID); err != nil {
 		return err
 	}
 	st, err := rc.Inspector.Status(c.ID)

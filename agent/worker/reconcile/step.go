@@ -10,6 +10,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -23,20 +25,17 @@ const (
 
 // step performs one transition of a container. more reports whether another step is due immediately.
 func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
-	if rc.shuttingDown.Load() {
+	if rc.Locks.ShuttingDown() {
 		return false, nil
 	}
 	s := rc.Store.State()
 	c := s.Container(id)
 	mine := c != nil && c.Host == rc.Host
-	if mine && takenOver(c, rc.lastApplied(id)) {
-		if rc.Migrating(id) { // the migration that the failover aborted removes its copy, and then enqueues the container
+	if mine && takenOver(c, rc.Applied.Get(id).State) {
+		if rc.Locks.Held(id, lock.Migration) { // the migration that the failover aborted removes its copy, and then enqueues the container
 			return false, nil
 		}
-		rc.mu.Lock()
-		rootLocked := activeLocks(rc.locks[id])
-		rc.mu.Unlock()
-		if err := rc.Takeover.prepare(ctx, c, rootLocked); err != nil {
+		if err := rc.Takeover.prepare(ctx, c, rc.Locks.Held(id, lock.Root)); err != nil {
 			_, unreported := rc.report(ctx, c, cluster.Failed, runtime.Explain(err, rc.Host))
 			return false, errors.Join(err, unreported)
 		}
@@ -57,26 +56,30 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.watchExit(id)
 	}
 	a := decide(rc.Host, c, l)
-	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.restarting() && (a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
+	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.Restarting() && (a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
 		a = action{Do: doNothing, Wake: l.Uptime + 5*rc.Timing.Retry}
 	}
 	if a.Wake != 0 {
-		rc.alarms.set(id, a.Wake)
+		rc.setAlarm(id, a.Wake)
 	}
 	if a.Do != doNothing {
 		rc.Log.Debug("container", "id", id, "do", a.Do, "state", a.State)
 	}
 	if mine && l.BootPending && a.Do != doStart && a.Do != doStartOnBoot && a.Do != doHalt {
-		rc.markBootHandled(id)
+		rc.Applied.BootHandled(id)
 	}
 	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
-		if err := rc.revokeLocks(ctx, id, keepsDisks(a.Do, s.ActiveTask(id))); err != nil {
+		modes := lock.Root
+		if !keepsDisks(a.Do, s.ActiveTask(id)) {
+			modes |= lock.Disks
+		}
+		if err := rc.Locks.Revoke(ctx, id, modes); err != nil {
 			return false, err
 		}
 	}
 	switch a.Do {
 	case doAdopt:
-		if err := rc.record(id, adopted(c, l.Applied)); err != nil {
+		if err := rc.Applied.Record(id, adopted(c, l.Applied)); err != nil {
 			return false, err
 		}
 		when := cluster.ScriptPostmigrate // it was migrated here while running
@@ -123,7 +126,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return false, rc.destroy(ctx, c)
 	case doRelease:
 		if err := rc.Guard.Dispose(ctx, id); errors.Is(err, ownership.ErrAwaitsProof) {
-			rc.alarms.set(id, uptime()+ownership.ProofRetry)
+			rc.setAlarm(id, uptime()+ownership.ProofRetry)
 			return false, rc.Lifecycle.Stop(ctx, id, 0) // its addresses belong to the owner's copy
 		} else if err != nil || !mine {
 			return false, err
@@ -132,6 +135,14 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		return !unclaimed, err
 	}
 	return false, nil
+}
+
+// keepsDisks reports whether a transition leaves the disk images where they are. task is the container's, or nil.
+func keepsDisks(do verb, task *cluster.Operation) bool {
+	if do == doTask {
+		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup)
+	}
+	return do == doStop || do == doFail || do == doReportFault || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
 }
 
 // observe returns the observed state of a container, including its status from the kernel.
@@ -167,13 +178,12 @@ func (rc *Reconciler) observeCached(s *state.State, id int) (observedState, erro
 		}
 	}
 	op := s.ActiveMigration(id)
-	busy := rc.Migrating(id)
-	rc.mu.Lock()
-	defer rc.mu.Unlock()
+	migrating, e := rc.Locks.Held(id, lock.Migration), rc.Applied.Get(id)
 	return observedState{
-		Uptime: uptime(), Present: rc.present[id], Applied: rc.applied[id], Network: network, BootPending: rc.bootPending(id), BootUnknown: rc.bootUnknown(), Task: s.ActiveTask(id) != nil,
-		NeedsRules: rc.needsRules[id], RootLocked: activeLocks(rc.locks[id]), Watched: rc.waiting[id],
-		Migrating: busy || op != nil && (op.From == rc.Host || op.To == rc.Host),
+		Uptime: uptime(), Network: network, Task: s.ActiveTask(id) != nil, Watched: rc.exits.watched(id),
+		Applied: e.State, Present: e.Present, NeedsRules: e.NeedsRules,
+		BootPending: e.BootPending, BootUnknown: e.BootUnknown, RootLocked: rc.Locks.Held(id, lock.Root),
+		Migrating: migrating || op != nil && (op.From == rc.Host || op.To == rc.Host),
 	}, nil
 }
 
@@ -206,7 +216,7 @@ func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportConta
 		class, _ := runtime.LoadCPUClass(rc.Checkpointer.MemoryDir(report.ID)) // the scheduler can do without it
 		report.SavedCPUClass = class.Name()
 	}
-	if rc.lastApplied(report.ID).restarting() {
+	if rc.Applied.Get(report.ID).Restarting() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rc.Timing.Quorum)
 		defer cancel()
@@ -251,7 +261,7 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	free := sync.OnceFunc(func() { turn(); <-rc.starts })
 	defer free()
 	rc.kills.take(c.ID) // discard one that is left from an earlier run
-	done := appliedState{Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee, DNS: spec.ResolverFingerprint(now)}
+	done := applied.State{Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee, DNS: spec.ResolverFingerprint(now)}
 	if l.Memory != "" { // a resumed container keeps its files
 		done.DNS = unknownDNS
 	}
@@ -270,14 +280,14 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(now, err)
 	}
 	if l.Running { // it has not booted
-		done.Disks = bootedDisks{}
+		done.Disks = applied.Disks{}
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
 	if resuming && done.Failed != "" && done.Fault == "" && done.Backoff.Due == 0 {
-		done.Backoff = done.Backoff.ended(uptime(), rc.Timing.Restart, false)
+		done.Backoff = done.Backoff.Ended(uptime(), rc.Timing.Restart, false)
 	}
 	free()
-	if err := rc.record(c.ID, done); err != nil {
+	if err := rc.Applied.Record(c.ID, done); err != nil {
 		return false, err
 	}
 	if done.Backoff.Due != 0 {
@@ -296,12 +306,12 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))
 	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
-	_, err = rc.commitReport(ctx, done.Disks.completed(running))
+	_, err = rc.commitReport(ctx, done.Disks.Completed(running))
 	return false, err
 }
 
 // startContainer fetches the template if needed and starts or resumes c. It returns the fingerprint of the NICs.
-func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool, disks *bootedDisks) (network string, err error) {
+func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool, disks *applied.Disks) (network string, err error) {
 	if err := rc.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
 		return "", err
 	}
@@ -318,8 +328,8 @@ func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, 
 	if suspended {
 		return spec.Fingerprint(want.NICs), rc.Lifecycle.Start(ctx, want)
 	}
-	*disks = bootedDisks{LayerSpace: c.Limits.DiskSpace()}
-	want.NotResized = func(e runtime.DiskError) { disks.add(c, e) }
+	*disks = applied.Disks{LayerSpace: c.Limits.DiskSpace()}
+	want.NotResized = func(e runtime.DiskError) { disks.Add(c, e) }
 	return spec.Fingerprint(want.NICs), rc.Scripted.Start(ctx, c, want)
 }
 
@@ -351,7 +361,7 @@ func (rc *Reconciler) destroy(ctx context.Context, c *cluster.Container) error {
 	if err := rc.Guard.Engine.Destroy(ctx, c.ID); err != nil {
 		return err
 	}
-	if err := rc.Remove(c.ID); err != nil {
+	if err := rc.Applied.Remove(c.ID); err != nil {
 		return err
 	}
 	rc.Templates.Use(c.Digest) // it was in use until now
@@ -368,7 +378,7 @@ func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, now cluste
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Detail: detail, Halted: true,
 	})
 	if err == nil {
-		err = rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch + 1})
+		err = rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch + 1})
 	}
 	return err
 }
@@ -386,7 +396,7 @@ func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) err
 // handleExit tears down a container whose init exited, and records why. A container that rebooted is started again.
 // For any other, the restart policy decides.
 func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) error {
-	end := rc.takeExitReason(ctx, c.ID)
+	end := rc.exits.take(ctx, c.ID)
 	if end == "" || end == runtime.Finished {
 		logged, err := rc.Inspector.ExitReasonFromLog(c.ID)
 		if err != nil { // the container controls the log, so it may be invalid
@@ -394,20 +404,20 @@ func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) erro
 		}
 		end = cmp.Or(logged, end)
 	}
-	oomKilled := rc.KilledByOOM(c)
+	oomKilled := rc.Limits.KilledByOOM(c)
 	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
 		return err
 	}
-	a := rc.lastApplied(c.ID)
+	a := rc.Applied.Get(c.ID).State
 	if end == runtime.Rebooted {
 		rc.Log.Info("a container rebooted", "container", c.ID)
 		a.Epoch--
-		return rc.record(c.ID, a)
+		return rc.Applied.Record(c.ID, a)
 	}
 	a.Failed = describeExit(c.Name, end, len(rc.Store.State().ApplicationOf(c).Args()) > 0, oomKilled)
 	rc.Log.Info("a container exited", "container", c.ID, "why", a.Failed)
-	a.Backoff = a.Backoff.ended(uptime(), rc.Timing.Restart, end == runtime.Halted || end == runtime.Finished)
-	return rc.record(c.ID, a)
+	a.Backoff = a.Backoff.Ended(uptime(), rc.Timing.Restart, end == runtime.Halted || end == runtime.Finished)
+	return rc.Applied.Record(c.ID, a)
 }
 
 // describeExit tells the user why the named container exited.
@@ -435,30 +445,4 @@ func describeExit(name string, end runtime.ExitReason, isApplication, oomKilled 
 		return what + ": " + noMemory
 	}
 	return what + "; see 'vzcluster logs'"
-}
-
-// exitTimeout limits the wait for the exit reason of a container.
-const exitTimeout = 2 * time.Second
-
-// takeExitReason returns and clears the exit reason that watchExit recorded. It returns "" if there is none.
-func (rc *Reconciler) takeExitReason(ctx context.Context, id int) runtime.ExitReason {
-	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
-	defer cancel()
-	for {
-		changed := rc.appliedChanged()
-		rc.mu.Lock()
-		end, waiting := rc.exits[id], rc.waiting[id]
-		if !waiting {
-			delete(rc.exits, id)
-		}
-		rc.mu.Unlock()
-		if !waiting {
-			return end
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ""
-		}
-	}
 }

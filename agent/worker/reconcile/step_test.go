@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
@@ -35,10 +37,13 @@ func TestUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct{ watched, flushed, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
-		rc := &Reconciler{
-			Host: c.Host, Migrating: func(int) bool { return false },
-			applied: map[int]appliedState{c.ID: {Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network}},
-			waiting: map[int]bool{c.ID: tc.watched}, needsRules: map[int]bool{c.ID: tc.flushed},
+		rc := &Reconciler{Host: c.Host, Locks: &lock.Table{}}
+		rc.Applied = recordsWith(t, c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network})
+		if tc.watched {
+			rc.exits.Store(c.ID, &exit{})
+		}
+		if tc.flushed {
+			rc.Applied.LoseRules()
 		}
 		if got := rc.upToDate(s, c.ID); got != tc.want {
 			t.Errorf("%+v: upToDate = %v", tc, got)

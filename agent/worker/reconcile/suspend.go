@@ -6,6 +6,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -33,14 +34,14 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	rc.Log.Error("failed to suspend a container", "container", c.ID, "error", err)
-	a := appliedState{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits}
+	a := applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits}
 	if errors.Is(err, runtime.ErrBroken) {
 		if err := rc.Lifecycle.Kill(ctx, c.ID); err != nil {
 			return err
 		}
 		a.Epoch-- // triggers a restart, as after any fault
 	}
-	if err := rc.record(c.ID, a); err != nil {
+	if err := rc.Applied.Record(c.ID, a); err != nil {
 		return err
 	}
 	_, err = rc.commitReport(ctx, state.ReportContainer{

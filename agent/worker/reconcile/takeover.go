@@ -6,14 +6,9 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 )
-
-// Leases keeps highly available containers from running without a lease.
-type Leases interface {
-	// Admit returns when a container may start. The record must come from the leader.
-	Admit(ctx context.Context, c *cluster.Container) error
-}
 
 // Takeover prepares this host for a container that has failed over to it, and tells another host what it would take over.
 type Takeover struct {
@@ -26,7 +21,7 @@ type Takeover struct {
 }
 
 // takenOver reports whether c has failed over to its host, and nothing was applied to it there since the host booted.
-func takenOver(c *cluster.Container, a appliedState) bool {
+func takenOver(c *cluster.Container, a applied.State) bool {
 	return c.HA.TakenOver == c.Generation && a.Generation < c.Generation
 }
 

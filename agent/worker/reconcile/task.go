@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -68,14 +69,12 @@ func (rc *Reconciler) RecoverAfterTask(ctx context.Context, kind cluster.Operati
 		}
 		return rc.Checkpointer.Thaw(ctx, spec)
 	}
-	rc.mu.Lock()
-	applied := rc.applied[c.ID]
-	rc.mu.Unlock()
-	failed := applied.Failed != "" && applied.Generation == c.Generation && applied.Epoch == c.Epoch
+	last := rc.Applied.Get(c.ID)
+	failed := last.Failed != "" && last.Current(c)
 	if err != nil || st.Running || kind == cluster.OpBackup || failed {
 		return err
 	}
-	return rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch - 1})
+	return rc.Applied.Record(c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch - 1})
 }
 
 // waitTaskEnded waits until the replica shows that the task has ended, so that it is not run again.

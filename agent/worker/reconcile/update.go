@@ -4,18 +4,52 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// handleSync waits until this host has applied the requested change.
+func (rc *Reconciler) handleSync(r *http.Request, req peer.SyncRequest) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		changed := rc.Applied.Changed()
+		a := rc.Applied.Get(id).State
+		if a.Epoch >= req.Epoch && (req.Limits == nil || a.Limits == *req.Limits) && (req.Network == "" || a.Network == req.Network) && (req.DNS == nil || a.DNS == *req.DNS) {
+			if a.LimitsError != "" && req.Limits != nil {
+				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.LimitsError)
+			}
+			if a.NetworkError != "" && req.Network != "" {
+				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.NetworkError)
+			}
+			if a.DNSError != "" && req.DNS != nil {
+				return nil, api.Errorf(api.CodeRefused, "nothing was changed", "%s", a.DNSError)
+			}
+			return nil, nil
+		}
+		select {
+		case <-changed:
+		case <-r.Context().Done():
+			return nil, r.Context().Err()
+		}
+	}
+}
+
 // updateLimits applies changed limits. It records a failure for handleSync.
-func (rc *Reconciler) updateLimits(c *cluster.Container, a appliedState) error {
+func (rc *Reconciler) updateLimits(c *cluster.Container, a applied.State) error {
 	limits := spec.Limits(c)
 	// A resize that the start could not carry out must not block other changes.
 	limits.KeepDisk = a.Limits != cluster.Limits{} && a.Limits.Disk == c.Limits.Disk && a.Limits.Files == c.Limits.Files
@@ -26,7 +60,7 @@ func (rc *Reconciler) updateLimits(c *cluster.Container, a appliedState) error {
 		a.LimitsError = explainRefusal(c, err)
 		rc.Log.Warn("failed to update the limits of a container", "container", c.ID, "error", err)
 	}
-	return rc.record(c.ID, a)
+	return rc.Applied.Record(c.ID, a)
 }
 
 // explainRefusal translates the error of a limit update into a message for the user.
@@ -41,28 +75,26 @@ func explainRefusal(c *cluster.Container, err error) string {
 }
 
 // updateNetwork applies changed NICs. It records a failure for handleSync.
-func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appliedState) error {
+func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a applied.State) error {
 	nics, err := spec.NICs(s, c)
 	if err != nil {
 		return err
 	}
 	nics = spec.WithRates(nics, spec.Limits(c).Net)
 	a.Network, a.NetworkError = spec.Fingerprint(nics), ""
-	rc.mu.Lock()
-	delete(rc.needsRules, c.ID) // first, because the rules may be flushed again meanwhile
-	rc.mu.Unlock()
+	rc.Applied.RestoreRules(c.ID) // first, because the rules may be flushed again meanwhile
 	if err := rc.Updater.Connect(c.ID, nics); err != nil {
 		a.NetworkError = "the kernel rejected the network settings: " + err.Error()
 		rc.Log.Warn("failed to update the network of a container", "container", c.ID, "error", err)
 	}
-	return rc.record(c.ID, a)
+	return rc.Applied.Record(c.ID, a)
 }
 
 // unknownDNS is the fingerprint of a resumed container, which keeps the resolver settings that it was suspended with.
 const unknownDNS = "?"
 
 // updateResolver rewrites /etc/resolv.conf of a running container. It records a failure for handleSync.
-func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, a appliedState) error {
+func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, a applied.State) error {
 	want, err := rc.Spec(c)
 	if err != nil {
 		return err
@@ -78,5 +110,5 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 		a.DNSError = "failed to write /etc/resolv.conf in the container: " + err.Error()
 		rc.Log.Warn("failed to update the resolver of a container", "container", c.ID, "error", err)
 	}
-	return rc.record(c.ID, a)
+	return rc.Applied.Record(c.ID, a)
 }

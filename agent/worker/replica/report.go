@@ -105,8 +105,8 @@ func (p progress) lagReason(rpo, lag time.Duration) string {
 }
 
 func (l *link) commitReport(c *cluster.Container, lagging bool, why string) error {
-	if !c.HA.Ready && l.Arm != nil {
-		if err := l.Arm(l.ctx, c); err != nil {
+	if !c.HA.Ready { // the container must run under a lease before its standby may take over
+		if err := l.Leases.Admit(l.ctx, c); err != nil {
 			return err
 		}
 	}

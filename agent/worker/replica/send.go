@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
@@ -49,7 +50,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 		return err
 	}
 
-	locked, unlock, err := l.KeepDisks(ctx, c)
+	locked, unlock, err := l.Locks.Share(ctx, c, lock.Disks, "a sync")
 	if err != nil {
 		return errBusy
 	}
@@ -79,7 +80,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 // pause freezes the container for a sync. It fails while the container is being stopped, checkpointed or migrated. A sync
 // can then end only in a gap between two writes.
 func (l *link) pause(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
-	ctx, unlock, err := l.LockRoot(ctx, l.container.Load())
+	ctx, unlock, err := l.Locks.Share(ctx, l.container.Load(), lock.Root, "the pause of a sync")
 	if err != nil {
 		return 0, err
 	}

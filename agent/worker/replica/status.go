@@ -35,9 +35,7 @@ func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 					all = append(all, k.status(c))
 				} else if l := s.link(c.ID); l != nil {
 					status := l.status(only != 0)
-					if s.LeaseStatus != nil {
-						status.Lease = s.LeaseStatus(c.ID)
-					}
+					status.Lease = s.Leases.Status(c.ID)
 					all = append(all, status)
 				}
 			}

@@ -13,30 +13,22 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/agent/worker/lease"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
 )
 
-// Syncer sends the disks of this host's highly available containers to their standbys. All exported fields but Arm must
-// be set.
+// Syncer sends the disks of this host's highly available containers to their standbys. All exported fields must be set.
 type Syncer struct {
-	Host         string
-	Store        *store.Store
-	Peers        *peer.Client
-	Guard        *ownership.Guard
-	Keeper       *Keeper
-	Spec         worker.SpecFunc
-	Disks        worker.Disks
-	Inspector    worker.Inspector
-	Checkpointer worker.Checkpointer
-	Log          *slog.Logger
-	// KeepDisks locks the images of a container until done is called, and cancels the returned context when they are needed
-	// for something else. LockRoot does the same for the container's processes.
-	KeepDisks, LockRoot func(context.Context, *cluster.Container) (_ context.Context, done func(), _ error)
-	// Arm is called after a complete sync and before the standby is reported as ready. It returns when the container runs
-	// only under a lease. It may be nil.
-	Arm func(context.Context, *cluster.Container) error
-	// LeaseStatus returns the value of api.HA.Lease for a container. It may be nil.
-	LeaseStatus func(id int) string
+	worker.Runtime
+	Host   string
+	Store  *store.Store
+	Peers  *peer.Client
+	Guard  *ownership.Guard
+	Keeper *Keeper
+	Spec   worker.SpecFunc
+	Log    *slog.Logger
+	Locks  *lock.Table
+	Leases *lease.Renewer
 
 	mu    sync.Mutex
 	links map[int]*link

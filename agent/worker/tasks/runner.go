@@ -20,20 +20,13 @@ import (
 
 // Runner runs tasks.
 type Runner struct {
-	Store        *store.Store
-	Guard        *ownership.Guard
-	Templates    *templates.Cache
-	Spec         worker.SpecFunc
-	Log          *slog.Logger
-	Lifecycle    worker.Lifecycle
-	Inspector    worker.Inspector
-	Suspender    worker.Suspender
-	Checkpointer worker.Checkpointer
-	RootFS       worker.RootFS
-	Layers       worker.Layers
-	Snapshots    worker.Snapshots
-	DiskStats    worker.DiskStats
-	Backups      Backups
+	worker.Runtime
+	Store     *store.Store
+	Guard     *ownership.Guard
+	Templates *templates.Cache
+	Spec      worker.SpecFunc
+	Log       *slog.Logger
+	Backups   Backups
 }
 
 // Backups runs the tasks of backups and restores; see package backup.

@@ -193,34 +193,76 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	e, err := newHostRuntime(cfg, images, devices, log, injector)
+	return hostDeps(cfg, images, devices, log, injector)
+}
+
+// hostDeps connects the adapters of this host.
+func hostDeps(
+	cfg config.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector,
+) (agent.Deps, error) {
+	containers := cfg.ContainersDir()
+	roots, err := rootfs.New(rootfs.Config{
+		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
+	})
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	r := e.Roles
-	deps := agent.Deps{
-		Runtime: worker.Runtime{
-			Setup: r.Host.Setup, Lifecycle: r.Lifecycle, Inspector: r.Inspector, Updater: r.Updater, Suspender: r.Suspender,
-			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
-			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
-			Flows: e.Flows, Fencer: r.Fencer, DiskHealth: &storage.Health{}, Disks: e.DiskStats, Images: storage.Images{Thin: true, Log: log},
-			TemplateRoot: images.Path, Volatile: e.Volatile, Floating: e.Floating,
-		},
-		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log), CPUClass: e.CPU.Name(),
+	at, _ := agent.Connection(cfg)
+	nics, err := network.New(network.Config{
+		Bridge: at.Bridge, Uplink: at.Uplink, Address: cfg.Network.Address, Deferred: !agent.IsMember(cfg),
+		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
+	})
+	if err != nil {
+		return agent.Deps{}, err
 	}
+	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts})
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	tree, err := cgroup.OpenTree("")
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	class, err := cpu.Class(cfg.CPUTag)
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	oci := runc.New(runc.Config{
+		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
+		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()}, ExpectCommand: cgroups.ExpectCommand,
+	})
+	layers := rootfs.NewLayers(roots, oci.Volatile())
+	c := engine.Config{
+		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+		CPU:      class,
+	}
+	deps := agent.Deps{Connector: nics, Images: images, Resolver: resolver(cfg, log), CPUClass: class.Name()}
 	var hook migrate.Hook
-	tracer := newTracer(log)
+	tracer, copies := newTracer(log), runtime.Layers(layers)
 	if injector != nil {
+		c.Roots, c.Network = injector.Roots(c.Roots), injector.Network(c.Network)
+		c.Cgroups, c.OCI = injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
+		c.Checkpoints, copies = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}, injector.Layers(layers)
 		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
 		deps.Raft.Failpoint, tracer.Failpoint = injector.At, injector.At
 		deps.Images = faultyTemplates{images, injector}
 	}
+	e := engine.New(c)
+	deps.Runtime = worker.Runtime{
+		Setup: e.Host.Setup, Lifecycle: e.Lifecycle, Inspector: e.Inspector, Updater: e.Updater, Suspender: e.Suspender,
+		Checkpointer: e.Checkpointer, RootFS: e.RootFS, Execer: e.Execer, Snapshots: e.Snapshots, Stats: e.Stats,
+		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
+		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
+		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
+	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{
-			Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight, Tracer: tracer,
+			Containers: e.Migration, Layers: e.Directories, Disks: copies, Facts: e.Preflight, Tracer: tracer,
 		}, hook)
 	}
-	deps.ProcFS = newProcFS(cfg, e.Roles.Inspector, log)
+	deps.ProcFS = newProcFS(cfg, e.Inspector, log)
 	return deps, nil
 }
 
@@ -238,70 +280,6 @@ func (t faultyTemplates) Import(ctx context.Context, r io.Reader, o image.Import
 func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
 	info, err := t.Store.Fetch(ctx, digest, t.injector.Reader("template.read", r))
 	return info, errors.Join(err, t.injector.At("template.fetched"))
-}
-
-// hostRuntime holds the engine's roles and the adapters that the agent calls directly.
-type hostRuntime struct {
-	Roles     engine.Engine
-	Layers    runtime.Layers
-	DiskStats *rootfs.Layers
-	Volumes   *rootfs.Volumes
-	Network   runtime.HostNetwork
-	Flows     runtime.Flows
-	Floating  runtime.FloatingHost
-	Connector agent.Connector
-	Volatile  []runtime.Dir
-	CPU       runtime.CPUClass
-}
-
-// newHostRuntime connects the adapters of this host.
-func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (*hostRuntime, error) {
-	containers := cfg.ContainersDir()
-	roots, err := rootfs.New(rootfs.Config{
-		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
-	})
-	if err != nil {
-		return nil, err
-	}
-	at, _ := agent.Connection(cfg)
-	nics, err := network.New(network.Config{
-		Bridge: at.Bridge, Uplink: at.Uplink, Address: cfg.Network.Address, Deferred: !agent.IsMember(cfg),
-		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
-	})
-	if err != nil {
-		return nil, err
-	}
-	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts})
-	if err != nil {
-		return nil, err
-	}
-	tree, err := cgroup.OpenTree("")
-	if err != nil {
-		return nil, err
-	}
-	class, err := cpu.Class(cfg.CPUTag)
-	if err != nil {
-		return nil, err
-	}
-	oci := runc.New(runc.Config{
-		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()}, ExpectCommand: cgroups.ExpectCommand,
-	})
-	layers := rootfs.NewLayers(roots, oci.Volatile())
-	c := engine.Config{
-		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
-		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
-		CPU:      class,
-	}
-	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Flows: nics.Flows(), Connector: nics, Volatile: oci.Volatile(), CPU: class}
-	if injector != nil {
-		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
-		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}
-		h.Layers = injector.Layers(layers)
-	}
-	h.Roles, h.Network, h.Floating = engine.New(c), c.Network, nics.Floating()
-	return h, nil
 }
 
 // renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.

@@ -1,0 +1,118 @@
+package applied
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// State is the state that the agent last applied to a container. It is stored in run_dir, so a reboot clears it.
+type State struct {
+	Boot         string         `json:"boot"` // kernel boot ID; records of other boots are ignored
+	Generation   uint64         `json:"generation"`
+	Epoch        uint64         `json:"epoch"`
+	Limits       cluster.Limits `json:"limits"` // as enforced by the kernel
+	Guarantee    int64          `json:"guarantee,omitempty"`
+	LimitsError  string         `json:"refused,omitempty"`    // why the kernel refused Limits
+	Failed       string         `json:"failed,omitempty"`     // why it failed in this epoch
+	Fault        Fault          `json:"fault,omitempty"`      // it failed because of its disks
+	Network      string         `json:"network,omitempty"`    // fingerprint of the applied NICs
+	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied
+	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
+	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
+
+	Unreported Unreported `json:"unreported,omitzero"`
+	Disks      Disks      `json:"disks,omitzero"`
+	Backoff    Backoff    `json:"backoff,omitzero"`
+}
+
+// Current reports whether a has the generation and epoch of c.
+func (a State) Current(c *cluster.Container) bool {
+	return a.Generation == c.Generation && a.Epoch == c.Epoch
+}
+
+// Newer reports whether a has a later generation or epoch than c.
+func (a State) Newer(c *cluster.Container) bool {
+	return a.Generation > c.Generation || a.Generation == c.Generation && a.Epoch > c.Epoch
+}
+
+// Restarting reports whether the restart policy is at work on a container, or a start awaits its report. The reconciler
+// must then not wait for a leader for long, because that would hold up a restart without one.
+func (a State) Restarting() bool { return a.Backoff.Delay != 0 || a.Unreported.Pending }
+
+// maxBackoff, in units of the first delay, is the longest delay. A run of that length resets the back-off.
+const maxBackoff = 60
+
+// Backoff is the part of the applied state that the restart policy needs. Its times are values of uptime, so they
+// survive an agent restart and do not depend on the wall clock. A requested start begins with a new one.
+type Backoff struct {
+	Started time.Duration `json:"started,omitempty"` // of the current run
+	Delay   time.Duration `json:"delay,omitempty"`   // after the last exit; 0: there was none
+	Due     time.Duration `json:"due,omitempty"`     // when the delay ends; 0: the current run has not ended
+	Clean   bool          `json:"clean,omitempty"`   // the run ended without a failure
+}
+
+// Ended returns the back-off after the current run has ended at now. first is the shortest delay.
+func (b Backoff) Ended(now, first time.Duration, clean bool) Backoff {
+	if now-b.Started >= maxBackoff*first {
+		b.Delay = 0
+	}
+	b.Delay = min(max(2*b.Delay, first), maxBackoff*first)
+	b.Due, b.Clean = now+b.Delay, clean
+	return b
+}
+
+// Unreported describes a start without a leader, until it is reported. The zero value is no such start.
+type Unreported struct {
+	Pending bool   `json:"pending,omitempty"`
+	OnBoot  bool   `json:"onboot,omitempty"`  // it was not wanted running, but its onboot setting is yes
+	Fault   string `json:"fault,omitempty"`   // why it counts as a restart; empty: it does not
+	Earlier int    `json:"earlier,omitempty"` // number of unreported restarts before this one
+}
+
+// Fault says which kind of disk fault has ended a container's run or its start.
+type Fault string
+
+// Values of Fault.
+const (
+	FaultMissing  Fault = "missing"  // it is started again when its data is back
+	FaultOutdated Fault = "outdated" // its standby has newer disks
+	FaultErrors   Fault = "errors"
+)
+
+// Disks is what a boot has done with the disks of a container. It is zero after a resume.
+type Disks struct {
+	LayerSpace int64  `json:"layer_space,omitempty"` // as in state.ReportContainer
+	Problems   string `json:"problems,omitempty"`    // of the disks that were not resized or reserved
+}
+
+// Add records a disk of c that the boot could not resize or reserve.
+func (d *Disks) Add(c *cluster.Container, e runtime.DiskError) {
+	disk, lack := "its disk", "keeps its former size"
+	for _, m := range c.Mounts {
+		if m.Source == e.Volume {
+			disk = "volume " + m.Volume
+		}
+	}
+	if errors.Is(e.Err, runtime.ErrNotReserved) {
+		lack = "is not reserved"
+	} else if e.Volume == "" {
+		d.LayerSpace = 0
+	}
+	d.Problems = joinDetails(d.Problems, fmt.Sprintf("%s %s: %s", disk, lack, runtime.Explain(e.Err, c.Host)))
+}
+
+// Completed returns the report that the container runs, with the result added.
+func (d Disks) Completed(report state.ReportContainer) state.ReportContainer {
+	if report.LayerSpace = d.LayerSpace; d.Problems != "" {
+		report.Detail = joinDetails(report.Detail, cluster.StartedBut+d.Problems)
+	}
+	return report
+}
+
+func joinDetails(first, second string) string { return strings.TrimPrefix(first+"; "+second, "; ") }

@@ -11,9 +11,7 @@ import (
 	"path"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -58,32 +56,26 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 }
 
 // apply sets the recorded ACLs in the tree.
-func (p *pendingACLs) apply(tree *os.File) error {
-	root, err := os.OpenRoot(tree.Name())
+func (p *pendingACLs) apply(tree fstree.Confined) error {
+	root, err := os.OpenRoot(tree.Dir.Name())
 	if err != nil {
 		return err
 	}
 	defer root.Close()
 	read := func(name string) ([]byte, error) { return readRegular(root, name, maxAccountFile) }
-	ids := tarfile.IDs{Map: templateID, Accounts: &tarfile.Accounts{ReadFile: read}}
+	ids := fstree.IDRange(0).HostIDs(&tarfile.Accounts{ReadFile: read})
 	for _, name := range slices.Sorted(maps.Keys(p.byName)) {
-		f, err := openNoLinks(tree, name, unix.O_PATH)
-		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		e, err := tree.Lookup(name)
+		if fstree.NotThere(err) {
 			continue // a later layer removed it
 		}
 		if err == nil {
-			err = errors.Join(p.byName[name].Apply(f, ids), f.Close())
+			x, invalid := p.byName[name].Xattrs(ids)
+			err = errors.Join(invalid, e.SetXattrs(x), e.Close())
 		}
 		if err != nil {
 			return fmt.Errorf("entry %q: %w", name, err)
 		}
 	}
 	return nil
-}
-
-func templateID(id uint32) (uint32, error) {
-	if id >= runtime.UIDs {
-		return 0, fmt.Errorf("its ACL contains ID %d; IDs in a template must be 0 to %d", id, runtime.UIDs-1)
-	}
-	return id, nil
 }

@@ -113,8 +113,5 @@ func (b *limitReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// maxXattr is the kernel's limit for the value of an extended attribute, in bytes.
-const maxXattr = 64 << 10
-
 // epoch returns the timestamp of every file that we write, which keeps the result deterministic.
 func epoch() time.Time { return time.Unix(0, 0) }

@@ -15,11 +15,11 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -34,22 +34,20 @@ type layerUnpacker struct {
 }
 
 func newLayerUnpacker(tree string, limits ImportOptions, large *spool) (*layerUnpacker, error) {
-	f, err := makeTree(tree)
+	u, err := newUnpacker(tree, limits, large)
 	if err != nil {
 		return nil, err
 	}
 	root, err := os.OpenRoot(tree)
 	if err != nil {
-		f.Close()
+		u.root.Dir.Close()
 		return nil, err
 	}
-	u := &unpacker{root: f, dirs: map[string]time.Time{}, limits: limits, large: large}
 	return &layerUnpacker{unpacker: u, tree: root, own: map[string]bool{}, hidden: map[string]bool{}}, nil
 }
 
 func (l *layerUnpacker) close() {
-	l.closeParent()
-	l.root.Close()
+	l.root.Dir.Close()
 	l.tree.Close()
 }
 
@@ -115,16 +113,13 @@ func (l *layerUnpacker) claim(name string, dir bool) error {
 // kind returns the type of a file without following any symlink, or 0 if it is missing. A name below a link or a file
 // is missing: following the link would reach files that the layer does not mean.
 func (l *layerUnpacker) kind(name string) (uint32, error) {
-	f, err := openNoLinks(l.root, name, unix.O_PATH|unix.O_NOFOLLOW)
-	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+	e, err := l.root.Lookup(name)
+	if fstree.NotThere(err) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err
 	}
-	defer f.Close()
-	var st unix.Stat_t
-	err = unix.Fstat(int(f.Fd()), &st)
-	return st.Mode & unix.S_IFMT, err
+	return e.Mode & unix.S_IFMT, e.Close()
 }
 
 // applyWhiteout removes the files of lower layers that a whiteout entry hides. Missing files are not an error.
@@ -155,7 +150,7 @@ func (l *layerUnpacker) hide(name string, onlyBelow bool) error {
 	if l.own[name] || name == "." {
 		l.hidden[name] = true
 	}
-	f, err := openBeneath(l.root, name)
+	f, err := l.root.OpenFile(name, unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
@@ -169,7 +164,6 @@ func (l *layerUnpacker) hide(name string, onlyBelow bool) error {
 
 // remove deletes a name recursively. Call it only if kind has found the name, which rules out links on the way.
 func (l *layerUnpacker) remove(name string) error {
-	l.closeParent()
 	return l.tree.RemoveAll(name)
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/idmap"
 )
 
@@ -101,9 +102,9 @@ func addSpooled(source, image string, large *spool) error {
 		if err != nil || x == nil {
 			return err
 		}
-		f, err := openNoLinks(root, name, unix.O_PATH)
+		e, err := fstree.Confined{Dir: root, Resolve: fstree.OneMount}.Lookup(name)
 		if err == nil {
-			err = errors.Join(x.Apply(f), f.Close())
+			err = errors.Join(e.SetXattrs(x), e.Close())
 		}
 		if err != nil {
 			return fmt.Errorf("entry %q: %w", path[len(filepath.Join(source, treeDir)):], err)

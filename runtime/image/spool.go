@@ -30,34 +30,34 @@ type spool struct {
 	values int64
 }
 
-// set gives a file its attributes, or stores them for get.
-func (s *spool) set(f *os.File, x tarfile.Xattrs) (err error) {
+// take returns the attributes to set on a file: x, or the position at which it has stored them for get.
+func (s *spool) take(x tarfile.Xattrs) (_ tarfile.Xattrs, err error) {
 	if s == nil || x.Size() <= maxDirect {
-		return x.Apply(f)
+		return x, nil
 	}
 	if s.file == nil {
 		if s.file, err = os.CreateTemp(s.dir, "attributes"); err != nil {
-			return err
+			return nil, err
 		}
 		if err := os.Remove(s.file.Name()); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	var record bytes.Buffer
 	if err := gob.NewEncoder(&record).Encode(x); err != nil {
-		return err
+		return nil, err
 	}
 	if _, err := s.file.WriteAt(record.Bytes(), s.bytes); err != nil {
-		return err
+		return nil, err
 	}
 	position := tarfile.Xattrs{spoolXattr: fmt.Sprint(s.bytes)}
 	s.bytes, s.values = s.bytes+int64(record.Len()), s.values+int64(len(x))
-	return position.Apply(f)
+	return position, nil
 }
 
 func (s *spool) empty() bool { return s == nil || s.values == 0 }
 
-// get returns the attributes that set has stored for a file, if any.
+// get returns the attributes that take has stored for a file, if any.
 func (s *spool) get(path string) (x tarfile.Xattrs, err error) {
 	if s.empty() {
 		return nil, nil

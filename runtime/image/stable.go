@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // errChanged returns the error for a source that changed during the import. The template would be an inconsistent mix.
@@ -52,32 +54,22 @@ type stamp struct {
 	ctime unix.Timespec
 }
 
-// stamps maps paths to stamps. Comparing two scans shows whether a tree has changed.
+func stampOf(e *fstree.Entry) stamp { return stamp{e.Ino, e.Ctim} }
+
+// stamps maps the names in a tree to stamps. Comparing two scans shows whether the tree has changed.
 type stamps map[string]stamp
 
-func (s stamps) record(path string) error {
-	var st unix.Stat_t
-	if err := unix.Lstat(path, &st); err != nil {
-		return &fs.PathError{Op: "lstat", Path: path, Err: err}
-	}
-	s[path] = stamp{st.Ino, st.Ctim}
-	return nil
-}
-
-// verify scans dir again and returns an error if anything has changed.
+// verify scans dir again and returns an error if anything has changed. Removing a file changes its directory's stamp.
 func (s stamps) verify(ctx context.Context, dir string) error {
-	now := stamps{}
-	err := filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
-		if err = errors.Join(err, ctx.Err()); err == nil {
-			err = now.record(p)
-		}
-		if err == nil && now[p] != s[p] {
-			return errChanged(p)
-		}
+	top, err := fstree.Open(dir, ".")
+	if err != nil {
 		return err
-	})
-	if err == nil && len(now) != len(s) { // not expected: removing a file changes its directory's stamp
-		err = errChanged(dir)
 	}
-	return err
+	defer top.Close()
+	return new(fstree.Reader).Walk(ctx, top, func(e *fstree.Entry) error {
+		if socket := e.Type() == 0; !socket && s[e.Name] != stampOf(e) {
+			return errChanged(filepath.Join(dir, e.Name))
+		}
+		return nil
+	})
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
@@ -28,8 +29,11 @@ func with(e imagetest.Entry, x tarfile.Xattrs) imagetest.Entry {
 }
 
 func xattrsOf(t *testing.T, file string) tarfile.Xattrs {
-	h := &tar.Header{}
-	must(t, tarXattrs(h, file, nil))
+	e, err := fstree.Open(file, file)
+	must(t, err)
+	defer e.Close()
+	h, err := e.Header(portable)
+	must(t, err)
 	return tarfile.HeaderXattrs(h)
 }
 

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // account is an entry of the container's /etc/passwd.
@@ -89,21 +90,16 @@ func (r *Root) Edit(e runtime.Edits) error {
 // overwrite changes a file in place. It accepts only a regular file that has one name, is on the root's own file
 // system and belongs to the container's root, so that it writes nothing that the container could not write itself.
 func (r *Root) overwrite(name, content string) error {
-	parent, err := r.openDir(path.Dir(clean(name)), false)
+	e, err := r.files.Lookup(fstree.Clean(name))
 	if err != nil {
 		return err
 	}
-	defer parent.Close()
-	old, st, err := openRegular(parent, path.Base(name))
-	if err != nil {
-		return err
-	}
-	defer old.Close()
+	defer e.Close()
 	var root unix.Stat_t
-	if err := unix.Fstat(int(r.dir.Fd()), &root); err != nil || st.Dev != root.Dev || st.Nlink != 1 || st.Uid != r.base {
-		return errors.Join(err, errNotRegular)
+	if err := unix.Fstat(int(r.files.Dir.Fd()), &root); err != nil || e.Dev != root.Dev || e.Nlink != 1 || e.Uid != uint32(r.ids) {
+		return errors.Join(err, fstree.ErrNotRegular)
 	}
-	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", old.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0)
+	f, err := e.Open(os.O_WRONLY)
 	if err != nil {
 		return err
 	}
@@ -116,7 +112,7 @@ func (r *Root) overwrite(name, content string) error {
 // setSysconfig changes a sysconfig file if it exists. On SUSE the name is a directory.
 func (r *Root) setSysconfig(file, name, value string) error {
 	b, _, err := r.read(file)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotRegular) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fstree.ErrNotRegular) {
 		return nil
 	}
 	if err != nil {
@@ -161,7 +157,7 @@ func (r *Root) setPassword(name, hash string, now time.Time) error {
 		return err
 	}
 	b = withPassword(b, name, hash, now)
-	return r.replace(file, b, os.FileMode(st.Mode&0o777), r.containerID(st.Uid), r.containerID(st.Gid))
+	return r.replace(file, b, os.FileMode(st.Mode&0o777), r.ids.Container(int(st.Uid)), r.ids.Container(int(st.Gid)))
 }
 
 // withPassword replaces a user's hash in the content of a shadow or passwd file. In shadow it also sets the date of the
@@ -191,12 +187,12 @@ func withPassword(content []byte, name, hash string, now time.Time) []byte {
 // addKeys adds ssh keys to a user's authorized_keys. It follows no link in the home directory, because the user could
 // point it at another user's files.
 func (r *Root) addKeys(u account, keys string) error {
-	home, err := r.openDir(clean(u.home), false)
+	home, err := r.openDir(u.home)
 	if err != nil {
 		return fmt.Errorf("failed to open the home directory of %s: %w", u.name, err)
 	}
 	defer home.Close()
-	uid, gid := r.hostID(u.uid), r.hostID(u.gid)
+	uid, gid := r.ids.Host(u.uid), r.ids.Host(u.gid)
 	switch err := unix.Mkdirat(int(home.Fd()), ".ssh", 0o700); err {
 	case nil:
 		if err := unix.Fchownat(int(home.Fd()), ".ssh", uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
@@ -213,10 +209,9 @@ func (r *Root) addKeys(u account, keys string) error {
 	dir := os.NewFile(uintptr(fd), ".ssh")
 	defer dir.Close()
 	var old []byte
-	f, _, err := openRegular(dir, "authorized_keys")
+	e, err := fstree.OpenAt(dir, "authorized_keys")
 	if err == nil {
-		old, err = io.ReadAll(io.LimitReader(f, maxFile))
-		f.Close()
+		old, err = readEntry(e, maxFile)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -251,7 +246,7 @@ func (r *Root) zone(name string) ([]byte, error) {
 	if path.IsAbs(name) || slices.Contains(strings.Split(name, "/"), "..") || strings.ContainsAny(name, "\n\x00") {
 		return nil, fmt.Errorf("%q is not a time zone; use a name such as Europe/Berlin", name)
 	}
-	f, err := r.open(clean(zoneDir+name), unix.O_PATH, 0) // zones are often links to others
+	f, err := r.files.OpenFile(fstree.Clean(zoneDir+name), unix.O_PATH, 0) // zones are often links to others
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = os.OpenFile(zoneDir+name, unix.O_PATH, 0)
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built next to it.
@@ -68,13 +69,7 @@ func (l *Layers) OpenLayer(id int) (*os.File, error) {
 
 // openDir opens a directory below another one without following a link.
 func openDir(parent *os.File, name string) (*os.File, error) {
-	fd, err := unix.Openat2(int(parent.Fd()), name, &unix.OpenHow{
-		Flags: unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
-	})
-	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: name, Err: err}
-	}
-	return os.NewFile(uintptr(fd), name), nil
+	return fstree.Confined{Dir: parent, Resolve: fstree.NoLinks}.OpenFile(name, unix.O_DIRECTORY, 0)
 }
 
 // DiskUsage measures the layer. It returns fs.ErrNotExist for a container without one.

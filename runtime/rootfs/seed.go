@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // These empty files are next to volumeData. They are part of the image, so migrations and standbys copy them.
@@ -109,7 +110,9 @@ func fill(ctx context.Context, data *os.File, mounts []runtime.DirMount, i int, 
 	}
 	if from != nil {
 		defer from.Close()
-		if err := copyTree(ctx, from, data); err != nil {
+		if err := fstree.Copy(ctx, from, data); errors.Is(err, fstree.ErrTooManyLinks) {
+			return fmt.Errorf("%w; mount the volume at another path and copy the files", err)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -148,18 +151,16 @@ func openWithin(root, path string) (*os.File, error) {
 		return nil, err
 	}
 	defer top.Close()
-	how := &unix.OpenHow{Flags: unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
-	for {
-		switch fd, err := unix.Openat2(int(top.Fd()), path, how); err {
-		case nil:
-			return os.NewFile(uintptr(fd), path), nil
-		case unix.ENOENT:
-			return nil, nil
-		case unix.EAGAIN, unix.EINTR: // a concurrent rename
-		default:
-			return nil, &os.PathError{Op: "open", Path: path, Err: err}
-		}
+	dir, err := fstree.Confined{Dir: top, Resolve: fstree.InRoot}.OpenFile(path, unix.O_DIRECTORY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
 	}
+	return dir, err
+}
+
+// below returns a path to an entry of an open directory. Only its last element can be a link that a container controls.
+func below(dir *os.File, name string) string {
+	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }
 
 // openWritable opens a writable clone of a mount. The clone keeps the id mapping, so the kernel translates the ids in

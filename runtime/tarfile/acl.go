@@ -4,17 +4,19 @@ import (
 	"archive/tar"
 	"cmp"
 	"errors"
-	"fmt"
-	"os"
 	"strings"
+)
 
-	"golang.org/x/sys/unix"
+// The extended attributes that hold ACLs.
+const (
+	AccessACLXattr  = "system.posix_acl_access"
+	DefaultACLXattr = "system.posix_acl_default"
 )
 
 // aclKinds names the access ACL and the default ACL: as an extended attribute, and as a PAX record with text.
 var aclKinds = [2]struct{ xattr, record string }{
-	{"system.posix_acl_access", "SCHILY.acl.access"},
-	{"system.posix_acl_default", "SCHILY.acl.default"},
+	{AccessACLXattr, "SCHILY.acl.access"},
+	{DefaultACLXattr, "SCHILY.acl.default"},
 }
 
 // IDs translates the users and groups in ACLs. The zero value keeps all numbers and knows no names.
@@ -47,24 +49,6 @@ func HeaderACLs(h *tar.Header) (ACLs, error) {
 	return a, nil
 }
 
-// FileACLs returns the ACLs of f, which may be opened with O_PATH.
-func FileACLs(f *os.File) (ACLs, error) {
-	var a ACLs
-	for i, kind := range aclKinds {
-		_, err := unix.Getxattr(fdPath(f), kind.xattr, nil)
-		if absent(err) {
-			continue
-		}
-		value := make([]byte, maxXattr)
-		n, err := unix.Getxattr(fdPath(f), kind.xattr, value)
-		if err != nil {
-			return a, fmt.Errorf("failed to read the ACL: %w", err)
-		}
-		a.encoded[i].binary = string(value[:n])
-	}
-	return a, nil
-}
-
 // Size returns the number of bytes that a holds.
 func (a ACLs) Size() (n int) {
 	for _, e := range a.encoded {
@@ -92,33 +76,26 @@ func (a ACLs) AddTo(h *tar.Header, ids IDs) error {
 	return nil
 }
 
-// Apply gives f exactly these ACLs: it also removes those that f has inherited. f may be opened with O_PATH. An access
-// ACL sets the permission bits, and a later chmod changes its mask.
-func (a ACLs) Apply(f *os.File, ids IDs) error {
+// MapACLs translates the IDs in the ACLs of h, and stores them as AddTo does.
+func MapACLs(h *tar.Header, ids IDs) error {
+	a, err := HeaderACLs(h)
+	if err != nil {
+		return err
+	}
+	return a.AddTo(h, ids)
+}
+
+// Xattrs returns the ACLs as the extended attributes that a file needs.
+func (a ACLs) Xattrs(ids IDs) (Xattrs, error) {
+	x := Xattrs{}
 	for i, kind := range aclKinds {
-		entries, err := a.entries(i, ids)
-		if err != nil {
-			return err
-		}
-		if !posixACLs {
-			if entries != nil {
-				err = unix.EOPNOTSUPP
-			}
+		if entries, err := a.entries(i, ids); err != nil {
+			return nil, err
 		} else if entries != nil {
-			err = setXattr(f, kind.xattr, formatBinary(entries))
-		} else if _, err = unix.Getxattr(fdPath(f), kind.xattr, nil); err == nil {
-			err = unix.Removexattr(fdPath(f), kind.xattr)
-		} else if absent(err) {
-			err = nil
-		}
-		if errors.Is(err, unix.EOPNOTSUPP) {
-			return errors.New("it has an ACL, and the destination's file system does not support ACLs")
-		}
-		if err != nil {
-			return fmt.Errorf("failed to set the ACL: %w", err)
+			x[kind.xattr] = string(formatBinary(entries))
 		}
 	}
-	return nil
+	return x, nil
 }
 
 // entries decodes one of the ACLs and translates its ids. It returns nil if there is none.
@@ -140,8 +117,3 @@ func (a ACLs) entries(kind int, ids IDs) (entries []aclEntry, err error) {
 	}
 	return normalize(entries), nil
 }
-
-// fdPath returns a path to f. The f*xattr system calls do not accept O_PATH descriptors.
-func fdPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
-
-func absent(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) }

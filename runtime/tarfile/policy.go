@@ -106,7 +106,7 @@ func (p *Policy) Xattr(to Destination, file string, kind byte, name, value strin
 	switch {
 	case strings.HasPrefix(name, "user."):
 		allowed = kind == tar.TypeReg || kind == tar.TypeDir || kind == tar.TypeLink // Linux allows no others
-	case isACL(name):
+	case IsACL(name):
 		allowed = true
 	case name == CapabilityXattr:
 		allowed = validCapability([]byte(value))
@@ -132,7 +132,7 @@ func ValidRedirect(value string) bool {
 	rest, absolute := strings.CutPrefix(value, "/")
 	names := strings.Split(rest, "/")
 	return len(value) < maxPath && (absolute || len(names) == 1) && !slices.ContainsFunc(names, func(name string) bool {
-		return name == "" || name == "." || name == ".." || len(name) > maxName || strings.ContainsRune(name, 0)
+		return name == "" || name == "." || name == ".." || len(name) > MaxName || strings.ContainsRune(name, 0)
 	})
 }
 

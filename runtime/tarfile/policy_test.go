@@ -6,13 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 )
 
 func TestPolicyForAttributes(t *testing.T) {
@@ -98,22 +94,11 @@ func TestNotesAreBounded(t *testing.T) {
 	}
 }
 
-func TestTooManyAttributesAreNoFullDisk(t *testing.T) {
-	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
-	must(t, err)
-	defer f.Close()
+func TestTooManyAttributesForAHeader(t *testing.T) {
 	many := Xattrs{}
 	for i := range 20 {
-		many[fmt.Sprint("user.", i)] = strings.Repeat("x", maxXattr)
+		many[fmt.Sprint("user.", i)] = strings.Repeat("x", MaxXattr)
 	}
-	// Some file systems can hold all of them.
-	if err := many.Apply(f); errors.Is(err, unix.ENOSPC) {
-		t.Errorf("many attributes: %v", err)
-	}
-	if err := (Xattrs{"user.huge": strings.Repeat("x", maxXattr+1)}).Apply(f); !errors.Is(err, ErrXattr) {
-		t.Errorf("a value beyond the kernel's limit: %v", err)
-	}
-
 	h := &tar.Header{Name: "photo.jpg", Typeflag: tar.TypeReg}
 	many.AddTo(h)
 	written := NewWriter(io.Discard).WriteHeader(h)

@@ -42,6 +42,16 @@ func dataExtents(f *os.File, size int64) ([]extent, error) {
 	return extents, nil
 }
 
+// CopyData writes the first size bytes of a file into an empty one, and leaves their holes unallocated.
+func CopyData(to, from *os.File, size int64) error {
+	extents, err := dataExtents(from, size)
+	for i := 0; err == nil && i < len(extents); i++ {
+		e := extents[i]
+		_, err = io.Copy(io.NewOffsetWriter(to, e.offset), io.NewSectionReader(from, e.offset, e.length))
+	}
+	return errors.Join(err, to.Truncate(size))
+}
+
 // sparseMap collects what an entry's headers say about its holes. GNU tar has four formats. The old GNU format has the
 // map in the header and in blocks after it. PAX 0.0 and 0.1 have it in PAX records. PAX 1.0 has it before the data.
 type sparseMap struct {

@@ -2,15 +2,9 @@ package tarfile
 
 import (
 	"archive/tar"
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
-	"os"
-	"slices"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -19,14 +13,14 @@ const (
 	// CapabilityXattr holds the capabilities of a program.
 	CapabilityXattr = "security.capability"
 	// MaxXattrs is the size of the attributes that one entry can hold for certain, as Xattrs.Size counts it.
-	// archive/tar limits a header to 1 MiB.
-	MaxXattrs = 768 << 10
+	// archive/tar limits a header to 1 MiB, and the text form of the largest ACLs needs a third of that.
+	MaxXattrs = 640 << 10
 )
 
 // The kernel's limits, in bytes.
 const (
-	maxXattr = 64 << 10 // of the value of an attribute
-	maxName  = 255      // of a file or an attribute
+	MaxXattr = 64 << 10 // of the value of an attribute
+	MaxName  = 255      // of a file or an attribute
 	maxPath  = 4096
 )
 
@@ -42,14 +36,15 @@ type Xattrs map[string]string
 func HeaderXattrs(h *tar.Header) Xattrs {
 	x := Xattrs{}
 	for key, value := range h.PAXRecords {
-		if name, is := strings.CutPrefix(key, XattrRecord); is && !isACL(name) {
+		if name, is := strings.CutPrefix(key, XattrRecord); is && !IsACL(name) {
 			x[name] = value
 		}
 	}
 	return x
 }
 
-func isACL(name string) bool { return name == aclKinds[0].xattr || name == aclKinds[1].xattr }
+// IsACL reports whether an extended attribute holds an ACL.
+func IsACL(name string) bool { return name == AccessACLXattr || name == DefaultACLXattr }
 
 // AddTo stores the attributes in h.
 func (x Xattrs) AddTo(h *tar.Header) {
@@ -68,40 +63,4 @@ func (x Xattrs) Size() (n int) {
 		n += overhead + len(name) + len(value)
 	}
 	return n
-}
-
-// Apply adds the attributes to f, which may be opened with O_PATH. Call it after chown, which removes capabilities. It
-// returns ErrXattr for attributes that the file system cannot hold, and ENOSPC only if that is full.
-func (x Xattrs) Apply(f *os.File) error {
-	// What fits can depend on the order. This is the one in which ext4 lists attributes, and so the one of a later copy.
-	byLength := func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) }
-	for _, name := range slices.SortedFunc(maps.Keys(x), byLength) {
-		if err := setXattr(f, name, []byte(x[name])); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func setXattr(f *os.File, name string, value []byte) error {
-	if len(value) > maxXattr || len(name) > maxName {
-		return fmt.Errorf("%w: %.100q has a name of %d bytes and a value of %d, and Linux allows %d and %d; remove it",
-			ErrXattr, name, len(name), len(value), maxName, maxXattr)
-	}
-	switch err := unix.Setxattr(fdPath(f), name, value, 0); {
-	case err == nil:
-		return nil
-	case err == unix.ENOSPC && hasSpace(f), err == unix.E2BIG, err == unix.ERANGE:
-		return fmt.Errorf("%w: %q (%d bytes) exceeds what the file system allows for one file; remove it or others",
-			ErrXattr, name, len(value))
-	default:
-		return fmt.Errorf("failed to set the extended attribute %q: %w", name, err)
-	}
-}
-
-// hasSpace reports whether the file system of f has the blocks and the inode that any attribute needs.
-func hasSpace(f *os.File) bool {
-	var st unix.Statfs_t
-	return unix.Fstatfs(int(f.Fd()), &st) == nil && int64(st.Bavail)*int64(st.Bsize) >= 4*maxXattr &&
-		(st.Files == 0 || st.Ffree > 0) // Btrfs counts no inodes
 }

@@ -197,7 +197,11 @@ func (f *file) extract(ctx context.Context, to tree.Tree, progress restic.Progre
 			skipped = append(skipped, d.Dir+"/")
 		}
 	}
-	u := tree.Unpacker{Tree: to}
+	u, err := to.NewUnpacker()
+	if err != nil {
+		return err
+	}
+	defer u.Close()
 	for ctx.Err() == nil {
 		h, err := f.entries.Next()
 		if err == io.EOF {

@@ -1,17 +1,19 @@
 package tree
 
 import (
+	"archive/tar"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -53,40 +55,24 @@ func ofHost(xattr string) bool {
 
 const securityLabel = "security.selinux"
 
-// sized calls a system call that reports the size that it needs when it gets no buffer.
-func sized(call func([]byte) (int, error)) ([]byte, error) {
-	n, err := call(nil)
-	if err != nil || n == 0 {
-		return nil, err
-	}
-	buffer := make([]byte, n)
-	n, err = call(buffer)
-	return buffer[:max(n, 0)], err
+func ofContainer(xattr string) bool { return !ofHost(xattr) }
+
+// unlabeled leaves out the label that a security module of the host may have given a file.
+func unlabeled(xattr string) bool { return xattr != securityLabel }
+
+// overlayXattr returns an attribute of the overlay, or "" if a name in the tree lacks it.
+func (t Tree) overlayXattr(file, xattr string) string {
+	value := make([]byte, unix.PathMax)
+	n, _ := unix.Lgetxattr(t.path(file), xattr, value)
+	return string(value[:max(n, 0)])
 }
 
-func listXattrs(path string) ([]string, error) {
-	list, err := sized(func(b []byte) (int, error) { return unix.Llistxattr(path, b) })
-	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 }), pathError("listxattr", path, err)
-}
-
-func getXattr(path, xattr string) ([]byte, error) {
-	value, err := sized(func(b []byte) (int, error) { return unix.Lgetxattr(path, xattr, b) })
-	return value, pathError("getxattr", path, err)
-}
-
-func (e *entry) times() (t [2][2]int64) {
-	t[0][0], t[0][1] = e.Atim.Unix()
-	t[1][0], t[1][1] = e.Mtim.Unix()
-	return t
-}
-
-func (e *entry) attributes() (*attributes, error) {
-	a := &attributes{Mode: e.Mode, UID: e.Uid, GID: e.Gid, Times: e.times(), Xattrs: map[name][]byte{}}
-	xattrs, err := listXattrs(e.path)
-	for i := 0; err == nil && i < len(xattrs); i++ {
-		if !ofHost(xattrs[i]) {
-			a.Xattrs[name(xattrs[i])], err = getXattr(e.path, xattrs[i])
-		}
+func attributesOf(e *fstree.Entry) (*attributes, error) {
+	a := &attributes{Mode: e.Mode, UID: e.Uid, GID: e.Gid, Xattrs: xattrValues{}}
+	a.Times = [2][2]int64{{e.Atim.Sec, e.Atim.Nsec}, {e.Mtim.Sec, e.Mtim.Nsec}}
+	x, err := e.Xattrs(ofContainer)
+	for xattr, value := range x {
+		a.Xattrs[name(xattr)] = []byte(value)
 	}
 	return a, err
 }
@@ -108,44 +94,21 @@ func (a *attributes) survivesCopy() bool {
 		a.Xattrs.plain().Size() <= tarfile.MaxXattrs
 }
 
-// apply gives a file exactly these attributes. The owner comes first, because changing it clears capabilities and the
-// setuid bit.
-func (a *attributes) apply(path string) error {
-	if err := unix.Lchown(path, int(a.UID), int(a.GID)); err != nil {
-		return pathError("chown", path, err)
+// apply gives a file exactly these attributes.
+func (a *attributes) apply(e *fstree.Entry) error {
+	h := &tar.Header{
+		Mode: int64(a.Mode), Uid: int(a.UID), Gid: int(a.GID),
+		AccessTime: time.Unix(a.Times[0][0], a.Times[0][1]), ModTime: time.Unix(a.Times[1][0], a.Times[1][1]),
 	}
-	err := removeXattrs(path, func(xattr string) bool { _, keep := a.Xattrs[name(xattr)]; return !keep })
-	if err == nil && len(a.Xattrs) > 0 {
-		var f *os.File
-		if f, err = os.OpenFile(path, unix.O_PATH|unix.O_NOFOLLOW, 0); err == nil {
-			err = errors.Join(a.Xattrs.plain().Apply(f), f.Close())
-		}
-	}
-	if a.Mode&unix.S_IFMT != unix.S_IFLNK {
-		err = errors.Join(err, pathError("chmod", path, unix.Chmod(path, a.Mode&0o7777)))
-	}
-	return errors.Join(err, setTimes(path, a.Times))
+	a.Xattrs.plain().AddTo(h)
+	err := e.RemoveXattrs(unlabeled, func(xattr, _ string) bool { _, keep := a.Xattrs[name(xattr)]; return !keep })
+	return naming(e.Name, errors.Join(err, e.Apply(h)))
 }
 
-// applyTo is apply for a name in a tree.
-func (a *attributes) applyTo(t Tree, file string) error {
-	err := a.apply(t.path(file))
+// naming adds the user's path of a file to an error about its attributes.
+func naming(file string, err error) error {
 	if _, shown := place(file); errors.Is(err, tarfile.ErrXattr) {
 		return fmt.Errorf("file %.200q: %w", shown, err)
 	}
 	return err
-}
-
-// removeXattrs keeps the label that a security module of the host may have given the file.
-func removeXattrs(path string, unwanted func(string) bool) error {
-	xattrs, err := listXattrs(path)
-	for _, xattr := range slices.DeleteFunc(xattrs, func(x string) bool { return x == securityLabel || !unwanted(x) }) {
-		err = errors.Join(err, pathError("removexattr", path, unix.Lremovexattr(path, xattr)))
-	}
-	return err
-}
-
-func setTimes(path string, t [2][2]int64) error {
-	times := []unix.Timespec{{Sec: t[0][0], Nsec: t[0][1]}, {Sec: t[1][0], Nsec: t[1][1]}}
-	return pathError("utimensat", path, unix.UtimesNanoAt(unix.AT_FDCWD, path, times, unix.AT_SYMLINK_NOFOLLOW))
 }

@@ -4,9 +4,12 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 const blockSize = 4096
@@ -26,47 +29,23 @@ func dense(size int64) []extent {
 	return []extent{{End: (size + blockSize - 1) / blockSize * blockSize}}
 }
 
-// fiemap is the argument of FS_IOC_FIEMAP (the kernel's Documentation/filesystems/fiemap.rst).
-type fiemap struct {
-	start, length              uint64
-	flags, mapped, capacity, _ uint32
-	extents                    [32]struct {
-		logical, physical, length uint64
-		_                         [2]uint64
-		flags                     uint32
-		_                         [3]uint32
-	}
-}
-
-// extents returns the allocated ranges of a regular file, without reading its contents. The file must be on disk, since
-// cached writes leave a range marked as unwritten.
-func (e *entry) extents() ([]extent, error) {
-	const request, last, unwritten = 0xc020660b, 0x1, 0x800
-	fd, err := unix.Open(e.path, unix.O_NOFOLLOW|unix.O_NOATIME|unix.O_CLOEXEC, 0)
+// extentsOf returns the allocated ranges of a regular file, without reading its contents. The file must be on disk,
+// since cached writes leave a range marked as unwritten.
+func extentsOf(e *fstree.Entry) ([]extent, error) {
+	f, err := e.Open(unix.O_NOATIME)
 	if err != nil {
-		return nil, pathError("open", e.name, err)
+		return nil, err
 	}
-	defer unix.Close(fd)
+	defer f.Close()
 	all := []extent{}
-	for next := int64(0); ; {
-		m := fiemap{start: uint64(next), length: ^uint64(0)}
-		m.capacity = uint32(len(m.extents))
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(&m))); errno != 0 {
-			return nil, pathError("fiemap", e.name, errno)
+	err = blockcopy.EachAllocated(f, func(at runtime.Extent, unwritten bool) {
+		if n := len(all); n > 0 && all[n-1].End == at.Start && all[n-1].Unwritten == unwritten {
+			all[n-1].End = at.End
+		} else {
+			all = append(all, extent{at.Start, at.End, unwritten})
 		}
-		for _, found := range m.extents[:m.mapped] {
-			x := extent{int64(found.logical), int64(found.logical + found.length), found.flags&unwritten != 0}
-			if n := len(all); n > 0 && all[n-1].End == x.Start && all[n-1].Unwritten == x.Unwritten {
-				all[n-1].End = x.End
-			} else {
-				all = append(all, x)
-			}
-			next = x.End
-		}
-		if m.mapped == 0 || m.extents[m.mapped-1].flags&last != 0 {
-			return all, nil
-		}
-	}
+	})
+	return all, pathError("fiemap", e.Name, err)
 }
 
 // gaps calls do with each range below size that none of the sorted extents covers.
@@ -88,20 +67,20 @@ func overshoot(extents []extent, size int64) (n int64) {
 }
 
 // setExtents makes exactly these ranges of a regular file allocated. The rest must contain only zeros.
-func (e *entry) setExtents(want []extent) error {
-	f, err := os.OpenFile(e.path, os.O_WRONLY|unix.O_NOFOLLOW, 0)
+func setExtents(e *fstree.Entry, want []extent) error {
+	f, err := e.Open(os.O_WRONLY)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	a, err := e.attributes() // a write changes the times and removes capabilities
+	a, err := attributesOf(e) // a write changes the times and removes capabilities
 	if err != nil {
 		return err
 	}
 	changed := false
 	allocate := func(mode uint32, start, end int64) {
 		if changed = true; err == nil {
-			err = pathError("fallocate", e.name, unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
+			err = pathError("fallocate", e.Name, unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
 		}
 	}
 	written := slices.DeleteFunc(slices.Clone(want), func(x extent) bool { return x.Unwritten })
@@ -120,7 +99,7 @@ func (e *entry) setExtents(want []extent) error {
 	if err != nil || !changed {
 		return err
 	}
-	return a.apply(e.path)
+	return a.apply(e)
 }
 
 var zeros [1 << 20]byte

@@ -1,24 +1,26 @@
 package tree
 
 import (
-	"bytes"
+	"archive/tar"
 	"context"
 	"encoding/hex"
 	"errors"
 	"io/fs"
 	"os"
 	"path"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // templateLink is a name of a template file that the container has changed through another of its hard links. The upper
 // directory does not have the name; the overlay finds the changed file in its index.
 type templateLink struct {
-	path string // in Upper
-	file *entry // in Index
+	path string        // in Upper
+	file *fstree.Entry // in Index; closed
 }
 
 // handleOffset is where the file handle begins in the overlay's reference to a template file (struct ovl_fb).
@@ -32,16 +34,16 @@ func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (lin
 		return nil, err
 	}
 	root, err := handle(t.Template)
-	if origin, _ := getXattr(t.path(Upper), tarfile.OverlayPrefix+"origin"); err != nil || !bytes.HasSuffix(origin, root) {
+	if origin := t.overlayXattr(Upper, tarfile.OverlayPrefix+"origin"); err != nil || !strings.HasSuffix(origin, string(root)) {
 		return nil, err // the template has other inode numbers now, so the next mount drops the index too
 	}
-	err = walk(ctx, t.Template, ".", nil, func(e *entry) error {
-		if e.kind() == unix.S_IFDIR || e.Nlink == 1 {
+	err = walk(ctx, t.Template, ".", nil, func(e *fstree.Entry) error {
+		if e.Type() == tar.TypeDir || e.Nlink == 1 {
 			return nil
 		}
-		h, err := handle(e.path)
+		h, err := handle(path.Join(t.Template, e.Name))
 		if file := changed[string(h)]; file != nil {
-			if name := t.currentName(e.name, renamed); name != "" {
+			if name := t.currentName(e.Name, renamed); name != "" {
 				links = append(links, templateLink{name, file})
 			}
 		}
@@ -52,24 +54,27 @@ func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (lin
 
 // indexedLinks returns the files in the index that have names outside of the upper directory, by the handle of the
 // template file that each replaces.
-func (t Tree) indexedLinks() (map[string]*entry, error) {
+func (t Tree) indexedLinks() (map[string]*fstree.Entry, error) {
 	entries, err := os.ReadDir(t.path(Index))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	files := map[string]*entry{}
+	files := map[string]*fstree.Entry{}
 	for _, d := range entries {
 		reference, err := hex.DecodeString(d.Name())
 		if err != nil || len(reference) <= handleOffset || d.IsDir() {
 			continue
 		}
-		e, err := lookup(t.Dir, path.Join(Index, d.Name()))
+		err = t.with(path.Join(Index, d.Name()), func(e *fstree.Entry) error {
+			// "U-1" says that the container sees all links of the file, except the one in the index.
+			whiteout := e.Type() == tar.TypeChar && e.Rdev == 0
+			if !whiteout && t.overlayXattr(e.Name, tarfile.OverlayPrefix+"nlink") != "U-1" {
+				files[string(reference[handleOffset:])] = e
+			}
+			return nil
+		})
 		if err != nil {
 			return nil, err
-		}
-		// "U-1" says that the container sees all links of the file, except the one in the index.
-		if count, _ := getXattr(e.path, tarfile.OverlayPrefix+"nlink"); !e.isWhiteout() && string(count) != "U-1" {
-			files[string(reference[handleOffset:])] = e
 		}
 	}
 	return files, nil
@@ -83,9 +88,6 @@ func handle(file string) ([]byte, error) {
 	return h.Bytes(), nil
 }
 
-// isWhiteout reports whether the entry marks a deleted file of the template.
-func (e *entry) isWhiteout() bool { return e.kind() == unix.S_IFCHR && e.Rdev == 0 }
-
 // inTemplate returns the path in the template that the overlay shows at a name in Upper, or merges with it. It returns
 // "" if there is none. It resolves renamed directories as the kernel does.
 func (t Tree) inTemplate(name string) string {
@@ -93,12 +95,12 @@ func (t Tree) inTemplate(name string) string {
 		return "."
 	}
 	entryName := path.Base(name)
-	if e, err := lookup(t.Dir, name); err == nil {
-		if opaque, _ := getXattr(e.path, tarfile.OpaqueXattr); e.kind() != unix.S_IFDIR || string(opaque) == "y" {
+	if info, err := os.Lstat(t.path(name)); err == nil {
+		if !info.IsDir() || t.overlayXattr(name, tarfile.OpaqueXattr) == "y" {
 			return ""
 		}
-		if redirect, _ := getXattr(e.path, tarfile.RedirectXattr); tarfile.ValidRedirect(string(redirect)) {
-			entryName = string(redirect)
+		if redirect := t.overlayXattr(name, tarfile.RedirectXattr); tarfile.ValidRedirect(redirect) {
+			entryName = redirect
 		}
 	}
 	if path.IsAbs(entryName) {
@@ -120,7 +122,7 @@ func (t Tree) currentName(file string, renamed map[string]string) string {
 			break
 		}
 	}
-	if _, err := lookup(t.Dir, name); err == nil || t.inTemplate(name) != file {
+	if t.find(name) == nil || t.inTemplate(name) != file {
 		return ""
 	}
 	return name
@@ -128,7 +130,7 @@ func (t Tree) currentName(file string, renamed map[string]string) string {
 
 // copyUp creates a missing directory in Upper with the attributes that it has in the template, as the overlay would.
 func (t Tree) copyUp(dir string) error {
-	if _, err := lookup(t.Dir, dir); !errors.Is(err, fs.ErrNotExist) || !isBelow(dir, Upper) {
+	if err := t.find(dir); !errors.Is(err, fs.ErrNotExist) || !isBelow(dir, Upper) {
 		return err
 	}
 	template, err := os.OpenRoot(t.Template)
@@ -141,13 +143,13 @@ func (t Tree) copyUp(dir string) error {
 		return err
 	}
 	defer f.Close()
-	original := entry{path: opened(f)}
-	if err := unix.Fstat(int(f.Fd()), &original.Stat_t); err != nil {
-		return pathError("stat", f.Name(), err)
+	original, err := fstree.Of(f)
+	if err != nil {
+		return err
 	}
-	a, err := original.attributes()
+	a, err := attributesOf(original)
 	if err = errors.Join(err, t.copyUp(path.Dir(dir))); err != nil {
 		return err
 	}
-	return t.create(dir, func(at string) error { return errors.Join(os.Mkdir(at, 0o700), a.apply(at)) })
+	return t.create(dir, func(at string) error { return errors.Join(os.Mkdir(at, 0o700), t.with(dir, a.apply)) })
 }

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"archive/tar"
 	"bufio"
 	"context"
 	"encoding/json"
@@ -11,17 +12,19 @@ import (
 	"os"
 	"path"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // Repair applies Details to a copy of a tree. It then removes what no container can have made: the overlay's index,
 // references to inode numbers, unknown files next to the container's, and what the policy drops. If only a part of the
 // tree was copied, selected reports which paths that part has; otherwise it is nil.
 func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error {
-	r := repairer{Tree: t, sparse: map[fileID]bool{}}
+	r := repairer{Tree: t, sparse: map[fstree.ID]bool{}}
 	err := t.readDetails(func(d detail) error {
 		if selected != nil && !selected(string(d.Path)) {
 			return nil
@@ -74,7 +77,7 @@ func (t Tree) readDetails(each func(detail) error) error {
 
 type repairer struct {
 	Tree
-	sparse map[fileID]bool // the files whose extents Details lists
+	sparse map[fstree.ID]bool // the files whose extents Details lists
 }
 
 func (t Tree) holds(file name) bool {
@@ -93,7 +96,7 @@ func (r *repairer) apply(d detail) error {
 		return nil
 	}
 	if d.LinkTo != "" {
-		if _, err := lookup(r.Dir, string(d.LinkTo)); err != nil {
+		if err := r.find(string(d.LinkTo)); err != nil {
 			return err
 		}
 		if err := r.copyUp(path.Dir(file)); err != nil {
@@ -106,36 +109,35 @@ func (r *repairer) apply(d detail) error {
 			return err
 		}
 	}
-	e, err := lookup(r.Dir, file)
-	if err == nil && d.Extents != nil && e.kind() == unix.S_IFREG {
-		r.sparse[e.id()] = true
-		err = e.setExtents(d.Extents)
-	}
-	if err == nil && d.Attributes != nil {
+	return r.with(file, func(e *fstree.Entry) (err error) {
+		if d.Extents != nil && e.Type() == tar.TypeReg {
+			r.sparse[e.ID()] = true
+			err = setExtents(e, d.Extents)
+		}
+		if err != nil || d.Attributes == nil {
+			return err
+		}
 		maps.DeleteFunc(d.Attributes.Xattrs, func(xattr name, value []byte) bool {
-			return !r.admits(e, string(xattr), value)
+			return !r.admits(e, string(xattr), string(value))
 		})
-		err = d.Attributes.applyTo(r.Tree, file)
-	}
-	return err
+		return d.Attributes.apply(e)
+	})
 }
 
 // admits asks the policy whether a file may have an extended attribute.
-func (t Tree) admits(e *entry, xattr string, value []byte) bool {
-	to, shown := place(e.name)
-	return t.Policy.Xattr(to, shown, tarTypes[e.kind()], xattr, string(value))
+func (t Tree) admits(e *fstree.Entry, xattr, value string) bool {
+	to, shown := place(e.Name)
+	return t.Policy.Xattr(to, shown, e.Type(), xattr, value)
 }
 
 // create removes a name and calls do to make it again. The directory keeps its times.
 func (t Tree) create(file string, do func(path string) error) error {
-	parent, err := lookup(t.Dir, path.Dir(file))
-	if err != nil {
-		return err
-	}
-	if err := os.Remove(t.path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return errors.Join(do(t.path(file)), setTimes(parent.path, parent.times()))
+	return t.with(path.Dir(file), func(parent *fstree.Entry) error {
+		if err := os.Remove(t.path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return errors.Join(do(t.path(file)), parent.SetTimes(time.Unix(parent.Atim.Unix()), time.Unix(parent.Mtim.Unix())))
+	})
 }
 
 // cleanDisk checks the top directory of a disk, whose entries the host uses without caution, and cleans its files.
@@ -159,34 +161,24 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 	if err != nil {
 		return err
 	}
-	return (&attributes{Mode: 0o755}).apply(r.path(disk))
+	return r.with(disk, (&attributes{Mode: 0o755}).apply)
 }
 
-func (r *repairer) clean(e *entry) error {
-	to, shown := place(e.name)
-	if kind := e.kind(); (kind == unix.S_IFBLK || kind == unix.S_IFCHR) &&
-		!r.Policy.Device(to, shown, tarTypes[kind], int64(unix.Major(e.Rdev)), int64(unix.Minor(e.Rdev))) {
-		return r.create(e.name, func(string) error { return nil }) // a start creates the devices that it is granted
+func (r *repairer) clean(e *fstree.Entry) error {
+	to, shown := place(e.Name)
+	if e.IsDevice() && !r.Policy.Device(to, shown, e.Type(), int64(unix.Major(e.Rdev)), int64(unix.Minor(e.Rdev))) {
+		return r.create(e.Name, func(string) error { return nil }) // a start creates the devices that it is granted
 	}
-	var unread error
-	err := removeXattrs(e.path, func(xattr string) bool {
-		value, err := getXattr(e.path, xattr)
-		unread = errors.Join(unread, err)
-		return ofHost(xattr) || !r.admits(e, xattr, value)
-	})
-	err = errors.Join(err, unread)
-	if err != nil || e.kind() != unix.S_IFREG {
+	err := e.RemoveXattrs(unlabeled, func(xattr, value string) bool { return ofHost(xattr) || !r.admits(e, xattr, value) })
+	if err != nil || e.Type() != tar.TypeReg {
 		return err
 	}
-	if e.Size > 0 && !r.sparse[e.id()] { // restic turns zeros into holes
-		err = e.setExtents(dense(e.Size))
+	if e.Size > 0 && !r.sparse[e.ID()] { // restic turns zeros into holes
+		err = setExtents(e, dense(e.Size))
 	}
 	// An id beyond the container's range can stand for the host's root.
 	if privileged := uint32(unix.S_ISUID | unix.S_ISGID); e.Mode&privileged != 0 && max(e.Uid, e.Gid) >= runtime.UIDs {
-		err = errors.Join(err, pathError("chmod", e.name, unix.Chmod(e.path, e.Mode&0o7777&^privileged)))
+		err = errors.Join(err, pathError("chmod", e.Name, unix.Chmod(r.path(e.Name), e.Mode&0o7777&^privileged)))
 	}
 	return err
 }
-
-// opened returns a path to an open directory.
-func opened(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/.", dir.Fd()) }

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"archive/tar"
 	"bufio"
 	"context"
 	"encoding/json"
@@ -11,9 +12,8 @@ import (
 	"path"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -38,7 +38,7 @@ func (t Tree) Survey(ctx context.Context, volatile []string) (Inventory, error) 
 	defer f.Close()
 	out := bufio.NewWriter(f)
 	s := surveyor{
-		Tree: t, out: out, first: map[fileID]string{}, renamed: map[string]string{}, large: map[string]int{},
+		Tree: t, out: out, first: map[fstree.ID]string{}, renamed: map[string]string{}, large: map[string]int{},
 		found: Inventory{Paths: []string{Details}, Files: 1, Needs: map[string]runtime.Space{}},
 	}
 	for _, dir := range volatile {
@@ -61,10 +61,10 @@ type surveyor struct {
 	Tree
 	disk    string
 	out     *bufio.Writer
-	written int               // bytes
-	first   map[fileID]string // the first name of each file that has several
-	renamed map[string]string // the directories that were renamed, by their paths in the template
-	large   map[string]int    // bytes of large extended attributes, by directory
+	written int                  // bytes
+	first   map[fstree.ID]string // the first name of each file that has several
+	renamed map[string]string    // the directories that were renamed, by their paths in the template
+	large   map[string]int       // bytes of large extended attributes, by directory
 	found   Inventory
 }
 
@@ -74,11 +74,11 @@ func (s *surveyor) layer(ctx context.Context) error {
 	}
 	links, err := s.templateLinks(ctx, s.renamed)
 	for _, l := range links {
-		if err == nil && s.first[l.file.id()] == "" { // the container has deleted the names that it had changed
-			err = s.add(ctx, l.file.name)
+		if err == nil && s.first[l.file.ID()] == "" { // the container has deleted the names that it had changed
+			err = s.add(ctx, l.file.Name)
 		}
 		if err == nil {
-			err = s.record(detail{Path: name(l.path), LinkTo: name(s.first[l.file.id()])})
+			err = s.record(detail{Path: name(l.path), LinkTo: name(s.first[l.file.ID()])})
 		}
 	}
 	return err
@@ -93,23 +93,23 @@ func (s *surveyor) volume(ctx context.Context) (err error) {
 
 // add surveys a path, unless it is missing because the container has never run.
 func (s *surveyor) add(ctx context.Context, top string) error {
-	if _, err := lookup(s.Dir, top); errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(s.find(top), fs.ErrNotExist) {
 		return nil
 	}
 	s.found.Paths = append(s.found.Paths, top)
 	return walk(ctx, s.Dir, top, s.found.Emptied, s.visit)
 }
 
-func (s *surveyor) visit(e *entry) error {
-	regular, d := e.kind() == unix.S_IFREG, detail{Path: name(e.name)}
-	if regular && e.name == bootLog {
-		s.found.Omitted = append(s.found.Omitted, e.name)
+func (s *surveyor) visit(e *fstree.Entry) error {
+	regular, d := e.Type() == tar.TypeReg, detail{Path: name(e.Name)}
+	if regular && e.Name == bootLog {
+		s.found.Omitted = append(s.found.Omitted, e.Name)
 		return nil
 	}
 	if regular {
 		s.found.Files++
 	}
-	if first := s.first[e.id()]; first != "" {
+	if first := s.first[e.ID()]; first != "" {
 		if regular {
 			return nil
 		}
@@ -117,17 +117,17 @@ func (s *surveyor) visit(e *entry) error {
 		d.LinkTo = name(first)
 		return s.record(d)
 	}
-	if e.kind() != unix.S_IFDIR && e.Nlink > 1 || isBelow(e.name, Index) {
-		s.first[e.id()] = e.name
+	if e.Type() != tar.TypeDir && e.Nlink > 1 || isBelow(e.Name, Index) {
+		s.first[e.ID()] = e.Name
 	}
-	a, err := e.attributes()
+	a, err := attributesOf(e)
 	if err != nil {
 		return err
 	}
-	if _, is := a.Xattrs[tarfile.RedirectXattr]; is && isBelow(e.name, Upper) {
-		s.renamed[s.inTemplate(e.name)] = e.name
+	if _, is := a.Xattrs[tarfile.RedirectXattr]; is && isBelow(e.Name, Upper) {
+		s.renamed[s.inTemplate(e.Name)] = e.Name
 	}
-	if err := s.countXattrs(e.name, a.Xattrs.plain().Size()); err != nil {
+	if err := s.countXattrs(e.Name, a.Xattrs.plain().Size()); err != nil {
 		return err
 	}
 	if !a.survivesCopy() {
@@ -136,7 +136,7 @@ func (s *surveyor) visit(e *entry) error {
 	var excess int64
 	// A file of one block needs no closer look, and most files are that small.
 	if small := e.Size > 0 && e.Size <= blockSize && e.Blocks*512 == blockSize; regular && !small {
-		extents, err := e.extents()
+		extents, err := extentsOf(e)
 		if err != nil {
 			return err
 		}

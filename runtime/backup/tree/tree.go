@@ -11,11 +11,10 @@
 package tree
 
 import (
+	"archive/tar"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -24,6 +23,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -108,42 +108,40 @@ type detail struct {
 	Attributes *attributes `json:"attributes,omitempty"` // of a socket, or of a file whose attributes a copy changes
 }
 
-// entry is a name during a walk.
-type entry struct {
-	name string // relative to the top directory
-	path string
-	unix.Stat_t
+// find returns fs.ErrNotExist if the tree lacks a name.
+func (t Tree) find(name string) error {
+	return pathError("lstat", name, unix.Lstat(t.path(name), new(unix.Stat_t)))
 }
 
-func (e *entry) kind() uint32 { return e.Mode & unix.S_IFMT }
-
-type fileID struct{ device, inode uint64 }
-
-func (e *entry) id() fileID { return fileID{uint64(e.Dev), e.Ino} }
-
-func lookup(top, name string) (*entry, error) {
-	e := &entry{name: name, path: filepath.Join(top, name)}
-	return e, pathError("lstat", name, unix.Lstat(e.path, &e.Stat_t))
+// with calls do for a name in the tree.
+func (t Tree) with(name string, do func(*fstree.Entry) error) error {
+	e, err := fstree.Open(t.path(name), name)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	return do(e)
 }
 
 // maxName leaves a part of PATH_MAX for the directory that a tree is restored into.
 const maxName = unix.PathMax - 256
 
 // walk calls visit for a name below top, and then for its entries if it is a directory that is not in emptied.
-func walk(ctx context.Context, top, name string, emptied []string, visit func(*entry) error) error {
-	if len(name) > maxName {
-		return fmt.Errorf("the path %.200q... is longer than %d bytes; shorten it", name, maxName)
-	}
-	e, err := lookup(top, name)
-	if err = errors.Join(ctx.Err(), err); err != nil {
-		return err
-	}
-	if err := visit(e); err != nil || e.kind() != unix.S_IFDIR || slices.Contains(emptied, name) {
-		return err
-	}
-	children, err := os.ReadDir(e.path)
-	for i := 0; err == nil && i < len(children); i++ {
-		err = walk(ctx, top, path.Join(name, children[i].Name()), emptied, visit)
+func walk(ctx context.Context, top, name string, emptied []string, visit func(*fstree.Entry) error) error {
+	return Tree{Dir: top}.with(name, func(e *fstree.Entry) error {
+		return new(fstree.Reader).Walk(ctx, e, func(e *fstree.Entry) error {
+			if len(e.Name) > maxName {
+				return fmt.Errorf("the path %.200q... is longer than %d bytes; shorten it", e.Name, maxName)
+			}
+			return descend(e, emptied, visit(e))
+		})
+	})
+}
+
+// descend returns the result of a visit, or fstree.ErrSkipContents for a directory in emptied.
+func descend(e *fstree.Entry, emptied []string, err error) error {
+	if err == nil && e.Type() == tar.TypeDir && slices.Contains(emptied, e.Name) {
+		return fstree.ErrSkipContents
 	}
 	return err
 }

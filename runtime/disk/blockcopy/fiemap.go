@@ -35,21 +35,21 @@ type fiemapRequest struct {
 // is false if some contents may lie elsewhere, for example because they have not been written to the device yet.
 func FileBlocks(f *os.File) (blocks runtime.Extents, complete bool) {
 	complete = true
-	mapped := eachExtent(f, func(e fiemapExtent) {
+	err := eachExtent(f, func(e fiemapExtent) {
 		if e.flags&^(fiemapLast|fiemapUnwritten) != 0 { // any other flag means that the position is not exact
 			complete = false
 			return
 		}
 		blocks = append(blocks, runtime.Extent{Start: int64(e.physical), End: int64(e.physical + e.length)})
 	})
-	return blocks, complete && mapped
+	return blocks, complete && err == nil
 }
 
 // Unowned returns the parts of the first size bytes of a file that have no blocks, and those that share their blocks
 // with another file or a snapshot. If the file system does not tell, a file that lacks any block is one hole.
 func Unowned(f *os.File, size int64) (holes, shared runtime.Extents) {
 	var blocks runtime.Extents
-	mapped := eachExtent(f, func(e fiemapExtent) {
+	err := eachExtent(f, func(e fiemapExtent) {
 		part := runtime.Extent{Start: int64(e.logical), End: min(size, int64(e.logical+e.length))}
 		if part.Start >= part.End {
 			return
@@ -58,26 +58,33 @@ func Unowned(f *os.File, size int64) (holes, shared runtime.Extents) {
 			shared = append(shared, part)
 		}
 	})
-	if st := new(unix.Stat_t); !mapped && unix.Fstat(int(f.Fd()), st) == nil && st.Blocks*512 >= size {
+	if st := new(unix.Stat_t); err != nil && unix.Fstat(int(f.Fd()), st) == nil && st.Blocks*512 >= size {
 		return nil, nil
 	}
 	return runtime.Extents{{End: size}}.Without(blocks), shared
 }
 
-// eachExtent calls do for the extents of a file, and reports whether it has seen all of them.
-func eachExtent(f *os.File, do func(fiemapExtent)) bool {
+// EachAllocated calls do for the parts of a file that have blocks, in order. An unwritten part is only preallocated.
+func EachAllocated(f *os.File, do func(part runtime.Extent, unwritten bool)) error {
+	return eachExtent(f, func(e fiemapExtent) {
+		do(runtime.Extent{Start: int64(e.logical), End: int64(e.logical + e.length)}, e.flags&fiemapUnwritten != 0)
+	})
+}
+
+// eachExtent calls do for the extents of a file. After an error, it may have missed some.
+func eachExtent(f *os.File, do func(fiemapExtent)) error {
 	q := &fiemapRequest{length: math.MaxInt64}
 	q.count = uint32(len(q.extents))
 	for {
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), fsIocFiemap, uintptr(unsafe.Pointer(q))); errno != 0 {
-			return false
+			return errno
 		}
 		for _, e := range q.extents[:q.mapped] {
 			do(e)
 			q.start = e.logical + e.length
 		}
 		if q.mapped == 0 || q.extents[q.mapped-1].flags&fiemapLast != 0 {
-			return true
+			return nil
 		}
 	}
 }

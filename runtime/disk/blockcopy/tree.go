@@ -1,20 +1,20 @@
 package blockcopy
 
 import (
+	"archive/tar"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
 // entry describes one file or directory.
@@ -22,9 +22,9 @@ import (
 // A tree is sent as a sequence of entries: two bytes of length, the entry in JSON and, for a file, one pass. A length
 // of zero ends the tree.
 type entry struct {
-	Path     string      `json:"path"`
-	Dir      bool        `json:"dir,omitempty"`
-	Mode     fs.FileMode `json:"mode"`
+	Path     string `json:"path"`
+	Dir      bool   `json:"dir,omitempty"`
+	Mode     int64  `json:"mode"`
 	UID, GID uint32
 	Size     int64 `json:"size,omitempty"`
 }
@@ -38,26 +38,24 @@ func SendTree(ctx context.Context, w io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
-	err = fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.Type() == fs.ModeSocket {
-			return err
+	top, err := fstree.Open(dir+"/", ".")
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	err = new(fstree.Reader).Read(ctx, top, func(e *fstree.Entry, h *tar.Header) error {
+		isDir := h.Typeflag == tar.TypeDir
+		if !isDir && h.Typeflag != tar.TypeReg {
+			return fmt.Errorf("%s is neither a directory nor a regular file", filepath.Join(dir, e.Name))
 		}
-		info, err := d.Info()
+		b, err := json.Marshal(entry{e.Name, isDir, h.Mode & 0o777, e.Uid, e.Gid, h.Size})
 		if err != nil {
 			return err
 		}
-		if !d.IsDir() && !d.Type().IsRegular() {
-			return fmt.Errorf("%s is neither a directory nor a regular file", filepath.Join(dir, path))
-		}
-		st := info.Sys().(*syscall.Stat_t)
-		b, err := json.Marshal(entry{path, d.IsDir(), info.Mode().Perm(), st.Uid, st.Gid, info.Size()})
-		if err != nil {
+		if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil || isDir {
 			return err
 		}
-		if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil || d.IsDir() {
-			return err
-		}
-		disk, err := OpenFile(filepath.Join(dir, path))
+		disk, err := OpenFile(filepath.Join(dir, e.Name))
 		if err != nil {
 			return err
 		}
@@ -79,6 +77,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 		return err
 	}
 	defer root.Close()
+	out := fstree.Writer{Root: root}
 	buffer := make([]byte, 1<<16) // for the longest entry
 	for range maxEntries {
 		if err := readFull(r, buffer[:2]); err != nil {
@@ -86,7 +85,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 		}
 		b := buffer[:binary.BigEndian.Uint16(buffer)]
 		if len(b) == 0 {
-			return syncFileSystem(dir)
+			return errors.Join(out.Finish(), syncFileSystem(dir))
 		}
 		var e entry
 		if err := readFull(r, b); err != nil {
@@ -95,31 +94,22 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 		if err := json.Unmarshal(b, &e); err != nil {
 			return fmt.Errorf("failed to read an entry of the stream: %w", err)
 		}
-		if !e.Dir {
-			err = receiveFile(ctx, r, root, e)
-		} else if e.Path != "." {
-			err = root.Mkdir(e.Path, 0o700)
+		h := &tar.Header{Name: e.Path, Typeflag: tar.TypeReg, Mode: e.Mode & 0o777, Uid: int(e.UID), Gid: int(e.GID)}
+		if e.Dir {
+			h.Typeflag = tar.TypeDir
 		}
+		err := out.Write(h, func(f *os.File) error {
+			if err := f.Truncate(e.Size); err != nil {
+				return err
+			}
+			_, err := NewReceiver([]int64{e.Size}, runtime.RawImage{File: f}).Receive(ctx, r)
+			return err
+		})
 		if err != nil {
-			return err
-		}
-		if err := errors.Join(root.Lchown(e.Path, int(e.UID), int(e.GID)), root.Chmod(e.Path, e.Mode.Perm())); err != nil {
-			return err
+			return fmt.Errorf("%.200q: %w", e.Path, err)
 		}
 	}
 	return fmt.Errorf("the stream has more than %d entries", maxEntries)
-}
-
-func receiveFile(ctx context.Context, r io.Reader, root *os.Root, e entry) error {
-	f, err := root.OpenFile(e.Path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	to := Receiver{images: []runtime.RawImage{{File: f}}, sizes: []int64{e.Size}}
-	if err = f.Truncate(e.Size); err == nil {
-		_, err = to.Receive(ctx, r)
-	}
-	return errors.Join(err, to.Close())
 }
 
 // CopyTree copies a directory as SendTree and ReceiveTree do. The destination must not exist.

@@ -12,7 +12,7 @@ import (
 func TestCpKeepsACLsAndHoles(t *testing.T) {
 	source, to := tartest.Tree(t), t.TempDir()
 	var archive bytes.Buffer
-	if err := packTree(source, &archive); err != nil {
+	if err := packTree(t.Context(), source, &archive); err != nil {
 		t.Fatal(err)
 	}
 	root, err := os.OpenRoot(to)

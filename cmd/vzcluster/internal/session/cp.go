@@ -119,7 +119,7 @@ func copyIn(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	archive, w := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {
-		err := packTree(from, w)
+		err := packTree(ctx, from, w)
 		w.CloseWithError(err)
 		packed <- err
 	}()

@@ -64,7 +64,7 @@ func TestCopyIn(t *testing.T) {
 	if r := f.Run("cp", filepath.Join(dir, "site"), "web:/var/www"); r.Code != 0 {
 		t.Fatal(r)
 	}
-	if got := strings.Join(names, " "); got != "site= site/index=hello site/link=index" || query != "path=%2Fvar%2Fwww&rename=1&root=1" {
+	if got := strings.Join(names, " "); got != "site/= site/index=hello site/link=index" || query != "path=%2Fvar%2Fwww&rename=1&root=1" {
 		t.Errorf("sent %q with %s", got, query)
 	}
 	if r := f.Run("cp", "-a", filepath.Join(dir, "site/index"), "web:/x"); r.Code != 0 || query != "path=%2Fx&rename=1" {

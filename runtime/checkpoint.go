@@ -28,6 +28,15 @@ type Checkpoint struct {
 	Lazy bool
 }
 
+// Hierarchy returns the mount point of the cgroup hierarchy that freezes the container.
+func (c Checkpoint) Hierarchy() string { return strings.TrimSuffix(c.Freezer, c.Cgroup) }
+
+// Unified reports whether the host uses only cgroup v2.
+func (c Checkpoint) Unified() bool {
+	_, err := os.Stat(c.Hierarchy() + "/cgroup.controllers")
+	return err == nil
+}
+
 // Pages receives the memory pages of a dump.
 type Pages struct {
 	// Serve implements CRIU's page server protocol. It returns after the last page. An error fails the dump.

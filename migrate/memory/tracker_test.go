@@ -21,7 +21,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -30,11 +29,11 @@ func TestTracerHelper(t *testing.T) {
 	if flag.NArg() == 0 {
 		t.Skip("only for the other tests")
 	}
-	must(t, criu.RunTracerHelper(flag.Args()))
+	must(t, tracer.RunHelper(flag.Args()))
 }
 
-func newTracer(t *testing.T) criu.Tracer {
-	return criu.Tracer{Helper: []string{os.Args[0], "-test.run=^TestTracerHelper$"}, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
+func newTracer(t *testing.T) tracer.Tracer {
+	return tracer.Tracer{Helper: []string{os.Args[0], "-test.run=^TestTracerHelper$"}, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 }
 
 // transfer copies memory as a migration does. It plays CRIU and the target.

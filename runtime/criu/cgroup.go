@@ -19,7 +19,7 @@ func cgroupRoots(path string) ([]*rpc.CgroupRoot, error) {
 	names, err := controllers()
 	var roots []*rpc.CgroupRoot
 	for _, name := range names {
-		roots = append(roots, &rpc.CgroupRoot{Ctrl: ptr(name), Path: ptr(path)})
+		roots = append(roots, &rpc.CgroupRoot{Ctrl: new(name), Path: new(path)})
 	}
 	return roots, err
 }
@@ -44,7 +44,7 @@ func controllers() ([]string, error) {
 // CRIU expects. Without it, a dump mounts every hierarchy again for each group of processes, which adds to the
 // downtime.
 func mountedHierarchies(ct runtime.Checkpoint) (*string, error) {
-	dir := filepath.Dir(strings.TrimSuffix(ct.Freezer, ct.Cgroup))
+	dir := filepath.Dir(ct.Hierarchy())
 	names, err := controllers()
 	if err != nil {
 		return nil, err
@@ -61,10 +61,10 @@ func mountedHierarchies(ct runtime.Checkpoint) (*string, error) {
 // mounts the hierarchy again without options, which turns off nsdelegate and memory_recursiveprot for the whole host.
 // It returns "" on cgroup v1, whose hierarchies keep their options.
 func bindCgroups(ct runtime.Checkpoint, images string) (string, error) {
-	if !isUnified(ct) {
+	if !ct.Unified() {
 		return "", nil
 	}
-	top := strings.TrimSuffix(ct.Freezer, ct.Cgroup)
+	top := ct.Hierarchy()
 	at := cgroupsOf(images)
 	if err := os.MkdirAll(at, 0o700); err != nil {
 		return "", fmt.Errorf("failed to create the cgroup mount point: %w", err)

@@ -1,16 +1,14 @@
 package criu
 
 import (
-	"bytes"
-	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 )
 
 // parasite is the name of the mapping in which CRIU runs code inside a process that it dumps.
@@ -43,37 +41,24 @@ func (c *Criu) damagedSoon(before []int, pids func() ([]int, error)) bool {
 
 // Infected implements runtime.Checkpointer.
 func (*Criu) Infected(pids []int) bool {
-	for _, pid := range pids {
-		maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
-		if err == nil && bytes.Contains(maps, []byte(parasite)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(pids, func(pid int) bool { return strings.Contains(proc.Read(pid, "maps"), parasite) })
 }
 
 // repairSockets takes TCP sockets out of the TCP_REPAIR mode in which an interrupted dump left them. In that mode
 // nothing is sent and reads fail. A process that has already tried to read has still lost its connection.
 func repairSockets(pids []int) {
 	for _, pid := range pids {
-		process, err := unix.PidfdOpen(pid, 0)
-		if err != nil {
-			continue // it has exited
-		}
-		dir := fmt.Sprintf("/proc/%d/fd", pid)
-		files, _ := os.ReadDir(dir)
-		for _, f := range files {
-			target, err := os.Readlink(filepath.Join(dir, f.Name()))
-			if n, e := strconv.Atoi(f.Name()); err == nil && e == nil && strings.HasPrefix(target, "socket:") {
-				repairSocket(process, n)
+		fds, _ := runtime.Descriptors(pid) // it may have exited
+		for _, f := range fds {
+			if strings.HasPrefix(f.Target, "socket:") {
+				repairSocket(pid, f.FD)
 			}
 		}
-		unix.Close(process)
 	}
 }
 
-func repairSocket(process, n int) {
-	fd, err := unix.PidfdGetfd(process, n, 0)
+func repairSocket(pid, n int) {
+	fd, err := proc.Dup(pid, n)
 	if err != nil {
 		return // it has been closed
 	}

@@ -2,7 +2,7 @@ package criu
 
 import (
 	"bytes"
-	"encoding/binary"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/criu/imagefile"
 )
 
 // A restored copy must not run, even if the agent dies. The last thing that CRIU does before it detaches is to restore
@@ -25,12 +26,9 @@ const (
 	freezerFile  = "freezer.state"
 )
 
-// cgroupImage is CRIU's image of cgroups: two magic numbers, a length, and one message.
+// cgroupImage is CRIU's image of cgroups.
 const (
 	cgroupImage  = "cgroup.img"
-	imageHead    = 12
-	commonMagic  = 0x54564319
-	cgroupMagic  = 0x59383330
 	maxCgroupImg = 16 << 20
 )
 
@@ -38,7 +36,7 @@ const (
 // may be retried.
 func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
 	change := stripFreezerOwner
-	if isUnified(ct) {
+	if ct.Unified() {
 		change = withFreezer
 		dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
 		err := os.MkdirAll(dir, 0o700)
@@ -50,60 +48,40 @@ func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
 		}
 	}
 	file := filepath.Join(images, cgroupImage)
-	if st, err := os.Stat(file); err != nil || st.Size() > maxCgroupImg {
-		return errors.Join(fmt.Errorf("the checkpoint has no usable %s", cgroupImage), err)
+	b, err := imagefile.Read(file, maxCgroupImg)
+	cgroups, ok := imagefile.Cgroup.DecodeOne(b)
+	if !ok {
+		return cmp.Or(err, imagefile.Invalid(file))
 	}
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return fmt.Errorf("failed to read the checkpoint's cgroups: %w", err)
-	}
-	if b, err = changeCgroups(b, change); err != nil {
-		return err
-	}
-	if err := atomicfile.WriteFileNoSync(file, b, 0o644); err != nil {
+	if err := atomicfile.WriteFileNoSync(file, imagefile.Cgroup.Encode(change(cgroups)), 0o644); err != nil {
 		return fmt.Errorf("failed to edit the checkpoint's cgroups: %w", err)
 	}
 	return nil
 }
 
-// changeCgroups applies change to the message in a cgroup image.
-func changeCgroups(image []byte, change func(message []byte) []byte) ([]byte, error) {
-	if len(image) < imageHead || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != cgroupMagic ||
-		uint64(binary.LittleEndian.Uint32(image[8:])) != uint64(len(image)-imageHead) {
-		return nil, fmt.Errorf("%s is not a valid CRIU image", cgroupImage)
-	}
-	message := change(image[imageHead:])
-	return append(binary.LittleEndian.AppendUint32(slices.Clone(image[:8]), uint32(len(message))), message...), nil
-}
-
 // stripFreezerOwner reduces the entry of a v1 freezer to the state FROZEN. CRIU 4.2 adds an owner and a mode from
 // uninitialized memory. If it cannot apply them, it skips the freeze and lets the processes run.
-func stripFreezerOwner(message []byte) []byte {
+func stripFreezerOwner(message imagefile.Message) imagefile.Message {
 	const controllers, dirs, properties = 2, 2, 3
-	name := field(1, []byte(freezerFile))
-	return within(message, controllers, func(controller []byte) []byte {
-		return within(controller, dirs, func(dir []byte) []byte {
-			return within(dir, properties, func(property []byte) []byte {
+	name := imagefile.BytesField(1, freezerFile)
+	return message.Within(controllers, func(controller imagefile.Message) imagefile.Message {
+		return controller.Within(dirs, func(dir imagefile.Message) imagefile.Message {
+			return dir.Within(properties, func(property imagefile.Message) imagefile.Message {
 				if !bytes.HasPrefix(property, name) {
 					return property
 				}
-				return slices.Concat(name, field(2, []byte("FROZEN")))
+				return slices.Concat(name, imagefile.BytesField(2, "FROZEN"))
 			})
 		})
 	})
 }
 
 // withFreezer adds the fake freezer for v2. Appending a field to a protobuf message extends it.
-func withFreezer(message []byte) []byte {
+func withFreezer(message imagefile.Message) imagefile.Message {
 	// cgroup_entry{controllers: {cnames: "freezer", dirs: {dir_name: "hold", properties: {name: "freezer.state", value: "1"}}}}
-	property := append(field(1, []byte(freezerFile)), field(2, []byte("1"))...)
-	group := append(field(1, []byte(freezerGroup)), field(3, property)...)
-	controller := append(field(1, []byte(freezerName)), field(2, group)...)
-	more := field(2, controller)
+	property := append(imagefile.BytesField(1, freezerFile), imagefile.BytesField(2, "1")...)
+	group := append(imagefile.BytesField(1, freezerGroup), imagefile.BytesField(3, property)...)
+	controller := append(imagefile.BytesField(1, freezerName), imagefile.BytesField(2, group)...)
+	more := imagefile.BytesField(2, controller)
 	return slices.Concat(bytes.TrimSuffix(message, more), more)
-}
-
-// field encodes one length-delimited protobuf field.
-func field(number byte, body []byte) []byte {
-	return append(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body))), body...)
 }

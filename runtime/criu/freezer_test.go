@@ -2,7 +2,6 @@ package criu
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/imagefile"
 )
 
 // image is what CRIU writes for a container with one cgroup.
@@ -25,13 +25,15 @@ func image(t *testing.T) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	head := binary.LittleEndian.AppendUint32(nil, commonMagic)
-	head = binary.LittleEndian.AppendUint32(head, cgroupMagic)
-	return append(binary.LittleEndian.AppendUint32(head, uint32(len(body))), body...)
+	return imagefile.Cgroup.Encode(body)
 }
 
 func TestCriuIsGivenAFreezer(t *testing.T) {
-	ct, images := host(t), filepath.Join(t.TempDir(), "images")
+	top, images := t.TempDir(), filepath.Join(t.TempDir(), "images")
+	ct := runtime.Checkpoint{Cgroup: "/vz/101", Freezer: filepath.Join(top, "vz/101")}
+	if err := errors.Join(os.MkdirAll(ct.Freezer, 0o755), os.WriteFile(filepath.Join(top, "cgroup.controllers"), nil, 0o644)); err != nil {
+		t.Fatal(err)
+	}
 	freeze := filepath.Join(ct.Freezer, "cgroup.freeze")
 	file := filepath.Join(images, cgroupImage)
 	for _, err := range []error{os.Mkdir(images, 0o755), os.WriteFile(file, image(t), 0o644), os.WriteFile(freeze, []byte("0"), 0o644)} {
@@ -88,7 +90,7 @@ func TestFreezerOwnerIsStripped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return append(binary.LittleEndian.AppendUint32(image(t)[:8], uint32(len(b))), b...)
+		return imagefile.Cgroup.Encode(b)
 	}
 	images := t.TempDir()
 	file := filepath.Join(images, cgroupImage)
@@ -104,7 +106,11 @@ func TestForeignCgroupImage(t *testing.T) {
 	good := image(t)
 	short, other := good[:len(good)-1], append([]byte{1}, good[1:]...)
 	for name, b := range map[string][]byte{"empty": nil, "cut off": short, "of another kind": other} {
-		if _, err := changeCgroups(b, withFreezer); err == nil {
+		images := t.TempDir()
+		if err := os.WriteFile(filepath.Join(images, cgroupImage), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := freezeAfterRestore(runtime.Checkpoint{Freezer: t.TempDir()}, images); err == nil {
 			t.Errorf("an image that is %s was taken", name)
 		}
 	}

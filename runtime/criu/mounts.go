@@ -3,6 +3,8 @@ package criu
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -34,4 +36,18 @@ func clearMounts(images string) error {
 		}
 	}
 	return nil
+}
+
+// unbind undoes bindRoot and bindCgroups, also after a crash. It never removes recursively, because the files below
+// these mounts belong to a container or to the host.
+func unbind(images string) {
+	for _, at := range []string{rootOf(images), cgroupsOf(images)} {
+		for unix.Unmount(at, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) == nil {
+		}
+		_ = os.Remove(at)
+	}
+	hold := filepath.Join(yardOf(images), freezerName, freezerGroup)
+	for _, name := range []string{filepath.Join(hold, freezerFile), hold, filepath.Dir(hold), yardOf(images)} {
+		_ = os.Remove(name)
+	}
 }

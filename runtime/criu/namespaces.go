@@ -2,7 +2,6 @@ package criu
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -11,9 +10,9 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/imagefile"
 )
 
 // enteredNamespaces are the namespaces that CRIU can run in.
@@ -78,7 +77,7 @@ func readNames() ([]byte, error) {
 	if err := unix.Uname(&u); err != nil {
 		return nil, err
 	}
-	return append(field(1, []byte(unix.ByteSliceToString(u.Nodename[:]))), field(2, []byte(unix.ByteSliceToString(u.Domainname[:])))...), nil
+	return append(imagefile.BytesField(1, unix.ByteSliceToString(u.Nodename[:])), imagefile.BytesField(2, unix.ByteSliceToString(u.Domainname[:]))...), nil
 }
 
 // ipcSettings returns the files below /proc/sys in the order of the fields of CRIU's ipc_var_entry, starting at field
@@ -101,73 +100,44 @@ func readIPC() (message []byte, err error) {
 			if err != nil {
 				return nil, err
 			}
-			message = protowire.AppendVarint(protowire.AppendTag(message, protowire.Number(i+1), protowire.VarintType), v)
+			message = append(message, imagefile.VarintField(imagefile.Field(i+1), v)...)
 		}
 	}
 	return message, nil
 }
 
-// Magic numbers of the namespace images, and the fields of task_kobj_ids_entry that hold namespace IDs.
+// The fields of task_kobj_ids_entry that hold namespace IDs, and the field of inventory_entry that holds such an entry.
 const (
-	utsMagic, ipcMagic, idsMagic, inventoryMagic = 0x54473203, 0x53115007, 0x54432030, 0x58313116
-
 	netID, ipcID, utsID = 6, 7, 8
 	inventoryIDs        = 3
-	inventoryName       = "inventory.img"
-	inventoryHead       = 8       // one magic number and a length
 	namespaceIDShift    = 1 << 20 // larger than any real namespace ID
 )
 
 // write adds the settings to a finished checkpoint. A restore creates only the namespaces that the dumping CRIU was not
 // in, so write also changes CRIU's own namespace IDs in the inventory.
 func (s *nsSettings) write(images string) error {
-	b, err := os.ReadFile(filepath.Join(images, "ids-1.img"))
+	ids, err := imagefile.IDs.ReadOne(filepath.Join(images, "ids-1.img"))
 	if err != nil {
-		return fmt.Errorf("failed to read the namespace IDs: %w", err)
+		return err
 	}
-	if len(b) < imageHead || binary.LittleEndian.Uint32(b[4:]) != idsMagic {
-		return errors.New("ids-1.img is not a valid CRIU image")
+	file := filepath.Join(images, "inventory.img")
+	inventory, err := imagefile.Inventory.ReadOne(file)
+	if err != nil {
+		return err
 	}
-	number := map[protowire.Number]uint64{}
-	eachField(b[imageHead:], func(n protowire.Number, _ protowire.Type, _, value []byte) bool {
-		number[n], _ = protowire.ConsumeVarint(value)
-		return true
+	inventory = inventory.Within(inventoryIDs, func(own imagefile.Message) imagefile.Message {
+		for _, entered := range []imagefile.Field{netID, ipcID, utsID} {
+			own = own.WithVarint(entered, own.Varint(entered)+namespaceIDShift)
+		}
+		return own
 	})
-	file := filepath.Join(images, inventoryName)
-	if b, err = os.ReadFile(file); err != nil {
-		return fmt.Errorf("failed to read the checkpoint's inventory: %w", err)
-	}
-	if len(b) < inventoryHead || binary.LittleEndian.Uint32(b) != inventoryMagic {
-		return fmt.Errorf("%s is not a valid CRIU image", inventoryName)
-	}
-	message := within(b[inventoryHead:], inventoryIDs, shiftNamespaceIDs)
 	err = errors.Join(
-		os.WriteFile(file, append(binary.LittleEndian.AppendUint32(b[:4:4], uint32(len(message))), message...), 0o644),
-		writeImage(images, fmt.Sprintf("utsns-%d.img", number[utsID]), utsMagic, s.uts),
-		writeImage(images, fmt.Sprintf("ipcns-var-%d.img", number[ipcID]), ipcMagic, s.ipc),
+		imagefile.Inventory.Write(file, inventory),
+		imagefile.UTS.Write(filepath.Join(images, fmt.Sprintf("utsns-%d.img", ids.Varint(utsID))), s.uts),
+		imagefile.IPC.Write(filepath.Join(images, fmt.Sprintf("ipcns-var-%d.img", ids.Varint(ipcID))), s.ipc),
 	)
 	if err != nil {
 		return fmt.Errorf("failed to write the namespace settings: %w", err)
 	}
 	return nil
-}
-
-// shiftNamespaceIDs changes the IDs of the namespaces that CRIU had entered.
-func shiftNamespaceIDs(ids []byte) (out []byte) {
-	eachField(ids, func(n protowire.Number, kind protowire.Type, whole, value []byte) bool {
-		if n == netID || n == ipcID || n == utsID {
-			v, _ := protowire.ConsumeVarint(value)
-			whole = protowire.AppendVarint(protowire.AppendTag(nil, n, kind), v+namespaceIDShift)
-		}
-		out = append(out, whole...)
-		return true
-	})
-	return out
-}
-
-func writeImage(images, name string, magic uint32, message []byte) error {
-	b := binary.LittleEndian.AppendUint32(nil, commonMagic)
-	b = binary.LittleEndian.AppendUint32(b, magic)
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(message)))
-	return os.WriteFile(filepath.Join(images, name), append(b, message...), 0o644)
 }

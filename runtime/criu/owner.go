@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -29,4 +31,16 @@ func checkOwner(pid int, uid uint32) error {
 		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; use the criu of the vzcluster package", owner, uid)
 	}
 	return nil
+}
+
+// withOwnKeyring starts a program with a new session keyring. Restored processes inherit CRIU's, and must not get the
+// agent's.
+func withOwnKeyring(start func() error) error {
+	return runtime.OnThread(func() error {
+		_, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)
+		if err != nil && err != unix.ENOSYS && err != unix.EPERM { // then the processes cannot use keyrings either
+			return fmt.Errorf("failed to create a session keyring: %w", err)
+		}
+		return start()
+	})
 }

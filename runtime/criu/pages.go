@@ -10,6 +10,8 @@ import (
 
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // pageSocket is the connection over which a dumping CRIU sends pages to a page server. Every CRIU gets one, because it
@@ -25,18 +27,11 @@ type pageSocket struct {
 const pageSocketBuffer = 4 << 20
 
 func newPageSocket() (*pageSocket, error) {
-	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	conn, theirs, err := runtime.SocketPair(unix.SOCK_STREAM)
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the page socket: %w", err)
 	}
-	_ = unix.SetsockoptInt(fds[1], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pageSocketBuffer) // a failure only slows the dump
-	ours, theirs := os.NewFile(uintptr(fds[0]), "pages"), os.NewFile(uintptr(fds[1]), "pages")
-	defer ours.Close()
-	conn, err := net.FileConn(ours)
-	if err != nil {
-		theirs.Close()
-		return nil, fmt.Errorf("failed to create the page socket: %w", err)
-	}
+	_ = unix.SetsockoptInt(int(theirs.Fd()), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pageSocketBuffer) // a failure only slows the dump
 	return &pageSocket{ours: conn, theirs: theirs}, nil
 }
 
@@ -51,7 +46,7 @@ func (p *pageSocket) serve(serve func(io.ReadWriter) error) {
 
 // option returns the CRIU option that names its end of the socket.
 func (p *pageSocket) option() *rpc.CriuPageServerInfo {
-	return &rpc.CriuPageServerInfo{Fd: ptr(int32(pagesFD))}
+	return &rpc.CriuPageServerInfo{Fd: new(int32(pagesFD))}
 }
 
 // configure passes the options of a dump that a request cannot express in a file. One is the size limit for deleted files,
@@ -60,12 +55,12 @@ func (p *pageSocket) option() *rpc.CriuPageServerInfo {
 func configure(o *rpc.CriuOpts, images string, lazy bool) error {
 	file, text := filepath.Join(images, "dump.conf"), "ghost-limit 1048576G\n"
 	if lazy {
-		o.LazyPages, text = ptr(true), text+fmt.Sprintf("ps-socket %d\n", pagesFD)
+		o.LazyPages, text = new(true), text+fmt.Sprintf("ps-socket %d\n", pagesFD)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("failed to write the criu configuration: %w", err)
 	}
-	o.ConfigFile = ptr(file)
+	o.ConfigFile = new(file)
 	return nil
 }
 

@@ -1,8 +1,3 @@
-// Package criu drives CRIU through its RPC interface, with one `criu swrk` process per checkpoint or restore. It owns
-// the protocol and CRIU's options. The caller handles freezing, networks, root file systems and cgroup limits.
-//
-// The one rule for callers: freeze the container's cgroup before Dump and read the freezer state again afterwards,
-// because a killed CRIU may thaw it.
 package criu
 
 import (
@@ -16,31 +11,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/repair"
 )
-
-// Criu implements runtime.Checkpointer with the CRIU program at Binary.
-type Criu struct {
-	Binary string
-	At     func(point string) error // failpoint, called at every notification of CRIU; may be nil
-	// StallTimeout is how long a dump or restore may make no progress before CRIU is killed. Zero means 20 seconds.
-	StallTimeout time.Duration
-
-	mu      sync.Mutex
-	version map[string]version  // by the binary's path, time and size
-	ready   map[string]*session // by images directory: started by Ready and not used yet
-}
-
-// failpoint runs the failpoint of a named step.
-func (c *Criu) failpoint(name string) error {
-	if c.At == nil {
-		return nil
-	}
-	return c.At(name)
-}
 
 // session is one CRIU process and the connection to it.
 type session struct {
@@ -63,9 +40,9 @@ type session struct {
 	init    atomic.Int32    // PID of the restored init, once CRIU has reported it
 	stalled atomic.Bool     // the watchdog has killed it
 
-	failed   bool     // CRIU reported a failure that we did not cause
-	files    fileDump // of a dump
-	external []string // keys of external files, sent with the reply to the next notification
+	failed   bool         // CRIU reported a failure that we did not cause
+	files    repair.Files // of a dump
+	external []string     // keys of external files, sent with the reply to the next notification
 }
 
 // niceValue is the priority of CRIU.
@@ -110,18 +87,13 @@ func (c *Criu) start(j job) (_ *session, err error) {
 		defer uid.Close()
 		cmd.ExtraFiles, cmd.Env = append(cmd.ExtraFiles, uid), append(cmd.Env, restoringEnv, stageEnv)
 	}
-	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	conn, theirs, err := runtime.SocketPair(unix.SOCK_SEQPACKET)
 	if err != nil {
 		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
-	// The list of deleted files is one message, and may exceed the default buffer.
-	_ = unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20)
-	ours, theirs := os.NewFile(uintptr(fds[0]), "criu"), os.NewFile(uintptr(fds[1]), "criu")
 	defer theirs.Close()
-	conn, err := net.FileConn(ours)
-	ours.Close()
-	if err != nil {
-		return nil, fmt.Errorf("failed to start criu: %w", err)
+	if raw, err := conn.SyscallConn(); err == nil { // the list of deleted files is one message, and may exceed the default buffer
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20) })
 	}
 	pages, err := newPageSocket()
 	if err != nil {
@@ -144,7 +116,7 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	}
 	// The container is frozen while CRIU works. Restored processes get their own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
-	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, owner: owner, exited: make(chan struct{})}
+	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, owner: owner, exited: make(chan struct{})}
 	go s.watch()
 	return s, nil
 }
@@ -231,9 +203,9 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 		if err := errors.Join(s.criu.failpoint(step), notify(n.GetScript(), int(n.GetPid()))); err != nil {
 			refused = err
 		}
-		answer := &rpc.CriuReq{Type: ptr(rpc.CriuReqType_NOTIFY), NotifySuccess: ptr(refused == nil)}
+		answer := &rpc.CriuReq{Type: new(rpc.CriuReqType_NOTIFY), NotifySuccess: new(refused == nil)}
 		if len(s.external) > 0 {
-			answer.Opts, s.external = &rpc.CriuOpts{ImagesDirFd: ptr(int32(-1)), External: s.external}, nil
+			answer.Opts, s.external = &rpc.CriuOpts{ImagesDirFd: new(int32(-1)), External: s.external}, nil
 		}
 		err := s.send(answer)
 		if err == nil {
@@ -297,7 +269,7 @@ func (s *session) close() {
 	s.conn.Close()
 	s.owner.Close()
 	<-s.exited
-	s.files.pins.release()
+	s.files.Release()
 	if s.pending != nil {
 		s.pending.dir.Close()
 	}
@@ -321,8 +293,6 @@ func (s *session) killed() bool {
 	ws, ok := s.cmd.ProcessState.Sys().(syscall.WaitStatus)
 	return ok && ws.Signaled()
 }
-
-func ptr[T any](v T) *T { return &v }
 
 // Warm implements runtime.Checkpointer. CRIU probes the kernel on its first run and caches the result in /run, if that
 // is a tmpfs. Warm ignores a failure: a host without CRIU can do everything except migrate, and the doctor reports it.

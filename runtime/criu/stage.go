@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 )
 
 // The layout of a waiting CRIU's memory; see vz-stage.c in cmd/vzcluster/packaging/criu.
@@ -103,11 +104,7 @@ func stageSize(limit, available int64) int64 {
 
 // availableMemory returns MemAvailable in bytes, or 0.
 func availableMemory() int64 {
-	b, _ := os.ReadFile("/proc/meminfo")
-	_, rest, _ := strings.Cut(string(b), "MemAvailable:")
-	var kib int64
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib << 10
+	return int64(max(0, proc.ReadFields("/proc/meminfo").Int("MemAvailable"))) << 10
 }
 
 // whileUnreaped calls f with CRIU's PID, which no other process can get meanwhile.
@@ -151,8 +148,8 @@ func (st *stage) countWritten(bytes int) {
 
 // Charge moves CRIU, because the kernel charges a page to the process that maps it, not to the one that writes it.
 func (st *stage) Charge(on bool) error {
-	top := strings.TrimSuffix(st.ct.Freezer, st.ct.Cgroup)
-	if !isUnified(st.ct) {
+	top := st.ct.Hierarchy()
+	if !st.ct.Unified() {
 		top = filepath.Join(filepath.Dir(top), "memory")
 	}
 	procs, err := ownProcs(top)
@@ -253,9 +250,8 @@ func (st *stage) Offer(runs []runtime.StagedRun) error {
 
 // useStaged makes the restore use the offered runs. Staged pages are charged to the container's own cgroup, so they
 // would escape the memory limit of a cgroup inside it.
-func (s *session) useStaged(inner []subCgroup) error {
-	limited := func(c subCgroup) bool { return c.Limits["memory.max"] != "" || c.Limits["memory.high"] != "" }
-	if s.staged == 0 || slices.ContainsFunc(inner, limited) {
+func (s *session) useStaged(innerMemoryLimit bool) error {
+	if s.staged == 0 || innerMemoryLimit {
 		return nil
 	}
 	if err := s.transfer(unix.ProcessVMWritev, countAddress, binary.NativeEndian.AppendUint64(nil, uint64(s.staged))); err != nil {

@@ -45,11 +45,10 @@ func TestStageStaysBelowTheLimits(t *testing.T) {
 
 // The session's CRIU has exited, so an attempt to use the stage fails.
 func TestInnerMemoryLimitDeclinesTheStage(t *testing.T) {
-	for file, used := range map[string]bool{"memory.max": false, "memory.high": false, "pids.max": true, "memory.low": true} {
+	for _, limited := range []bool{false, true} {
 		s := &session{staged: 1, reaped: true}
-		err := s.useStaged([]subCgroup{{Name: "."}, {Name: "db.service", Limits: map[string]string{file: "4096"}}})
-		if (err != nil) != used {
-			t.Errorf("%s: %v", file, err)
+		if err := s.useStaged(limited); (err == nil) != limited {
+			t.Errorf("with a limit %v: %v", limited, err)
 		}
 	}
 }

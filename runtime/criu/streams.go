@@ -1,13 +1,15 @@
 package criu
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/criu/imagefile"
 )
 
 // With streamsExtension, CRIU writes the TCP connections without queued data to one image. Each of its records has the
@@ -16,30 +18,25 @@ const (
 	streamsExtension = "streams"
 	streamsImage     = "vz-tcp-streams.img"
 	streamRecord     = 128 // bytes
-	streamMagic      = 0x51465506
 	maxStreams       = 1 << 18
 )
 
 // splitStreams writes one image for each connection, as a CRIU without streamsExtension needs them (idempotent).
 func splitStreams(images string) error {
-	file := filepath.Join(images, streamsImage)
-	if st, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
+	records, err := imagefile.Read(filepath.Join(images, streamsImage), maxStreams*streamRecord)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil || st.Size()%streamRecord != 0 || st.Size() > maxStreams*streamRecord {
-		return errors.Join(fmt.Errorf("the checkpoint has no usable %s", streamsImage), err)
 	}
-	records, err := os.ReadFile(file)
-	if err != nil {
-		return fmt.Errorf("failed to read the checkpoint's TCP connections: %w", err)
+	if err != nil || len(records)%streamRecord != 0 {
+		return cmp.Or(err, imagefile.Invalid(streamsImage))
 	}
-	le := binary.LittleEndian
 	for r := range slices.Chunk(records, streamRecord) {
-		inode, size := le.Uint32(r), le.Uint32(r[4:])
+		inode, size := binary.LittleEndian.Uint32(r), binary.LittleEndian.Uint32(r[4:])
 		if size > streamRecord-8 {
-			return fmt.Errorf("the checkpoint has no usable %s", streamsImage)
+			return imagefile.Invalid(streamsImage)
 		}
-		image := append(le.AppendUint32(le.AppendUint32(nil, commonMagic), streamMagic), r[4:8+size]...)
-		if err := os.WriteFile(filepath.Join(images, fmt.Sprintf("tcp-stream-%x.img", inode)), image, 0o644); err != nil {
+		file := filepath.Join(images, fmt.Sprintf("tcp-stream-%x.img", inode))
+		if err := imagefile.TCPStream.Write(file, r[8:8+size]); err != nil {
 			return fmt.Errorf("failed to write the checkpoint's TCP connections: %w", err)
 		}
 	}

@@ -72,7 +72,7 @@ func (c *Criu) queryVersion() (version, error) {
 func (s *session) version() (version, error) {
 	defer s.startWatchdog()()
 	t := rpc.CriuReqType_VERSION
-	if err := s.send(&rpc.CriuReq{Type: &t, KeepOpen: ptr(true)}); err != nil {
+	if err := s.send(&rpc.CriuReq{Type: &t, KeepOpen: new(true)}); err != nil {
 		return version{}, err
 	}
 	resp, err := s.next()

@@ -1,16 +1,16 @@
 package criu
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 )
 
 // defaultStallTimeout is how long CRIU may make no progress before it is killed. The container is frozen meanwhile, and
@@ -48,16 +48,13 @@ func (s *stallDetector) hangs(timeout time.Duration) bool {
 }
 
 func killedInit(pid int) bool {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, after, _ := strings.Cut(string(b), "\nShdPnd:")
-	var pending uint64
-	_, _ = fmt.Sscanf(after, "%x", &pending) // stays 0 if it has exited
-	return pending&(1<<(unix.SIGKILL-1)) != 0 && insidePID(pid) == 1
+	status := proc.Status(pid)
+	pending, _ := strconv.ParseUint(status.Word("ShdPnd"), 16, 64) // 0 if it has exited
+	return pending&(1<<(unix.SIGKILL-1)) != 0 && status.InnerPID() == 1
 }
 
 func children(pid int) (all []int) {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	for _, c := range strings.Fields(string(b)) {
+	for _, c := range strings.Fields(proc.Read(pid, fmt.Sprintf("task/%d/children", pid))) {
 		if child, err := strconv.Atoi(c); err == nil {
 			all = append(all, child)
 		}
@@ -67,9 +64,8 @@ func children(pid int) (all []int) {
 
 // cpuTime returns the CPU time of a process and its descendants in nanoseconds.
 func cpuTime(pid int) uint64 {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
-	first, _, _ := bytes.Cut(b, []byte(" "))
-	used, _ := strconv.ParseUint(string(first), 10, 64)
+	first, _, _ := strings.Cut(proc.Read(pid, "schedstat"), " ")
+	used, _ := strconv.ParseUint(first, 10, 64)
 	for _, child := range children(pid) {
 		used += cpuTime(child)
 	}

@@ -71,7 +71,7 @@ func TestStalledCRIUIsKilled(t *testing.T) {
 				t.Fatal(err)
 			}
 			began := time.Now()
-			_, err = s.do(rpc.CriuReqType_DUMP, &rpc.CriuOpts{ImagesDirFd: ptr(int32(0))}, nil)
+			_, err = s.do(rpc.CriuReqType_DUMP, &rpc.CriuOpts{ImagesDirFd: new(int32(0))}, nil)
 			s.close()
 			exited := s.killed()
 			if err == nil || strings.Contains(err.Error(), "got nothing done") != (name == "stuck") || exited != (name == "stuck") {

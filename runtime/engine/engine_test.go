@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -39,7 +40,7 @@ const (
 // TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == tracerArg {
-		_ = criu.RunTracerHelper(os.Args[2:]) // the test sees that answers are missing
+		_ = tracer.RunHelper(os.Args[2:]) // the test sees that answers are missing
 		return
 	}
 	if os.Getenv(child) != "" {

@@ -12,11 +12,11 @@ import (
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// tracerArg makes the test program act as the helper of a criu.Tracer.
+// tracerArg makes the test program act as the helper of a tracer.Tracer.
 const tracerArg = "tracer"
 
 // watchedConn is the page server's connection to CRIU.
@@ -88,7 +88,7 @@ func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {
 	ctx := t.Context()
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	send := memory.NewSender()
-	read := memory.NewReader(criu.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: log})
+	read := memory.NewReader(tracer.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: log})
 	defer read.Close()
 	for range 3 {
 		pids, err := h.Migration.PIDs(s.ID)

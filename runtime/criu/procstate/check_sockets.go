@@ -77,7 +77,7 @@ func (c *checker) ownedByRoot(fd int) bool {
 // which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
 	info, err := readFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
-	if err != nil || !anyoneMaySend && info.word("scm_fds") == "0" {
+	if err != nil || !anyoneMaySend && info.Word("scm_fds") == "0" {
 		return err
 	}
 	return c.peek(fd, func(rights []int, sender string) {
@@ -88,7 +88,7 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 			if _, err := kindOf(right); err == nil {
 				c.transient(h.task, "it has not yet received a socket that was sent to it, which would get other credentials")
 			}
-			if info, _ := readFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.get("lock") != nil {
+			if info, _ := readFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
 				c.transient(h.task, "it has not yet received a locked file that was sent to it, which would lose the lock")
 			}
 		}
@@ -251,6 +251,6 @@ func attribute(b []byte, header int, want uint16) []byte {
 
 func (c *checker) runsAsRoot(t *task) bool {
 	root := strconv.Itoa(int(c.UIDBase))
-	ids := slices.Concat(t.status.get("Uid"), t.status.get("Gid"))
+	ids := slices.Concat(t.status.Words("Uid"), t.status.Words("Gid"))
 	return !slices.ContainsFunc(ids, func(id string) bool { return id != root })
 }

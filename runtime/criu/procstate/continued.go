@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/criu/inject"
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 )
 
 // restoreContinued lets wait with WCONTINUED report the processes again that it had yet to report. The only way is to
@@ -25,7 +26,7 @@ func restoreContinued(in *inventory, rs *remotes, s *state) error {
 			continue
 		}
 		t := rs.byInner[p.PID]
-		parent, _ := strconv.Atoi(t.status.word("PPid"))
+		parent, _ := strconv.Atoi(t.status.Word("PPid"))
 		stops := []unix.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU}
 		if in.byPID[parent] == nil || slices.ContainsFunc(stops, t.hadPending) {
 			continue // SIGCONT would discard those signals
@@ -53,8 +54,8 @@ func restoreContinued(in *inventory, rs *remotes, s *state) error {
 
 // hadPending reports whether a signal was pending when the task was opened.
 func (t *task) hadPending(signal unix.Signal) bool {
-	shared, _ := strconv.ParseUint(t.status.word("ShdPnd"), 16, 64)
-	own, _ := strconv.ParseUint(t.status.word("SigPnd"), 16, 64)
+	shared, _ := strconv.ParseUint(t.status.Word("ShdPnd"), 16, 64)
+	own, _ := strconv.ParseUint(t.status.Word("SigPnd"), 16, 64)
 	return (shared|own)>>(signal-1)&1 != 0
 }
 
@@ -65,8 +66,8 @@ func (t *task) signalUntil(signal unix.Signal, state string) error {
 		err = unix.PidfdSendSignal(t.pidfd, signal, nil, 0)
 	}
 	for end := time.Now().Add(ioTimeout); err == nil && len(tids) > 0; {
-		var status fields
-		if status, err = readFields(fmt.Sprintf("/proc/%d/status", tids[0])); status.word("State") == state {
+		var status proc.Fields
+		if status, err = readFields(fmt.Sprintf("/proc/%d/status", tids[0])); status.Word("State") == state {
 			tids = tids[1:]
 		} else if time.Sleep(100 * time.Microsecond); time.Now().After(end) {
 			return unix.ETIMEDOUT

@@ -25,7 +25,7 @@ type watch struct {
 func (t *task) watches(epoll int) (out []watch, err error) {
 	info, err := t.fdinfo(epoll)
 	// tfd: 5 events: 19 data: 5 pos:0 ino:1a2b sdev:8
-	for _, words := range info.all("tfd") {
+	for _, words := range info.All("tfd") {
 		if len(words) < 7 {
 			return nil, fmt.Errorf("cannot parse the epoll entry %q", words)
 		}

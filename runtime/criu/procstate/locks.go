@@ -48,7 +48,7 @@ func parseLock(words []string) (l lockLine, ok bool) {
 
 func (t *task) locksOf(fd int) (out []lockLine, err error) {
 	info, err := t.fdinfo(fd)
-	for _, words := range info.all("lock") {
+	for _, words := range info.All("lock") {
 		if l, ok := parseLock(words); ok {
 			l.FD = fd
 			out = append(out, l)

@@ -278,7 +278,7 @@ func (w *peerWriter) install(s *unixSocket, old, fresh int) error {
 		if err != nil {
 			return err
 		}
-		flags, err := strconv.ParseUint(info.word("flags"), 8, 64)
+		flags, err := strconv.ParseUint(info.Word("flags"), 8, 64)
 		if err != nil {
 			return err
 		}

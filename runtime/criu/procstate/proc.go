@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 )
 
 // task is a process of the container on this host.
@@ -17,7 +18,7 @@ type task struct {
 	pid         int // in our pid namespace
 	inner       int // in the container's
 	pidfd       int
-	status      fields
+	status      proc.Fields
 	descriptors []descriptor // sorted by number
 }
 
@@ -26,7 +27,7 @@ func openTask(pid int) (t *task, err error) {
 	if t.status, err = readFields(t.path("status")); err != nil {
 		return nil, err
 	}
-	t.inner = t.status.innerPID()
+	t.inner = t.status.InnerPID()
 	if t.descriptors, err = t.listDescriptors(); err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func hasExited(pid int) bool {
 	return n > 0
 }
 
-func (t *task) path(name string) string { return "/proc/" + strconv.Itoa(t.pid) + "/" + name }
+func (t *task) path(name string) string { return proc.Path(t.pid, name) }
 
 // withFile calls use with a copy of the process's descriptor n.
 func (t *task) withFile(n int, use func(fd int) error) error {
@@ -80,7 +81,9 @@ func (t *task) descriptor(n int) descriptor {
 	return t.descriptors[i]
 }
 
-func (t *task) fdinfo(n int) (fields, error) { return readFields(t.path("fdinfo/" + strconv.Itoa(n))) }
+func (t *task) fdinfo(n int) (proc.Fields, error) {
+	return readFields(t.path("fdinfo/" + strconv.Itoa(n)))
+}
 
 func (t *task) listDescriptors() (out []descriptor, err error) {
 	all, err := runtime.Descriptors(t.pid)
@@ -100,48 +103,9 @@ func (t *task) threadIDs() (tids []int, err error) {
 	return tids, err
 }
 
-// fields is the text of a file in /proc whose lines are "key: value".
-type fields string
-
-func readFields(path string) (fields, error) {
+func readFields(path string) (proc.Fields, error) {
 	b, err := runtime.ReadProc(path)
-	return fields(b), err
-}
-
-// all returns the words of each line with this key.
-func (f fields) all(key string) (out [][]string) {
-	for line := range strings.Lines(string(f)) {
-		if value, ok := strings.CutPrefix(line, key+":"); ok {
-			out = append(out, strings.Fields(value))
-		}
-	}
-	return out
-}
-
-// get returns the words of the first line with this key.
-func (f fields) get(key string) []string {
-	if lines := f.all(key); len(lines) > 0 {
-		return lines[0]
-	}
-	return nil
-}
-
-// word returns the first word of the first line with this key.
-func (f fields) word(key string) string {
-	if words := f.get(key); len(words) > 0 {
-		return words[0]
-	}
-	return ""
-}
-
-// innerPID returns, from a status file, the thread's id in its own pid namespace.
-func (f fields) innerPID() int {
-	ids := f.get("NSpid")
-	if len(ids) == 0 {
-		return 0
-	}
-	n, _ := strconv.Atoi(ids[len(ids)-1])
-	return n
+	return proc.Fields(b), err
 }
 
 func readNumber(path string, base int) (uint64, error) {
@@ -171,11 +135,11 @@ func (t *task) threadsByInnerID() (map[int]int, error) {
 		if tid == t.pid {
 			continue
 		}
-		status, err := readFields(fmt.Sprintf("/proc/%d/status", tid))
+		status, err := readFields(proc.Path(tid, "status"))
 		if err != nil {
 			return nil, err
 		}
-		out[status.innerPID()] = tid
+		out[status.InnerPID()] = tid
 	}
 	return out, nil
 }

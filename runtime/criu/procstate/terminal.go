@@ -1,17 +1,15 @@
 package procstate
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/criu/proc"
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 )
 
@@ -76,9 +74,8 @@ func settledTerminal(info *taskinfo.Reader, master int) (taskinfo.Terminal, uint
 }
 
 func (t *task) hasTerminal() bool {
-	const ttyNumber = 4 // fields after the name in /proc/PID/stat
-	stat, _ := os.ReadFile(t.path("stat"))
-	words := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	const ttyNumber = 4
+	words := proc.Stat(t.pid)
 	return len(words) > ttyNumber && words[ttyNumber] != "0"
 }
 

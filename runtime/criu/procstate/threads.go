@@ -56,9 +56,9 @@ func (t *thread) capture(allowed []int) error {
 	if err != nil {
 		return err
 	}
-	t.TID = status.innerPID()
-	t.StoreBypass = speculation(status.get("Speculation_Store_Bypass"))
-	t.IndirectBranch = speculation(status.get("SpeculationIndirectBranch"))
+	t.TID = status.InnerPID()
+	t.StoreBypass = speculation(status.Words("Speculation_Store_Bypass"))
+	t.IndirectBranch = speculation(status.Words("SpeculationIndirectBranch"))
 	if subset(allowed, t.CPUs) {
 		t.CPUs = nil
 	}

@@ -113,3 +113,16 @@ func listUnixSockets(t *task) (unixSockets, error) {
 	}
 	return all, nil
 }
+
+// UnreadUnixSockets returns the links of the unix sockets with a non-empty receive queue in the network namespace of a
+// process. The value is true if the queue holds messages, and false if it holds connections.
+func UnreadUnixSockets(pid int) (map[string]bool, error) {
+	all, err := listUnixSockets(&task{pid: pid})
+	unread := map[string]bool{}
+	for _, s := range all {
+		if s.unread {
+			unread[s.link()] = !s.listens() || s.datagram()
+		}
+	}
+	return unread, err
+}

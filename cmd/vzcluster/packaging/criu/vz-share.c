@@ -4,7 +4,7 @@
  *
  * CRIU pairs only mappings with equal bounds. Once a parent has grown its heap, each child would get a full copy. Here a
  * child's anonymous mapping is also paired with the parent's mapping in which it starts. CRIU then compares the pages as
- * usual. runtime/criu/sharing.go predicts the result.
+ * usual. runtime/criu/scan/sharing.go predicts the result.
  *
  * A child can only share what its parent has at the fork. If two consecutive children agree on a page that the parent
  * has changed, the parent therefore takes their content for the forks, and reads its own again afterwards.

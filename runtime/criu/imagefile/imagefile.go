@@ -1,0 +1,117 @@
+// Package imagefile reads and edits the files of a checkpoint: CRIU's images, which hold protobuf messages, and our own,
+// which hold JSON. It keeps the fields that a caller does not name, and knows nothing of their meaning.
+//
+// The one rule for callers: a checkpoint may come from another host, so check every value that you read from it.
+package imagefile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Magic identifies a kind of image. An image consists of its magic numbers and of messages, each preceded by its length.
+type Magic uint32
+
+// The magic numbers in CRIU's magic.h.
+const (
+	Cgroup    Magic = 0x59383330
+	Core      Magic = 0x55053847
+	Files     Magic = 0x56303138
+	IDs       Magic = 0x54432030
+	Inventory Magic = 0x58313116
+	IPC       Magic = 0x53115007
+	Memory    Magic = 0x57492820
+	Remap     Magic = 0x59133954
+	TCPStream Magic = 0x51465506
+	UTS       Magic = 0x54473203
+)
+
+// Encode returns an image with these entries.
+func (m Magic) Encode(entries ...Message) (b []byte) {
+	if m != Inventory { // the only image without the common magic number
+		b = binary.LittleEndian.AppendUint32(b, 0x54564319)
+	}
+	b = binary.LittleEndian.AppendUint32(b, uint32(m))
+	for _, entry := range entries {
+		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(entry))), entry...)
+	}
+	return b
+}
+
+// Decode returns the entries of an image. It reports false if the image is truncated or of another kind.
+func (m Magic) Decode(image []byte) (entries []Message, ok bool) {
+	rest, ok := bytes.CutPrefix(image, m.Encode())
+	for ok && len(rest) > 0 {
+		if len(rest) < 4 || uint64(len(rest)-4) < uint64(binary.LittleEndian.Uint32(rest)) {
+			return nil, false
+		}
+		end := 4 + int(binary.LittleEndian.Uint32(rest))
+		entries, rest = append(entries, rest[4:end:end]), rest[end:]
+	}
+	return entries, ok
+}
+
+// DecodeOne is Decode for an image that must have exactly one entry.
+func (m Magic) DecodeOne(image []byte) (Message, bool) {
+	if entries, _ := m.Decode(image); len(entries) == 1 {
+		return entries[0], true
+	}
+	return nil, false
+}
+
+// Invalid returns the error for a file that cannot be decoded.
+func Invalid(file string) error {
+	return fmt.Errorf("%s is not a valid CRIU image", filepath.Base(file))
+}
+
+// Read returns the contents of a file of at most limit bytes.
+func Read(file string, limit int64) ([]byte, error) {
+	if st, err := os.Stat(file); err != nil || st.Size() > limit {
+		return nil, errors.Join(fmt.Errorf("the checkpoint has no usable %s", filepath.Base(file)), err)
+	}
+	return os.ReadFile(file)
+}
+
+// ReadOne returns the only entry of an image that CRIU has written on this host.
+func (m Magic) ReadOne(file string) (Message, error) {
+	b, err := os.ReadFile(file)
+	entry, ok := m.DecodeOne(b)
+	if err == nil && !ok {
+		err = Invalid(file)
+	}
+	return entry, err
+}
+
+// Write writes an image with these entries.
+func (m Magic) Write(file string, entries ...Message) error {
+	return os.WriteFile(file, m.Encode(entries...), 0o644)
+}
+
+// ReadJSON decodes one of our own files, up to limit bytes. found is false if it does not exist.
+func ReadJSON(path string, limit int64, v any) (found bool, err error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	return true, json.NewDecoder(io.LimitReader(f, limit)).Decode(v)
+}
+
+// WriteJSON writes one of our own files.
+func WriteJSON(path string, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, b, 0o644)
+}

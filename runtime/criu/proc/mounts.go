@@ -1,0 +1,88 @@
+package proc
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Mount is a mount in the mount namespace of a process.
+type Mount struct {
+	*mountinfo.Info
+	pid int
+}
+
+// Mounts returns the mounts of a process. Those of a process in a chroot are incomplete, and relative to the chroot.
+func Mounts(pid int) (mounts []Mount, err error) {
+	b, err := runtime.ReadProc(Path(pid, "mountinfo"))
+	infos, invalid := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil)
+	if err := cmp.Or(err, invalid); err != nil {
+		return nil, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
+	}
+	for _, info := range infos {
+		mounts = append(mounts, Mount{info, pid})
+	}
+	return mounts, nil
+}
+
+// Device returns the device number in the kernel's internal encoding, which fdinfo and CRIU's images use.
+func (m Mount) Device() uint64 { return uint64(m.Major)<<20 | uint64(m.Minor) }
+
+// Open returns an O_PATH descriptor of the directory that is mounted.
+func (m Mount) Open() (fd int, err error) {
+	root, err := unix.Open(Path(m.pid, "root"), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err == nil {
+		defer unix.Close(root)
+		fd, err = OpenAt(root, m.Mountpoint, unix.O_PATH|unix.O_DIRECTORY, unix.RESOLVE_IN_ROOT)
+	}
+	if err != nil {
+		return -1, fmt.Errorf("failed to open mount %s of process %d: %w", m.Mountpoint, m.pid, err)
+	}
+	return fd, nil
+}
+
+// OpenAt is openat2 for a directory that a container controls. It follows no symbolic link.
+func OpenAt(dir int, name string, flags, resolve uint64) (int, error) {
+	how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: resolve | unix.RESOLVE_NO_SYMLINKS}
+	for {
+		// EAGAIN means that a rename or mount raced with the lookup.
+		if fd, err := unix.Openat2(dir, name, &how); !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) {
+			return fd, err
+		}
+	}
+}
+
+// DirEntry is a directory entry with its inode number, which package os does not return.
+type DirEntry struct {
+	Inode uint64
+	Kind  byte
+	Name  string
+}
+
+// DirEntries yields the entries of an open directory except "." and "..".
+func DirEntries(dir int, buffer []byte) iter.Seq[DirEntry] {
+	const lengthAt, kindAt, nameAt = 16, 18, 19 // offsets in struct linux_dirent64
+	return func(yield func(DirEntry) bool) {
+		for {
+			n, err := unix.Getdents(dir, buffer)
+			if err != nil || n == 0 {
+				return
+			}
+			for b := buffer[:n]; len(b) > 0; b = b[binary.NativeEndian.Uint16(b[lengthAt:]):] {
+				name, _, _ := bytes.Cut(b[nameAt:], []byte{0})
+				e := DirEntry{binary.NativeEndian.Uint64(b), b[kindAt], string(name)}
+				if e.Name != "." && e.Name != ".." && !yield(e) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package scan
+
+import (
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// TestConnecting sees a connection over a unix socket from the moment it is made until it is accepted.
+func TestConnecting(t *testing.T) {
+	testenv.NeedRoot(t)
+	done := make(chan struct{})
+	go func() { // the thread ends with it, since it is never unlocked
+		defer close(done)
+		runtime.LockOSThread()
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			t.Error(err)
+			return
+		}
+		connecting(t, unix.Gettid())
+	}()
+	<-done
+}
+
+func connecting(t *testing.T, thread int) {
+	c := Scanner{}
+	expect := func(want bool, when string) {
+		t.Helper()
+		if got, err := c.Connecting(thread, []int{os.Getpid()}); err != nil || got != want {
+			t.Errorf("%s: %t, %v", when, got, err)
+		}
+	}
+	expect(false, "without a socket")
+	dir := t.TempDir()
+	for n := range 40 { // as many as a container has
+		other, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, strings.Repeat("n", n+1))})
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer other.Close()
+	}
+	path := filepath.Join(dir, "s")
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer l.Close()
+	expect(false, "before any connection")
+	client, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer client.Close()
+	expect(true, "while it is not accepted")
+	server, err := l.AcceptUnix()
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer server.Close()
+	expect(false, "once it is accepted")
+	if _, err := client.Write([]byte("x")); err != nil {
+		t.Error(err)
+	}
+	expect(false, "with a message that a checkpoint can carry")
+	raw, err := server.SyscallConn()
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	if err := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1) }); err != nil {
+		t.Error(err)
+	}
+	expect(true, "with a message that says who sent it")
+	if _, err := server.Read(make([]byte, 1)); err != nil {
+		t.Error(err)
+	}
+	expect(false, "once it is read")
+}

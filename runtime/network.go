@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -29,6 +30,11 @@ type Segment struct {
 	VLAN   int    // a VLAN of the hosts' LAN
 	VNI    int    // a VXLAN between the hosts
 	Routed bool   `json:",omitempty"` // a point-to-point link to the host, which routes
+}
+
+// HasIPv6 reports whether one of the prefixes is of IPv6.
+func HasIPv6(addrs []netip.Prefix) bool {
+	return slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Addr().Is6() })
 }
 
 // Router returns the gateway address of routed NICs. It is the same on every host.

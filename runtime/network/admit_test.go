@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // tunnel makes m send traffic for a network to another machine over VXLAN, as hosts do.
@@ -21,7 +22,7 @@ func (m testContainer) tunnel(t *testing.T, vni int, to, cidr string) {
 	if err := InNamespace(m.pid, func() error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = "tunnel"
-		l := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: vxlanPort, Group: net.ParseIP(to)}
+		l := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: naming.VXLANPort, Group: net.ParseIP(to)}
 		return errors.Join(netlink.LinkAdd(l), netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(cidr))}), netlink.LinkSetUp(l))
 	}); err != nil {
 		t.Fatal(err)

@@ -9,10 +9,11 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 )
 
 // Setup creates the bridge, moves the uplink into it and installs the nftables tables. It is idempotent and completes a
@@ -24,19 +25,13 @@ func (n *Network) Setup(context.Context) error {
 	if _, err := n.setupBridge(); err != nil {
 		return err
 	}
-	if exists, err := hasTable(nftables.TableFamilyBridge, tableName); err == nil && !exists {
+	if exists, err := filter.IsSetUp(); err == nil && !exists {
 		n.flushed.Store(true)
 	}
-	if err := setupGuard(); err != nil {
-		return fmt.Errorf("cannot set up the anti-spoofing rules (does the kernel have nftables for bridges?): %w", err)
+	if err := filter.Setup(n.conf.Near); err != nil {
+		return err
 	}
-	if err := setupFilter(); err != nil {
-		return fmt.Errorf("cannot set up the containers' firewalls: %w", err)
-	}
-	if err := setupTraffic(n.conf.Near); err != nil {
-		return fmt.Errorf("cannot set up the traffic accounting rules: %w", err)
-	}
-	if err := limitConntrack(conntrackLimit()); err != nil {
+	if err := filter.LimitConntrack(); err != nil {
 		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT", "error", err)
 	}
 	return nil
@@ -70,7 +65,7 @@ func (n *Network) setupBridge() (netlink.Link, error) {
 
 // Flushed implements runtime.Network.
 func (n *Network) Flushed(ctx context.Context) (bool, error) {
-	exists, err := hasTable(nftables.TableFamilyBridge, tableName)
+	exists, err := filter.IsSetUp()
 	if err != nil {
 		return false, err
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // with returns a copy of the container with one more address.
@@ -212,7 +213,7 @@ func TestSeveralNICs(t *testing.T) {
 		t.Error("the first NIC does not work")
 	}
 	change(t, n, 102, b, b.nic)
-	if l, _ := find(portName(102, 2)); l != nil {
+	if l, _ := find(naming.Port(102, 2)); l != nil {
 		t.Error("a NIC that was taken away is still there")
 	}
 	change(t, n, 102, b, b.nic, second)
@@ -258,7 +259,7 @@ func TestFlushedRulesAreReinstalled(t *testing.T) {
 	if err := n.Change(101, a.pid, []runtime.NIC{a.nic}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.ListChain(guardTable(), portName(101, 0)); err != nil {
+	if _, err := c.ListChain(&nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table}, naming.Port(101, 0)); err != nil {
 		t.Errorf("the rules of the container are not there: %v", err)
 	}
 }

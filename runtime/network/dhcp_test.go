@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // packetSocket opens a socket for all frames of the container's eth0.
@@ -157,7 +159,7 @@ func TestDHCPServersAreDropped(t *testing.T) {
 		"a fragment of options":     f.ip6(fragment, fragmentAt(0, options), padding(options)),
 	}
 	for _, a.nic.ServesDHCP = range []bool{false, true} {
-		if err := n.installRules(portName(101, 0), a.nic); err != nil {
+		if err := n.rules.Install(naming.Port(101, 0), a.nic); err != nil {
 			t.Fatal(err)
 		}
 		for cases, want := range map[*map[string][]byte]bool{&allowed: true, &served: a.nic.ServesDHCP, &dropped: false} {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Faults implements runtime.Ports.
@@ -38,7 +39,7 @@ func findFaults(nics []runtime.NIC) (faults []string, err error) {
 		return nil, err
 	}
 	for _, nic := range nics {
-		name := insideName(nic)
+		name := naming.Inside(nic)
 		link, err := h.LinkByName(name)
 		if err != nil && !absent(err) { // a renamed interface may still have its addresses
 			return nil, err

@@ -7,34 +7,35 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
-// floating implements runtime.FloatingHost. floatingrules.go has its rules.
+// floating implements runtime.FloatingHost.
 type floating struct {
 	gate   fence.Gate
 	routes atomic.Pointer[runtime.Routes] // nil: not known yet, so the rules of an earlier agent stay
 
 	mu     sync.Mutex // serializes install
-	tables [2]tableWriter
+	rules  *filter.Floating
 	failed atomic.Bool // the last install did
 }
 
 func newFloating() *floating {
 	return &floating{
-		gate:   fence.Gate{Links: hostLinks},
-		tables: [2]tableWriter{{family: nftables.TableFamilyIPv4, name: floatingTable}, {family: nftables.TableFamilyIPv6, name: floatingTable}},
+		gate:  fence.Gate{Links: hostLinks},
+		rules: filter.NewFloating(),
 	}
 }
 
@@ -52,7 +53,7 @@ func hostLinks() ([]netlink.Link, error) {
 
 // linkOf returns the Ethernet interface on whose subnet an address is, or nil.
 func linkOf(a netip.Addr) (netlink.Link, error) {
-	routes, err := netlink.RouteList(nil, int(versionOf(a).family))
+	routes, err := netlink.RouteList(nil, nl.GetIPFamily(a.AsSlice()))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the routes: %w", err)
 	}
@@ -98,13 +99,13 @@ func (f *floating) install() (err error) {
 	}()
 	r := f.routes.Load()
 	have, err := f.gate.Places()
-	if err != nil || r == nil || len(have) == 0 && len(r.Floating) == 0 && f.tables[0].installed != nil {
+	if err != nil || r == nil || len(have) == 0 && len(r.Floating) == 0 && f.rules.Written() {
 		return err
 	}
 	var places []fence.Place
 	lans := map[netip.Addr]string{}
 	for _, fl := range r.Floating {
-		overlay, err := find(overlayBridge + strconv.Itoa(fl.VNI))
+		overlay, err := find(naming.Overlay(fl.VNI))
 		for _, a := range fl.Reserved {
 			lan, failed := linkOf(a)
 			if err = errors.Join(err, failed); lan != nil {
@@ -122,15 +123,8 @@ func (f *floating) install() (err error) {
 	if err := f.gate.Guard(places); err != nil {
 		return err
 	}
-	c, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers))
-	if err != nil {
+	if err := f.rules.Write(*r, lans); err != nil {
 		return err
-	}
-	defer func() { go c.CloseLasting() }() // it waits for the clean-up of earlier transactions
-	for i, v := range ipVersions() {
-		if _, err := f.tables[i].write(c, v.floatingRules(*r, lans)); err != nil {
-			return err
-		}
 	}
 	for _, p := range have {
 		if !slices.Contains(places, p) {

@@ -2,15 +2,18 @@ package network
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
 // Flows returns the flows that depend on this host, and its anchors.
 func (n *Network) Flows() runtime.Flows { return hostFlows{n.steering} }
 
-type hostFlows struct{ steering *steering }
+type hostFlows struct{ *filter.Steering }
 
 func (hostFlows) Flows() ([]runtime.Flow, error)  { return flows.List() }
 func (hostFlows) Untrack(f []runtime.Flow) error  { return flows.Untrack(f) }
@@ -21,5 +24,13 @@ func (hostFlows) Tracked(e []runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow,
 }
 
 func (hostFlows) Reset(ctx context.Context, f []runtime.Flow) error { return flows.Reset(ctx, f) }
-func (h hostFlows) Anchors() ([]runtime.Anchor, error)              { return h.steering.list() }
-func (h hostFlows) Unanchor(a []runtime.Anchor) error               { return h.steering.remove(a) }
+
+func (n *Network) anchorsOf(nics []runtime.NIC) ([]runtime.Anchor, error) {
+	return n.steering.AnchorsOf(nics, filter.Gateway{Floating: n.floating.Addresses, MAC: func(s runtime.Segment) (string, error) {
+		vxlan, err := find(n.uplink(s))
+		if vxlan == nil {
+			return "", errors.Join(err, fmt.Errorf("overlay %d has no interface", s.VNI))
+		}
+		return vxlan.Attrs().HardwareAddr.String(), nil
+	}})
+}

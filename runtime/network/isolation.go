@@ -1,48 +1,20 @@
 package network
 
 import (
-	"errors"
 	"fmt"
-	"net"
+	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
-	"sync"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
 )
-
-// isolationTable is the name of two tables. The one of the bridge family filters what containers send and receive. The
-// one of the inet family filters what the host receives and forwards.
-const isolationTable = "vzcluster-isolation"
-
-// Names of sets. Sets of IP addresses come in pairs, with the suffixes 4 and 6.
-const hostSet, containerSet = "hosts", "containers"
-
-// isolator installs a runtime.Isolation.
-type isolator struct {
-	mu           sync.Mutex
-	conn         *nftables.Conn // nil: not connected
-	bridge, inet tableWriter
-	hosts        []netip.Addr // in the sets of the guard table; nil: unknown
-}
-
-func newIsolator() *isolator {
-	return &isolator{
-		bridge: tableWriter{family: nftables.TableFamilyBridge, name: isolationTable},
-		inet:   tableWriter{family: nftables.TableFamilyINet, name: isolationTable},
-	}
-}
 
 // Isolate implements runtime.Network.
 func (n *Network) Isolate(i runtime.Isolation) error {
-	if err := n.isolator.install(i); err != nil {
+	if err := n.isolator.Install(i); err != nil {
 		return fmt.Errorf("cannot isolate containers: %w", err)
 	}
 	return nil
@@ -56,362 +28,6 @@ func (n *Network) mayConnect() error {
 		return (*f)()
 	}
 	return nil
-}
-
-func (s *isolator) install(i runtime.Isolation) (err error) {
-	frames, err := frameRules(i)
-	if err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn == nil {
-		if s.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers)); err != nil {
-			return err
-		}
-	}
-	defer func() {
-		if err != nil { // the connection may hold unread replies
-			err = errors.Join(err, s.conn.CloseLasting())
-			s.conn, s.hosts = nil, nil
-		}
-	}()
-	if _, err := s.bridge.write(s.conn, frames); err != nil {
-		return err
-	}
-	replaced, err := s.inet.write(s.conn, packetRules(i))
-	if err != nil || !replaced && s.hosts != nil && slices.Equal(s.hosts, i.Hosts) {
-		return err
-	}
-	s.hosts = append([]netip.Addr{}, i.Hosts...)
-	return setTrustedHosts(s.conn, i.Hosts)
-}
-
-// trustedHosts returns the set that the firewall rules with FirewallRule.Hosts match.
-func trustedHosts(v ipVersion) *nftables.Set {
-	return &nftables.Set{Table: guardTable(), Name: hostSet + v.suffix, KeyType: v.key}
-}
-
-func setTrustedHosts(c *nftables.Conn, hosts []netip.Addr) (err error) {
-	for _, v := range ipVersions() {
-		c.FlushSet(trustedHosts(v))
-		for _, batch := range v.set(hosts).without(set{}, false) {
-			err = errors.Join(err, c.SetAddElements(trustedHosts(v), batch))
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return c.Flush()
-}
-
-// ipVersion holds what differs between the rules for IPv4 and IPv6.
-type ipVersion struct {
-	suffix              string
-	key                 nftables.SetDatatype
-	etherType           uint16
-	family              byte
-	source, destination uint32 // offsets in the header
-	loopback            netip.Prefix
-}
-
-func ipVersions() []ipVersion {
-	return []ipVersion{
-		{"4", nftables.TypeIPAddr, unix.ETH_P_IP, unix.NFPROTO_IPV4, ip4Source, 16, netip.MustParsePrefix("127.0.0.0/8")},
-		{"6", nftables.TypeIP6Addr, unix.ETH_P_IPV6, unix.NFPROTO_IPV6, ip6Source, 24, netip.MustParsePrefix("::1/128")},
-	}
-}
-
-func versionOf(a netip.Addr) ipVersion {
-	if a.Is4() {
-		return ipVersions()[0]
-	}
-	return ipVersions()[1]
-}
-
-// set returns a set of the addresses that have this version.
-func (v ipVersion) set(addrs []netip.Addr) set {
-	s := set{key: v.key, elements: map[string]string{}}
-	for _, a := range addrs {
-		if v.has(a) {
-			s.elements[string(a.AsSlice())] = ""
-		}
-	}
-	return s
-}
-
-func (v ipVersion) load(offset uint32) []expr.Any {
-	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: v.key.Bytes}}
-}
-
-// in matches if the address at an offset is in a set.
-func (v ipVersion) in(offset uint32, name string) []expr.Any {
-	return join(v.load(offset), lookup(name+v.suffix, false))
-}
-
-func (v ipVersion) notIn(offset uint32, name string) []expr.Any {
-	return join(v.load(offset), lookup(name+v.suffix, true))
-}
-
-func (v ipVersion) inRange(offset uint32, r runtime.AddressRange, op expr.CmpOp) []expr.Any {
-	return append(v.load(offset), &expr.Range{Op: op, Register: 1, FromData: r.First.AsSlice(), ToData: r.Last.AsSlice()})
-}
-
-func (v ipVersion) toLoopback() []expr.Any {
-	return within(v.destination, v.loopback.Addr().AsSlice(), v.loopback.Bits())
-}
-
-func lookup(name string, invert bool) []expr.Any {
-	return []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: name, Invert: invert}}
-}
-
-func loadMAC(offset uint32) []expr.Any {
-	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: offset, Len: 6}}
-}
-
-// fromContainerMAC matches the frames of all containers, including those that this host does not know yet. It returns
-// nil if there is no such range.
-func fromContainerMAC(i runtime.Isolation) []expr.Any {
-	first, _ := net.ParseMAC(i.FirstMAC)
-	last, _ := net.ParseMAC(i.LastMAC)
-	if first == nil || last == nil {
-		return nil
-	}
-	return append(loadMAC(etherSource), &expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: first, ToData: last})
-}
-
-// frameRules returns the bridge table.
-func frameRules(i runtime.Isolation) (table, error) {
-	const priority = -250 // after the guard, which makes source addresses true
-	t := table{sets: map[string]set{}}
-	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	// This rule protects hosts that have no rules of their own, and acts before NAT makes the sender look like a host.
-	closed := chain{name: "to-hosts", rules: [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), verdict(expr.VerdictReturn))}}
-	for _, p := range i.ClusterPorts {
-		closed.rules = append(closed.rules, join(service(p.Proto, p.Number), verdict(expr.VerdictDrop)))
-	}
-	for _, v := range ipVersions() {
-		t.sets[hostSet+v.suffix] = v.set(i.Hosts)
-		if from := fromContainerMAC(i); from != nil {
-			sent.rules = append(sent.rules, join(ether(v.etherType), from, v.in(v.destination, hostSet), jumpTo(closed.name)))
-		}
-	}
-	if len(i.Groups) > 0 {
-		byPort := func(key expr.MetaKey, name string) []expr.Any {
-			return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name}}
-		}
-		sent.rules = append(sent.rules, byPort(expr.MetaKeyIIFNAME, "sent"))
-		t.chains = append(t.chains, chain{
-			name: "postrouting", hook: nftables.ChainHookPostrouting, priority: priority,
-			rules: append([][]expr.Any{byPort(expr.MetaKeyOIFNAME, "received")}, unknownBroadcasts(i)...),
-		})
-		if err := t.addGroups(i.Groups); err != nil {
-			return t, err
-		}
-	}
-	t.chains = append(t.chains, sent, closed)
-	return t, nil
-}
-
-// unknownBroadcasts drops the broadcasts and multicasts of containers that this host does not know yet, except address
-// resolution. The sender's host cannot tell who will receive them.
-func unknownBroadcasts(i runtime.Isolation) [][]expr.Any {
-	from, accept := fromContainerMAC(i), verdict(expr.VerdictAccept)
-	if from == nil {
-		return nil
-	}
-	toMany := masked(expr.PayloadBaseLLHeader, 0, []byte{1}, []byte{1}, expr.CmpOpEq)
-	return [][]expr.Any{
-		join(ether(unix.ETH_P_ARP), accept),
-		join(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{neighbourSolicitation}), accept),
-		join(toMany, from, loadMAC(etherSource), lookup(containerSet+"mac", true), verdict(expr.VerdictDrop)),
-	}
-}
-
-// addGroups drops what a port exchanges with a container that is neither in its group nor in a peer of it. MAC addresses
-// cover broadcasts and link-local addresses, and IP addresses cover what a router has forwarded.
-//
-// Both ports check both directions, so it suffices that one of the two hosts knows both containers. The host of the
-// container that was connected later does.
-func (t *table) addGroups(groups []runtime.Group) error {
-	members := map[string][]runtime.Member{}
-	var all []runtime.Member
-	for _, g := range groups {
-		members[g.Name], all = g.Members, append(all, g.Members...)
-	}
-	err := t.addMembers(containerSet, all)
-	for _, name := range []string{"sent", "received"} {
-		t.sets[name] = set{key: nftables.TypeIFName, elements: map[string]string{}}
-	}
-	for _, g := range groups {
-		name, allowed := "group-"+g.Name+"-", slices.Clone(g.Members)
-		for _, peer := range g.Peers {
-			allowed = append(allowed, members[peer]...)
-		}
-		err = errors.Join(err, t.addMembers(name, allowed))
-		dropOthers := func(load []expr.Any, suffix string) []expr.Any {
-			return join(load, lookup(containerSet+suffix, false), load[len(load)-1:], lookup(name+suffix, true), verdict(expr.VerdictDrop))
-		}
-		toOther := dropOthers(loadMAC(0), "mac") // a bridge floods frames for a MAC that it has not learned
-		sent := chain{name: name + "sent", rules: [][]expr.Any{toOther}}
-		received := chain{name: name + "received", rules: [][]expr.Any{toOther, dropOthers(loadMAC(etherSource), "mac")}}
-		for _, v := range ipVersions() {
-			sent.rules = append(sent.rules, dropOthers(join(ether(v.etherType), v.load(v.destination)), v.suffix))
-			received.rules = append(received.rules, dropOthers(join(ether(v.etherType), v.load(v.source)), v.suffix))
-		}
-		t.chains = append(t.chains, sent, received)
-		for _, m := range g.Members {
-			port := string(ifname(portName(m.ID, m.Index)))
-			t.sets["sent"].elements[port], t.sets["received"].elements[port] = sent.name, received.name
-		}
-	}
-	return err
-}
-
-// addMembers adds the sets of the members' MAC, IPv4 and IPv6 addresses.
-func (t *table) addMembers(name string, members []runtime.Member) error {
-	macs := set{key: nftables.TypeEtherAddr, elements: map[string]string{}}
-	var addrs []netip.Addr
-	for _, m := range members {
-		mac, err := net.ParseMAC(m.MAC)
-		if err != nil {
-			return fmt.Errorf("container %d: %w", m.ID, err)
-		}
-		macs.elements[string(mac)], addrs = "", append(addrs, m.Addresses...)
-	}
-	t.sets[name+"mac"] = macs
-	for _, v := range ipVersions() {
-		t.sets[name+v.suffix] = v.set(addrs)
-	}
-	return nil
-}
-
-// packetRules returns the inet table.
-func packetRules(i runtime.Isolation) table {
-	t := table{sets: map[string]set{}}
-	for _, v := range ipVersions() {
-		t.sets[hostSet+v.suffix], t.sets[containerSet+v.suffix] = v.set(i.Hosts), v.set(i.Containers)
-	}
-	t.chains = slices.Concat(inputChains(i), forwardChains(i), clientChains(i.Filters))
-	return t
-}
-
-func fromOverlay() []expr.Any {
-	return through(expr.MetaKeyIIFNAME, expr.CmpOpEq, []byte(overlayBridge))
-}
-
-func overlayName(vni int) []byte { return ifname(overlayBridge + strconv.Itoa(vni)) }
-
-// inputChains close the cluster ports on all addresses of this host, including link-local and new ones. They also limit
-// the resolver addresses, and the overlays without NAT, to DNS.
-func inputChains(i runtime.Isolation) []chain {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
-	in := chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter}
-	const dnsPort = 53
-	for _, message := range []byte{neighbourSolicitation, neighbourAdvertisement} {
-		in.rules = append(in.rules, join(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}), accept))
-	}
-	cluster := chain{name: "cluster-ports", rules: [][]expr.Any{
-		join(protocol(unix.IPPROTO_TCP), notSYN(), accept), // a reply to the client of a published port may have any port
-		join(fromOverlay(), drop),
-		join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(routerBridge)), drop),
-	}}
-	for _, v := range ipVersions() {
-		resolver := join(family(v.family), header(v.destination, runtime.Resolver(v.key.Bytes == 4).AsSlice()))
-		in.rules = append(in.rules,
-			join(resolver, fromOverlay(), service(unix.IPPROTO_UDP, dnsPort), accept),
-			join(resolver, fromOverlay(), service(unix.IPPROTO_TCP, dnsPort), accept),
-			join(resolver, drop))
-		cluster.rules = append(cluster.rules,
-			join(family(v.family), v.in(v.source, hostSet), accept),
-			join(family(v.family), v.in(v.source, containerSet), drop))
-	}
-	if from := fromContainerMAC(i); from != nil {
-		ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
-		cluster.rules = append(cluster.rules, join(ethernet, from, drop))
-	}
-	for _, vni := range i.Closed {
-		in.rules = append(in.rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, overlayName(vni)), drop))
-	}
-	for _, p := range i.ClusterPorts {
-		in.rules = append(in.rules, join(service(p.Proto, p.Number), goTo(cluster.name)))
-	}
-	return []chain{in, cluster}
-}
-
-// forwardChains keep packets inside the overlays without NAT. They also keep containers behind NAT from a container
-// that this host does not know yet, because the receiver would see only a host's address.
-func forwardChains(i runtime.Isolation) []chain {
-	drop := verdict(expr.VerdictDrop)
-	ch := chain{name: "forward", hook: nftables.ChainHookForward, priority: *nftables.ChainPriorityFilter}
-	for _, vni := range i.Closed { // with br_netfilter, bridged frames reach this chain too
-		name := overlayName(vni)
-		ch.rules = append(ch.rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, name), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, name), drop))
-	}
-	leavesOverlays := join(fromOverlay(), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, []byte(overlayBridge)))
-	for _, r := range i.Pools {
-		v := versionOf(r.First)
-		unknown := join(v.inRange(v.destination, r, expr.CmpOpEq), v.notIn(v.destination, containerSet), v.notIn(v.destination, hostSet))
-		ch.rules = append(ch.rules, join(leavesOverlays, family(v.family), unknown, notReply(), drop))
-	}
-	return []chain{ch}
-}
-
-// clientChains apply the firewalls of containers to the clients of published ports, on the first host that a client's
-// packet passes. The container's own firewall admits all hosts to such a port. Therefore these chains also check what
-// the host sends or routes directly to the container.
-func clientChains(filters []runtime.PortFilter) []chain {
-	if len(filters) == 0 {
-		return nil
-	}
-	const priority = -150 // after connection tracking, before destination NAT
-	accept := verdict(expr.VerdictAccept)
-	check := chain{name: "published", rules: [][]expr.Any{
-		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
-		join(protocol(unix.IPPROTO_UDP), established(), accept),
-	}}
-	in := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	for _, v := range ipVersions() {
-		check.rules = append(check.rules, join(family(v.family), v.toLoopback(), accept)) // the relay's own connection is checked
-		checked := join(family(v.family), v.in(v.source, hostSet))
-		in.rules = append(in.rules, join(checked, v.in(v.destination, hostSet), accept), join(checked, v.in(v.destination, containerSet), accept))
-	}
-	in.rules = append(in.rules, goTo(check.name))
-	all := []chain{in, {name: "output", hook: nftables.ChainHookOutput, priority: priority, rules: [][]expr.Any{goTo(check.name)}}}
-	for i, f := range filters {
-		clients := chain{name: "clients-" + strconv.Itoa(i)}
-		for _, r := range f.Clients {
-			var match []expr.Any
-			if a := r.Peer.Addr(); r.Peer.IsValid() {
-				match = join(family(versionOf(a).family), within(versionOf(a).source, a.AsSlice(), r.Peer.Bits()))
-			}
-			if r.Deny {
-				clients.rules = append(clients.rules, join(match, verdict(expr.VerdictDrop)))
-			} else {
-				clients.rules = append(clients.rules, join(match, accept))
-			}
-		}
-		published, decide := service(f.Proto, f.Number), goTo(clients.name)
-		check.rules = append(check.rules, join(published, toThisHost(), decide))
-		for _, v := range ipVersions() {
-			check.rules = append(check.rules, join(published, family(v.family), v.in(v.destination, hostSet), decide))
-		}
-		for _, to := range f.To {
-			v := versionOf(to.Addr())
-			check.rules = append(check.rules, join(service(f.Proto, to.Port()), family(v.family), header(v.destination, to.Addr().AsSlice()), decide))
-		}
-		all = append(all, clients)
-	}
-	return append(all, check)
-}
-
-// notReply matches packets in the direction in which their connection was opened.
-func notReply() []expr.Any {
-	return []expr.Any{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{0}}}
-}
-
-func jumpTo(chain string) []expr.Any {
-	return []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}}
 }
 
 // HostAddresses returns the addresses of this host in order, without loopback and link-local ones.
@@ -428,4 +44,21 @@ func HostAddresses() ([]netip.Addr, error) {
 	}
 	slices.SortFunc(found, netip.Addr.Compare)
 	return slices.Compact(found), nil
+}
+
+// admit makes the overlays accept packets only from hosts of the cluster. It does not affect other users of VXLAN on
+// this host.
+func (n *Network) admit(r runtime.Routes) error {
+	n.routesMu.Lock()
+	defer n.routesMu.Unlock()
+	overlays := slices.Sorted(maps.Keys(r.Overlays))
+	key := fmt.Sprint(overlays, r.Hosts)
+	if exists, err := filter.HasAdmission(); err != nil || key == n.admitted && exists == (len(overlays) > 0) {
+		return err
+	}
+	if err := filter.Admit(overlays, r.Hosts); err != nil {
+		return fmt.Errorf("cannot restrict the overlays to cluster hosts: %w", err)
+	}
+	n.admitted = key
+	return nil
 }

@@ -78,7 +78,7 @@ func dropIsolation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyBridge, nftables.TableFamilyINet} {
-		c.DelTable(c.AddTable(&nftables.Table{Family: family, Name: isolationTable}))
+		c.DelTable(c.AddTable(&nftables.Table{Family: family, Name: "vzcluster-isolation"}))
 	}
 	if err := c.Flush(); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func (m testContainer) both() []string { return []string{m.addr(), m.addr6().add
 
 func (m testContainer) linkLocal() string {
 	mac, _ := net.ParseMAC(m.nic.MAC)
-	return net.IP(linkLocal(mac)).String() + "%eth0"
+	return net.IP{0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}.String() + "%eth0"
 }
 
 // probe is one attempt to deliver a datagram, or to open a connection, from one machine to a port of another.

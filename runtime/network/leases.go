@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // leases implements runtime.Leases.
@@ -29,7 +30,7 @@ func (l leases) Announce(id int, nics []runtime.NIC) (err error) {
 }
 
 func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
-	port, err := find(portName(id, nic.Index))
+	port, err := find(naming.Port(id, nic.Index))
 	if port == nil || port.Attrs().MasterIndex == 0 {
 		return err
 	}
@@ -58,7 +59,7 @@ type fencedHost struct{ conf *Config }
 func (h fencedHost) Bridge() (netlink.Link, error) { return find(h.conf.Bridge) }
 
 func (fencedHost) Ports(id int) (found []netlink.Link, err error) {
-	for _, name := range ports(id) {
+	for _, name := range naming.Ports(id) {
 		port, failed := find(name)
 		if err = errors.Join(err, failed); port != nil {
 			found = append(found, port)

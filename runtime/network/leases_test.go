@@ -187,7 +187,7 @@ func (m testContainer) capture(t *testing.T) func(of runtime.NIC) int {
 			var claimed netip.Addr
 			if isARP(f) {
 				claimed = netip.AddrFrom4([4]byte(f[28:]))
-			} else if f[20] == unix.IPPROTO_ICMPV6 && f[54] == neighbourAdvertisement {
+			} else if f[20] == unix.IPPROTO_ICMPV6 && f[54] == 136 /* neighbour advertisement */ {
 				claimed = netip.AddrFrom16([16]byte(f[62:]))
 			}
 			for _, a := range of.Addresses {

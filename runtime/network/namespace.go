@@ -3,17 +3,17 @@ package network
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
 
 // InNamespace runs f on a dedicated thread in the network namespace of a process.
@@ -55,8 +55,8 @@ func configure(nics []runtime.NIC) error {
 }
 
 func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
-	name := insideName(nic)
-	if err := tune(name, nic.Addresses); err != nil {
+	name := naming.Inside(nic)
+	if err := netstate.Tune(name, nic.Addresses); err != nil {
 		return err
 	}
 	link, err := h.LinkByName(name)
@@ -116,49 +116,6 @@ func defaultRoute(h *netlink.Handle, link netlink.Link, addrs []netip.Prefix, ga
 		}
 	}
 	return h.RouteReplace(r)
-}
-
-// tune sets the sysctls of the current network namespace.
-//
-// MPTCP is disabled because Go servers use it when they can and CRIU cannot dump it.
-//
-// Neighbour resolution retries every 50 ms, with the default total duration. Restored sockets probe their peers while
-// the port is still closed, so the first request is lost. With the default interval they would stall for most of a
-// second after the port opens.
-func tune(name string, addrs []netip.Prefix) error {
-	v6 := "1"
-	if hasV6(addrs) {
-		v6 = "0"
-	}
-	sysctls, err := openSysctls()
-	if err != nil {
-		return err
-	}
-	defer sysctls.Close()
-	for _, s := range []struct{ key, value string }{
-		{"mptcp/enabled", "0"},
-		{"ipv6/conf/" + name + "/disable_ipv6", v6},
-		{"ipv6/conf/" + name + "/accept_dad", "0"},
-		{"ipv4/conf/all/accept_redirects", "0"}, // a redirect may be wrong after a migration
-		{"ipv4/conf/" + name + "/accept_redirects", "0"},
-		{"ipv6/conf/" + name + "/accept_redirects", "0"},
-		{"ipv4/neigh/" + name + "/retrans_time_ms", "50"},
-		{"ipv4/neigh/" + name + "/mcast_solicit", "60"},
-		{"ipv4/neigh/" + name + "/ucast_solicit", "20"},
-		{"ipv6/neigh/" + name + "/retrans_time_ms", "50"},
-		{"ipv6/neigh/" + name + "/mcast_solicit", "60"},
-		{"ipv6/neigh/" + name + "/ucast_solicit", "20"},
-	} {
-		err := os.WriteFile(filepath.Join(sysctls.Name(), s.key), []byte(s.value), 0)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the kernel may lack the feature
-			return fmt.Errorf("cannot set net/%s: %w", s.key, err)
-		}
-	}
-	return nil
-}
-
-func hasV6(addrs []netip.Prefix) bool {
-	return slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Addr().Is6() })
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {

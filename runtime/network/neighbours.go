@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Restored sockets send while the ports are closed. Their packets wait for address resolution, which the kernel repeats
@@ -61,11 +62,11 @@ func introduce(id int, nics []runtime.NIC, known []learned) (failed error) {
 		var frames [][]byte
 		for _, k := range known[:min(len(known), maxNeighbours)] {
 			own := slices.IndexFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr().BitLen() == k.Address.BitLen() })
-			if own >= 0 && k.Interface == insideName(nic) && len(k.MAC) == len(mac) {
+			if own >= 0 && k.Interface == naming.Inside(nic) && len(k.MAC) == len(mac) {
 				frames = append(frames, append(make([]byte, vnetHeader), neighbourQuery(k.MAC, mac, k.Address, nic.Addresses[own].Addr())...))
 			}
 		}
-		failed = errors.Join(failed, replay(portName(id, nic.Index), nic, frames))
+		failed = errors.Join(failed, replay(naming.Port(id, nic.Index), nic, frames))
 	}
 	return failed
 }

@@ -1,7 +1,8 @@
 // Package network connects containers to a bridge on their host. Each NIC is a veth pair with anti-spoofing rules.
 // During a migration its port stays closed, and afterwards its addresses are announced to the LAN. The package also
 // serves DNS for container names. It allocates no addresses. It changes only its own interfaces, routes and firewall
-// tables, and the uplink that it is configured to add to the bridge.
+// tables, and the uplink that it is configured to add to the bridge. Package filter writes those tables, and package
+// netstate keeps what a container has configured itself.
 //
 // The one rule for callers: a port that was plugged with hold passes no traffic until Open; open it only after the
 // migration has committed.
@@ -17,18 +18,19 @@ import (
 	"net/netip"
 	"os"
 	"reflect"
-	"strconv"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Config describes a host's side of the containers' network.
@@ -52,14 +54,14 @@ type Network struct {
 	log     *slog.Logger
 	fence   *fence.Fence
 
-	isolator      *isolator
-	steering      *steering
+	isolator      *filter.Isolator
+	steering      *filter.Steering
 	floating      *floating
 	beforeConnect atomic.Pointer[func() error]
 
-	idle     chan *nftables.Conn // pool of unused connections; never closed
-	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
-	known    sync.Map            // CTID to the []learned of a restored container, until Open
+	rules    *filter.Ports
+	prepared sync.Map // CTID to the NICs whose rules Prepare has installed
+	known    sync.Map // CTID to the []learned of a restored container, until Open
 
 	routesMu        sync.Mutex                       // guards the next five fields and the rules that they describe
 	mayHaveForwards bool                             // forwarding rules may exist
@@ -91,28 +93,11 @@ func New(c Config) (*Network, error) {
 		}
 	}
 	n := &Network{
-		isolator: newIsolator(), steering: newSteering(), floating: newFloating(), relays: relays{},
-		conf: c, initial: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
+		isolator: filter.NewIsolator(), steering: filter.NewSteering(), floating: newFloating(), relays: relays{},
+		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.NewPorts(),
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
 	return n, nil
-}
-
-// portName returns the name of the host end of a NIC.
-func portName(id, index int) string {
-	if index == 0 {
-		return "vz" + strconv.Itoa(id)
-	}
-	return fmt.Sprintf("vz%d.%d", id, index)
-}
-
-// ports returns all possible port names of a container.
-func ports(id int) []string {
-	names := make([]string, runtime.MaxNICs)
-	for i := range names {
-		names[i] = portName(id, i)
-	}
-	return names
 }
 
 // Prepare implements runtime.Network.
@@ -124,7 +109,7 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 		return err
 	}
 	for _, nic := range nics {
-		if err := n.installRules(portName(id, nic.Index), nic); err != nil {
+		if err := n.rules.Install(naming.Port(id, nic.Index), nic); err != nil {
 			return err
 		}
 	}
@@ -135,14 +120,8 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 // takePrepared reports whether Prepare was called for these NICs and their rules still exist.
 func (n *Network) takePrepared(id int, nics []runtime.NIC) bool {
 	was, _ := n.prepared.LoadAndDelete(id)
-	return reflect.DeepEqual(was, nics) && n.withRules(func(c *nftables.Conn) error {
-		for _, nic := range nics {
-			if _, err := c.ListChain(guardTable(), portName(id, nic.Index)); err != nil {
-				return err
-			}
-		}
-		return nil
-	}) == nil
+	return reflect.DeepEqual(was, nics) &&
+		!slices.ContainsFunc(nics, func(nic runtime.NIC) bool { return !n.rules.Has(naming.Port(id, nic.Index)) })
 }
 
 // Plug creates the container's NICs in the network namespace of process pid, replacing those of an earlier attempt. It
@@ -181,7 +160,7 @@ func configureIfChanged(id, pid int, nics []runtime.NIC) error {
 	now := configHash(nics)
 	var stale []netlink.Link
 	for _, nic := range nics {
-		port, err := netlink.LinkByName(portName(id, nic.Index))
+		port, err := netlink.LinkByName(naming.Port(id, nic.Index))
 		if err != nil {
 			return err
 		}
@@ -208,7 +187,7 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	port := portName(id, nic.Index)
+	port := naming.Port(id, nic.Index)
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
 		return err
@@ -216,11 +195,11 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.Flags = port, bridge.Attrs().MTU, net.FlagUp
 	veth := &netlink.Veth{
-		LinkAttrs: attrs, PeerName: insideName(nic), PeerHardwareAddr: mac,
+		LinkAttrs: attrs, PeerName: naming.Inside(nic), PeerHardwareAddr: mac,
 		PeerNamespace: netlink.NsPid(pid), PeerMTU: uint32(attrs.MTU),
 	}
 	if err := netlink.LinkAdd(veth); err != nil {
-		return fmt.Errorf("cannot create NIC %s: %w", insideName(nic), err)
+		return fmt.Errorf("cannot create NIC %s: %w", naming.Inside(nic), err)
 	}
 	// Outside of the bridge, the host would answer the container's ARP requests and then route its packets.
 	if err := netlink.LinkSetARPOff(veth); err != nil {
@@ -242,10 +221,10 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 func (n *Network) Open(id int, nics []runtime.NIC) error {
 	for _, nic := range nics {
 		if err := n.open(id, nic); err != nil {
-			return fmt.Errorf("cannot open NIC %s of container %d: %w", insideName(nic), id, err)
+			return fmt.Errorf("cannot open NIC %s of container %d: %w", naming.Inside(nic), id, err)
 		}
 	}
-	if err := errors.Join(n.addRoutes(id, nics), n.steering.setPresent(id, nics)); err != nil {
+	if err := errors.Join(n.addRoutes(id, nics), n.steering.SetPresent(id, nics)); err != nil {
 		return err
 	}
 	if known, ok := n.known.LoadAndDelete(id); ok {
@@ -257,7 +236,7 @@ func (n *Network) Open(id int, nics []runtime.NIC) error {
 }
 
 func (n *Network) open(id int, nic runtime.NIC) error {
-	name := portName(id, nic.Index)
+	name := naming.Port(id, nic.Index)
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err
@@ -299,8 +278,8 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 
 // Close removes the ports from their bridges. The kernel drops their forwarding entries.
 func (n *Network) Close(id int) error {
-	unsteered := n.steering.setPresent(id, nil) // the ports close even if that fails
-	for _, name := range ports(id) {
+	unsteered := n.steering.SetPresent(id, nil) // the ports close even if that fails
+	for _, name := range naming.Ports(id) {
 		port, err := find(name)
 		if err != nil {
 			return err
@@ -331,18 +310,13 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	}
 	wanted := map[string]bool{}
 	for _, nic := range nics {
-		name := portName(id, nic.Index)
+		name := naming.Port(id, nic.Index)
 		wanted[name] = true
 		if err := n.changePort(id, pid, name, nic); err != nil {
-			return fmt.Errorf("cannot change NIC %s of container %d: %w", insideName(nic), id, err)
+			return fmt.Errorf("cannot change NIC %s of container %d: %w", naming.Inside(nic), id, err)
 		}
 	}
-	err := n.forPorts(id, func(c *nftables.Conn, name string) error {
-		if wanted[name] {
-			return nil
-		}
-		return unplug(c, name)
-	})
+	err := n.unplug(slices.DeleteFunc(naming.Ports(id), func(name string) bool { return wanted[name] }))
 	if err != nil {
 		return err
 	}
@@ -358,7 +332,7 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := n.installRules(name, nic); err != nil || port != nil {
+	if err := n.rules.Install(name, nic); err != nil || port != nil {
 		return err
 	}
 	return n.plug(id, pid, nic)
@@ -368,7 +342,7 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 func (n *Network) Unplug(id int) error {
 	n.prepared.Delete(id)
 	n.known.Delete(id)
-	if err := errors.Join(n.steering.setPresent(id, nil), n.forPorts(id, unplug)); err != nil {
+	if err := errors.Join(n.steering.SetPresent(id, nil), n.unplug(naming.Ports(id))); err != nil {
 		return err
 	}
 	if err := n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id }); err != nil {
@@ -377,26 +351,23 @@ func (n *Network) Unplug(id int) error {
 	return n.fence.Unplugged(id)
 }
 
-// unplug removes one port and its rules. It is idempotent. If a container exits by itself, the rules outlive the port.
-func unplug(c *nftables.Conn, name string) error {
-	port, err := find(name)
-	if err != nil {
-		return err
-	}
-	if port != nil {
-		if err := netlink.LinkDel(port); err != nil && !absent(err) {
-			return fmt.Errorf("cannot unplug %s: %w", name, err)
+// unplug removes ports and their rules. It is idempotent. If a container exits by itself, the rules outlive the port.
+func (n *Network) unplug(names []string) error {
+	for _, name := range names {
+		port, err := find(name)
+		if err != nil {
+			return err
+		}
+		if port != nil {
+			if err := netlink.LinkDel(port); err != nil && !absent(err) {
+				return fmt.Errorf("cannot unplug %s: %w", name, err)
+			}
+		}
+		if err := n.rules.Remove(name); err != nil {
+			return err
 		}
 	}
-	return removeRules(c, name)
-}
-
-// insideName returns the NIC's name in the container.
-func insideName(nic runtime.NIC) string {
-	if nic.Name == "" {
-		return "eth0"
-	}
-	return nic.Name
+	return nil
 }
 
 // find returns the named link, or nil if it does not exist.

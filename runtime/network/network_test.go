@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -433,7 +434,7 @@ func TestBadInput(t *testing.T) {
 	if err := n.Plug(101, 1<<22+1, []runtime.NIC{m.nic}, false); err == nil {
 		t.Error("plugged into a process that does not exist")
 	}
-	if l, _ := find(portName(101, 0)); l != nil {
+	if l, _ := find(naming.Port(101, 0)); l != nil {
 		t.Error("a failed Plug left its interface")
 	}
 	if err := errors.Join(n.Close(104), n.Unplug(104)); err != nil {

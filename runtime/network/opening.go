@@ -24,7 +24,7 @@ func openingFilter(mac net.HardwareAddr) []unix.SockFilter {
 		{Code: is, K: binary.BigEndian.Uint32(mac[2:]), Jf: 15},
 		{Code: load | unix.BPF_H, K: 0},
 		{Code: is, K: uint32(binary.BigEndian.Uint16(mac)), Jf: 13},
-		{Code: load | unix.BPF_H, K: etherType},
+		{Code: load | unix.BPF_H, K: 12},
 		{Code: is, K: unix.ETH_P_IP, Jf: 4},
 		{Code: load | unix.BPF_B, K: 14 + 9},
 		{Code: is, K: unix.IPPROTO_TCP, Jf: 9},

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -18,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Limits of the packet buffer of one NIC. Further frames are dropped, and their senders retransmit them.
@@ -59,7 +59,7 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 		}
 		sources := []string{uplink}
 		if nic.Segment.VNI != 0 { // until HoldAll, what this host routes to the container does not pass the uplink
-			sources = append(sources, overlayBridge+strconv.Itoa(nic.Segment.VNI))
+			sources = append(sources, naming.Overlay(nic.Segment.VNI))
 		}
 		for _, source := range sources {
 			h, err := n.bufferNIC(nic, source)
@@ -283,7 +283,7 @@ func (n *Network) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
 	}
 	var lost error
 	for _, nic := range nics { // continue with the other NICs after an error
-		if err := replay(portName(id, nic.Index), nic, framesFor(nic, frames)); err != nil {
+		if err := replay(naming.Port(id, nic.Index), nic, framesFor(nic, frames)); err != nil {
 			lost = fmt.Errorf("failed to replay packets to container %d: %w", id, err)
 		}
 	}

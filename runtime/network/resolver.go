@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // resolverTable is the routing table for the replies of the DNS server.
@@ -74,12 +75,12 @@ func routeToResolver(h *netlink.Handle, nics []runtime.NIC) error {
 		if at < 0 {
 			continue
 		}
-		link, err := h.LinkByName(insideName(nics[at]))
+		link, err := h.LinkByName(naming.Inside(nics[at]))
 		if err != nil {
 			return err
 		}
 		err = errors.Join(
-			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: routerMAC(), IP: runtime.Resolver(v4).AsSlice()}),
+			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(), IP: runtime.Resolver(v4).AsSlice()}),
 			h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: resolverNet(v4), Scope: netlink.SCOPE_LINK}),
 		)
 		if err != nil {

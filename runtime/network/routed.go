@@ -14,22 +14,20 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Routed NICs share a bridge on which the host is the router and the only neighbour, with the same MAC on every host.
 // The host has a route to each of their addresses and proxies ARP and NDP for them on the LAN. The metric of such a
 // route is the CTID. A route for the whole pool sends the addresses of other hosts' containers to the LAN.
 const (
-	routerBridge    = "vzr0"
 	routerDummyPort = "vzrk0" // a port that is always up; without one, the bridge has no carrier and drops the frames to buffer
 	poolMetric      = 1 << 30 // above all CTIDs
 )
 
-func routerMAC() net.HardwareAddr { return net.HardwareAddr{2, 0x76, 0x79, 0, 0, 1} }
-
 // router returns the bridge for routed NICs, creating it if necessary.
 func (n *Network) router() (netlink.Link, error) {
-	bridge, err := find(routerBridge)
+	bridge, err := find(naming.Router)
 	if err != nil {
 		return nil, err
 	}
@@ -42,11 +40,11 @@ func (n *Network) router() (netlink.Link, error) {
 	}
 	off := false
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = routerBridge, lan.Attrs().MTU, routerMAC()
+	attrs.Name, attrs.MTU, attrs.HardwareAddr = naming.Router, lan.Attrs().MTU, naming.RouterMAC()
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("cannot create bridge %s: %w", routerBridge, err)
+		return nil, fmt.Errorf("cannot create bridge %s: %w", naming.Router, err)
 	}
-	if bridge, err = netlink.LinkByName(routerBridge); err != nil {
+	if bridge, err = netlink.LinkByName(naming.Router); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge), n.enableRouting()); err != nil {
@@ -64,7 +62,7 @@ func (n *Network) router() (netlink.Link, error) {
 	if err := netlink.LinkSetUp(peer); err != nil {
 		return nil, err
 	}
-	return bridge, waitUp(routerBridge)
+	return bridge, waitUp(naming.Router)
 }
 
 // enableRouting enables forwarding, and proxy ARP and NDP without delay.
@@ -189,7 +187,7 @@ type containerRoute struct {
 
 // containerRoutes lists the routes to all containers on this host.
 func containerRoutes() ([]containerRoute, error) {
-	bridge, err := find(routerBridge)
+	bridge, err := find(naming.Router)
 	if bridge == nil || err != nil {
 		return nil, err
 	}
@@ -270,7 +268,7 @@ func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 			everywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		}
 		err := errors.Join(
-			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: routerMAC(), IP: gateway.AsSlice()}),
+			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(), IP: gateway.AsSlice()}),
 			h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Table: table, Flags: int(netlink.FLAG_ONLINK)}),
 			h.RuleAdd(rule),
 		)

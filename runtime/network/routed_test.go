@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // newRouted creates a container with addresses outside of the LAN's subnet.
@@ -46,7 +47,7 @@ func (m testContainer) seesRouted(t *testing.T) {
 // dropRouter removes what routed containers share.
 func dropRouter(t *testing.T) {
 	t.Helper()
-	for _, name := range []string{routerBridge, routerDummyPort} {
+	for _, name := range []string{naming.Router, routerDummyPort} {
 		if l, _ := find(name); l != nil {
 			if err := netlink.LinkDel(l); err != nil {
 				t.Error(err)

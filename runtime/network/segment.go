@@ -19,16 +19,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
-// overlayBridge is the name prefix of overlay bridges. The VNI follows it.
-const overlayBridge = "vzo"
-
-// vxlanPort is the IANA port of VXLAN. vxlanOverhead is its size per packet over IPv6.
-const (
-	vxlanPort     = 4789
-	vxlanOverhead = 70
-)
+// vxlanOverhead is the size of VXLAN per packet over IPv6.
+const vxlanOverhead = 70
 
 // segment returns the bridge of a segment, creating it if necessary.
 func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
@@ -58,7 +53,7 @@ func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 func (n *Network) uplink(s runtime.Segment) string {
 	switch {
 	case s.Routed:
-		return routerBridge
+		return naming.Router
 	case s.VLAN != 0:
 		return "vzu" + strconv.Itoa(s.VLAN)
 	case s.VNI != 0:
@@ -71,7 +66,7 @@ func (n *Network) uplink(s runtime.Segment) string {
 
 // vlan returns the bridge of a VLAN, creating it if necessary. A VLAN interface on the uplink is one of its ports.
 func (n *Network) vlan(id int) (netlink.Link, error) {
-	bridge, fresh, err := privateBridge("vzv"+strconv.Itoa(id), 0)
+	bridge, fresh, err := privateBridge(naming.VLANPrefix+strconv.Itoa(id), 0)
 	if err != nil || !fresh {
 		return bridge, err
 	}
@@ -91,7 +86,7 @@ func (n *Network) vlan(id int) (netlink.Link, error) {
 // overlay returns the bridge of an overlay, creating it if necessary. A VXLAN interface is one of its ports. That port
 // neither floods nor learns; syncOverlay adds its entries.
 func (n *Network) overlay(vni int) (netlink.Link, error) {
-	name := overlayBridge + strconv.Itoa(vni)
+	name := naming.Overlay(vni)
 	bridge, err := find(name)
 	if err != nil {
 		return nil, err
@@ -108,7 +103,7 @@ func (n *Network) overlay(vni int) (netlink.Link, error) {
 	}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), mtu
-	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: vxlanPort, Learning: false}
+	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: naming.VXLANPort, Learning: false}
 	if n.conf.Local.IsValid() {
 		vxlan.SrcAddr = n.conf.Local.AsSlice()
 	}
@@ -185,7 +180,7 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge)); err != nil {
 		return nil, false, fmt.Errorf("cannot set up bridge %s: %w", name, err)
 	}
-	port, err := find(strings.Replace(strings.Replace(name, "vzv", "vzu", 1), overlayBridge, "vzx", 1))
+	port, err := find(strings.Replace(strings.Replace(name, naming.VLANPrefix, "vzu", 1), naming.OverlayPrefix, "vzx", 1))
 	return bridge, err == nil && (port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index), err
 }
 
@@ -216,7 +211,7 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 		return err
 	}
 	rules := func() error {
-		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.setRoutes(r), n.forward(r.Forwards, r.Pools),
+		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.SetRoutes(r), n.forward(r.Forwards, r.Pools),
 			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r), n.floating.setRoutes(r))
 	}
 	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its
@@ -255,7 +250,7 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Rou
 	}
 	wanted := map[string]bool{}
 	for _, f := range remote {
-		if port, err := find(portName(f.ID, f.Index)); err != nil || port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
+		if port, err := find(naming.Port(f.ID, f.Index)); err != nil || port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
 			continue // it has just migrated here, and the caller's state is stale
 		}
 		mac, err := net.ParseMAC(f.MAC)

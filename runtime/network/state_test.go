@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
 
 // ruleset uses the features of typical container firewalls: timed bans as by fail2ban, conntrack, jumps, NAT and
@@ -199,11 +201,15 @@ func TestRejectedTable(t *testing.T) {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
 			n, a, b := migrationPair(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
 			own := a.networkState(t, n)
-			var all ownFirewall
+			var all netstate.Firewall
 			if err := json.Unmarshal(own.Firewall, &all); err != nil {
 				t.Fatal(err)
 			}
-			all.Rules = slices.DeleteFunc(all.Rules, func(s statement) bool { return s.Type == sets.add }) // rules of the first table refer to them
+			for i, s := range slices.Backward(all.Rules) {
+				if s.Type == unix.NFT_MSG_NEWSET { // rules of the first table refer to them
+					all.Rules = slices.Delete(all.Rules, i, i+1)
+				}
+			}
 			own.Firewall, _ = json.Marshal(all)
 			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
 			if err := b.restoreState(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
@@ -224,11 +230,11 @@ func TestRejectedTable(t *testing.T) {
 // Prepared rules may have been flushed since. A NIC must never exist without its anti-spoofing rules.
 func TestPlugChecksPreparedRules(t *testing.T) {
 	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newContainer(t, 1)
-	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.forPorts(101, removeRules)); err != nil {
+	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.rules.Remove(naming.Port(101, 0))); err != nil {
 		t.Fatal(err)
 	}
 	plug(t, n, 101, a, false)
-	if out, err := exec.Command("nft", "list", "chain", "bridge", tableName, portName(101, 0)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("nft", "list", "chain", "bridge", naming.Table, naming.Port(101, 0)).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

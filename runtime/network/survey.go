@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/netstate"
 )
 
 // Survey describes the host's own network. It changes nothing.
@@ -45,7 +46,7 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 		s.Used = append(s.Used, hostPrefix(c.Destination))
 	}
 	s.Used = slices.DeleteFunc(s.Used, func(p netip.Prefix) bool { return !p.IsValid() })
-	firewall, unreadable := readHostRules()
+	firewall, unreadable := netstate.ReadHostRules()
 	for _, l := range links {
 		a := l.Attrs()
 		if a.Flags&net.FlagLoopback != 0 || ours.MatchString(a.Name) {
@@ -61,7 +62,7 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 		}
 		if i.Master == "" {
 			i.Manager, i.LinkLocalPeer = manager("/run", a, addrs, routes), linkLocalPeer(l, sessions)
-			i.Firewall = firewall.tableNaming(a, bridge)
+			i.Firewall = firewall.TableNaming(a, bridge)
 			if unreadable != nil {
 				i.Firewall = "the firewall, which cannot be read, possibly"
 			}

@@ -2,11 +2,9 @@ package network
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
-	"slices"
 	"testing"
 	"time"
 
@@ -133,19 +131,5 @@ func TestTraffic(t *testing.T) {
 	}
 	if gone, err := n.Traffic(101); err != nil || gone != (runtime.Traffic{}) {
 		t.Errorf("after it has left: %+v, %v", gone, err)
-	}
-}
-
-func TestIntervals(t *testing.T) {
-	var all []netip.Prefix
-	for _, p := range []string{"10.1.0.0/16", "255.0.0.0/8", "10.0.0.0/8", "fd00::/8", "10.0.0.0/8"} {
-		all = append(all, netip.MustParsePrefix(p))
-	}
-	var got []string
-	for _, e := range intervals(all, false) {
-		got = append(got, fmt.Sprint(net.IP(e.Key), e.IntervalEnd))
-	}
-	if want := []string{"10.0.0.0 false", "11.0.0.0 true", "255.0.0.0 false"}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -9,21 +9,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
-)
 
-// transitTable stops this host from routing between the networks of its neighbours. It exists only if we enabled
-// forwarding, so it also records that fact. A host that already was a router is left unchanged.
-const transitTable = "vzcluster-transit"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/filter"
+)
 
 // enableForwarding makes this host forward the packets of containers. It is idempotent.
 func (n *Network) enableForwarding(v6 bool) error {
-	family, sysctl, switched := nftables.TableFamilyIPv4, "/proc/sys/net/ipv4/ip_forward", &n.forwardingEnabled[0]
+	sysctl, switched := "/proc/sys/net/ipv4/ip_forward", &n.forwardingEnabled[0]
 	if v6 {
-		family, sysctl, switched = nftables.TableFamilyIPv6, "/proc/sys/net/ipv6/conf/all/forwarding", &n.forwardingEnabled[1]
+		sysctl, switched = "/proc/sys/net/ipv6/conf/all/forwarding", &n.forwardingEnabled[1]
 		if err := keepAcceptingRA(ipv6Conf, n.conf.Bridge); err != nil {
 			return err
 		}
@@ -35,7 +31,7 @@ func (n *Network) enableForwarding(v6 bool) error {
 	if err != nil {
 		return fmt.Errorf("cannot read whether IP forwarding is enabled: %w", err)
 	}
-	ours, err := hasTable(family, transitTable)
+	ours, err := filter.HasTransit(v6)
 	if err != nil {
 		return err
 	}
@@ -48,21 +44,15 @@ func (n *Network) enableForwarding(v6 bool) error {
 	if ours && n.egress.Load() == nil { // keep the previous agent's rules until applyEgress calls this again
 		return nil
 	}
-	rules, err := n.transitRules(v6)
+	links, err := netlink.LinkList()
 	if err != nil {
-		return err
+		return fmt.Errorf("cannot list the interfaces: %w", err)
 	}
-	c, err := nftables.New()
-	if err != nil {
-		return err
+	var egress []runtime.Egress
+	if all := n.egress.Load(); all != nil {
+		egress = egressOfFamily(*all, v6)
 	}
-	t := c.AddTable(&nftables.Table{Family: family, Name: transitTable})
-	c.FlushTable(t)
-	chain := c.AddChain(&nftables.Chain{Name: "forward", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter})
-	for _, r := range rules {
-		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: r})
-	}
-	if err := c.Flush(); err != nil {
+	if err := filter.Transit(egress, n.conf.Bridge, n.externalInterfaces(links), v6); err != nil {
 		return fmt.Errorf("cannot restrict IP forwarding to containers: %w", err)
 	}
 	if err := os.WriteFile(sysctl, []byte("1"), 0); err != nil {
@@ -70,36 +60,6 @@ func (n *Network) enableForwarding(v6 bool) error {
 	}
 	switched.Store(true)
 	return nil
-}
-
-// transitRules accepts traffic of routed containers, published ports and NAT, and its replies. It drops other traffic
-// that leaves an external or container network. Traffic from other interfaces passes: it belongs to the host's own
-// guests, such as Docker containers, which can appear at any time.
-func (n *Network) transitRules(v6 bool) ([][]expr.Any, error) {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
-	rules := [][]expr.Any{
-		join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(routerBridge)), accept),
-		join(through(expr.MetaKeyOIFNAME, expr.CmpOpEq, ifname(routerBridge)), accept),
-		join(wasDNATed(), accept),
-		join(established(), accept),
-	}
-	if egress := n.egress.Load(); egress != nil {
-		for _, e := range egressOfFamily(*egress, v6) {
-			rules = append(rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(n.egressBridge(e))), fromContainers(e), accept))
-		}
-	}
-	links, err := netlink.LinkList()
-	if err != nil {
-		return nil, fmt.Errorf("cannot list the interfaces: %w", err)
-	}
-	ways := [][]byte{[]byte(overlayBridge), []byte("vzv")} // all overlays and VLANs
-	for _, name := range n.externalInterfaces(links) {
-		ways = append(ways, ifname(name))
-	}
-	for _, way := range ways { // with br_netfilter, bridged frames reach this chain too
-		rules = append(rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, way), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, way), drop))
-	}
-	return rules, nil
 }
 
 // externalInterfaces returns the interfaces that lead to other machines: physical ones, bonds, VLANs, tunnels, and the
@@ -117,21 +77,4 @@ func (n *Network) externalInterfaces(links []netlink.Link) (names []string) {
 		}
 	}
 	return names
-}
-
-// through compares a packet's input or output interface with a name or a name prefix.
-func through(way expr.MetaKey, op expr.CmpOp, name []byte) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: way, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: name}}
-}
-
-// established matches packets of connections that were already accepted.
-func established() []expr.Any { return hasState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED) }
-
-// hasState matches packets with any of some conntrack states.
-func hasState(bits uint32) []expr.Any {
-	return []expr.Any{
-		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits), Xor: make([]byte, 4)},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: make([]byte, 4)},
-	}
 }

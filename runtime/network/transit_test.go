@@ -58,7 +58,7 @@ func dropTransit(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6} {
-		c.DelTable(c.AddTable(&nftables.Table{Family: family, Name: transitTable}))
+		c.DelTable(c.AddTable(&nftables.Table{Family: family, Name: "vzcluster-transit"}))
 	}
 	if err := c.Flush(); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package network
+package netstate
 
 import (
 	"bytes"
@@ -10,32 +10,35 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Once an uplink is a port, the host sends and receives through the bridge, and firewall rules that select the uplink no
 // longer match. This file finds such rules. A rule is harmless if an equal one selects the bridge.
 
-// hostRules are the tables of other programs on this host.
-type hostRules struct {
+// HostRules are the tables of other programs on this host.
+type HostRules struct {
 	nft    [][]statement
 	legacy []legacyTable
 }
 
-func readHostRules() (h hostRules, err error) {
+// ReadHostRules reads the nftables and iptables tables that are not ours.
+func ReadHostRules() (h HostRules, err error) {
 	all, err := readRuleset()
 	if err != nil {
 		return h, err
 	}
 	h.nft = byTable(slices.DeleteFunc(all, func(s statement) bool {
 		family := s.Body[0]
-		return strings.HasPrefix(s.table(), tableName) || family == unix.NFPROTO_BRIDGE || family == unix.NFPROTO_NETDEV
+		return strings.HasPrefix(s.table(), naming.Table) || family == unix.NFPROTO_BRIDGE || family == unix.NFPROTO_NETDEV
 	}))
 	h.legacy, err = readLegacy()
 	return h, err
 }
 
-// tableNaming describes a table that has a rule for the uplink and no equal rule for the bridge, or returns "".
-func (h hostRules) tableNaming(uplink, bridge *netlink.LinkAttrs) string {
+// TableNaming describes a table that has a rule for the uplink and no equal rule for the bridge, or returns "".
+func (h HostRules) TableNaming(uplink, bridge *netlink.LinkAttrs) string {
 	differs := func(rulesFor func(*netlink.LinkAttrs) map[string]bool) bool {
 		before, after := rulesFor(uplink), rulesFor(bridge)
 		maps.DeleteFunc(before, func(rule string, _ bool) bool { return after[rule] })
@@ -220,7 +223,7 @@ func (t nftTable) describe(r nftRule, load, test int) (all []string) {
 
 func (e nftExpr) isTest() bool { return e.name == "cmp" || e.name == "lookup" }
 
-func (e nftExpr) number(kind uint16) uint32 { return bigEndian(attribute(e.data, kind)) }
+func (e nftExpr) number(kind uint16) uint32 { return number(e.data, kind) }
 
 // set returns the name of the set in which the expression looks up a key, or "".
 func (e nftExpr) set() string {
@@ -232,7 +235,7 @@ func (e nftExpr) set() string {
 
 // loads returns what the expression loads for a packet that uses a link, or nil if that does not identify the link.
 func (e nftExpr) loads(link *netlink.LinkAttrs) (field []byte, direction string) {
-	name, index := ifname(link.Name), binary.NativeEndian.AppendUint32(nil, uint32(link.Index))
+	name, index := naming.Padded(link.Name), binary.NativeEndian.AppendUint32(nil, uint32(link.Index))
 	group := binary.NativeEndian.AppendUint32(nil, link.Group)
 	if e.name == "fib" { // its register attribute has the same number as that of meta
 		return map[uint32][]byte{unix.NFT_FIB_RESULT_OIF: index, unix.NFT_FIB_RESULT_OIFNAME: name}[e.number(unix.NFTA_FIB_RESULT)], "route"
@@ -255,14 +258,6 @@ func registerOffset(r uint32) int {
 	return 16 * int(r)
 }
 
-// bigEndian decodes a uint32, or returns 0 if b is too short.
-func bigEndian(b []byte) uint32 {
-	if len(b) < 4 {
-		return 0
-	}
-	return binary.BigEndian.Uint32(b)
-}
-
 // rulesFor is like nftTable.rulesFor. The offsets are those of struct ipt_entry and struct ip6t_entry.
 func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 	const size = unix.IFNAMSIZ
@@ -283,7 +278,7 @@ func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 			entry := slices.Concat(rest[:conditions], rest[head:next]) // without the counters
 			name, mask := entry[names+direction*size:][:size], entry[names+(2+direction)*size:][:size]
 			length := bytes.Count(mask, []byte{0xff})
-			if length == 0 || !bytes.HasPrefix(ifname(link.Name), name[:length]) {
+			if length == 0 || !bytes.HasPrefix(naming.Padded(link.Name), name[:length]) {
 				continue
 			}
 			clear(name)

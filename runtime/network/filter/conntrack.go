@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"fmt"
@@ -36,9 +36,9 @@ func conntrackLimit() uint32 {
 	return total / conntrackShare
 }
 
-// limitConntrack drops the first packet of a connection if its container already has limit entries. It is idempotent
-// and keeps the counts.
-func limitConntrack(limit uint32) error {
+// LimitConntrack drops the first packet of a connection if its container already has its share of the entries.
+// It is idempotent and keeps the counts.
+func LimitConntrack() error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func limitConntrack(limit uint32) error {
 		&expr.Numgen{Register: unix.NFT_REG32_02, Modulus: conntrackLists, Type: unix.NFT_NG_INCREMENTAL},
 		&expr.Dynset{
 			SrcRegKey: 1, SetName: counts.Name, SetID: counts.ID, Operation: unix.NFT_DYNSET_OP_ADD,
-			Exprs: []expr.Any{&expr.Connlimit{Count: max(1, limit/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV}},
+			Exprs: []expr.Any{&expr.Connlimit{Count: max(1, conntrackLimit()/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV}},
 		},
 		&expr.Counter{},
 		&expr.Verdict{Kind: expr.VerdictDrop},

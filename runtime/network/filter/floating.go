@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"net/netip"
@@ -9,20 +9,46 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // floatingTable is the name of an IPv4 and an IPv6 table. All hosts have the same rules, whichever holds an address. A
 // packet that reaches another host is therefore translated to the floating address too, and then dropped by the fence.
 const floatingTable = "vzcluster-floating"
 
-// floatingRules returns the table of one version. lans has the interface of each address that this host could hold.
+// Floating writes the rules for floating addresses. It is not safe for concurrent use.
+type Floating [2]tableWriter
+
+// NewFloating returns a Floating that has written nothing yet.
+func NewFloating() *Floating {
+	return &Floating{{family: nftables.TableFamilyIPv4, name: floatingTable}, {family: nftables.TableFamilyIPv6, name: floatingTable}}
+}
+
+// Written reports whether the rules in the kernel are those of an earlier Write.
+func (f *Floating) Written() bool { return f[0].installed != nil }
+
+// Write replaces the rules. lans has the interface of each address that this host could hold.
+func (f *Floating) Write(r runtime.Routes, lans map[netip.Addr]string) error {
+	c, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(largeBuffers))
+	if err != nil {
+		return err
+	}
+	defer func() { go c.CloseLasting() }() // it waits for the clean-up of earlier transactions
+	for i, v := range ipVersions() {
+		if _, err := f[i].write(c, v.floatingRules(r, lans)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// floatingRules returns the table of one version.
 func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) table {
 	const early = 2 // before the NAT of the hosts' own addresses
 	published := chain{name: "published"}
 	out := chain{name: "postrouting", nat: true, hook: nftables.ChainHookPostrouting, priority: *nftables.ChainPriorityNATSource - early}
 	input := chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter}
 	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: *nftables.ChainPriorityFilter}
-	add := func(to *chain, parts ...[]expr.Any) { to.rules = append(to.rules, join(parts...)) }
 	drop := verdict(expr.VerdictDrop)
 	for _, fl := range r.Floating {
 		for _, e := range fl.Exits {
@@ -31,30 +57,30 @@ func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) t
 			}
 			address := e.Address.AsSlice()
 			to, source := header(v.destination, address), v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(e.Address, 0))
-			fromPool := join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, overlayName(fl.VNI)), inPool(e.Pool, true, expr.CmpOpEq))
-			leaves := join(inPool(e.Pool, true, expr.CmpOpEq), through(expr.MetaKeyOIFNAME, expr.CmpOpEq, ifname(lans[e.Address])))
+			fromPool := join(comesFrom(naming.Padded(naming.Overlay(fl.VNI))), inPool(e.Pool, true, expr.CmpOpEq))
+			leaves := join(inPool(e.Pool, true, expr.CmpOpEq), goesTo(naming.Padded(lans[e.Address])))
 			arrives := []expr.Any{&expr.Ct{Key: expr.CtKeyDST, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: address}}
-			arrives = join(through(expr.MetaKeyOIFNAME, expr.CmpOpEq, overlayName(fl.VNI)), arrives)
+			arrives = join(goesTo(naming.Padded(naming.Overlay(fl.VNI))), arrives)
 			// The container would send its answers to these clients another way.
-			add(&out, arrives, v.in(v.source, hostSet), source)
+			out.add(arrives, v.in(v.source, hostSet), source)
 			for _, f := range e.Forwards {
-				add(&published, to, toThisHost(), service(f.Proto, f.Port), dnat(f, uint32(v.family)))
+				published.add(to, toThisHost(), service(f.Proto, f.Port), v.translate(expr.NATTypeDestNAT, f.To))
 				if f.Link.IsValid() {
-					add(&out, arrives, keepsAddress(f, r.Pools), v.load(v.source), []expr.Any{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(v.family), RegAddrMin: 1}})
+					out.add(arrives, keepsAddress(f, r.Pools), v.load(v.source), []expr.Any{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(v.family), RegAddrMin: 1}})
 				}
 				if f.Proto == unix.IPPROTO_TCP { // continues a client's connection that an earlier holder had accepted
 					answers := join(header(v.source, f.To.Addr().AsSlice()), protocol(f.Proto), transport(0, binaryutil.BigEndian.PutUint16(f.To.Port())), notSYN())
-					add(&out, leaves, answers, v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(e.Address, f.Port)))
+					out.add(leaves, answers, v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(e.Address, f.Port)))
 				}
 			}
-			add(&out, arrives, source)
-			add(&out, leaves, source)
+			out.add(arrives, source)
+			out.add(leaves, source)
 			// The ports of other networks and the host's own services would not move with the address.
-			add(&published, to, toThisHost(), v.translate(expr.NATTypeDestNAT, netip.AddrPortFrom(e.Address, 0)))
-			add(&input, to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitINVALID), drop) // a late segment of a live connection
-			add(&input, to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitNEW), []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
-			add(&input, to, protocol(unix.IPPROTO_UDP), hasState(expr.CtStateBitNEW), drop)
-			add(&forward, fromPool, inPool(e.Pool, false, expr.CmpOpNeq), hasState(expr.CtStateBitINVALID), drop) // NAT would skip it
+			published.add(to, toThisHost(), v.translate(expr.NATTypeDestNAT, netip.AddrPortFrom(e.Address, 0)))
+			input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitINVALID), drop) // a late segment of a live connection
+			input.add(to, protocol(unix.IPPROTO_TCP), hasState(expr.CtStateBitNEW), []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
+			input.add(to, protocol(unix.IPPROTO_UDP), hasState(expr.CtStateBitNEW), drop)
+			forward.add(fromPool, inPool(e.Pool, false, expr.CmpOpNeq), hasState(expr.CtStateBitINVALID), drop) // NAT would skip it
 		}
 	}
 	if len(out.rules) == 0 {

@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"errors"
@@ -27,6 +27,13 @@ type chain struct {
 	hook     *nftables.ChainHook
 	priority nftables.ChainPriority
 	rules    [][]expr.Any
+}
+
+func (ch *chain) add(parts ...[]expr.Any) { ch.rules = append(ch.rules, join(parts...)) }
+
+// natChain returns a base chain that translates addresses.
+func natChain(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) chain {
+	return chain{name: name, nat: true, hook: hook, priority: priority}
 }
 
 // set holds keys. In a set of interface names, each key has a chain to jump to.
@@ -109,6 +116,24 @@ func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err er
 	}
 	w.installed = &want
 	return replaced, nil
+}
+
+// replace replaces a table of the kernel in one transaction.
+func (want table) replace(family nftables.TableFamily, name string) error {
+	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
+	if err != nil {
+		return err
+	}
+	_, err = (&tableWriter{family: family, name: name}).write(c, want)
+	return err
+}
+
+// ipFamily returns the family of a table for IPv4 or for IPv6.
+func ipFamily(v6 bool) nftables.TableFamily {
+	if v6 {
+		return nftables.TableFamilyIPv6
+	}
+	return nftables.TableFamilyIPv4
 }
 
 // elements returns the elements that a set has in the kernel, or none if it does not exist.

@@ -1,4 +1,4 @@
-package network
+package netstate
 
 import (
 	"encoding/binary"
@@ -104,3 +104,14 @@ func native(b []byte) uint32 {
 }
 
 func text(b []byte) string { return unix.ByteSliceToString(b) }
+
+// bigEndian decodes a uint32, or returns 0 if b is too short.
+func bigEndian(b []byte) uint32 {
+	if len(b) < 4 {
+		return 0
+	}
+	return binary.BigEndian.Uint32(b)
+}
+
+// number decodes a big-endian attribute, or returns 0.
+func number(b []byte, kind uint16) uint32 { return bigEndian(attribute(b, kind)) }

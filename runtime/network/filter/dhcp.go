@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"github.com/google/nftables"
@@ -23,13 +23,8 @@ const (
 const udpHeaderSize = 8
 
 func addSharedChains(c *nftables.Conn) {
-	for name, rules := range map[string][][]expr.Any{headersChain: headerRules(), dhcpChain: dhcpRules()} {
-		ch := c.AddChain(&nftables.Chain{Name: name, Table: guardTable()})
-		c.FlushChain(ch)
-		for _, r := range rules {
-			c.AddRule(&nftables.Rule{Table: guardTable(), Chain: ch, Exprs: r})
-		}
-	}
+	fill(c, headersChain, headerRules())
+	fill(c, dhcpChain, dhcpRules())
 }
 
 // headerRules drop an IPv6 packet that is, or starts with, a fragment without the UDP or ICMPv6 header, as RFC 7112

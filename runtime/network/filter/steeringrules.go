@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"net"
@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // steeringTable is the name of two tables. The one of the bridge family readdresses a container's frames from the MAC
@@ -40,7 +41,7 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 	const priority = -200 // after the guard and the isolation, which must see the frame as it was sent
 	t := table{sets: map[string]set{}}
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
-	sent.rules = [][]expr.Any{join(link(0, routerMAC(), expr.CmpOpNeq), verdict(expr.VerdictAccept))}
+	sent.rules = [][]expr.Any{join(link(0, naming.RouterMAC(), expr.CmpOpNeq), verdict(expr.VerdictAccept))}
 	for _, v := range ipVersions() {
 		exits := v.overlayExits(r)
 		if len(exits) == 0 {
@@ -52,9 +53,9 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 			if exit, err := net.ParseMAC(e.Exit); err == nil {
 				resolver := runtime.Resolver(e.Pool.Addr().Is4()).AsSlice()
 				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq), payload(expr.PayloadBaseNetworkHeader, v.destination, resolver, expr.CmpOpNeq))
-				sent.rules = append(sent.rules, join(from, beyond, []expr.Any{&expr.Immediate{Register: 1, Data: exit}}, readdress()))
+				sent.add(from, beyond, []expr.Any{&expr.Immediate{Register: 1, Data: exit}}, readdress())
 			}
-			sent.rules = append(sent.rules, join(from, goTo(steer.name)))
+			sent.add(from, goTo(steer.name))
 		}
 		t.sets[hostSet+v.suffix], t.sets[anchorSet+v.suffix] = v.gatewaySet(r), v.anchorSet(anchors)
 		t.sets[fragmentSet+v.suffix] = set{
@@ -178,15 +179,12 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 		}
 		translate := []expr.Any{&expr.Masq{}}
 		if own := v.pick(r.Self.Addresses); own.IsValid() {
-			translate = []expr.Any{
-				&expr.Immediate{Register: 1, Data: own.AsSlice()},
-				&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(v.family), RegAddrMin: 1},
-			}
+			translate = v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(own, 0))
 		}
 		for _, e := range exits {
-			into := join(family(v.family), through(expr.MetaKeyOIFNAME, expr.CmpOpEq, overlayName(e.VNI)), inPool(e.Pool, false, expr.CmpOpEq))
+			into := join(family(v.family), goesTo(naming.Padded(naming.Overlay(e.VNI))), inPool(e.Pool, false, expr.CmpOpEq))
 			if e.Exit == "" {
-				out.rules = append(out.rules, join(into, inPool(e.Pool, true, expr.CmpOpNeq), keeps, verdict(expr.VerdictAccept)))
+				out.add(into, inPool(e.Pool, true, expr.CmpOpNeq), keeps, verdict(expr.VerdictAccept))
 			}
 			out.rules = append(out.rules, join(into, wasDNATed(), translate), join(into, header(v.source, e.Gateway.AsSlice()), translate))
 		}

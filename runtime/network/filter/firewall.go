@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"net"
@@ -74,31 +74,18 @@ func addFilter(c *nftables.Conn, port string, f *runtime.Firewall) error {
 		}
 	}
 	for _, w := range filterDirections() {
-		ch := c.AddChain(&nftables.Chain{Name: port + w.suffix, Table: t})
-		c.FlushChain(ch)
-		for _, r := range w.rules(port, f) {
-			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
-		}
+		fill(c, port+w.suffix, w.rules(port, f))
 	}
-	return c.SetAddElements(portMap(filterMap), []nftables.SetElement{{
-		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port + filterDirections()[0].suffix},
-	}})
+	return dispatch(c, filterMap, port, port+filterDirections()[0].suffix)
 }
 
 func removeFilter(c *nftables.Conn, port string) error {
-	t := guardTable()
-	if err := c.SetDeleteElements(portMap(filterMap), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
-		return err
-	}
-	for _, w := range filterDirections() {
-		ch := &nftables.Chain{Name: port + w.suffix, Table: t}
-		c.FlushChain(ch)
-		c.DelChain(ch)
-	}
+	both := filterDirections()
+	err := undispatch(c, filterMap, port, port+both[0].suffix, port+both[1].suffix)
 	for _, v6 := range []bool{false, true} {
-		c.DelSet(udpFlows(t, port, v6))
+		c.DelSet(udpFlows(guardTable(), port, v6))
 	}
-	return nil
+	return err
 }
 
 // rules returns the nftables rules for this direction, in order.

@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"encoding/binary"
@@ -17,9 +17,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
-// steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the
+// Steering keeps the flows through NAT with the hosts that translate them; steeringrules.go has the rules. It holds the
 // anchors, and the addresses whose clients need no source NAT. Both are read back from the kernel after a restart.
-type steering struct {
+type Steering struct {
 	mu           sync.Mutex
 	conn         *nftables.Conn // nil: not connected
 	bridge, inet tableWriter
@@ -28,15 +28,16 @@ type steering struct {
 	present      map[netip.Addr]int         // to the CTID
 }
 
-func newSteering() *steering {
-	return &steering{
+// NewSteering returns a Steering that has read nothing yet. It is safe for concurrent use.
+func NewSteering() *Steering {
+	return &Steering{
 		bridge: tableWriter{family: nftables.TableFamilyBridge, name: steeringTable},
 		inet:   tableWriter{family: nftables.TableFamilyINet, name: steeringTable},
 	}
 }
 
 // update calls change, and writes the tables if it returns true.
-func (s *steering) update(change func() bool) (err error) {
+func (s *Steering) update(change func() bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn == nil {
@@ -67,7 +68,7 @@ func (s *steering) update(change func() bool) (err error) {
 }
 
 // read loads what an earlier agent has left in the kernel.
-func (s *steering) read() error {
+func (s *Steering) read() error {
 	anchors, present := map[runtime.FlowEnd]string{}, map[netip.Addr]int{}
 	for _, v := range ipVersions() {
 		list, err := s.bridge.elements(s.conn, anchorSet+v.suffix)
@@ -82,14 +83,15 @@ func (s *steering) read() error {
 		}
 		for _, e := range list {
 			a, _ := netip.AddrFromSlice(e.Key)
-			present[a] = int(native(e.Val))
+			present[a] = int(binary.NativeEndian.Uint32(e.Val))
 		}
 	}
 	s.anchors, s.present = anchors, present
 	return nil
 }
 
-func (s *steering) setRoutes(r runtime.Routes) error {
+// SetRoutes writes the rules for these routes.
+func (s *Steering) SetRoutes(r runtime.Routes) error {
 	var failed error
 	err := s.update(func() bool {
 		failed, s.routes = s.anchorOpenFlows(r), &r
@@ -99,7 +101,7 @@ func (s *steering) setRoutes(r runtime.Routes) error {
 }
 
 // anchorOpenFlows keeps on this host what it translates for its own containers, if their pool is about to get an exit.
-func (s *steering) anchorOpenFlows(r runtime.Routes) error {
+func (s *Steering) anchorOpenFlows(r runtime.Routes) error {
 	var floating []netip.Addr
 	for _, f := range r.Floating {
 		floating = append(floating, f.Reserved...)
@@ -125,9 +127,9 @@ func (s *steering) anchorOpenFlows(r runtime.Routes) error {
 	return err
 }
 
-// setPresent records the NICs of a container whose ports are open, or none. A container with a second NIC may answer
+// SetPresent records the NICs of a container whose ports are open, or none. A container with a second NIC may answer
 // its clients through that one.
-func (s *steering) setPresent(id int, nics []runtime.NIC) error {
+func (s *Steering) SetPresent(id int, nics []runtime.NIC) error {
 	return s.update(func() bool {
 		was := maps.Clone(s.present)
 		maps.DeleteFunc(s.present, func(_ netip.Addr, owner int) bool { return owner == id })
@@ -152,8 +154,8 @@ func behindGateway(nics []runtime.NIC) (all []netip.Addr) {
 	return all
 }
 
-// list returns all anchors.
-func (s *steering) list() (all []runtime.Anchor, err error) {
+// Anchors returns all anchors.
+func (s *Steering) Anchors() (all []runtime.Anchor, err error) {
 	err = s.update(func() bool {
 		for end, mac := range s.anchors {
 			all = append(all, runtime.Anchor{FlowEnd: end, Gateway: net.HardwareAddr(mac).String()})
@@ -163,9 +165,9 @@ func (s *steering) list() (all []runtime.Anchor, err error) {
 	return all, err
 }
 
-// replace replaces the anchors of a container's NICs. It ignores those of other addresses, because they come from a
+// Replace replaces the anchors of a container's NICs. It ignores those of other addresses, because they come from a
 // checkpoint.
-func (s *steering) replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
+func (s *Steering) Replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
 	own := behindGateway(nics)
 	return s.update(func() bool {
 		before := len(s.anchors)
@@ -181,7 +183,8 @@ func (s *steering) replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
 	})
 }
 
-func (s *steering) remove(anchors []runtime.Anchor) error {
+// Unanchor removes anchors, unless they have another gateway by now.
+func (s *Steering) Unanchor(anchors []runtime.Anchor) error {
 	return s.update(func() bool {
 		for _, a := range anchors {
 			if net.HardwareAddr(s.anchors[a.FlowEnd]).String() == a.Gateway {
@@ -192,18 +195,24 @@ func (s *steering) remove(anchors []runtime.Anchor) error {
 	})
 }
 
-// anchorsOf returns the anchors that a container needs on another host: those that it has, and one for each flow that
+// Gateway describes this host to AnchorsOf.
+type Gateway struct {
+	Floating func() ([]netip.Addr, error)          // lists the floating addresses
+	MAC      func(runtime.Segment) (string, error) // returns the host's own MAC in an overlay
+}
+
+// AnchorsOf returns the anchors that a container needs on another host: those that it has, and one for each flow that
 // this host tracks. The list is complete only while the ports are closed.
-func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error) {
+func (s *Steering) AnchorsOf(nics []runtime.NIC, host Gateway) (all []runtime.Anchor, err error) {
 	own := behindGateway(nics)
 	if len(own) == 0 {
 		return nil, nil
 	}
-	if all, err = n.steering.list(); err != nil {
+	if all, err = s.Anchors(); err != nil {
 		return nil, err
 	}
 	all = slices.DeleteFunc(all, func(a runtime.Anchor) bool { return !slices.Contains(own, a.From.Addr()) })
-	floating, err := n.floating.Addresses() // their flows follow them
+	floating, err := host.Floating() // their flows follow them
 	if err != nil {
 		return nil, err
 	}
@@ -215,18 +224,18 @@ func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error
 		if nic.Segment.VNI == 0 {
 			continue
 		}
-		vxlan, err := find(n.uplink(nic.Segment))
-		if err != nil || vxlan == nil {
-			return nil, errors.Join(err, fmt.Errorf("overlay %d has no interface", nic.Segment.VNI))
+		mac, err := host.MAC(nic.Segment)
+		if err != nil {
+			return nil, err
 		}
 		for _, p := range nic.Addresses {
-			ends, err := flows.From(p.Addr(), n.steering.followed(p.Addr(), floating)...)
+			ends, err := flows.From(p.Addr(), s.followed(p.Addr(), floating)...)
 			if err != nil {
 				return nil, err
 			}
 			for _, e := range ends {
-				if !anchored[e] && n.needsAnchor(nic, p, e) {
-					all = append(all, runtime.Anchor{FlowEnd: e, Gateway: vxlan.Attrs().HardwareAddr.String()})
+				if !anchored[e] && s.needsAnchor(nic, p, e) {
+					all = append(all, runtime.Anchor{FlowEnd: e, Gateway: mac})
 				}
 			}
 		}
@@ -235,16 +244,16 @@ func (n *Network) anchorsOf(nics []runtime.NIC) (all []runtime.Anchor, err error
 }
 
 // needsAnchor is false for flows that do not pass a gateway, that are steered by their address, or that any host answers.
-func (n *Network) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.FlowEnd) bool {
+func (s *Steering) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.FlowEnd) bool {
 	to := e.To.Addr()
 	if pool.Contains(to) { // with br_netfilter, conntrack sees bridged packets too
 		return slices.Contains(nic.Gateways, to)
 	}
-	return !n.steering.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
+	return !s.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
 }
 
 // followed returns the floating addresses whose flows an address reaches without anchors: none, unless its pool has an exit.
-func (s *steering) followed(a netip.Addr, floating []netip.Addr) []netip.Addr {
+func (s *Steering) followed(a netip.Addr, floating []netip.Addr) []netip.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.routes != nil && !slices.ContainsFunc(s.routes.Exits, func(e runtime.Egress) bool { return e.Exit != "" && e.Pool.Contains(a) }) {
@@ -253,7 +262,7 @@ func (s *steering) followed(a netip.Addr, floating []netip.Addr) []netip.Addr {
 	return floating
 }
 
-func (s *steering) steersByAddress(to netip.Addr) bool {
+func (s *Steering) steersByAddress(to netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.routes != nil && slices.Contains(s.routes.Self.Addresses, to)

@@ -1,4 +1,4 @@
-package network
+package netstate
 
 import (
 	"bytes"
@@ -325,19 +325,11 @@ func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 	}
 	protocol, extended, asked := uint32(0), false, false
 	for _, e := range list {
-		parts, err := netlink.UnmarshalAttributes(e.Data)
+		parts, err := parse(e.Data, 0)
 		if err != nil {
 			return nil, err
 		}
-		name, data := "", []byte(nil)
-		for _, p := range parts {
-			switch p.Type & typeMask {
-			case unix.NFTA_EXPR_NAME:
-				name = strings.TrimRight(string(p.Data), "\x00")
-			case unix.NFTA_EXPR_DATA:
-				data = p.Data
-			}
-		}
+		name, data := text(parts.get(unix.NFTA_EXPR_NAME)), parts.get(unix.NFTA_EXPR_DATA)
 		switch name {
 		case "match", "target":
 			extended = true
@@ -365,11 +357,4 @@ func compared(data []byte) []byte {
 		return nil
 	}
 	return attribute(attribute(data, unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
-}
-
-func number(b []byte, kind uint16) uint32 {
-	if v := attribute(b, kind); len(v) == 4 {
-		return binary.BigEndian.Uint32(v)
-	}
-	return 0
 }

@@ -1,7 +1,6 @@
-package network
+package filter
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -14,10 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
-
-// tableName is the name of our nftables tables. Other tables are never changed.
-const tableName = "vzcluster"
 
 // Offsets of the fields that rules match, in bytes from the start of the named header.
 const (
@@ -33,7 +30,7 @@ const (
 // port's chain, which drops them unless their source is the container's MAC and one of its addresses.
 
 func guardTable() *nftables.Table {
-	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: tableName}
+	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table}
 }
 
 // portMap returns a map from port names to verdicts in the guard table.
@@ -85,75 +82,6 @@ func setupGuard() error {
 	return c.Flush()
 }
 
-// installRules installs a port's anti-spoofing, firewall and accounting rules in one transaction.
-func (n *Network) installRules(port string, nic runtime.NIC) error {
-	mac, err := net.ParseMAC(nic.MAC)
-	if err != nil {
-		return err
-	}
-	c, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic), addCounters(c, port, nic.Rates.Out))
-	if err != nil {
-		return err
-	}
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("cannot install the rules of %s: %w", port, err)
-	}
-	return nil
-}
-
-// removeRules removes the rules of a port. It is idempotent. It first checks that they exist, because a failed
-// transaction waits for an RCU grace period, and it is called for every possible port name of a container.
-func removeRules(c *nftables.Conn, port string) error {
-	if _, err := c.ListChain(guardTable(), port); isAbsent(err) {
-		return nil
-	}
-	if err := errors.Join(removeGuard(c, port), removeFilter(c, port), removeCounting(c, port)); err != nil {
-		return err
-	}
-	if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
-		return fmt.Errorf("cannot remove the rules of %s: %w", port, err)
-	}
-	return nil
-}
-
-// forPorts calls do for every possible port name of a container.
-func (n *Network) forPorts(id int, do func(c *nftables.Conn, port string) error) error {
-	return n.withRules(func(c *nftables.Conn) error {
-		for _, port := range ports(id) {
-			if err := do(c, port); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// withRules calls do with a pooled nftables connection. Closing a connection after a deletion waits for an RCU grace
-// period, and so does every other rule change during that time.
-func (n *Network) withRules(do func(c *nftables.Conn) error) (err error) {
-	var c *nftables.Conn
-	select {
-	case c = <-n.idle:
-	default:
-		if c, err = nftables.New(nftables.AsLasting()); err != nil {
-			return err
-		}
-	}
-	if err := do(c); err != nil {
-		return errors.Join(err, c.CloseLasting()) // it may hold unread replies
-	}
-	select {
-	case n.idle <- c:
-		return nil
-	default:
-		return c.CloseLasting()
-	}
-}
-
 // isAbsent reports whether an nftables object does not exist. It compares text because the library does not wrap its
 // errors.
 func isAbsent(err error) bool {
@@ -162,26 +90,8 @@ func isAbsent(err error) bool {
 
 // addGuard restricts a port to its own MAC and addresses as source.
 func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, nic runtime.NIC) error {
-	t := guardTable()
-	ch := c.AddChain(&nftables.Chain{Name: port, Table: t})
-	c.FlushChain(ch)
-	for _, r := range guardRules(mac, nic, goTo(port+filterDirections()[1].suffix)) {
-		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
-	}
-	return c.SetAddElements(portMap(guardMap), []nftables.SetElement{{
-		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port},
-	}})
-}
-
-func removeGuard(c *nftables.Conn, port string) error {
-	t := guardTable()
-	ch := &nftables.Chain{Name: port, Table: t}
-	if err := c.SetDeleteElements(portMap(guardMap), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
-		return err
-	}
-	c.FlushChain(ch)
-	c.DelChain(ch)
-	return nil
+	fill(c, port, guardRules(mac, nic, goTo(port+filterDirections()[1].suffix)))
+	return dispatch(c, guardMap, port, port)
 }
 
 // guardRules passes frames to next if their source is the container's MAC and one of its addresses, including the IPv6
@@ -281,9 +191,31 @@ func goTo(chain string) []expr.Any {
 
 func verdict(k expr.VerdictKind) []expr.Any { return []expr.Any{&expr.Verdict{Kind: k}} }
 
-// ifname pads an interface name to the length that the kernel compares.
-func ifname(name string) []byte {
-	b := make([]byte, unix.IFNAMSIZ)
-	copy(b, name)
-	return b
+// fill creates a chain in the guard table, or replaces its rules.
+func fill(c *nftables.Conn, name string, rules [][]expr.Any) {
+	ch := c.AddChain(&nftables.Chain{Name: name, Table: guardTable()})
+	c.FlushChain(ch)
+	for _, r := range rules {
+		c.AddRule(&nftables.Rule{Table: ch.Table, Chain: ch, Exprs: r})
+	}
+}
+
+// dispatch makes a port map send the frames of a port to a chain.
+func dispatch(c *nftables.Conn, ports, port, chain string) error {
+	return c.SetAddElements(portMap(ports), []nftables.SetElement{{
+		Key: naming.Padded(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: chain},
+	}})
+}
+
+// undispatch removes a port from a port map, and deletes chains.
+func undispatch(c *nftables.Conn, ports, port string, chains ...string) error {
+	if err := c.SetDeleteElements(portMap(ports), []nftables.SetElement{{Key: naming.Padded(port)}}); err != nil {
+		return err
+	}
+	for _, name := range chains {
+		ch := &nftables.Chain{Name: name, Table: guardTable()}
+		c.FlushChain(ch)
+		c.DelChain(ch)
+	}
+	return nil
 }

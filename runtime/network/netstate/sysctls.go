@@ -1,4 +1,4 @@
-package network
+package netstate
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
 	"path"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // openSysctls returns a file whose name is the path of sys/net in a private procfs mount. That directory shows the
@@ -40,7 +42,7 @@ func openSysctls() (*os.File, error) {
 	return os.NewFile(uintptr(proc), fmt.Sprintf("/proc/self/fd/%d/sys/net", proc)), nil
 }
 
-// defaultSysctls returns the sysctls of an unchanged namespace with one IPv4 NIC. There are hundreds, so readSysctls
+// defaultSysctls returns the sysctls of an unchanged namespace with one IPv4 NIC. There are hundreds, so ReadSysctls
 // opens them by name and keeps only those that differ.
 var defaultSysctls = sync.OnceValue(func() map[string]string {
 	all := map[string]string{}
@@ -48,8 +50,8 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
-		nic := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: insideName(runtime.NIC{})}, PeerName: "peer"}
-		if err := errors.Join(netlink.LinkAdd(nic), tune(nic.Name, nil)); err != nil {
+		nic := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: naming.Inside(runtime.NIC{})}, PeerName: "peer"}
+		if err := errors.Join(netlink.LinkAdd(nic), Tune(nic.Name, nil)); err != nil {
 			return err
 		}
 		sysctls, err := openSysctls()
@@ -58,7 +60,7 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 		}
 		defer sysctls.Close()
 		return fs.WalkDir(os.DirFS(sysctls.Name()), ".", func(name string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) { // tune owns the neighbour settings
+			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) { // Tune owns the neighbour settings
 				return fs.SkipDir
 			}
 			if info, err := d.Info(); err != nil || d.IsDir() || info.Mode()&0o600 != 0o600 {
@@ -77,18 +79,22 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 	return all
 })
 
-// readSysctls returns the changed sysctls of the current network namespace and its NICs, and all sysctls of interfaces
+// ReadSysctls returns the changed sysctls of the current network namespace and its NICs, and all sysctls of interfaces
 // that the container created.
-func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
+func ReadSysctls(nics []runtime.NIC) (map[string]string, error) {
+	all, err := readInterfaces()
+	if err != nil {
+		return nil, err
+	}
 	set := map[string]string{}
 	sysctls, err := openSysctls()
 	if err != nil {
-		return set
+		return set, nil
 	}
 	defer sysctls.Close()
 	dir, err := unix.Open(sysctls.Name(), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return set
+		return set, nil
 	}
 	defer unix.Close(dir)
 	buf := make([]byte, 4096)
@@ -102,7 +108,7 @@ func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 			set[name] = string(bytes.Clone(buf[:n]))
 		}
 	}
-	nicDir := "/" + insideName(runtime.NIC{}) + "/"
+	nicDir := "/" + naming.Inside(runtime.NIC{}) + "/"
 	for name, defaultValue := range defaultSysctls() {
 		before, after, perInterface := strings.Cut(name, nicDir)
 		if !perInterface {
@@ -115,18 +121,18 @@ func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 			}
 		}
 		for _, nic := range nics {
-			if after == "disable_ipv6" && hasV6(nic.Addresses) {
+			if after == "disable_ipv6" && runtime.HasIPv6(nic.Addresses) {
 				defaultValue = "0\n"
 			}
-			check(before+"/"+insideName(nic)+"/"+after, defaultValue)
+			check(before+"/"+naming.Inside(nic)+"/"+after, defaultValue)
 		}
 	}
-	return set
+	return set, nil
 }
 
 // writeSysctls restores sysctls after the NICs have been configured. It ignores rejected writes, because some sysctls
 // belong to the host.
-func writeSysctls(set map[string]string, nics []runtime.NIC) error {
+func writeSysctls(set map[string]string, configure func() error) error {
 	if len(set) == 0 {
 		return nil
 	}
@@ -151,9 +157,48 @@ func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 			}
 		}
 		if _, all := set["ipv6/conf/all/disable_ipv6"]; all && !interfacePass {
-			if err := configure(nics); err != nil {
+			if err := configure(); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// Tune sets the sysctls of the current network namespace.
+//
+// MPTCP is disabled because Go servers use it when they can and CRIU cannot dump it.
+//
+// Neighbour resolution retries every 50 ms, with the default total duration. Restored sockets probe their peers while
+// the port is still closed, so the first request is lost. With the default interval they would stall for most of a
+// second after the port opens.
+func Tune(name string, addrs []netip.Prefix) error {
+	v6 := "1"
+	if runtime.HasIPv6(addrs) {
+		v6 = "0"
+	}
+	sysctls, err := openSysctls()
+	if err != nil {
+		return err
+	}
+	defer sysctls.Close()
+	for _, s := range []struct{ key, value string }{
+		{"mptcp/enabled", "0"},
+		{"ipv6/conf/" + name + "/disable_ipv6", v6},
+		{"ipv6/conf/" + name + "/accept_dad", "0"},
+		{"ipv4/conf/all/accept_redirects", "0"}, // a redirect may be wrong after a migration
+		{"ipv4/conf/" + name + "/accept_redirects", "0"},
+		{"ipv6/conf/" + name + "/accept_redirects", "0"},
+		{"ipv4/neigh/" + name + "/retrans_time_ms", "50"},
+		{"ipv4/neigh/" + name + "/mcast_solicit", "60"},
+		{"ipv4/neigh/" + name + "/ucast_solicit", "20"},
+		{"ipv6/neigh/" + name + "/retrans_time_ms", "50"},
+		{"ipv6/neigh/" + name + "/mcast_solicit", "60"},
+		{"ipv6/neigh/" + name + "/ucast_solicit", "20"},
+	} {
+		err := os.WriteFile(filepath.Join(sysctls.Name(), s.key), []byte(s.value), 0)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the kernel may lack the feature
+			return fmt.Errorf("cannot set net/%s: %w", s.key, err)
 		}
 	}
 	return nil

@@ -1,4 +1,4 @@
-package network
+package filter
 
 import (
 	"errors"
@@ -7,15 +7,16 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // The UDP exchanges that a container's firewall has allowed move with the container. Otherwise a policy of deny would
 // drop the next datagram of the peer.
 
-// readExchanges returns the keys of udpFlows by the MAC of each NIC.
-func (n *Network) readExchanges(id int, nics []runtime.NIC) (map[string][][]byte, error) {
+// Exchanges returns the keys of udpFlows by the MAC of each NIC.
+func (p *Ports) Exchanges(id int, nics []runtime.NIC) (map[string][][]byte, error) {
 	all := map[string][][]byte{}
-	return all, n.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) error {
+	return all, p.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) error {
 		elements, err := c.GetSetElements(set)
 		for _, e := range elements {
 			all[nic.MAC] = append(all[nic.MAC], e.Key)
@@ -27,9 +28,9 @@ func (n *Network) readExchanges(id int, nics []runtime.NIC) (map[string][][]byte
 	})
 }
 
-// writeExchanges allows these exchanges for another flowTimeout.
-func (n *Network) writeExchanges(id int, nics []runtime.NIC, all map[string][][]byte) error {
-	return n.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) (err error) {
+// AllowExchanges allows these exchanges for another flowTimeout.
+func (p *Ports) AllowExchanges(id int, nics []runtime.NIC, all map[string][][]byte) error {
+	return p.forFirewalls(id, nics, func(c *nftables.Conn, nic runtime.NIC, set *nftables.Set) (err error) {
 		var elements []nftables.SetElement
 		for _, key := range all[nic.MAC] {
 			if len(key) == int(set.KeyType.Bytes) && len(elements) < int(set.Size) {
@@ -43,10 +44,10 @@ func (n *Network) writeExchanges(id int, nics []runtime.NIC, all map[string][][]
 	})
 }
 
-func (n *Network) forFirewalls(id int, nics []runtime.NIC, do func(*nftables.Conn, runtime.NIC, *nftables.Set) error) (err error) {
+func (p *Ports) forFirewalls(id int, nics []runtime.NIC, do func(*nftables.Conn, runtime.NIC, *nftables.Set) error) (err error) {
 	for _, nic := range nics {
-		if port := portName(id, nic.Index); nic.Firewall != nil {
-			err = errors.Join(err, n.withRules(func(c *nftables.Conn) error {
+		if port := naming.Port(id, nic.Index); nic.Firewall != nil {
+			err = errors.Join(err, p.withRules(func(c *nftables.Conn) error {
 				return errors.Join(do(c, nic, udpFlows(guardTable(), port, false)), do(c, nic, udpFlows(guardTable(), port, true)))
 			}))
 		}

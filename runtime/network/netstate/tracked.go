@@ -1,11 +1,10 @@
-package network
+package netstate
 
 import (
 	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/bits"
 	"os"
 	"slices"
 	"strconv"
@@ -86,10 +85,8 @@ func tcpInfo(entry attributes) []byte {
 func hasEnded(entry attributes, timeWait int) bool {
 	const idle = 3 // seconds
 	state := attribute(tcpInfo(entry), nl.CTA_PROTOINFO_TCP_STATE)
-	return bytes.Equal(state, []byte{tcpTimeWait}) && int(networkOrder(entry.get(nl.CTA_TIMEOUT))) < timeWait-idle
+	return bytes.Equal(state, []byte{tcpTimeWait}) && int(bigEndian(entry.get(nl.CTA_TIMEOUT))) < timeWait-idle
 }
-
-func networkOrder(b []byte) uint32 { return bits.ReverseBytes32(native(b)) }
 
 // tuple is one direction of a conntrack entry. The fields hold the values of netlink attributes.
 type tuple struct {
@@ -146,7 +143,7 @@ func translation(kind uint16, reply tuple, address, port uint16) []byte {
 // creation turns a listed entry into a request. The kernel translates a new entry only if the request names the NAT.
 func creation(head []byte, entry attributes) []byte {
 	original, reply := parseTuple(entry.get(nl.CTA_TUPLE_ORIG)), parseTuple(entry.get(nl.CTA_TUPLE_REPLY))
-	status := networkOrder(entry.get(nl.CTA_STATUS))
+	status := bigEndian(entry.get(nl.CTA_STATUS))
 	b := slices.Concat(head, untranslated(original, reply), entry.encode(oneOf(nl.CTA_TUPLE_ORIG, nl.CTA_TIMEOUT,
 		nl.CTA_MARK, nl.CTA_ZONE, nl.CTA_LABELS, ctHelper, ctMaster, ctAdjustOriginal, ctAdjustReply, ctSynproxy)))
 	if status&ctSourceTranslated != 0 {

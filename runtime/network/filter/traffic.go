@@ -1,0 +1,244 @@
+package filter
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a
+// chain per port. Inbound traffic is limited by a queue on the port, which delays packets; outbound traffic can only be
+// dropped.
+
+// direction is sent or received traffic, as seen by the container.
+type direction struct {
+	name     string // of chain and map
+	hook     *nftables.ChainHook
+	iface    expr.MetaKey
+	ip4, ip6 uint32 // offsets of the peer's address
+}
+
+func directions() []direction {
+	return []direction{
+		{"sent", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, 16, 24},
+		{"received", nftables.ChainHookPostrouting, expr.MetaKeyOIFNAME, ip4Source, ip6Source},
+	}
+}
+
+// Traffic classes. Local traffic is with the networks that Setup gets, or is not IP.
+const (
+	classLocal   = "local"
+	classOutside = "outside"
+)
+
+func (d direction) chain(port string) string { return port + "-" + d.name }
+
+func (d direction) counter(port, class string) *nftables.CounterObj {
+	return &nftables.CounterObj{Table: guardTable(), Name: d.chain(port) + "-" + class}
+}
+
+// near returns the set of networks that count as local.
+func near(t *nftables.Table, v6 bool) *nftables.Set {
+	if v6 {
+		return &nftables.Set{Table: t, Name: "near6", KeyType: nftables.TypeIP6Addr, Interval: true}
+	}
+	return &nftables.Set{Table: t, Name: "near4", KeyType: nftables.TypeIPAddr, Interval: true}
+}
+
+// setupTraffic creates the sets and chains that all ports share. A change of the local networks applies to every port
+// immediately.
+func setupTraffic(local []netip.Prefix) error {
+	c, err := nftables.New()
+	if err != nil {
+		return err
+	}
+	t := c.AddTable(guardTable())
+	for _, v6 := range []bool{false, true} {
+		set := near(t, v6)
+		if err := c.AddSet(set, nil); err != nil {
+			return err
+		}
+		c.FlushSet(set)
+		if err := c.SetAddElements(set, intervals(local, v6)); err != nil {
+			return err
+		}
+	}
+	for _, d := range directions() {
+		if err := addDispatcher(c, d.name, "all-"+d.name, d.hook, -350, d.iface); err != nil {
+			return err
+		}
+	}
+	return c.Flush()
+}
+
+// intervals converts the prefixes of one family to an interval set. The kernel requires disjoint intervals, each ended
+// by the address after it.
+func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
+	all = slices.Clone(all)
+	slices.SortFunc(all, func(a, b netip.Prefix) int {
+		return cmp.Or(a.Masked().Addr().Compare(b.Masked().Addr()), a.Bits()-b.Bits())
+	})
+	var out []nftables.SetElement
+	var last netip.Prefix
+	for _, p := range all {
+		if p = p.Masked(); p.Addr().Is6() != v6 || last.IsValid() && last.Contains(p.Addr()) {
+			continue
+		}
+		last = p
+		out = append(out, nftables.SetElement{Key: p.Addr().AsSlice()})
+		end := p.Addr().AsSlice()
+		for i := range end {
+			end[i] |= ^net.CIDRMask(p.Bits(), p.Addr().BitLen())[i]
+		}
+		if after, _ := netip.AddrFromSlice(end); after.Next().IsValid() {
+			out = append(out, nftables.SetElement{Key: after.Next().AsSlice(), IntervalEnd: true})
+		}
+	}
+	return out
+}
+
+// addCounters starts or continues counting a port's traffic and limits its outbound rate.
+func addCounters(c *nftables.Conn, port string, out int64) error {
+	for _, d := range directions() {
+		for _, class := range []string{classLocal, classOutside} {
+			c.AddObj(d.counter(port, class))
+		}
+		if err := d.rules(c, port, out); err != nil {
+			return fmt.Errorf("cannot count the traffic of %s: %w", port, err)
+		}
+	}
+	return nil
+}
+
+// maxRate is a rate in bytes per second that exceeds any interface but does not overflow the kernel's nanosecond
+// arithmetic.
+const maxRate = 16 << 30
+
+// rules rebuilds a port's chain.
+func (d direction) rules(c *nftables.Conn, port string, out int64) error {
+	var ch chain
+	if out > 0 && d.hook == nftables.ChainHookPrerouting {
+		ch.add([]expr.Any{&expr.Limit{Type: expr.LimitTypePktBytes, Rate: uint64(min(out, maxRate)), Unit: expr.LimitTimeSecond, Over: true, Burst: MinBurst}}, verdict(expr.VerdictDrop))
+	}
+	counted := func(class string) []expr.Any {
+		return []expr.Any{&expr.Objref{Type: 1, Name: d.counter(port, class).Name}, &expr.Verdict{Kind: expr.VerdictReturn}}
+	}
+	remote := func(v6 bool, offset, size uint32) []expr.Any {
+		return []expr.Any{
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
+			&expr.Lookup{SourceRegister: 1, SetName: near(guardTable(), v6).Name, Invert: true},
+		}
+	}
+	ch.add(frameType(unix.ETH_P_IP), remote(false, d.ip4, 4), counted(classOutside))
+	ch.add(frameType(unix.ETH_P_IPV6), remote(true, d.ip6, 16), counted(classOutside))
+	ch.add(counted(classLocal))
+	fill(c, d.chain(port), ch.rules)
+	return dispatch(c, d.name, port, d.chain(port))
+}
+
+// removeCounting stops counting a port's traffic but keeps the counters.
+func removeCounting(c *nftables.Conn, port string) (err error) {
+	for _, d := range directions() {
+		err = errors.Join(err, undispatch(c, d.name, port, d.chain(port)))
+	}
+	return err
+}
+
+// Forget deletes the counters of a container's ports.
+func (p *Ports) Forget(id int) error {
+	return p.forPorts(id, func(c *nftables.Conn, port string) error {
+		if exists, err := traffic(c, port, new(runtime.Traffic)); err != nil || !exists {
+			return err
+		}
+		for _, d := range directions() {
+			for _, class := range []string{classLocal, classOutside} {
+				c.DeleteObject(d.counter(port, class))
+			}
+		}
+		if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
+			return fmt.Errorf("cannot delete the traffic counters of %s: %w", port, err)
+		}
+		return nil
+	})
+}
+
+// Traffic sums the counters of a container's ports.
+func (p *Ports) Traffic(id int) (tr runtime.Traffic, err error) {
+	err = p.forPorts(id, func(c *nftables.Conn, port string) error {
+		_, err := traffic(c, port, &tr)
+		return err
+	})
+	return tr, err
+}
+
+// traffic adds a port's counters to tr and reports whether they exist.
+func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (exists bool, err error) {
+	sent, received := directions()[0], directions()[1]
+	for _, part := range []struct {
+		from           *nftables.CounterObj
+		bytes, packets *int64
+	}{
+		{sent.counter(port, classLocal), &tr.LocalOut, &tr.LocalOutPackets},
+		{sent.counter(port, classOutside), &tr.OutsideOut, &tr.OutsideOutPackets},
+		{received.counter(port, classLocal), &tr.LocalIn, &tr.LocalInPackets},
+		{received.counter(port, classOutside), &tr.OutsideIn, &tr.OutsideInPackets},
+	} {
+		o, err := c.GetObject(part.from)
+		if isAbsent(err) {
+			return false, nil // all counters are created together
+		}
+		if err != nil {
+			return false, fmt.Errorf("cannot read the traffic of %s: %w", port, err)
+		}
+		if counted, ok := o.(*nftables.CounterObj); ok {
+			*part.bytes += int64(counted.Bytes)
+			*part.packets += int64(counted.Packets)
+		}
+	}
+	return true, nil
+}
+
+// MinBurst fits two packets of the maximum size. For outbound traffic, the kernel also allows a burst of one second.
+const MinBurst = 128 << 10
+
+// LimitOut limits the bytes per second that a port sends. Zero means no limit.
+func LimitOut(port string, rate int64) error {
+	c, err := nftables.New()
+	if err != nil {
+		return err
+	}
+	if err := directions()[0].rules(c, port, rate); err != nil {
+		return err
+	}
+	return c.Flush()
+}
+
+// OutLimit reads what LimitOut or Ports.Install has set.
+func OutLimit(port string) (rate int64, err error) {
+	c, err := nftables.New()
+	if err != nil {
+		return 0, err
+	}
+	rules, err := c.GetRules(guardTable(), &nftables.Chain{Name: directions()[0].chain(port)})
+	if err != nil && !errors.Is(err, syscall.ENOENT) {
+		return 0, fmt.Errorf("cannot read the rates of %s: %w", port, err)
+	}
+	for _, rule := range rules {
+		for _, e := range rule.Exprs {
+			if l, ok := e.(*expr.Limit); ok {
+				rate = int64(l.Rate)
+			}
+		}
+	}
+	return rate, nil
+}

@@ -1,30 +1,31 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // moveTo changes the addresses of a host whose agent is stopped.
-func (h *testHost) moveTo(address, gossip string) {
-	h.cfg.Listen, h.cfg.Advertise, h.cfg.Gossip.Bind, h.cfg.Gossip.Advertise = address, address, gossip, gossip
+func moveTo(h *agenttest.Host, address, gossip string) {
+	h.Config.Listen, h.Config.Advertise, h.Config.Gossip.Bind, h.Config.Gossip.Advertise = address, address, gossip, gossip
 }
 
 // waitUntilHealed waits until every host has a leader that sees all hosts alive at their current addresses.
-func waitUntilHealed(t *testing.T, hosts []*testHost) {
+func waitUntilHealed(t *testing.T, hosts []*agenttest.Host) {
 	t.Helper()
 	for _, h := range hosts {
-		eventually(t, h.cfg.Name+" sees all hosts", func() error {
+		agenttest.Eventually(t, h.Config.Name+" sees all hosts", func() error {
 			st, err := h.Status(t.Context())
 			if err != nil || st.Stale {
 				return fmt.Errorf("no leader: %v", err)
 			}
 			for i, seen := range st.Hosts {
-				cfg, local := hosts[i].cfg, h.node().store.State().Host(seen.Name)
-				if !seen.Alive || !h.node().peers.Alive(seen.Name) || seen.Gossip != cfg.Gossip.Advertise || local == nil || local.Address != cfg.Advertise {
+				cfg, local := hosts[i].Config, h.Node().Store.State().Host(seen.Name)
+				if !seen.Alive || !h.Node().Peers.Alive(seen.Name) || seen.Gossip != cfg.Gossip.Advertise || local == nil || local.Address != cfg.Advertise {
 					return fmt.Errorf("it sees %+v", seen)
 				}
 			}
@@ -35,66 +36,66 @@ func waitUntilHealed(t *testing.T, hosts []*testHost) {
 
 func TestAddressesChange(t *testing.T) {
 	t.Parallel()
-	renumber := func(hosts ...*testHost) {
+	renumber := func(hosts ...*agenttest.Host) {
 		for _, h := range hosts {
-			h.moveTo(uniqueAddress(), uniqueAddress())
+			moveTo(h, agenttest.UniqueAddress(), agenttest.UniqueAddress())
 		}
 	}
 	for name, c := range map[string]struct {
 		size, stop int // the first stop hosts are down during the change
-		change     func(hosts []*testHost)
+		change     func(hosts []*agenttest.Host)
 		reconnect  bool
 	}{
-		"the only voter":        {2, 1, func(hs []*testHost) { renumber(hs[0]) }, false},
-		"all but the non-voter": {4, 4, func(hs []*testHost) { renumber(hs[:3]...) }, false},
-		"two swap": {3, 2, func(hs []*testHost) {
-			a, b := hs[0].cfg, hs[1].cfg
-			hs[0].moveTo(b.Advertise, b.Gossip.Advertise)
-			hs[1].moveTo(a.Advertise, a.Gossip.Advertise)
+		"the only voter":        {2, 1, func(hs []*agenttest.Host) { renumber(hs[0]) }, false},
+		"all but the non-voter": {4, 4, func(hs []*agenttest.Host) { renumber(hs[:3]...) }, false},
+		"two swap": {3, 2, func(hs []*agenttest.Host) {
+			a, b := hs[0].Config, hs[1].Config
+			moveTo(hs[0], b.Advertise, b.Gossip.Advertise)
+			moveTo(hs[1], a.Advertise, a.Gossip.Advertise)
 		}, false},
-		"all": {3, 3, func(hs []*testHost) { renumber(hs...) }, true},
+		"all": {3, 3, func(hs []*agenttest.Host) { renumber(hs...) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, hosts := newCluster(t, c.size)
+			_, hosts := agenttest.NewCluster(t, c.size)
 			if c.size >= 3 {
-				eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+				hosts[0].WaitForThreeVoters()
 			}
 			waitUntilHealed(t, hosts)
 			last := hosts[len(hosts)-1]
-			last.createHere("web", api.SetRequest{})
+			last.RunHere("web", api.SetRequest{})
 			for _, h := range hosts[:c.stop] {
-				h.stop()
+				h.Stop()
 			}
 			c.change(hosts)
 			for _, h := range hosts[:c.stop] {
-				h.start()
+				h.Start()
 			}
 			if c.reconnect {
-				_, err := hosts[0].Reconnect(t.Context(), uniqueAddress())
-				wantError(t, err, api.CodeFailed, "found no host")
-				_, err = hosts[0].Reconnect(t.Context(), hosts[0].cfg.Advertise)
-				wantError(t, err, api.CodeUsage, "this host")
+				_, err := hosts[0].Reconnect(t.Context(), agenttest.UniqueAddress())
+				agenttest.WantError(t, err, api.CodeFailed, "found no host")
+				_, err = hosts[0].Reconnect(t.Context(), hosts[0].Config.Advertise)
+				agenttest.WantError(t, err, api.CodeUsage, "this host")
 				for _, other := range hosts[1:] {
-					reply, err := hosts[0].Reconnect(t.Context(), other.cfg.Advertise)
-					if err != nil || reply.Host != other.cfg.Name {
+					reply, err := hosts[0].Reconnect(t.Context(), other.Config.Advertise)
+					if err != nil || reply.Host != other.Config.Name {
 						t.Fatalf("found %+v, %v", reply, err)
 					}
 				}
 			}
 			waitUntilHealed(t, hosts)
-			eventually(t, "the running container gets the new name servers", func() (err error) {
-				last.engine.set(func(e *fakeEngine) {
-					if len(e.edits) == 0 || e.starts != 1 {
-						err = fmt.Errorf("it had %d edits and %d starts", len(e.edits), e.starts)
+			agenttest.Eventually(t, "the running container gets the new name servers", func() (err error) {
+				last.Engine.With(func(e *agenttest.Engine) {
+					if len(e.Edits) == 0 || e.Starts != 1 {
+						err = fmt.Errorf("it had %d edits and %d starts", len(e.Edits), e.Starts)
 					}
 				})
 				return err
 			})
 			for _, h := range hosts {
-				ct, err := h.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+				ct, err := h.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 				if err != nil || ct.State != cluster.Running {
-					t.Errorf("a new container on %s is %s, %v", h.cfg.Name, ct.State, err)
+					t.Errorf("a new container on %s is %s, %v", h.Config.Name, ct.State, err)
 				}
 			}
 		})
@@ -104,25 +105,25 @@ func TestAddressesChange(t *testing.T) {
 // Neither a host of another cluster nor a removed host gets into the address book.
 func TestReconnectNeedsAMember(t *testing.T) {
 	t.Parallel()
-	_, hosts := newCluster(t, 2)
-	_, others := newCluster(t, 1)
-	_, err := hosts[1].Reconnect(t.Context(), others[0].cfg.Advertise)
-	wantError(t, err, api.CodeFailed, "not a member of this cluster")
-	if got := hosts[1].node().store.AddressOf("host1"); got != hosts[0].cfg.Advertise {
+	_, hosts := agenttest.NewCluster(t, 2)
+	_, others := agenttest.NewCluster(t, 1)
+	_, err := hosts[1].Reconnect(t.Context(), others[0].Config.Advertise)
+	agenttest.WantError(t, err, api.CodeFailed, "not a member of this cluster")
+	if got := hosts[1].Node().Store.AddressOf("host1"); got != hosts[0].Config.Advertise {
 		t.Errorf("host1 is now at %s", got)
 	}
 
-	hosts[1].stop()
-	eventually(t, "host2 is removed", func() error {
+	hosts[1].Stop()
+	agenttest.Eventually(t, "host2 is removed", func() error {
 		return hosts[0].Call(t.Context(), api.RouteHostRemove.With("host2"), nil, nil)
 	})
-	eventually(t, "host1 forgets it", func() error {
-		if all := hosts[0].node().peers.Book.Contacts(); len(all) != 1 {
+	agenttest.Eventually(t, "host1 forgets it", func() error {
+		if all := hosts[0].Node().Peers.Book.Contacts(); len(all) != 1 {
 			return fmt.Errorf("it knows %v", all)
 		}
 		return nil
 	})
-	hosts[1].start()
-	_, err = hosts[1].Reconnect(t.Context(), hosts[0].cfg.Advertise)
-	wantError(t, err, api.CodeDenied, "does not know host2")
+	hosts[1].Start()
+	_, err = hosts[1].Reconnect(t.Context(), hosts[0].Config.Advertise)
+	agenttest.WantError(t, err, api.CodeDenied, "does not know host2")
 }

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"errors"
@@ -8,23 +8,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func TestCrashWhileConnecting(t *testing.T) {
 	t.Parallel()
-	h := (&testCluster{t: t, engines: map[string]*fakeEngine{}}).host("host1")
-	path := h.agent.rollbackPath()
-	h.stop()
+	h := (&agenttest.Cluster{T: t}).AddHost("host1")
+	path := agent.RollbackPath(h.Agent)
+	h.Stop()
 	var undone atomic.Int32
 	var record atomic.Pointer[[]byte]
-	h.connector.undo = func(r runtime.Rollback) {
+	h.Connector.OnUndo = func(r runtime.Rollback) {
 		if r.Uplink == "eth0" {
 			undone.Add(1)
 		}
 	}
-	h.connector.connect = func() error {
+	h.Connector.OnConnect = func() error {
 		raw, _ := os.ReadFile(path)
 		if record.Swap(&raw) == nil {
 			return errors.New("no gateway")
@@ -32,14 +34,14 @@ func TestCrashWhileConnecting(t *testing.T) {
 		return nil
 	}
 	restartAfterCrash := func() {
-		h.stop()
-		must(t, os.WriteFile(path, *record.Load(), 0o600))
-		h.start()
+		h.Stop()
+		agenttest.Must(t, os.WriteFile(path, *record.Load(), 0o600))
+		h.Start()
 		if _, err := os.Stat(path); err == nil {
 			t.Error("the record has remained")
 		}
 	}
-	h.start()
+	h.Start()
 	lan := api.InitRequest{Pool: "10.77.0.0/16"}
 	if _, err := h.Init(t.Context(), lan); err == nil || undone.Load() != 1 {
 		t.Fatalf("a failed init: %v, undone %d times", err, undone.Load())
@@ -48,7 +50,7 @@ func TestCrashWhileConnecting(t *testing.T) {
 		t.Fatal("a host without a cluster has kept its bridge")
 	}
 	_, err := h.Init(t.Context(), lan)
-	must(t, err)
+	agenttest.Must(t, err)
 	if restartAfterCrash(); undone.Load() != 2 {
 		t.Fatal("a member has lost its bridge")
 	}
@@ -56,14 +58,14 @@ func TestCrashWhileConnecting(t *testing.T) {
 
 func TestJoinFromTheConfiguredAddress(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 1)
-	h := l.host("host2")
-	h.stop()
-	taken, err := net.Listen("tcp", h.cfg.Listen) // the host cannot use its address before Connect
-	must(t, err)
+	l, hosts := agenttest.NewCluster(t, 1)
+	h := l.AddHost("host2")
+	h.Stop()
+	taken, err := net.Listen("tcp", h.Config.Listen) // the host cannot use its address before Connect
+	agenttest.Must(t, err)
 	defer taken.Close()
-	h.cfg.Network.Address, h.connector.connect = "10.77.0.12/16", taken.Close
-	h.start()
-	_, err = h.Join(t.Context(), api.JoinRequest{Address: hosts[0].cfg.Advertise, Token: hosts[0].token(time.Hour)})
-	must(t, err)
+	h.Config.Network.Address, h.Connector.OnConnect = "10.77.0.12/16", taken.Close
+	h.Start()
+	_, err = h.Join(t.Context(), api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	agenttest.Must(t, err)
 }

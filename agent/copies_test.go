@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -67,31 +68,36 @@ func TestCopies(t *testing.T) {
 // episode is one cluster with one container.
 type episode struct {
 	t      *testing.T
-	lab    *testCluster
+	lab    *agenttest.Cluster
 	world  *copyWorld
 	rand   *rand.Rand
 	began  time.Time
 	trace  []string
-	backup map[*testHost]string // the directory with each host's last backup
-	spoilt bool                 // a restore may have destroyed the last copy
+	backup map[*agenttest.Host]string // the directory with each host's last backup
+	spoilt bool                       // a restore may have destroyed the last copy
 	latest *cluster.Container
 }
 
 func newEpisode(t *testing.T, seed uint64) *episode {
 	w := &copyWorld{
-		engines: map[string]*fakeEngine{}, running: map[string]bool{}, changed: map[string]time.Time{},
+		engines: map[string]*agenttest.Engine{}, running: map[string]bool{}, changed: map[string]time.Time{},
 		cached: map[string]bool{}, written: make([]time.Time, 1),
 	}
-	e := &episode{t: t, world: w, rand: rand.New(rand.NewPCG(seed, 0)), backup: map[*testHost]string{}}
-	e.lab = &testCluster{t: t, engines: w.engines, copies: w, lease: worldLease, restartDelay: 100 * time.Millisecond}
-	e.lab.deadHost = pick(e, time.Second, time.Minute) // the second never replaces a standby
-	e.lab.grow(4)
-	eventually(t, "three voters", func() error { return threeVoters(e.lab.hosts[0]) })
-	c := pick(e, e.lab.hosts...).withData("db")
+	e := &episode{t: t, world: w, rand: rand.New(rand.NewPCG(seed, 0)), backup: map[*agenttest.Host]string{}}
+	e.lab = &agenttest.Cluster{T: t, Mover: w, Lease: worldLease, RestartDelay: 100 * time.Millisecond}
+	e.lab.DeadHost = pick(e, time.Second, time.Minute) // the second never replaces a standby
+	e.lab.Grow(4)
+	w.mu.Lock()
+	for _, h := range e.lab.Hosts {
+		w.engines[h.Config.Name] = h.Engine
+	}
+	w.mu.Unlock()
+	e.lab.Hosts[0].WaitForThreeVoters()
+	c := pick(e, e.lab.Hosts...).RunWithData("db")
 	w.id, w.volume, e.began = c.ID, c.Mounts[0].Source, time.Now()
-	for _, h := range e.lab.hosts {
-		w.running[h.cfg.Name] = true
-		h.engine.set(func(f *fakeEngine) { f.onStart = func(int) { w.starting(h.cfg.Name) } })
+	for _, h := range e.lab.Hosts {
+		w.running[h.Config.Name] = true
+		h.Engine.With(func(f *agenttest.Engine) { f.OnStart = func(int) { w.starting(h.Config.Name) } })
 	}
 	var writer sync.WaitGroup
 	t.Cleanup(writer.Wait)
@@ -102,7 +108,7 @@ func newEpisode(t *testing.T, seed uint64) *episode {
 			}
 		}
 	})
-	eventually(t, "a ready standby", func() error {
+	agenttest.Eventually(t, "a ready standby", func() error {
 		e.protect()
 		return e.record().CheckFailover()
 	})
@@ -118,14 +124,14 @@ func (e *episode) logf(format string, args ...any) {
 		time.Since(e.began).Seconds(), fmt.Sprintf(format, args...), c.State, c.Host, c.Detail, ha))
 }
 
-func (e *episode) running() []*testHost {
-	return slices.DeleteFunc(slices.Clone(e.lab.hosts), func(h *testHost) bool { return h.agent == nil })
+func (e *episode) running() []*agenttest.Host {
+	return slices.DeleteFunc(slices.Clone(e.lab.Hosts), func(h *agenttest.Host) bool { return h.Agent == nil })
 }
 
 // front returns the leader, or else any host that runs, or nil.
-func (e *episode) front() (found *testHost) {
+func (e *episode) front() (found *agenttest.Host) {
 	for _, h := range e.running() {
-		if _, leads := h.node().store.Leader(); leads || found == nil {
+		if _, leads := h.Node().Store.Leader(); leads || found == nil {
 			found = h
 		}
 	}
@@ -135,22 +141,22 @@ func (e *episode) front() (found *testHost) {
 // record returns the latest record that is known.
 func (e *episode) record() *cluster.Container {
 	if h := e.front(); h != nil {
-		e.latest = cmp.Or(h.node().store.State().Container(e.world.id), e.latest)
+		e.latest = cmp.Or(h.Node().Store.State().Container(e.world.id), e.latest)
 	}
 	return e.latest
 }
 
 // host returns the named host, or a random one.
-func (e *episode) host(name string) *testHost {
-	other := pick(e, e.lab.hosts...)
-	if i := slices.IndexFunc(e.lab.hosts, func(h *testHost) bool { return h.cfg.Name == name }); i >= 0 {
-		return e.lab.hosts[i]
+func (e *episode) host(name string) *agenttest.Host {
+	other := pick(e, e.lab.Hosts...)
+	if i := slices.IndexFunc(e.lab.Hosts, func(h *agenttest.Host) bool { return h.Config.Name == name }); i >= 0 {
+		return e.lab.Hosts[i]
 	}
 	return other
 }
 
-func (e *episode) owner() *testHost   { return e.host(e.record().Host) }
-func (e *episode) standby() *testHost { return e.host(e.record().HA.Standby) }
+func (e *episode) owner() *agenttest.Host   { return e.host(e.record().Host) }
+func (e *episode) standby() *agenttest.Host { return e.host(e.record().HA.Standby) }
 
 // await checks the rule until cond holds or the time has passed. Cond may be nil.
 func (e *episode) await(d time.Duration, cond func() bool) bool {
@@ -175,11 +181,11 @@ func (e *episode) pass(least, most time.Duration) {
 
 func (e *episode) protected() bool {
 	c := e.record()
-	return c.State == cluster.Running && c.HA.Ready && !c.HA.Stale && !c.HA.Failover.Pending() && e.owner().engine.runs(c.ID)
+	return c.State == cluster.Running && c.HA.Ready && !c.HA.Stale && !c.HA.Failover.Pending() && e.owner().Engine.Runs(c.ID)
 }
 
 // command runs a request of an operator. It may fail.
-func (e *episode) command(what string, do func(context.Context, *testHost) error) {
+func (e *episode) command(what string, do func(context.Context, *agenttest.Host) error) {
 	if h := e.front(); h != nil {
 		ctx, cancel := context.WithTimeout(e.t.Context(), 3*time.Second)
 		defer cancel()
@@ -188,14 +194,14 @@ func (e *episode) command(what string, do func(context.Context, *testHost) error
 }
 
 func (e *episode) act(action string) {
-	e.command(action, func(ctx context.Context, h *testHost) error {
+	e.command(action, func(ctx context.Context, h *agenttest.Host) error {
 		_, err := h.Action(ctx, fmt.Sprint(e.world.id), action, api.ActionRequest{})
 		return err
 	})
 }
 
 func (e *episode) undelete() {
-	e.command("undelete", func(ctx context.Context, h *testHost) error {
+	e.command("undelete", func(ctx context.Context, h *agenttest.Host) error {
 		_, err := h.Restore(ctx, fmt.Sprint(e.world.id), api.RestoreRequest{})
 		return err
 	})
@@ -203,14 +209,14 @@ func (e *episode) undelete() {
 
 // protect switches high availability on, with times that the API would not accept.
 func (e *episode) protect() {
-	e.command("set --ha", func(ctx context.Context, h *testHost) error {
-		_, err := h.node().store.Commit(ctx, state.SetContainer{ID: e.world.id, RPOMS: new(worldRPO.Milliseconds()), MaxLagMS: new(worldMaxLag.Milliseconds())})
+	e.command("set --ha", func(ctx context.Context, h *agenttest.Host) error {
+		_, err := h.Node().Store.Commit(ctx, state.SetContainer{ID: e.world.id, RPOMS: new(worldRPO.Milliseconds()), MaxLagMS: new(worldMaxLag.Milliseconds())})
 		return err
 	})
 }
 
 func (e *episode) unprotect() {
-	e.command("set --ha=false", func(ctx context.Context, h *testHost) error {
+	e.command("set --ha=false", func(ctx context.Context, h *agenttest.Host) error {
 		_, err := h.Set(ctx, "db", api.SetRequest{HA: new(false)})
 		return err
 	})
@@ -220,53 +226,53 @@ func (e *episode) failOver(force bool) {
 	e.world.mu.Lock()
 	e.world.accepted = e.world.accepted || force
 	e.world.mu.Unlock()
-	e.command(fmt.Sprint("failover, forced: ", force), func(ctx context.Context, h *testHost) error {
+	e.command(fmt.Sprint("failover, forced: ", force), func(ctx context.Context, h *agenttest.Host) error {
 		_, err := h.Failover(ctx, "db", api.FailoverRequest{Force: force})
 		return err
 	})
 }
 
 func (e *episode) migrate() {
-	to := pick(e, e.lab.hosts...).cfg.Name
-	e.command("migrate to "+to, func(ctx context.Context, h *testHost) error {
+	to := pick(e, e.lab.Hosts...).Config.Name
+	e.command("migrate to "+to, func(ctx context.Context, h *agenttest.Host) error {
 		_, err := h.Migrate(ctx, "db", api.MigrateRequest{To: to, Mode: cluster.ModeOffline})
 		return err
 	})
 	e.await(5*time.Second, func() bool { return e.record().Operation == "" })
 }
 
-func (e *episode) off(h *testHost) {
-	if h.agent == nil {
+func (e *episode) off(h *agenttest.Host) {
+	if h.Agent == nil {
 		return
 	}
-	e.logf("%s loses power", h.cfg.Name)
-	h.engine.exit(e.world.id)
-	h.powerOff()
-	must(e.t, os.RemoveAll(filepath.Join(h.cfg.RunDir, "leases.json")))
-	h.engine.set(func(f *fakeEngine) { clear(f.fence.expiry); clear(f.cts) })
+	e.logf("%s loses power", h.Config.Name)
+	h.Engine.Exit(e.world.id)
+	h.PowerOff()
+	agenttest.Must(e.t, os.RemoveAll(filepath.Join(h.Config.RunDir, "leases.json")))
+	h.Engine.Forget()
 	e.world.mu.Lock()
 	defer e.world.mu.Unlock()
-	e.world.running[h.cfg.Name], e.world.changed[h.cfg.Name], e.world.cached[h.cfg.Name] = false, time.Now(), false
+	e.world.running[h.Config.Name], e.world.changed[h.Config.Name], e.world.cached[h.Config.Name] = false, time.Now(), false
 }
 
-func (e *episode) on(h *testHost) {
-	if h.agent != nil {
+func (e *episode) on(h *agenttest.Host) {
+	if h.Agent != nil {
 		return
 	}
-	e.logf("%s boots", h.cfg.Name)
+	e.logf("%s boots", h.Config.Name)
 	e.world.mu.Lock()
-	e.world.running[h.cfg.Name], e.world.changed[h.cfg.Name] = true, time.Now()
+	e.world.running[h.Config.Name], e.world.changed[h.Config.Name] = true, time.Now()
 	e.world.mu.Unlock()
-	h.start()
+	h.Start()
 }
 
 // jam makes every write to a host's standby copy fail, as a full disk does, or ends that.
-func (e *episode) jam(h *testHost, jammed bool) {
+func (e *episode) jam(h *agenttest.Host, jammed bool) {
 	if jammed {
-		e.logf("the standby copy on %s is jammed", h.cfg.Name)
+		e.logf("the standby copy on %s is jammed", h.Config.Name)
 	}
-	dir := filepath.Join(h.engine.dir, runtime.Standbys, fmt.Sprint(e.world.id))
-	h.engine.set(func(f *fakeEngine) { f.imageErr = map[bool]error{true: syscall.ENOSPC}[jammed] })
+	dir := filepath.Join(h.Engine.Dir, runtime.Standbys, fmt.Sprint(e.world.id))
+	h.Engine.With(func(f *agenttest.Engine) { f.ImageErr = map[bool]error{true: syscall.ENOSPC}[jammed] })
 	for _, name := range []string{"journal.part", "probe"} {
 		if !jammed {
 			_ = os.RemoveAll(filepath.Join(dir, name, "jam"))
@@ -277,39 +283,39 @@ func (e *episode) jam(h *testHost, jammed bool) {
 	}
 }
 
-func (e *episode) failDisk(h *testHost, failed bool) {
+func (e *episode) failDisk(h *agenttest.Host, failed bool) {
 	if failed {
-		e.logf("the disk of %s fails", h.cfg.Name)
+		e.logf("the disk of %s fails", h.Config.Name)
 	}
-	h.engine.set(func(f *fakeEngine) {
-		if f.diskFault = (runtime.DiskFault{}); failed {
-			f.diskFault = runtime.DiskFault{Reason: "the host's disk returns errors", ReadOnly: true}
+	h.Engine.With(func(f *agenttest.Engine) {
+		if f.DiskFault = (runtime.DiskFault{}); failed {
+			f.DiskFault = runtime.DiskFault{Reason: "the host's disk returns errors", ReadOnly: true}
 		}
 	})
 }
 
 // backUp copies a host's containers while no write is in progress.
-func (e *episode) backUp(h *testHost) {
-	dir := filepath.Join(memoryDir(e.t), "backup")
-	h.engine.set(func(*fakeEngine) {
-		if err := os.CopyFS(dir, os.DirFS(h.engine.dir)); err == nil { // a file may vanish meanwhile
+func (e *episode) backUp(h *agenttest.Host) {
+	dir := filepath.Join(agenttest.MemoryDir(e.t), "backup")
+	h.Engine.With(func(*agenttest.Engine) {
+		if err := os.CopyFS(dir, os.DirFS(h.Engine.Dir)); err == nil { // a file may vanish meanwhile
 			e.backup[h] = dir
 		}
 	})
-	e.logf("%s is backed up", h.cfg.Name)
+	e.logf("%s is backed up", h.Config.Name)
 }
 
 // restore switches a host off and replaces its containers with its last backup.
-func (e *episode) restore(h *testHost) {
+func (e *episode) restore(h *agenttest.Host) {
 	if e.backup[h] == "" {
 		return
 	}
 	e.off(h)
 	e.pass(300*time.Millisecond, 300*time.Millisecond)
-	e.logf("%s is restored", h.cfg.Name)
+	e.logf("%s is restored", h.Config.Name)
 	e.world.mu.Lock()
 	defer e.world.mu.Unlock()
-	must(e.t, errors.Join(os.RemoveAll(h.engine.dir), os.CopyFS(h.engine.dir, os.DirFS(e.backup[h]))))
+	agenttest.Must(e.t, errors.Join(os.RemoveAll(h.Engine.Dir), os.CopyFS(h.Engine.Dir, os.DirFS(e.backup[h]))))
 	e.world.seen, e.world.restored, e.spoilt = e.world.scan(), true, true
 }
 
@@ -319,15 +325,15 @@ func (e *episode) passDays() {
 	e.logf("days pass")
 	for _, h := range e.running() {
 		e.world.mu.Lock()
-		e.world.cached[h.cfg.Name] = false
+		e.world.cached[h.Config.Name] = false
 		e.world.mu.Unlock()
-		sweeper := h.node().orphans
+		sweeper := h.Node().Orphans
 		sweeper.Wake.Ring()
 		all, _ := sweeper.Guard.Store.Orphans()
 		expiring := holdings{}
 		for _, o := range all {
 			if _ = sweeper.Guard.Store.AddAge(o.ID, 25*time.Hour); !o.FailedOver.IsZero() {
-				expiring.add(h.cfg.Name, sweeper.Guard.Store.OrphanDir(o.ID))
+				expiring.add(h.Config.Name, sweeper.Guard.Store.OrphanDir(o.ID))
 			}
 		}
 		e.await(0, nil)
@@ -336,7 +342,7 @@ func (e *episode) passDays() {
 		_ = sweeper.Expiry.Tick(ctx)
 		cancel()
 		e.world.mu.Lock()
-		if e.world.up(owner.cfg.Name) || e.record().Host != before.Host {
+		if e.world.up(owner.Config.Name) || e.record().Host != before.Host {
 			maps.DeleteFunc(e.world.seen, func(w holding, _ bool) bool { return expiring[w] })
 		}
 		e.world.mu.Unlock()
@@ -346,7 +352,7 @@ func (e *episode) passDays() {
 
 func (e *episode) repair() {
 	e.logf("all faults end")
-	for _, h := range e.lab.hosts {
+	for _, h := range e.lab.Hosts {
 		e.jam(h, false)
 		e.failDisk(h, false)
 		e.on(h)
@@ -369,7 +375,7 @@ func (e *episode) repair() {
 func (e *episode) step() {
 	const long = worldMaxLag*3/2 + worldLease + 2*worldSlack // a loss of this length is always a violation
 	owner, standby := e.owner(), e.standby()
-	victim := pick(e, owner, owner, standby, pick(e, e.lab.hosts...))
+	victim := pick(e, owner, owner, standby, pick(e, e.lab.Hosts...))
 	pick(e,
 		func() { e.off(victim) },
 		func() { e.on(victim) },

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -35,7 +36,7 @@ const (
 type copyWorld struct {
 	id      int
 	volume  string
-	engines map[string]*fakeEngine
+	engines map[string]*agenttest.Engine
 
 	mu         sync.Mutex           // taken after the mutex of an engine
 	running    map[string]bool      // by host
@@ -78,22 +79,19 @@ func readWrites(image string) (writes []uint32) {
 }
 
 // write lets the container write on a host, if it runs there and is not fenced.
-func (w *copyWorld) write(e *fakeEngine) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	expiry, leased := e.fence.expiry[w.id]
-	if c := e.cts[w.id]; c != nil && c.running() && !c.paused && !e.diskFault.ReadOnly && (!leased || runtime.BootTime() < expiry) {
+func (w *copyWorld) write(e *agenttest.Engine) {
+	e.IfWritable(w.id, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.append(e)
-	}
+	})
 }
 
-func (w *copyWorld) append(e *fakeEngine) {
+func (w *copyWorld) append(e *agenttest.Engine) {
 	w.written = append(w.written, time.Now())
 	images := e.ImagePaths(w.id, []string{w.volume})
 	for _, image := range images {
-		f, err := openImage(image, fakeImageSize)
+		f, err := agenttest.OpenImage(image, agenttest.ImageSize)
 		if err == nil {
 			_, err = f.WriteAt(binary.BigEndian.AppendUint32(nil, uint32(len(w.written)-1)), int64(4*len(readWrites(image))))
 			err = errors.Join(err, f.Close())
@@ -120,7 +118,7 @@ func (all holdings) add(host, dir string) {
 func (w *copyWorld) scan() holdings {
 	found := holdings{}
 	for host, e := range w.engines {
-		found.add(host, e.dir)
+		found.add(host, e.Dir)
 	}
 	return found
 }
@@ -163,14 +161,14 @@ func (w *copyWorld) starting(host string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	e := w.engines[host]
-	agent := e.agent.Load()
-	if agent == nil { // it is exiting
+	current := e.Agent()
+	if current == nil { // it is exiting
 		return
 	}
-	c := agent.State().Container(w.id)
+	c := current.State().Container(w.id)
 	has := readWrites(e.ImagePaths(w.id, nil)[0])
 	if standby := c.HA.Standby; c.HA.Ready && w.running[standby] && time.Since(w.changed[standby]) > worldSlack {
-		newer := readWrites(filepath.Join(w.engines[standby].dir, runtime.Standbys, fmt.Sprint(w.id), runtime.LayerImage))
+		newer := readWrites(filepath.Join(w.engines[standby].Dir, runtime.Standbys, fmt.Sprint(w.id), runtime.LayerImage))
 		if len(newer) > len(has) && slices.Equal(newer[:len(has)], has) {
 			w.violate("it starts on %s with %d writes, while its standby has %d", host, len(has), len(newer))
 		}
@@ -203,11 +201,8 @@ func (w *copyWorld) span(writes []uint32) (d time.Duration) {
 	return d
 }
 
-// cachedOn lists the layer that a host keeps in its cache. The receiver may be nil.
-func (w *copyWorld) cachedOn(host string) []api.CachedLayer {
-	if w == nil {
-		return nil
-	}
+// CachedOn lists the layer that a host keeps in its cache.
+func (w *copyWorld) CachedOn(host string) []api.CachedLayer {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.cached[host] {
@@ -216,8 +211,8 @@ func (w *copyWorld) cachedOn(host string) []api.CachedLayer {
 	return []api.CachedLayer{{Container: w.id}}
 }
 
-// migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images itself.
-func (w *copyWorld) migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
+// Migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images itself.
+func (w *copyWorld) Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
 	defer source.Enqueue(w.id)
 	from, err := w.engines[op.From], errors.New("the agent was restarted")
 	if time.Since(op.Started) < time.Second {
@@ -243,18 +238,18 @@ func (w *copyWorld) migrate(ctx context.Context, source *migrator.Host, op *clus
 
 func (w *copyWorld) copyDisks(ctx context.Context, source *migrator.Host, op *cluster.Operation) error {
 	from, to := w.engines[op.From], w.engines[op.To]
-	c, target := source.State().Container(w.id), to.agent.Load()
+	c, target := source.State().Container(w.id), to.Agent()
 	if target == nil {
 		return errors.New("the target is down")
 	}
-	awaitTarget(ctx, target, op)
+	to.AwaitTarget(ctx, op)
 	if err := errors.Join(source.Quiesce(ctx, w.id), source.Guard.Prepare(ctx, c, 0)); err != nil {
 		return err
 	}
 	if err := target.Guard.PrepareTarget(ctx, c); err != nil {
 		return err
 	}
-	from.exit(w.id)
+	from.Exit(w.id)
 	w.mu.Lock()
 	w.cached[op.To] = false
 	w.mu.Unlock()

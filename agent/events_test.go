@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"context"
@@ -7,15 +7,17 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // waitForEvents waits until the selected events include the given types, and returns them.
-func (h *testHost) waitForEvents(t *testing.T, q api.EventQuery, types ...cluster.EventType) (events []api.Event) {
+func waitForEvents(h *agenttest.Host, q api.EventQuery, types ...cluster.EventType) (events []api.Event) {
+	t := h.T
 	t.Helper()
-	eventually(t, fmt.Sprint("the timeline has ", types), func() (err error) {
+	agenttest.Eventually(t, fmt.Sprint("the timeline has ", types), func() (err error) {
 		events, err = h.Events(t.Context(), q)
 		for _, want := range types {
 			if err == nil && !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == want }) {
@@ -30,9 +32,9 @@ func (h *testHost) waitForEvents(t *testing.T, q api.EventQuery, types ...cluste
 // The timeline outlives a container and a leader, and a stream has every event once although its host restarts.
 func TestTimeline(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 3)
-	eventually(t, "three hosts vote", func() error { return threeVoters(hosts[0]) })
-	leader, watcher, other := l.leader(), l.followers()[0], l.followers()[1]
+	l, hosts := agenttest.NewCluster(t, 3)
+	hosts[0].WaitForThreeVoters()
+	leader, watcher, other := l.Leader(), l.Followers()[0], l.Followers()[1]
 
 	var mu sync.Mutex
 	var streamed []uint64
@@ -50,32 +52,32 @@ func TestTimeline(t *testing.T) {
 		}})
 	})
 
-	web := other.create("web", 64<<20)
+	web := other.Run("web", 64<<20)
 	_, err := other.Action(ctx, "web", "destroy", api.ActionRequest{Now: true})
-	must(t, err)
+	agenttest.Must(t, err)
 	_, err = other.Action(ctx, "nobody", "start", api.ActionRequest{})
-	wantCode(t, err, api.CodeNotFound)
-	other.waitForEvents(t, api.EventQuery{}, cluster.TypeRequestRefused)
+	agenttest.WantError(t, err, api.CodeNotFound)
+	waitForEvents(other, api.EventQuery{}, cluster.TypeRequestRefused)
 
-	leader.stop()
-	down := other.waitForEvents(t, api.EventQuery{Types: []string{"host.down"}}, cluster.TypeHostDown)
-	if len(down) != 1 || down[0].Host != leader.cfg.Name {
-		t.Errorf("%s is down, but the events are %+v", leader.cfg.Name, down)
+	leader.Stop()
+	down := waitForEvents(other, api.EventQuery{Types: []string{"host.down"}}, cluster.TypeHostDown)
+	if len(down) != 1 || down[0].Host != leader.Config.Name {
+		t.Errorf("%s is down, but the events are %+v", leader.Config.Name, down)
 	}
-	leader.start()
-	watcher.stop()
-	other.create("db", 64<<20)
-	watcher.start()
-	other.waitForEvents(t, api.EventQuery{}, cluster.TypeHostUp)
+	leader.Start()
+	watcher.Stop()
+	other.Run("db", 64<<20)
+	watcher.Start()
+	waitForEvents(other, api.EventQuery{}, cluster.TypeHostUp)
 
-	events := leader.waitForEvents(t, api.EventQuery{Container: "web"}, cluster.TypeContainerCreated, cluster.TypeContainerStarted, cluster.TypeContainerDestroyed)
+	events := waitForEvents(leader, api.EventQuery{Container: "web"}, cluster.TypeContainerCreated, cluster.TypeContainerStarted, cluster.TypeContainerDestroyed)
 	destroyed := func(e api.Event) bool {
-		return e.Message == "destroy a container: web" && e.Container == web.ID && e.User != "" && e.Address == "local" && e.Host == other.cfg.Name
+		return e.Message == "destroy a container: web" && e.Container == web.ID && e.User != "" && e.Address == "local" && e.Host == other.Config.Name
 	}
 	if len(slices.DeleteFunc(slices.Clone(events), func(e api.Event) bool { return !destroyed(e) })) != 1 {
 		t.Errorf("the request to destroy web is not recorded once in %+v", events)
 	}
-	eventually(t, "the stream has the events of the list", func() error {
+	agenttest.Eventually(t, "the stream has the events of the list", func() error {
 		all, err := other.Events(ctx, api.EventQuery{Limit: 3})
 		mu.Lock()
 		defer mu.Unlock()

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -21,30 +22,30 @@ import (
 )
 
 // stall opens a connection that stops at the kind's stage. It keeps no TLS state, which would count as the agent's memory.
-func stall(h *testHost, kind int) (net.Conn, error) {
+func stall(h *agenttest.Host, kind int) (net.Conn, error) {
 	var headers strings.Builder
 	for i := range 1300 {
 		fmt.Fprintf(&headers, "x%x:\n", i)
 	}
 	const enroll = "POST /v1/enroll HTTP/1.1\r\nHost: h\r\n"
 	kinds := []struct{ address, proto, text string }{
-		{address: h.cfg.Advertise},
-		{address: h.cfg.Advertise, text: "\x16"},
-		{address: h.node().peers.Gossip.Members()[0].Address},
-		{h.cfg.Advertise, peer.ProtoHTTP, ""},
-		{h.cfg.Advertise, peer.ProtoHTTP, enroll + headers.String()},
-		{h.cfg.Advertise, peer.ProtoHTTP, enroll + "Content-Length: 900000\r\n\r\n" + `{"name":"` + strings.Repeat("a", 12<<10)},
-		{h.cfg.Advertise, peer.ProtoHTTP, "GET /v1/status HTTP/1.1\r\nHost: h\r\n\r\n"},
-		{h.cfg.Advertise, peer.ProtoHTTP, "GET / HTTP/1.1\r\nHost: h\r\n\r\n"},
-		{h.cfg.Advertise, peer.ProtoHTTP, "POST /v1/sessions HTTP/1.1\r\nHost: h\r\nContent-Length: 12\r\n\r\n" + `{"code":"a"}`},
-		{h.cfg.Advertise, []string{peer.ProtoRaft, peer.ProtoMigrate, peer.ProtoEpoch}[kind%3], ""},
+		{address: h.Config.Advertise},
+		{address: h.Config.Advertise, text: "\x16"},
+		{address: h.Node().Peers.Gossip.Members()[0].Address},
+		{h.Config.Advertise, peer.ProtoHTTP, ""},
+		{h.Config.Advertise, peer.ProtoHTTP, enroll + headers.String()},
+		{h.Config.Advertise, peer.ProtoHTTP, enroll + "Content-Length: 900000\r\n\r\n" + `{"name":"` + strings.Repeat("a", 12<<10)},
+		{h.Config.Advertise, peer.ProtoHTTP, "GET /v1/status HTTP/1.1\r\nHost: h\r\n\r\n"},
+		{h.Config.Advertise, peer.ProtoHTTP, "GET / HTTP/1.1\r\nHost: h\r\n\r\n"},
+		{h.Config.Advertise, peer.ProtoHTTP, "POST /v1/sessions HTTP/1.1\r\nHost: h\r\nContent-Length: 12\r\n\r\n" + `{"code":"a"}`},
+		{h.Config.Advertise, []string{peer.ProtoRaft, peer.ProtoMigrate, peer.ProtoEpoch}[kind%3], ""},
 	}
 	k := kinds[kind%len(kinds)]
-	raw, err := net.DialTimeout("tcp", k.address, waitTimeout)
+	raw, err := net.DialTimeout("tcp", k.address, agenttest.WaitTimeout)
 	if err != nil {
 		return nil, err
 	}
-	_ = raw.SetDeadline(time.Now().Add(waitTimeout))
+	_ = raw.SetDeadline(time.Now().Add(agenttest.WaitTimeout))
 	conn := raw
 	if k.proto != "" {
 		secure := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{k.proto}, CurvePreferences: []tls.CurveID{tls.CurveP256}})
@@ -65,28 +66,28 @@ func memoryInUse() int64 {
 // The test is not parallel, because it measures the memory of the process.
 func TestUnauthenticatedConnectionsAreBounded(t *testing.T) {
 	const connections, limit = 5000, 16 << 20 // the garbage collector lets the heap grow to twice that
-	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, realTiming: true}
-	l.grow(1)
-	h, ctx := l.hosts[0], t.Context()
+	l := &agenttest.Cluster{T: t, RealTiming: true}
+	l.Grow(1)
+	h, ctx := l.Hosts[0], t.Context()
 	_, err := h.CreateUser(ctx, api.UserRequest{Name: "ann", Role: cluster.RoleOperator})
-	must(t, err)
+	agenttest.Must(t, err)
 	token, err := h.CreateAPIToken(ctx, "ann", time.Hour)
-	must(t, err)
+	agenttest.Must(t, err)
 	login := func() *client.Client {
-		c, err := client.NewRemote(client.Remote{URL: h.cfg.Advertise, Token: token.Token, CA: h.node().store.State().Settings().CACert})
-		must(t, err)
+		c, err := client.NewRemote(client.Remote{URL: h.Config.Advertise, Token: token.Token, CA: h.Node().Store.State().Settings().CACert})
+		agenttest.Must(t, err)
 		t.Cleanup(c.Close)
 		return c
 	}
-	open, err := tls.Dial("tcp", h.cfg.Advertise, &tls.Config{InsecureSkipVerify: true})
-	must(t, err)
+	open, err := tls.Dial("tcp", h.Config.Advertise, &tls.Config{InsecureSkipVerify: true})
+	agenttest.Must(t, err)
 	defer open.Close()
 	replies := bufio.NewReader(open)
 	askOnOpen := func() {
 		t.Helper()
 		fmt.Fprintf(open, "GET /v1/whoami HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer %s\r\n\r\n", token.Token)
 		res, err := http.ReadResponse(replies, nil)
-		must(t, err)
+		agenttest.Must(t, err)
 		if _, err := io.Copy(io.Discard, res.Body); err != nil || res.StatusCode != http.StatusOK {
 			t.Fatalf("the user's open connection: %s, %v", res.Status, err)
 		}
@@ -116,9 +117,9 @@ func TestUnauthenticatedConnectionsAreBounded(t *testing.T) {
 
 	askOnOpen()
 	_, err = login().PutTemplate(ctx, "large", nil, strings.NewReader(strings.Repeat("a", 1<<20)))
-	must(t, err)
-	second := l.host("host2")
-	_, err = second.Join(ctx, api.JoinRequest{Address: h.cfg.Advertise, Token: h.token(time.Hour)})
-	must(t, err)
-	second.create("web", 64<<20)
+	agenttest.Must(t, err)
+	second := l.AddHost("host2")
+	_, err = second.Join(ctx, api.JoinRequest{Address: h.Config.Advertise, Token: h.JoinToken(time.Hour)})
+	agenttest.Must(t, err)
+	second.Run("web", 64<<20)
 }

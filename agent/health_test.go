@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -8,15 +8,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // impatientCluster returns a cluster of n hosts that notices faults within seconds.
-func impatientCluster(t *testing.T, n int, failpoint func(host, point string)) *testCluster {
-	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, patience: 2 * time.Second, failpoint: failpoint}
-	l.grow(n)
-	eventually(t, "three voters", func() error { return threeVoters(l.hosts[0]) })
+func impatientCluster(t *testing.T, n int, failpoint func(host, point string)) *agenttest.Cluster {
+	l := &agenttest.Cluster{T: t, Patience: 2 * time.Second, Failpoint: failpoint}
+	l.Grow(n)
+	l.Hosts[0].WaitForThreeVoters()
 	return l
 }
 
@@ -25,10 +26,10 @@ func requestOn(name, host string) api.CreateRequest {
 }
 
 // runHere runs a container on h, and repeats the request if a busy machine makes it fail.
-func (h *testHost) runHere(name string) {
-	h.t.Helper()
-	eventually(h.t, "create "+name, func() error {
-		_, err := h.Create(h.t.Context(), requestOn(name, h.cfg.Name))
+func runHere(h *agenttest.Host, name string) {
+	h.T.Helper()
+	agenttest.Eventually(h.T, "create "+name, func() error {
+		_, err := h.Create(h.T.Context(), requestOn(name, h.Config.Name))
 		if api.CodeOf(err) == api.CodeConflict {
 			return nil
 		}
@@ -38,22 +39,22 @@ func (h *testHost) runHere(name string) {
 
 // waitForHealth waits until every host reports h with the reason, or as healthy if that is empty, and shows the
 // container on h accordingly.
-func (l *testCluster) waitForHealth(h *testHost, reason, container string) {
-	l.t.Helper()
+func waitForHealth(l *agenttest.Cluster, h *agenttest.Host, reason, container string) {
+	l.T.Helper()
 	state := cluster.Unknown
 	if reason == "" {
 		state = cluster.Running
 	}
-	for _, asked := range l.hosts {
-		eventually(l.t, fmt.Sprintf("%s reports %s with %q", asked.cfg.Name, h.cfg.Name, reason), func() error {
-			st, err := asked.Status(l.t.Context())
+	for _, asked := range l.Hosts {
+		agenttest.Eventually(l.T, fmt.Sprintf("%s reports %s with %q", asked.Config.Name, h.Config.Name, reason), func() error {
+			st, err := asked.Status(l.T.Context())
 			if err != nil {
 				return err
 			}
 			var host api.Host
 			var ct api.Container
 			for _, x := range st.Hosts {
-				if x.Name == h.cfg.Name {
+				if x.Name == h.Config.Name {
 					host = x
 				}
 			}
@@ -70,44 +71,44 @@ func (l *testCluster) waitForHealth(h *testHost, reason, container string) {
 	}
 }
 
-// other returns a host that is not h.
-func (l *testCluster) other(h *testHost) *testHost {
-	if l.hosts[0] == h {
-		return l.hosts[1]
+// otherHost returns a host that is not h.
+func otherHost(l *agenttest.Cluster, h *agenttest.Host) *agenttest.Host {
+	if l.Hosts[0] == h {
+		return l.Hosts[1]
 	}
-	return l.hosts[0]
+	return l.Hosts[0]
 }
 
 func TestLeaderWithStalledDisk(t *testing.T) {
 	t.Parallel()
 	l := impatientCluster(t, 4, nil)
-	sick := l.leader()
-	other := l.other(sick)
-	sick.runHere("web")
-	l.waitForHealth(sick, "", "web")
-	sick.disk.Lock()
-	resume := sync.OnceFunc(sick.disk.Unlock)
+	sick := l.Leader()
+	other := otherHost(l, sick)
+	runHere(sick, "web")
+	waitForHealth(l, sick, "", "web")
+	sick.StateDisk.Lock()
+	resume := sync.OnceFunc(sick.StateDisk.Unlock)
 	defer resume()
-	l.waitForHealth(sick, "disk is stalled", "web")
-	eventually(t, "a new leader gives the vote to the fourth host", func() error {
-		if h := other.node().store.State().Host(sick.cfg.Name); h.Voter {
+	waitForHealth(l, sick, "disk is stalled", "web")
+	agenttest.Eventually(t, "a new leader gives the vote to the fourth host", func() error {
+		if h := other.Node().Store.State().Host(sick.Config.Name); h.Voter {
 			return fmt.Errorf("%s votes", h.Name)
 		}
-		return threeVoters(other)
+		return other.CheckThreeVoters()
 	})
-	other.runHere("during")
+	runHere(other, "during")
 	for what, c := range map[string]struct {
 		try  func() error
 		code api.Code
 	}{
-		"create": {func() error { _, err := other.Create(t.Context(), requestOn("no", sick.cfg.Name)); return err }, api.CodeNoFit},
+		"create": {func() error { _, err := other.Create(t.Context(), requestOn("no", sick.Config.Name)); return err }, api.CodeNoFit},
 		"migrate to": {func() error {
-			_, err := other.Migrate(t.Context(), "during", api.MigrateRequest{To: sick.cfg.Name})
+			_, err := other.Migrate(t.Context(), "during", api.MigrateRequest{To: sick.Config.Name})
 			return err
 		}, api.CodeNoFit},
 		"migrate from": {func() error { _, err := other.Migrate(t.Context(), "web", api.MigrateRequest{}); return err }, api.CodeConflict},
 	} {
-		eventually(t, what+" is refused", func() error {
+		agenttest.Eventually(t, what+" is refused", func() error {
 			if err := c.try(); api.CodeOf(err) != c.code || !strings.Contains(fmt.Sprint(err), "unhealthy") {
 				return fmt.Errorf("got %v", err)
 			}
@@ -115,8 +116,8 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 		})
 	}
 	resume()
-	l.waitForHealth(sick, "", "web")
-	sick.runHere("after")
+	waitForHealth(l, sick, "", "web")
+	runHere(sick, "after")
 }
 
 // A leader whose state machine hangs still writes its log and sends heartbeats.
@@ -131,43 +132,43 @@ func TestLeaderThatDoesNotApply(t *testing.T) {
 	})
 	resume := sync.OnceFunc(func() { close(release) })
 	defer resume()
-	sick := l.leader()
-	sick.runHere("web")
-	l.waitForHealth(sick, "", "web")
-	hangs.Store(sick.cfg.Name)
-	other := l.other(sick)
-	eventually(t, "another leader commits", func() error {
+	sick := l.Leader()
+	runHere(sick, "web")
+	waitForHealth(l, sick, "", "web")
+	hangs.Store(sick.Config.Name)
+	other := otherHost(l, sick)
+	agenttest.Eventually(t, "another leader commits", func() error {
 		_, err := other.CreateToken(t.Context(), time.Hour)
 		return err
 	})
-	l.waitForHealth(sick, "does not apply", "web")
+	waitForHealth(l, sick, "does not apply", "web")
 	resume()
-	l.waitForHealth(sick, "", "web")
+	waitForHealth(l, sick, "", "web")
 }
 
 // A host whose log still has reserved space accepts nothing, but its containers can be migrated away.
 func TestFullHostCanBeEmptied(t *testing.T) {
 	t.Parallel()
 	l := impatientCluster(t, 3, nil)
-	full := l.followers()[0]
-	other := l.other(full)
-	full.runHere("web")
-	full.diskFull.Store(true)
-	eventually(t, "the leader knows", func() error {
-		if c := l.leader().node().peers.Condition(full.cfg.Name); !strings.Contains(c, "disk is full") {
+	full := l.Followers()[0]
+	other := otherHost(l, full)
+	runHere(full, "web")
+	full.DiskFull.Store(true)
+	agenttest.Eventually(t, "the leader knows", func() error {
+		if c := l.Leader().Node().Peers.Condition(full.Config.Name); !strings.Contains(c, "disk is full") {
 			return fmt.Errorf("it is %s", c)
 		}
 		return nil
 	})
-	eventually(t, "create is refused", func() error {
-		if _, err := other.Create(t.Context(), requestOn("no", full.cfg.Name)); !strings.Contains(fmt.Sprint(err), "out of disk space") {
+	agenttest.Eventually(t, "create is refused", func() error {
+		if _, err := other.Create(t.Context(), requestOn("no", full.Config.Name)); !strings.Contains(fmt.Sprint(err), "out of disk space") {
 			return fmt.Errorf("got %v", err)
 		}
 		return nil
 	})
-	eventually(t, "the container leaves", func() error {
+	agenttest.Eventually(t, "the container leaves", func() error {
 		c, err := other.Container(t.Context(), "web")
-		if err == nil && c.Host == full.cfg.Name {
+		if err == nil && c.Host == full.Config.Name {
 			_, err = other.Migrate(t.Context(), "web", api.MigrateRequest{})
 			return fmt.Errorf("it is still there: %v", err)
 		}

@@ -19,7 +19,9 @@ func TestLockIsFreeWhileProgramsStart(t *testing.T) {
 	}()
 	for {
 		unlock, err := a.lock()
-		must(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		unlock()
 		select {
 		case <-done:

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -36,16 +37,16 @@ func sumOf(text, name string, labels ...string) (sum float64, series int) {
 
 // scraper scrapes all running hosts of a cluster, as Prometheus does.
 type scraper struct {
-	l     *testCluster
+	l     *agenttest.Cluster
 	token string
 }
 
 func (s scraper) scrape() (all string) {
-	for _, h := range s.l.hosts {
-		if h.agent != nil {
-			u := h.as(s.token)
-			_, text := u.call(api.RouteMetrics, "")
-			u.http.CloseIdleConnections()
+	for _, h := range s.l.Hosts {
+		if h.Agent != nil {
+			u := h.As(s.token)
+			_, text := u.Call(api.RouteMetrics, "")
+			u.HTTP.CloseIdleConnections()
 			all += text
 		}
 	}
@@ -54,8 +55,8 @@ func (s scraper) scrape() (all string) {
 
 // want waits until a metric exists, and has a sum over all hosts.
 func (s scraper) want(want float64, name string, labels ...string) {
-	s.l.t.Helper()
-	eventually(s.l.t, fmt.Sprint(name, labels), func() error {
+	s.l.T.Helper()
+	agenttest.Eventually(s.l.T, fmt.Sprint(name, labels), func() error {
 		if got, series := sumOf(s.scrape(), name, labels...); got != want || series == 0 {
 			return fmt.Errorf("%d series add up to %v, want %v", series, got, want)
 		}
@@ -65,13 +66,13 @@ func (s scraper) want(want float64, name string, labels ...string) {
 
 func TestMetricsCountEverythingOnce(t *testing.T) {
 	t.Parallel()
-	l, hosts := newLeaseCluster(t, 3)
+	l, hosts := agenttest.NewLeaseCluster(t, 3)
 	h := hosts[0]
-	s := scraper{l, h.newUser("prometheus", cluster.RoleViewer, "")}
-	h.runHere("web")
+	s := scraper{l, h.NewUser("prometheus", cluster.RoleViewer, "")}
+	runHere(h, "web")
 	s.want(0, "migrations_total")
 	_, err := h.Migrate(t.Context(), "web", api.MigrateRequest{To: "host2"})
-	must(t, err)
+	agenttest.Must(t, err)
 	check := func() {
 		t.Helper()
 		s.want(1, "migrations_total", `host="host2"`, `mode="live"`, `result="done"`)
@@ -88,13 +89,13 @@ func TestMetricsCountEverythingOnce(t *testing.T) {
 		s.want(6, "peer_up")
 	}
 	check()
-	hosts[1].stop()
-	hosts[1].start()
+	hosts[1].Stop()
+	hosts[1].Start()
 	check()
 
-	r := hosts[1].replicate("db", time.Second)
+	r := hosts[1].Replicate("db", time.Second)
 	s.want(1, "container_standby_ready")
-	r.owner.stop()
+	r.Owner.Stop()
 	s.want(0, "peer_up", `peer="host2"`)
 	s.want(1, "failovers_total")
 	s.want(1, "cluster_containers", `state="unknown"`)
@@ -103,19 +104,19 @@ func TestMetricsCountEverythingOnce(t *testing.T) {
 
 func TestMetricsAndHealthWithoutALeader(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 2)
+	l, hosts := agenttest.NewCluster(t, 2)
 	leader, h := hosts[0], hosts[1]
-	token, revoked := leader.newUser("prometheus", cluster.RoleViewer, ""), leader.newUser("former", cluster.RoleViewer, "")
-	confined := leader.newUser("ann", cluster.RoleAdmin, cluster.DefaultProject)
+	token, revoked := leader.NewUser("prometheus", cluster.RoleViewer, ""), leader.NewUser("former", cluster.RoleViewer, "")
+	confined := leader.NewUser("ann", cluster.RoleAdmin, cluster.DefaultProject)
 	expired, err := leader.CreateAPIToken(t.Context(), "prometheus", time.Millisecond)
-	must(t, err)
-	must(t, leader.RevokeAPIToken(t.Context(), api.APITokenID(revoked)))
-	h.as(revoked).want(http.StatusUnauthorized, api.RouteMetrics, "")
-	h.runHere("web") // its replica has all earlier changes then
-	health := func(host *testHost, wantStatus int, want string) {
+	agenttest.Must(t, err)
+	agenttest.Must(t, leader.RevokeAPIToken(t.Context(), api.APITokenID(revoked)))
+	h.As(revoked).Want(http.StatusUnauthorized, api.RouteMetrics, "")
+	runHere(h, "web") // its replica has all earlier changes then
+	health := func(host *agenttest.Host, wantStatus int, want string) {
 		t.Helper()
-		eventually(t, "the health of "+host.cfg.Name, func() error {
-			if status, text := host.as("").call(api.RouteHealth, ""); status != wantStatus || text != want {
+		agenttest.Eventually(t, "the health of "+host.Config.Name, func() error {
+			if status, text := host.As("").Call(api.RouteHealth, ""); status != wantStatus || text != want {
 				return fmt.Errorf("got %d %q", status, text)
 			}
 			return nil
@@ -123,43 +124,43 @@ func TestMetricsAndHealthWithoutALeader(t *testing.T) {
 	}
 	health(h, http.StatusOK, "ok\n")
 
-	leader.stop()
+	leader.Stop()
 	s := scraper{l, token}
 	for range 2 {
 		s.want(0, "raft_has_leader")
 		s.want(1, "container_state", `state="running"`)
 		health(h, http.StatusServiceUnavailable, "unavailable\n")
 		for _, bad := range []string{"", revoked, expired.Token, token[:len(token)-16] + strings.Repeat("0", 16)} {
-			h.as(bad).want(http.StatusUnauthorized, api.RouteMetrics, "")
+			h.As(bad).Want(http.StatusUnauthorized, api.RouteMetrics, "")
 		}
-		h.as(confined).want(http.StatusForbidden, api.RouteMetrics, "")
-		h.stop()
-		h.start()
+		h.As(confined).Want(http.StatusForbidden, api.RouteMetrics, "")
+		h.Stop()
+		h.Start()
 	}
-	h.as(token).want(http.StatusServiceUnavailable, api.RouteHosts, "")
+	h.As(token).Want(http.StatusServiceUnavailable, api.RouteHosts, "")
 }
 
 // TestMetricsMatchTheGuideAndTheRules makes every metric appear.
 func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 2)
+	l, hosts := agenttest.NewCluster(t, 2)
 	h := hosts[0]
-	s := scraper{l, h.newUser("prometheus", cluster.RoleViewer, "")}
-	h.replicate("db", time.Second)
+	s := scraper{l, h.NewUser("prometheus", cluster.RoleViewer, "")}
+	h.Replicate("db", time.Second)
 	_, err := h.Create(t.Context(), api.CreateRequest{
 		Name: "web", Template: "tiny", Host: "host1", Start: true, Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100},
 	})
-	must(t, err)
-	h.engine.set(func(e *fakeEngine) {
-		e.beans = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
-		e.cpu = map[int]int64{101: 1, 102: 1}
+	agenttest.Must(t, err)
+	h.Engine.With(func(e *agenttest.Engine) {
+		e.Counters = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
+		e.CPU = map[int]int64{101: 1, 102: 1}
 	})
 	for _, c := range []state.Command{
 		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}}},
 		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)}},
 	} {
-		_, err := l.leader().node().store.Commit(t.Context(), c)
-		must(t, err)
+		_, err := l.Leader().Node().Store.Commit(t.Context(), c)
+		agenttest.Must(t, err)
 	}
 	s.want(0, "backup_schedule_overdue", `schedule="later"`)
 	s.want(3, "container_oom_kills_total", `name="web"`)
@@ -167,8 +168,8 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	s.want(0.5, "container_cpu_limit_cores", `name="web"`)
 	s.want(8192, "container_disk_available_bytes", `name="web"`)
 	var text string
-	eventually(t, "the lag is known", func() error {
-		if text = h.as(s.token).want(http.StatusOK, api.RouteMetrics, ""); !strings.Contains(text, "replication_lag") {
+	agenttest.Eventually(t, "the lag is known", func() error {
+		if text = h.As(s.token).Want(http.StatusOK, api.RouteMetrics, ""); !strings.Contains(text, "replication_lag") {
 			return fmt.Errorf("got %s", text)
 		}
 		return nil
@@ -182,7 +183,7 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	served := names(text)
 	for _, file := range []string{"metrics/alerts.yaml", "../docs/monitoring.md"} {
 		content, err := os.ReadFile(file)
-		must(t, err)
+		agenttest.Must(t, err)
 		used := names(string(content))
 		for _, name := range used {
 			if !slices.Contains(served, name) {
@@ -209,8 +210,8 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 func TestScrapeTime(t *testing.T) {
 	testenv.NeedLong(t)
 	const containers, scrapes, budget = 1000, 50, 250 * time.Millisecond
-	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, ram: 1 << 40, realTiming: true}
-	l.grow(2)
+	l := &agenttest.Cluster{T: t, RAM: 1 << 40, RealTiming: true}
+	l.Grow(2)
 	var batch api.CreateManyRequest
 	for i := range containers {
 		batch.Containers = append(batch.Containers, api.CreateRequest{
@@ -218,30 +219,30 @@ func TestScrapeTime(t *testing.T) {
 			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 16 << 20, PIDs: 100},
 		})
 	}
-	_, err := l.hosts[0].UpdateSettings(t.Context(), api.Settings{Policy: cluster.Policy{DiskPercent: 200}})
-	must(t, err)
-	_, err = l.hosts[0].CreateMany(t.Context(), batch)
-	must(t, err)
-	s := scraper{l, l.hosts[0].newUser("prometheus", cluster.RoleViewer, "")}
+	_, err := l.Hosts[0].UpdateSettings(t.Context(), api.Settings{Policy: cluster.Policy{DiskPercent: 200}})
+	agenttest.Must(t, err)
+	_, err = l.Hosts[0].CreateMany(t.Context(), batch)
+	agenttest.Must(t, err)
+	s := scraper{l, l.Hosts[0].NewUser("prometheus", cluster.RoleViewer, "")}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	must(t, l.hosts[1].node().store.WaitFor(ctx, func(state *state.State) bool {
+	agenttest.Must(t, l.Hosts[1].Node().Store.WaitFor(ctx, func(state *state.State) bool {
 		return state.Count() == containers && !slices.ContainsFunc(state.Containers(), func(c *cluster.Container) bool { return c.State != cluster.Running })
 	}))
 	s.want(containers*4096, "container_disk_used_bytes")
 	cpuTime := func() time.Duration {
 		var usage unix.Rusage
-		must(t, unix.Getrusage(unix.RUSAGE_SELF, &usage))
+		agenttest.Must(t, unix.Getrusage(unix.RUSAGE_SELF, &usage))
 		return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 	}
 	var took []time.Duration
 	var size int64
-	u, before := l.hosts[1].as(s.token), cpuTime()
+	u, before := l.Hosts[1].As(s.token), cpuTime()
 	for range scrapes {
 		start := time.Now()
-		res := u.open(api.RouteMetrics, "")
+		res := u.Open(api.RouteMetrics, "")
 		size, err = io.Copy(io.Discard, res.Body)
-		must(t, err)
+		agenttest.Must(t, err)
 		res.Body.Close()
 		took = append(took, time.Since(start))
 	}

@@ -1,8 +1,7 @@
-package agent
+package agent_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,51 +11,36 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// restartsItself waits until the agent asks for its restart, and restarts it.
-func (h *testHost) restartsItself() {
-	h.t.Helper()
-	select {
-	case err := <-h.exited:
-		if !errors.Is(err, ErrRestart) {
-			h.agent = nil
-			h.t.Fatalf("the agent of %s ended with %v", h.cfg.Name, err)
-		}
-	case <-time.After(waitTimeout):
-		h.t.Fatalf("the agent of %s does not restart", h.cfg.Name)
-	}
-	h.agent = nil
-	h.start()
-}
-
-// createOn runs a container on a host, and waits until all running agents know it.
-func (l *testCluster) createOn(h *testHost, name string) api.Container {
-	l.t.Helper()
+// createAndAwait runs a container on a host, and waits until all running agents know it.
+func createAndAwait(l *agenttest.Cluster, h *agenttest.Host, name string) api.Container {
+	l.T.Helper()
 	var c api.Container
-	eventually(l.t, name+" is created", func() (err error) {
-		c, err = h.Create(l.t.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	agenttest.Eventually(l.T, name+" is created", func() (err error) {
+		c, err = h.Create(l.T.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 		if api.CodeOf(err) == api.CodeConflict { // an attempt with an unknown outcome has succeeded
-			c, err = h.Container(l.t.Context(), name)
+			c, err = h.Container(l.T.Context(), name)
 		}
 		return err
 	})
-	for _, o := range l.hosts {
-		if o.agent != nil && o.node() != nil {
-			o.knowsRunning(name)
+	for _, o := range l.Hosts {
+		if o.Agent != nil && o.Node() != nil {
+			knowsRunning(o, name)
 		}
 	}
 	return c
 }
 
 // knowsRunning waits until the host has a leader, and its own replica shows a container as running.
-func (h *testHost) knowsRunning(name string) {
-	h.t.Helper()
-	eventually(h.t, h.cfg.Name+" knows "+name, func() error {
-		leader, _ := h.node().store.Leader()
-		if c := h.node().store.State().Find(name); c == nil || c.State != cluster.Running || leader == "" {
+func knowsRunning(h *agenttest.Host, name string) {
+	h.T.Helper()
+	agenttest.Eventually(h.T, h.Config.Name+" knows "+name, func() error {
+		leader, _ := h.Node().Store.Leader()
+		if c := h.Node().Store.State().Find(name); c == nil || c.State != cluster.Running || leader == "" {
 			return fmt.Errorf("the leader is %q, and it has %+v", leader, c)
 		}
 		return nil
@@ -64,22 +48,22 @@ func (h *testHost) knowsRunning(name string) {
 }
 
 // backUp copies directories below the data directory of a host whose agent is stopped. Restore puts them back.
-func (h *testHost) backUp(dirs ...string) (restore func()) {
-	backup := h.t.TempDir()
+func backUp(h *agenttest.Host, dirs ...string) (restore func()) {
+	backup := h.T.TempDir()
 	copyAll := func(from, to string) {
 		for _, dir := range dirs {
-			must(h.t, os.RemoveAll(filepath.Join(to, dir)))
-			must(h.t, exec.Command("cp", "-a", filepath.Join(from, dir), to).Run())
+			agenttest.Must(h.T, os.RemoveAll(filepath.Join(to, dir)))
+			agenttest.Must(h.T, exec.Command("cp", "-a", filepath.Join(from, dir), to).Run())
 		}
 	}
-	copyAll(h.cfg.DataDir, backup)
-	return func() { copyAll(backup, h.cfg.DataDir) }
+	copyAll(h.Config.DataDir, backup)
+	return func() { copyAll(backup, h.Config.DataDir) }
 }
 
-func (h *testHost) hasProblem(want string) {
-	h.t.Helper()
-	eventually(h.t, h.cfg.Name+" reports its problem", func() error {
-		st, err := h.Status(h.t.Context())
+func hasProblem(h *agenttest.Host, want string) {
+	h.T.Helper()
+	agenttest.Eventually(h.T, h.Config.Name+" reports its problem", func() error {
+		st, err := h.Status(h.T.Context())
 		if err == nil && (st.Leader != "" || !strings.Contains(st.Problem, want)) {
 			err = fmt.Errorf("the leader is %q, and the problem is %q", st.Leader, st.Problem)
 		}
@@ -88,29 +72,18 @@ func (h *testHost) hasProblem(want string) {
 }
 
 // electNobody fails if one of the hosts sees a leader within several election timeouts.
-func electNobody(t *testing.T, hosts ...*testHost) {
+func electNobody(t *testing.T, hosts ...*agenttest.Host) {
 	t.Helper()
-	for end := time.Now().Add(4 * testTick); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for _, h := range hosts {
-			if leader, _ := h.node().store.Leader(); leader != "" {
-				t.Fatalf("%s follows the outdated leader %s", h.cfg.Name, leader)
+			if leader, _ := h.Node().Store.Leader(); leader != "" {
+				t.Fatalf("%s follows the outdated leader %s", h.Config.Name, leader)
 			}
 		}
 	}
 }
 
-// recover runs a recovery on a host, and restarts its agent.
-func (h *testHost) recover(keep ...string) api.RecoverPlan {
-	h.t.Helper()
-	p, err := h.Recover(h.t.Context(), api.RecoverRequest{DryRun: true, Keep: keep})
-	must(h.t, err)
-	p, err = h.Recover(h.t.Context(), api.RecoverRequest{Keep: keep, Lost: p.Lost})
-	must(h.t, err)
-	h.restartsItself()
-	return p
-}
-
-func each(hosts []*testHost, do func(*testHost)) {
+func each(hosts []*agenttest.Host, do func(*agenttest.Host)) {
 	for _, h := range hosts {
 		do(h)
 	}
@@ -118,101 +91,100 @@ func each(hosts []*testHost, do func(*testHost)) {
 
 func TestRecoverAndRejoin(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 3)
+	l, hosts := agenttest.NewCluster(t, 3)
 	ctx := t.Context()
-	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
-	c1, c2 := l.createOn(hosts[0], "c1"), l.createOn(hosts[1], "c2")
+	hosts[0].WaitForThreeVoters()
+	c1, c2 := createAndAwait(l, hosts[0], "c1"), createAndAwait(l, hosts[1], "c2")
 	_, err := hosts[0].Recover(ctx, api.RecoverRequest{})
-	wantCode(t, err, api.CodeRefused)
-	wantCode(t, hosts[0].Rejoin(ctx), api.CodeConflict)
+	agenttest.WantError(t, err, api.CodeRefused)
+	agenttest.WantError(t, hosts[0].Rejoin(ctx), api.CodeConflict)
 
 	// The lost hosts get further than the survivor.
-	hosts[0].stop()
-	late := l.createOn(hosts[1], "late")
-	each(hosts[1:], (*testHost).stop)
-	hosts[0].start()
+	hosts[0].Stop()
+	late := createAndAwait(l, hosts[1], "late")
+	each(hosts[1:], (*agenttest.Host).Stop)
+	hosts[0].Start()
 	_, err = hosts[0].Recover(ctx, api.RecoverRequest{Lost: []string{"host2"}})
-	wantCode(t, err, api.CodeConflict)
+	agenttest.WantError(t, err, api.CodeConflict)
 	_, err = hosts[0].Recover(ctx, api.RecoverRequest{DryRun: true, Keep: []string{"host9"}})
-	wantCode(t, err, api.CodeNotFound)
-	p := hosts[0].recover()
+	agenttest.WantError(t, err, api.CodeNotFound)
+	p := hosts[0].RunRecovery()
 	if !slices.Equal(p.Lost, []string{"host2", "host3"}) || len(p.Containers) != 1 || p.Containers[0].Name != "c2" || p.Epoch != 1 {
 		t.Errorf("the plan is %+v", p)
 	}
-	l.createOn(hosts[0], "new")
-	if e := hosts[0].engine; !e.runs(c1.ID) || e.startCount() != 2 {
-		t.Errorf("c1 did not keep running: %d starts", e.startCount())
+	createAndAwait(l, hosts[0], "new")
+	if e := hosts[0].Engine; !e.Runs(c1.ID) || e.StartCount() != 2 {
+		t.Errorf("c1 did not keep running: %d starts", e.StartCount())
 	}
 
 	// Two lost hosts that cannot reach the survivor are a majority of the old epoch, until they meet it.
-	hosts[0].stop()
-	each(hosts[1:], (*testHost).start)
-	hosts[1].knowsRunning("late")
-	hosts[0].start()
-	each(hosts[1:], (*testHost).restartsItself)
-	hosts[1].hasProblem("recover --rejoin")
+	hosts[0].Stop()
+	each(hosts[1:], (*agenttest.Host).Start)
+	knowsRunning(hosts[1], "late")
+	hosts[0].Start()
+	each(hosts[1:], (*agenttest.Host).WaitForRestart)
+	hasProblem(hosts[1], "recover --rejoin")
 	for _, id := range []int{c2.ID, late.ID} {
-		st, _ := hosts[1].engine.Status(id)
-		leases, _ := hosts[1].engine.fence.Leases()
-		if expiry, leased := leases[id]; !st.Paused || !leased || expiry != 0 {
-			t.Errorf("container %d is not fenced: %+v, leases %v", id, st, leases)
+		st, _ := hosts[1].Engine.Status(id)
+		if expiry, leased := hosts[1].Engine.Lease(id); !st.Paused || !leased || expiry != 0 {
+			t.Errorf("container %d is not fenced: %+v, its lease ends at %v", id, st, expiry)
 		}
 	}
 	_, err = hosts[1].Init(ctx, api.InitRequest{})
-	wantCode(t, err, api.CodeNoQuorum)
+	agenttest.WantError(t, err, api.CodeNoQuorum)
 
-	must(t, hosts[1].Rejoin(ctx))
-	hosts[1].restartsItself()
-	eventually(t, "c2 runs again, and late is an orphan", func() error {
+	agenttest.Must(t, hosts[1].Rejoin(ctx))
+	hosts[1].WaitForRestart()
+	agenttest.Eventually(t, "c2 runs again, and late is an orphan", func() error {
 		orphans, err := hosts[1].Orphans(ctx)
-		if st, _ := hosts[1].engine.Status(c2.ID); err == nil && (!st.Running || st.Paused || len(orphans.Orphans) != 1 || orphans.Orphans[0].Name != "late") {
+		if st, _ := hosts[1].Engine.Status(c2.ID); err == nil && (!st.Running || st.Paused || len(orphans.Orphans) != 1 || orphans.Orphans[0].Name != "late") {
 			err = fmt.Errorf("c2 is %+v, orphans %+v", st, orphans)
 		}
 		return err
 	})
 
 	// A lost host that was removed meanwhile leaves the cluster, and joins the new epoch like any other host.
-	l.removeDeadHost(hosts[0], hosts[2])
-	must(t, hosts[2].Rejoin(ctx))
-	hosts[2].restartsItself()
-	hosts[2].waitUntilLeft()
-	_, err = hosts[2].Join(ctx, api.JoinRequest{Address: hosts[0].cfg.Advertise, Token: hosts[0].token(time.Hour)})
-	must(t, err)
-	eventually(t, "three voters", func() error { return threeVoters(hosts[2]) })
+	l.RemoveDeadHost(hosts[0], hosts[2])
+	agenttest.Must(t, hosts[2].Rejoin(ctx))
+	hosts[2].WaitForRestart()
+	hosts[2].WaitUntilLeft()
+	_, err = hosts[2].Join(ctx, api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	agenttest.Must(t, err)
+	hosts[2].WaitForThreeVoters()
 }
 
 // Of five hosts, the two that do not vote survive. One of them is off during the recovery, or has the newer log.
 func TestSurvivorsFollow(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 5)
-	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
-	var voters, others []*testHost
+	l, hosts := agenttest.NewCluster(t, 5)
+	hosts[0].WaitForThreeVoters()
+	var voters, others []*agenttest.Host
 	for _, h := range hosts {
-		if l.leader().node().store.State().Host(h.cfg.Name).Voter {
+		if l.Leader().Node().Store.State().Host(h.Config.Name).Voter {
 			voters = append(voters, h)
 		} else {
 			others = append(others, h)
 		}
 	}
 	founder, newest, off := voters[0], others[0], others[1]
-	l.createOn(newest, "early") // copies the template
-	kept := l.createOn(off, "kept")
-	each([]*testHost{off, founder}, (*testHost).stop)
-	late := l.createOn(newest, "late")
-	each(slices.DeleteFunc(slices.Clone(hosts), func(h *testHost) bool { return h == newest }), (*testHost).stop)
-	founder.start()
-	if p := founder.recover(off.cfg.Name); p.Source != newest.cfg.Name || len(p.Lost) != 2 || len(p.Survivors) != 2 || p.Outdated {
+	createAndAwait(l, newest, "early") // copies the template
+	kept := createAndAwait(l, off, "kept")
+	each([]*agenttest.Host{off, founder}, (*agenttest.Host).Stop)
+	late := createAndAwait(l, newest, "late")
+	each(slices.DeleteFunc(slices.Clone(hosts), func(h *agenttest.Host) bool { return h == newest }), (*agenttest.Host).Stop)
+	founder.Start()
+	if p := founder.RunRecovery(off.Config.Name); p.Source != newest.Config.Name || len(p.Lost) != 2 || len(p.Survivors) != 2 || p.Outdated {
 		t.Errorf("the plan is %+v", p)
 	}
-	newest.restartsItself()
-	off.start()
-	off.restartsItself()
-	l.createOn(off, "new")
-	founder.knowsRunning("late")
-	if !off.engine.runs(kept.ID) || !newest.engine.runs(late.ID) || off.engine.startCount() != 2 || newest.engine.startCount() != 2 {
+	newest.WaitForRestart()
+	off.Start()
+	off.WaitForRestart()
+	createAndAwait(l, off, "new")
+	knowsRunning(founder, "late")
+	if !off.Engine.Runs(kept.ID) || !newest.Engine.Runs(late.ID) || off.Engine.StartCount() != 2 || newest.Engine.StartCount() != 2 {
 		t.Error("the survivors' containers did not keep running")
 	}
-	eventually(t, "three voters", func() error { return threeVoters(founder) })
+	founder.WaitForThreeVoters()
 }
 
 // Two of three voters go back. They must wait for the third, and then need no repair.
@@ -221,39 +193,37 @@ func TestTwoLogsWentBack(t *testing.T) {
 	for _, how := range []string{"deleted", "restored", "damaged"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
-			l, hosts := newCluster(t, 3)
-			eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
-			l.createOn(hosts[0], "old")
-			each(hosts[:2], (*testHost).stop)
-			restore := []func(){hosts[0].backUp("raft"), hosts[1].backUp("raft")}
-			each(hosts[:2], (*testHost).start)
-			c := l.createOn(hosts[2], "new")
-			each(hosts, (*testHost).stop)
+			l, hosts := agenttest.NewCluster(t, 3)
+			hosts[0].WaitForThreeVoters()
+			createAndAwait(l, hosts[0], "old")
+			each(hosts[:2], (*agenttest.Host).Stop)
+			restore := []func(){backUp(hosts[0], "raft"), backUp(hosts[1], "raft")}
+			each(hosts[:2], (*agenttest.Host).Start)
+			c := createAndAwait(l, hosts[2], "new")
+			each(hosts, (*agenttest.Host).Stop)
 			problem := "is not the newest one"
 			for i, h := range hosts[:2] {
 				switch how {
 				case "deleted":
-					must(t, os.RemoveAll(h.agentPathOf("raft")))
+					agenttest.Must(t, os.RemoveAll(h.DataPath("raft")))
 				case "restored":
 					restore[i]()
 				case "damaged":
 					problem = "raft.db is damaged"
-					must(t, os.WriteFile(h.agentPathOf("raft/raft.db"), bytes.Repeat([]byte("x"), 1<<16), 0o600))
+					agenttest.Must(t, os.WriteFile(h.DataPath("raft/raft.db"), bytes.Repeat([]byte("x"), 1<<16), 0o600))
 				}
-				h.start()
+				h.Start()
 			}
 			electNobody(t, hosts[:2]...)
-			hosts[0].hasProblem(problem)
-			hosts[2].start()
-			each(hosts, func(h *testHost) { h.knowsRunning("new") })
-			if !hosts[2].engine.runs(c.ID) {
+			hasProblem(hosts[0], problem)
+			hosts[2].Start()
+			each(hosts, func(h *agenttest.Host) { knowsRunning(h, "new") })
+			if !hosts[2].Engine.Runs(c.ID) {
 				t.Error("the newer container was stopped")
 			}
 		})
 	}
 }
-
-func (h *testHost) agentPathOf(name string) string { return filepath.Join(h.cfg.DataDir, name) }
 
 // The only voter goes back together with its mark, and another host has the newer log.
 func TestSoleVoterWentBack(t *testing.T) {
@@ -261,38 +231,38 @@ func TestSoleVoterWentBack(t *testing.T) {
 	for _, seen := range []string{"at the start", "after the election"} {
 		t.Run(seen, func(t *testing.T) {
 			t.Parallel()
-			l, hosts := newCluster(t, 2)
-			l.createOn(hosts[0], "old")
-			hosts[0].stop()
-			restore := hosts[0].backUp("raft", "identity", "containers")
-			hosts[0].start()
+			l, hosts := agenttest.NewCluster(t, 2)
+			createAndAwait(l, hosts[0], "old")
+			hosts[0].Stop()
+			restore := backUp(hosts[0], "raft", "identity", "containers")
+			hosts[0].Start()
 			var c api.Container
 			for i := range 3 {
-				c = l.createOn(hosts[1], fmt.Sprint("new", i))
+				c = createAndAwait(l, hosts[1], fmt.Sprint("new", i))
 			}
-			hosts[0].stop()
+			hosts[0].Stop()
 			restore()
 			if seen == "at the start" {
-				hosts[0].start()
+				hosts[0].Start()
 			} else {
-				hosts[1].stop()
-				hosts[0].start()
-				eventually(t, "the outdated leader commits", func() error {
+				hosts[1].Stop()
+				hosts[0].Start()
+				agenttest.Eventually(t, "the outdated leader commits", func() error {
 					_, err := hosts[0].CreateToken(t.Context(), time.Hour)
 					return err
 				})
-				hosts[1].start()
-				hosts[0].restartsItself()
+				hosts[1].Start()
+				hosts[0].WaitForRestart()
 			}
-			hosts[0].hasProblem("vzcluster recover")
+			hasProblem(hosts[0], "vzcluster recover")
 			electNobody(t, hosts[0])
-			if p := hosts[0].recover(); p.Source != "host2" || len(p.Lost) != 0 || p.Outdated {
+			if p := hosts[0].RunRecovery(); p.Source != "host2" || len(p.Lost) != 0 || p.Outdated {
 				t.Errorf("the plan is %+v", p)
 			}
-			hosts[1].restartsItself()
-			l.createOn(hosts[1], "last")
-			hosts[0].knowsRunning("new2")
-			if !hosts[1].engine.runs(c.ID) {
+			hosts[1].WaitForRestart()
+			createAndAwait(l, hosts[1], "last")
+			knowsRunning(hosts[0], "new2")
+			if !hosts[1].Engine.Runs(c.ID) {
 				t.Error("the newer container was stopped")
 			}
 		})
@@ -305,36 +275,36 @@ func TestSingleHostWentBack(t *testing.T) {
 	for name, dirs := range map[string][]string{"mark": {"raft"}, "records": {"raft", "identity"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, hosts := newCluster(t, 1)
+			l, hosts := agenttest.NewCluster(t, 1)
 			h := hosts[0]
-			l.createOn(h, "old")
-			h.stop()
-			restore := h.backUp(dirs...)
-			h.start()
-			c := l.createOn(h, "new")
-			h.stop()
+			createAndAwait(l, h, "old")
+			h.Stop()
+			restore := backUp(h, dirs...)
+			h.Start()
+			c := createAndAwait(l, h, "new")
+			h.Stop()
 			restore()
-			h.start()
+			h.Start()
 			electNobody(t, h)
-			h.hasProblem("is not the newest one")
-			if !h.engine.runs(c.ID) {
+			hasProblem(h, "is not the newest one")
+			if !h.Engine.Runs(c.ID) {
 				t.Error("the newer container was stopped before the recovery")
 			}
-			if p := h.recover(); !p.Outdated || len(p.Containers) != 1 || p.Containers[0].ID != c.ID {
+			if p := h.RunRecovery(); !p.Outdated || len(p.Containers) != 1 || p.Containers[0].ID != c.ID {
 				t.Errorf("the plan is %+v", p)
 			}
-			eventually(t, "the newer container is an orphan", func() error {
+			agenttest.Eventually(t, "the newer container is an orphan", func() error {
 				orphans, err := h.Orphans(t.Context())
 				if err == nil && len(orphans.Orphans) != 1 {
 					err = fmt.Errorf("orphans: %+v", orphans)
 				}
 				return err
 			})
-			h.stop()
-			must(t, os.RemoveAll(h.agentPathOf("raft")))
-			h.start()
+			h.Stop()
+			agenttest.Must(t, os.RemoveAll(h.DataPath("raft")))
+			h.Start()
 			_, err := h.Recover(t.Context(), api.RecoverRequest{})
-			wantCode(t, err, api.CodeRefused)
+			agenttest.WantError(t, err, api.CodeRefused)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -13,30 +14,30 @@ import (
 
 func TestWitness(t *testing.T) {
 	t.Parallel()
-	l, hosts := newCluster(t, 2)
-	l.bare = map[string]bool{"small": true}
-	ctx, first, witness := t.Context(), hosts[0], l.host("small")
+	l, hosts := agenttest.NewCluster(t, 2)
+	l.NoRuntime = map[string]bool{"small": true}
+	ctx, first, witness := t.Context(), hosts[0], l.AddHost("small")
 	_, err := witness.Init(ctx, api.InitRequest{})
-	wantError(t, err, api.CodeFailed, "no cgroups", "--witness")
-	join := api.JoinRequest{Address: first.cfg.Advertise, Token: first.token(time.Hour)}
+	agenttest.WantError(t, err, api.CodeFailed, "no cgroups", "--witness")
+	join := api.JoinRequest{Address: first.Config.Advertise, Token: first.JoinToken(time.Hour)}
 	_, err = witness.Join(ctx, join)
-	wantError(t, err, api.CodeFailed, "no cgroups")
+	agenttest.WantError(t, err, api.CodeFailed, "no cgroups")
 	join.Witness = true
 	_, err = witness.Join(ctx, join)
-	must(t, err)
-	eventually(t, "three voters", func() error { return threeVoters(first) })
-	witness.stop()
-	witness.start()
-	eventually(t, "the witness leads", func() error {
-		leader := l.leader()
+	agenttest.Must(t, err)
+	first.WaitForThreeVoters()
+	witness.Stop()
+	witness.Start()
+	agenttest.Eventually(t, "the witness leads", func() error {
+		leader := l.Leader()
 		if leader == witness {
 			return nil
 		}
-		leader.stop()
-		leader.start()
-		return fmt.Errorf("%s leads", leader.cfg.Name)
+		leader.Stop()
+		leader.Start()
+		return fmt.Errorf("%s leads", leader.Config.Name)
 	})
-	eventually(t, "all hosts are up", func() error {
+	agenttest.Eventually(t, "all hosts are up", func() error {
 		st, err := witness.Status(ctx)
 		for _, h := range st.Hosts {
 			if !h.Alive || h.Witness != (h.Name == "small") || h.Witness != (h.Capacity == cluster.Resources{}) {
@@ -51,17 +52,17 @@ func TestWitness(t *testing.T) {
 		t.Fatalf("the template that was uploaded to the witness is %+v: %v", template, err)
 	}
 	for i := range 4 {
-		if c := witness.create(fmt.Sprint("web", i), 64<<20); c.Host == "small" {
+		if c := witness.Run(fmt.Sprint("web", i), 64<<20); c.Host == "small" {
 			t.Errorf("%s was placed on the witness", c.Name)
 		}
 	}
 	_, err = witness.Create(ctx, api.CreateRequest{Template: "tiny", Host: "small", Limits: cluster.Limits{RAM: 64 << 20}})
-	wantError(t, err, api.CodeNoFit, "is a witness")
+	agenttest.WantError(t, err, api.CodeNoFit, "is a witness")
 	_, err = witness.Migrate(ctx, "web0", api.MigrateRequest{To: "small"})
-	wantError(t, err, api.CodeNoFit, "is a witness")
+	agenttest.WantError(t, err, api.CodeNoFit, "is a witness")
 	op, err := witness.Migrate(ctx, "web0", api.MigrateRequest{})
-	must(t, err)
-	witness.finished(op.ID)
+	agenttest.Must(t, err)
+	witness.Finished(op.ID)
 	if list, err := witness.Orphans(ctx); err != nil || len(list.Failed) > 0 {
 		t.Errorf("the orphans are %+v: %v", list, err)
 	}
@@ -69,12 +70,12 @@ func TestWitness(t *testing.T) {
 		t.Errorf("template gc gives %+v: %v", result, err)
 	}
 	_, err = witness.Doctor(ctx)
-	must(t, err)
-	_, err = witness.node().store.Commit(ctx, state.SetHostState{Name: "small", State: cluster.HostParking})
+	agenttest.Must(t, err)
+	_, err = witness.Node().Store.Commit(ctx, state.SetHostState{Name: "small", State: cluster.HostParking})
 	if err == nil || !strings.Contains(err.Error(), "is a witness") {
 		t.Errorf("parking the witness gives %v", err)
 	}
 	_, err = first.Leave(ctx, "small", api.PlanRequest{})
-	must(t, err)
-	witness.waitUntilLeft()
+	agenttest.Must(t, err)
+	witness.WaitUntilLeft()
 }

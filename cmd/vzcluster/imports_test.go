@@ -144,6 +144,7 @@ func rules() []rule {
 		{"docs", nil, "it only embeds files", nil},
 		{"agent/client", []string{"agent/api", "cluster"}, "the client stays small and depends on no host adapter", nil},
 		{"agent/ownership", []string{"cluster", "cluster/state", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
+		{"agent/agenttest", []string{"..."}, "it wires whole agents to fakes", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
 		{"agent/config", []string{"cluster", "runtime/disk/anondev"}, "the configuration depends on nothing that it configures", nil},
@@ -212,7 +213,9 @@ func importFaults(all []goFile) []string {
 		}
 		for _, p := range s.imports {
 			ours, is := strings.CutPrefix(p, module+"/")
-			if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
+			if ours == "agent/agenttest" {
+				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
+			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
 			}
 		}
@@ -373,6 +376,7 @@ func TestArchitectureCanFail(t *testing.T) {
 		"api knows trust":                 {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
 		"a client command wires":          {"cmd/vzcluster/internal/container/list.go", fine + ours("agent"), "cmd/vzcluster/internal/container/list.go imports agent"},
 		"the agent command wires":         {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent"), ""},
+		"the agent command links fakes":   {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent/agenttest"), "which only tests may"},
 		"a package without a rule":        {"extra/x.go", fine, "extra has no rule"},
 		"cli outside of cmd":              {"agent/x.go", fine + "\nimport _ \"github.com/urfave/cli/v2\"\n", "only cmd/... may"},
 		"raft in the scheduler":           {"scheduler/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only cluster/raftstore"},

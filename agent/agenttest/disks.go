@@ -1,0 +1,86 @@
+package agenttest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+)
+
+// The images of the fake engine are plain files beside the directories that stand for layers and volumes. Only
+// replication uses them.
+
+// ImageSize is the size of each image, in bytes.
+const ImageSize = 1 << 20
+
+func (e *Engine) ImagePaths(id int, volumes []string) []string {
+	images := []string{filepath.Join(e.Dir, fmt.Sprint(id), runtime.LayerImage)}
+	for _, name := range volumes {
+		images = append(images, filepath.Join(e.Dir, runtime.Volumes, name, runtime.VolumeImage))
+	}
+	return images
+}
+
+func (e *Engine) StashPath(id int) string { return filepath.Join(e.Dir, runtime.StashedImage(id)) }
+
+func (e *Engine) DropStashed(id int) error { return os.RemoveAll(e.StashPath(id)) }
+
+// fakeHealth implements worker.DiskHealth.
+type fakeHealth struct{ *Engine }
+
+func (e fakeHealth) Check(images []string) map[string]runtime.DiskFault {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	faults := map[string]runtime.DiskFault{}
+	for _, image := range images {
+		if e.DiskFault.Reason != "" {
+			faults[image] = e.DiskFault
+		}
+	}
+	return faults
+}
+
+func (e *Engine) WriteImage(image string, size int64, _ runtime.Space) (_ runtime.RawImage, err error) {
+	if e.With(func(e *Engine) { err = e.ImageErr }); err != nil {
+		return runtime.RawImage{}, err
+	}
+	return OpenImage(image, size)
+}
+
+// OpenImage opens an image, and creates it if it is absent.
+func OpenImage(image string, size int64) (runtime.RawImage, error) {
+	f, err := os.OpenFile(image, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return runtime.RawImage{}, err
+	}
+	if info, err := f.Stat(); err == nil && info.Size() == size {
+		return runtime.RawImage{File: f}, nil
+	}
+	return runtime.RawImage{File: f}, f.Truncate(size)
+}
+
+func (e *Engine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (disks []runtime.Disk, err error) {
+	for _, image := range e.ImagePaths(spec.ID, volumes) {
+		var f runtime.RawImage
+		if err = os.MkdirAll(filepath.Dir(image), 0o755); err == nil {
+			f, err = OpenImage(image, ImageSize)
+		}
+		var disk runtime.Disk
+		if err = errors.Join(err, f.Close()); err == nil {
+			disk, err = blockcopy.OpenFile(image)
+		}
+		if err != nil {
+			return nil, errors.Join(err, blockcopy.NewSender(disks...).Close())
+		}
+		disks = append(disks, disk)
+	}
+	return disks, nil
+}
+
+// WriteDisks fails, because the fake migrator copies the images itself.
+func (e *Engine) WriteDisks(runtime.Spec, []string, []int64) ([]runtime.RawImage, error) {
+	return nil, errors.ErrUnsupported
+}

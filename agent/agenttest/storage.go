@@ -1,0 +1,203 @@
+package agenttest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A fake host stores container data in real directories. Saved memory is a file that describes the running container.
+
+func (e *Engine) Unmount(int) error { return nil }
+
+func (e *Engine) Freeze(context.Context, int) error {
+	e.With(func(e *Engine) { e.Frozen = true })
+	return nil
+}
+
+func (e *Engine) Thaw(context.Context, runtime.Spec) error {
+	e.With(func(e *Engine) { e.Frozen = false })
+	return nil
+}
+
+func (e *Engine) SaveMemory(_ context.Context, spec runtime.Spec, images string) error {
+	e.mu.Lock()
+	err := e.UpdateErr
+	e.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Mkdir(images, 0o755), os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
+}
+
+// at passes a step at which a test may inject a fault.
+func (e *Engine) at(ctx context.Context, step string) error {
+	var fault func(context.Context, string) error
+	if e.With(func(e *Engine) { fault = e.Fault }); fault == nil {
+		return nil
+	}
+	return fault(ctx, step)
+}
+
+func (e *Engine) CheckOpenFiles(ctx context.Context, _ runtime.Spec, _ string) error {
+	return e.at(ctx, "check")
+}
+
+func (e *Engine) CheckCPU(string) error { return nil }
+
+func (e *Engine) RestoreHeld(ctx context.Context, _ runtime.Spec, _ string) error {
+	return e.at(ctx, "restore")
+}
+
+func (e *Engine) ReplaceMemory(ctx context.Context, id int, images string) error {
+	if _, err := os.Stat(images); err != nil {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(e.MemoryDir(id)), os.Rename(images, e.MemoryDir(id)), e.at(ctx, "replaced"))
+}
+
+func (e *Engine) HasNextLayer(id int) (bool, error) {
+	missing, err := absent(e.next(id))
+	return missing == "", err
+}
+
+func (e *Engine) ReserveLayer(runtime.Spec) error { return e.at(context.Background(), "reserve") }
+
+func (e *Engine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
+
+func (e *Engine) Layer(id int) (string, error) {
+	dir := filepath.Join(e.Dir, fmt.Sprint(id), "layer")
+	return dir, os.MkdirAll(dir, 0o755)
+}
+
+func (e *Engine) WhileFrozen(_ context.Context, _ int, do func() error) error { return do() }
+
+// fakeCopy copies a directory that stands for an image.
+type fakeCopy struct{ from, to string }
+
+func (c fakeCopy) Pass(context.Context, bool) error {
+	return errors.Join(os.RemoveAll(c.to), os.CopyFS(c.to, os.DirFS(c.from)))
+}
+
+func (fakeCopy) Finish() error { return nil }
+func (fakeCopy) Close() error  { return nil }
+
+func (e *Engine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.LayerCopy, error) {
+	from, err := e.Layer(spec.ID)
+	return fakeCopy{from, to}, err
+}
+
+func (e *Engine) next(id int) string { return filepath.Join(e.Dir, fmt.Sprint(id), "layer.new") }
+
+func (e *Engine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }
+
+func (e *Engine) NextLayer(ctx context.Context, spec runtime.Spec, from string) (string, error) {
+	if from != "" {
+		return e.next(spec.ID), errors.Join(fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true), e.at(ctx, "copy"))
+	}
+	return e.next(spec.ID), errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
+}
+
+func (e *Engine) DropNextLayer(id int) error { return os.RemoveAll(e.next(id)) }
+
+func (e *Engine) ExchangeLayer(spec runtime.Spec) error {
+	id := spec.ID
+	layer, err := e.Layer(id)
+	if err := errors.Join(err, e.at(context.Background(), "exchange")); err != nil {
+		return err
+	}
+	return errors.Join(os.RemoveAll(layer), os.Rename(e.next(id), layer), e.at(context.Background(), "exchanged"))
+}
+
+func (e *Engine) VolumeSize(string) (int64, error) { return 1 << 20, nil }
+
+func (e *Engine) Volumes() (names []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(e.Dir, "volumes"))
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		err = nil
+	}
+	return names, err
+}
+
+func (e *Engine) DropVolume(name string) (func() error, error) {
+	return func() error { return nil }, os.RemoveAll(filepath.Join(e.Dir, "volumes", name))
+}
+
+func (e *Engine) SavedDir(id int) string { return filepath.Join(e.Dir, fmt.Sprint(id), "saved") }
+
+func (e *Engine) CreateSavedDir(id int) (string, error) {
+	return e.SavedDir(id), os.MkdirAll(e.SavedDir(id), 0o700)
+}
+
+func (e *Engine) MemoryDir(id int) string { return filepath.Join(e.SavedDir(id), "memory") }
+
+// CreateData creates the layer and the volumes that are absent, as the real engine does when it mounts a root.
+func (e *Engine) CreateData(spec runtime.Spec) error {
+	_, err := e.Layer(spec.ID)
+	for _, f := range spec.Mounts {
+		if f.IsLocalVolume() {
+			err = errors.Join(err, os.MkdirAll(filepath.Join(e.Dir, "volumes", f.Source), 0o755))
+		}
+	}
+	return err
+}
+
+// receive creates what the target of a migration has before the commit.
+func (e *Engine) receive(s *state.State, op *cluster.Operation, from *Engine) (err error) {
+	c := s.Container(op.Container)
+	records := []cluster.OwnerRecord{s.ContainerRecord(c)}
+	for _, source := range op.Volumes {
+		records = append(records, s.VolumeRecord(s.VolumeBySource(source)))
+	}
+	for _, r := range records {
+		r.Incoming = true
+		err = errors.Join(err, ownership.Store{Dir: e.Dir}.Write(r))
+	}
+	err = errors.Join(err, e.CreateData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+	for i, image := range from.ImagePaths(c.ID, op.Volumes) {
+		if version, absent := os.ReadFile(filepath.Join(filepath.Dir(image), "version")); absent == nil {
+			err = errors.Join(err, os.WriteFile(filepath.Join(filepath.Dir(e.ImagePaths(c.ID, op.Volumes)[i]), "version"), version, 0o600))
+		}
+	}
+	return err
+}
+
+func absent(path string) (string, error) {
+	if _, err := os.Stat(path); err != nil {
+		return path, nil
+	}
+	return "", nil
+}
+
+func (e *Engine) MissingLayer(id int) (string, error) {
+	if path, err := absent(e.ImagePaths(id, nil)[0]); path == "" { // a promoted standby copy
+		return "", err
+	}
+	return absent(filepath.Join(e.Dir, fmt.Sprint(id), "layer"))
+}
+
+func (e *Engine) MissingVolume(name string) (string, error) {
+	return absent(filepath.Join(e.Dir, "volumes", name))
+}
+
+func (e *Engine) MoveOut(ctx context.Context, id int, to string) error {
+	if err := os.Rename(filepath.Join(e.Dir, fmt.Sprint(id)), to); err != nil {
+		return err
+	}
+	return e.Destroy(ctx, id)
+}
+
+func (e *Engine) MoveVolumeOut(name, to string) error {
+	return os.Rename(filepath.Join(e.Dir, "volumes", name), to)
+}

@@ -1,0 +1,134 @@
+package server_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/agenttest"
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// inProject creates a project and returns a client of h that selects it.
+func inProject(h *agenttest.Host, name string, quota cluster.QuotaChange) *client.Client {
+	h.T.Helper()
+	_, err := h.CreateProject(h.T.Context(), api.ProjectRequest{Name: name, QuotaRequest: api.NewQuotaRequest(quota)})
+	agenttest.Must(h.T, err)
+	cl, err := client.New(h.Endpoint(), nil)
+	agenttest.Must(h.T, err)
+	h.T.Cleanup(cl.Close)
+	cl.SelectProject(name)
+	return cl
+}
+
+// The requests go to a follower, so the selection must survive the forwarding.
+func TestSelectedProject(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	ctx, h := t.Context(), hosts[1]
+	acme, other := inProject(h, "acme", cluster.QuotaChange{}), h.Run("web", 64<<20)
+	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data"})
+	agenttest.Must(t, err)
+	web, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	agenttest.Must(t, err)
+	if got, err := h.Container(ctx, "acme/web"); err != nil || got.ID != web.ID || got.Project != "acme" {
+		t.Errorf("acme/web is %+v (%v)", got, err)
+	}
+	for _, ref := range []string{fmt.Sprint(other.ID), "default/web"} {
+		_, err = acme.Action(ctx, ref, "stop", api.ActionRequest{})
+		agenttest.WantError(t, err, api.CodeNotFound)
+		_, err = acme.Processes(ctx, ref)
+		agenttest.WantError(t, err, api.CodeNotFound)
+	}
+	for _, err := range []error{acme.DeleteVolume(ctx, "data"), acme.DeleteVolume(ctx, "default/data"), acme.DeleteTemplate(ctx, "tiny")} {
+		agenttest.WantError(t, err, api.CodeNotFound)
+	}
+	count := func(what string, want, got int, err error) {
+		if err != nil || got != want {
+			t.Errorf("%d %s, want %d (%v)", got, what, want, err)
+		}
+	}
+	list, err := acme.List(ctx)
+	count("containers in acme", 1, len(list), err)
+	list, err = h.List(ctx)
+	count("containers", 2, len(list), err)
+	disks, err := acme.Disk(ctx, "")
+	count("disks in acme", 1, len(disks), err)
+	volumes, err := acme.Volumes(ctx)
+	count("volumes in acme", 0, len(volumes), err)
+	own, err := acme.PutTemplate(ctx, "tiny", nil, strings.NewReader("another root"))
+	agenttest.Must(t, err)
+	if ts, err := acme.TemplatesFor(ctx, ""); err != nil || len(ts) != 1 || ts[0].Digest != own.Digest {
+		t.Errorf("acme uses the templates %+v (%v)", ts, err)
+	}
+	_, err = h.Action(ctx, "web", "destroy", api.ActionRequest{Force: true})
+	agenttest.Must(t, err)
+	trash, err := acme.Trash(ctx)
+	count("containers in the trash of acme", 0, len(trash), err)
+	_, err = acme.Restore(ctx, fmt.Sprint(other.ID), api.RestoreRequest{})
+	agenttest.WantError(t, err, api.CodeNotFound)
+	agenttest.WantError(t, h.DeleteProject(ctx, "acme"), api.CodeConflict)
+	acme.SelectProject("acne")
+	_, err = acme.List(ctx)
+	agenttest.WantError(t, err, api.CodeNotFound)
+}
+
+func TestConcurrentCreatesKeepTheQuota(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	ctx := t.Context()
+	acme := inProject(hosts[0], "acme", cluster.QuotaChange{Containers: new(int64(5))})
+	var all sync.WaitGroup
+	for i := range 24 {
+		all.Go(func() {
+			cl, req := acme, api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}}
+			if i%4 == 0 { // requests of another project share the log entries
+				cl = hosts[0].Client
+			}
+			if _, err := cl.Create(ctx, req); err != nil && (cl != acme || api.CodeOf(err).Exit() != 7) {
+				t.Errorf("request %d: %v", i, err)
+			}
+		})
+	}
+	all.Wait()
+	if p, err := acme.Project(ctx, "acme"); err != nil || p.Usage.Containers != 5 {
+		t.Errorf("the project is %+v (%v), want 5 containers", p, err)
+	}
+}
+
+// A snapshot needs its measured size in the quota, and not the container's disk limit.
+func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 1)
+	const disk, layer = 64 << 20, 4096
+	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(disk + 1))})
+	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}, Start: true})
+	agenttest.Must(t, err)
+	_, err = acme.PutTemplate(ctx, "own", nil, strings.NewReader("another root"))
+	agenttest.WantError(t, err, api.CodeQuota)
+	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
+	agenttest.WantError(t, err, api.CodeQuota)
+	_, err = acme.SetProject(ctx, "acme", api.NewQuotaRequest(cluster.QuotaChange{Disk: new(int64(disk + layer))}))
+	agenttest.Must(t, err)
+	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
+	agenttest.Must(t, err)
+}
+
+// A lower disk limit must not hide data from the quota. A host that is down cannot prove that the data fits.
+func TestDiskLimitCannotHideData(t *testing.T) {
+	t.Parallel()
+	_, hosts := agenttest.NewCluster(t, 2)
+	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(1 << 30))})
+	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}})
+	agenttest.Must(t, err)
+	agenttest.Eventually(t, "a limit that the files fit in", func() error {
+		_, err := acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(512 << 20))})
+		return err
+	})
+	hosts[1].Stop()
+	_, err = acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(256 << 20))})
+	agenttest.WantError(t, err, api.CodeQuota)
+}

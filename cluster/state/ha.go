@@ -334,7 +334,7 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	if err := s.interruptOperation(old, c.At); err != nil {
 		return nil, err
 	}
-	s.abandon(old, c.Host, c.At)
+	s.abandon(old, c)
 	ct := *s.containers.get(c.ID)
 	ct.Host = c.Host
 	ct.Generation++

@@ -19,7 +19,7 @@ type abandonedCopy struct {
 
 // abandon records the copies that the failover of a container leaves on its host. The records outlast later migrations,
 // failovers and the deletion of the container, because the host may return at any time.
-func (s *State) abandon(c *cluster.Container, to string, at time.Time) {
+func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 	stamps := []cluster.Stamp{s.ContainerStamp(c)}
 	for _, source := range c.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
@@ -30,9 +30,14 @@ func (s *State) abandon(c *cluster.Container, to string, at time.Time) {
 		// Data that the cluster does not know becomes an orphan without a record.
 		return a.Host == c.Host && slices.ContainsFunc(stamps, a.Stamp.Same) || !s.Accounts(a.Stamp)
 	})
-	why := fmt.Sprintf("%s failed over to %s; this copy has its snapshots, and any writes after the last sync", c.Ref(), to)
+	why := fmt.Sprintf("%s failed over to %s", c.Ref(), f.Host)
+	if f.LossMS > 0 {
+		why += "; this copy has its snapshots, and any writes after the last sync"
+	} else {
+		why += " and lost no writes; only this copy has its snapshots"
+	}
 	for _, st := range stamps {
-		s.abandoned = append(s.abandoned, abandonedCopy{st, c.Host, why, at})
+		s.abandoned = append(s.abandoned, abandonedCopy{st, c.Host, why, f.At})
 	}
 	s.touch()
 }

@@ -144,6 +144,21 @@ func failOver(t *testing.T, s *State, to string, minute int) *State {
 		CommitFailover{ID: 101, Host: to, Attempt: c.HA.Attempts + 1, At: at(minute)})
 }
 
+func TestOldCopySaysWhetherWritesWereLost(t *testing.T) {
+	rpo := int64(5000)
+	s := must(t, withData(t), SetContainer{ID: 101, RPOMS: &rpo})
+	c := s.Container(101)
+	begun := must(t, s, AssignStandby{ID: 101, Host: "h2", Serial: c.HA.Serial},
+		ReportStandby{ID: 101, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial + 1, Layout: c.DiskLayout()},
+		BeginFailover{ID: 101, Host: c.Host, Generation: c.Generation})
+	for loss, want := range map[int64]string{0: "lost no writes", 1: "writes after the last sync"} {
+		over := must(t, begun, CommitFailover{ID: 101, Host: "h2", Attempt: c.HA.Attempts + 1, LossMS: loss, At: at(5)})
+		if got := over.Judge("h1", s.ContainerStamp(c)).Reason; !strings.Contains(got, want) {
+			t.Errorf("with a loss of %d ms, the reason %q does not say %q", loss, got, want)
+		}
+	}
+}
+
 func TestCopyLeftByFailoverIsKept(t *testing.T) {
 	s := withData(t)
 	over := failOver(t, s, "h2", 5)

@@ -104,7 +104,7 @@ func (l *link) run() {
 			l.fail(err)
 			_ = l.wakeSender.Sleep(l.ctx, maxDialRetry)
 		default:
-			if l.fail(err) {
+			if l.fail(err) && !errors.Is(err, errEnded) {
 				l.Log.Warn("failed to sync a container", "container", l.id, "standby", l.standby, "error", err)
 			}
 			if retry.Max = maxRetry; errors.Is(err, peer.ErrDial) {

@@ -69,8 +69,12 @@ type commit struct {
 	Final string        `json:"final,omitempty"` // the fingerprint of the images, if they are not in use
 }
 
+// errEnded means that the standby has cancelled the session. Nothing is wrong with the copy.
+var errEnded = errors.New("the standby has ended the session, because its agent stops or its copy is needed otherwise")
+
 type reply struct {
 	Error string `json:"error,omitempty"`
+	Ended bool   `json:"ended,omitempty"` // Error is errEnded
 	// The reply to a hello describes the copy.
 	Usable  bool          `json:"usable,omitempty"`
 	Lag     time.Duration `json:"lag,omitempty"`
@@ -96,7 +100,9 @@ func (s stream) receive(message any) error {
 }
 
 func (s stream) reply() (r reply, err error) {
-	if err = s.receive(&r); err == nil && r.Error != "" {
+	if err = s.receive(&r); err == nil && r.Ended {
+		err = errEnded
+	} else if err == nil && r.Error != "" {
 		err = errors.New(r.Error)
 	}
 	return r, err

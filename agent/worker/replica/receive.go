@@ -57,7 +57,7 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	in := &incoming{Keeper: k, stream: newStream(conn, conn), id: id, owner: rpc.Peer(r)}
 	if err := in.run(r.Context(), conn); err != nil {
 		_ = conn.SetDeadline(time.Now().Add(errorTimeout))
-		if in.send(reply{Error: err.Error()}) == nil {
+		if in.send(reply{Error: err.Error(), Ended: errors.Is(err, errEnded)}) == nil {
 			_, _ = io.Copy(io.Discard, conn) // closing with unread data would reset the connection and lose the reply
 		}
 	}
@@ -78,8 +78,8 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 		ctx, release := in.acquire(ctx, in.id)
 		defer release()
 		defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-		if err = in.greet(ctx); ctx.Err() != nil {
-			return err
+		if err = in.greet(ctx); err != nil && ctx.Err() != nil {
+			return errEnded
 		}
 	}
 	if runtime.IsDiskFull(err) {

@@ -40,17 +40,31 @@ func waitForStatus(r agenttest.Replicated, h *agenttest.Host, what string, cond 
 	})
 }
 
-// hello returns the standby's first reply to a host that claims to be the owner.
-func hello(r agenttest.Replicated, from *agenttest.Host, c *cluster.Container) string {
+// hello returns the standby's first reply that contains want, to a host that claims to be the owner.
+func hello(r agenttest.Replicated, from *agenttest.Host, c *cluster.Container, want string) string {
 	r.T.Helper()
 	header := http.Header{"Connection": {"Upgrade"}, "Upgrade": {"vzcluster-sync/1"}}
 	res, err := from.Node().Peers.Do(r.T.Context(), r.Standby.Config.Name, api.RoutePeerStandby.With(r.ID), header, nil)
 	agenttest.Must(r.T, err)
 	defer res.Body.Close()
 	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q}`+"\n", c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout())
-	line, err := bufio.NewReader(res.Body).ReadString('\n')
-	agenttest.Must(r.T, err)
-	return line
+	for replies := bufio.NewReader(res.Body); ; {
+		line, err := replies.ReadString('\n')
+		agenttest.Must(r.T, err)
+		if strings.Contains(line, want) {
+			return line
+		}
+	}
+}
+
+func TestCancelledSessionIsNoFailure(t *testing.T) {
+	t.Parallel()
+	r := agenttest.NewPair(t)
+	// The owner reconnects, which cancels this session.
+	if got := hello(r, r.Owner, r.Record(), `"error"`); !strings.Contains(got, `"ended":true`) {
+		t.Errorf("the standby replies %s", got)
+	}
+	r.Sync("new")
 }
 
 func TestStandbyFollowsTheOwner(t *testing.T) {
@@ -122,14 +136,14 @@ func TestStandbyAcceptsOnlyTheOwner(t *testing.T) {
 	c, older := r.Record(), *r.Record()
 	older.HA.Serial--
 	replies := make(chan string, 2)
-	go func() { replies <- hello(r, r.Standby, c) }()
-	go func() { replies <- hello(r, r.Owner, &older) }()
+	go func() { replies <- hello(r, r.Standby, c, "") }()
+	go func() { replies <- hello(r, r.Owner, &older, "") }()
 	for range 2 {
 		if got := <-replies; !strings.Contains(got, "does not know") {
 			t.Errorf("got the reply %s", got)
 		}
 	}
-	if got := hello(r, r.Owner, c); !strings.Contains(got, `"usable":true`) {
+	if got := hello(r, r.Owner, c, ""); !strings.Contains(got, `"usable":true`) {
 		t.Errorf("the owner got the reply %s", got)
 	}
 }

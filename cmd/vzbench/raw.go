@@ -63,20 +63,30 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 			if out, err := exec.CommandContext(ctx, "criu", dump...).CombinedOutput(); err != nil {
 				return criuError(fmt.Errorf("failed to dump a bare process: %w: %s", err, out), filepath.Join(dir, "dump.log"))
 			}
-			for ctx.Err() == nil { // the restore needs the PID, which is taken until init has reaped the process
-				if _, err := os.Stat("/proc/" + string(pid)); err != nil {
-					break
-				}
-				time.Sleep(time.Millisecond)
-			}
-			restore := []string{"restore", "-d", "-D", dir, "-o", "restore.log", "--tcp-established", "--network-lock", "skip"}
-			if out, err := exec.CommandContext(ctx, "criu", restore...).CombinedOutput(); err != nil {
-				return criuError(fmt.Errorf("failed to restore a bare process: %w: %s", err, out), filepath.Join(dir, "restore.log"))
-			}
-			return nil
+			return restoreRaw(ctx, dir, string(pid))
 		})
 	}
 	return g.Wait()
+}
+
+// restoreRaw restores a bare process as soon as its PID is free. The PID is taken until init has reaped the process,
+// and the kernel frees it a moment after /proc stops showing it.
+func restoreRaw(ctx context.Context, dir, pid string) error {
+	restore := []string{"restore", "-d", "-D", dir, "-o", "restore.log", "--tcp-established", "--network-lock", "skip"}
+	for attempts := 0; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+		if _, err := os.Stat("/proc/" + pid); err == nil {
+			continue
+		}
+		out, err := exec.CommandContext(ctx, "criu", restore...).CombinedOutput()
+		if err == nil {
+			return nil
+		}
+		err = criuError(fmt.Errorf("failed to restore a bare process: %w: %s", err, out), filepath.Join(dir, "restore.log"))
+		if attempts++; attempts == 10 || !strings.Contains(err.Error(), "Can't fork for "+pid) {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 // hostLoad is the path of the load program on a host.

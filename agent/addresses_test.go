@@ -93,7 +93,7 @@ func TestAddressesChange(t *testing.T) {
 				return err
 			})
 			for _, h := range hosts {
-				ct, err := h.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+				ct, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true})
 				if err != nil || ct.State != cluster.Running {
 					t.Errorf("a new container on %s is %s, %v", h.Config.Name, ct.State, err)
 				}

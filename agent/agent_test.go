@@ -70,7 +70,7 @@ func TestThreeHosts(t *testing.T) {
 		c, err := hosts[2].Container(t.Context(), "web2")
 		agenttest.Must(t, err)
 		e, ram := l.Host(c.Host).Engine, int64(192<<20)
-		c, err = hosts[2].Set(t.Context(), "web2", api.SetRequest{RAM: &ram})
+		c, err = hosts[2].Set(t.Context(), "web2", api.SetRequest{"ram": ram})
 		agenttest.Must(t, err)
 		if c.Limits.RAM != ram || e.Limits(c.ID).RAM != ram {
 			t.Errorf("record %d, kernel %d, want %d", c.Limits.RAM, e.Limits(c.ID).RAM, ram)
@@ -78,10 +78,10 @@ func TestThreeHosts(t *testing.T) {
 		e.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("it uses more") })
 		less, boot := int64(64<<20), cluster.BootYes
 		_, err = hosts[2].Set(t.Context(), "web2", api.SetRequest{
-			RAM: &less, Name: new("other"), Hostname: new("other"), Text: new("other"), OnBoot: &boot, BootOrder: new(7), Labels: map[string]string{"tier": "other", "more": "yes"},
-			Rules: &cluster.Rules{Priority: 3}, IPAdd: []string{"auto"}, NICAdd: []cluster.NIC{{Name: "eth1"}}, Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
-			Firewall: &cluster.Firewall{In: "deny"}, NameServers: []string{"10.0.0.53"}, SearchDomains: []string{"example.org"}, Features: map[string]bool{"tun": true},
-			MountAdd: []cluster.Mount{{Source: "/srv", Path: "/srv"}},
+			"ram": less, "name": "other", "hostname": "other", "description": "other", "onboot": boot, "bootorder": 7, "labels": map[string]string{"tier": "other", "more": "yes"},
+			"priority": 3, "ip_add": []string{"auto"}, "nic": []cluster.NIC{{Name: "eth1"}}, "publish": []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
+			"firewall": &cluster.Firewall{In: "deny"}, "nameserver": []string{"10.0.0.53"}, "searchdomain": []string{"example.org"}, "feature": []string{"tun"},
+			"bind": []cluster.Mount{{Source: "/srv", Path: "/srv"}},
 		})
 		e.With(func(e *agenttest.Engine) { e.UpdateErr = nil })
 		agenttest.WantError(t, err, api.CodeRefused)
@@ -134,7 +134,7 @@ func TestLeaderLost(t *testing.T) {
 	old.Stop()
 	// The user sees no error: the request waits for the next leader.
 	c, err := rest[0].Create(t.Context(), api.CreateRequest{
-		Name: "after", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true, Host: rest[1].Config.Name,
+		Spec: cluster.Spec{Name: "after", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true, Host: rest[1].Config.Name,
 	})
 	agenttest.Must(t, err)
 	if c.State != cluster.Running {
@@ -171,7 +171,7 @@ func TestLeaderLost(t *testing.T) {
 		return err
 	})
 	began := time.Now()
-	_, err = last.Create(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}})
+	_, err = last.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.WantError(t, err, api.CodeNoQuorum)
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("it took %s to say that there is no quorum", took)

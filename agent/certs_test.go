@@ -220,7 +220,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	var load sync.WaitGroup
 	load.Go(func() {
 		for range 20 {
-			if _, err := hosts[1].Create(ctx, api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}, Start: true}); err != nil {
+			if _, err := hosts[1].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Start: true}); err != nil {
 				t.Errorf("create: %v", err)
 			}
 		}

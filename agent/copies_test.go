@@ -210,14 +210,14 @@ func (e *episode) undelete() {
 // protect switches high availability on, with times that the API would not accept.
 func (e *episode) protect() {
 	e.command("set --ha", func(ctx context.Context, h *agenttest.Host) error {
-		_, err := h.Node().Store.Commit(ctx, state.SetContainer{ID: e.world.id, RPOMS: new(worldRPO.Milliseconds()), MaxLagMS: new(worldMaxLag.Milliseconds())})
+		_, err := h.Node().Store.Commit(ctx, state.SetContainer{ID: e.world.id, Values: cluster.Values{"rpo": cluster.Millis(worldRPO.Milliseconds()), "max_lag": cluster.Millis(worldMaxLag.Milliseconds())}})
 		return err
 	})
 }
 
 func (e *episode) unprotect() {
 	e.command("set --ha=false", func(ctx context.Context, h *agenttest.Host) error {
-		_, err := h.Set(ctx, "db", api.SetRequest{HA: new(false)})
+		_, err := h.Set(ctx, "db", api.SetRequest{"ha": false})
 		return err
 	})
 }
@@ -361,7 +361,7 @@ func (e *episode) repair() {
 		switch c := e.record(); {
 		case c.InTrash():
 			e.undelete()
-		case !c.HA.Enabled():
+		case !c.HighlyAvailable():
 			e.protect()
 		case c.Operation == "" && !c.HA.Failover.Pending() && (c.Desired != cluster.WantRunning || c.State == cluster.Failed):
 			e.act("start")

@@ -22,7 +22,7 @@ func impatientCluster(t *testing.T, n int, failpoint func(host, point string)) *
 }
 
 func requestOn(name, host string) api.CreateRequest {
-	return api.CreateRequest{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true, Host: host}
+	return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true, Host: host}
 }
 
 // runHere runs a container on h, and repeats the request if a busy machine makes it fail.

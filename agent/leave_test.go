@@ -57,7 +57,7 @@ func TestHostLeaves(t *testing.T) {
 			_, err = leaving.Join(ctx, api.JoinRequest{Address: other.Config.Advertise, Token: other.JoinToken(time.Hour)})
 			agenttest.Must(t, err)
 			agenttest.Eventually(t, "the host that is back takes a container", func() error {
-				_, err := other.Create(ctx, api.CreateRequest{Name: "again", Template: "tiny", Host: name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+				_, err := other.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: name, Start: true})
 				return err
 			})
 		})
@@ -74,8 +74,10 @@ func TestLeaveIsRejected(t *testing.T) {
 	_, err := alive.CreateVolume(ctx, api.VolumeRequest{Name: "site", Source: "/mnt/site"})
 	agenttest.Must(t, err)
 	lost := api.CreateRequest{
-		Name: "lost", Template: "tiny", Host: dead.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
-		Mounts: []cluster.Mount{{Volume: "site", Path: "/srv"}},
+		Spec: cluster.Spec{
+			Name: "lost", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20},
+			Mounts: []cluster.Mount{{Volume: "site", Path: "/srv"}},
+		}, Host: dead.Config.Name, Start: true,
 	}
 	c, err := hosts[0].Create(ctx, lost)
 	agenttest.Must(t, err)
@@ -125,7 +127,7 @@ func TestSourceIsRemovedAfterCommit(t *testing.T) {
 	hosts[0].WaitForThreeVoters()
 	f := l.Followers()
 	source, target := f[0], f[1]
-	c, err := hosts[0].Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: source.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}})
+	c, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: source.Config.Name})
 	agenttest.Must(t, err)
 	source.Stop()
 	apply := func(c state.Command) {
@@ -133,7 +135,7 @@ func TestSourceIsRemovedAfterCommit(t *testing.T) {
 		agenttest.Must(t, err)
 	}
 	apply(state.BeginMigration{Operation: cluster.Operation{
-		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.Config.Name, To: target.Config.Name, Mode: cluster.ModeLive, Started: time.Now(),
+		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.Config.Name, Migration: cluster.Migration{To: target.Config.Name, Mode: cluster.ModeLive}, Started: time.Now(),
 	}})
 	apply(state.CommitMigration{Operation: "m"})
 	agenttest.Eventually(t, "it is down, and not removed", func() error {

@@ -148,7 +148,7 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	s := scraper{l, h.NewUser("prometheus", cluster.RoleViewer, "")}
 	h.Replicate("db", time.Second)
 	_, err := h.Create(t.Context(), api.CreateRequest{
-		Name: "web", Template: "tiny", Host: "host1", Start: true, Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100},
+		Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100}}, Host: "host1", Start: true,
 	})
 	agenttest.Must(t, err)
 	h.Engine.With(func(e *agenttest.Engine) {
@@ -215,8 +215,10 @@ func TestScrapeTime(t *testing.T) {
 	var batch api.CreateManyRequest
 	for i := range containers {
 		batch.Containers = append(batch.Containers, api.CreateRequest{
-			Name: fmt.Sprint("web-", i), Template: "tiny", Host: "host2", Start: true,
-			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 16 << 20, PIDs: 100},
+			Spec: cluster.Spec{
+				Name: fmt.Sprint("web-", i), Template: "tiny",
+				Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 16 << 20, PIDs: 100},
+			}, Host: "host2", Start: true,
 		})
 	}
 	_, err := l.Hosts[0].UpdateSettings(t.Context(), api.Settings{Policy: cluster.Policy{DiskPercent: 200}})

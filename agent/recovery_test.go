@@ -21,7 +21,7 @@ func createAndAwait(l *agenttest.Cluster, h *agenttest.Host, name string) api.Co
 	l.T.Helper()
 	var c api.Container
 	agenttest.Eventually(l.T, name+" is created", func() (err error) {
-		c, err = h.Create(l.T.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+		c, err = h.Create(l.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true})
 		if api.CodeOf(err) == api.CodeConflict { // an attempt with an unknown outcome has succeeded
 			c, err = h.Container(l.T.Context(), name)
 		}

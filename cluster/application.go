@@ -22,17 +22,6 @@ type Application struct {
 	StopSignal string            `json:"stop_signal,omitempty"` // name or number; empty: SIGTERM
 }
 
-// ApplicationChange changes the non-nil fields of an Application. An empty value selects that of the template.
-type ApplicationChange struct {
-	Entrypoint *[]string         `json:"entrypoint,omitempty"`
-	Command    *[]string         `json:"command,omitempty"`
-	Env        map[string]string `json:"env,omitempty"`       // merged
-	EnvDel     []string          `json:"unset_env,omitempty"` // names; applied before env
-	User       *string           `json:"user,omitempty"`
-	WorkDir    *string           `json:"workdir,omitempty"`
-	StopSignal *string           `json:"stop_signal,omitempty"`
-}
-
 // HiddenValue replaces the value of an environment variable for a user who may not read it.
 const HiddenValue = "(hidden)"
 
@@ -43,7 +32,7 @@ const maxApplication = 64 << 10
 // container boots the init of its template instead, and then only Env is set.
 func (a Application) Over(image Application) Application {
 	out := Application{
-		Entrypoint: image.Entrypoint, Command: image.Command, Env: mergeEnv(image.Env, a.Env),
+		Entrypoint: image.Entrypoint, Command: image.Command, Env: MergeEnv(image.Env, a.Env),
 		User: cmp.Or(a.User, image.User), WorkDir: cmp.Or(a.WorkDir, image.WorkDir), StopSignal: cmp.Or(a.StopSignal, image.StopSignal),
 	}
 	if len(a.Entrypoint) > 0 { // the image's command was meant for the image's entry point
@@ -98,49 +87,21 @@ func (a Application) Equal(b Application) bool {
 		a.User == b.User && a.WorkDir == b.WorkDir && a.StopSignal == b.StopSignal
 }
 
-// With returns the settings after a change.
-func (a Application) With(c ApplicationChange) Application {
-	kept := maps.Clone(a.Env)
-	maps.DeleteFunc(kept, func(name, _ string) bool { return slices.Contains(c.EnvDel, name) })
-	return Application{
-		Entrypoint: append([]string(nil), *cmp.Or(c.Entrypoint, &a.Entrypoint)...),
-		Command:    append([]string(nil), *cmp.Or(c.Command, &a.Command)...),
-		Env:        mergeEnv(kept, c.Env),
-		User:       *cmp.Or(c.User, &a.User), WorkDir: *cmp.Or(c.WorkDir, &a.WorkDir), StopSignal: *cmp.Or(c.StopSignal, &a.StopSignal),
-	}
-}
-
-// ChangeTo returns the smallest change that turns a into b.
-func (a Application) ChangeTo(b Application) ApplicationChange {
-	list := func(from, to []string) *[]string {
-		if slices.Equal(from, to) {
-			return nil
-		}
-		return new(append([]string{}, to...)) // null would mean no change
-	}
-	word := func(from, to string) *string {
-		if from == to {
-			return nil
-		}
-		return &to
-	}
-	c := ApplicationChange{
-		Entrypoint: list(a.Entrypoint, b.Entrypoint), Command: list(a.Command, b.Command),
-		User: word(a.User, b.User), WorkDir: word(a.WorkDir, b.WorkDir), StopSignal: word(a.StopSignal, b.StopSignal),
-	}
-	for _, name := range slices.Sorted(maps.Keys(mergeEnv(a.Env, b.Env))) {
-		was, had := a.Env[name]
-		if is, has := b.Env[name]; !has {
-			c.EnvDel = append(c.EnvDel, name)
+// EnvChanges returns the variables to set and the sorted names to remove, to turn one environment into another.
+func EnvChanges(from, to map[string]string) (set map[string]string, removed []string) {
+	for _, name := range slices.Sorted(maps.Keys(MergeEnv(from, to))) {
+		was, had := from[name]
+		if is, has := to[name]; !has {
+			removed = append(removed, name)
 		} else if !had || was != is {
-			c.Env = mergeEnv(c.Env, map[string]string{name: is})
+			set = MergeEnv(set, map[string]string{name: is})
 		}
 	}
-	return c
+	return set, removed
 }
 
-// mergeEnv returns a new map with the variables of both, or nil if there are none.
-func mergeEnv(base, over map[string]string) map[string]string {
+// MergeEnv returns a new map with the variables of both, or nil if there are none.
+func MergeEnv(base, over map[string]string) map[string]string {
 	if len(base)+len(over) == 0 {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -34,8 +35,11 @@ func TestApplicationChanges(t *testing.T) {
 	a := Application{Command: []string{"x"}, Env: map[string]string{"A": "1", "B": "2"}, User: "u"}
 	b := Application{Entrypoint: []string{"y"}, Env: map[string]string{"A": "3", "C": ""}, WorkDir: "/w", StopSignal: "INT"}
 	for _, pair := range [][2]Application{{a, b}, {b, a}, {a, {}}} {
-		if got := pair[0].With(pair[0].ChangeTo(pair[1])); !got.Equal(pair[1]) {
-			t.Errorf("got %+v, not %+v", got, pair[1])
+		set, removed := EnvChanges(pair[0].Env, pair[1].Env)
+		got := MergeEnv(pair[0].Env, set)
+		maps.DeleteFunc(got, func(name, _ string) bool { return slices.Contains(removed, name) })
+		if !maps.Equal(got, pair[1].Env) {
+			t.Errorf("got %+v, not %+v", got, pair[1].Env)
 		}
 	}
 	if hidden := a.WithoutSecrets(); hidden.Check() == nil || !slices.Equal(a.Environment(), []string{"A=1", "B=2"}) {

@@ -85,71 +85,24 @@ func RequiredCores(limit, hostCores int64) int64 {
 	return min(limit, hostCores)
 }
 
-// Container is one system container: its settings, its owner, and the owner's last report.
+// Container is one system container: its identity, its Spec, its Status, and bookkeeping that the API does not show as
+// it is stored.
 type Container struct {
-	ID         int             `json:"id"` // CTID, from 101 up
-	Name       string          `json:"name"`
-	Project    string          `json:"project,omitempty"` // empty: the default project
-	Host       string          `json:"host"`              // the owner; empty: waiting for capacity
-	Generation uint64          `json:"generation"`        // incremented by every migration commit
-	Desired    Desired         `json:"desired"`
-	Epoch      uint64          `json:"epoch"` // incremented by every requested start, stop and restart
-	Arrival    Arrival         `json:"arrival,omitzero"`
-	State      ContainerState  `json:"state"`
-	Detail     string          `json:"detail,omitempty"` // why it failed or was restarted
-	Template   string          `json:"template"`
-	Digest     string          `json:"digest"` // of the template
-	Limits     Limits          `json:"limits"`
-	Rules      Rules           `json:"rules,omitzero"`
-	Mounts     []Mount         `json:"mounts,omitempty"` // host directories and volumes
-	Features   Features        `json:"features,omitempty"`
-	Scripts    Scripts         `json:"scripts,omitempty"`
-	Hostname   string          `json:"hostname"`
-	Addresses  []string        `json:"addresses"` // CIDR notation
-	MAC        string          `json:"mac"`
-	Network    string          `json:"network,omitempty"`  // qualified name of the network of eth0; empty: the default network
-	NICs       []NIC           `json:"nics,omitempty"`     // interfaces other than eth0
-	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: allow everything
-	Ports      []PublishedPort `json:"ports,omitempty"`    // forwarded to it by every host
+	ID      int    `json:"id"`                // CTID, from 101 up
+	Project string `json:"project,omitempty"` // empty: the default project
+	Spec           // Network is a qualified name
+	Status
 
-	Application Application `json:"application,omitzero"` // overrides the template's image
-
-	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
-	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
+	Scripts Scripts `json:"scripts,omitempty"`
+	// UserData is the input of cloud-init at the first boot. It is a secret, which no response includes.
+	UserData  string     `json:"user_data,omitempty"`
+	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
+	HA        HA         `json:"ha,omitzero"`         // zero: it never had a standby
+	Arrival   Arrival    `json:"arrival,omitzero"`
 	// DNSSerial is incremented when a host changes its address, because the cluster's name servers are the hosts.
 	DNSSerial uint64 `json:"dns_serial,omitempty"`
-
-	// NetworkFault names the addresses and routes that the running container has removed; empty: none.
-	NetworkFault string `json:"network_fault,omitempty"`
 	// DiskFault is set while the container's disks cannot be used on its host.
 	DiskFault *DiskFault `json:"disk_fault,omitempty"`
-	// UserData is the input of cloud-init at the first boot. It is a secret, which no response includes.
-	UserData string `json:"user_data,omitempty"`
-
-	UIDBase   uint32            `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
-	Labels    map[string]string `json:"labels,omitempty"`
-	Operation string            `json:"operation,omitempty"` // the migration or task that locks it
-	Created   time.Time         `json:"created"`
-	Restarted int               `json:"restarted,omitempty"`  // number of restarts from disk after a fault or by policy
-	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last such restart, until the start is reported
-	Placement string            `json:"placement,omitempty"`  // why its first host was chosen
-	History   []Event           `json:"history,omitempty"`    // later placement events, oldest first
-	Preflight *PreflightResult  `json:"verdict,omitempty"`    // latest preflight; nil: not running, or not checked yet
-	GraceMS   int64             `json:"grace_ms,omitempty"`   // stop timeout before it is killed; 0: the default
-	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what to do when its host boots
-	BootOrder int               `json:"boot_order,omitempty"` // higher values start first
-	Restart   RestartPolicy     `json:"restart,omitempty"`    // what to do when its init exits
-	Disabled  bool              `json:"disabled,omitempty"`   // stopped and cannot be started
-	Text      string            `json:"text,omitempty"`       // the user's description
-	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // oldest first
-	HA        HA                `json:"ha,omitzero"`          // zero: never highly available
-	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was moved to the trash; zero: not in the trash
-	Traffic   Traffic           `json:"traffic,omitzero"`     // total on its previous hosts
-	Backup    BackupStatus      `json:"backup,omitzero"`      // results of its last backups
-
-	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
-	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
-	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 
 	// FormerSpace is the Limits.DiskSpace that the private layer keeps until a boot has shrunk it; 0: it has its size.
 	FormerSpace int64 `json:"former_space,omitempty"`
@@ -161,6 +114,38 @@ type Container struct {
 	Origin   Origin `json:"origin,omitzero"`    // the container that it continues after a restore; zero: none
 
 	RestoredFrom string `json:"restored_from,omitempty"` // ID of the backup of its origin that it was restored from
+}
+
+// Status is what the cluster has decided for a container, and what its host last reported. The API shows all of it.
+type Status struct {
+	Host       string         `json:"host"`       // the owner; empty while the container waits for capacity
+	Generation uint64         `json:"generation"` // increases by one with every committed migration
+	Desired    Desired        `json:"desired"`
+	Epoch      uint64         `json:"epoch"`              // increases with every start, stop and restart that a user requests
+	GraceMS    int64          `json:"grace_ms,omitempty"` // time to exit before it is killed; 0: the default
+	State      ContainerState `json:"state"`
+	Detail     string         `json:"detail,omitempty"` // why the container failed or was restarted
+	Digest     string         `json:"digest"`           // of the template
+	MAC        string         `json:"mac"`
+	UIDBase    uint32         `json:"uid_base"`            // first of the 65536 host UIDs and GIDs of its user namespace
+	Operation  string         `json:"operation,omitempty"` // ID of the operation that has locked the container
+	Created    time.Time      `json:"created"`
+
+	// NetworkFault names the addresses and routes that the running container has removed.
+	NetworkFault string `json:"network_fault,omitempty"`
+	// Lost is the migration that caused the last restart, until the start is reported.
+	Lost      string           `json:"lost,omitempty"`
+	Restarted int              `json:"restarted,omitempty"` // number of restarts from disk after a fault or by policy
+	Placement string           `json:"placement,omitempty"` // why the scheduler chose the first host
+	History   []Event          `json:"history,omitempty"`   // later placement decisions, oldest first
+	Preflight *PreflightResult `json:"preflight,omitempty"` // the last one; nil: not running, or not checked yet
+	Traffic   Traffic          `json:"traffic,omitzero"`    // total on its previous hosts
+	Backup    BackupStatus     `json:"backup,omitzero"`     // results of its last backups
+
+	HasLayer    bool      `json:"has_layer,omitempty"`    // its private layer was created, so a missing one is an error
+	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
+	Trashed     time.Time `json:"trashed,omitzero"`       // when it was destroyed; zero: not in the trash
+	TrashedTick int64     `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 }
 
 // StartedBut begins the part of Container.Detail that names the disks that a start could not resize or reserve.
@@ -212,4 +197,4 @@ func (c *Container) BareAddresses() []netip.Addr {
 const TrashTick = time.Minute
 
 // InTrash reports whether the container was destroyed and can still be restored.
-func (c *Container) InTrash() bool { return !c.Trashed.IsZero() }
+func (s *Status) InTrash() bool { return !s.Trashed.IsZero() }

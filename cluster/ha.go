@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -13,12 +12,9 @@ func Seconds(d time.Duration) string { return (d + time.Second - 1).Truncate(tim
 // UnsyncedLost is part of the error for missing data that a standby still has. A failover then sends no last sync.
 const UnsyncedLost = "the writes since the last sync are lost"
 
-// HA holds the high-availability settings and status of a container.
+// HA holds the status of the standby of a highly available container.
 type HA struct {
-	RPOMS int64 `json:"rpo_ms,omitempty"` // the lag that the standby should not exceed; 0: high availability is off
-	// MaxLagMS is the lag above which a standby does not take over by itself; 0: MaxLagFactor times the RPO.
-	MaxLagMS int64  `json:"max_lag_ms,omitempty"`
-	Standby  string `json:"standby,omitempty"` // the host that keeps a copy of the disks; empty: none
+	Standby string `json:"standby,omitempty"` // the host that keeps a copy of the disks; empty: none
 	// Serial identifies the assignment of Standby. It is incremented whenever Standby changes, and is never reset.
 	Serial uint64 `json:"serial,omitempty"`
 	// Ready means that Standby has a complete copy of the current disks, and that the owner runs the container only
@@ -54,22 +50,8 @@ type LeftBehind struct {
 	At     time.Time `json:"at"`      // of the failover
 }
 
-// Settings returns what the user has chosen.
-func (h HA) Settings() HA { return HA{RPOMS: h.RPOMS, MaxLagMS: h.MaxLagMS} }
-
-// MaxLag returns the lag above which the standby takes over only if a user accepts the loss.
-func (h HA) MaxLag() time.Duration {
-	return time.Duration(cmp.Or(h.MaxLagMS, MaxLagFactor*h.RPOMS)) * time.Millisecond
-}
-
-// Enabled reports whether the container is to be kept highly available.
-func (h HA) Enabled() bool { return h.RPOMS > 0 }
-
 // Leased reports whether the owner has promised to run the container only under a lease from this standby.
 func (h HA) Leased() bool { return h.Ready || h.CopyLost }
-
-// RPO returns the recovery point objective.
-func (h HA) RPO() time.Duration { return time.Duration(h.RPOMS) * time.Millisecond }
 
 // Failover is a takeover that was begun and is neither committed nor aborted. The quorum grants no lease meanwhile.
 type Failover struct {
@@ -115,7 +97,7 @@ func (c *Container) DiskLayout() string {
 // CheckFailover returns ErrConflict unless the container's standby could take over.
 func (c *Container) CheckFailover() error {
 	switch {
-	case !c.HA.Enabled():
+	case !c.HighlyAvailable():
 		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Key())
 	case c.HA.Standby == "":
 		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Key())

@@ -6,34 +6,33 @@ import (
 )
 
 // Limits bound what a container may use. Zero means no limit, except CPUUnits (1024 by default) and RAM (must be set).
+// The JSON has every limit, because an omitted one stands for its default in a request.
 type Limits struct {
-	RAM      int64   `json:"ram"`               // bytes
-	Swap     int64   `json:"swap"`              // bytes beyond RAM
-	MilliCPU int64   `json:"milli_cpu"`         // millicores
-	CPUUnits int64   `json:"cpu_units"`         // relative CPU weight; 1024 is normal
-	Disk     int64   `json:"disk"`              // bytes of the private layer that are reserved on the host
-	Network  BitRate `json:"network,omitempty"` // bits per second that are reserved on the host
+	RAM       int64      `json:"ram"`       // memory in bytes
+	Swap      int64      `json:"swap"`      // bytes of swap in addition to ram
+	SoftRAM   int64      `json:"ram_soft"`  // bytes above which memory is reclaimed
+	MilliCPU  Millicores `json:"cpus"`      // CPU time
+	CPUUnits  int64      `json:"cpuunits"`  // relative CPU weight; 1024 is normal
+	CPUCount  int64      `json:"cpu_count"` // CPUs visible inside; 0: enough for cpus
+	CPUMask   string     `json:"cpu_mask"`  // allowed CPUs, such as "0-3,8" or "all"; empty: the host chooses
+	NUMANodes string     `json:"numa"`      // allowed NUMA nodes; empty: all
+	PIDs      int64      `json:"pids"`      // processes and threads
+	Disk      int64      `json:"disk"`      // bytes of the private layer that are reserved on the host
+	Files     int64      `json:"inodes"`    // files in the private layer; 0: derived from disk
 
-	Files    int64 `json:"files,omitempty"`     // inodes of the private layer
-	SoftRAM  int64 `json:"ram_soft,omitempty"`  // bytes of RAM above which memory is reclaimed
-	CPUCount int64 `json:"cpu_count,omitempty"` // CPUs visible inside; 0: enough for MilliCPU
-	// CPUMask lists the allowed CPUs ("0-3,8") or is AllCPUs. If it is empty, the host chooses CPUCount CPUs.
-	CPUMask   string  `json:"cpu_mask,omitempty"`
-	NUMANodes string  `json:"numa_nodes,omitempty"` // same syntax as CPUMask
-	PIDs      int64   `json:"pids,omitempty"`       // processes and threads
-	IOWeight  int64   `json:"io_weight,omitempty"`  // 1 to 1000, 100 is normal
-	ReadRate  int64   `json:"read_rate,omitempty"`  // bytes per second
-	WriteRate int64   `json:"write_rate,omitempty"`
-	ReadIOPS  int64   `json:"read_iops,omitempty"` // operations per second
-	WriteIOPS int64   `json:"write_iops,omitempty"`
-	NetIn     BitRate `json:"net_in,omitempty"` // bits per second to the container
-	NetOut    BitRate `json:"net_out,omitempty"`
+	SoftDisk      int64 `json:"disk_soft"`       // bytes above which an event is recorded
+	SoftFiles     int64 `json:"inodes_soft"`     // files above which an event is recorded
+	SoftOpenFiles int64 `json:"open_files_soft"` // open files above which an event is recorded
+	SoftSockets   int64 `json:"sockets_soft"`    // sockets above which an event is recorded
 
-	// Exceeding a soft limit only records an event.
-	SoftDisk      int64 `json:"disk_soft,omitempty"`       // bytes
-	SoftFiles     int64 `json:"files_soft,omitempty"`      // inodes
-	SoftOpenFiles int64 `json:"open_files_soft,omitempty"` // descriptors of all processes
-	SoftSockets   int64 `json:"sockets_soft,omitempty"`
+	IOWeight    int64   `json:"io_weight"`    // from 1 to 1000; 100 is normal
+	ReadRate    int64   `json:"read_rate"`    // bytes per second
+	WriteRate   int64   `json:"write_rate"`   // bytes per second
+	ReadIOPS    int64   `json:"read_iops"`    // operations per second
+	WriteIOPS   int64   `json:"write_iops"`   // operations per second
+	NetIn       BitRate `json:"net_in"`       // bits per second to the container
+	NetOut      BitRate `json:"net_out"`      // bits per second from the container
+	NetReserved BitRate `json:"net_reserved"` // bits per second that are reserved on the host
 }
 
 // AllCPUs as a mask lets a container see and use all CPUs of its host.
@@ -41,7 +40,8 @@ const AllCPUs = "all"
 
 // Resources returns what these limits reserve on a host, not counting rules or volumes.
 func (l Limits) Resources() Resources {
-	return Resources{MilliCPU: l.MilliCPU, RAM: l.RAM, Disk: l.DiskSpace(), Network: l.Network, Containers: 1, Cores: l.MilliCPU}
+	cpu := int64(l.MilliCPU)
+	return Resources{MilliCPU: cpu, RAM: l.RAM, Disk: l.DiskSpace(), Network: l.NetReserved, Containers: 1, Cores: cpu}
 }
 
 // The inodes of a private layer.
@@ -49,13 +49,12 @@ const (
 	inodeSize        = 256     // bytes on the host
 	bytesPerInode    = 8 << 10 // of Disk, unless Files is set
 	minBytesPerInode = 1 << 10
-	maxFiles         = 1 << 30
 )
 
 // DiskSpace returns the bytes that a private layer with these limits counts on its host and in quotas: Disk, and the
 // tables of the inodes beyond the usual number.
 func (l Limits) DiskSpace() int64 {
-	return min(l.Disk, maxLimit) + max(0, min(l.Files, maxFiles)-l.Disk/bytesPerInode)*inodeSize
+	return min(l.Disk, maxLimit) + max(0, min(l.Files, MaxFiles)-l.Disk/bytesPerInode)*inodeSize
 }
 
 // VisibleCPUs returns how many CPUs the container sees. Zero means all CPUs, or those of its mask.
@@ -66,7 +65,7 @@ func (l Limits) VisibleCPUs() int64 {
 	case l.CPUCount > 0:
 		return l.CPUCount
 	}
-	return (l.MilliCPU + 999) / 1000
+	return int64(l.MilliCPU+999) / 1000
 }
 
 // Allowed ranges of limits.
@@ -77,10 +76,11 @@ const (
 	MaxIOWeight = 1000
 	MinPIDs     = 8
 	MinFiles    = 1024
+	MaxFiles    = 1 << 30
 	MinNet      = 64_000  // bits per second
 	MinDiskRate = 8 << 10 // bytes per second
 	maxLimit    = 1 << 60
-	maxCPU      = 8192
+	MaxCPUCount = 8192
 )
 
 // Check returns ErrInvalid if the limits are invalid or inconsistent.
@@ -96,13 +96,13 @@ func (l Limits) Check() error {
 		return Refuse(ErrInvalid, "the disk size cannot be negative; use 0 for no disk limit")
 	case l.Files < 0 || l.Files > 0 && l.Files < MinFiles:
 		return Refuse(ErrInvalid, "a container needs at least %d inodes; use 0 for no limit", MinFiles)
-	case l.Files > maxFiles:
-		return Refuse(ErrInvalid, "a container can have at most %d inodes", maxFiles)
+	case l.Files > MaxFiles:
+		return Refuse(ErrInvalid, "a container can have at most %d inodes", MaxFiles)
 	case l.Disk > 0 && l.Files > l.Disk/minBytesPerInode:
 		return Refuse(ErrInvalid, "a disk of %s can have at most %d inodes; lower --inodes or raise --disk", Bytes(l.Disk), l.Disk/minBytesPerInode)
 	case l.CPUUnits < MinCPUUnits || l.CPUUnits > MaxCPUUnits:
 		return Refuse(ErrInvalid, "cpu units must be between %d and %d, 1024 is normal", MinCPUUnits, MaxCPUUnits)
-	case l.Network < 0:
+	case l.NetReserved < 0:
 		return Refuse(ErrInvalid, "the reserved bandwidth cannot be negative; use 0 to reserve none")
 	case l.SoftRAM < 0 || l.SoftRAM > l.RAM:
 		return Refuse(ErrInvalid, "the soft memory limit must be between 0 and the limit, %s", Bytes(l.RAM))
@@ -124,7 +124,7 @@ func (l Limits) Check() error {
 
 func (l Limits) checkCPUs() error {
 	switch {
-	case l.CPUCount < 0 || l.CPUCount > maxCPU:
+	case l.CPUCount < 0 || l.CPUCount > MaxCPUCount:
 		return Refuse(ErrInvalid, "invalid CPU count %d", l.CPUCount)
 	case l.CPUMask != "" && l.CPUCount > 0:
 		return Refuse(ErrInvalid, "cannot set both a CPU mask and a CPU count; choose one")
@@ -167,7 +167,7 @@ func isRangeList(text string) bool {
 		}
 		a, errA := strconv.ParseUint(from, 10, 16)
 		b, errB := strconv.ParseUint(to, 10, 16)
-		if errA != nil || errB != nil || a > b || b >= maxCPU {
+		if errA != nil || errB != nil || a > b || b >= MaxCPUCount {
 			return false
 		}
 	}

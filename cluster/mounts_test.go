@@ -27,12 +27,12 @@ func TestMountsAreChecked(t *testing.T) {
 		ct Container
 		ok bool
 	}{
-		{Container{Host: "h1", Mounts: []Mount{shared}}, true},
-		{Container{Host: "h1", Mounts: []Mount{local}}, false},
-		{Container{Host: "h1", Mounts: []Mount{local}, Rules: Rules{Pinned: "h1"}}, true},
-		{Container{Host: "h1", Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}, false},
-		{Container{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}, true}, // it waits for capacity there
-		{Container{Host: "h1", Mounts: []Mount{shared, shared}}, false},
+		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{shared}}}, true},
+		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}}}, false},
+		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h1"}}}, true},
+		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}}, false},
+		{Container{Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}}, true}, // it waits for capacity there
+		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{shared, shared}}}, false},
 	} {
 		if err := c.ct.CheckMounts(); (err == nil) != c.ok {
 			t.Errorf("%+v: %v", c.ct.Mounts, err)

@@ -29,47 +29,57 @@ const (
 	OpAborted   OperationStatus = "aborted"
 )
 
-// Operation records a multi-step change, so that a restarted agent or a new leader can finish it or roll it back.
+// Operation records a multi-step change, so that a restarted agent or a new leader can finish it or roll it back. It has
+// the payload of its kind, and the others are zero: a Migration, a Plan, a Task or a BackupJob.
 type Operation struct {
 	ID         string          `json:"id"`
 	Kind       OperationKind   `json:"kind"`
 	Status     OperationStatus `json:"status"`
-	Container  int             `json:"container,omitempty"`  // migrate; preempt: the waiting container
-	Generation uint64          `json:"generation,omitempty"` // migrate: the generation on the source
-	From       string          `json:"from,omitempty"`
-	To         string          `json:"to,omitempty"`
-	Mode       string          `json:"mode,omitempty"` // migrate: one of Modes
+	Container  int             `json:"container,omitempty"`  // that it works on, or that a preemption is for
+	Generation uint64          `json:"generation,omitempty"` // of that container when the operation began
+	From       string          `json:"from,omitempty"`       // the host that owned that container then
+	Parent     string          `json:"parent,omitempty"`     // ID of the operation that it is a step of
+	Why        string          `json:"why,omitempty"`
+	Error      string          `json:"error,omitempty"`
+	Refused    bool            `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
+	Started    time.Time       `json:"started"`
+	Ended      time.Time       `json:"ended,omitzero"`
+
+	Migration
+	Plan
+	Task   *Task      `json:"task,omitempty"`   // of a local operation
+	Backup *BackupJob `json:"backup,omitempty"` // of an operation on backups
+}
+
+// Migration is the payload of an operation of kind OpMigrate.
+type Migration struct {
+	To   string `json:"to,omitempty"`   // migration: the target host
+	Mode string `json:"mode,omitempty"` // migration: one of Modes
 	// MaxDowntimeMS limits the downtime; 0 means no limit. The migration is refused if the prediction is higher, and
 	// aborted if the limit is exceeded before the commit.
-	MaxDowntimeMS int64         `json:"max_downtime_ms,omitempty"`
-	Force         bool          `json:"force,omitempty"`   // migrate: terminate exec sessions
-	Volumes       []string      `json:"volumes,omitempty"` // migrate: sources of the volumes that migrate too
-	Parent        string        `json:"parent,omitempty"`
-	Why           string        `json:"why,omitempty"`
-	Host          string        `json:"host,omitempty"`      // drain; preempt: where capacity is freed
-	Steps         []Move        `json:"steps,omitempty"`     // plan: its moves
-	Parallel      int           `json:"width,omitempty"`     // plan: concurrent moves; 0 means 1
-	Partial       bool          `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
-	Automatic     bool          `json:"automatic,omitempty"` // plan: created by the cluster, not by a user
-	Standbys      []StandbyMove `json:"standbys,omitempty"`  // plan: what it does with standbys after its steps
-	Freed         []string      `json:"freed,omitempty"`     // plan: hosts that it empties
-	Kept          []string      `json:"kept,omitempty"`      // plan: what it skips, and why
-	Park          bool          `json:"park,omitempty"`      // plan: power off the freed hosts
-	Leave         bool          `json:"leave,omitempty"`     // drain: remove the host afterwards
-	Maintenance   *Maintenance  `json:"round,omitempty"`     // maintain
-	Error         string        `json:"error,omitempty"`
-	Refused       bool          `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
-	Started       time.Time     `json:"started"`
-	Ended         time.Time     `json:"ended,omitzero"`
-	Result        *MoveResult   `json:"result,omitempty"`
-	Restarted     bool          `json:"restarted,omitempty"` // migrate: a fault lost the memory, and the restart was counted
-	Task          *Task         `json:"task,omitempty"`      // task: its parameters
-	Backup        *BackupJob    `json:"backup,omitempty"`    // of an operation on backups
-
+	MaxDowntimeMS int64       `json:"max_downtime_ms,omitempty"`
+	Force         bool        `json:"force,omitempty"`   // migration: exec sessions are killed
+	Volumes       []string    `json:"volumes,omitempty"` // migration: sources of the volumes that migrate too
+	Result        *MoveResult `json:"result,omitempty"`
+	Restarted     bool        `json:"restarted,omitempty"` // migration: the memory was lost, and the restart was counted
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`
-	// Offline lets a plan restart containers that cannot be migrated live.
-	Offline bool `json:"offline,omitempty"`
+}
+
+// Plan is the payload of an operation that consists of migrations, such as a drain.
+type Plan struct {
+	Host        string        `json:"host,omitempty"`        // that a drain or a preemption frees
+	Steps       []Move        `json:"steps,omitempty"`       // plan: its migrations
+	Parallel    int           `json:"parallel,omitempty"`    // plan: concurrent migrations; 0 means 1
+	Partial     bool          `json:"partial,omitempty"`     // plan: skip containers that cannot be migrated
+	Offline     bool          `json:"offline,omitempty"`     // plan: restart containers that cannot be migrated live
+	Automatic   bool          `json:"automatic,omitempty"`   // plan: created by the cluster, not by a user
+	Standbys    []StandbyMove `json:"standbys,omitempty"`    // plan: what it does with standbys after its steps
+	Freed       []string      `json:"freed,omitempty"`       // plan: hosts that it empties
+	Kept        []string      `json:"kept,omitempty"`        // plan: what it leaves in place, and why
+	Park        bool          `json:"park,omitempty"`        // plan: power off the freed hosts
+	Leave       bool          `json:"leave,omitempty"`       // drain: remove the host afterwards
+	Maintenance *Maintenance  `json:"maintenance,omitempty"` // state of a rolling maintenance
 }
 
 // Final reports whether the operation has ended.

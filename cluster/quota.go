@@ -81,7 +81,7 @@ func (c *Container) Usage() (u Usage) {
 		return u
 	}
 	u.Containers, u.RAM = 1, Charge(Charge(c.Limits.RAM)+Charge(c.Limits.Swap))
-	if u.MilliCPU = Charge(c.Limits.MilliCPU); u.MilliCPU == 0 {
+	if u.MilliCPU = Charge(int64(c.Limits.MilliCPU)); u.MilliCPU == 0 {
 		u.NoCPULimit = 1
 	}
 	return u

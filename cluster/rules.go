@@ -67,20 +67,20 @@ type Affinity struct {
 
 // Rules restrict where a container may run and when it may be migrated.
 type Rules struct {
-	Constraints []Constraint `json:"constraints,omitempty"`
-	Affinities  []Affinity   `json:"affinities,omitempty"`
-	Group       string       `json:"group,omitempty"`        // counted by the next two limits
+	Constraints []Constraint `json:"constraint,omitempty"`   // requirements on the host
+	Affinities  []Affinity   `json:"affinity,omitempty"`     // preferences for hosts
+	Group       string       `json:"group,omitempty"`        // the group that max_per_host and max_per_zone count
 	MaxPerHost  int          `json:"max_per_host,omitempty"` // group members per host, including this one; 0: no limit
-	MaxPerZone  int          `json:"max_per_zone,omitempty"` // the same per "zone" label; unlabeled hosts form one zone
-	Priority    int          `json:"priority,omitempty"`     // higher may preempt lower; below 0: not protected against host loss
+	MaxPerZone  int          `json:"max_per_zone,omitempty"` // the same per zone; hosts without a zone form one
+	Priority    int          `json:"priority,omitempty"`     // higher may preempt lower; below 0: no failover capacity
 	Preempt     Preempt      `json:"preempt,omitempty"`      // how it may preempt others; empty: by live migration
-	Policy      Placement    `json:"policy,omitempty"`
-	Pinned      string       `json:"pinned,omitempty"`    // the only allowed host
-	Guarantee   int64        `json:"guarantee,omitempty"` // bytes of memory reserved regardless of overcommit
-	Stay        bool         `json:"stay,omitempty"`      // only a drain may migrate it
-	Window      Window       `json:"window,omitzero"`     // when plans may migrate it
+	Policy      Placement    `json:"policy,omitempty"`       // empty: the cluster's
+	Pinned      string       `json:"pin,omitempty"`          // the only allowed host
+	Guarantee   int64        `json:"guarantee,omitempty"`    // bytes of memory reserved regardless of overcommit
+	Stay        bool         `json:"stay,omitempty"`         // only a drain may migrate it
+	Window      Window       `json:"window,omitzero"`        // when plans may migrate it
 	// MaxDowntimeMS limits the downtime of migrations in plans; 0 means no limit.
-	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
+	MaxDowntimeMS Millis `json:"max_downtime,omitempty"`
 }
 
 // Limits of rules.
@@ -101,8 +101,8 @@ const (
 	GroupKey = "group"
 )
 
-// IsZero reports whether there are no rules.
-func (r Rules) IsZero() bool { return r.Equal(Rules{}) }
+// Unrestricted reports whether there are no rules.
+func (r Rules) Unrestricted() bool { return r.Equal(Rules{}) }
 
 // Equal reports whether two containers have the same rules.
 func (r Rules) Equal(o Rules) bool { return reflect.DeepEqual(r, o) }
@@ -173,6 +173,9 @@ func ParseConstraint(s string) (Constraint, error) {
 	}
 	return c, c.check()
 }
+
+// String formats the affinity for ParseAffinity.
+func (a Affinity) String() string { return fmt.Sprintf("%s:%d", a.Constraint, a.Weight) }
 
 // ParseAffinity parses a constraint with an optional weight, such as zone=a:50. The default weight is 50.
 func ParseAffinity(s string) (Affinity, error) {

@@ -33,7 +33,7 @@ type StandbyMove struct {
 
 // NeedsStandby reports whether the container should have a standby now.
 func (c *Container) NeedsStandby() bool {
-	return c.HA.Enabled() && !c.Waiting() && !c.InTrash() && c.Desired != WantDestroyed
+	return c.HighlyAvailable() && !c.Waiting() && !c.InTrash() && c.Desired != WantDestroyed
 }
 
 // AwaitsStandby reports whether the container should have a ready standby and has none.
@@ -61,7 +61,7 @@ func PowerConstraint() Constraint {
 // NeedsPowerMethod reports whether the container's owner must be switched off before a failover. No lease stops its
 // writes to shared storage.
 func (c *Container) NeedsPowerMethod() bool {
-	return c.HA.Enabled() && c.WritesShared()
+	return c.HighlyAvailable() && c.WritesShared()
 }
 
 func (m Mount) SharedWritable() bool { return m.Shared && !m.ReadOnly }
@@ -76,3 +76,6 @@ func (c *Container) PlacementRules() Rules {
 	}
 	return r
 }
+
+// DefaultRPOMS is DefaultRPO as a value of Spec.RPOMS.
+const DefaultRPOMS = Millis(DefaultRPO / time.Millisecond)

@@ -36,9 +36,9 @@ func (f fixedCluster) Read(_ context.Context, id int) (*cluster.Container, error
 func TestAFailoverIsNotReadAsACommit(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.must(state.AbortMigration{Operation: operation})
-	r.must(state.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.must(state.SetContainer{ID: ctid, Values: cluster.Values{"rpo": cluster.Millis(5000)}})
 	r.makeReady("a", "b")
-	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", To: "b"}})
+	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", Migration: cluster.Migration{To: "b"}}})
 	r.failOver()
 	op, _, err := (&ClusterCoordinator{Host: "a", Cluster: fixedCluster{state: r.state}}).Read(testContext(t), "op2")
 	if err != nil || outcomeOf(op) != Aborted {
@@ -50,7 +50,7 @@ func TestRecoverDoesNotRestoreWhatHasFailedOver(t *testing.T) {
 	r := committedCheckpoint(t)
 	op := r.op()
 	r.must(state.FinishMigration{Operation: operation})
-	r.must(state.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.must(state.SetContainer{ID: ctid, Values: cluster.Values{"rpo": cluster.Millis(5000)}})
 	r.makeReady("b", "a")
 	r.failOver()
 	if err := r.target(r.agents["b"]).Recover(testContext(t), op, spec()); err != nil {

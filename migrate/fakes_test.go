@@ -73,8 +73,10 @@ func firstState() *state.State {
 		state.AddHost{Host: host("b"), TokenID: "t", At: time.Unix(2, 0)},
 		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Size: 1, Init: []string{"/sbin/init"}, Hosts: []string{"a"}}},
 		state.CreateContainer{Container: cluster.Container{
-			ID: ctid, Name: "ct", Host: "a", Desired: cluster.WantRunning, Template: "tiny", Digest: digest,
-			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 100, Disk: 1 << 20},
+			ID: ctid, Spec: cluster.Spec{
+				Name: "ct", Template: "tiny",
+				Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 100, Disk: 1 << 20},
+			}, Status: cluster.Status{Host: "a", Desired: cluster.WantRunning, Digest: digest},
 		}},
 	} {
 		next, _, err := s.Apply(c)

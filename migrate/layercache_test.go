@@ -122,7 +122,7 @@ func (tr *trip) begin(from, to string) {
 	tr.legs++
 	tr.must(state.BeginMigration{Operation: cluster.Operation{
 		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid, Generation: tr.container().Generation,
-		From: from, To: to, Mode: tr.wayBack, Started: time.Unix(int64(10+tr.legs), 0),
+		From: from, Migration: cluster.Migration{To: to, Mode: tr.wayBack}, Started: time.Unix(int64(10+tr.legs), 0),
 	}})
 }
 

@@ -56,7 +56,7 @@ func newRunWithLimit(t *testing.T, mode string, most time.Duration) *run {
 		sourceDone: make(chan error, 1), targetDone: make(chan error, 1),
 	}
 	r.must(state.BeginMigration{Operation: cluster.Operation{
-		ID: operation, Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "a", To: "b", Mode: mode, Started: time.Unix(5, 0), MaxDowntimeMS: most.Milliseconds(),
+		ID: operation, Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "a", Migration: cluster.Migration{To: "b", Mode: mode, MaxDowntimeMS: most.Milliseconds()}, Started: time.Unix(5, 0),
 	}})
 	r.agents["a"], r.agents["b"] = r.newAgent("a"), r.newAgent("b")
 	return r
@@ -351,7 +351,7 @@ func TestRecoverIgnoresOldMigration(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.must(state.CommitMigration{Operation: operation})
 	r.must(state.FinishMigration{Operation: operation, At: time.Unix(6, 0)})
-	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b", To: "a", Started: time.Unix(7, 0)}})
+	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b", Migration: cluster.Migration{To: "a"}, Started: time.Unix(7, 0)}})
 	r.must(state.CommitMigration{Operation: "op2"})
 	r.must(state.FinishMigration{Operation: "op2", At: time.Unix(8, 0)})
 	if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); err != nil {

@@ -69,7 +69,7 @@ func TestLateFailureKillsNothing(t *testing.T) {
 func TestFailedPostCopySavesLog(t *testing.T) {
 	conn, _ := connect(t)
 	tg := &Target{Host: failingHost{}, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
-	a := &incoming{s: wire.New(conn), op: &cluster.Operation{ID: operation, Mode: cluster.ModePostCopy}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg}
+	a := &incoming{s: wire.New(conn), op: &cluster.Operation{ID: operation, Migration: cluster.Migration{Mode: cluster.ModePostCopy}}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg}
 	if err := a.restore(t.Context()); err == nil {
 		t.Fatal("it was restored")
 	}

@@ -216,8 +216,10 @@ func (s *sim) begin() {
 	ct := s.container()
 	to := map[string]string{"a": "b", "b": "a"}[ct.Host]
 	op := cluster.Operation{
-		ID: fmt.Sprintf("op%d", s.begun+1), Kind: cluster.OpMigrate, Container: ctid, Generation: ct.Generation, From: ct.Host, To: to,
-		Mode: s.mode, Started: time.Now(),
+		ID: fmt.Sprintf("op%d", s.begun+1), Kind: cluster.OpMigrate, Container: ctid, Generation: ct.Generation, From: ct.Host, Migration: cluster.Migration{
+			To:   to,
+			Mode: s.mode,
+		}, Started: time.Now(),
 	}
 	next, _, err := s.state().Apply(state.BeginMigration{Operation: op})
 	if err != nil {

@@ -22,7 +22,7 @@ func packOnto(m *Model, items, hosts []int, backtracks int) bool {
 	var need cluster.Resources
 	for _, i := range items {
 		it := &m.items[i]
-		need, p.plain = need.Add(it.Need), p.plain && it.Rules.IsZero() && !it.ha
+		need, p.plain = need.Add(it.Need), p.plain && it.Rules.Unrestricted() && !it.ha
 	}
 	return m.couldHold(hosts, need) && p.place(items)
 }

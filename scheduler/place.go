@@ -62,7 +62,7 @@ func Place(snap Snapshot, req Request) Decision {
 			host := m.Host(i)
 			free := m.free[host]
 			m.Take(i)
-			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HA.Enabled(), cs[i].HA.Standby
+			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HighlyAvailable(), cs[i].HA.Standby
 			req.class = m.items[i].class
 			req.class.mayLeave = true // the hosts refuse such a migration if it keeps the processes, and say what differs
 			m.free[host] = free       // its capacity stays reserved until it has left

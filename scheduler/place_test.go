@@ -21,8 +21,10 @@ func many(r cluster.Resources) cluster.Resources { r.Containers = 1 << 20; retur
 // ct returns a running container.
 func ct(id int, name, host string, need cluster.Resources) cluster.Container {
 	return cluster.Container{
-		ID: id, Name: name, Host: host, State: cluster.Running, Desired: cluster.WantRunning,
-		Limits: cluster.Limits{MilliCPU: need.MilliCPU, RAM: need.RAM, Disk: need.Disk},
+		ID: id, Spec: cluster.Spec{
+			Name:   name,
+			Limits: cluster.Limits{MilliCPU: cluster.Millicores(need.MilliCPU), RAM: need.RAM, Disk: need.Disk},
+		}, Status: cluster.Status{Host: host, State: cluster.Running, Desired: cluster.WantRunning},
 	}
 }
 

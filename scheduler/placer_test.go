@@ -22,8 +22,10 @@ func TestPlacerSeesWhatItPlaced(t *testing.T) {
 		p := NewPlacer(snap)
 		for i := range 20 {
 			c := cluster.Container{
-				ID: 101 + i, Limits: cluster.Limits{RAM: int64(1+i%3) * gib, MilliCPU: 500},
-				Rules: cluster.Rules{Group: fmt.Sprintf("g%d", i%5), MaxPerHost: 1},
+				ID: 101 + i, Spec: cluster.Spec{
+					Limits: cluster.Limits{RAM: int64(1+i%3) * gib, MilliCPU: 500},
+					Rules:  cluster.Rules{Group: fmt.Sprintf("g%d", i%5), MaxPerHost: 1},
+				},
 			}
 			req := Request{Need: c.Need(), Rules: c.Rules}
 			want, got := Place(snap, req), p.Place(req)
@@ -65,7 +67,7 @@ func TestPlacerReuse(t *testing.T) {
 			id := 101 + r.IntN(40)
 			switch c := there[id]; {
 			case c == nil: // place it with the reused Placer, then confirm or revert
-				c = &cluster.Container{ID: id, Limits: cluster.Limits{RAM: int64(1+r.IntN(3)) * gib, MilliCPU: 500}}
+				c = &cluster.Container{ID: id, Spec: cluster.Spec{Limits: cluster.Limits{RAM: int64(1+r.IntN(3)) * gib, MilliCPU: 500}}}
 				c.Rules = cluster.Rules{Group: fmt.Sprintf("g%d", id%4), MaxPerHost: 2}
 				req := Request{Need: c.Need(), Rules: c.Rules}
 				got, want := kept.Place(req), NewPlacer(snap).Place(req)

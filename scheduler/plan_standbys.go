@@ -87,8 +87,10 @@ func (s Snapshot) withStandbysAsContainers() Snapshot {
 			continue
 		}
 		standby := cluster.Container{
-			ID: -c.ID, Name: standbyName(c), Project: c.Project, Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation,
-			Limits: c.Limits, Rules: c.Rules, Mounts: c.Mounts, HA: cluster.HA{RPOMS: c.HA.RPOMS},
+			ID: -c.ID, Spec: cluster.Spec{
+				Name:   standbyName(c),
+				Limits: c.Limits, Rules: c.Rules, Mounts: c.Mounts, RPOMS: c.RPOMS,
+			}, Project: c.Project, Status: cluster.Status{Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation},
 		}
 		if standby.Rules.Stay = false; !s.alive(c.Host) {
 			standby.State = cluster.Unknown
@@ -128,7 +130,7 @@ type separation struct {
 func (m *Model) keepApart(cs []cluster.Container) {
 	index := map[int]int{}
 	for i, c := range cs {
-		if c.HA.Enabled() {
+		if c.HighlyAvailable() {
 			index[c.ID] = i
 		}
 	}

@@ -19,7 +19,7 @@ func TestPlansSkipImmovableContainers(t *testing.T) {
 		s.Hosts = append(s.Hosts, HostView{Name: h, State: cluster.HostActive, Alive: true, Capacity: many(headroom)})
 	}
 	for id := 101; id <= 103; id++ {
-		c := cluster.Container{ID: id, Name: fmt.Sprintf("ct%d", id), Host: "host3", State: cluster.Running, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 1 << 20}}
+		c := cluster.Container{ID: id, Spec: cluster.Spec{Name: fmt.Sprintf("ct%d", id), Limits: cluster.Limits{RAM: 1 << 20}}, Status: cluster.Status{Host: "host3", State: cluster.Running, Desired: cluster.WantRunning}}
 		if id > 101 {
 			c.Preflight = &verdict
 		}

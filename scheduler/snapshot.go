@@ -123,7 +123,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 			need.Cores = cores
 		}
 		cs[i].Rules = cs[i].PlacementRules()
-		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HA.Enabled(), standby: int32(m.Find(cs[i].HA.Standby) + 1)})
+		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HighlyAvailable(), standby: int32(m.Find(cs[i].HA.Standby) + 1)})
 		if h := m.Find(cs[i].Host); h >= 0 {
 			m.Put(i, h)
 			m.items[i].class = s.classRuleOf(&cs[i], hosts[h].CPUClass)

@@ -64,9 +64,9 @@ func (w *haCluster) snapshot() Snapshot {
 }
 
 func haSpec(slots int64, ha bool) cluster.Container {
-	c := cluster.Container{Template: "deb", Limits: cluster.Limits{RAM: slots << 30}}
+	c := cluster.Container{Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: slots << 30}}}
 	if ha {
-		c.HA.RPOMS = 5000
+		c.RPOMS = 5000
 	}
 	return c
 }
@@ -80,7 +80,7 @@ func (w *haCluster) run(plan Plan) {
 	for _, m := range plan.Moves {
 		c := w.s.Container(m.Container)
 		id := fmt.Sprint(c.ID, "-", c.Generation)
-		w.must(state.BeginMigration{Operation: cluster.Operation{ID: id, Container: c.ID, Generation: c.Generation, From: m.From, To: m.To}})
+		w.must(state.BeginMigration{Operation: cluster.Operation{ID: id, Container: c.ID, Generation: c.Generation, From: m.From, Migration: cluster.Migration{To: m.To}}})
 		w.must(state.CommitMigration{Operation: id})
 		w.must(state.FinishMigration{Operation: id})
 	}
@@ -187,9 +187,9 @@ func TestPlansWithStandbys(t *testing.T) {
 			if rapid.IntRange(0, 3).Draw(t, "grouped") == 3 {
 				c.Rules = cluster.Rules{Group: "g", MaxPerHost: 1}
 			}
-			if d := placer.Place(Request{Need: c.Need(), Rules: c.Rules, HA: c.HA.Enabled()}); d.Host != "" {
+			if d := placer.Place(Request{Need: c.Need(), Rules: c.Rules, HA: c.HighlyAvailable()}); d.Host != "" {
 				placer.Put(d)
-				if w.create(c, d.Host, d.Standby).HA.Enabled() != (d.Standby != "") {
+				if w.create(c, d.Host, d.Standby).HighlyAvailable() != (d.Standby != "") {
 					t.Fatalf("%+v was placed as %+v", c.HA, d)
 				}
 			}

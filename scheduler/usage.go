@@ -82,14 +82,14 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 		if c.Limits.RAM > 0 {
 			use.PeakRAM = min(use.PeakRAM, c.Limits.RAM) // the histogram rounds up
 		}
-		cpu := max(overcommitted(int64(float64(use.Peak)/maxPeakShare), s.Policy.CPUPercent)-c.Limits.MilliCPU, 0)
+		cpu := max(overcommitted(int64(float64(use.Peak)/maxPeakShare), s.Policy.CPUPercent)-int64(c.Limits.MilliCPU), 0)
 		ram := max(overcommitted(use.PeakRAM, s.Policy.RAMPercent)-c.Limits.RAM, 0)
 		if cpu == 0 && ram == 0 {
 			continue
 		}
 		changed = true
 		peak.cores[c.ID] = c.Need().Cores
-		c.Limits.MilliCPU, c.Limits.RAM = c.Limits.MilliCPU+cpu, c.Limits.RAM+ram
+		c.Limits.MilliCPU, c.Limits.RAM = c.Limits.MilliCPU+cluster.Millicores(cpu), c.Limits.RAM+ram
 		if h := at[c.Host]; h != nil {
 			h.Reserved.MilliCPU, h.Reserved.RAM = h.Reserved.MilliCPU+cpu, h.Reserved.RAM+ram
 		}

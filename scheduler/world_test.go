@@ -81,7 +81,7 @@ func (w *world) excess() map[string]int64 {
 					}
 				}
 				from := w.hosts[cmp.Or(w.lost[id], w.at[id])]
-				over(fmt.Sprintf("%s is on %s, where cores are lacking", c.Name, name), min(c.Limits.MilliCPU, from.Capacity.Cores)-h.Capacity.Cores)
+				over(fmt.Sprintf("%s is on %s, where cores are lacking", c.Name, name), min(int64(c.Limits.MilliCPU), from.Capacity.Cores)-h.Capacity.Cores)
 				if c.Rules.Pinned != "" && c.Rules.Pinned != name {
 					over(fmt.Sprintf("%s is on %s and pinned to %s", c.Name, name, c.Rules.Pinned), 1)
 				}

@@ -15,13 +15,13 @@ import (
 
 // Request returns the request for count stopped containers of the template "tiny". A count of 0 means one without a suffix.
 func Request(name string, count int, ram int64) api.CreateRequest {
-	return api.CreateRequest{Template: "tiny", Name: name, Count: count, Limits: cluster.Limits{RAM: ram}}
+	return api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Name: name, Limits: cluster.Limits{RAM: ram}}, Count: count}
 }
 
 // Run creates a container of the template "tiny" on any host, and checks that it runs.
 func (h *Host) Run(name string, ram int64) api.Container {
 	h.T.Helper()
-	c, err := h.Create(h.T.Context(), api.CreateRequest{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}, Start: true})
+	c, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Start: true})
 	Must(h.T, err)
 	if c.State != cluster.Running {
 		h.T.Fatalf("container %s is %s (%s), want running", name, c.State, c.Detail)
@@ -36,7 +36,7 @@ func (h *Host) RunOn(host, name string, ram int64) {
 		if c, err := h.Container(h.T.Context(), name); err == nil && c.State == cluster.Running {
 			return nil
 		}
-		_, err := h.Create(h.T.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: host, Limits: cluster.Limits{RAM: ram}, Start: true})
+		_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host, Start: true})
 		return err
 	})
 }
@@ -50,7 +50,7 @@ func (h *Host) RunHere(name string, set api.SetRequest) api.Container {
 		}
 		return nil
 	})
-	_, err := h.Create(h.T.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 16 << 20}, Start: true})
+	_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Host: h.Config.Name, Start: true})
 	Must(h.T, err)
 	c, err := h.Set(h.T.Context(), name, set)
 	Must(h.T, err)
@@ -136,8 +136,10 @@ func (h *Host) RunWithData(name string) api.Container {
 	_, err := h.CreateVolume(h.T.Context(), api.VolumeRequest{Name: name + "-data"})
 	Must(h.T, err)
 	c, err := h.Create(h.T.Context(), api.CreateRequest{
-		Name: name, Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
-		Mounts: []cluster.Mount{{Volume: name + "-data", Path: "/srv"}}, Labels: map[string]string{"tier": "gold"},
+		Spec: cluster.Spec{
+			Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20},
+			Mounts: []cluster.Mount{{Volume: name + "-data", Path: "/srv"}}, Labels: map[string]string{"tier": "gold"},
+		}, Host: h.Config.Name, Start: true,
 	})
 	Must(h.T, err)
 	for _, dir := range h.DataDirs(&c) {

@@ -27,7 +27,7 @@ type Replicated struct {
 func (h *Host) Replicate(name string, rpo time.Duration) Replicated {
 	h.T.Helper()
 	r, ms := Replicated{T: h.T, ID: h.RunWithData(name).ID, Owner: h}, rpo.Milliseconds()
-	_, err := h.Cluster.Leader().Node().Store.Commit(h.T.Context(), state.SetContainer{ID: r.ID, RPOMS: &ms})
+	_, err := h.Cluster.Leader().Node().Store.Commit(h.T.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(ms)}})
 	Must(h.T, err)
 	r.WaitFor("the standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
 	r.Standby = h.Cluster.Host(r.Record().HA.Standby)

@@ -8,6 +8,8 @@ import (
 
 // HA describes the standby of a highly available container.
 type HA struct {
+	RPOMS    int64 `json:"rpo_ms,omitempty"`     // rpo in milliseconds
+	MaxLagMS int64 `json:"max_lag_ms,omitempty"` // max_lag in milliseconds
 	cluster.HA
 	// The remaining fields are observed when the request is served.
 	LagMS       *int64    `json:"lag_ms,omitempty"`       // nil: no host that responded knows of a complete copy
@@ -28,51 +30,6 @@ const (
 
 // FewVoters is the warning for highly available containers in a cluster with fewer than three voters.
 const FewVoters = "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"
-
-func newHA(h cluster.HA) HA {
-	if !h.Enabled() {
-		return HA{}
-	}
-	return HA{HA: h}
-}
-
-// RPOOver returns the RPO in milliseconds that results from a request, or 0 if high availability is then off. current
-// is the RPO before it. A nil field of the request changes nothing.
-func RPOOver(current int64, ha *bool, rpoMS *int64) (int64, error) {
-	on := current > 0
-	over(&on, ha)
-	switch {
-	case !on && rpoMS != nil:
-		return 0, Errorf(CodeUsage, "use --ha together with --rpo", "an RPO applies only to a highly available container")
-	case !on:
-		return 0, nil
-	case rpoMS == nil && current > 0:
-		return current, nil
-	case rpoMS == nil:
-		return cluster.DefaultRPO.Milliseconds(), nil
-	case *rpoMS < cluster.MinRPO.Milliseconds() || *rpoMS > cluster.MaxRPO.Milliseconds():
-		return 0, Errorf(CodeUsage, "use a value from 1s to 24h", "invalid RPO of %d ms", *rpoMS)
-	}
-	return *rpoMS, nil
-}
-
-// MaxLagOver is RPOOver for the maximum lag, given the resulting RPO. All values are in milliseconds, and a maximum lag of
-// 0 stands for the default.
-func MaxLagOver(current, rpoMS int64, maxLagMS *int64) (int64, error) {
-	over(&current, maxLagMS)
-	switch {
-	case rpoMS == 0 && maxLagMS != nil && *maxLagMS != 0:
-		return 0, Errorf(CodeUsage, "use --ha together with --max-lag", "a maximum lag applies only to a highly available container")
-	case rpoMS == 0:
-		return 0, nil
-	case current < 0 || current > cluster.MaxLagLimit.Milliseconds():
-		return 0, Errorf(CodeUsage, "use a value from the RPO to one year", "invalid maximum lag of %d ms", current)
-	case current != 0 && current < rpoMS:
-		return 0, Errorf(CodeUsage, "raise --max-lag, or use --max-lag 0 for six times the RPO", "the maximum lag of %s is below the RPO of %s",
-			time.Duration(current)*time.Millisecond, time.Duration(rpoMS)*time.Millisecond)
-	}
-	return current, nil
-}
 
 // FailoverRequest asks for a failover.
 type FailoverRequest struct {

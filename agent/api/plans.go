@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // Settings holds the cluster's placement policy and automation settings.
@@ -23,19 +24,18 @@ type HostSetRequest struct {
 	Power            *cluster.Power     `json:"power,omitempty"`
 }
 
-// ReserveOver returns the reserve that the request asks for, or nil if it keeps old. It fails as AddToSize does.
+// ReserveOver returns the reserve that the request asks for, or nil if it keeps old. It fails as setting.AddToSize does.
 func (r HostSetRequest) ReserveOver(old cluster.Resources) (*cluster.Resources, error) {
 	var ram, disk *int64
 	err := cmp.Or(
-		AddToSize("the reserved memory", &ram, old.RAM, r.ReserveRAMDelta),
-		AddToSize("the reserved disk space", &disk, old.Disk, r.ReserveDiskDelta),
+		setting.AddToSize("the reserved memory", &ram, old.RAM, r.ReserveRAMDelta),
+		setting.AddToSize("the reserved disk space", &disk, old.Disk, r.ReserveDiskDelta),
 	)
 	if err != nil || ram == nil && disk == nil {
 		return r.Reserve, err
 	}
 	reserve := *cmp.Or(r.Reserve, &old)
-	over(&reserve.RAM, ram)
-	over(&reserve.Disk, disk)
+	reserve.RAM, reserve.Disk = *cmp.Or(ram, &reserve.RAM), *cmp.Or(disk, &reserve.Disk)
 	return &reserve, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // HeaderProject is the response header that names the selected project. It tells a project's user which one that is.
@@ -13,15 +14,15 @@ const HeaderProject = "X-Vz-Project"
 
 // Amounts holds one amount of each resource that has a quota.
 type Amounts struct {
-	Containers int64 `json:"containers"` // outside the trash
-	MilliCPU   Cores `json:"cpus"`
-	RAM        int64 `json:"ram"`       // bytes, including swap
-	Disk       int64 `json:"disk"`      // bytes of private layers, snapshots, volumes and templates, including the trash
-	Addresses  int64 `json:"addresses"` // including the trash
+	Containers int64              `json:"containers"` // outside the trash
+	MilliCPU   cluster.Millicores `json:"cpus"`
+	RAM        int64              `json:"ram"`       // bytes, including swap
+	Disk       int64              `json:"disk"`      // bytes of private layers, snapshots, volumes and templates, including the trash
+	Addresses  int64              `json:"addresses"` // including the trash
 }
 
 func newAmounts(q cluster.Quota) Amounts {
-	return Amounts{q.Containers, Cores(q.MilliCPU), q.RAM, q.Disk, q.Addresses}
+	return Amounts{q.Containers, cluster.Millicores(q.MilliCPU), q.RAM, q.Disk, q.Addresses}
 }
 
 // Project describes a project.
@@ -54,13 +55,13 @@ type ProjectRequest struct {
 
 // QuotaRequest changes the quotas of a project. An omitted field keeps its quota, and 0 removes it.
 type QuotaRequest struct {
-	Containers *int64 `json:"containers,omitempty"`
-	MilliCPU   *Cores `json:"cpus,omitempty"`
-	RAM        *int64 `json:"ram,omitempty"`
-	Disk       *int64 `json:"disk,omitempty"`
-	Addresses  *int64 `json:"addresses,omitempty"`
-	RAMDelta   int64  `json:"ram_delta,omitempty"`  // instead of ram: bytes to add to the current quota, or to subtract if negative
-	DiskDelta  int64  `json:"disk_delta,omitempty"` // like ram_delta
+	Containers *int64              `json:"containers,omitempty"`
+	MilliCPU   *cluster.Millicores `json:"cpus,omitempty"`
+	RAM        *int64              `json:"ram,omitempty"`
+	Disk       *int64              `json:"disk,omitempty"`
+	Addresses  *int64              `json:"addresses,omitempty"`
+	RAMDelta   int64               `json:"ram_delta,omitempty"`  // instead of ram: bytes to add to the current quota, or to subtract if negative
+	DiskDelta  int64               `json:"disk_delta,omitempty"` // like ram_delta
 	// Ports are the ports of the hosts that the project's users may publish, such as "20000-20099"; empty for none.
 	Ports *cluster.HostPorts `json:"ports,omitempty"`
 	// Backups limits the bytes of backups that the project's users make in each target; 0 for three times the disk quota.
@@ -76,12 +77,12 @@ func (r QuotaRequest) Change() cluster.QuotaChange {
 
 // NewQuotaRequest is the inverse of QuotaRequest.Change.
 func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
-	return QuotaRequest{Containers: c.Containers, MilliCPU: (*Cores)(c.MilliCPU), RAM: c.RAM, Disk: c.Disk, Addresses: c.Addresses}
+	return QuotaRequest{Containers: c.Containers, MilliCPU: (*cluster.Millicores)(c.MilliCPU), RAM: c.RAM, Disk: c.Disk, Addresses: c.Addresses}
 }
 
 // WithSizes returns the request with its deltas turned into values. It fails as AddToLimit does.
 func (r QuotaRequest) WithSizes(old cluster.Quota) (QuotaRequest, error) {
-	err := cmp.Or(AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta), AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
+	err := cmp.Or(setting.AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta), setting.AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
 	r.RAMDelta, r.DiskDelta = 0, 0
 	return r, err
 }

@@ -121,27 +121,28 @@ const (
 
 // Containers.
 const (
-	RoutePlace          Route = "POST /v1/place"
-	RouteCapacity       Route = "POST /v1/capacity"
-	RouteContainers     Route = "GET /v1/containers"
-	RouteList           Route = "GET /v1/list"
-	RouteCreate         Route = "POST /v1/containers"
-	RouteCreateMany     Route = "POST /v1/batch"
-	RouteImport         Route = "POST /v1/imports"
-	RouteContainer      Route = "GET /v1/containers/{ct}"
-	RouteSet            Route = "PATCH /v1/containers/{ct}"
-	RouteDestroy        Route = "DELETE /v1/containers/{ct}"
-	RouteAction         Route = "POST /v1/containers/{ct}/{action}"
-	RouteMigrate        Route = "POST /v1/containers/{ct}/migrate"
-	RouteClone          Route = "POST /v1/containers/{ct}/clone"
-	RouteFailover       Route = "POST /v1/containers/{ct}/failover"
-	RouteReinstall      Route = "POST /v1/containers/{ct}/reinstall"
-	RouteScript         Route = "PUT /v1/containers/{ct}/scripts/{when}"
-	RouteSnapshotCreate Route = "POST /v1/containers/{ct}/snapshots"
-	RouteSnapshotSwitch Route = "POST /v1/containers/{ct}/snapshots/{name}/switch"
-	RouteSnapshotDelete Route = "DELETE /v1/containers/{ct}/snapshots/{name}"
-	RouteTrash          Route = "GET /v1/trash"
-	RouteTrashRestore   Route = "POST /v1/trash/{ct}/restore"
+	RoutePlace             Route = "POST /v1/place"
+	RouteCapacity          Route = "POST /v1/capacity"
+	RouteContainerSettings Route = "GET /v1/container-settings"
+	RouteContainers        Route = "GET /v1/containers"
+	RouteList              Route = "GET /v1/list"
+	RouteCreate            Route = "POST /v1/containers"
+	RouteCreateMany        Route = "POST /v1/batch"
+	RouteImport            Route = "POST /v1/imports"
+	RouteContainer         Route = "GET /v1/containers/{ct}"
+	RouteSet               Route = "PATCH /v1/containers/{ct}"
+	RouteDestroy           Route = "DELETE /v1/containers/{ct}"
+	RouteAction            Route = "POST /v1/containers/{ct}/{action}"
+	RouteMigrate           Route = "POST /v1/containers/{ct}/migrate"
+	RouteClone             Route = "POST /v1/containers/{ct}/clone"
+	RouteFailover          Route = "POST /v1/containers/{ct}/failover"
+	RouteReinstall         Route = "POST /v1/containers/{ct}/reinstall"
+	RouteScript            Route = "PUT /v1/containers/{ct}/scripts/{when}"
+	RouteSnapshotCreate    Route = "POST /v1/containers/{ct}/snapshots"
+	RouteSnapshotSwitch    Route = "POST /v1/containers/{ct}/snapshots/{name}/switch"
+	RouteSnapshotDelete    Route = "DELETE /v1/containers/{ct}/snapshots/{name}"
+	RouteTrash             Route = "GET /v1/trash"
+	RouteTrashRestore      Route = "POST /v1/trash/{ct}/restore"
 )
 
 // Processes and files in containers.
@@ -401,6 +402,7 @@ func Routes() []RouteInfo {
 
 		{RoutePlace, "Explain where a container would be placed", ByLeader, ClusterViewer, CreateRequest{}, PlaceReply{}},
 		{RouteCapacity, "Count how many more such containers fit", ByLeader, ClusterViewer, CreateRequest{}, CapacityReply{}},
+		{RouteContainerSettings, "List the settings that a container can have", ByMember, ProjectViewer, nil, []Setting{}},
 		{RouteContainers, "List containers", ByLeader, ProjectViewer, nil, []Container{}},
 		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
 		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},

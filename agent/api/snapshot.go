@@ -47,15 +47,15 @@ type SnapshotRequest struct {
 // CloneRequest copies a container to a new one on the same host.
 type CloneRequest struct {
 	TaskRequest
-	ID       int               `json:"id,omitempty"`   // 0: the next free one
-	Name     string            `json:"name,omitempty"` // empty: ct<ID>
-	Hostname string            `json:"hostname,omitempty"`
-	IP       string            `json:"ip,omitempty"`
-	Labels   map[string]string `json:"labels,omitempty"`   // added to the original's
-	Snapshot string            `json:"snapshot,omitempty"` // empty: the current state
-	Start    bool              `json:"start,omitempty"`
-	MountAdd []cluster.Mount   `json:"-"`                // added to the original's, replacing those with the same path
-	MountDel []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
+	ID          int               `json:"id,omitempty"`   // 0: the next free one
+	Name        string            `json:"name,omitempty"` // empty: ct<ID>
+	Hostname    string            `json:"hostname,omitempty"`
+	IP          string            `json:"ip,omitempty"`
+	Labels      map[string]string `json:"labels,omitempty"`   // added to the original's
+	Snapshot    string            `json:"snapshot,omitempty"` // empty: the current state
+	Start       bool              `json:"start,omitempty"`
+	MountFields                   // added to the original's, replacing those with the same path
+	MountDel    []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
 }
 
 // ReinstallRequest resets a container's files to a template.

@@ -119,6 +119,9 @@ func copyFields(to, from reflect.Value) {
 				copyFields(to.FieldByIndex(f.Index), same)
 			}
 		}
+		if c, ok := to.Addr().Interface().(*api.Container); ok {
+			c.HA.RPOMS, c.HA.MaxLagMS = int64(c.RPOMS), int64(c.MaxLagMS)
+		}
 	default:
 		to.Set(from.Convert(to.Type()))
 	}

@@ -96,7 +96,7 @@ func TestEveryRoute(t *testing.T) {
 		{"GET /v1/containers/a%2Fb%20c ", func() error { _, err := c.Container(ctx, "a/b c"); return err }},
 		{`PATCH /v1/containers/web {"ram":5}`, func() error {
 			n := int64(5)
-			_, err := c.Set(ctx, "web", api.SetRequest{RAM: &n})
+			_, err := c.Set(ctx, "web", api.SetRequest{"ram": n})
 			return err
 		}},
 		{`POST /v1/containers/web/stop {"force":true}`, func() error {
@@ -131,10 +131,10 @@ func TestEveryRoute(t *testing.T) {
 			t.Errorf("sent %q, want %q (error %v)", got, call.want, err)
 		}
 	}
-	if _, err := c.Place(ctx, api.CreateRequest{Name: "x"}); err != nil || !strings.HasPrefix(got, `POST /v1/place {"name":"x"`) {
+	if _, err := c.Place(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil || !strings.HasPrefix(got, `POST /v1/place {"name":"x"`) {
 		t.Errorf("place sent %q (%v)", got, err)
 	}
-	if _, err := c.Create(ctx, api.CreateRequest{Name: "x"}); err != nil || !strings.HasPrefix(got, `POST /v1/containers {"name":"x"`) {
+	if _, err := c.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil || !strings.HasPrefix(got, `POST /v1/containers {"name":"x"`) {
 		t.Errorf("create sent %q (%v)", got, err)
 	}
 }

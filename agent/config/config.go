@@ -56,9 +56,10 @@ type Gossip struct {
 
 // Capacity holds the resources that the host offers. Zero fields are detected from the machine, minus a reserve.
 type Capacity struct {
-	CPUs float64 `yaml:"cpus" doc:"cores; 0: all cores of the machine"`
-	RAM  Size    `yaml:"ram" doc:"memory, such as 16G; 0: the machine's memory minus a reserve of 1/16, at least 256M"`
-	Disk Size    `yaml:"disk" doc:"disk space for private layers, such as 200G; 0: 90% of the space that data_dir would have free without containers"`
+	CPUs        float64 `yaml:"cpus" doc:"cores; 0: all cores of the machine"`
+	RAM         Size    `yaml:"ram" doc:"memory, such as 16G; 0: the machine's memory minus a reserve of 1/16, at least 256M"`
+	Disk        Size    `yaml:"disk" doc:"disk space for private layers, such as 200G; 0: 90% of the space that data_dir would have free without containers"`
+	NetworkMbit int64   `yaml:"network_mbit" doc:"bandwidth that containers can reserve with --net-reserved, in Mbit/s; 0: unlimited"`
 }
 
 // Keep limits the cache of layers of containers that migrated away. The cache uses the 10% of the disk that is not
@@ -293,7 +294,7 @@ func (c Config) Validate() error {
 			return fmt.Errorf("%s: %q is not an absolute path", key, dir)
 		}
 	}
-	if c.Capacity.CPUs < 0 || c.Capacity.RAM < 0 || c.Capacity.Disk < 0 {
+	if c.Capacity.CPUs < 0 || c.Capacity.RAM < 0 || c.Capacity.Disk < 0 || c.Capacity.NetworkMbit < 0 {
 		return errors.New("capacity: values must not be negative")
 	}
 	if n := c.Storage.DeviceNumbers; n != 0 && (n < anondev.MinSize || n > anondev.MaxSize) {
@@ -360,7 +361,7 @@ func (l Log) Logger(copies ...io.Writer) *slog.Logger {
 
 // Resources returns the configured capacity.
 func (c Capacity) Resources() cluster.Resources {
-	return cluster.Resources{MilliCPU: int64(c.CPUs * 1000), RAM: int64(c.RAM), Disk: int64(c.Disk)}
+	return cluster.Resources{MilliCPU: int64(c.CPUs * 1000), RAM: int64(c.RAM), Disk: int64(c.Disk), Network: cluster.BitRate(c.NetworkMbit * 1e6)}
 }
 
 // UnmarshalYAML parses a size such as "512M" or 536870912.

@@ -73,7 +73,7 @@ tail -c 4 /srv/holes; [ ! -e /etc/vzdump ] && [ -c /dev/null ] && [ $(df -m / | 
 func TestInterruptedImportStaysMarked(t *testing.T) {
 	k := sharedLab(t)
 	k.destroyAfter("partial")
-	_, err := k.backupClient("host1").api.BeginImport(t.Context(), api.CreateRequest{Name: "partial", Template: cluster.ImportedOther, Host: "host2"})
+	_, err := k.backupClient("host1").api.BeginImport(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "partial", Template: cluster.ImportedOther}, Host: "host2"})
 	k.must(err)
 	file := filepath.Join(t.TempDir(), "file")
 	k.must(os.WriteFile(file, nil, 0o600))

@@ -17,7 +17,7 @@ func TestCapacityAndLoss(t *testing.T) {
 	all, err := h.Hosts(t.Context())
 	agenttest.Must(t, err)
 	half := all[0].Capacity.RAM / 2
-	shape := api.CreateRequest{Limits: cluster.Limits{RAM: half, CPUUnits: 1024}}
+	shape := api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{RAM: half, CPUUnits: 1024}}}
 	capacity, err := h.Capacity(t.Context(), shape)
 	agenttest.Must(t, err)
 	if capacity.Now != 6 || capacity.AfterLoss != 4 {
@@ -35,7 +35,7 @@ func TestCapacityAndLoss(t *testing.T) {
 	if _, err := h.WhatIf(t.Context(), "nobody"); api.CodeOf(err) != api.CodeNotFound {
 		t.Errorf("the loss of a host that is not there: %v", err)
 	}
-	if _, err := h.Capacity(t.Context(), api.CreateRequest{Limits: cluster.Limits{PIDs: 100}}); api.CodeOf(err) != api.CodeUsage {
+	if _, err := h.Capacity(t.Context(), api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{PIDs: 100}}}); api.CodeOf(err) != api.CodeUsage {
 		t.Errorf("a shape without memory: %v", err)
 	}
 }

@@ -29,9 +29,9 @@ func TestCreateMany(t *testing.T) {
 	}
 	for name, req := range map[string]api.CreateRequest{
 		"a name that is taken":      agenttest.Request("web", 2, 16<<20),
-		"one address for several":   {Template: "tiny", Name: "x", Count: 2, IP: "10.0.0.7", Limits: cluster.Limits{RAM: 16 << 20}},
+		"one address for several":   {Spec: cluster.Spec{Template: "tiny", Name: "x", Addresses: []string{"10.0.0.7"}, Limits: cluster.Limits{RAM: 16 << 20}}, Count: 2},
 		"too many":                  agenttest.Request("y", api.MaxCreate+1, 16<<20),
-		"a template that is not":    {Template: "none", Limits: cluster.Limits{RAM: 16 << 20}},
+		"a template that is not":    {Spec: cluster.Spec{Template: "none", Limits: cluster.Limits{RAM: 16 << 20}}},
 		"more than the capacity":    agenttest.Request("z", 500, 16<<20),
 		"limits that make no sense": agenttest.Request("w", 2, 1),
 	} {

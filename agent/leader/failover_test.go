@@ -69,7 +69,7 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 		agenttest.Must(t, err)
 	}
 	r := l.Followers()[0].Replicate("web", time.Second)
-	_, err := r.Owner.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/nfs", Shared: true}}})
+	_, err := r.Owner.Set(t.Context(), "web", api.SetRequest{"bind": []cluster.Mount{{Source: t.TempDir(), Path: "/nfs", Shared: true}}})
 	agenttest.Must(t, err)
 	_, err = r.Owner.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.WantError(t, err, api.CodeRefused)

@@ -118,7 +118,7 @@ func TestStoppedContainerMigratesOffline(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	h := hosts[0]
-	_, err := h.Create(t.Context(), api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}})
+	_, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.Must(t, err)
 	for _, mode := range []string{"", cluster.ModeLive, cluster.ModeOffline} {
 		op, err := h.Migrate(t.Context(), "web", api.MigrateRequest{Mode: mode})

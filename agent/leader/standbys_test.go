@@ -14,7 +14,7 @@ import (
 )
 
 func haRequest(name, host string, ram int64) api.CreateRequest {
-	return api.CreateRequest{Name: name, Host: host, Template: "tiny", Limits: cluster.Limits{RAM: ram}, Start: true, HA: true}
+	return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}, RPOMS: cluster.DefaultRPOMS}, Host: host, Start: true}
 }
 
 func readyOn(host string) func(api.HA) bool {
@@ -24,7 +24,7 @@ func readyOn(host string) func(api.HA) bool {
 // fill creates a stopped container that takes capacity on a host.
 func fill(h *agenttest.Host, host string, ram int64) {
 	h.T.Helper()
-	_, err := h.Create(h.T.Context(), api.CreateRequest{Name: "on-" + host, Host: host, Template: "tiny", Limits: cluster.Limits{RAM: ram}})
+	_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "on-" + host, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host})
 	agenttest.Must(h.T, err)
 }
 
@@ -37,9 +37,9 @@ func TestHANeedsASecondHost(t *testing.T) {
 	_, err := h.Create(ctx, req)
 	agenttest.WantError(t, err, api.CodeNoFit)
 	h.Run("db", 256<<20)
-	_, err = h.Set(ctx, "db", api.SetRequest{HA: new(true)})
+	_, err = h.Set(ctx, "db", api.SetRequest{"ha": true})
 	agenttest.WantError(t, err, api.CodeNoFit)
-	_, err = h.Set(ctx, "db", api.SetRequest{RPOMS: new(int64(2000))})
+	_, err = h.Set(ctx, "db", api.SetRequest{"rpo": cluster.Millis(2000)})
 	agenttest.WantError(t, err, api.CodeUsage)
 
 	req.WaitForCapacity = true
@@ -52,15 +52,15 @@ func TestHANeedsASecondHost(t *testing.T) {
 	agenttest.Must(t, err)
 	h.WaitForHA("web", "it is placed", func(h api.HA) bool { return h.Ready })
 
-	c, err = h.Set(ctx, "db", api.SetRequest{HA: new(true), RPOMS: new(int64(2000))})
+	c, err = h.Set(ctx, "db", api.SetRequest{"ha": true, "rpo": cluster.Millis(2000)})
 	if agenttest.Must(t, err); c.HA.Standby != "host2" {
 		t.Errorf("after --ha: %+v", c.HA)
 	}
-	c, err = h.Set(ctx, "db", api.SetRequest{HA: new(true)})
-	if agenttest.Must(t, err); c.HA.RPOMS != 2000 || c.HA.Serial != 1 {
+	c, err = h.Set(ctx, "db", api.SetRequest{"ha": true})
+	if agenttest.Must(t, err); c.RPOMS != 2000 || c.HA.Serial != 1 {
 		t.Errorf("after another --ha: %+v", c.HA)
 	}
-	c, err = h.Set(ctx, "db", api.SetRequest{HA: new(false)})
+	c, err = h.Set(ctx, "db", api.SetRequest{"ha": false})
 	if agenttest.Must(t, err); c.HA != (api.HA{}) || h.Cluster.Leader().Node().Store.State().Reserved("host2").RAM != 256<<20 {
 		t.Errorf("after --ha=false: %+v", c.HA)
 	}
@@ -79,7 +79,7 @@ func TestStandbyFollowsChanges(t *testing.T) {
 	h.WaitForHA("web", "the emptiest host has the standby", readyOn("host2"))
 
 	fill(h, "host2", 900<<20)
-	c, err := h.Set(ctx, "web", api.SetRequest{RAM: new(int64(256 << 20))})
+	c, err := h.Set(ctx, "web", api.SetRequest{"ram": 256 << 20})
 	if agenttest.Must(t, err); len(c.Notes) != 1 {
 		t.Errorf("the notes of the growth are %q", c.Notes)
 	}
@@ -156,7 +156,7 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 	hosts[2].Stop()
 	h.WaitForHA("web", "the owner is down", func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster failover web") })
 
-	_, err = h.Set(ctx, "web", api.SetRequest{HA: new(false)})
+	_, err = h.Set(ctx, "web", api.SetRequest{"ha": false})
 	agenttest.WantError(t, err, api.CodeConflict)
 	_, err = h.Drain(ctx, "host2", api.PlanRequest{})
 	agenttest.WantError(t, err, api.CodeNoFit)

@@ -35,7 +35,7 @@ func (s *scrape) containers(samples map[int]monitor.Sample) {
 		if sample, ok := samples[c.ID]; ok {
 			cs.usage(sample)
 		}
-		if c.HA.Enabled() {
+		if c.HighlyAvailable() {
 			cs.standby()
 		}
 	}
@@ -94,7 +94,7 @@ func (cs containerScrape) usage(u monitor.Sample) {
 
 func (cs containerScrape) standby() {
 	ha := cs.c.HA
-	cs.value("container_rpo_seconds", "The RPO of a highly available container.", ha.RPO().Seconds())
+	cs.value("container_rpo_seconds", "The RPO of a highly available container.", cs.c.RPO().Seconds())
 	cs.value("container_standby_ready", "Whether a standby with a complete copy within the maximum lag is on a host that could take over.",
 		oneIf(ha.Ready && !ha.Stale && cs.Peers.Follows(ha.Standby)))
 	if lag, known := cs.Worker.Lag(cs.c); known {

@@ -25,7 +25,7 @@ func takeOver(h *agenttest.Host, id int) {
 		if c := st.State().Container(id); c.HA.CopyLost { // the standby has noticed that it has no copy
 			_, _ = st.Commit(h.T.Context(), state.AssignStandby{ID: id, Serial: c.HA.Serial})
 		}
-		_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, RPOMS: &rpo, Labels: map[string]string{"to": h.Config.Name}})
+		_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, Labels: map[string]string{"to": h.Config.Name}, Values: cluster.Values{"rpo": cluster.Millis(rpo)}})
 		for step := 0; err == nil && step < 4; step++ {
 			s := st.State()
 			c := s.Container(id)
@@ -46,7 +46,7 @@ func takeOver(h *agenttest.Host, id int) {
 		}
 		return err
 	})
-	_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, RPOMS: &off, Labels: map[string]string{"to": ""}})
+	_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, Labels: map[string]string{"to": ""}, Values: cluster.Values{"rpo": cluster.Millis(off)}})
 	agenttest.Must(h.T, err)
 }
 

@@ -114,7 +114,7 @@ func TestRemovedHostReturnsWithItsData(t *testing.T) {
 		return err
 	})
 	l.RemoveDeadHost(stays, dead)
-	_, err := stays.Create(ctx, api.CreateRequest{Name: "db", Template: "tiny", Limits: old.Limits, Mounts: old.Mounts})
+	_, err := stays.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: old.Limits, Mounts: old.Mounts}})
 	agenttest.WantError(t, err, api.CodeConflict, "the data of volume db-data was lost with host host2")
 
 	dead.Start()

@@ -173,7 +173,7 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 		})
 	}
 	wants := api.CreateRequest{
-		Name: "db", Template: first.Template, Limits: first.Limits, IP: "none", Host: hosts[1].Config.Name, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		Spec: cluster.Spec{Name: "db", Template: first.Template, Limits: first.Limits, Addresses: []string{"none"}, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}, Host: hosts[1].Config.Name,
 	}
 	db, err := hosts[0].Create(ctx, wants)
 	agenttest.Must(t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -24,28 +25,29 @@ type containerAPI struct {
 
 func (ca *containerAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RouteContainers:     rpc.JSON(ca.handleContainers),
-		api.RouteList:           rpc.JSON(ca.handleList),
-		api.RouteContainer:      rpc.JSON(ca.handleContainer),
-		api.RouteCreate:         rpc.WithBody(ca.handleCreate),
-		api.RouteCreateMany:     rpc.WithBody(ca.handleCreateMany),
-		api.RouteImport:         rpc.WithBody(ca.handleImport),
-		api.RoutePlace:          rpc.WithBody(ca.handlePlace),
-		api.RouteAction:         rpc.WithBody(ca.handleAction),
-		api.RouteDestroy:        rpc.JSON(ca.handleDestroy),
-		api.RouteSet:            rpc.WithBody(ca.handleSet),
-		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
-		api.RouteScript:         rpc.WithBody(ca.handleScript),
-		api.RouteClone:          rpc.WithBody(ca.handleClone),
-		api.RouteFailover:       change(ca, ca.Failovers.Force),
-		api.RouteReinstall:      change(ca, ca.Containers.Reinstall),
-		api.RouteSnapshotCreate: change(ca, ca.Containers.Snapshot),
-		api.RouteSnapshotSwitch: rpc.WithBody(ca.handleSwitch),
-		api.RouteSnapshotDelete: rpc.JSON(ca.handleSnapshotDelete),
-		api.RouteTrash:          rpc.JSON(ca.handleTrash),
-		api.RouteTrashRestore:   rpc.WithBody(ca.handleRestore),
-		api.RouteStats:          rpc.JSON(ca.handleStats),
-		api.RouteDisk:           rpc.JSON(ca.handleDisk),
+		api.RouteContainerSettings: rpc.JSON(handleContainerSettings),
+		api.RouteContainers:        rpc.JSON(ca.handleContainers),
+		api.RouteList:              rpc.JSON(ca.handleList),
+		api.RouteContainer:         rpc.JSON(ca.handleContainer),
+		api.RouteCreate:            rpc.WithBody(ca.handleCreate),
+		api.RouteCreateMany:        rpc.WithBody(ca.handleCreateMany),
+		api.RouteImport:            rpc.WithBody(ca.handleImport),
+		api.RoutePlace:             rpc.WithBody(ca.handlePlace),
+		api.RouteAction:            rpc.WithBody(ca.handleAction),
+		api.RouteDestroy:           rpc.JSON(ca.handleDestroy),
+		api.RouteSet:               rpc.WithBody(ca.handleSet),
+		api.RouteMigrate:           rpc.WithBody(ca.handleMigrate),
+		api.RouteScript:            rpc.WithBody(ca.handleScript),
+		api.RouteClone:             rpc.WithBody(ca.handleClone),
+		api.RouteFailover:          change(ca, ca.Failovers.Force),
+		api.RouteReinstall:         change(ca, ca.Containers.Reinstall),
+		api.RouteSnapshotCreate:    change(ca, ca.Containers.Snapshot),
+		api.RouteSnapshotSwitch:    rpc.WithBody(ca.handleSwitch),
+		api.RouteSnapshotDelete:    rpc.JSON(ca.handleSnapshotDelete),
+		api.RouteTrash:             rpc.JSON(ca.handleTrash),
+		api.RouteTrashRestore:      rpc.WithBody(ca.handleRestore),
+		api.RouteStats:             rpc.JSON(ca.handleStats),
+		api.RouteDisk:              rpc.JSON(ca.handleDisk),
 	}
 }
 
@@ -88,7 +90,7 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 	}
 	s := ca.Store.State()
 	v := ca.views.container(s, c)
-	if original := s.FindIn(rpc.CallerOf(r.Context()).Project, r.PathValue("ct")); original != nil && original.HA.Enabled() {
+	if original := s.FindIn(rpc.CallerOf(r.Context()).Project, r.PathValue("ct")); original != nil && original.HighlyAvailable() {
 		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Key()))
 	}
 	return v, nil
@@ -102,8 +104,12 @@ func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {
 	return ca.reply(ca.Containers.DeleteSnapshot(r.Context(), r.PathValue("ct"), r.PathValue("name")))
 }
 
+func handleContainerSettings(*http.Request) (any, error) {
+	return api.ConvertAll(setting.All(), api.NewSetting), nil
+}
+
 func (ca *containerAPI) handleSet(r *http.Request, req api.SetRequest) (any, error) {
-	c, notes, err := ca.Containers.Set(r.Context(), r.PathValue("ct"), req)
+	c, notes, err := ca.Containers.Set(r.Context(), r.PathValue("ct"), setting.Patch(req))
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +182,7 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 
 // handleImport creates a container that waits for its files.
 func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (any, error) {
-	if !cluster.IsImported(req.Template) || req.Start || req.HA || req.WaitForCapacity {
+	if !cluster.IsImported(req.Template) || req.Start || req.HighlyAvailable() || req.WaitForCapacity {
 		return nil, api.Errorf(api.CodeUsage, "", "an import needs the template %s, %s or %s, and cannot start, have a standby or wait for capacity",
 			cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther)
 	}
@@ -279,9 +285,9 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	v := ca.views.container(ca.Store.State(), now)
 	switch {
 	case now.HA.Ready: // it has kept its standby
-	case now.HA.Enabled():
+	case now.HighlyAvailable():
 		v.Notes = append(v.Notes, "the container gets a new standby, and cannot fail over until the first sync has finished")
-	case c.HA.Enabled():
+	case c.HighlyAvailable():
 		v.Notes = append(v.Notes, fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason", now.Key()))
 	}
 	for _, p := range containers.Difference(c.Ports, now.Ports) {

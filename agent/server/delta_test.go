@@ -7,6 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // Concurrent requests that add to a size must all count.
@@ -27,17 +28,19 @@ func TestConcurrentDeltas(t *testing.T) {
 	}
 	var all sync.WaitGroup
 	for range requests {
-		all.Go(func() { check(h.Set(ctx, "web", api.SetRequest{Delta: api.SizeDeltas{RAM: mib, Guarantee: mib}})) })
+		all.Go(func() {
+			check(h.Set(ctx, "web", api.SetRequest{"delta": setting.Deltas{"ram": mib, "guarantee": mib}}))
+		})
 		all.Go(func() { check(h.ResizeVolumeBy(ctx, "data", mib)) })
 		all.Go(func() { check(h.SetProject(ctx, "acme", api.QuotaRequest{RAMDelta: mib})) })
 		all.Go(func() { check(h.SetHost(ctx, h.Config.Name, api.HostSetRequest{ReserveRAMDelta: mib})) })
 	}
 	all.Wait()
 	for _, r := range []api.SetRequest{
-		{Delta: api.SizeDeltas{RAM: -(64 + requests) * mib}}, // 0 would be no limit
-		{Delta: api.SizeDeltas{RAM: mib, Swap: -mib}},
-		{Delta: api.SizeDeltas{ReadRate: mib}}, // unlimited
-		{Delta: api.SizeDeltas{RAM: mib}, RAM: new(int64(128 * mib))},
+		{"delta": setting.Deltas{"ram": -(64 + requests) * mib}}, // 0 would be no limit
+		{"delta": setting.Deltas{"ram": mib, "swap": -mib}},
+		{"delta": setting.Deltas{"read_rate": mib}}, // unlimited
+		{"delta": setting.Deltas{"ram": mib}, "ram": 128 * mib},
 	} {
 		_, err := h.Set(ctx, "web", r)
 		agenttest.WantError(t, err, api.CodeUsage)

@@ -87,7 +87,7 @@ func TestExecSurvivesAgentRestart(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
 	asked := l.Followers()[0]
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Name: "web", Template: "tiny", Host: l.Followers()[1].Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: l.Followers()[1].Config.Name, Start: true})
 	agenttest.Must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done, conn := make(chan error, 1), asked.Client
@@ -122,7 +122,7 @@ func TestExecReportsLostOutput(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
 	asked := l.Followers()[0]
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Name: "web", Template: "tiny", Host: l.Followers()[1].Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: l.Followers()[1].Config.Name, Start: true})
 	agenttest.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -109,7 +109,7 @@ func TestCustomizeNewContainer(t *testing.T) {
 	l, _ := agenttest.NewCluster(t, 3)
 	leader, owner := l.Leader(), l.Followers()[0].Config.Name
 	for range 30 {
-		c, err := leader.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: owner, Limits: cluster.Limits{RAM: 16 << 20}})
+		c, err := leader.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Host: owner})
 		agenttest.Must(t, err)
 		agenttest.Must(t, leader.Customize(t.Context(), c.Name, api.CustomizeRequest{TimeZone: "UTC"}))
 	}

@@ -222,7 +222,7 @@ func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.R
 func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w http.ResponseWriter, r *http.Request) {
 	if c.Waiting() {
 		if rpc.CallerOf(r.Context()).Confined { // the reason describes the hosts
-			c = &cluster.Container{ID: c.ID, Name: c.Name, Project: c.Project, Detail: confine.NoCapacity}
+			c = &cluster.Container{ID: c.ID, Spec: cluster.Spec{Name: c.Name}, Project: c.Project, Status: cluster.Status{Detail: confine.NoCapacity}}
 		}
 		rpc.Respond(w, nil, rpc.ErrNotPlaced(c))
 		return

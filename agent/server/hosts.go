@@ -181,8 +181,8 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 	if err := req.Rules.Check(); err != nil {
 		return nil, err
 	}
-	c := cluster.Container{Limits: req.Limits, Rules: req.Rules}
-	capacity := scheduler.Capacity(ha.Placement.Snapshot(""), scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HA})
+	c := cluster.Container{Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules}}
+	capacity := scheduler.Capacity(ha.Placement.Snapshot(""), scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
 	return api.CapacityReply{Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst}, nil
 }
 

@@ -113,7 +113,7 @@ func TestSoftLimits(t *testing.T) {
 	_, hosts := agenttest.NewCluster(t, 1)
 	h := hosts[0]
 	h.Run("web", 64<<20)
-	if _, err := h.Set(t.Context(), "web", api.SetRequest{SoftSockets: new(int64(9)), SoftOpenFiles: new(int64(30)), SoftDisk: new(int64(2048))}); err != nil {
+	if _, err := h.Set(t.Context(), "web", api.SetRequest{"sockets_soft": 9, "open_files_soft": 30, "disk_soft": 2048}); err != nil {
 		t.Fatal(err)
 	}
 	agenttest.Eventually(t, "it is reported", func() error {

@@ -22,7 +22,7 @@ func TestHostIsDown(t *testing.T) {
 	down := l.Followers()[0]
 	for _, name := range []string{"one", "two"} {
 		_, err := hosts[0].Create(t.Context(), api.CreateRequest{
-			Name: name, Template: "tiny", Host: down.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
+			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: down.Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -36,7 +36,7 @@ func TestHostIsDown(t *testing.T) {
 	_, err = h.Action(t.Context(), "one", "destroy", api.ActionRequest{Force: true, Now: true})
 	agenttest.WantError(t, err, api.CodeTimeout, "is down; the request takes effect")
 	ram := int64(128 << 20)
-	_, err = h.Set(t.Context(), "two", api.SetRequest{RAM: &ram})
+	_, err = h.Set(t.Context(), "two", api.SetRequest{"ram": ram})
 	agenttest.WantError(t, err, api.CodeTimeout, "recorded and takes effect when "+down.Config.Name+" is back")
 	_, err = h.Migrate(t.Context(), "two", api.MigrateRequest{})
 	agenttest.WantError(t, err, api.CodeConflict, "two (102)", "is down")
@@ -65,21 +65,21 @@ func TestErrorMessages(t *testing.T) {
 		_, err := h.Place(t.Context(), r)
 		return err
 	}
-	agenttest.WantError(t, place(api.CreateRequest{Name: "web"}), api.CodeConflict, "web")
-	agenttest.WantError(t, place(api.CreateRequest{Template: "tiny", ID: 101}), api.CodeConflict, "101")
-	agenttest.WantError(t, place(api.CreateRequest{Template: "tiny", IP: "192.0.2.1"}), api.CodeUsage, "192.0.2.1")
-	agenttest.Must(t, place(api.CreateRequest{Name: "new"}))
+	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Name: "web"}}), api.CodeConflict, "web")
+	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Template: "tiny"}, ID: 101}), api.CodeConflict, "101")
+	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Addresses: []string{"192.0.2.1"}}}), api.CodeUsage, "192.0.2.1")
+	agenttest.Must(t, place(api.CreateRequest{Spec: cluster.Spec{Name: "new"}}))
 
 	e.With(func(e *agenttest.Engine) { e.UpdateErr = fmt.Errorf("write /sys/fs/cgroup/x: %w", unix.EBUSY) })
 	ram := int64(4 << 20)
-	_, err := h.Set(t.Context(), "web", api.SetRequest{RAM: &ram})
+	_, err := h.Set(t.Context(), "web", api.SetRequest{"ram": ram})
 	agenttest.WantError(t, err, api.CodeRefused, "web uses more than 4M now")
 	if strings.Contains(err.Error(), "/sys") {
 		t.Errorf("%q shows the kernel's files", err)
 	}
 	e.With(func(e *agenttest.Engine) { e.UpdateErr = nil })
 
-	c, err := h.Set(t.Context(), "web", api.SetRequest{Features: map[string]bool{"tun": true}})
+	c, err := h.Set(t.Context(), "web", api.SetRequest{"feature": []string{"tun"}})
 	agenttest.Must(t, err)
 	if len(c.Notes) != 1 || !strings.Contains(c.Notes[0], "needs a restart") {
 		t.Errorf("its notes are %q, want one about a restart", c.Notes)
@@ -101,13 +101,13 @@ func TestBadRequests(t *testing.T) {
 		req  api.CreateRequest
 		code api.Code
 	}{
-		"unknown template": {api.CreateRequest{Template: "none", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeNotFound},
-		"unknown host":     {api.CreateRequest{Template: "tiny", Host: "none", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeNotFound},
-		"name taken":       {api.CreateRequest{Template: "tiny", Name: "taken", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeConflict},
-		"ctid taken":       {api.CreateRequest{Template: "tiny", ID: 101, Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeConflict},
-		"too much memory":  {api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 30}}, api.CodeNoFit},
-		"no memory":        {api.CreateRequest{Template: "tiny", Limits: cluster.Limits{PIDs: 100}}, api.CodeUsage},
-		"address not ours": {api.CreateRequest{Template: "tiny", IP: "192.0.2.1", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeUsage},
+		"unknown template": {api.CreateRequest{Spec: cluster.Spec{Template: "none", Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeNotFound},
+		"unknown host":     {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "none"}, api.CodeNotFound},
+		"name taken":       {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Name: "taken", Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeConflict},
+		"ctid taken":       {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, ID: 101}, api.CodeConflict},
+		"too much memory":  {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 30}}}, api.CodeNoFit},
+		"no memory":        {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{PIDs: 100}}}, api.CodeUsage},
+		"address not ours": {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Addresses: []string{"192.0.2.1"}, Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeUsage},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := h.Create(ctx, c.req)

@@ -32,7 +32,7 @@ func TestSelectedProject(t *testing.T) {
 	acme, other := inProject(h, "acme", cluster.QuotaChange{}), h.Run("web", 64<<20)
 	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data"})
 	agenttest.Must(t, err)
-	web, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	web, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 	agenttest.Must(t, err)
 	if got, err := h.Container(ctx, "acme/web"); err != nil || got.ID != web.ID || got.Project != "acme" {
 		t.Errorf("acme/web is %+v (%v)", got, err)
@@ -84,7 +84,7 @@ func TestConcurrentCreatesKeepTheQuota(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 24 {
 		all.Go(func() {
-			cl, req := acme, api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}}
+			cl, req := acme, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}}}
 			if i%4 == 0 { // requests of another project share the log entries
 				cl = hosts[0].Client
 			}
@@ -105,7 +105,7 @@ func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
 	_, hosts := agenttest.NewCluster(t, 1)
 	const disk, layer = 64 << 20, 4096
 	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(disk + 1))})
-	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}, Start: true})
+	_, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}}, Start: true})
 	agenttest.Must(t, err)
 	_, err = acme.PutTemplate(ctx, "own", nil, strings.NewReader("another root"))
 	agenttest.WantError(t, err, api.CodeQuota)
@@ -122,13 +122,13 @@ func TestDiskLimitCannotHideData(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(1 << 30))})
-	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}})
+	_, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}}, Host: "host2"})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "a limit that the files fit in", func() error {
-		_, err := acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(512 << 20))})
+		_, err := acme.Set(ctx, "web", api.SetRequest{"disk": 512 << 20})
 		return err
 	})
 	hosts[1].Stop()
-	_, err = acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(256 << 20))})
+	_, err = acme.Set(ctx, "web", api.SetRequest{"disk": 256 << 20})
 	agenttest.WantError(t, err, api.CodeQuota)
 }

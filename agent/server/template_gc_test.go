@@ -46,7 +46,7 @@ func TestCollect(t *testing.T) {
 	ctx := t.Context()
 	for i, h := range hosts {
 		_, err := h.Create(ctx, api.CreateRequest{
-			Name: fmt.Sprintf("c%d", i+1), Template: "tiny", Host: h.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("c%d", i+1), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -101,7 +101,7 @@ func TestCollect(t *testing.T) {
 		t.Errorf("the cluster believes copies on %v (%v)", tiny.Hosts, err)
 	}
 
-	_, err = hosts[0].Create(ctx, api.CreateRequest{Name: "again", Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	_, err = hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host2", Start: true})
 	agenttest.Must(t, err) // it was fetched again
 	if !hosts[1].Images.Has(tiny.Digest) {
 		t.Error("a container runs without its template")
@@ -144,7 +144,7 @@ func TestTemplateIsFetchedFromPeer(t *testing.T) {
 	tiny, err := hosts[0].Template(t.Context(), "tiny")
 	agenttest.Must(t, err)
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{
-		Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
+		Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host2", Start: true,
 	})
 	agenttest.Must(t, err)
 	if c.State != cluster.Running || !hosts[1].Images.Has(tiny.Digest) {

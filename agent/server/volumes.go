@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -55,7 +56,7 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 		if req.Size == 0 {
 			size = nil
 		}
-		if err := api.AddToLimit("volume "+old.Name, &size, old.Size, req.Delta); err != nil {
+		if err := setting.AddToLimit("volume "+old.Name, &size, old.Size, req.Delta); err != nil {
 			return nil, err
 		}
 	}

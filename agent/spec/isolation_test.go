@@ -46,8 +46,10 @@ func project(name string) state.Command {
 
 func container(project, name, network string) state.Command {
 	return state.CreateContainer{Container: cluster.Container{
-		Project: project, Name: name, Network: network, Host: "h1", Template: "t", Digest: digest,
-		Limits: cluster.Limits{RAM: 1 << 28, MilliCPU: 100, Disk: 1 << 30},
+		Project: project, Spec: cluster.Spec{
+			Name: name, Network: network, Template: "t",
+			Limits: cluster.Limits{RAM: 1 << 28, MilliCPU: 100, Disk: 1 << 30},
+		}, Status: cluster.Status{Host: "h1", Digest: digest},
 	}}
 }
 
@@ -120,13 +122,13 @@ func TestClusterPorts(t *testing.T) {
 
 func TestPublishedPortClients(t *testing.T) {
 	ports := []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 8443, Container: 443, Proto: "tcp"}}
-	s := commit(t, oneHost(t), state.SetContainer{ID: 101, Publish: ports, Firewall: &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
+	s := commit(t, oneHost(t), state.SetContainer{ID: 101, Publish: ports, Values: cluster.Values{"firewall": &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
 		{Action: cluster.Allow, Proto: "tcp", First: 443, Last: 443},
 		{Action: cluster.Allow, Proto: "udp", Peer: "192.0.2.0/24"},
 		{Action: cluster.Deny, Out: true},
 		{Action: cluster.Deny, Peer: "203.0.113.9/32"},
 		{Action: cluster.Allow, Proto: "tcp", First: 1, Last: 1000, Peer: "203.0.113.0/24"},
-	}}}, state.SetContainer{ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}}})
+	}}}}, state.SetContainer{ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}}})
 	want := []runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("203.0.113.9/32")}, {Peer: netip.MustParsePrefix("203.0.113.0/24")}, {Deny: true}}
 	if f := Isolation(s, h1).Filters; len(f) != 1 || f[0].Number != 8080 || fmt.Sprint(f[0].To) != "[10.77.1.1:80]" || !slices.Equal(f[0].Clients, want) {
 		t.Errorf("the filters are %+v", f)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Every host reports whose disk is full. Requests that free disk space still work, and the others work again
@@ -17,11 +18,11 @@ func TestFullStateDisk(t *testing.T) {
 	hosts[0].Run("web", 64<<20)
 	hosts[0].Run("old", 64<<20)
 	hosts[0].DiskFull.Store(true)
-	change := api.SetRequest{Labels: map[string]string{"a": "b"}}
+	change := api.SetRequest{"labels": map[string]string{"a": "b"}}
 	for _, h := range hosts {
 		_, err := h.Set(t.Context(), "web", change)
 		agenttest.WantError(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space", "'destroy --now'")
-		_, err = h.Create(t.Context(), api.CreateRequest{Name: "new", Template: "tiny"})
+		_, err = h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "new", Template: "tiny"}})
 		agenttest.WantError(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space")
 	}
 	s, err := hosts[1].Status(t.Context())
@@ -45,7 +46,7 @@ func TestFullDisksOfAllVoters(t *testing.T) {
 	for _, h := range hosts {
 		h.DiskFull.Store(true)
 	}
-	change := api.SetRequest{Labels: map[string]string{"a": "b"}}
+	change := api.SetRequest{"labels": map[string]string{"a": "b"}}
 	agenttest.Eventually(t, "there is no leader", func() error {
 		s, err := hosts[1].Status(t.Context())
 		if err == nil && (s.Quorum || len(s.Full) != 3) {

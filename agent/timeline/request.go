@@ -172,7 +172,7 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 	if (q.route.Route == api.RouteCreate || q.route.Route == api.RouteImport) && !q.failed() {
 		if id, ok := reply["id"].(json.Number); ok && text(reply, "name") != "" { // this replica may not have it yet
 			n, _ := id.Int64()
-			c = &cluster.Container{ID: int(n), Name: text(reply, "name"), Project: cmp.Or(text(reply, "project"), q.caller.Project)}
+			c = &cluster.Container{ID: int(n), Spec: cluster.Spec{Name: text(reply, "name")}, Project: cmp.Or(text(reply, "project"), q.caller.Project)}
 		} else if name := text(fields, "name"); name != "" {
 			c = s.FindIn(q.caller.Project, name)
 		}

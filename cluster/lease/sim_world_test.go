@@ -63,8 +63,10 @@ func firstCommands(shared bool) (all []state.Command) {
 		all = append(all, state.SetHost{Name: name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
 	}
 	c := cluster.Container{
-		ID: ctid, Host: "h1", Template: "t", Desired: cluster.WantRunning, Created: at, HA: cluster.HA{RPOMS: 5000},
-		Limits: cluster.Limits{RAM: 1 << 30, MilliCPU: 1000, Disk: 1 << 30},
+		ID: ctid, Status: cluster.Status{Host: "h1", Desired: cluster.WantRunning, Created: at}, Spec: cluster.Spec{
+			Template: "t", RPOMS: 5000,
+			Limits: cluster.Limits{RAM: 1 << 30, MilliCPU: 1000, Disk: 1 << 30},
+		},
 	}
 	if shared {
 		c.Mounts = []cluster.Mount{{Source: "/nfs", Path: "/data", Shared: true}}
@@ -365,7 +367,7 @@ func (w *world) force() {
 func (w *world) migrate(to *host) {
 	v := w.last().view
 	w.decide(state.BeginMigration{Operation: cluster.Operation{
-		ID: fmt.Sprint("m", len(w.log)), Container: ctid, From: v.Host, To: to.name, Generation: v.Generation,
+		ID: fmt.Sprint("m", len(w.log)), Container: ctid, From: v.Host, Migration: cluster.Migration{To: to.name}, Generation: v.Generation,
 	}})
 }
 

@@ -34,19 +34,19 @@ func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duratio
 	case cp.Version.Compare(h.Synced.At(0)) == cluster.Older:
 		refusal = fmt.Sprintf("the copy on %s is older than a sync that it has confirmed, as after a restore from a backup", h.Standby)
 	case cp.Recovered:
-		if h.Stale || loss > h.MaxLag()+d.Grant() {
+		if h.Stale || loss > c.MaxLag()+d.Grant() {
 			refusal = fmt.Sprintf("the cluster was recovered, and the standby on %s may lack up to %s of writes", h.Standby, cluster.Seconds(loss))
 		}
 	case c.DiskFault != nil:
 		if loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond); h.Stale {
-			refusal = tooFarBehind(h, loss)
+			refusal = tooFarBehind(c, loss)
 		}
-	case h.Stale, !idle && cp.HeardAt.Sub(cp.SyncedAt) > h.MaxLag():
-		refusal = tooFarBehind(h, loss)
+	case h.Stale, !idle && cp.HeardAt.Sub(cp.SyncedAt) > c.MaxLag():
+		refusal = tooFarBehind(c, loss)
 	case idle && !h.Lagging:
 		return 0, ""
 	default:
-		return min(loss, h.MaxLag()+d.Grant()), ""
+		return min(loss, c.MaxLag()+d.Grant()), ""
 	}
 	if h.Failover.AcceptLoss {
 		return loss, ""
@@ -57,6 +57,6 @@ func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duratio
 	return loss, refusal
 }
 
-func tooFarBehind(h cluster.HA, loss time.Duration) string {
-	return fmt.Sprintf("the standby on %s lacks up to %s of writes, more than the maximum lag of %s", h.Standby, cluster.Seconds(loss), h.MaxLag())
+func tooFarBehind(c *cluster.Container, loss time.Duration) string {
+	return fmt.Sprintf("the standby on %s lacks up to %s of writes, more than the maximum lag of %s", c.HA.Standby, cluster.Seconds(loss), c.MaxLag())
 }

@@ -22,8 +22,14 @@ func (s *State) CheckApplication(c *cluster.Container, old cluster.Application) 
 	if err := a.Check(); err != nil {
 		return err
 	}
-	if change := old.ChangeTo(a); change.Entrypoint == nil && change.Command == nil {
-		a = cluster.Application{}.With(change)
+	if slices.Equal(a.Entrypoint, old.Entrypoint) && slices.Equal(a.Command, old.Command) {
+		changed := func(was, is string) string {
+			if was == is {
+				return ""
+			}
+			return is
+		}
+		a = cluster.Application{User: changed(old.User, a.User), WorkDir: changed(old.WorkDir, a.WorkDir), StopSignal: changed(old.StopSignal, a.StopSignal)}
 	}
 	switch boots := len(s.ApplicationOf(c).Args()) == 0; {
 	case boots && slices.Equal(a.Args(), []string{""}):

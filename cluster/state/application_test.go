@@ -14,9 +14,9 @@ func TestOnlyNewSettingsNeedAnEffect(t *testing.T) {
 	if s.CheckApplication(s.Container(101), cluster.Application{}) == nil {
 		t.Error("a user may create such a container")
 	}
-	must(t, s, SetContainer{ID: 101, Application: cluster.ApplicationChange{Env: map[string]string{"A": "1"}}})
-	must(t, s, SetContainer{ID: 101, Application: cluster.ApplicationChange{User: new("")}})
-	if _, _, err := s.Apply(SetContainer{ID: 101, Application: cluster.ApplicationChange{User: new("app")}}); err == nil {
+	must(t, s, SetContainer{ID: 101, Env: map[string]string{"A": "1"}})
+	must(t, s, SetContainer{ID: 101, Values: cluster.Values{"user": ""}})
+	if _, _, err := s.Apply(SetContainer{ID: 101, Values: cluster.Values{"user": "app"}}); err == nil {
 		t.Error("a user may set a value without effect")
 	}
 }

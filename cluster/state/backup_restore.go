@@ -27,9 +27,9 @@ func CheckOriginal(p *cluster.RestorePlan, s *State) error {
 // cluster changes by itself, and what a restore in place takes from the original.
 func grantsOf(c *cluster.Container) string {
 	// As fields of a container, empty and nil lists have the same JSON.
-	kept := cluster.Container{Features: c.Features, Limits: c.Limits, Rules: c.Rules, Scripts: c.Scripts, Firewall: c.Firewall, BootOrder: c.BootOrder}
+	kept := cluster.Container{Spec: cluster.Spec{Features: c.Features, Limits: c.Limits, Rules: c.Rules, Firewall: c.Firewall, BootOrder: c.BootOrder}, Scripts: c.Scripts}
 	kept.Rules.Pinned = ""
-	settings := []any{kept, c.HA.RPOMS}
+	settings := []any{kept, c.RPOMS}
 	for _, m := range c.Mounts {
 		settings = append(settings, m.Source, m.Path, m.ReadOnly, m.Size)
 	}
@@ -216,10 +216,11 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	old, o := c.Manifest.Container, c.Options
 	ct := *old
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
-	ct.Desired, ct.State, ct.HA, ct.Placement = cluster.WantStopped, cluster.Stopped, cluster.HA{}, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
+	ct.HA, ct.RPOMS, ct.MaxLagMS = cluster.HA{}, 0, 0
+	ct.Desired, ct.State, ct.Placement = cluster.WantStopped, cluster.Stopped, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
 	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, cluster.Traffic{}, 0, 0
 	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass = 0, 0, ""
-	plan := &cluster.RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: old.HA.RPOMS, MaxLagMS: old.HA.MaxLagMS, Template: c.keepsTemplate()}
+	plan := &cluster.RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS), Template: c.keepsTemplate()}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
@@ -574,9 +575,9 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 	} else if plan.Start {
 		ct.Desired, ct.Epoch = cluster.WantRunning, ct.Epoch+1
 	}
-	ct.HA.RPOMS, ct.HA.MaxLagMS = plan.RPOMS, plan.MaxLagMS
+	ct.RPOMS, ct.MaxLagMS = cluster.Millis(plan.RPOMS), cluster.Millis(plan.MaxLagMS)
 	if err := s.CheckHA(ct); err != nil {
-		ct.HA.RPOMS, ct.HA.MaxLagMS = 0, 0
+		ct.RPOMS, ct.MaxLagMS = 0, 0
 		r.note("it is not highly available: %v", err)
 	}
 	if t := s.TemplateOf(ct, ct.Digest); plan.Template && t != nil && s.templates[t.Key()] == nil && len(t.Hosts) > 0 {

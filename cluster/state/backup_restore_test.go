@@ -11,7 +11,7 @@ import (
 
 func TestRestoreKeepsALateDisable(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}), SetDesired{ID: 101, Desired: cluster.WantStopped}, SetContainer{ID: 101, Disabled: new(true)},
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}), SetDesired{ID: 101, Desired: cluster.WantStopped}, SetContainer{ID: 101, Values: cluster.Values{"disabled": true}},
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
 	if c := s.Find("acme/web"); c.ID == 101 || !c.Disabled || c.Desired != cluster.WantStopped {
 		t.Errorf("web is %+v", c)
@@ -27,13 +27,13 @@ func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
 	slower.NetOut = 1 << 20
 	for name, change := range map[string]SetContainer{
 		"feature":  {Features: map[string]bool{cluster.FeatureNesting: false}},
-		"limit":    {Limits: &slower},
-		"rules":    {Rules: &cluster.Rules{Priority: -1}},
+		"limit":    {Values: cluster.ValuesOf(slower)},
+		"rules":    {Values: cluster.ValuesOf(cluster.Rules{Priority: -1})},
 		"network":  {NICDel: []string{"eth1"}},
 		"mount":    {MountAdd: []cluster.Mount{{Source: "/mnt", Path: "/mnt", Shared: true}}},
-		"firewall": {Firewall: &cluster.Firewall{In: cluster.Deny}},
+		"firewall": {Values: cluster.Values{"firewall": &cluster.Firewall{In: cluster.Deny}}},
 		"script":   {Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "#!/bin/sh\ntrue"}}},
-		"":         {Text: new("a description"), Labels: map[string]string{"a": "b"}},
+		"":         {Labels: map[string]string{"a": "b"}, Values: cluster.Values{"description": "a description"}},
 	} {
 		change.ID = 101
 		s := must(t, s, change, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
@@ -47,7 +47,7 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	s, m := withWeb(t)
 	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
-	inPlace, rename := cluster.RestoreOptions{Host: "h2", Replace: true}, SetContainer{ID: 101, Name: new("web2")}
+	inPlace, rename := cluster.RestoreOptions{Host: "h2", Replace: true}, SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}}
 	checked := beginRestore("r2", m, inPlace)
 	checked.Base = 101
 	refuses(t, must(t, s, rename), checked, cluster.ErrConflict)
@@ -58,7 +58,7 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	for _, name := range []string{"web2", s.Container(102).Name} {
 		refuses(t, must(t, s, rename), beginRestore("r2", m, cluster.RestoreOptions{Host: "h3", Name: name, Replace: true}), cluster.ErrLocked)
 	}
-	s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}, SetContainer{ID: 102, Name: new("web3")})
+	s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}, SetContainer{ID: 102, Values: cluster.Values{"name": "web3"}})
 	if checked.Original(s) != nil {
 		t.Error("a replaced container is the original again")
 	}
@@ -70,7 +70,7 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 
 func TestRestoreDoesNotStartATwin(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}}, SetContainer{ID: 101, Name: new("web2")})
+	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}}, SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}})
 	for start, want := range map[*bool]cluster.Desired{nil: cluster.WantStopped, new(true): cluster.WantRunning} {
 		s := must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Start: start}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
 		if notes := fmt.Sprint(s.Operation("r").Backup.Notes); s.Find("acme/web").Desired != want || strings.Contains(notes, "still exists") != (start == nil) {

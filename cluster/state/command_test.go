@@ -17,8 +17,8 @@ import (
 // everyCommand returns non-zero examples of all commands. Their first appearances are in the order of their kinds.
 func everyCommand() []Command {
 	limits, name := cluster.Limits{RAM: gib}, "web"
-	op := cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, From: "h1", To: "h2", Started: at(1)}
-	published := []cluster.Container{{Template: "deb", Ports: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}}}
+	op := cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"}, Started: at(1)}
+	published := []cluster.Container{{Spec: cluster.Spec{Template: "deb", Ports: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}}}}
 	return []Command{
 		InitCluster{Settings: testSettings(), Host: testHost(1)},
 		AddHost{Host: testHost(2), TokenID: "t", At: at(1)},
@@ -33,7 +33,7 @@ func everyCommand() []Command {
 		DropTemplate{"deb"},
 		create(101, "h1"),
 		SetDesired{101, cluster.WantRunning, true, 7},
-		SetContainer{ID: 101, Limits: &limits, Name: &name},
+		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
 		ReportContainer{101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib, "class"},
 		RemoveContainer{101, "h1", 1},
 		BeginMigration{op},
@@ -50,7 +50,7 @@ func everyCommand() []Command {
 		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed"},
 		TrashContainer{101, at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
-		CreateContainers{Specs: []cluster.Container{{Template: "deb", Limits: limits}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},
+		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},
 		PlaceContainer{ID: 101, Host: "h1", Why: "capacity", At: at(2)},
 		SetPlan{Operation: "d", Status: cluster.OpPaused},
 		ExtendPlan{Operation: "d", Known: 2, Steps: []cluster.Move{{Container: 101}}, Maintenance: &cluster.Maintenance{Hosts: []string{"h1"}, Stage: cluster.MaintenanceHook}},
@@ -60,16 +60,16 @@ func everyCommand() []Command {
 		AddPool{"", cluster.AddressPool{Prefix: "fd00::/64", First: "fd00::1", Last: "fd00::ff"}},
 		RemoveTemplateCopy{digest("a"), "h1"},
 		SetHostState{Name: "h1", State: cluster.HostParking, Settled: true},
-		CreateContainers{Specs: []cluster.Container{{Template: "deb", Limits: limits}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
+		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
 		AddVolume{cluster.Volume{Name: "data", Source: "/srv/data", Host: "h1", MultiWriter: true}},
 		DropVolume{"data"},
 		SetContainer{ID: 101, Scripts: cluster.Scripts{cluster.ScriptStart: {Text: "true"}}},
-		CreateContainers{Specs: []cluster.Container{{Template: "deb", Limits: limits, Features: cluster.Features{cluster.FeatureTUN}}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
+		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits, Features: cluster.Features{cluster.FeatureTUN}}}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
 		AddNetwork{cluster.Network{Name: "out", Kind: cluster.NetworkRouted}},
 		RemoveHost{Name: "h1", Force: true, At: at(2), Lost: true},
 		ReleaseVolumes{"data", "serial1"},
 		AddVolume{cluster.Volume{Name: "own", Source: "own.1"}},
-		SetContainer{ID: 101, Disabled: new(bool)},
+		SetContainer{ID: 101, Values: cluster.Values{"disabled": false}},
 		AddNetwork{cluster.Network{Name: "inner", Kind: cluster.NetworkOverlay, NAT: true}},
 		SetContainer{ID: 101, Publish: published[0].Ports},
 		CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)},
@@ -155,6 +155,7 @@ func TestEncodeDecode(t *testing.T) {
 func TestStoredFieldsHaveJSONTags(t *testing.T) {
 	validName := regexp.MustCompile(`^([a-z][a-z0-9_]*|-)$`)
 	seen := map[reflect.Type]bool{reflect.TypeFor[time.Time](): true, reflect.TypeFor[netip.Addr](): true}
+	seen[reflect.TypeFor[cluster.Values]()] = true // it has the fields of a Spec
 	var check func(reflect.Type)
 	check = func(typ reflect.Type) {
 		if seen[typ] {

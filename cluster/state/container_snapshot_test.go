@@ -21,8 +21,8 @@ var switchClasses = map[string]string{
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features Scripts " +
 		"Firewall Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",
-	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA Limits.RAM Limits.Swap Limits.MilliCPU " +
-		"Limits.CPUUnits Limits.Network Limits.SoftRAM Limits.CPUCount Limits.CPUMask Limits.NUMANodes Limits.PIDs " +
+	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM Limits.Swap Limits.MilliCPU " +
+		"Limits.CPUUnits Limits.NetReserved Limits.SoftRAM Limits.CPUCount Limits.CPUMask Limits.NUMANodes Limits.PIDs " +
 		"Limits.IOWeight Limits.ReadRate Limits.WriteRate Limits.ReadIOPS Limits.WriteIOPS Limits.NetIn Limits.NetOut " +
 		"Limits.SoftOpenFiles Limits.SoftSockets",
 }
@@ -30,11 +30,14 @@ var switchClasses = map[string]string{
 // containerFields returns the fields of c by name, with those of its limits instead of the limits.
 func containerFields(c *cluster.Container) map[string]reflect.Value {
 	fields := map[string]reflect.Value{}
-	for prefix, v := range map[string]reflect.Value{"": reflect.ValueOf(c).Elem(), "Limits.": reflect.ValueOf(&c.Limits).Elem()} {
+	for part, prefix := range map[any]string{c: "", &c.Spec: "", &c.Status: "", &c.Limits: "Limits."} {
+		v := reflect.ValueOf(part).Elem()
 		for i := range v.NumField() {
 			fields[prefix+v.Type().Field(i).Name] = v.Field(i)
 		}
 	}
+	delete(fields, "Spec")
+	delete(fields, "Status")
 	delete(fields, "Limits")
 	return fields
 }
@@ -88,7 +91,7 @@ func fillField(v reflect.Value) {
 func setDisk(s *State, id int, bytes int64) Command {
 	limits := s.Container(id).Limits
 	limits.Disk = bytes
-	return SetContainer{ID: id, Limits: &limits}
+	return SetContainer{ID: id, Values: cluster.ValuesOf(limits)}
 }
 
 func TestSwitchAndCloneRestoreSettings(t *testing.T) {
@@ -97,7 +100,7 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 	then := s.Container(101)
 	s = must(t, s, PutTemplate{cluster.Template{Name: "app", Digest: digest("b"), Hosts: []string{"h1"}}},
 		task("r", cluster.OpReinstall, cluster.Task{Template: "app"}), EndTask{Operation: "r", At: at(6)}, setDisk(s, 101, gib),
-		SetContainer{ID: 101, Hostname: new("other"), Application: cluster.ApplicationChange{Command: &[]string{"/serve"}}})
+		SetContainer{ID: 101, Values: cluster.Values{"command": []string{"/serve"}, "hostname": "other"}})
 	changed := s.Container(101)
 
 	s = must(t, s, task("w", cluster.OpSwitch, cluster.Task{Snapshot: "one"}))
@@ -110,7 +113,7 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 	}
 
 	clone := task("c", cluster.OpClone, cluster.Task{Snapshot: "one"})
-	clone.Clone = cluster.Container{Name: "two", Limits: changed.Limits, Application: changed.Application}
+	clone.Clone = cluster.Container{Spec: cluster.Spec{Name: "two", Limits: changed.Limits, Application: changed.Application}}
 	want := fileSettingsOf(then)
 	want.Hostname = "two"
 	if got := fileSettingsOf(must(t, s, EndTask{Operation: "w", Error: "no", At: at(7)}, clone).Find("two")); !reflect.DeepEqual(got, want) {
@@ -121,7 +124,7 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 func TestSwitchToLargerDiskNeedsCapacity(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{Disk: 12 * gib}))
 	createDisk := func(project string, bytes int64) Command {
-		return CreateContainer{Container: cluster.Container{Project: project, Host: "h1", Template: "deb", Limits: cluster.Limits{RAM: gib, Disk: bytes}}}
+		return CreateContainer{Container: cluster.Container{Project: project, Status: cluster.Status{Host: "h1"}, Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, Disk: bytes}}}}
 	}
 	s = must(t, s, createDisk("acme", 10*gib), task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)})
 	s = must(t, s, setDisk(s, 101, gib))

@@ -16,10 +16,12 @@ func TestCreateFillsIn(t *testing.T) {
 	c.Container.State, c.Container.Operation, c.Container.Restarted = cluster.Running, "forged", 9 // not the caller's to say
 	s, ct := apply[*cluster.Container](t, s, c)
 	want := cluster.Container{
-		ID: 101, Name: "ct101", Hostname: "ct101", Host: "h2", Generation: 1, Epoch: 1, Desired: cluster.WantStopped, State: cluster.Pending,
-		Template: "deb", Digest: digest("a"), Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib, CPUUnits: 1024},
-		Addresses: []string{"10.77.0.10/24"}, MAC: "02:76:7a:00:00:65", UIDBase: 1048576,
-		Labels: map[string]string{"a": "1"}, Created: at(3),
+		ID: 101, Spec: cluster.Spec{
+			Name: "ct101", Hostname: "ct101",
+			Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib, CPUUnits: 1024},
+			Addresses: []string{"10.77.0.10/24"},
+			Labels:    map[string]string{"a": "1"},
+		}, Status: cluster.Status{Host: "h2", Generation: 1, Epoch: 1, Desired: cluster.WantStopped, State: cluster.Pending, Digest: digest("a"), MAC: "02:76:7a:00:00:65", UIDBase: 1048576, Created: at(3)},
 	}
 	if got, want := fmt.Sprintf("%+v", *ct), fmt.Sprintf("%+v", want); got != want {
 		t.Errorf("created\n%s, want\n%s", got, want)
@@ -154,7 +156,7 @@ func TestCreateRefusals(t *testing.T) {
 		{"too little memory", nil, limits(cluster.Limits{RAM: 4*mib - 1}), cluster.ErrInvalid, "at least 4M"},
 		{"negative swap", nil, limits(cluster.Limits{RAM: gib, Swap: -1}), cluster.ErrInvalid, "swap"},
 		{"few inodes", nil, limits(cluster.Limits{RAM: gib, Files: 1}), cluster.ErrInvalid, "inodes"},
-		{"negative share of the network", nil, limits(cluster.Limits{RAM: gib, Network: -1}), cluster.ErrInvalid, "reserved bandwidth"},
+		{"negative share of the network", nil, limits(cluster.Limits{RAM: gib, NetReserved: -1}), cluster.ErrInvalid, "reserved bandwidth"},
 		{"negative cpu", nil, limits(cluster.Limits{RAM: gib, MilliCPU: -1}), cluster.ErrInvalid, "cpus"},
 		{"negative disk", nil, limits(cluster.Limits{RAM: gib, Disk: -1}), cluster.ErrInvalid, "disk"},
 		{"cpu units", nil, limits(cluster.Limits{RAM: gib, CPUUnits: 1}), cluster.ErrInvalid, "cpu units"},
@@ -205,7 +207,7 @@ func TestDisabled(t *testing.T) {
 	ct.Snapshots = []cluster.Snapshot{{Name: "disk"}, {Name: "memory", Memory: true}}
 	s.putContainer(&ct)
 	running := must(t, s, SetDesired{ID: 101, Desired: cluster.WantRunning})
-	s = must(t, s, SetContainer{ID: 101, Disabled: &yes})
+	s = must(t, s, SetContainer{ID: 101, Values: cluster.Values{"disabled": yes}})
 	back := func(to string) Command {
 		return BeginTask{Operation: cluster.Operation{ID: "t", Kind: cluster.OpSwitch, Container: 101, From: "h1", Generation: 1, Started: at(1), Task: &cluster.Task{Snapshot: to}}}
 	}
@@ -213,7 +215,7 @@ func TestDisabled(t *testing.T) {
 		s *State
 		c Command
 	}{
-		{running, SetContainer{ID: 101, Disabled: &yes}}, {s, SetDesired{ID: 101, Desired: cluster.WantRunning}}, {s, back("memory")},
+		{running, SetContainer{ID: 101, Values: cluster.Values{"disabled": yes}}}, {s, SetDesired{ID: 101, Desired: cluster.WantRunning}}, {s, back("memory")},
 	} {
 		if next, _, err := r.s.Apply(r.c); !errors.Is(err, cluster.ErrConflict) || next != r.s {
 			t.Errorf("%+v: %v", r.c, err)
@@ -223,7 +225,7 @@ func TestDisabled(t *testing.T) {
 	if booted := must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped, Booted: true}); booted.Container(101).Desired != cluster.WantStopped {
 		t.Error("it is started with its host")
 	}
-	must(t, s, SetContainer{ID: 101, Disabled: &no}, SetDesired{ID: 101, Desired: cluster.WantRunning})
+	must(t, s, SetContainer{ID: 101, Values: cluster.Values{"disabled": no}}, SetDesired{ID: 101, Desired: cluster.WantRunning})
 }
 
 func TestSetDesired(t *testing.T) {
@@ -249,7 +251,7 @@ func TestSetContainer(t *testing.T) {
 	limits := cluster.Limits{RAM: 4 * gib, CPUUnits: 2048}
 	old := s.Container(101)
 	s, ct := apply[*cluster.Container](t, s, SetContainer{
-		ID: 101, Name: &name, Hostname: &host, Limits: &limits, Labels: map[string]string{"tier": "1", "x": "2"},
+		ID: 101, Labels: map[string]string{"tier": "1", "x": "2"}, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name, "hostname": host}),
 	})
 	if ct.Name != name || ct.Hostname != host || ct.Limits != limits || ct.Labels["tier"] != "1" || s.Find("web") != ct || s.Find("ct101") != nil {
 		t.Errorf("set gave %+v", ct)
@@ -257,7 +259,7 @@ func TestSetContainer(t *testing.T) {
 	if old.Name != "ct101" || old.Limits.RAM != gib {
 		t.Error("the old container changed")
 	}
-	unchanged(t, s, SetContainer{ID: 101, Name: &name, Limits: &limits, Labels: map[string]string{"nope": ""}})
+	unchanged(t, s, SetContainer{ID: 101, Labels: map[string]string{"nope": ""}, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})})
 	s, ct = apply[*cluster.Container](t, s, SetContainer{ID: 101, Labels: map[string]string{"tier": "", "y": "3"}})
 	if !maps.Equal(ct.Labels, map[string]string{"x": "2", "y": "3"}) {
 		t.Errorf("labels are %v", ct.Labels)
@@ -265,11 +267,11 @@ func TestSetContainer(t *testing.T) {
 
 	s = must(t, s, UpdateHost{Name: "h1", Capacity: cluster.Resources{MilliCPU: 4000, RAM: gib, Disk: 100 * gib}}) // the host has less than it promised
 	less := cluster.Limits{RAM: 3 * gib, CPUUnits: 1024}
-	if _, ct = apply[*cluster.Container](t, s, SetContainer{ID: 101, Limits: &less}); ct.Limits != less {
+	if _, ct = apply[*cluster.Container](t, s, SetContainer{ID: 101, Values: cluster.ValuesOf(less)}); ct.Limits != less {
 		t.Error("shrinking on an overcommitted host did not work")
 	}
 	more := cluster.Limits{RAM: 3 * gib, MilliCPU: 500, CPUUnits: 1024}
-	if _, _, err := s.Apply(SetContainer{ID: 101, Limits: &more}); err != nil {
+	if _, _, err := s.Apply(SetContainer{ID: 101, Values: cluster.ValuesOf(more)}); err != nil {
 		t.Errorf("growing what is free on an overcommitted host: %v", err)
 	}
 }
@@ -312,8 +314,7 @@ func TestContainerRefusals(t *testing.T) {
 	gone := append(one[:2:2], SetDesired{ID: 101, Desired: cluster.WantDestroyed})
 	migrating := append(one[:2:2], begin("m", 101, "h1", "h2", 1))
 	migrated := append(migrating[:3:3], CommitMigration{"m"})
-	str := func(s string) *string { return &s }
-	lim := func(l cluster.Limits) *cluster.Limits { l.CPUUnits = 1024; return &l }
+	lim := func(l cluster.Limits) cluster.Values { l.CPUUnits = 1024; return cluster.ValuesOf(l) }
 	testRefusals(t, []refused{
 		{"desired: unknown", nil, SetDesired{ID: 101, Desired: cluster.WantRunning}, cluster.ErrNotFound, "101"},
 		{"desired: nonsense", one, SetDesired{ID: 101, Desired: "flying"}, cluster.ErrInvalid, "flying"},
@@ -323,16 +324,17 @@ func TestContainerRefusals(t *testing.T) {
 		{"destroy while migrating", migrating, SetDesired{ID: 101, Desired: cluster.WantDestroyed}, cluster.ErrLocked, "operation m"},
 		{"destroy before the migration has ended", migrated, SetDesired{ID: 101, Desired: cluster.WantDestroyed}, cluster.ErrLocked, "operation m"},
 		{"set: unknown", nil, SetContainer{ID: 101}, cluster.ErrNotFound, "101"},
-		{"set while migrating", migrating, SetContainer{ID: 101, Name: str("x")}, cluster.ErrLocked, "operation m"},
-		{"set destroyed", gone, SetContainer{ID: 101, Name: str("x")}, cluster.ErrConflict, "destroyed"},
-		{"set taken name", one, SetContainer{ID: 101, Name: str("ct102")}, cluster.ErrConflict, "102"},
-		{"set bad name", one, SetContainer{ID: 101, Name: str("")}, cluster.ErrInvalid, "not a valid"},
-		{"set bad hostname", one, SetContainer{ID: 101, Hostname: str("-")}, cluster.ErrInvalid, "host name"},
-		{"set too little", one, SetContainer{ID: 101, Limits: lim(cluster.Limits{RAM: 1})}, cluster.ErrInvalid, "memory"},
-		{"set too much", one, SetContainer{ID: 101, Limits: lim(cluster.Limits{RAM: 3*gib + 1})}, cluster.ErrNoFit, "memory"},
+		{"set while migrating", migrating, SetContainer{ID: 101, Values: cluster.Values{"name": "x"}}, cluster.ErrLocked, "operation m"},
+		{"set destroyed", gone, SetContainer{ID: 101, Values: cluster.Values{"name": "x"}}, cluster.ErrConflict, "destroyed"},
+		{"set taken name", one, SetContainer{ID: 101, Values: cluster.Values{"name": "ct102"}}, cluster.ErrConflict, "102"},
+		{"set without a check", one, SetContainer{ID: 101, Values: cluster.Values{"addresses": []string{"10.0.0.1/8"}}}, cluster.ErrInvalid, "cannot be replaced"},
+		{"set bad name", one, SetContainer{ID: 101, Values: cluster.Values{"name": ""}}, cluster.ErrInvalid, "not a valid"},
+		{"set bad hostname", one, SetContainer{ID: 101, Values: cluster.Values{"hostname": "-"}}, cluster.ErrInvalid, "host name"},
+		{"set too little", one, SetContainer{ID: 101, Values: lim(cluster.Limits{RAM: 1})}, cluster.ErrInvalid, "memory"},
+		{"set too much", one, SetContainer{ID: 101, Values: lim(cluster.Limits{RAM: 3*gib + 1})}, cluster.ErrNoFit, "memory"},
 		{
 			"all or nothing", one,
-			SetContainer{ID: 101, Name: str("fine"), Labels: map[string]string{"a": "b"}, Limits: lim(cluster.Limits{RAM: 9 * gib})},
+			SetContainer{ID: 101, Labels: map[string]string{"a": "b"}, Values: merged(lim(cluster.Limits{RAM: 9 * gib}), cluster.Values{"name": "fine"})},
 			cluster.ErrNoFit, "memory",
 		},
 		{"report: unknown", nil, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running}, cluster.ErrNotFound, "101"},
@@ -344,4 +346,9 @@ func TestContainerRefusals(t *testing.T) {
 		{"remove: not the owner", gone, RemoveContainer{101, "h2", 1}, cluster.ErrStale, `"h1"`},
 		{"remove: other generation", gone, RemoveContainer{101, "h1", 2}, cluster.ErrStale, "generation 1"},
 	})
+}
+
+func merged(a, b cluster.Values) cluster.Values {
+	maps.Copy(a, b)
+	return a
 }

@@ -128,7 +128,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	if err := ct.Features.Check(); err != nil {
 		return err
 	}
-	if err := setDNS(ct, ct.NameServers, ct.SearchDomains); err != nil {
+	if err := checkDNS(ct); err != nil {
 		return err
 	}
 	if ct.UserData != "" {
@@ -156,7 +156,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q", cluster.WantRunning, cluster.WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
-	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, ct.HA.Settings()
+	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, cluster.HA{}
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, cluster.BackupStatus{}
 	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, cluster.Origin{}, "", nil
 	if err := s.CheckHA(ct); err != nil {

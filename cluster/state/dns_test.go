@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -13,7 +14,7 @@ import (
 func TestResolver(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s, ct := apply[*cluster.Container](t, s, create(101, "h1"))
-	if raw, err := json.Marshal(ct); err != nil || strings.Contains(string(raw), "name_servers") || strings.Contains(string(raw), "search") {
+	if raw, err := json.Marshal(ct); err != nil || strings.Contains(string(raw), "nameserver") || strings.Contains(string(raw), "search") {
 		t.Errorf("a container without its own resolver is kept as %s: %v", raw, err)
 	}
 	like := create(102, "h1")
@@ -32,34 +33,36 @@ func TestResolver(t *testing.T) {
 		{nil, []string{"."}, "[] [.]"},
 		{[]string{"127.0.0.1"}, []string{cluster.DefaultDNS}, "[127.0.0.1] []"},
 	} {
-		s, ct = apply[*cluster.Container](t, s, SetContainer{ID: 102, NameServers: step.servers, SearchDomains: step.domains})
+		values := cluster.Values{"nameserver": step.servers, "searchdomain": step.domains}
+		maps.DeleteFunc(values, func(_ string, list any) bool { return list.([]string) == nil })
+		s, ct = apply[*cluster.Container](t, s, SetContainer{ID: 102, Values: values})
 		if got := fmt.Sprint(ct.NameServers, ct.SearchDomains); got != step.want {
 			t.Errorf("%v, %v: %s, want %s", step.servers, step.domains, got, step.want)
 		}
 	}
 	for _, bad := range []SetContainer{
-		{NameServers: []string{""}},
-		{NameServers: []string{"10.0.0.300"}},
-		{NameServers: []string{"10.0.0.1\nevil"}},
-		{NameServers: []string{"fe80::1%eth0"}},
-		{NameServers: []string{"0.0.0.0"}},
-		{NameServers: []string{"224.0.0.1"}},
-		{NameServers: []string{cluster.DefaultDNS, "10.0.0.1"}},
-		{NameServers: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"}},
-		{SearchDomains: []string{""}},
-		{SearchDomains: []string{"a b"}},
-		{SearchDomains: []string{"a..b"}},
-		{SearchDomains: []string{"-a"}},
-		{SearchDomains: []string{"a", "b", "c", "d", "e", "f", "g"}},
-		{SearchDomains: []string{strings.Repeat("a", 254)}},
-		{SearchDomains: []string{strings.Repeat("a", 200), strings.Repeat("b", 200)}},
+		{Values: cluster.Values{"nameserver": []string{""}}},
+		{Values: cluster.Values{"nameserver": []string{"10.0.0.300"}}},
+		{Values: cluster.Values{"nameserver": []string{"10.0.0.1\nevil"}}},
+		{Values: cluster.Values{"nameserver": []string{"fe80::1%eth0"}}},
+		{Values: cluster.Values{"nameserver": []string{"0.0.0.0"}}},
+		{Values: cluster.Values{"nameserver": []string{"224.0.0.1"}}},
+		{Values: cluster.Values{"nameserver": []string{cluster.DefaultDNS, "10.0.0.1"}}},
+		{Values: cluster.Values{"nameserver": []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"}}},
+		{Values: cluster.Values{"searchdomain": []string{""}}},
+		{Values: cluster.Values{"searchdomain": []string{"a b"}}},
+		{Values: cluster.Values{"searchdomain": []string{"a..b"}}},
+		{Values: cluster.Values{"searchdomain": []string{"-a"}}},
+		{Values: cluster.Values{"searchdomain": []string{"a", "b", "c", "d", "e", "f", "g"}}},
+		{Values: cluster.Values{"searchdomain": []string{strings.Repeat("a", 254)}}},
+		{Values: cluster.Values{"searchdomain": []string{strings.Repeat("a", 200), strings.Repeat("b", 200)}}},
 	} {
 		bad.ID = 102
 		if next, _, err := s.Apply(bad); !errors.Is(err, cluster.ErrInvalid) || next.Container(102) != ct {
 			t.Errorf("%+v: %v", bad, err)
 		}
 		worse := create(103, "h1")
-		worse.Container.NameServers, worse.Container.SearchDomains = bad.NameServers, bad.SearchDomains
+		worse.Container.Spec, _ = worse.Container.With(bad.Values)
 		if _, _, err := s.Apply(worse); !errors.Is(err, cluster.ErrInvalid) {
 			t.Errorf("created with %+v: %v", bad, err)
 		}

@@ -10,7 +10,7 @@ import (
 // protected creates the running container 101 on h1 with a standby on h2 that is not ready.
 func protected(mounts ...cluster.Mount) []Command {
 	c := create(101, "h1")
-	c.Container.Desired, c.Container.HA.RPOMS, c.Container.Mounts = cluster.WantRunning, 5000, mounts
+	c.Container.Desired, c.Container.RPOMS, c.Container.Mounts = cluster.WantRunning, 5000, mounts
 	power := &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}
 	return []Command{SetHost{Name: "h1", Power: power}, SetHost{Name: "h2", Power: power}, c, AssignStandby{ID: 101, Host: "h2"}}
 }
@@ -54,7 +54,7 @@ func TestFailoverCommands(t *testing.T) {
 		{"commit of an earlier attempt", after(ready, suspect, abort, suspect), commit, cluster.ErrStale, "ended"},
 		{"commit by a third host", after(ready, suspect), CommitFailover{ID: 101, Host: "h3", Attempt: 1}, cluster.ErrStale, "not the standby"},
 		{"commit after a migration", after(ready, migrate, suspect, CommitMigration{"m"}), commit, cluster.ErrStale, "ended"},
-		{"commit after HA was switched off", after(ready, suspect, SetContainer{ID: 101, RPOMS: new(int64)}), commit, cluster.ErrStale, "ended"},
+		{"commit after HA was switched off", after(ready, suspect, SetContainer{ID: 101, Values: cluster.Values{"rpo": cluster.Millis(0)}}), commit, cluster.ErrStale, "ended"},
 		{"a migration after the commit", after(ready, migrate, suspect, commit), CommitMigration{"m"}, cluster.ErrStale, "aborted"},
 		{"power off before the lease has expired", shared(), off, cluster.ErrConflict, "not expired"},
 		{"power off for an aborted attempt", shared(commit, abort, suspect), off, cluster.ErrStale, "ended"},
@@ -83,7 +83,7 @@ func TestFailoverCommands(t *testing.T) {
 			if c.Host != tc.host || c.Generation != tc.generation || c.State != tc.state || c.Operation != "" {
 				t.Errorf("it is %s on %s in generation %d, locked by %q", c.State, c.Host, c.Generation, c.Operation)
 			}
-			if c.Host == "h2" && c.HA != (cluster.HA{RPOMS: 5000, Serial: 2, Attempts: 1, TakenOver: c.Generation}) {
+			if c.Host == "h2" && (c.RPOMS != 5000 || c.HA != cluster.HA{Serial: 2, Attempts: 1, TakenOver: c.Generation}) {
 				t.Errorf("after the takeover it has %+v", c.HA)
 			}
 			if op := s.Operation("m"); op != nil && op.Status != tc.migration {

@@ -33,7 +33,7 @@ func (c ReportDiskFault) apply(s *State) (any, error) {
 	}
 	ct.DiskFault, ct.State, ct.Detail, ct.Preflight = &fault, cluster.Failed, fault.Reason, nil
 	if old.DiskFault == nil || old.HA.Stale { // a sync may have succeeded after the first fault
-		ct.HA.Stale = ct.HA.Leased() && fault.LagMS > ct.HA.MaxLag().Milliseconds()
+		ct.HA.Stale = ct.HA.Leased() && fault.LagMS > ct.MaxLag().Milliseconds()
 	}
 	s.putContainer(&ct)
 	return &ct, nil
@@ -69,7 +69,7 @@ func setStandby(h *cluster.HA, host string) {
 func updateHA(c *cluster.Container, old *cluster.Container) {
 	switch {
 	case old == nil || c.HA.Standby == "":
-	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.Desired == cluster.WantDestroyed:
+	case !c.HighlyAvailable() || c.Host == c.HA.Standby || c.Desired == cluster.WantDestroyed:
 		setStandby(&c.HA, "")
 	case c.HA.Leased() && c.DiskLayout() != old.DiskLayout():
 		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, cluster.Failover{}

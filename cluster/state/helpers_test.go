@@ -57,12 +57,12 @@ func threeHosts() []Command {
 
 func create(id int, host string) CreateContainer {
 	return CreateContainer{Container: cluster.Container{
-		ID: id, Host: host, Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib}, Created: at(3),
+		ID: id, Status: cluster.Status{Host: host, Created: at(3)}, Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib}},
 	}}
 }
 
 func begin(id string, ct int, from, to string, generation uint64) BeginMigration {
-	return BeginMigration{cluster.Operation{ID: id, Container: ct, From: from, To: to, Generation: generation, Started: at(5)}}
+	return BeginMigration{cluster.Operation{ID: id, Container: ct, From: from, Migration: cluster.Migration{To: to}, Generation: generation, Started: at(5)}}
 }
 
 func must(t testing.TB, s *State, commands ...Command) *State {

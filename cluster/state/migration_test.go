@@ -116,7 +116,7 @@ func TestMigrationRefusals(t *testing.T) {
 		change(&c.Operation)
 		return c
 	}
-	drain := BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Host: "h1"}}
+	drain := BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1"}}}
 	testRefusals(t, []refused{
 		{"no id", one, with(func(o *cluster.Operation) { o.ID = "" }), cluster.ErrInvalid, "id"},
 		{"id taken", done, begin("m", 101, "h2", "h1", 2), cluster.ErrConflict, `"m"`},
@@ -151,7 +151,7 @@ func TestOldOperationsAreDropped(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
 	s = must(t, s, begin("kept", 101, "h1", "h2", 1), CommitMigration{"kept"},
 		FinishMigration{Operation: "kept", Result: cluster.MoveResult{To: "h2"}, At: at(5)})
-	s = must(t, s, BeginPlan{cluster.Operation{ID: "active", Kind: cluster.OpDrain, Host: "h3", Started: at(0)}})
+	s = must(t, s, BeginPlan{cluster.Operation{ID: "active", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h3"}, Started: at(0)}})
 	for i := range maxFinishedOperations {
 		id := fmt.Sprintf("m%d", i)
 		b := begin(id, 101, "h2", "h1", 2)
@@ -172,11 +172,11 @@ func TestOldOperationsAreDropped(t *testing.T) {
 func TestPlan(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	steps := []cluster.Move{{Container: 101, From: "h1", To: "h2"}, {Container: 102, From: "h1", To: "h3"}}
-	s, op := apply[*cluster.Operation](t, s, BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Host: "h1", Steps: steps, Started: at(5)}})
+	s, op := apply[*cluster.Operation](t, s, BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: steps}, Started: at(5)}})
 	if op.Status != cluster.OpRunning || len(op.Steps) != 2 {
 		t.Errorf("began %+v", op)
 	}
-	must(t, s, BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Host: "h2"}})
+	must(t, s, BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h2"}}})
 
 	s2, step := apply[*cluster.Operation](t, s, StepPlan{Operation: "d", Step: 1, Migration: "m", Status: "running"})
 	if step.Steps[1].Operation != "m" || step.Steps[1].Status != "running" || step.Steps[0].Status != "" {
@@ -197,20 +197,20 @@ func TestPlan(t *testing.T) {
 		t.Errorf("ended %+v", op)
 	}
 	unchanged(t, s2, end)
-	must(t, s2, BeginPlan{cluster.Operation{ID: "d3", Kind: cluster.OpDrain, Host: "h1"}})
+	must(t, s2, BeginPlan{cluster.Operation{ID: "d3", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1"}}})
 }
 
 func TestPlanRefusals(t *testing.T) {
-	drain := BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Host: "h1", Steps: []cluster.Move{{Container: 101}}}}
+	drain := BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: []cluster.Move{{Container: 101}}}}}
 	running := []Command{drain}
 	ended := append(running[:1:1], EndPlan{"d", cluster.OpDone, "", at(1)})
 	testRefusals(t, []refused{
 		{"no id", nil, BeginPlan{cluster.Operation{Kind: cluster.OpConsolidate}}, cluster.ErrInvalid, "id"},
 		{"no kind", nil, BeginPlan{cluster.Operation{ID: "x"}}, cluster.ErrInvalid, "kind"},
 		{"a migration", nil, BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpMigrate}}, cluster.ErrInvalid, "migrate"},
-		{"unknown host", nil, BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpDrain, Host: "h9"}}, cluster.ErrNotFound, `"h9"`},
+		{"unknown host", nil, BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h9"}}}, cluster.ErrNotFound, `"h9"`},
 		{"id taken", running, drain, cluster.ErrConflict, `"d"`},
-		{"second drain of a host", running, BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Host: "h1"}}, cluster.ErrConflict, "drain of host h1 is in progress"},
+		{"second drain of a host", running, BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1"}}}, cluster.ErrConflict, "drain of host h1 is in progress"},
 		{"a consolidation alongside a drain", running, BeginPlan{cluster.Operation{ID: "c2", Kind: cluster.OpConsolidate}}, cluster.ErrConflict, "plan stop d"},
 		{"step of unknown", nil, StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"}, cluster.ErrNotFound, `"d"`},
 		{"step below", running, StepPlan{Operation: "d", Step: -1, Migration: "", Status: "done"}, cluster.ErrInvalid, "no step -1"},

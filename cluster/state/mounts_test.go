@@ -9,7 +9,7 @@ import (
 
 func TestSetMounts(t *testing.T) {
 	local, shared := cluster.Mount{Source: "/srv", Path: "/data"}, cluster.Mount{Source: "/srv", Path: "/all", Shared: true}
-	ct := &cluster.Container{ID: 101, Name: "web", Host: "host1", State: cluster.Running}
+	ct := &cluster.Container{ID: 101, Spec: cluster.Spec{Name: "web"}, Status: cluster.Status{Host: "host1", State: cluster.Running}}
 	if err := (SetContainer{MountAdd: []cluster.Mount{local, shared}}).setMounts(NewState(), ct); err != nil || ct.Rules.Pinned != "host1" || len(ct.Mounts) != 2 {
 		t.Errorf("%v: %+v", err, ct)
 	}

@@ -132,7 +132,7 @@ func (a *adopter) container() error {
 	case old == nil && a.Template == "":
 		return cluster.Refuse(cluster.ErrInvalid, "orphan %s has no settings; name the template that it was created from with --template", o.ID)
 	case old == nil:
-		old = &cluster.Container{ID: o.Record.Container, Template: a.Template, Limits: cluster.Limits{RAM: unrecordedRAM}}
+		old = &cluster.Container{ID: o.Record.Container, Spec: cluster.Spec{Template: a.Template, Limits: cluster.Limits{RAM: unrecordedRAM}}}
 		a.addNote("it had no settings and got the defaults; change them with 'vzcluster set'")
 	}
 	if o.Record.Incoming {
@@ -147,7 +147,7 @@ func (a *adopter) container() error {
 	}
 	if live := s.containers.get(old.ID); live != nil && (!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
-		ct.HA, ct.Rules, ct.OnBoot, ct.Labels = cluster.HA{}, cluster.Rules{}, cluster.BootNo, nil
+		ct.RPOMS, ct.MaxLagMS, ct.Rules, ct.OnBoot, ct.Labels = 0, 0, cluster.Rules{}, cluster.BootNo, nil
 		if ct.Hostname == live.Hostname {
 			ct.Hostname = ct.Name
 		}
@@ -165,8 +165,8 @@ func (a *adopter) container() error {
 	if err := a.mounts(&ct); err != nil {
 		return err
 	}
-	if ct.HA.Enabled() {
-		ct.HA = cluster.HA{}
+	if ct.HighlyAvailable() {
+		ct.RPOMS, ct.MaxLagMS = 0, 0
 		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Key())
 	}
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {

@@ -144,7 +144,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings.Desired, settings.State, settings.Epoch, settings.GraceMS = "", "", 0, 0
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
 	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, cluster.Traffic{}, false
-	settings.HA, settings.DNSSerial, settings.Backup = c.HA.Settings(), 0, cluster.BackupStatus{}
+	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
 	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
 	r := cluster.OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {

@@ -136,7 +136,7 @@ func TestAdoptOrphan(t *testing.T) {
 func failOver(t *testing.T, s *State, to string, minute int) *State {
 	t.Helper()
 	rpo := int64(5000)
-	s = must(t, s, SetContainer{ID: 101, RPOMS: &rpo, Labels: map[string]string{"to": to}})
+	s = must(t, s, SetContainer{ID: 101, Labels: map[string]string{"to": to}, Values: cluster.Values{"rpo": cluster.Millis(rpo)}})
 	c := s.Container(101)
 	return must(t, s, AssignStandby{ID: 101, Host: to, Serial: c.HA.Serial},
 		ReportStandby{ID: 101, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial + 1, Layout: c.DiskLayout()},
@@ -146,7 +146,7 @@ func failOver(t *testing.T, s *State, to string, minute int) *State {
 
 func TestOldCopySaysWhetherWritesWereLost(t *testing.T) {
 	rpo := int64(5000)
-	s := must(t, withData(t), SetContainer{ID: 101, RPOMS: &rpo})
+	s := must(t, withData(t), SetContainer{ID: 101, Values: cluster.Values{"rpo": cluster.Millis(rpo)}})
 	c := s.Container(101)
 	begun := must(t, s, AssignStandby{ID: 101, Host: "h2", Serial: c.HA.Serial},
 		ReportStandby{ID: 101, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial + 1, Layout: c.DiskLayout()},
@@ -220,7 +220,7 @@ func TestAdoptCopyLeftByFailover(t *testing.T) {
 	checkInvariants(t, after)
 	c, live := got.Container, s.Container(101)
 	if c.ID == live.ID || c.MAC == live.MAC || c.Addresses[0] == live.Addresses[0] || c.Hostname == live.Hostname || len(c.Ports) > 0 ||
-		c.Mounts[0].Volume != "own-1" || c.Mounts[0].Source == "own.1" || c.HA.Enabled() {
+		c.Mounts[0].Volume != "own-1" || c.Mounts[0].Source == "own.1" || c.HighlyAvailable() {
 		t.Errorf("adopted as %+v", c)
 	}
 	if after.Container(101) != live || after.Volume("own") != s.Volume("own") {

@@ -8,7 +8,7 @@ import (
 )
 
 func plan(id string, kind cluster.OperationKind, host string) BeginPlan {
-	return BeginPlan{cluster.Operation{ID: id, Kind: kind, Host: host, Steps: []cluster.Move{{Container: 101}, {Container: 102}}, Started: at(1)}}
+	return BeginPlan{cluster.Operation{ID: id, Kind: kind, Plan: cluster.Plan{Host: host, Steps: []cluster.Move{{Container: 101}, {Container: 102}}}, Started: at(1)}}
 }
 
 func TestConcurrentPlans(t *testing.T) {
@@ -101,7 +101,7 @@ func TestParking(t *testing.T) {
 // Preemption frees capacity only for waiting containers, and only from containers of lower priority.
 func TestPreemption(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), create(102, "h1"))
-	waits := CreateContainers{At: at(4), Specs: []cluster.Container{{Template: "deb", Limits: cluster.Limits{RAM: gib}, Rules: cluster.Rules{Priority: 5}}}, Items: []NewContainer{{ID: 110, Waits: true}}}
+	waits := CreateContainers{At: at(4), Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib}, Rules: cluster.Rules{Priority: 5}}}}, Items: []NewContainer{{ID: 110, Waits: true}}}
 	s = must(t, s, waits)
 	capacity := plan("a", cluster.OpPreempt, "h1")
 	capacity.Operation.Container = 110
@@ -114,7 +114,7 @@ func TestPreemption(t *testing.T) {
 		"for what is not there":   {change: func(o *cluster.Operation) { o.Container = 111 }, want: cluster.ErrNotFound},
 		"for what is on a host":   {change: func(o *cluster.Operation) { o.Container = 101 }, want: cluster.ErrStale},
 		"on no host":              {change: func(o *cluster.Operation) { o.Host = "h9" }, want: cluster.ErrNotFound},
-		"by what is as important": {before: []Command{SetContainer{ID: 102, Rules: &cluster.Rules{Priority: 5}}}, want: cluster.ErrConflict},
+		"by what is as important": {before: []Command{SetContainer{ID: 102, Values: cluster.ValuesOf(cluster.Rules{Priority: 5})}}, want: cluster.ErrConflict},
 		"alongside another plan":  {before: []Command{plan("z", cluster.OpDrain, "h2")}, want: cluster.ErrConflict},
 	} {
 		c := capacity

@@ -42,7 +42,7 @@ func TestReportPreflight(t *testing.T) {
 
 func TestFailedDumpOutlastsLaterPreflights(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	migration := cluster.Operation{ID: "m", Container: 101, From: "h1", To: "h2", Generation: 1}
+	migration := cluster.Operation{ID: "m", Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"}, Generation: 1}
 	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running}, BeginMigration{Operation: migration},
 		AbortMigration{Operation: "m", Reason: "why", CheckpointFailure: "the dump failed: why"})
 	clean := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: cluster.NewPreflightResult(nil)}

@@ -114,7 +114,7 @@ func countedUsage(s *State, project string) (n [7]int64) {
 		}
 		if n[4] += int64(len(c.BareAddresses())); !c.InTrash() {
 			n[0], n[2] = n[0]+1, n[2]+c.Limits.RAM+c.Limits.Swap
-			limit(1, 5, c.Limits.MilliCPU)
+			limit(1, 5, int64(c.Limits.MilliCPU))
 		}
 	}
 	for _, v := range s.Volumes() {

@@ -118,7 +118,7 @@ func TestQuotaRefusals(t *testing.T) {
 		l := web.Container.Limits
 		l.CPUUnits = 1024
 		change(&l)
-		return SetContainer{ID: 101, Limits: &l}
+		return SetContainer{ID: 101, Values: cluster.ValuesOf(l)}
 	}
 	volume := func(size int64) AddVolume {
 		return AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.1", Size: size}}
@@ -185,7 +185,7 @@ func TestOwnTemplateAndNetworkWin(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), overlayIn("", "inner", "10.8.0"), createIn("acme", 101, "old", inner),
 		overlayIn("acme", "inner", "10.9.0"), PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}}, createIn("acme", 102, "new", inner))
 	clone := taskOn(101, cluster.OpClone, cluster.Task{})
-	clone.Clone = cluster.Container{ID: 103, Limits: cluster.Limits{RAM: gib}, Network: s.Container(101).Network}
+	clone.Clone = cluster.Container{ID: 103, Spec: cluster.Spec{Limits: cluster.Limits{RAM: gib}, Network: s.Container(101).Network}}
 	s = must(t, s, clone)
 	for id, want := range map[int][2]string{101: {"inner", digest("a")}, 102: {"acme/inner", digest("b")}, 103: {"inner", digest("a")}} {
 		if c := s.Container(id); c.Project != "acme" || [2]string{c.Network, c.Digest} != want {

@@ -203,7 +203,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	}
 	limits := cluster.Limits{
 		RAM:      rapid.Int64Range(0, 24).Draw(t, "ram") * 100 * mib,
-		MilliCPU: rapid.Int64Range(0, 20).Draw(t, "cpu") * 100, CPUUnits: 1024,
+		MilliCPU: cluster.Millicores(rapid.Int64Range(0, 20).Draw(t, "cpu") * 100), CPUUnits: 1024,
 		Disk: rapid.Int64Range(0, 40).Draw(t, "disk") * gib,
 	}
 	name := rapid.SampledFrom([]string{"", "web", "db", "ct103"}).Draw(t, "name")
@@ -221,7 +221,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	if step%4 == 0 {
 		c.Container.Mounts = volumes[step/4%3:][:1]
 	}
-	c.Container.HA.RPOMS = rapid.SampledFrom([]int64{0, 0, 5000}).Draw(t, "rpo")
+	c.Container.RPOMS = rapid.SampledFrom([]cluster.Millis{0, 0, 5000}).Draw(t, "rpo")
 	capacity := int64(rapid.IntRange(0, 4).Draw(t, "max containers"))
 	c.IP = rapid.SampledFrom([]string{"", "none", "10.77.0.12", "10.77.0.1"}).Draw(t, "ip")
 	desired := rapid.SampledFrom([]cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed}).Draw(t, "desired")
@@ -229,7 +229,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	return rapid.SampledFrom([]Command{
 		c, c, c,
 		CreateContainers{
-			Specs: []cluster.Container{c.Container, {Template: "deb", Limits: limits, Desired: cluster.WantRunning}},
+			Specs: []cluster.Container{c.Container, {Spec: cluster.Spec{Template: "deb", Limits: limits}, Status: cluster.Status{Desired: cluster.WantRunning}}},
 			Items: []NewContainer{{Spec: step % 3, Host: host, IP: c.IP}, {Name: name, Spec: step % 2, Waits: true}, {Host: host, Standby: []string{"", "h2"}[step/2%2]}},
 		},
 		CreateContainers{
@@ -239,10 +239,10 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		},
 		PlaceContainer{ID: id, Host: host, At: at(step)},
 		SetDesired{ID: id, Desired: desired, Restart: step%3 == 0},
-		SetContainer{ID: id, Limits: &limits, Labels: map[string]string{name: "x"}},
-		SetContainer{ID: id, Name: &name},
+		SetContainer{ID: id, Labels: map[string]string{name: "x"}, Values: cluster.ValuesOf(limits)},
+		SetContainer{ID: id, Values: cluster.Values{"name": name}},
 		SetHost{Name: host, Power: &[]cluster.Power{{}, {Method: cluster.PowerCommand, Hook: "pdu"}}[min(step%3, 1)]},
-		SetContainer{ID: id, Rules: &c.Container.Rules},
+		SetContainer{ID: id, Values: cluster.ValuesOf(c.Container.Rules)},
 		SetHost{Name: host, MaxContainers: &capacity, Reserve: &cluster.Resources{RAM: capacity * 100 * mib}},
 		AddNetwork{cluster.Network{Name: "inner", Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
 		DropNetwork{"inner"},
@@ -279,7 +279,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		AddTemplateCopy{digest("a"), host},
 		RemoveTemplateCopy{digest("a"), host},
 		DropTemplate{"deb"},
-		BeginPlan{cluster.Operation{ID: plan, Kind: cluster.OpDrain, Host: host, Steps: make([]cluster.Move, 2)}},
+		BeginPlan{cluster.Operation{ID: plan, Kind: cluster.OpDrain, Plan: cluster.Plan{Host: host, Steps: make([]cluster.Move, 2)}}},
 		StepPlan{Operation: plan, Step: step % 3, Migration: op, Status: "done"},
 		SetPlan{Operation: plan, Status: rapid.SampledFrom([]cluster.OperationStatus{cluster.OpRunning, cluster.OpPaused, cluster.OpDone}).Draw(t, "plan")},
 		ExtendPlan{Operation: plan, Known: 2, Steps: make([]cluster.Move, step%2)},
@@ -326,19 +326,19 @@ func drawHACommand(t *rapid.T, c *cluster.Container, host string, step int) Comm
 	h := c.HA
 	report := ReportCopy{ID: c.ID, Host: h.Standby, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Usable: step%3 == 0}
 	all := []Command{
-		SetContainer{ID: c.ID, RPOMS: new(int64(5000))},
+		SetContainer{ID: c.ID, Values: cluster.Values{"rpo": cluster.Millis(5000)}},
 		AssignStandby{ID: c.ID, Serial: h.Serial, Host: host},
 		ReportStandby{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Lagging: step%2 == 0},
 		BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation},
 		CommitFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt},
 		AbortFailover{ID: c.ID, Host: c.Host, Attempt: h.Failover.Attempt},
-		SetContainer{ID: c.ID, RPOMS: new(int64(step % 2)), Standby: &host},
+		SetContainer{ID: c.ID, Standby: &host, Values: cluster.Values{"rpo": cluster.Millis(step % 2)}},
 		report, report,
 		ReportLag{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Stale: step%2 == 0},
 		BlockFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt, Why: "full"},
 		ReportDiskFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: cluster.DiskFault{Reason: "errors", Epoch: c.Epoch}},
 	}
-	next := all[slices.Index([]bool{h.Enabled(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
+	next := all[slices.Index([]bool{c.HighlyAvailable(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
 	return rapid.SampledFrom(append(slices.Repeat([]Command{next}, len(all)), all...)).Draw(t, "ha command")
 }
 

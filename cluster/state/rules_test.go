@@ -30,7 +30,7 @@ func TestRulesAreKept(t *testing.T) {
 		{"on its way counts", []Command{grouped(101, "h1", 1), begin("m", 101, "h1", "h2", 1)}, grouped(102, "h2", 1), cluster.ErrNoFit, "group web"},
 		{"pinned", nil, with(create(101, "h1"), cluster.Rules{Pinned: "h2"}), cluster.ErrNoFit, "pinned to h2"},
 		{"constraint", nil, with(create(101, "h1"), cluster.Rules{Constraints: []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a"}}}}), cluster.ErrNoFit, "zone=a not met"},
-		{"new rules", []Command{grouped(101, "h1", 0), grouped(102, "h1", 0)}, SetContainer{ID: 101, Rules: &small}, cluster.ErrNoFit, "new rules do not allow"},
+		{"new rules", []Command{grouped(101, "h1", 0), grouped(102, "h1", 0)}, SetContainer{ID: 101, Values: cluster.ValuesOf(small)}, cluster.ErrNoFit, "new rules do not allow"},
 		{"containers", []Command{SetHost{Name: "h1", MaxContainers: &one}, create(101, "h1")}, create(102, "h1"), cluster.ErrNoFit, "the limit allows 0 more"},
 		{"kept for the host", []Command{SetHost{Name: "h1", Reserve: &cluster.Resources{RAM: 7 * gib / 2}}}, create(101, "h1"), cluster.ErrNoFit, "memory"},
 		{
@@ -54,8 +54,8 @@ func TestRulesAreKept(t *testing.T) {
 	})
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, append(zones, grouped(101, "h1", 1), begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, FinishMigration{Operation: "m"})...)
-	s = must(t, s, SetContainer{ID: 101, Rules: &many}, grouped(102, "h2", 0), SetHost{Name: "h3", MaxContainers: &capacity}, create(103, "h3"))
+	s = must(t, s, SetContainer{ID: 101, Values: cluster.ValuesOf(many)}, grouped(102, "h2", 0), SetHost{Name: "h3", MaxContainers: &capacity}, create(103, "h3"))
 	s = must(t, s, with(create(104, "h1"), cluster.Rules{Group: "db", MaxPerZone: 1}), begin("n", 104, "h1", "h2", 1)) // it stays in its zone
-	unchanged(t, s, SetContainer{ID: 101, Rules: &cluster.Rules{Group: "web"}})
+	unchanged(t, s, SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Rules{Group: "web"})})
 	unchanged(t, s, SetPolicy{})
 }

@@ -8,39 +8,26 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// SetContainer atomically changes the non-nil settings and returns the *Container. Labels are merged, and an empty
-// value removes one. It fails with ErrNoFit if the new limits or rules do not allow the container on its host.
+// SetContainer atomically changes a container's spec and returns the *Container. It fails with ErrNoFit if the new limits
+// or rules do not allow the container on its host.
 type SetContainer struct {
-	ID        int                    `json:"id"`
-	Limits    *cluster.Limits        `json:"limits"`
-	Name      *string                `json:"name"`
-	Hostname  *string                `json:"hostname"`
-	Text      *string                `json:"text"`
-	OnBoot    *cluster.OnBoot        `json:"onboot,omitempty"`
-	Restart   *cluster.RestartPolicy `json:"restart,omitempty"`
-	BootOrder *int                   `json:"boot_order,omitempty"`
-	Disabled  *bool                  `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
-	Labels    map[string]string      `json:"labels"`
-	Rules     *cluster.Rules         `json:"rules,omitempty"`
-	RPOMS     *int64                 `json:"rpo_ms,omitempty"`     // see HA.RPOMS
-	MaxLagMS  *int64                 `json:"max_lag_ms,omitempty"` // see HA.MaxLagMS
-	Standby   *string                `json:"standby,omitempty"`    // replaces the standby, as AssignStandby does
+	ID int `json:"id"`
+	// Values replaces fields of the spec, except the template, the network and those that the fields below change.
+	Values  cluster.Values `json:"values,omitempty"`
+	Standby *string        `json:"standby,omitempty"` // replaces the standby, as AssignStandby does
+
+	Labels map[string]string `json:"labels,omitempty"`    // merged; an empty value removes one
+	Env    map[string]string `json:"env,omitempty"`       // merged
+	EnvDel []string          `json:"unset_env,omitempty"` // names; applied before Env
 
 	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
 	IPDel []string `json:"ip_del,omitempty"` // applied before IPAdd
 
-	Firewall *cluster.Firewall `json:"firewall,omitempty"` // replaces the whole firewall
-
-	NameServers   []string `json:"name_servers,omitempty"`   // replaces the list; DefaultDNS alone selects the cluster's
-	SearchDomains []string `json:"search_domains,omitempty"` // like NameServers
-
 	NICDel    []string                `json:"nic_del,omitempty"` // names; applied before NICAdd
 	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // Addresses holds values as in IP; index 0 selects a free one
 	Unpublish []cluster.PublishedPort `json:"unpublish,omitempty"`
 	Publish   []cluster.PublishedPort `json:"publish,omitempty"`
-
-	Application cluster.ApplicationChange `json:"application,omitzero"` // takes effect at the next start
 
 	Features map[string]bool `json:"features,omitempty"`  // merged; false disables one
 	MountDel []string        `json:"mount_del,omitempty"` // container paths; applied before MountAdd
@@ -63,55 +50,13 @@ func (c SetContainer) apply(s *State) (any, error) {
 		return nil, errInTrash(old)
 	}
 	ct := *old
-	if c.Text != nil {
-		ct.Text = *c.Text
-	}
-	if c.RPOMS != nil {
-		ct.HA.RPOMS = *c.RPOMS
-	}
-	if c.MaxLagMS != nil {
-		ct.HA.MaxLagMS = *c.MaxLagMS
-	}
-	if c.OnBoot != nil {
-		ct.OnBoot = *c.OnBoot
-	}
-	if c.Restart != nil {
-		ct.Restart = *c.Restart
-	}
-	if c.BootOrder != nil {
-		ct.BootOrder = *c.BootOrder
-	}
-	if err := cluster.CheckBoot(&ct); err != nil {
+	if err := c.setValues(s, old, &ct); err != nil {
 		return nil, err
-	}
-	if c.Disabled != nil {
-		if *c.Disabled && old.Desired != cluster.WantStopped {
-			return nil, cluster.Refuse(cluster.ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Key())
-		}
-		ct.Disabled = *c.Disabled
-	}
-	if c.Name != nil {
-		ct.Name = *c.Name
-		if err := s.checkContainerName(&ct); err != nil {
-			return nil, err
-		}
-	}
-	if c.Hostname != nil {
-		ct.Hostname = *c.Hostname
-		if err := cluster.CheckHostname(ct.Hostname); err != nil {
-			return nil, err
-		}
-	}
-	if c.Limits != nil {
-		setLimits(&ct, *c.Limits, c.Rollback)
-	}
-	if c.Rules != nil {
-		ct.Rules = *c.Rules
 	}
 	if err := c.setMounts(s, &ct); err != nil {
 		return nil, err
 	}
-	if c.Limits != nil || c.Rules != nil || len(c.MountAdd) > 0 {
+	if ct.Limits != old.Limits || !ct.Rules.Equal(old.Rules) || len(c.MountAdd) > 0 {
 		if err := s.checkChange(old, &ct); err != nil {
 			return nil, err
 		}
@@ -123,7 +68,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if err := errors.Join(c.setFeatures(&ct), ct.Scripts.Check()); err != nil {
 		return nil, err
 	}
-	if ct.Application = old.Application.With(c.Application); !ct.Application.Equal(old.Application) {
+	ct.Env = maps.Clone(old.Env)
+	maps.DeleteFunc(ct.Env, func(name, _ string) bool { return slices.Contains(c.EnvDel, name) })
+	if ct.Env = cluster.MergeEnv(ct.Env, c.Env); !ct.Application.Equal(old.Application) {
 		if err := s.CheckApplication(&ct, old.Application); err != nil {
 			return nil, err
 		}
@@ -132,11 +79,48 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if err := c.setHA(s, old, &ct); err != nil {
 		return nil, err
 	}
-	if ct.Application.Equal(old.Application) && ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.Restart == old.Restart && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && sameNetwork(&ct, old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
+	if ct.HA == old.HA && maps.Equal(ct.Scripts, old.Scripts) && len(old.Changes(&ct.Spec)) == 0 {
 		return old, nil
 	}
 	s.putContainer(&ct)
 	return &ct, nil
+}
+
+// EditedKeys returns the keys of the fields of a spec that SetContainer.Values cannot replace.
+func EditedKeys() []string {
+	return []string{"template", "network", "labels", "env", "addresses", "nic", "publish", "feature", "mounts"}
+}
+
+// setValues replaces fields of the spec, and checks those that depend on no others.
+func (c SetContainer) setValues(s *State, old, ct *cluster.Container) error {
+	for _, key := range EditedKeys() {
+		if _, ok := c.Values[key]; ok {
+			return cluster.Refuse(cluster.ErrInvalid, "the setting %s of %s cannot be replaced", key, old.Ref())
+		}
+	}
+	spec, err := old.With(c.Values)
+	if err != nil {
+		return err
+	}
+	if spec.Limits != old.Limits {
+		setLimits(ct, spec.Limits, c.Rollback)
+	}
+	ct.Spec = spec
+	if err := cluster.CheckBoot(ct); err != nil {
+		return err
+	}
+	if ct.Disabled && !old.Disabled && old.Desired != cluster.WantStopped {
+		return cluster.Refuse(cluster.ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Key())
+	}
+	if ct.Name != old.Name {
+		if err := s.checkContainerName(ct); err != nil {
+			return err
+		}
+	}
+	if ct.Hostname != old.Hostname {
+		return cluster.CheckHostname(ct.Hostname)
+	}
+	return nil
 }
 
 // checkChange checks that the host has capacity for increased limits and satisfies new rules. Shrinking always
@@ -180,14 +164,9 @@ func (s *State) checkChange(old, ct *cluster.Container) error {
 	return nil
 }
 
-// setDNS replaces the name servers and search domains that are not nil.
-func setDNS(c *cluster.Container, servers, domains []string) error {
-	if servers != nil {
-		c.NameServers = ownDNS(servers)
-	}
-	if domains != nil {
-		c.SearchDomains = ownDNS(domains)
-	}
+// checkDNS normalizes and validates the name servers and search domains.
+func checkDNS(c *cluster.Container) error {
+	c.NameServers, c.SearchDomains = ownDNS(c.NameServers), ownDNS(c.SearchDomains)
 	return c.CheckDNS()
 }
 
@@ -269,16 +248,16 @@ func checkNoSavedMemory(c *cluster.Container, what string) error {
 
 // setNetwork applies the command's changes to interfaces, DNS, firewall and published ports.
 func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
-	if c.Firewall != nil {
-		if err := c.Firewall.Check(); err != nil {
+	if ct.Firewall != nil {
+		if err := ct.Firewall.Check(); err != nil {
 			return err
 		}
-		if ct.Firewall = c.Firewall; ct.Firewall.Empty() {
-			ct.Firewall = nil
-		}
+	}
+	if ct.Firewall.Empty() {
+		ct.Firewall = nil
 	}
 	if c.IP != nil {
-		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{NICs: ct.NICs}, ct.Network, *c.IP, ct.Addresses); err != nil {
+		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{Spec: cluster.Spec{NICs: ct.NICs}}, ct.Network, *c.IP, ct.Addresses); err != nil {
 			return err
 		}
 	}
@@ -290,7 +269,7 @@ func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
 			return err
 		}
 	}
-	if err := setDNS(ct, c.NameServers, c.SearchDomains); err != nil {
+	if err := checkDNS(ct); err != nil {
 		return err
 	}
 	if err := c.setNICs(s, ct); err != nil {
@@ -344,7 +323,7 @@ func (c SetContainer) setHA(s *State, old, ct *cluster.Container) error {
 		return err
 	}
 	for _, m := range old.Mounts {
-		if ct.HA.Enabled() && m.SharedWritable() && !slices.Contains(ct.Mounts, m) && !isQuiescent(ct) {
+		if ct.HighlyAvailable() && m.SharedWritable() && !slices.Contains(ct.Mounts, m) && !isQuiescent(ct) {
 			return cluster.Refuse(cluster.ErrConflict, "%s may write to the shared mount %s until it is stopped, and a failover must know that; stop it before you unbind the mount", ct.Ref(), m.Path)
 		}
 	}

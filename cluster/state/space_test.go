@@ -18,7 +18,7 @@ func reportOf(state cluster.ContainerState) ReportContainer {
 }
 
 func diskLimits(disk, files int64) SetContainer {
-	return SetContainer{ID: 101, Limits: &cluster.Limits{RAM: gib, MilliCPU: 1000, CPUUnits: 1024, Disk: disk, Files: files}}
+	return SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Limits{RAM: gib, MilliCPU: 1000, CPUUnits: 1024, Disk: disk, Files: files})}
 }
 
 func wantDisk(t *testing.T, what string, s *State, quota, host int64) {
@@ -44,7 +44,7 @@ func TestLayerCountsUntilItHasShrunk(t *testing.T) {
 	wantDisk(t, "before the restart", s, 10*gib, 10*gib)
 	refuses(t, s, createIn("acme", 102, "db"), cluster.ErrQuota)
 	clone := taskOn(101, cluster.OpClone, cluster.Task{})
-	clone.Clone = cluster.Container{Name: "copy", Limits: s.Container(101).Limits, Desired: cluster.WantStopped, Created: at(4)}
+	clone.Clone = cluster.Container{Spec: cluster.Spec{Name: "copy", Limits: s.Container(101).Limits}, Status: cluster.Status{Desired: cluster.WantStopped, Created: at(4)}}
 	refuses(t, s, clone, cluster.ErrQuota)
 	wantDisk(t, "after a boot that could not shrink it", must(t, s, booted(0)), 10*gib, 10*gib)
 	wantDisk(t, "after a boot that began earlier", must(t, s, booted(10*gib)), 10*gib, 10*gib)

@@ -53,17 +53,17 @@ func (s *State) HABlocker(c *cluster.Container) string {
 
 // CheckHA returns an error if a container is highly available and cannot be.
 func (s *State) CheckHA(c *cluster.Container) error {
-	if c.HA.RPOMS < 0 {
+	if c.RPOMS < 0 {
 		return cluster.Refuse(cluster.ErrInvalid, "the RPO cannot be negative")
 	}
-	if !c.HA.Enabled() {
+	if !c.HighlyAvailable() {
 		return nil
 	}
 	why := s.HABlocker(c)
 	if why == "" {
 		return nil
 	}
-	if old := s.containers.get(c.ID); old != nil && old.HA.Enabled() {
+	if old := s.containers.get(c.ID); old != nil && old.HighlyAvailable() {
 		return cluster.Refuse(cluster.ErrConflict, "with this change %s could not fail over: %s, or switch high availability off with --ha=false", old.Ref(), why)
 	}
 	return cluster.Refuse(cluster.ErrConflict, "the container cannot be highly available: %s", why)
@@ -92,7 +92,7 @@ func (s *State) assignStandby(ct *cluster.Container, host string) error {
 // checkStandbyChange checks that the standby's host has capacity for increased limits and satisfies new rules.
 func (s *State) checkStandbyChange(old, ct *cluster.Container) error {
 	host := ct.HA.Standby
-	if host == "" || host != old.HA.Standby || !ct.HA.Enabled() {
+	if host == "" || host != old.HA.Standby || !ct.HighlyAvailable() {
 		return nil
 	}
 	more := ct.Need().Sub(old.Need()).Positive()

@@ -11,7 +11,7 @@ import (
 // withStandby creates the highly available container 101 on h1, with its standby on h2.
 func withStandby(change func(*cluster.Container)) CreateContainers {
 	c := create(0, "").Container
-	c.HA.RPOMS = 5000
+	c.RPOMS = 5000
 	if change != nil {
 		change(&c)
 	}
@@ -33,21 +33,21 @@ func TestChangesThatWouldBreakAFailoverAreRefused(t *testing.T) {
 	}
 	withVolume := []Command{volume, withStandby(func(c *cluster.Container) { c.Mounts = own })}
 	testRefusals(t, []refused{
-		{"pin", ha, SetContainer{ID: 101, Rules: &cluster.Rules{Pinned: "h1"}}, cluster.ErrConflict, "--pin none"},
+		{"pin", ha, SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Rules{Pinned: "h1"})}, cluster.ErrConflict, "--pin none"},
 		{"host directory", ha, SetContainer{ID: 101, MountAdd: []cluster.Mount{{Source: "/srv", Path: "/srv"}}}, cluster.ErrConflict, "not replicated"},
 		{"device", ha, SetContainer{ID: 101, Features: map[string]bool{"/dev/ttyUSB0": true}}, cluster.ErrConflict, "/dev/ttyUSB0=off"},
-		{"CPU mask", ha, SetContainer{ID: 101, Limits: &cluster.Limits{RAM: gib, CPUUnits: 1024, CPUMask: "3"}}, cluster.ErrConflict, "--cpu-mask none"},
+		{"CPU mask", ha, SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Limits{RAM: gib, CPUUnits: 1024, CPUMask: "3"})}, cluster.ErrConflict, "--cpu-mask none"},
 		{"second user of its volume", withVolume, sharer(102), cluster.ErrConflict, "fails over with"},
-		{"volume with two users", []Command{volume, sharer(101), sharer(102)}, SetContainer{ID: 101, RPOMS: on}, cluster.ErrConflict, "also mounts"},
+		{"volume with two users", []Command{volume, sharer(101), sharer(102)}, SetContainer{ID: 101, Values: cluster.Values{"rpo": cluster.Millis(*on)}}, cluster.ErrConflict, "also mounts"},
 		{"shared mount without power method", ha, SetContainer{ID: 101, MountAdd: shared}, cluster.ErrConflict, "host set h1 --power"},
 		{"standby without power method", []Command{SetHost{Name: "h1", Power: pdu}, withStandby(nil)}, SetContainer{ID: 101, MountAdd: shared}, cluster.ErrStandbyNoFit, "power method"},
 		{"owner loses its power method", writer, SetHost{Name: "h1", Power: &cluster.Power{Method: cluster.PowerWOL, MAC: "02:00:00:00:00:01"}}, cluster.ErrConflict, "power method"},
 		{"standby loses its power method", writer, SetHost{Name: "h2", Power: &cluster.Power{}}, cluster.ErrConflict, "power method"},
 		{"target without power method", writer, begin("m", 101, "h1", "h3", 1), cluster.ErrNoFit, "power method"},
 		{"shared mount still in use", writer, SetContainer{ID: 101, MountDel: []string{"/srv"}}, cluster.ErrConflict, "stop it"},
-		{"growth", append(ha, filler), SetContainer{ID: 101, Limits: &cluster.Limits{RAM: 2 * gib, CPUUnits: 1024}}, cluster.ErrStandbyNoFit, "memory"},
+		{"growth", append(ha, filler), SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Limits{RAM: 2 * gib, CPUUnits: 1024})}, cluster.ErrStandbyNoFit, "memory"},
 		{"growth of a volume", append(withVolume, filler), ResizeVolume{"own", 2 * gib}, cluster.ErrStandbyNoFit, "disk"},
-		{"rules", ha, SetContainer{ID: 101, Rules: &cluster.Rules{Constraints: []cluster.Constraint{{Key: cluster.NameKey, Op: cluster.OpNotIn, Values: []string{"h2"}}}}}, cluster.ErrStandbyNoFit, "name!=h2"},
+		{"rules", ha, SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Rules{Constraints: []cluster.Constraint{{Key: cluster.NameKey, Op: cluster.OpNotIn, Values: []string{"h2"}}}})}, cluster.ErrStandbyNoFit, "name!=h2"},
 		{"cordoned host", append(ha, SetHostState{Name: "h3", State: cluster.HostCordoned}), AssignStandby{ID: 101, Serial: 1, Host: "h3"}, cluster.ErrNoFit, "cordoned"},
 		{"the standby's capacity", append(ha, filler), create(103, "h2"), cluster.ErrNoFit, "memory"},
 		{"parking", ha, SetHostState{Name: "h2", State: cluster.HostParking}, cluster.ErrConflict, "keeps the standby"},

@@ -92,7 +92,7 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 				return cluster.Refuse(cluster.ErrInvalid, "cannot keep %q; use an absolute path inside the container, such as /var/www", p)
 			}
 		}
-		from := cluster.Container{Project: ct.Project, Template: t.Template, Digest: t.Digest}
+		from := cluster.Container{Project: ct.Project, Spec: cluster.Spec{Template: t.Template}, Status: cluster.Status{Digest: t.Digest}}
 		if t.Template == "" {
 			from.Template, from.Digest = ct.Template, ct.Digest
 			if newer := s.NewerTemplate(ct); newer != nil {

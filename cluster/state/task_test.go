@@ -35,14 +35,14 @@ func TestTaskRefusals(t *testing.T) {
 		{"keep what is no path", lifeCommands(), task("x", cluster.OpReinstall, cluster.Task{Keep: []string{"/var/../etc"}}), cluster.ErrInvalid, "cannot keep"},
 		{"a clone of that name", lifeCommands(), BeginTask{
 			Operation: cluster.Operation{ID: "x", Kind: cluster.OpClone, Container: 101, From: "h1", Generation: 1, Task: &cluster.Task{}},
-			Clone:     cluster.Container{Name: "ct101", Limits: cluster.Limits{RAM: gib}},
+			Clone:     cluster.Container{Spec: cluster.Spec{Name: "ct101", Limits: cluster.Limits{RAM: gib}}},
 		}, cluster.ErrConflict, "is taken"},
 		{"suspend a stopped one", []Command{create(101, "h1")}, SetDesired{ID: 101, Desired: cluster.WantSuspended}, cluster.ErrConflict, "cannot suspend"},
 		{"start from the trash", trash, SetDesired{ID: 101, Desired: cluster.WantRunning}, cluster.ErrConflict, "trash restore 101"},
 		{"set in the trash", trash, SetContainer{ID: 101, Labels: map[string]string{"a": "b"}}, cluster.ErrConflict, "in the trash"},
 		{"a task in the trash", trash, task("x", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), cluster.ErrConflict, "in the trash"},
-		{"the old name is taken", slices.Concat(trash, []Command{CreateContainer{Container: cluster.Container{Name: "ct101", Host: "h2", Template: "deb", Limits: cluster.Limits{RAM: gib}}}}), RestoreContainer{ID: 101}, cluster.ErrConflict, "taken"},
-		{"its capacity is taken", slices.Concat(trash, []Command{CreateContainer{Container: cluster.Container{Host: "h1", Template: "deb", Limits: cluster.Limits{RAM: 4 * gib}}}}), RestoreContainer{ID: 101}, cluster.ErrNoFit, "no longer has capacity"},
+		{"the old name is taken", slices.Concat(trash, []Command{CreateContainer{Container: cluster.Container{Spec: cluster.Spec{Name: "ct101", Template: "deb", Limits: cluster.Limits{RAM: gib}}, Status: cluster.Status{Host: "h2"}}}}), RestoreContainer{ID: 101}, cluster.ErrConflict, "taken"},
+		{"its capacity is taken", slices.Concat(trash, []Command{CreateContainer{Container: cluster.Container{Status: cluster.Status{Host: "h1"}, Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: 4 * gib}}}}}), RestoreContainer{ID: 101}, cluster.ErrNoFit, "no longer has capacity"},
 	})
 }
 
@@ -84,7 +84,7 @@ func TestSnapshotAndSwitch(t *testing.T) {
 func TestClone(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), lifeCommands()...)
 	begin := task("c", cluster.OpClone, cluster.Task{})
-	begin.Clone = cluster.Container{Name: "two", Host: "h3", Limits: cluster.Limits{RAM: gib}, Desired: cluster.WantRunning}
+	begin.Clone = cluster.Container{Spec: cluster.Spec{Name: "two", Limits: cluster.Limits{RAM: gib}}, Status: cluster.Status{Host: "h3", Desired: cluster.WantRunning}}
 	s, op := apply[*cluster.Operation](t, s, begin)
 	two := s.Find("two")
 	if two == nil || two.Host != "h1" || two.Operation != "c" || op.Task.Clone != two.ID || two.UIDBase == s.Container(101).UIDBase {
@@ -121,7 +121,7 @@ func TestTrash(t *testing.T) {
 	if again, err := ReadState(strings.NewReader(b.String())); err != nil || !again.Container(101).InTrash() || again.Find("ct101") != nil {
 		t.Errorf("a snapshot of the state forgets the trash: %v", err)
 	}
-	s = must(t, s, CreateContainer{Container: cluster.Container{Name: "ct101", Host: "h1", Template: "deb", Limits: cluster.Limits{RAM: gib}}})
+	s = must(t, s, CreateContainer{Container: cluster.Container{Spec: cluster.Spec{Name: "ct101", Template: "deb", Limits: cluster.Limits{RAM: gib}}, Status: cluster.Status{Host: "h1"}}})
 	s = must(t, s, RestoreContainer{ID: 101, Name: "back"})
 	if c := s.Find("back"); c == nil || c.InTrash() || c.ID != 101 || s.Reserved("h1").RAM != 2*gib {
 		t.Errorf("back is %+v", c)

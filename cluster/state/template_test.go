@@ -78,7 +78,7 @@ func TestTemplateOff(t *testing.T) {
 	}
 	unchanged(t, s, RemoveTemplateCopy{digest("a"), "h2"})
 	unchanged(t, s, RemoveTemplateCopy{digest("e"), "h2"}) // not known
-	migration := BeginMigration{cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, Generation: 1, From: "h1", To: "h2", Mode: cluster.ModeOffline, Started: at(1)}}
+	migration := BeginMigration{cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, Generation: 1, From: "h1", Migration: cluster.Migration{To: "h2", Mode: cluster.ModeOffline}, Started: at(1)}}
 	deb2 := PutTemplate{cluster.Template{Name: "deb2", Digest: digest("b"), Hosts: []string{"h1", "h2"}}}
 	reinstall := BeginTask{Operation: cluster.Operation{
 		ID: "r", Kind: cluster.OpReinstall, Container: 101, Generation: 1, From: "h1", Task: &cluster.Task{Template: "deb2"}, Started: at(1),

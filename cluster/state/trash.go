@@ -93,7 +93,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	}
 	ct.Trashed, ct.TrashedTick, ct.Replaced = time.Time{}, 0, false
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
-		ct.HA.RPOMS, ct.HA.MaxLagMS = 0, 0
+		ct.RPOMS, ct.MaxLagMS = 0, 0
 	}
 	if why := cluster.Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
 		return nil, cluster.Refuse(cluster.ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)

@@ -275,7 +275,7 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 		switch {
 		case o == nil:
 			stays = ""
-		case o.HA.Enabled() && !o.InTrash():
+		case o.HighlyAvailable() && !o.InTrash():
 			return cluster.Refuse(cluster.ErrConflict, "volume %s fails over with %s, so no other container can mount it; use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Key())
 		case o.Rules.Pinned == "":
 			return cluster.Refuse(cluster.ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Key(), cmp.Or(o.Host, "HOST"))

@@ -135,7 +135,7 @@ func TestVolumeConstrainsWaitingContainer(t *testing.T) {
 	ct := withVolume("data", "", false).Container
 	s = must(t, s, CreateContainers{Specs: []cluster.Container{ct}, Items: []NewContainer{{Name: "db", Waits: true, Why: "no capacity"}}, At: at(3)})
 	db := s.Containers()[0]
-	if _, _, err := s.Apply(SetContainer{ID: db.ID, Rules: &cluster.Rules{Pinned: "h2"}}); !errors.Is(err, cluster.ErrConflict) {
+	if _, _, err := s.Apply(SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{Pinned: "h2"})}); !errors.Is(err, cluster.ErrConflict) {
 		t.Errorf("it is pinned to another host than its volume: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestVolumeMigrates(t *testing.T) {
 	refused("its host leaves", RemoveHost{Name: "h2"}, cluster.ErrConflict)
 
 	// A pinned container can share the volume, and then cannot migrate.
-	s = must(t, s, SetContainer{ID: db.ID, Rules: &cluster.Rules{Pinned: "h2"}})
+	s = must(t, s, SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{Pinned: "h2"})})
 	refused("it is read elsewhere", withVolume("data", "h1", true), cluster.ErrConflict)
 	s = must(t, s, withVolume("data", "h2", true))
 	reader := s.Containers()[1]
@@ -195,8 +195,8 @@ func TestVolumeMigrates(t *testing.T) {
 	}
 	db = s.Container(db.ID)
 	refused("it migrates away from a reader", begin("m2", db.ID, "h2", "h1", db.Generation), cluster.ErrNoFit)
-	refused("it is let go from who reads", SetContainer{ID: db.ID, Rules: &cluster.Rules{}}, cluster.ErrConflict)
-	s = must(t, s, SetContainer{ID: reader.ID, MountDel: []string{"/srv"}}, SetContainer{ID: db.ID, Rules: &cluster.Rules{}})
+	refused("it is let go from who reads", SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})}, cluster.ErrConflict)
+	s = must(t, s, SetContainer{ID: reader.ID, MountDel: []string{"/srv"}}, SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})})
 
 	// A trashed container migrates with its volume, and no other container gets the volume meanwhile.
 	s = must(t, s, TrashContainer{db.ID, at(5)}, begin("m3", db.ID, "h2", "h3", db.Generation))

@@ -32,7 +32,7 @@ func (b *bench) newID() int {
 }
 
 func (b *bench) request(host, template string) api.CreateRequest {
-	return api.CreateRequest{ID: b.newID(), Template: template, Host: host, Limits: cluster.Limits{RAM: templateRAM[template]}}
+	return api.CreateRequest{ID: b.newID(), Spec: cluster.Spec{Template: template, Limits: cluster.Limits{RAM: templateRAM[template]}}, Host: host}
 }
 
 // create creates and starts a container on a host, and waits until it is running.

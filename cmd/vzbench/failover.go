@@ -170,7 +170,9 @@ func (b *bench) createService(ctx context.Context, template string, ha bool) (c 
 		return c, err
 	}
 	r := b.request(b.roles.owner, template)
-	r.HA = ha
+	if ha {
+		r.RPOMS = cluster.DefaultRPOMS
+	}
 	if c, err = b.createAs(ctx, r); err != nil {
 		return c, err
 	}

@@ -97,7 +97,7 @@ func setLimit(ctx context.Context, b *bench, runs int) ([]result, error) {
 	for n := range runs {
 		ram := int64(64+n%2) << 20
 		begin := time.Now()
-		if _, err := b.client().Set(ctx, strconv.Itoa(c.ID), api.SetRequest{RAM: &ram}); err != nil {
+		if _, err := b.client().Set(ctx, strconv.Itoa(c.ID), api.SetRequest{"ram": ram}); err != nil {
 			return nil, err
 		}
 		took = append(took, ms(time.Since(begin)))

@@ -107,7 +107,7 @@ func (d *database) measure(ctx context.Context, b *bench) error {
 				return err
 			case c.HA.LagMS != nil:
 				d.lags = append(d.lags, float64(*c.HA.LagMS)/1000)
-			case c.HA.Enabled():
+			case c.HighlyAvailable():
 				return fmt.Errorf("the lag of container %d is unknown: %+v", d.ID, c.HA)
 			}
 		}
@@ -141,7 +141,7 @@ func haIdle(ctx context.Context, b *bench, runs int) ([]result, error) {
 	var all []api.Container
 	for range b.sized(idleStandbys) {
 		r := b.request(b.roles.owner, "busybox")
-		r.HA, r.Limits.Disk = true, 256<<20
+		r.RPOMS, r.Limits.Disk = cluster.DefaultRPOMS, 256<<20
 		c, err := b.createAs(ctx, r)
 		if err != nil {
 			return nil, err

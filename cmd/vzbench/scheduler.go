@@ -128,8 +128,10 @@ func drainPlan(_ context.Context, b *bench, runs int) ([]result, error) {
 		})
 		for range 50 {
 			c := cluster.Container{
-				ID: 101 + len(snap.Containers), Name: fmt.Sprintf("ct%d", len(snap.Containers)), Host: snap.Hosts[i].Name, State: cluster.Running, Desired: cluster.WantRunning,
-				Limits: cluster.Limits{RAM: 2 * gib, MilliCPU: 500, Disk: 10 * gib},
+				ID: 101 + len(snap.Containers), Spec: cluster.Spec{
+					Name:   fmt.Sprintf("ct%d", len(snap.Containers)),
+					Limits: cluster.Limits{RAM: 2 * gib, MilliCPU: 500, Disk: 10 * gib},
+				}, Status: cluster.Status{Host: snap.Hosts[i].Name, State: cluster.Running, Desired: cluster.WantRunning},
 			}
 			snap.Containers = append(snap.Containers, c)
 			snap.Hosts[i].Reserved = snap.Hosts[i].Reserved.Add(c.Need())
@@ -284,7 +286,7 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 		return nil, err
 	}
 	ask := func(name string) api.CreateRequest {
-		return api.CreateRequest{Name: name, Template: "busybox", IP: "none", Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024}}
+		return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "busybox", Addresses: []string{"none"}, Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024}}}
 	}
 	const batch, batchBytes = 1000, 180 // bytes per container in the raft log
 	var each, single []float64

@@ -100,11 +100,12 @@ func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const cliDir = "cmd/vzcluster/internal"
 	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state", "cluster/lease", "scheduler", "runtime"}
-	client := []string{"agent/api", "agent/client", "cluster"}
+	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
 		{"cluster", nil, "every client links the records, so they know nothing of the state or a host", nil},
 		{"cluster/state", []string{"cluster"}, "replaying the log depends on nothing but the records", nil},
+		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state", nil},
 		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
 		{"cluster/...", []string{"cluster", "cluster/state", "cluster/connlimit"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
@@ -139,8 +140,8 @@ func rules() []rule {
 		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan", nil},
 		{"migrate/wire", nil, "framing does not depend on the messages", nil},
 		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
-		{"agent/api", []string{"cluster"}, "the wire format depends on no host adapter", nil},
-		{"agent/api/openapi", []string{"agent/api"}, "it describes the wire format", nil},
+		{"agent/api", []string{"cluster", "cluster/setting"}, "the wire format depends on no host adapter", nil},
+		{"agent/api/openapi", []string{"agent/api", "cluster", "cluster/setting"}, "it describes the wire format", nil},
 		{"docs", nil, "it only embeds files", nil},
 		{"agent/client", []string{"agent/api", "cluster"}, "the client stays small and depends on no host adapter", nil},
 		{"agent/ownership", []string{"cluster", "cluster/state", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
@@ -160,17 +161,17 @@ func rules() []rule {
 		{"agent/spec", []string{"agent/config", "cluster", "cluster/state", "runtime"}, "it is a pure translation", nil},
 		{"agent/proposal", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
-		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
+		{"agent/leader/...", append(shared, "agent/leader/...", "cluster/setting", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
 		{"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy", "runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile"), "it reaches the leader only through the store, and copies files between layers itself", nil},
 		{"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...", "runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile"), "it reaches the leader only through the store, and works on files itself", nil},
 		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/rootdir", "runtime/disk/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
-		{"agent/server/...", append(shared, "docs", "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
+		{"agent/server/...", append(shared, "docs", "cluster/setting", "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
 		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/packaging", nil, "it only embeds files", nil},
-		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
-		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},
+		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent", nil},
+		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects", nil},
 		{cliDir + "/contexts", client, "it only stores logins and chooses one", nil},
-		{cliDir + "/help", nil, "it only describes the commands that it is given", nil},
+		{cliDir + "/help", []string{"cluster/setting"}, "it only describes and groups the commands and flags that it is given", nil},
 		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/help", cliDir+"/contexts", cliDir+"/view"), "the framework knows no command", nil},
 		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
 		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters", nil},

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/lab"
@@ -165,7 +166,7 @@ func TestAbsentLab(t *testing.T) {
 func TestJSONFields(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{clitest.Web()}, api.RouteContainer: clitest.Web(), api.RouteHosts: clitest.Hosts(), api.RouteStatus: api.Status{Host: "host1", Joined: true},
-		api.RouteTokens: []api.Token{{ID: "x"}}, api.RouteTemplates: []api.Template{{Name: "x"}}, api.RouteOperations: []api.Operation{{ID: "x"}},
+		api.RouteTokens: []api.Token{{ID: "x"}}, api.RouteTemplates: []api.Template{{Name: "x"}}, api.RouteOperations: []api.Operation{{Operation: cluster.Operation{ID: "x"}}},
 	})
 	for args, want := range map[string]string{
 		"ls":             "id name host state addresses generation",

@@ -99,7 +99,7 @@ func TestEveryTableFits(t *testing.T) {
 
 func TestLsSortsAndChoosesColumns(t *testing.T) {
 	ct := func(name, address string, ram int64) api.Container {
-		return api.Container{Name: name, Host: "host1", Addresses: []string{address}, Limits: cluster.Limits{RAM: ram << 20}}
+		return api.Container{Spec: cluster.Spec{Name: name, Addresses: []string{address}, Limits: cluster.Limits{RAM: ram << 20}}, Status: cluster.Status{Host: "host1"}}
 	}
 	cs := []api.Container{ct("web-10", "10.0.0.9/8", 512), ct("web-2", "10.0.0.10/8", 2048), ct("db", "9.0.0.1/8", 512)}
 	cs[0].Ports = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}

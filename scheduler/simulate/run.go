@@ -328,8 +328,10 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 			continue
 		}
 		ct := cluster.Container{
-			ID: i + 1, Name: c.Name, Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning,
-			Limits: cluster.Limits{MilliCPU: c.Need.MilliCPU, RAM: c.Need.RAM, Disk: c.Need.Disk},
+			ID: i + 1, Spec: cluster.Spec{
+				Name:   c.Name,
+				Limits: cluster.Limits{MilliCPU: cluster.Millicores(c.Need.MilliCPU), RAM: c.Need.RAM, Disk: c.Need.Disk},
+			}, Status: cluster.Status{Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning},
 		}
 		if c.Rules != nil {
 			ct.Rules = *c.Rules

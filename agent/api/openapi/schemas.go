@@ -8,6 +8,8 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 const schemaPrefix = "#/components/schemas/"
@@ -16,18 +18,23 @@ const schemaPrefix = "#/components/schemas/"
 type schemas struct {
 	huma.Registry
 	source *source
-	public map[reflect.Type]reflect.Type // the inverse of api.JSONForms
+	public map[reflect.Type]reflect.Type // maps the struct that the JSON of a type is made from to that type
 }
 
 func newSchemas(src *source) *schemas {
 	s := &schemas{source: src, public: map[reflect.Type]reflect.Type{}}
 	s.Registry = huma.NewMapRegistry(schemaPrefix, s.name)
-	for public, form := range api.JSONForms() {
-		if form.Kind() == reflect.Struct {
-			s.RegisterTypeAlias(public, form)
-			s.public[form] = public
-		}
+	for public, form := range map[reflect.Type]reflect.Type{
+		reflect.TypeFor[api.Container]():     reflect.TypeFor[api.ContainerJSON](),
+		reflect.TypeFor[api.CreateRequest](): reflect.TypeFor[api.CreateJSON](),
+		reflect.TypeFor[api.SetRequest]():    reflect.TypeFor[api.SetJSON](),
+	} {
+		s.RegisterTypeAlias(public, form)
+		s.public[form] = public
 	}
+	s.addSettings(api.CreateRequest{}, (*setting.Setting).ForCreate)
+	s.addSettings(api.SetRequest{}, (*setting.Setting).ForSet)
+	delete(s.SchemaFromRef(s.of(api.Container{}).Ref).Properties, "mounts") // a response has bind and volume instead
 	return s
 }
 
@@ -61,6 +68,18 @@ func (s *schemas) describe() {
 	}
 }
 
+// addSettings adds the settings that a request can have to its schema.
+func (s *schemas) addSettings(request any, keep func(*setting.Setting) bool) {
+	object := s.SchemaFromRef(s.of(request).Ref)
+	for _, row := range setting.Where(keep) {
+		property := s.Schema(row.Kind.Type, true, "")
+		s.describeValue(property, row.Kind.Type)
+		property.Nullable = false
+		property.Description = strings.TrimSpace(property.Description + " As --" + row.Flag() + ": " + api.NewSetting(row).Help)
+		object.Properties[row.Key] = property
+	}
+}
+
 func (s *schemas) describeFields(object *huma.Schema, t reflect.Type) {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -85,13 +104,12 @@ func (s *schemas) describeValue(schema *huma.Schema, t reflect.Type) {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	duration := reflect.TypeFor[api.Duration]()
 	switch {
 	case t == reflect.TypeFor[time.Duration]():
 		panic("openapi: a time.Duration would be sent in nanoseconds; use api.Duration")
-	case t == duration, api.JSONForms()[t] == duration:
+	case t == reflect.TypeFor[api.Duration](), t == reflect.TypeFor[cluster.Millis]():
 		*schema = huma.Schema{Type: huma.TypeString, Description: `A duration such as "30s" or "1h30m".`}
-	case t == reflect.TypeFor[api.Cores]():
+	case t == reflect.TypeFor[cluster.Millicores]():
 		*schema = huma.Schema{Type: huma.TypeNumber, Format: "double"}
 	case schema.Items != nil:
 		s.describeValue(schema.Items, t.Elem())

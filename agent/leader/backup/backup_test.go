@@ -87,11 +87,11 @@ func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
 func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 	for name, m := range map[string]cluster.Manifest{
 		"script":    {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},
-		"directory": {Container: &cluster.Container{Mounts: []cluster.Mount{{Source: "/srv", Path: "/mnt"}}}},
-		"device":    {Container: &cluster.Container{Features: cluster.Features{"/dev/sda"}}},
-		"network":   {Container: &cluster.Container{Network: "lan"}, Networks: []cluster.Network{{Name: "lan"}}},
+		"directory": {Container: &cluster.Container{Spec: cluster.Spec{Mounts: []cluster.Mount{{Source: "/srv", Path: "/mnt"}}}}},
+		"device":    {Container: &cluster.Container{Spec: cluster.Spec{Features: cluster.Features{"/dev/sda"}}}},
+		"network":   {Container: &cluster.Container{Spec: cluster.Spec{Network: "lan"}}, Networks: []cluster.Network{{Name: "lan"}}},
 		"volume": {
-			Container: &cluster.Container{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
+			Container: &cluster.Container{Spec: cluster.Spec{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}}}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
 		},
 	} {
 		begin := &state.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: m}

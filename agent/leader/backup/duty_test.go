@@ -38,7 +38,7 @@ func newFixture(t *testing.T) *fixture {
 		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
 		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"}}})
 	for _, name := range []string{"a", "b", "c"} {
-		f.apply(state.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: cluster.Limits{RAM: 64 << 20}}})
+		f.apply(state.CreateContainer{Container: cluster.Container{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Status: cluster.Status{Host: "host1", Digest: digest}}})
 	}
 	return f
 }

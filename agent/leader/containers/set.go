@@ -19,62 +19,43 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.
-func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (now *cluster.Container, notes []string, err error) {
+func (cc *Controller) Set(ctx context.Context, ct string, patch setting.Patch) (now *cluster.Container, notes []string, err error) {
 	old, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, nil, err
 	}
-	if req.Delta != (api.SizeDeltas{}) || req.Rules != nil || req.LimitsOver(old.Limits) != old.Limits {
-		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID)) // the command replaces all limits and all rules
+	if patch[setting.DeltaKey] != nil || slices.ContainsFunc(setting.In(cluster.Limits{}), func(s *setting.Setting) bool { return patch[s.Key] != nil }) {
+		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID)) // a delta needs the last value, and the host confirms all limits
 		if err != nil {
 			return nil, nil, err
 		}
 		defer unlock()
 		old = cmp.Or(cc.Store.State().Container(old.ID), old) // the commit refuses one that is gone
 	}
-	if req, err = req.WithSizes(old); err != nil {
-		return nil, nil, err
-	}
-	set := state.SetContainer{
-		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.RulesOver(old.Rules), IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
-		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
-		Application: req.ApplicationChange,
-	}
-	limits := req.LimitsOver(old.Limits)
-	if err := placement.CheckDiskSize("--disk", limits.Disk); err != nil && req.Disk != nil {
-		return nil, nil, err
-	}
-	if err := cc.checkDiskShrink(ctx, old, limits.Disk); err != nil {
-		return nil, nil, err
-	}
-	if limits != old.Limits {
-		set.Limits = &limits
-	}
-	if limits.MilliCPU > old.Limits.MilliCPU {
-		if err := placement.CheckCores(cc.Store.State(), old.Host, limits.MilliCPU); err != nil {
-			return nil, nil, err
-		}
-	}
-	rpo, err := api.RPOOver(old.HA.RPOMS, req.HA, req.RPOMS)
+	set, err := newSet(old, patch)
 	if err != nil {
 		return nil, nil, err
 	}
-	maxLag, err := api.MaxLagOver(old.HA.MaxLagMS, rpo, req.MaxLagMS)
+	next, err := old.With(set.Values)
 	if err != nil {
 		return nil, nil, err
 	}
-	set.RPOMS, set.MaxLagMS = ifChanged(rpo, old.HA.RPOMS), ifChanged(maxLag, old.HA.MaxLagMS)
-	if rpo > 0 || old.HA.Enabled() {
+	if err := cc.checkLimits(ctx, old, next.Limits); err != nil {
+		return nil, nil, err
+	}
+	if next.HighlyAvailable() || old.HighlyAvailable() {
 		if err := cc.Standbys.Prepare(ctx, old, &set); err != nil {
 			return nil, nil, err
 		}
 	}
-	if set.Limits != nil || len(set.MountAdd)+len(set.Features) > 0 {
+	newLimits := next.Limits != old.Limits
+	if newLimits || len(set.MountAdd)+len(set.Features) > 0 {
 		if err := CheckNextStart(ctx, cc.Peers, cc.Store.State(), set, old); err != nil {
 			return nil, nil, err
 		}
@@ -83,7 +64,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 	if err != nil {
 		return nil, nil, err
 	}
-	if set.Limits != nil && now.State == cluster.Running {
+	if newLimits && now.State == cluster.Running {
 		if err := cc.applyLimits(ctx, old, now); err != nil {
 			return nil, nil, err
 		}
@@ -97,6 +78,38 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 		}
 	}
 	return now, append(cc.applyRemaining(ctx, old, now), standbys.Notes(cc.Store.State(), old, now)...), nil
+}
+
+// newSet returns the command that applies a patch to old.
+func newSet(old *cluster.Container, p setting.Patch) (state.SetContainer, error) {
+	words := func(key string) []string { return setting.Get[[]string](p, key) }
+	set := state.SetContainer{
+		ID: old.ID, Labels: setting.Get[map[string]string](p, "labels"),
+		Env: setting.Get[map[string]string](p, "env"), EnvDel: words("unset_env"),
+		IPAdd: words("ip_add"), IPDel: words("ip_del"),
+		NICAdd: setting.Get[[]cluster.NIC](p, "nic"), NICDel: words("nic_del"),
+		Publish:   setting.Get[[]cluster.PublishedPort](p, "publish"),
+		Unpublish: setting.Get[[]cluster.PublishedPort](p, "unpublish"),
+		MountAdd:  p.Mounts(), MountDel: words("unbind"),
+	}
+	if ip, ok := p["ip"].(string); ok {
+		set.IP = &ip
+	}
+	set.Features, _ = setting.ParseFeatures(words("feature")) // Values checks them
+	var err error
+	set.Values, err = p.Values(&old.Spec)
+	return set, err
+}
+
+// checkLimits refuses new limits that the container's files or its host do not allow.
+func (cc *Controller) checkLimits(ctx context.Context, old *cluster.Container, limits cluster.Limits) error {
+	if err := placement.CheckDiskSize("--disk", limits.Disk); err != nil && limits.Disk != old.Disk {
+		return err
+	}
+	if err := cc.checkDiskShrink(ctx, old, limits.Disk); err != nil || limits.MilliCPU <= old.MilliCPU {
+		return err
+	}
+	return placement.CheckCores(cc.Store.State(), old.Host, int64(limits.MilliCPU))
 }
 
 // applyLimits waits until the host enforces the new limits. If the host rejects them, it rolls back the whole change.
@@ -197,7 +210,8 @@ func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container)
 	if err == nil || len(set.MountAdd)+len(set.MountDel) == 0 {
 		return err
 	}
-	set.MountAdd, set.MountDel, set.Rules = nil, nil, nil // a running container cannot lose a writable volume
+	set.MountAdd, set.MountDel = nil, nil // a running container cannot lose a writable volume
+	delete(set.Values, "pin")             // the mounts may require it
 	_, rest := store.CommitAs[*cluster.Container](ctx, cc.Store, set)
 	return errors.Join(err, rest)
 }
@@ -205,23 +219,15 @@ func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container)
 // inverse returns the command that changes now back to old. It omits equal fields to preserve concurrent changes.
 func inverse(old, now *cluster.Container) state.SetContainer {
 	set := state.SetContainer{
-		ID: old.ID, Name: ifChanged(old.Name, now.Name), Hostname: ifChanged(old.Hostname, now.Hostname), Text: ifChanged(old.Text, now.Text),
-		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
-		Restart: ifChanged(old.Restart, now.Restart), RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
+		ID: old.ID, Values: now.Changes(&old.Spec), Labels: map[string]string{}, Features: map[string]bool{},
 		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
-		Application: now.Application.ChangeTo(old.Application), MaxLagMS: ifChanged(old.HA.MaxLagMS, now.HA.MaxLagMS),
 	}
+	for _, key := range state.EditedKeys() {
+		delete(set.Values, key)
+	}
+	set.Env, set.EnvDel = cluster.EnvChanges(now.Env, old.Env)
 	for _, gone := range Difference(now.Mounts, old.Mounts) {
 		set.MountDel = append(set.MountDel, gone.Path)
-	}
-	if !old.Rules.Equal(now.Rules) {
-		set.Rules = &old.Rules
-	}
-	if !slices.Equal(old.NameServers, now.NameServers) {
-		set.NameServers = orDefaultDNS(old.NameServers)
-	}
-	if !slices.Equal(old.SearchDomains, now.SearchDomains) {
-		set.SearchDomains = orDefaultDNS(old.SearchDomains)
 	}
 	for name := range now.Labels {
 		set.Labels[name] = ""
@@ -233,9 +239,6 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 	}
 	for _, f := range Difference(old.Features, now.Features) {
 		set.Features[f] = true
-	}
-	if !reflect.DeepEqual(old.Firewall, now.Firewall) {
-		set.Firewall = cmp.Or(old.Firewall, &cluster.Firewall{})
 	}
 	orNone := func(addresses []string) []string {
 		if len(addresses) == 0 {
@@ -259,23 +262,7 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 	return set
 }
 
-// ifChanged returns a pointer to the old value if the values differ, and nil otherwise.
-func ifChanged[T comparable](was, is T) *T {
-	if was == is {
-		return nil
-	}
-	return &was
-}
-
 // Difference returns the elements of the first slice that are not in the second.
 func Difference[T comparable](all, exclude []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return slices.Contains(exclude, v) })
-}
-
-// orDefaultDNS returns own or, if that is empty, the value that selects the cluster's default.
-func orDefaultDNS(own []string) []string {
-	if len(own) == 0 {
-		return []string{cluster.DefaultDNS}
-	}
-	return own
 }

@@ -73,8 +73,10 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 		return nil, err
 	}
 	as := cluster.Container{
-		ID: req.ID, Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts, Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains, Labels: map[string]string{}, Text: c.Text,
-		Application: c.Application, Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host",
+		ID: req.ID, Spec: cluster.Spec{
+			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts, Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains, Labels: map[string]string{}, Text: c.Text,
+			Application: c.Application,
+		}, Status: cluster.Status{Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host"},
 	}
 	as.UserData = c.UserData // cloud-init runs it only if it has not run in the original
 	maps.Copy(as.Labels, c.Labels)
@@ -93,7 +95,7 @@ func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (
 		}
 	}
 	for _, m := range old.Mounts {
-		if slices.Contains(req.MountDel, m.Path) || slices.ContainsFunc(req.MountAdd, func(o cluster.Mount) bool { return o.Path == m.Path }) {
+		if slices.Contains(req.MountDel, m.Path) || slices.ContainsFunc(req.Mounts(), func(o cluster.Mount) bool { return o.Path == m.Path }) {
 			continue
 		}
 		if v := s.VolumeOf(old, m); v != nil && !v.MultiWriter && !m.ReadOnly {
@@ -102,7 +104,7 @@ func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (
 		}
 		mounts = append(mounts, m)
 	}
-	return append(mounts, req.MountAdd...), nil
+	return append(mounts, req.Mounts()...), nil
 }
 
 // Reinstall resets a container's files to a template, except for the paths in req.Keep.

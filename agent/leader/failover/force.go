@@ -92,7 +92,7 @@ func (fc *Controller) check(ctx context.Context, c *cluster.Container, acceptLos
 	}
 	if c.HA.Stale && !acceptLoss && !fc.Peers.Reachable(ctx, c.Host) {
 		return api.Errorf(api.CodeRefused, "wait until "+c.Host+" is back, or accept the loss with 'vzcluster failover --force "+c.Key()+"'",
-			"%s is down, and the standby of %s was more than the maximum lag of %s behind", c.Host, c.Ref(), c.HA.MaxLag())
+			"%s is down, and the standby of %s was more than the maximum lag of %s behind", c.Host, c.Ref(), c.MaxLag())
 	}
 	return nil
 }

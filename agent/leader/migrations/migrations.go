@@ -108,7 +108,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	if inactive {
 		req.MaxDowntimeMS = 0 // a container that is not running has no downtime
 	}
-	return mc.Begin(ctx, c, cluster.Operation{ID: store.NewID(), To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS})
+	return mc.Begin(ctx, c, cluster.Operation{ID: store.NewID(), Migration: cluster.Migration{To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS}})
 }
 
 // chooseTarget validates the requested target, or asks the scheduler for one if want is empty.

@@ -26,7 +26,7 @@ const (
 // mayPreempt reports whether containers of lower priority may be migrated to free capacity for c. A preemption
 // frees one host, which is not enough for a container with a standby.
 func mayPreempt(c *cluster.Container) bool {
-	return c.Rules.Preempt != cluster.PreemptNever && !c.HA.Enabled()
+	return c.Rules.Preempt != cluster.PreemptNever && !c.HighlyAvailable()
 }
 
 // preempter returns a new model of the cluster for planning preemptions. The given hosts count as down.
@@ -86,9 +86,11 @@ func (ps *Service) preempt(ctx context.Context, round *preemptionRound, c *clust
 		return why, nil
 	}
 	op := cluster.Operation{
-		ID: store.NewID(), Kind: cluster.OpPreempt, Container: c.ID, Host: result.Host, Automatic: true, Started: now.UTC(),
-		Steps: result.Moves, Why: fmt.Sprintf("%s for %s, whose priority is %d", result.Why, c.Ref(), c.Rules.Priority), Parallel: api.DefaultParallel,
-		Offline: c.Rules.Preempt == cluster.PreemptOffline,
+		ID: store.NewID(), Kind: cluster.OpPreempt, Container: c.ID, Plan: cluster.Plan{
+			Host: result.Host, Automatic: true,
+			Steps: result.Moves, Parallel: api.DefaultParallel,
+			Offline: c.Rules.Preempt == cluster.PreemptOffline,
+		}, Started: now.UTC(), Why: fmt.Sprintf("%s for %s, whose priority is %d", result.Why, c.Ref(), c.Rules.Priority),
 	}
 	started, err := store.CommitAs[*cluster.Operation](ctx, ps.Store, state.BeginPlan{Operation: op})
 	switch {

@@ -16,20 +16,15 @@ import (
 
 // newRecord returns the fields that all containers of a request share.
 func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
-	c := cluster.Container{
-		Project: req.Project, Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
-		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, Application: req.Application,
-		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Text: req.Text,
-	}
-	c.UserData = req.UserData
-	if req.Network != cluster.DefaultNetwork {
-		c.Network = req.Network
+	c := cluster.Container{Project: req.Project, Spec: req.Spec, UserData: req.UserData}
+	c.Template, c.Digest, c.Desired = t.Name, t.Digest, cluster.WantStopped
+	c.Name, c.Hostname, c.Addresses = "", "", nil // each container has its own
+	if c.Network == cluster.DefaultNetwork {
+		c.Network = ""
 	}
 	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) && c.Rules.Pinned == "" {
 		c.Rules.Pinned = req.Host // the mounted directory exists only on that host
 	}
-	c.HA.RPOMS, _ = api.RPOOver(0, &req.HA, req.RPOMS) // the callers have checked both
-	c.HA.MaxLagMS, _ = api.MaxLagOver(0, c.HA.RPOMS, req.MaxLagMS)
 	if req.Start {
 		c.Desired = cluster.WantRunning
 	}
@@ -82,15 +77,8 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if req.Count < 0 || len(o.items)+n > api.MaxCreate {
 		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n, api.MaxCreate)
 	}
-	if n > 1 && (req.ID != 0 || req.Hostname != "" || req.IP != "" && req.IP != "auto" && req.IP != "none") {
+	if n > 1 && (req.ID != 0 || req.Hostname != "" || !slices.Contains([]string{"", "auto", "none"}, req.IP())) {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
-	}
-	rpo, err := api.RPOOver(0, &req.HA, req.RPOMS)
-	if err == nil {
-		_, err = api.MaxLagOver(0, rpo, req.MaxLagMS)
-	}
-	if err != nil {
-		return err
 	}
 	want := newRecord(req, t)
 	if err := ps.Store.State().CheckApplication(&want, cluster.Application{}); err != nil {
@@ -99,7 +87,7 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if err := ps.Store.State().MountVolumes(&want); err != nil {
 		return err
 	}
-	if want.HA.Enabled() { // otherwise the scheduler would report these faults as a lack of capacity
+	if want.HighlyAvailable() { // otherwise the scheduler would report these faults as a lack of capacity
 		placed := want
 		placed.Host = req.Host
 		if err := ps.Store.State().CheckHA(&placed); err != nil {
@@ -111,7 +99,7 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	}
 	spec := o.specIndex(want)
 	for i := range n {
-		item := state.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP, Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
+		item := state.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP(), Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
 		if n > 1 && req.Name != "" {
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
 		}
@@ -150,7 +138,7 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	}
 	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
 	c.ID, c.Name, c.Hostname, c.Host = req.ID, req.Name, req.Hostname, host
-	_, _, err := s.Apply(state.CreateContainer{Container: c, IP: req.IP})
+	_, _, err := s.Apply(state.CreateContainer{Container: c, IP: req.IP()})
 	return err
 }
 

@@ -126,7 +126,7 @@ func (ps *Service) placer(unreachable ...string) *scheduler.Placer {
 }
 
 func requestFor(c *cluster.Container, pin string) scheduler.Request {
-	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Template: c.Digest, Pin: pin, HA: c.HA.Enabled()}
+	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Template: c.Digest, Pin: pin, HA: c.HighlyAvailable()}
 }
 
 // PlaceStandby chooses the host of a standby. The given hosts count as down. It reserves nothing.
@@ -162,11 +162,7 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 		}
 		digest = t.Digest
 	}
-	rpo, err := api.RPOOver(0, &req.HA, req.RPOMS)
-	if err != nil {
-		return api.PlaceReply{}, err
-	}
-	need := cluster.Container{Project: req.Project, Limits: req.Limits, Rules: req.Rules, Digest: digest, Mounts: req.Mounts, HA: cluster.HA{RPOMS: rpo}}
+	need := cluster.Container{Project: req.Project, Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS}, Status: cluster.Status{Digest: digest}}
 	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {

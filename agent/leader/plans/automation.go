@@ -46,7 +46,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		au.neededSince, au.wanted = time.Time{}, nil
 		return nil
 	}
-	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Automatic: true}, scheduler.Plan{}
+	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Plan: cluster.Plan{Automatic: true}}, scheduler.Plan{}
 	if a.Consolidate {
 		op.Kind, op.Park = cluster.OpConsolidate, a.Park
 		if now.Before(au.nextSearch) {

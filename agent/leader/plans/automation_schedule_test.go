@@ -33,7 +33,7 @@ func TestAutomationRunsOnlyWhenEnabledAndDue(t *testing.T) {
 				if kind == cluster.OpConsolidate && i == 0 {
 					host = "host2"
 				}
-				_, err := hosts[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: host, Limits: cluster.Limits{RAM: 100 << 20}, Start: true})
+				_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}, Host: host, Start: true})
 				agenttest.Must(t, err)
 			}
 			noon := time.Date(2030, 1, 7, 12, 0, 0, 0, time.UTC)

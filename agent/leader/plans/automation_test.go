@@ -88,11 +88,11 @@ func TestPartialDrain(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	ctx := t.Context()
-	big, err := hosts[0].Create(ctx, api.CreateRequest{Name: "big", Template: "tiny", Host: "host1", Limits: cluster.Limits{RAM: 600 << 20}, Start: true})
+	big, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "big", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}}, Host: "host1", Start: true})
 	agenttest.Must(t, err)
 	for name, host := range map[string]string{"small": "host1", "other": "host2"} {
 		ram := map[string]int64{"small": 64 << 20, "other": 700 << 20}[name]
-		_, err = hosts[0].Create(ctx, api.CreateRequest{Name: name, Template: "tiny", Host: host, Limits: cluster.Limits{RAM: ram}, Start: true})
+		_, err = hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host, Start: true})
 		agenttest.Must(t, err)
 	}
 	_, err = hosts[0].Drain(ctx, "host1", api.PlanRequest{})
@@ -154,7 +154,7 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	l.Grow(4)
 	hosts, ctx := l.Hosts, t.Context()
 	for i := range 4 {
-		_, err := hosts[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: fmt.Sprintf("host%d", i+1), Limits: cluster.Limits{RAM: 128 << 20}, Start: true})
+		_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20}}, Host: fmt.Sprintf("host%d", i+1), Start: true})
 		agenttest.Must(t, err)
 	}
 	for _, h := range hosts {
@@ -186,7 +186,7 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	}
 	// The host is woken when free capacity falls below the reserve.
 	for i := range 3 {
-		_, err := hosts[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20}, WaitForCapacity: true, Start: true})
+		_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20}}, WaitForCapacity: true, Start: true})
 		agenttest.Must(t, err)
 	}
 	agenttest.Eventually(t, "it is woken and takes what waits", func() error {
@@ -211,7 +211,7 @@ func TestCheaperHostIsWokenAndFilled(t *testing.T) {
 	l.Grow(4)
 	h, ctx := l.Hosts[0], t.Context()
 	for _, name := range []string{"web0", "web1"} {
-		_, err := h.Create(ctx, api.CreateRequest{Name: name, Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 128 << 20}, Start: true})
+		_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20}}, Host: "host2", Start: true})
 		agenttest.Must(t, err)
 	}
 	hook := &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}
@@ -270,7 +270,7 @@ func TestSmallHostsAreExchangedForLargeOne(t *testing.T) {
 	for _, name := range []string{"host1", "host2"} {
 		_, err := h.SetHost(ctx, name, api.HostSetRequest{Reserve: &cluster.Resources{RAM: 600 << 20}})
 		agenttest.Must(t, err)
-		_, err = h.Create(ctx, api.CreateRequest{Name: "on-" + name, Template: "tiny", Host: name, Limits: cluster.Limits{RAM: 300 << 20}, Start: true})
+		_, err = h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "on-" + name, Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}}, Host: name, Start: true})
 		agenttest.Must(t, err)
 	}
 	_, err := h.UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, HoldMS: 1, CoolDownMS: 1, RestMS: 1}})

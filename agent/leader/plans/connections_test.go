@@ -21,7 +21,7 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 	h, ctx := l.Hosts[0], t.Context()
 	h.WaitForThreeVoters()
 	const cause = "conntrack does not answer"
-	_, err := h.Create(ctx, api.CreateRequest{Template: "tiny", Host: "host4", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host4", Start: true})
 	agenttest.Must(t, err)
 	l.Host("host4").Engine.With(func(e *agenttest.Engine) { e.FlowsErr = errors.New(cause) })
 

@@ -228,9 +228,9 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 		} else if move.Mode != "" {
 			mode = move.Mode
 		}
-		op := cluster.Operation{ID: migration, To: move.To, Mode: mode, Parent: plan.ID, Why: move.Why}
+		op := cluster.Operation{ID: migration, Migration: cluster.Migration{To: move.To, Mode: mode}, Parent: plan.ID, Why: move.Why}
 		if mode == cluster.ModeLive {
-			op.MaxDowntimeMS = ct.Rules.MaxDowntimeMS
+			op.MaxDowntimeMS = int64(ct.Rules.MaxDowntimeMS)
 		}
 		_, err := ex.Migrations.Begin(ctx, ct, op)
 		switch {

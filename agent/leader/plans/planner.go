@@ -42,7 +42,7 @@ func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.P
 	if err != nil {
 		return nil, err
 	}
-	op := cluster.Operation{Kind: cluster.OpDrain, Host: host, Leave: leave}
+	op := cluster.Operation{Kind: cluster.OpDrain, Plan: cluster.Plan{Host: host, Leave: leave}}
 	return pl.create(ctx, op, req, func(snap scheduler.Snapshot) scheduler.Plan {
 		if pl.Store.State().CheckRunsContainers(host) != nil {
 			return scheduler.Plan{Why: host + " is a witness and has no containers"}
@@ -315,9 +315,11 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s", plan.Why)
 	}
 	op := cluster.Operation{
-		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Parallel: parallel, Why: plan.Why, Steps: plan.Moves, Standbys: plan.Standbys,
-		Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
-		Offline:     req.Offline,
+		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Plan: cluster.Plan{
+			Parallel: parallel, Steps: plan.Moves, Standbys: plan.Standbys,
+			Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
+			Offline:     req.Offline,
+		}, Why: plan.Why,
 	}
 	if req.DryRun {
 		op.ID, op.Error = "", plan.Why

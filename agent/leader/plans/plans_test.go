@@ -102,7 +102,7 @@ func TestNewLeaderResumesThePlan(t *testing.T) {
 	f := l.Followers()
 	for i := range 2 {
 		_, err := f[0].Create(t.Context(), api.CreateRequest{
-			Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: f[0].Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: f[0].Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -133,7 +133,7 @@ func heldMigrations(t *testing.T, containers int) (l *agenttest.Cluster, held, r
 	l.Grow(2)
 	for i := range containers {
 		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{
-			Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: "host1", Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host1", Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -331,7 +331,7 @@ func TestTrashIsDrained(t *testing.T) {
 	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data", Host: "host2"})
 	agenttest.Must(t, err)
 	old, err := h.Create(ctx, api.CreateRequest{
-		Name: "old", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		Spec: cluster.Spec{Name: "old", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}, Start: true,
 	})
 	agenttest.Must(t, err)
 	_, err = h.Action(ctx, "old", "destroy", api.ActionRequest{})

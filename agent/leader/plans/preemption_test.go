@@ -27,7 +27,7 @@ func fillHosts(t *testing.T, l *agenttest.Cluster) {
 		host string
 		ram  int64
 	}{"small": {"host1", 300 << 20}, "big": {"host1", 400 << 20}, "other": {"host2", 400 << 20}} {
-		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{Name: name, Template: "tiny", Host: r.host, Limits: cluster.Limits{RAM: r.ram}, Start: true})
+		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: r.ram}}, Host: r.host, Start: true})
 		agenttest.Must(t, err)
 	}
 }
@@ -124,7 +124,7 @@ func TestPreemptionSurvivesLeaderChange(t *testing.T) {
 	_, err := f[0].SetHostState(ctx, leader.Config.Name, cluster.HostCordoned)
 	agenttest.Must(t, err)
 	for i, ram := range []int64{300 << 20, 300 << 20, 300 << 20} {
-		_, err := f[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: f[min(i, 1)].Config.Name, Limits: cluster.Limits{RAM: ram}, Start: true})
+		_, err := f[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: f[min(i, 1)].Config.Name, Start: true})
 		agenttest.Must(t, err)
 	}
 	hold.Store(true)
@@ -157,7 +157,7 @@ func TestStalePreemption(t *testing.T) {
 	l, held, release := heldMigrations(t, 0)
 	for i, host := range []string{"host1", "host1", "host2"} {
 		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{
-			Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: host, Limits: cluster.Limits{RAM: 300 << 20}, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}}, Host: host, Start: true,
 		})
 		agenttest.Must(t, err)
 	}

@@ -25,7 +25,7 @@ func TestInterruptedMigrationIsRetried(t *testing.T) {
 	l.Grow(2)
 	h, ctx := l.Hosts[0], t.Context()
 	for _, name := range []string{"web0", "web1", "web2"} {
-		_, err := h.Create(ctx, api.CreateRequest{Name: name, Template: "tiny", Host: "host1", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+		_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host1", Start: true})
 		agenttest.Must(t, err)
 	}
 	op, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: 2})
@@ -53,7 +53,7 @@ func TestHostDiesDuringItsDrain(t *testing.T) {
 	f, ctx := l.Followers(), t.Context()
 	dead, alive := f[0], f[1]
 	for i := range 3 {
-		_, err := alive.Create(ctx, api.CreateRequest{Name: fmt.Sprintf("web%d", i), Template: "tiny", Host: dead.Config.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+		_, err := alive.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: dead.Config.Name, Start: true})
 		agenttest.Must(t, err)
 	}
 	op, err := alive.Drain(ctx, dead.Config.Name, api.PlanRequest{Parallel: 1})

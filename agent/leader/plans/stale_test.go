@@ -32,7 +32,7 @@ func TestStalePlanStepsAreWithdrawn(t *testing.T) {
 	agenttest.Must(t, err)
 	rest := int64(700 << 20)
 	h.RunOn("host2", "big", 600<<20)
-	_, err = h.Set(ctx, grown, api.SetRequest{RAM: &rest})
+	_, err = h.Set(ctx, grown, api.SetRequest{"ram": rest})
 	agenttest.Must(t, err)
 	close(release)
 	op = h.Finished(op.ID)

@@ -12,9 +12,9 @@ import (
 // Notes returns what the user must know after a change from old, which is nil for a new container, to c.
 func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 	switch {
-	case !c.HA.Enabled():
+	case !c.HighlyAvailable():
 		return nil
-	case old != nil && old.HA.Enabled():
+	case old != nil && old.HighlyAvailable():
 		if old.HA.Standby != "" && c.HA.Standby != old.HA.Standby {
 			notes = append(notes, fmt.Sprintf("the standby no longer fits on %s and moved to %s; the container cannot fail over until the first sync has finished", old.HA.Standby, c.HA.Standby))
 		}

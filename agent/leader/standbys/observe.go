@@ -26,7 +26,7 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 	reports := as.ask(ctx, hosts)
 	as.addOldCopies(ctx, s, cs)
 	for i := range cs {
-		if c := s.Container(cs[i].ID); c != nil && cs[i].HA.Enabled() {
+		if c := s.Container(cs[i].ID); c != nil && cs[i].HighlyAvailable() {
 			addReports(&cs[i], reports[c.ID])
 			cs[i].HA.Warning = as.warning(s, c, cs[i].HA)
 		}
@@ -101,10 +101,10 @@ func (as *Assigner) warning(s *state.State, c *cluster.Container, seen api.HA) s
 		}
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Key(), h.Standby)
 	case h.Stale:
-		return because(fmt.Sprintf("the standby is more than the maximum lag of %s behind, and would not take over by itself", h.MaxLag()), seen.Error)
-	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
+		return because(fmt.Sprintf("the standby is more than the maximum lag of %s behind, and would not take over by itself", c.MaxLag()), seen.Error)
+	case seen.LagMS != nil && *seen.LagMS > int64(c.RPOMS):
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
-		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, h.RPO()), seen.Error)
+		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, c.RPO()), seen.Error)
 	case seen.LagMS == nil && h.Lagging:
 		return because("unprotected while "+h.Standby+" reports no complete copy", seen.Error)
 	case s.Forbids(c, h.Standby) != "":
@@ -140,7 +140,7 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 			o.What, o.Host, o.Why = api.IsFenced, c.Host, "neither its standby's host nor a quorum could renew its lease"
 		case c.Host != dead:
 			o.What, o.Host, o.Why = api.LosesStandby, c.Host, "it is unprotected until a new standby has a complete copy"
-		case !c.HA.Enabled():
+		case !c.HighlyAvailable():
 			o.Why = "it is not highly available"
 		case c.HA.Standby == "":
 			o.Why = "it has no standby"
@@ -153,7 +153,7 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.HA.Stale:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind", c.HA.MaxLag())
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind", c.MaxLag())
 		case c.Desired != cluster.WantRunning:
 			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Key(), c.HA.Standby)
 		default:

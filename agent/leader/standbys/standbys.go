@@ -116,11 +116,11 @@ func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *st
 	}
 	c := *result.(*cluster.Container)
 	switch {
-	case !c.HA.Enabled():
+	case !c.HighlyAvailable():
 		return as.checkOwner(ctx, old)
-	case old.HA.Enabled() && misfit == nil && c.DiskLayout() != old.DiskLayout(): // the standby needs a new sync then
+	case old.HighlyAvailable() && misfit == nil && c.DiskLayout() != old.DiskLayout(): // the standby needs a new sync then
 		return as.checkOwner(ctx, old)
-	case c.Waiting(), old.HA.Enabled() && misfit == nil:
+	case c.Waiting(), old.HighlyAvailable() && misfit == nil:
 		return nil
 	}
 	if err := as.checkOwner(ctx, old); err != nil {

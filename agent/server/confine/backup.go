@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -19,7 +20,7 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	if err := p.checkFields(begin.Options, cluster.RestoreOptions{}); err != nil {
 		return err
 	}
-	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Limits: api.DefaultLimits()}
+	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Spec: setting.Defaults()}
 	original := begin.Original(s)
 	if original != nil && original.Desired != cluster.WantDestroyed { // what a failed restore leaves is a second copy of the settings
 		base, begin.Base = original, original.ID
@@ -52,7 +53,7 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	err = cmp.Or(err,
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports), p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
-		p.checkFields(settingsOf(c), settingsOf(base)), p.checkLimits(base.Limits, c.Limits),
+		p.checkSpec(base.Spec, c.Spec),
 		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared, begin.Manifest.Template.Image)), 0, 256<<10),
 	)
 	if e, ok := err.(*api.Error); ok {
@@ -61,14 +62,10 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	return err
 }
 
-func settingsOf(c *cluster.Container) api.CreateRequest {
-	return api.CreateRequest{Limits: c.Limits, Rules: c.Rules, BootOrder: c.BootOrder, Disabled: c.Disabled, HA: c.HA.Enabled(), RPOMS: &c.HA.RPOMS, MaxLagMS: &c.HA.MaxLagMS}
-}
-
 // checkReplaced lets a replaced container leave the trash only with settings that the caller could give to a new one.
 // The restored container has taken over the others, so they would exist twice.
 func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
-	c, base := p.state().Container(restore.ID), &cluster.Container{Limits: api.DefaultLimits()}
+	c, base := p.state().Container(restore.ID), &cluster.Container{Spec: setting.Defaults()}
 	if c == nil || !restore.Replaced || !p.caller.Confined {
 		return nil
 	}
@@ -84,7 +81,7 @@ func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 		err = p.deny("have another volume without a size limit")
 	}
 	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkNetworks(c.Project, nics),
-		p.checkFields(settingsOf(c), settingsOf(base)), p.checkLimits(base.Limits, c.Limits))
+		p.checkSpec(base.Spec, c.Spec))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its settings: %s", c.Ref(), e.Message)
 	}

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -27,13 +27,13 @@ func TestRestoreGivesNoMoreThanCreate(t *testing.T) {
 		"device":              func(_ *restore, c *cluster.Container) { c.Features = cluster.Features{"/dev/sda"} },
 		"feature nesting":     func(_ *restore, c *cluster.Container) { c.Features = cluster.Features{"nesting"} },
 		"placement rules":     func(_ *restore, c *cluster.Container) { c.Rules.Priority = 9 },
-		"high availability":   func(_ *restore, c *cluster.Container) { c.HA.RPOMS = 1000 },
+		"high availability":   func(_ *restore, c *cluster.Container) { c.RPOMS = 1000 },
 		"CPU mask":            func(_ *restore, c *cluster.Container) { c.Limits.CPUMask = "0" },
 		"process limit":       func(_ *restore, c *cluster.Container) { c.Limits.PIDs = 1 << 22 },
 		"publish port":        func(_ *restore, c *cluster.Container) { c.Ports = []cluster.PublishedPort{{Host: 443}} },
 		"choose a host":       func(b *restore, _ *cluster.Container) { b.Options.Host = "host1" },
 	} {
-		c := &cluster.Container{Name: "web", Project: "acme", Limits: api.DefaultLimits()}
+		c := &cluster.Container{Spec: cluster.Spec{Name: "web", Limits: setting.Defaults().Limits}, Project: "acme"}
 		b := &restore{Operation: cluster.Operation{Backup: &cluster.BackupJob{}}, Manifest: cluster.Manifest{Container: c, Template: &cluster.Template{}}}
 		change(b, c)
 		if err := p.CheckRequest(b); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
@@ -45,7 +45,7 @@ func TestRestoreGivesNoMoreThanCreate(t *testing.T) {
 func TestReplacedContainerDoesNotDoubleGrants(t *testing.T) {
 	s, digest := state.NewState(), "sha256:"+strings.Repeat("a", 64)
 	create := func(name string, features ...string) state.Command {
-		return state.CreateContainer{Container: cluster.Container{Name: name, Host: "host1", Template: "tiny", Digest: digest, Limits: api.DefaultLimits(), Features: features}}
+		return state.CreateContainer{Container: cluster.Container{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: setting.Defaults().Limits, Features: features}, Status: cluster.Status{Host: "host1", Digest: digest}}}
 	}
 	for _, c := range []state.Command{
 		state.InitCluster{

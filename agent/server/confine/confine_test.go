@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -41,9 +42,15 @@ func TestEveryRequestFieldIsClassified(t *testing.T) {
 					t.Errorf("%s.%s is a map of structs, which walk does not enter", typ, field.Name)
 				}
 				check(field.Type)
+			case field.Type == reflect.TypeFor[cluster.Spec](): // the table of settings classifies it
 			case field.IsExported() && class.operators[field.Name] == "" && class.admins[field.Name] == "":
 				t.Errorf("decide who may set %s.%s, and add it to requestFields", typ, field.Name)
 			}
+		}
+	}
+	for _, s := range setting.All() {
+		if s.Access.Scope == setting.ProjectScope {
+			check(s.Kind.Type)
 		}
 	}
 	for _, info := range api.Routes() {
@@ -60,17 +67,32 @@ func TestUnclassifiedFieldsAreRefused(t *testing.T) {
 	}
 }
 
+func TestSettingsWithoutRoleAreRefused(t *testing.T) {
+	p := &policy{caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}}
+	if err := p.checkSetting(&setting.Setting{Key: "new"}, 0, 1); api.CodeOf(err) != api.CodeDenied {
+		t.Errorf("got %v", err)
+	}
+}
+
 // A response type is reviewed with its number of fields, so that a new field needs another review.
 func TestEveryResponseIsReviewed(t *testing.T) {
 	reviewed := map[string]int{
-		"Status": 15, "Identity": 6, "Operation": 35, "Container": 55, "ContainerSummary": 13, "Created": 8, "Process": 7, "Stats": 20,
-		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 11, "Project": 6, "Volume": 13, "Network": 9,
+		"Status": 15, "Identity": 6, "Operation": 35, "Container": 73, "Setting": 12, "ContainerSummary": 13, "Created": 8, "Process": 7, "Stats": 20,
+		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 11, "Project": 10, "Volume": 13, "Network": 9,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
 	}
 	for _, info := range api.Routes() {
 		typ := structOf(reflect.TypeOf(info.Response))
-		if _, least := info.Access.LeastRoles(); least != "" && typ != nil && reviewed[typ.Name()] != typ.NumField() {
-			t.Errorf("%s: check that FilterResponse hides what a project's user must not see, then record %q: %d,", info.Route, typ.Name(), typ.NumField())
+		if _, least := info.Access.LeastRoles(); least == "" || typ == nil {
+			continue
+		}
+		// A limit is a number that the user has chosen, so a new one needs no review.
+		fields := slices.DeleteFunc(reflect.VisibleFields(typ), func(f reflect.StructField) bool {
+			_, isLimit := reflect.TypeFor[cluster.Limits]().FieldByName(f.Name)
+			return f.Anonymous || isLimit && typ == reflect.TypeFor[api.Container]()
+		})
+		if reviewed[typ.Name()] != len(fields) {
+			t.Errorf("%s: check that FilterResponse hides what a project's user must not see, then record %q: %d,", info.Route, typ.Name(), len(fields))
 		}
 	}
 }
@@ -81,7 +103,7 @@ func TestHandlerGetsTheCheckedContainer(t *testing.T) {
 	for _, c := range []state.Command{
 		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest}},
 		state.CreateContainers{
-			Specs: []cluster.Container{{Template: "tiny", Limits: api.DefaultLimits()}}, Items: []state.NewContainer{{Name: "web", Waits: true}},
+			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "tiny", Limits: setting.Defaults().Limits}}}, Items: []state.NewContainer{{Name: "web", Waits: true}},
 		},
 	} {
 		var err error

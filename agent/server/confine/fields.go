@@ -19,15 +19,8 @@ type fields struct {
 
 func requestFields() map[reflect.Type]fields {
 	const (
-		ctid      = "choose a CTID; use a name"
-		placement = "set placement rules"
-		ha        = "change high availability"
-		bootOrder = "change the boot order"
-		disable   = "disable or enable a container"
-		migrate   = "migrate containers"
-		// These fields of a SetRequest are checked as the cluster.Limits and cluster.Rules that they result in.
-		limits = "RAM Swap SoftRAM MilliCPU CPUUnits CPUCount CPUMask NUMANodes PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS " +
-			"NetIn NetOut Disk Files SoftDisk SoftFiles SoftOpenFiles SoftSockets Rules Delta "
+		ctid    = "choose a CTID; use a name"
+		migrate = "migrate containers"
 	)
 	all := func(action, names string) map[string]string {
 		m := map[string]string{}
@@ -38,30 +31,11 @@ func requestFields() map[reflect.Type]fields {
 	}
 	return map[reflect.Type]fields{
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
-		reflect.TypeFor[api.CreateRequest](): {
-			anyone: "Name Project Template Limits Hostname IP Network Labels Rules Mounts Features NameServers SearchDomains NICs Publish " +
-				"Firewall UserData OnBoot Restart Text Start WaitForCapacity Count Application",
-			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "MaxLagMS": ha, "Disabled": disable},
+		reflect.TypeFor[api.CreateRequest](): { // checkSpec checks the settings
+			anyone: "Project UserData Start WaitForCapacity Count", operators: map[string]string{"ID": ctid, "Host": "choose a host"},
 		},
-		reflect.TypeFor[api.SetRequest](): {
-			anyone: limits + "Hostname Name OnBoot Restart Text Labels IP IPAdd IPDel Firewall NameServers SearchDomains NICAdd NICDel " +
-				"Publish Unpublish MountAdd MountDel Features ApplicationChange",
-			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "MaxLagMS": ha, "Disabled": disable},
-		},
-		reflect.TypeFor[api.SizeDeltas](): { // checked as the values that they result in
-			anyone: "RAM Swap SoftRAM Disk SoftDisk ReadRate WriteRate Guarantee",
-		},
-		reflect.TypeFor[cluster.Limits](): {
-			anyone: "RAM Swap MilliCPU CPUUnits Disk Files SoftRAM CPUCount PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS NetIn NetOut " +
-				"SoftDisk SoftFiles SoftOpenFiles SoftSockets",
-			operators: map[string]string{"CPUMask": "set a CPU mask", "NUMANodes": "choose NUMA nodes", "Network": "reserve bandwidth"},
-		},
-		reflect.TypeFor[cluster.Rules](): {
-			operators: all(placement, "Constraints Affinities Group MaxPerHost MaxPerZone Priority Preempt Policy Pinned Guarantee Stay Window MaxDowntimeMS"),
-		},
-		reflect.TypeFor[cluster.Application]():       {anyone: "Entrypoint Command Env User WorkDir StopSignal"},
-		reflect.TypeFor[cluster.ApplicationChange](): {anyone: "Entrypoint Command Env EnvDel User WorkDir StopSignal"},
 
+		reflect.TypeFor[api.MountFields]():       {anyone: "Bind Volume"},
 		reflect.TypeFor[cluster.Mount]():         {anyone: "Volume Path ReadOnly Source Shared Size Device"}, // the state overwrites the last four
 		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},               // the state overwrites MAC
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
@@ -79,7 +53,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check"},
 		reflect.TypeFor[api.CloneRequest](): {
-			anyone: "TaskRequest Name Hostname IP Labels Snapshot Start MountAdd MountDel", operators: map[string]string{"ID": ctid},
+			anyone: "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel", operators: map[string]string{"ID": ctid},
 		},
 
 		reflect.TypeFor[api.VolumeRequest](): {

@@ -9,14 +9,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
-)
-
-// Bounds for the users of a project.
-const (
-	maxPIDs     = 16384 // process IDs are shared with the host, and no quota covers them
-	maxCPUUnits = 1024  // the normal weight
-	maxIOWeight = 100   // the normal weight
 )
 
 // CheckRequest implements rpc.Policy.
@@ -31,7 +25,7 @@ func (p *policy) CheckRequest(body any) error {
 			}
 		}
 	case *api.SetRequest:
-		return p.checkSet(*req)
+		return p.checkSet(setting.Patch(*req))
 	case *api.CloneRequest:
 		if err := p.checkClone(*req); err != nil {
 			return err
@@ -69,54 +63,54 @@ func (p *policy) CheckRequest(body any) error {
 }
 
 func (p *policy) checkCreate(req api.CreateRequest) error {
-	if req.Limits == (cluster.Limits{}) { // an empty body, which the handler refuses
-		req.Limits = api.DefaultLimits()
+	spec := req.Spec
+	if req.Spec = (cluster.Spec{}); spec.Limits == (cluster.Limits{}) { // an empty body, which the handler refuses
+		spec.Limits = setting.Defaults().Limits
 	}
-	project, _, err := p.caller.NewName(req.Project, req.Name)
+	project, _, err := p.caller.NewName(req.Project, spec.Name)
 	if err != nil {
 		return err
 	}
 	return cmp.Or(
-		p.checkMounts(project, req.Mounts), p.checkFeatures(nil, req.Features), p.checkPorts(req.Publish),
-		p.checkNetworks(project, append([]cluster.NIC{{Network: req.Network}}, req.NICs...)),
-		p.checkRecord(&cluster.Container{}, req.Text, req.Labels, len(req.Publish)),
-		p.checkFields(req, api.CreateRequest{}), p.checkLimits(api.DefaultLimits(), req.Limits),
+		p.checkMounts(project, spec.Mounts), p.checkFeatures(nil, spec.Features), p.checkPorts(spec.Ports),
+		p.checkNetworks(project, append([]cluster.NIC{{Network: spec.Network}}, spec.NICs...)),
+		p.checkRecord(&cluster.Container{}, spec.Text, spec.Labels, len(spec.Ports)),
+		p.checkFields(req, api.CreateRequest{}), p.checkSpec(setting.Defaults(), spec),
 	)
 }
 
-// checkSet admits a restricted setting that keeps its current value, because 'vzcluster apply' may repeat it.
-func (p *policy) checkSet(req api.SetRequest) error {
+func (p *policy) checkSet(patch setting.Patch) error {
 	c, err := p.container()
 	if err != nil {
 		return err
 	}
-	if req, err = req.WithSizes(c); err != nil {
+	next, err := patch.Apply(c.Spec)
+	if err != nil {
 		return err
 	}
-	if len(req.MountAdd)+len(req.MountDel) > 0 { // a volume could replace its programs, and a removed mount stays until the restart
-		if err := cmp.Or(p.checkMounts(c.Project, req.MountAdd), p.checkEnter(c)); err != nil {
+	if len(patch.Mounts()) > 0 || patch["unbind"] != nil { // a volume could replace its programs, and a removed mount stays until the restart
+		if err := cmp.Or(p.checkMounts(c.Project, patch.Mounts()), p.checkEnter(c)); err != nil {
 			return err
 		}
 	}
 	// A command or a variable runs code. Admitting an unchanged variable would confirm a guess of its hidden value.
-	if len(req.Env) > 0 || !c.Application.With(req.ApplicationChange).Equal(c.Application) {
+	if patch["env"] != nil || patch["unset_env"] != nil || !next.Application.Equal(c.Application) {
 		if err := p.checkEnter(c); err != nil {
 			return err
 		}
 	}
-	if rules := req.RulesOver(c.Rules); rules != nil {
-		if err := p.checkFields(*rules, c.Rules); err != nil {
-			return err
+	for _, s := range setting.All() {
+		if value := patch[s.Key]; s.Edit && value != nil {
+			if err := p.checkSetting(s, nil, value); err != nil {
+				return err
+			}
 		}
 	}
-	req.Rules = nil
-	limits := req.LimitsOver(c.Limits)
-	current := api.SetRequest{BootOrder: &c.BootOrder, Disabled: &c.Disabled, HA: new(c.HA.Enabled()), RPOMS: &c.HA.RPOMS, MaxLagMS: &c.HA.MaxLagMS}
-	added := slices.DeleteFunc(slices.Clone(req.Publish), func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
+	added := slices.DeleteFunc(slices.Clone(next.Ports), func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
+	ports := len(c.Ports) + len(added) - len(setting.Get[[]cluster.PublishedPort](patch, "unpublish"))
 	return cmp.Or(
-		p.checkFeatures(c.Features, c.Features.With(req.Features)), p.checkPorts(added), p.checkNetworks(c.Project, req.NICAdd),
-		p.checkRecord(c, *cmp.Or(req.Text, &c.Text), req.Labels, len(c.Ports)+len(added)-len(req.Unpublish)),
-		p.checkFields(req, current), p.checkFields(limits, c.Limits), p.checkLimits(c.Limits, limits),
+		p.checkFeatures(c.Features, next.Features), p.checkPorts(added), p.checkNetworks(c.Project, next.NICs[len(c.NICs):]),
+		p.checkRecord(c, next.Text, setting.Get[map[string]string](patch, "labels"), ports), p.checkSpec(c.Spec, next),
 	)
 }
 
@@ -126,12 +120,13 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.MountAdd), p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
+	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.Mounts()), p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
 		return err
 	}
-	inherited := api.CreateRequest{Limits: c.Limits, Rules: c.Rules, Disabled: c.Disabled}
+	inherited := c.Spec
+	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0
 	err = cmp.Or(
-		p.checkFeatures(nil, c.Features), p.checkFields(inherited, api.CreateRequest{}), p.checkLimits(api.DefaultLimits(), c.Limits),
+		p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited),
 		p.checkNetworks(c.Project, []cluster.NIC{{Network: cluster.ExactNetwork(c.Network)}}),
 	)
 	if e, ok := err.(*api.Error); ok {
@@ -197,43 +192,6 @@ func (p *policy) checkPorts(ports []cluster.PublishedPort) error {
 		if project := p.state().Project(p.caller.Project); project == nil || !project.Ports.Contains(int(port.Host)) {
 			return p.deny(fmt.Sprintf("publish port %d of the hosts, which is not among the project's ports ('vzcluster project show')", port.Host))
 		}
-	}
-	return nil
-}
-
-// checkLimits refuses a change by a project's user that removes a limit, or raises one that no quota covers.
-func (p *policy) checkLimits(old, now cluster.Limits) error {
-	if !p.caller.Confined {
-		return nil
-	}
-	const quota = 1 << 62
-	for _, l := range []struct {
-		name           string
-		old, now, most int64
-	}{
-		{"CPU", old.MilliCPU, now.MilliCPU, quota},
-		{"disk", old.Disk, now.Disk, quota},
-		{"process", old.PIDs, now.PIDs, max(old.PIDs, maxPIDs)},
-		{"read rate", old.ReadRate, now.ReadRate, cmp.Or(old.ReadRate, quota)},
-		{"write rate", old.WriteRate, now.WriteRate, cmp.Or(old.WriteRate, quota)},
-		{"read IOPS", old.ReadIOPS, now.ReadIOPS, cmp.Or(old.ReadIOPS, quota)},
-		{"write IOPS", old.WriteIOPS, now.WriteIOPS, cmp.Or(old.WriteIOPS, quota)},
-		{"inbound bandwidth", int64(old.NetIn), int64(now.NetIn), cmp.Or(int64(old.NetIn), quota)},
-		{"outbound bandwidth", int64(old.NetOut), int64(now.NetOut), cmp.Or(int64(old.NetOut), quota)},
-	} {
-		switch {
-		case l.now == l.old:
-		case l.now == 0:
-			return p.deny("have a container without a " + l.name + " limit")
-		case l.now > l.most:
-			return p.deny(fmt.Sprintf("raise the %s limit above %d", l.name, l.most))
-		}
-	}
-	switch {
-	case now.CPUUnits > max(old.CPUUnits, maxCPUUnits):
-		return p.deny(fmt.Sprintf("raise the CPU weight above %d", maxCPUUnits))
-	case now.IOWeight > max(old.IOWeight, maxIOWeight):
-		return p.deny(fmt.Sprintf("raise the I/O weight above %d", maxIOWeight))
 	}
 	return nil
 }

@@ -132,8 +132,8 @@ func (p *policy) owns(id int) bool {
 }
 
 func (p *policy) filterContainer(c api.Container) api.Container {
-	c.Scripts = c.Scripts.Names()                                                                                       // their text may contain secrets of the hosts
-	if p.caller.Role == cluster.RoleViewer || reachesHost(&cluster.Container{Mounts: c.Mounts, Features: c.Features}) { // may not enter it
+	c.Scripts = c.Scripts.Names()                                                                                                           // their text may contain secrets of the hosts
+	if p.caller.Role == cluster.RoleViewer || reachesHost(&cluster.Container{Spec: cluster.Spec{Mounts: c.Mounts, Features: c.Features}}) { // may not enter it
 		c.Application = c.WithoutSecrets()
 		if c.UserDataDigest != "" {
 			c.UserDataDigest = api.HiddenDigest // it would let the user test guesses of a password in the data

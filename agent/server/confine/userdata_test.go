@@ -6,6 +6,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -21,8 +22,10 @@ func TestViewersDoNotSeeTheDigestOfUserData(t *testing.T) {
 
 func TestSecretsCannotBeGuessedWithoutAccess(t *testing.T) {
 	ct := cluster.Container{
-		Template: "tiny", Limits: api.DefaultLimits(), UserData: "#!/bin/sh\n", Features: cluster.Features{"/dev/ttyUSB0"},
-		Application: cluster.Application{Env: map[string]string{"PASSWORD": "hush"}},
+		Spec: cluster.Spec{
+			Template: "tiny", Limits: setting.Defaults().Limits, Features: cluster.Features{"/dev/ttyUSB0"},
+			Application: cluster.Application{Env: map[string]string{"PASSWORD": "hush"}},
+		}, UserData: "#!/bin/sh\n",
 	}
 	s := state.NewState()
 	for _, c := range []state.Command{
@@ -38,7 +41,7 @@ func TestSecretsCannotBeGuessedWithoutAccess(t *testing.T) {
 	if got := p.filterContainer(api.NewContainer(&ct)).UserDataDigest; got != api.HiddenDigest {
 		t.Errorf("an operator sees %q", got)
 	}
-	if err := p.checkSet(api.SetRequest{ApplicationChange: cluster.ApplicationChange{Env: ct.Application.Env}}); api.CodeOf(err) != api.CodeDenied {
+	if err := p.checkSet(setting.Patch{"env": ct.Env}); api.CodeOf(err) != api.CodeDenied {
 		t.Errorf("the right guess gives %v", err)
 	}
 }

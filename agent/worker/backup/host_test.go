@@ -125,9 +125,9 @@ func (h *host) newContainer() *container {
 	must(h.t, err)
 	c := h.container(101, &cluster.Manifest{
 		Version: cluster.ManifestVersion, Backup: cluster.Backup{Kind: cluster.BackupOfContainer, Name: "web", Container: 101},
-		Container: &cluster.Container{Name: "web", Digest: info.Digest, Mounts: []cluster.Mount{
+		Container: &cluster.Container{Spec: cluster.Spec{Name: "web", Mounts: []cluster.Mount{
 			{Volume: "data", Source: "data.101", Path: "/srv/data"}, {Source: "/shared", Path: "/mnt/host"},
-		}},
+		}}, Status: cluster.Status{Digest: info.Digest}},
 		Template: &cluster.Template{Name: "tiny", Digest: info.Digest, Size: info.Size},
 		Volumes:  []cluster.Volume{{Name: "data", Source: "data.101"}},
 	})

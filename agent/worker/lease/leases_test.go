@@ -73,7 +73,7 @@ func TestAFenceIsReversible(t *testing.T) {
 	agenttest.WaitUntil(t, "its lease is shown as held", leaseIs(api.LeaseHeld))
 
 	agenttest.WaitUntil(t, "high availability is switched off", func() bool {
-		_, err := r.Owner.Cluster.Leader().Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, RPOMS: new(int64)})
+		_, err := r.Owner.Cluster.Leader().Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(0)}})
 		return err == nil
 	})
 	agenttest.WaitUntil(t, "its lease is removed", func() bool {
@@ -116,12 +116,12 @@ func TestFailoverAfterRecover(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewLeaseCluster(t, 3)
 	r := hosts[0].Replicate("web", time.Second)
-	_, err := r.Owner.Set(t.Context(), "web", api.SetRequest{MaxLagMS: new(int64(1000))})
+	_, err := r.Owner.Set(t.Context(), "web", api.SetRequest{"max_lag": cluster.Millis(1000)})
 	agenttest.Must(t, err)
 	r.Write("synced")
 	r.WantText(r.Copies(), "synced")
 	agenttest.Eventually(t, "the standby's replica shows it as ready", func() error {
-		if c := r.Standby.Node().Store.State().Container(r.ID); c.HA.MaxLagMS == 0 {
+		if c := r.Standby.Node().Store.State().Container(r.ID); c.MaxLagMS == 0 {
 			return errors.New("it is behind")
 		}
 		return r.Standby.Node().Store.State().Container(r.ID).CheckFailover()
@@ -163,9 +163,9 @@ func TestStaleStandbyWaitsForTheOwner(t *testing.T) {
 	t.Parallel()
 	r := agenttest.NewPair(t)
 	h, ctx := r.Standby, t.Context()
-	_, err := h.Set(ctx, "web", api.SetRequest{MaxLagMS: new(int64(500))})
+	_, err := h.Set(ctx, "web", api.SetRequest{"max_lag": cluster.Millis(500)})
 	agenttest.WantError(t, err, api.CodeUsage, "below the RPO")
-	_, err = h.Set(ctx, "web", api.SetRequest{MaxLagMS: new(int64(1000))})
+	_, err = h.Set(ctx, "web", api.SetRequest{"max_lag": cluster.Millis(1000)})
 	agenttest.Must(t, err)
 	undo := r.Jam()
 	r.Write("new")

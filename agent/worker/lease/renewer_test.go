@@ -50,7 +50,7 @@ func TestSlowKernelCallsDelayNoRenewal(t *testing.T) {
 		}
 	}
 	record := func(id int) *cluster.Container {
-		return &cluster.Container{ID: id, Host: "a", Generation: 1, HA: cluster.HA{Standby: "b", Serial: 1}}
+		return &cluster.Container{ID: id, Status: cluster.Status{Host: "a", Generation: 1}, HA: cluster.HA{Standby: "b", Serial: 1}}
 	}
 	must(r.Open())
 	must(r.own(record(101)))

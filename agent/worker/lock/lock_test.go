@@ -145,7 +145,7 @@ func TestWatchVolumes(t *testing.T) {
 			t.Errorf("%s: reported %v, ran %v", when, got, done)
 		}
 	}
-	withVolume := &cluster.Operation{ID: "1", Container: 101, Volumes: []string{"data.1"}}
+	withVolume := &cluster.Operation{ID: "1", Container: 101, Migration: cluster.Migration{Volumes: []string{"data.1"}}}
 	before := table.WatchVolumes()
 	table.Migrate(&cluster.Operation{ID: "2", Container: 102})
 	does(before, true, "during a migration without volumes")

@@ -68,7 +68,7 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 
 func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault runtime.DiskFault) {
 	lag := max(0, dw.Unsynced(c)-fault.Stalled)
-	if !ends(c, fault, dw.Patience, lag <= c.HA.MaxLag() && dw.Follows(c.HA.Standby)) {
+	if !ends(c, fault, dw.Patience, lag <= c.MaxLag() && dw.Follows(c.HA.Standby)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)

@@ -11,8 +11,8 @@ import (
 
 func TestRateLimitHits(t *testing.T) {
 	limits := cluster.Limits{ReadRate: 100, WriteIOPS: 10, NetOut: 8 * 100}
-	one := &cluster.Container{Limits: limits}
-	two := &cluster.Container{Limits: limits, NICs: []cluster.NIC{{Index: 1}}}
+	one := &cluster.Container{Spec: cluster.Spec{Limits: limits}}
+	two := &cluster.Container{Spec: cluster.Spec{Limits: limits, NICs: []cluster.NIC{{Index: 1}}}}
 	for _, r := range []struct {
 		name string
 		c    *cluster.Container

@@ -62,7 +62,7 @@ func TestSamplerBoundsTheWaitAndTheWork(t *testing.T) {
 		if _, old := scrape("after a long time", 1000)[500]; old {
 			t.Error("got a stale sample")
 		}
-		all[7] = &cluster.Container{ID: 7, Generation: 4}
+		all[7] = &cluster.Container{ID: 7, Status: cluster.Status{Generation: 4}}
 		if _, old := scrape("after a migration", 0)[7]; old {
 			t.Error("got a sample of the container's earlier stay")
 		}

@@ -239,7 +239,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		}
 		use := ExpectedUse(ut.Track(c.ID))
 		out = append(out, api.Stats{
-			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(), CPUUsec: u.CPUUsec, MilliCPU: c.Limits.MilliCPU,
+			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(), CPUUsec: u.CPUUsec, MilliCPU: int64(c.Limits.MilliCPU),
 			RAM: u.RAM, RAMLimit: c.Limits.RAM, PIDs: u.PIDs, OOMKills: u.OOMKills,
 			Read: u.Read, Written: u.Written, Received: u.Received, Sent: u.Sent, Waited: (*api.StallTime)(u.Pressure),
 			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,

@@ -8,7 +8,7 @@ import (
 
 // A reset must never reach a connection that a container may still have.
 func TestOutcomeForSockets(t *testing.T) {
-	was := cluster.Container{Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1}
+	was := cluster.Container{Status: cluster.Status{Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1}}
 	for name, c := range map[string]struct {
 		change func(*cluster.Container)
 		want   outcome

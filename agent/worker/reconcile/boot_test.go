@@ -63,7 +63,7 @@ func TestHostBoots(t *testing.T) {
 	t.Parallel()
 	h, _ := agenttest.OneHost(t)
 	boot := func(name string, what cluster.OnBoot) {
-		_, err := h.Set(t.Context(), name, api.SetRequest{OnBoot: &what})
+		_, err := h.Set(t.Context(), name, api.SetRequest{"onboot": what})
 		agenttest.Must(t, err)
 	}
 	for _, name := range []string{"never", "always", "off", "asleep", "disabled"} {
@@ -77,10 +77,10 @@ func TestHostBoots(t *testing.T) {
 	boot("disabled", cluster.BootYes)
 	h.Act("disabled", "stop", api.ActionRequest{})
 	yes := true
-	_, err := h.Set(t.Context(), "disabled", api.SetRequest{Disabled: &yes})
+	_, err := h.Set(t.Context(), "disabled", api.SetRequest{"disabled": yes})
 	agenttest.Must(t, err)
 	bad := cluster.OnBoot("maybe")
-	_, err = h.Set(t.Context(), "web", api.SetRequest{OnBoot: &bad})
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"onboot": bad})
 	agenttest.WantError(t, err, api.CodeUsage, "yes, no or as-before")
 
 	h.Stop() // an agent restart is not a boot
@@ -166,7 +166,7 @@ func TestShutdownBeforeTheReplay(t *testing.T) {
 	c := hosts[0].Run("web", 64<<20)
 	h := hosts[slices.IndexFunc(hosts, func(h *agenttest.Host) bool { return h.Config.Name == c.Host })]
 	agenttest.Must(t, h.Node().Store.Raft.(*raftstore.Store).Snapshot())
-	_, err := l.Leader().Set(t.Context(), "web", api.SetRequest{RAM: new(int64(128 << 20))})
+	_, err := l.Leader().Set(t.Context(), "web", api.SetRequest{"ram": 128 << 20})
 	agenttest.Must(t, err)
 	for _, h := range hosts {
 		h.Stop()
@@ -187,7 +187,7 @@ func TestBootOrder(t *testing.T) {
 	for i, name := range []string{"first", "second"} {
 		h.Run(name, 64<<20)
 		order := 10 - i
-		_, err := h.Set(t.Context(), name, api.SetRequest{BootOrder: &order})
+		_, err := h.Set(t.Context(), name, api.SetRequest{"bootorder": order})
 		agenttest.Must(t, err)
 	}
 	h.Engine.With(func(e *agenttest.Engine) { e.Order = nil })

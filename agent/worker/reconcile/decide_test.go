@@ -13,7 +13,7 @@ func TestDecide(t *testing.T) {
 	// The base case is a container that host1 owns and runs. Each case changes only what it tests.
 	ct := func(change func(*cluster.Container)) *cluster.Container {
 		c := &cluster.Container{
-			ID: 101, Host: "host1", Generation: 3, Desired: cluster.WantRunning, Epoch: 5, State: cluster.Running, Limits: limits,
+			ID: 101, Status: cluster.Status{Host: "host1", Generation: 3, Desired: cluster.WantRunning, Epoch: 5, State: cluster.Running}, Spec: cluster.Spec{Limits: limits},
 		}
 		if change != nil {
 			change(c)
@@ -117,7 +117,7 @@ func TestDecideConverges(t *testing.T) {
 	for _, desired := range []cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed} {
 		for _, running := range []bool{true, false} {
 			for _, old := range []applied.State{{}, {Generation: 1, Epoch: 1}, {Generation: 1, Epoch: 2}, {Generation: 1, Epoch: 2, Failed: "why"}} {
-				c := &cluster.Container{ID: 101, Host: "host1", Generation: 1, Epoch: 2, Desired: desired, State: cluster.Pending}
+				c := &cluster.Container{ID: 101, Status: cluster.Status{Host: "host1", Generation: 1, Epoch: 2, Desired: desired, State: cluster.Pending}}
 				l := observedState{Running: running, Present: true, Applied: old}
 				steps := 0
 				for ; steps < 10 && c != nil; steps++ {
@@ -145,8 +145,10 @@ func TestDecideConverges(t *testing.T) {
 func TestARestartBeforeTheAdoptionIsCarriedOut(t *testing.T) {
 	for epoch, want := range map[uint64]verb{5: doNothing, 6: doStop} {
 		c := &cluster.Container{
-			Host: "a", Generation: 2, Epoch: epoch, Arrival: cluster.Arrival{Generation: 2, Epoch: 5},
-			Desired: cluster.WantRunning, State: cluster.Running,
+			Status: cluster.Status{
+				Host: "a", Generation: 2, Epoch: epoch,
+				Desired: cluster.WantRunning, State: cluster.Running,
+			}, Arrival: cluster.Arrival{Generation: 2, Epoch: 5},
 		}
 		l := observedState{Running: true}
 		simulateAction(&c, &l, decide("a", c, l))
@@ -177,7 +179,7 @@ func simulateAction(c **cluster.Container, l *observedState, a action) {
 
 func TestDecideWithSavedMemory(t *testing.T) {
 	ct := func(want cluster.Desired, state cluster.ContainerState) *cluster.Container {
-		return &cluster.Container{ID: 101, Host: "host1", Generation: 3, Epoch: 5, Desired: want, State: state}
+		return &cluster.Container{ID: 101, Status: cluster.Status{Host: "host1", Generation: 3, Epoch: 5, Desired: want, State: state}}
 	}
 	did := applied.State{Generation: 3, Epoch: 5}
 	for name, c := range map[string]struct {

@@ -25,7 +25,7 @@ type evidence struct {
 // entry. Its own log and disk therefore show every container that may have moved.
 func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) string {
 	switch {
-	case c.HA.Enabled() || stored.Settings != nil && stored.Settings.HA.Enabled():
+	case c.HighlyAvailable() || stored.Settings != nil && stored.Settings.HighlyAvailable():
 		return "it may have failed over"
 	case c.Operation != "" || slices.ContainsFunc(e.migrations, func(id string) bool {
 		op := e.known.Operation(id)

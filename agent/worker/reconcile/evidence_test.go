@@ -28,9 +28,9 @@ func TestObjection(t *testing.T) {
 		"a later report":      {func(f *facts) { f.later.State, f.later.Detail = cluster.Suspended, "its host went down" }, ""},
 		"reads shared":        {func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true, ReadOnly: true}}; f.later = f.c }, ""},
 		"writes shared":       {func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true}}; f.later = f.c }, "shared storage"},
-		"ha":                  {func(f *facts) { f.c.HA.RPOMS = 5000 }, "failed over"},
-		"ha on the disk":      {func(f *facts) { f.stored.Settings.HA.RPOMS = 5000 }, "failed over"},
-		"ha later":            {func(f *facts) { f.later.HA.RPOMS = 5000 }, "changed"},
+		"ha":                  {func(f *facts) { f.c.RPOMS = 5000 }, "failed over"},
+		"ha on the disk":      {func(f *facts) { f.stored.Settings.RPOMS = 5000 }, "failed over"},
+		"ha later":            {func(f *facts) { f.later.RPOMS = 5000 }, "changed"},
 		"locked":              {func(f *facts) { f.c.Operation = "op" }, "in progress"},
 		"locked later":        {func(f *facts) { f.later.Operation = "op" }, "changed"},
 		"an unknown journal":  {func(f *facts) { f.journals = []string{"op"} }, "in progress"},
@@ -44,7 +44,7 @@ func TestObjection(t *testing.T) {
 		"stopped later":       {func(f *facts) { f.later.Desired = cluster.WantStopped }, "changed"},
 		"readdressed later":   {func(f *facts) { f.later.Addresses = []string{"10.0.0.11/24"} }, "changed"},
 	} {
-		c := cluster.Container{ID: 101, Host: "h1", Generation: 2, Desired: cluster.WantRunning, State: cluster.Running, HasLayer: true}
+		c := cluster.Container{ID: 101, Status: cluster.Status{Host: "h1", Generation: 2, Desired: cluster.WantRunning, State: cluster.Running, HasLayer: true}}
 		f := facts{c: c, later: c, stored: known.ContainerRecord(&c)}
 		tc.change(&f)
 		e := evidence{known, []map[int]*cluster.Container{{f.later.ID: &f.later}}, f.journals}

@@ -53,9 +53,9 @@ func TestBootWithoutLeader(t *testing.T) {
 	hosts[0].WaitForThreeVoters()
 	h := hosts[2]
 	web := h.RunHere("web", api.SetRequest{})
-	first := h.RunHere("first", api.SetRequest{BootOrder: new(9)})
-	always := h.RunHere("always", api.SetRequest{OnBoot: new(cluster.BootYes), BootOrder: new(5)})
-	never := h.RunHere("never", api.SetRequest{OnBoot: new(cluster.BootNo)})
+	first := h.RunHere("first", api.SetRequest{"bootorder": 9})
+	always := h.RunHere("always", api.SetRequest{"onboot": cluster.BootYes, "bootorder": 5})
+	never := h.RunHere("never", api.SetRequest{"onboot": cluster.BootNo})
 	asleep := h.RunHere("asleep", api.SetRequest{})
 	missing := h.RunHere("missing", api.SetRequest{})
 	moved := h.RunHere("moved", api.SetRequest{})

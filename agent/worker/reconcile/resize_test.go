@@ -24,9 +24,9 @@ func TestDeferredResize(t *testing.T) {
 	_, err := h.CreateVolume(t.Context(), api.VolumeRequest{Name: "data", Size: 32 << 20})
 	agenttest.Must(t, err)
 	h.Act("web", "stop", api.ActionRequest{})
-	_, err = h.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"volume": []cluster.Mount{{Volume: "data", Path: "/srv"}}})
 	agenttest.Must(t, err)
-	larger := api.SetRequest{Disk: new(c.Limits.Disk + 64<<20)}
+	larger := api.SetRequest{"disk": c.Limits.Disk + 64<<20}
 	hostIsFull(true)
 	_, err = h.Set(t.Context(), "web", larger)
 	agenttest.WantError(t, err, api.CodeRefused, "no space is left", "nothing was changed")
@@ -41,7 +41,7 @@ func TestDeferredResize(t *testing.T) {
 	if c = h.Act("web", "start", api.ActionRequest{}); !strings.Contains(c.Detail, want) || len(c.Notes) != 1 || c.Notes[0] != c.Detail {
 		t.Errorf("it is %s with the detail %q and the notes %q", c.State, c.Detail, c.Notes)
 	}
-	if _, err = h.Set(t.Context(), "web", api.SetRequest{RAM: new(int64(96 << 20))}); err != nil || !h.Engine.Limits(c.ID).KeepDisk {
+	if _, err = h.Set(t.Context(), "web", api.SetRequest{"ram": 96 << 20}); err != nil || !h.Engine.Limits(c.ID).KeepDisk {
 		t.Errorf("another change tries the resize again: %v", err)
 	}
 	hostIsFull(false)

@@ -27,7 +27,7 @@ func TestSetResolver(t *testing.T) {
 	started := func() runtime.Spec { return h.Engine.Spec(c.ID) }
 	set := func(servers, domains []string) api.Container {
 		t.Helper()
-		now, err := h.Set(t.Context(), "web", api.SetRequest{NameServers: servers, SearchDomains: domains})
+		now, err := h.Set(t.Context(), "web", api.SetRequest{"nameserver": servers, "searchdomain": domains})
 		agenttest.Must(t, err)
 		return now
 	}
@@ -38,13 +38,13 @@ func TestSetResolver(t *testing.T) {
 	}
 	// A failed write changes nothing.
 	h.Engine.With(func(e *agenttest.Engine) { e.EditErr = errors.New("the disk is full") })
-	_, err := h.Set(t.Context(), "web", api.SetRequest{NameServers: []string{"10.0.0.54"}})
+	_, err := h.Set(t.Context(), "web", api.SetRequest{"nameserver": []string{"10.0.0.54"}})
 	agenttest.WantError(t, err, api.CodeRefused, "the disk is full")
 	h.Engine.With(func(e *agenttest.Engine) { e.EditErr = nil })
 	if now, err := h.Container(t.Context(), "web"); err != nil || !slices.Equal(now.NameServers, []string{"10.0.0.53"}) || len(now.SearchDomains) != 2 {
 		t.Errorf("after a refusal it has %v, %v: %v", now.NameServers, now.SearchDomains, err)
 	}
-	_, err = h.Set(t.Context(), "web", api.SetRequest{NameServers: []string{"ns.example.org"}})
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"nameserver": []string{"ns.example.org"}})
 	agenttest.WantError(t, err, api.CodeUsage, "invalid name server")
 
 	// A clone inherits the settings, and its start writes the file.

@@ -14,7 +14,7 @@ import (
 
 func setRestart(h *agenttest.Host, name string, p cluster.RestartPolicy) {
 	h.T.Helper()
-	_, err := h.Set(h.T.Context(), name, api.SetRequest{Restart: &p})
+	_, err := h.Set(h.T.Context(), name, api.SetRequest{"restart": p})
 	agenttest.Must(h.T, err)
 }
 
@@ -41,7 +41,7 @@ func TestRestartByPolicy(t *testing.T) {
 	setRestart(h, "web", cluster.RestartOnFailure)
 	h.Engine.Exit(c.ID)
 	h.WaitForState("web", cluster.Stopped, 5)
-	_, err := h.Set(t.Context(), "web", api.SetRequest{Restart: new(cluster.RestartPolicy("often"))})
+	_, err := h.Set(t.Context(), "web", api.SetRequest{"restart": cluster.RestartPolicy("often")})
 	agenttest.WantError(t, err, api.CodeUsage, "no, on-failure or always")
 }
 

@@ -93,7 +93,7 @@ func TestAdoptedContainerSkipsPostMigrateScript(t *testing.T) {
 	testenv.NeedRoot(t)
 	h, _ := agenttest.OneHost(t)
 	left := filepath.Join(t.TempDir(), "left")
-	c, err := h.Create(t.Context(), api.CreateRequest{Name: "db", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}})
+	c, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.Must(t, err)
 	_, err = h.SetScript(t.Context(), "db", "postmigrate", cluster.Script{Text: "echo moved >" + left})
 	agenttest.Must(t, err)
@@ -108,7 +108,7 @@ func TestHostnameAppliesImmediately(t *testing.T) {
 	t.Parallel()
 	h, c := agenttest.OneHost(t)
 	name := "www"
-	now, err := h.Set(t.Context(), "web", api.SetRequest{Hostname: &name, Features: map[string]bool{"tun": true}})
+	now, err := h.Set(t.Context(), "web", api.SetRequest{"hostname": name, "feature": []string{"tun"}})
 	agenttest.Must(t, err)
 	if len(now.Notes) != 1 || !strings.Contains(now.Notes[0], "features needs a restart") {
 		t.Errorf("it notes %q", now.Notes)
@@ -122,9 +122,9 @@ func TestHostnameAppliesImmediately(t *testing.T) {
 func TestPinOutlivesItsMount(t *testing.T) {
 	t.Parallel()
 	h, _ := agenttest.OneHost(t)
-	_, err := h.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Source: "/srv", Path: "/data"}}})
+	_, err := h.Set(t.Context(), "web", api.SetRequest{"bind": []cluster.Mount{{Source: "/srv", Path: "/data"}}})
 	agenttest.Must(t, err)
-	now, err := h.Set(t.Context(), "web", api.SetRequest{MountDel: []string{"/data"}})
+	now, err := h.Set(t.Context(), "web", api.SetRequest{"unbind": []string{"/data"}})
 	agenttest.Must(t, err)
 	if now.Rules.Pinned == "" || len(now.Notes) != 2 || !strings.Contains(now.Notes[0], "--pin none") {
 		t.Errorf("pinned to %q, it notes %q", now.Rules.Pinned, now.Notes)
@@ -162,7 +162,7 @@ func TestMountOnHost(t *testing.T) {
 	}
 	_, err = h.CreateVolume(t.Context(), api.VolumeRequest{Name: "data"})
 	agenttest.Must(t, err)
-	_, err = h.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
+	_, err = h.Set(t.Context(), "web", api.SetRequest{"volume": []cluster.Mount{{Volume: "data", Path: "/srv"}}})
 	agenttest.Must(t, err)
 	if all, err = h.Disk(t.Context(), "web"); err != nil || all[0].Volumes != 1<<20 || all[0].Total != 4096+1<<20 {
 		t.Errorf("with a volume it takes %+v: %v", all, err)

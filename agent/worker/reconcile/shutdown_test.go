@@ -9,7 +9,7 @@ import (
 
 func TestShutdownOrder(t *testing.T) {
 	ct := func(id, order int, want cluster.Desired, host string) *cluster.Container {
-		return &cluster.Container{ID: id, BootOrder: order, Desired: want, Host: host}
+		return &cluster.Container{ID: id, Spec: cluster.Spec{BootOrder: order}, Status: cluster.Status{Desired: want, Host: host}}
 	}
 	var got [][]int
 	for _, group := range shutdownOrder([]*cluster.Container{

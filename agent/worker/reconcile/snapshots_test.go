@@ -258,7 +258,7 @@ func TestCloneWithVolumes(t *testing.T) {
 		_, err := h.CreateVolume(t.Context(), v)
 		agenttest.Must(t, err)
 	}
-	_, err := h.Set(t.Context(), c.Name, api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "logs", Path: "/logs"}}})
+	_, err := h.Set(t.Context(), c.Name, api.SetRequest{"volume": []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "logs", Path: "/logs"}}})
 	agenttest.Must(t, err)
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second"})
 	agenttest.WantError(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro", "--unbind /data")
@@ -266,8 +266,8 @@ func TestCloneWithVolumes(t *testing.T) {
 	agenttest.WantError(t, err, api.CodeUsage, "no directory mounted")
 	for want, r := range map[string]api.CloneRequest{
 		"[logs:/logs]":               {Name: "without", MountDel: []string{"/data"}},
-		"[logs:/logs data:/data:ro]": {Name: "reader", MountAdd: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}}},
-		"[logs:/logs copy:/data]":    {Name: "other", MountAdd: []cluster.Mount{{Volume: "copy", Path: "/data"}}},
+		"[logs:/logs data:/data:ro]": {Name: "reader", MountFields: api.MountFields{Volume: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}}}},
+		"[logs:/logs copy:/data]":    {Name: "other", MountFields: api.MountFields{Volume: []cluster.Mount{{Volume: "copy", Path: "/data"}}}},
 	} {
 		clone, err := h.Clone(t.Context(), c.Name, r)
 		agenttest.Must(t, err)

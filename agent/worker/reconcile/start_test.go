@@ -18,7 +18,7 @@ func TestStartFailure(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 1)
 	e := l.Host("host1").Engine
 	e.With(func(e *agenttest.Engine) { e.StartErr = errors.New("no such init") })
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 	agenttest.Must(t, err)
 	if c.State != cluster.Failed || !strings.Contains(c.Detail, "no such init") {
 		t.Errorf("it is %s (%q), want failed and the reason", c.State, c.Detail)
@@ -36,7 +36,7 @@ func TestStartIsRetried(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 1)
 	for kills, want := range []cluster.ContainerState{cluster.Running, cluster.Running, cluster.Failed} {
 		l.Host("host1").Engine.With(func(e *agenttest.Engine) { e.Kills = kills })
-		c, err := hosts[0].Create(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+		c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 		agenttest.Must(t, err)
 		if c.State != want || want == cluster.Failed && !strings.Contains(c.Detail, "was killed on host1") {
 			t.Errorf("after %d kills it is %s (%q), want %s", kills, c.State, c.Detail, want)

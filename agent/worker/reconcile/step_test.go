@@ -28,7 +28,7 @@ func TestUpToDate(t *testing.T) {
 	})
 	apply(state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
 	apply(state.CreateContainer{Container: cluster.Container{
-		Name: "web", Host: "host1", Template: "tiny", Digest: digest, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 64 << 20},
+		Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Status: cluster.Status{Host: "host1", Digest: digest, Desired: cluster.WantRunning},
 	}})
 	c := s.Find("web")
 	apply(state.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: cluster.Running})

@@ -25,8 +25,8 @@ type switchCase struct {
 
 func newSwitchCase(t *testing.T) switchCase {
 	h, c := agenttest.OneHost(t)
-	secret := cluster.ApplicationChange{Env: map[string]string{"KEY": "hush"}}
-	_, err := h.Node().Store.Commit(t.Context(), state.SetContainer{ID: c.ID, Application: secret})
+	secret := map[string]string{"KEY": "hush"}
+	_, err := h.Node().Store.Commit(t.Context(), state.SetContainer{ID: c.ID, Env: secret})
 	agenttest.Must(t, err)
 	writeLayerFile(h, c.ID, "motd", "old")
 	now, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "old", Memory: true})

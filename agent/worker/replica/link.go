@@ -61,7 +61,7 @@ func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.progress.changed, l.progress.now.syncedAt = make(chan struct{}), time.Now()
 	if !c.HA.Lagging && !c.HA.Stale && !c.HA.CopyLost {
-		l.since = time.Now().Add(-c.HA.RPO())
+		l.since = time.Now().Add(-c.RPO())
 	}
 	return l
 }
@@ -84,7 +84,7 @@ func (l *link) unsynced(p progress) time.Duration {
 const unknownLag = cluster.MaxLagLimit + time.Hour
 
 // interval is the time between the starts of two syncs. The lag peaks at the interval plus the duration of a sync.
-func (l *link) interval() time.Duration { return l.container.Load().HA.RPO() / 2 }
+func (l *link) interval() time.Duration { return l.container.Load().RPO() / 2 }
 
 // run opens one session after the other until the link ends.
 func (l *link) run() {

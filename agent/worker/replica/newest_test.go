@@ -33,7 +33,7 @@ func TestNewerStandbyBecomesAnOrphan(t *testing.T) {
 	restore()
 	r.Owner.Start()
 	agenttest.Eventually(t, "--ha=false", func() error {
-		_, err := r.Standby.Set(t.Context(), "web", api.SetRequest{HA: new(false)})
+		_, err := r.Standby.Set(t.Context(), "web", api.SetRequest{"ha": false})
 		return err
 	})
 	r.Standby.WantOrphans("web", "web-data")
@@ -72,7 +72,7 @@ func TestTrashKeepsTheStandbyOfADeadOwner(t *testing.T) {
 	images := r.Images(h)
 	r.Owner.PowerOff()
 	agenttest.WaitUntil(t, "the owner is down", func() bool { return !h.Node().Peers.Alive("host2") })
-	_, err := h.Set(ctx, "web", api.SetRequest{MountDel: []string{"/srv"}})
+	_, err := h.Set(ctx, "web", api.SetRequest{"unbind": []string{"/srv"}})
 	agenttest.WantError(t, err, api.CodeConflict, "must be kept")
 	_, _ = h.Action(ctx, "web", "destroy", api.ActionRequest{})
 	_, err = h.Restore(ctx, fmt.Sprint(r.ID), api.RestoreRequest{})

@@ -109,7 +109,7 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.WantText(r.Copies(), "three")
 
 	off := int64(0)
-	_, err := r.Owner.Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, RPOMS: &off})
+	_, err := r.Owner.Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(off)}})
 	agenttest.Must(t, err)
 	r.WantNoCopy()
 	r.Standby.WantOrphans("web", "web-data") // it was the last copy of the layer
@@ -273,11 +273,11 @@ func TestLostCopyIsNeverDeleted(t *testing.T) {
 	agenttest.Must(t, os.Remove(r.Copy().Image(""))) // what is left must survive too
 	_, err := st.Commit(ctx, state.ReportCopy{ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
 	agenttest.Must(t, err)
-	if _, err = h.Set(ctx, "web", api.SetRequest{HA: new(false)}); api.CodeOf(err) != api.CodeConflict {
+	if _, err = h.Set(ctx, "web", api.SetRequest{"ha": false}); api.CodeOf(err) != api.CodeConflict {
 		t.Errorf("--ha=false while the owner is down: %v", err)
 	}
 
-	_, err = st.Commit(ctx, state.SetContainer{ID: r.ID, RPOMS: new(int64)})
+	_, err = st.Commit(ctx, state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(0)}})
 	agenttest.Must(t, err)
 	h.Cluster.RemoveDeadHost(h, r.Owner) // until then the rest waits for a proof
 	r.WantNoCopy()

@@ -28,7 +28,7 @@ func (l *link) report() {
 	for l.ctx.Err() == nil {
 		c := l.container.Load()
 		p, _ := l.progress.get()
-		rpo, lag := c.HA.RPO(), time.Since(p.syncedAt)
+		rpo, lag := c.RPO(), time.Since(p.syncedAt)
 		why, wait := p.lagReason(rpo, lag), rpo-lag+time.Millisecond
 		if why != "" {
 			lastLate, wait = time.Now(), max(rpo, calmTime)
@@ -53,7 +53,7 @@ type lagReporter struct {
 
 // report commits what has changed, and returns the time until that may be necessary again.
 func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
-	left := c.HA.MaxLag() - r.unsynced(p)
+	left := c.MaxLag() - r.unsynced(p)
 	stale := left < 0
 	switch {
 	case !c.HA.Leased():
@@ -61,7 +61,7 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	case p.unusable != nil && c.State != cluster.Running: // nothing is written here
 		stale = c.HA.Stale && !errors.As(p.unusable, new(*ownership.OutdatedError))
 	case !p.answered && p.failures == 0: // the standby is about to tell its lag
-		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry), c.HA.RPO())
+		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry), c.RPO())
 	}
 	wait := time.Hour
 	if left > 0 {
@@ -69,7 +69,7 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	}
 	command := state.ReportLag{ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale}
 	if p.confirmed != "" && p.confirmed != c.HA.Synced {
-		due := c.HA.MaxLag()/2 - time.Since(r.versionAt) // a busy container has a new version with every sync
+		due := c.MaxLag()/2 - time.Since(r.versionAt) // a busy container has a new version with every sync
 		if due > 0 {
 			wait = min(wait, due)
 		} else {

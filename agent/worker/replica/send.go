@@ -152,7 +152,7 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 	for final := ""; ; {
 		start, c := time.Now(), out.container.Load()
 		out.urgent.Store(false)
-		pass, err := f.Follow(ctx, out, c.HA.RPO())
+		pass, err := f.Follow(ctx, out, c.RPO())
 		if errors.As(err, new(*fs.PathError)) {
 			return ownFault{err}
 		}

@@ -25,7 +25,7 @@ func (k *Keeper) Watch(ctx context.Context) error {
 			}
 			st := k.usable(c)
 			usable := st.Complete
-			if heard := k.heardAt(c.ID, st); usable && heard.Sub(st.SyncedAt) > c.HA.MaxLag() && heard.After(st.LabeledAt) {
+			if heard := k.heardAt(c.ID, st); usable && heard.Sub(st.SyncedAt) > c.MaxLag() && heard.After(st.LabeledAt) {
 				_ = k.copyOf(c.ID).Touch(heard) // for the next agent; the owner reports this lag too, if it has a quorum
 			}
 			missing[c.ID] = !usable

@@ -3,6 +3,7 @@ package vzctl
 import (
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 )
 
@@ -35,9 +36,9 @@ func FuzzConfig(f *testing.F) {
 			}
 			return
 		}
-		for _, n := range []*int64{p.set.RAM, p.set.Swap, p.set.Disk, p.set.Files, p.set.PIDs, p.set.MilliCPU, p.set.CPUUnits, p.set.ReadRate, &p.privVMBytes} {
-			if n != nil && *n < 0 {
-				t.Errorf("a limit is %d", *n)
+		for key, value := range p.set {
+			if v := reflect.ValueOf(value); v.CanInt() && v.Int() < 0 && key != "bootorder" || p.privVMBytes < 0 {
+				t.Errorf("%s is %v, and privvmpages %d", key, value, p.privVMBytes)
 			}
 		}
 	})

@@ -24,15 +24,14 @@ const (
 
 // vzsplit writes a configuration that divides a host among a number of containers.
 func vzsplit(ctx context.Context, t *tool, args []string) error {
-	var count *int64
+	var count, swap int64
 	var name, host string
-	swap := new(int64(0))
 	rest, err := parse(args, []option{
-		{name: "n", value: true, set: func(v string) error { return parseNumber(v, 1, 1<<20, &count) }},
-		{name: "s", value: true, set: func(v string) error { return parseSize(v, 1<<10, &swap) }},
+		{name: "n", value: true, set: func(v string) (err error) { count, err = parseNumber(v, 1, 1<<20); return err }},
+		{name: "s", value: true, set: func(v string) (err error) { swap, err = parseSize(v, 1<<10); return err }},
 		stringOption("f", &name), stringOption("host", &host),
 	})
-	if err != nil || count == nil || len(rest) > 0 || strings.Contains(name, "/") {
+	if err != nil || count == 0 || len(rest) > 0 || strings.Contains(name, "/") {
 		return usageError(err, "vzsplit -n <containers> [-f <sample name>] [-s <total swap, KiB>]\n   [--host <name>]")
 	}
 	h, err := t.smallestHost(ctx, host)
@@ -41,7 +40,7 @@ func vzsplit(ctx context.Context, t *tool, args []string) error {
 	}
 	free := h.Capacity.Sub(h.Reserve)
 	conf := fmt.Sprintf("# One of %d containers that fill %s.\nPHYSPAGES=\"0:%d\"\nSWAPPAGES=\"0:%d\"\nDISKSPACE=\"%d\"\nCPUUNITS=\"1000\"\n",
-		*count, h.Name, free.RAM / *count / page, *swap / *count / page, free.Disk / *count >> 10)
+		count, h.Name, free.RAM/count/page, swap/count/page, free.Disk/count>>10)
 	if name != "" {
 		name = filepath.Join(sampleDir, "ve-"+name+".conf-sample")
 	}
@@ -109,9 +108,8 @@ func scaleLine(line string, by map[string]float64) string {
 	}
 	parts := strings.Split(strings.Trim(value, `"'%`), ":")
 	for i, part := range parts {
-		var n *int64
-		if parseSize(part, amount.unit, &n) == nil && *n > 0 { // otherwise it is unlimited, or validate rejects it
-			parts[i] = fmt.Sprintf("%.0f", max(1, float64(*n)*factor/float64(amount.unit)))
+		if n, err := parseSize(part, amount.unit); err == nil && n > 0 { // otherwise it is unlimited, or validate rejects it
+			parts[i] = fmt.Sprintf("%.0f", max(1, float64(n)*factor/float64(amount.unit)))
 		}
 	}
 	return fmt.Sprintf("%s=%q\n", key, strings.Join(parts, ":"))
@@ -138,7 +136,9 @@ func (t *tool) validate(conf string) error {
 	p, err := readConfig(conf)
 	t.warnAll(p.warnings)
 	if err == nil {
-		err = p.set.LimitsOver(cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits}).Check()
+		var spec cluster.Spec
+		spec, err = p.set.Apply(cluster.Spec{Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits}})
+		err = cmp.Or(err, spec.Limits.Check())
 	}
 	if err != nil {
 		return fail(codeInvalid, "Error: %v", err)

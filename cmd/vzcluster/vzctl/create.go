@@ -2,6 +2,7 @@ package vzctl
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,7 +33,7 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 		p.overlay(from)
 	}
 	p.overlay(given)
-	if len(p.ipDel)+len(p.set.NICDel) > 0 {
+	if len(p.ipDel) > 0 || p.set["nic_del"] != nil {
 		p.warnings = append(p.warnings, "Warning: --ipdel and --netif_del are ignored: a new container has nothing to delete")
 	}
 	cl, err := t.client()
@@ -50,7 +51,7 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 		return classifyIPError(err, p.ipAdd)
 	}
 	t.printf("Performing postcreate actions")
-	if r, ok := p.postCreateRequest(); ok {
+	if r := p.postCreateRequest(); len(r) > 0 {
 		if _, err := cl.Set(ctx, id(c), r); err != nil {
 			return fail(exitCode(classify(err, codeSystem), codeSystem), "The container was created, but some settings failed: %v", err)
 		}
@@ -65,20 +66,18 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 
 // createRequest builds the request that creates a container.
 func (t *tool) createRequest(ctx context.Context, ct string, p params) (api.CreateRequest, error) {
-	r := api.CreateRequest{IP: "none", Limits: p.set.LimitsOver(cluster.Limits{}), NameServers: p.set.NameServers, SearchDomains: p.set.SearchDomains, Features: cluster.Features{}.With(p.set.Features)}
+	r := api.CreateRequest{Spec: cluster.Spec{Addresses: []string{"none"}}}
 	if n, err := strconv.Atoi(ct); err == nil {
 		r.ID = n
 	} else {
 		r.Name = ct
 	}
-	if p.set.Name != nil {
-		r.Name = *p.set.Name
+	p.set = maps.Clone(p.set)
+	for key := range p.postCreateRequest() {
+		delete(p.set, key)
 	}
-	if p.set.Hostname != nil {
-		r.Hostname = *p.set.Hostname
-	}
-	if len(p.ipAdd) > 0 {
-		r.IP = strings.Join(p.ipAdd, ",")
+	if err := p.applyTo(&r); err != nil {
+		return r, err
 	}
 	cs, err := t.cl.Containers(ctx)
 	if err != nil {
@@ -100,7 +99,7 @@ func checkConflicts(cl *client.Client, cs []api.Container, r api.CreateRequest) 
 		case r.Name != "" && cl.NameOf(c.Project, c.Name) == r.Name:
 			return fail(codeName, "Conflict: name %s already used by container %d", r.Name, c.ID)
 		}
-		if ip := firstUsedIP(c, strings.Split(r.IP, ",")); ip != "" {
+		if ip := firstUsedIP(c, r.Addresses); ip != "" {
 			return fail(codeIPInUse, "IP address %s is already in use by container %d", ip, c.ID)
 		}
 	}

@@ -44,8 +44,8 @@ func devnodes(p *params, v string) error {
 }
 
 func (p *params) feature(name string, on bool) {
-	if p.set.Features == nil {
-		p.set.Features = map[string]bool{}
+	if !on {
+		name += "=off"
 	}
-	p.set.Features[name] = on
+	_ = extend(p, "feature", name)
 }

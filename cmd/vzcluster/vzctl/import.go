@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // importCT creates a container from an OpenVZ private area, an archive of one, or a vzdump archive.
@@ -41,8 +42,10 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 		if r.ID, _ = strconv.Atoi(ct); r.ID == 0 {
 			r.Name = ct
 		}
-		given.applyTo(r)
-		ips = slices.DeleteFunc(strings.Split(r.IP, ","), func(ip string) bool { return !strings.ContainsAny(ip, ".:") })
+		if err := given.applyTo(r); err != nil {
+			return err
+		}
+		ips = slices.DeleteFunc(slices.Clone(r.Addresses), func(ip string) bool { return !strings.ContainsAny(ip, ".:") })
 		cs, err := cl.Containers(ctx)
 		if err == nil {
 			conflict = checkConflicts(cl, cs, *r)
@@ -65,20 +68,12 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 }
 
 // applyTo changes a request by the settings that p has. Its addresses replace those of the request.
-func (p *params) applyTo(r *api.CreateRequest) {
-	s := p.set
-	r.Limits, r.Features, r.NICs = s.LimitsOver(r.Limits), r.Features.With(s.Features), append(r.NICs, s.NICAdd...)
-	r.Name, r.Hostname, r.Text = *cmp.Or(s.Name, &r.Name), *cmp.Or(s.Hostname, &r.Hostname), *cmp.Or(s.Text, &r.Text)
-	r.OnBoot, r.BootOrder, r.Disabled = *cmp.Or(s.OnBoot, &r.OnBoot), *cmp.Or(s.BootOrder, &r.BootOrder), *cmp.Or(s.Disabled, &r.Disabled)
-	if s.NameServers != nil {
-		r.NameServers = s.NameServers
-	}
-	if s.SearchDomains != nil {
-		r.SearchDomains = s.SearchDomains
-	}
+func (p *params) applyTo(r *api.CreateRequest) (err error) {
 	if len(p.ipAdd)+len(p.ipDel) > 0 {
-		r.IP = cmp.Or(strings.Join(p.ipAdd, ","), "none")
+		r.Addresses = strings.Split(cmp.Or(strings.Join(p.ipAdd, ","), "none"), ",")
 	}
+	r.Spec, err = p.set.Apply(r.Spec)
+	return err
 }
 
 // findRoot returns the root directory in a private area. An archive is returned as it is.
@@ -118,15 +113,15 @@ func ReadConfig(content string) (r api.CreateRequest, ignored []string, err erro
 	if err != nil {
 		return r, nil, err
 	}
-	if p.set.RAM == nil && p.privVMBytes > 0 { // configurations older than VSwap have no RAM limit
-		p.set.RAM = &p.privVMBytes
+	if p.set["ram"] == nil && p.privVMBytes > 0 { // configurations older than VSwap have no RAM limit
+		_ = p.put("ram", p.privVMBytes)
 		p.warnings = slices.DeleteFunc(p.warnings, func(n string) bool { return strings.Contains(n, "--privvmpages ") })
 	}
-	r.Limits = cluster.Limits{CPUUnits: api.DefaultLimits().CPUUnits}
-	p.applyTo(&r)
+	r.Limits = cluster.Limits{CPUUnits: setting.Defaults().Limits.CPUUnits}
+	err = p.applyTo(&r)
 	for _, w := range p.warnings {
 		key, why, _ := strings.Cut(strings.TrimPrefix(w, "Warning: "), " ")
 		ignored = append(ignored, strings.ToUpper(strings.TrimPrefix(key, "--"))+" "+why)
 	}
-	return r, ignored, nil
+	return r, ignored, err
 }

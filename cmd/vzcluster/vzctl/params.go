@@ -6,18 +6,17 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // params holds the container settings from a configuration file, `create` or `set`.
 type params struct {
-	set          api.SetRequest
+	set          setting.Patch
 	template     string
 	ipAdd, ipDel []string
 	passwords    map[string]string // by user; only for `set`, and never stored
@@ -26,15 +25,38 @@ type params struct {
 }
 
 // hasChanges reports whether p changes any stored setting.
-func (p *params) hasChanges() bool { return !reflect.DeepEqual(p.set, api.SetRequest{}) }
+func (p *params) hasChanges() bool { return len(p.set) > 0 }
+
+// put changes a setting. It returns nil, so that a parameter can return its result.
+func (p *params) put(key string, value any) error {
+	if p.set == nil {
+		p.set = setting.Patch{}
+	}
+	p.set[key] = value
+	return nil
+}
+
+// putSize changes a setting to the result of parseSize.
+func (p *params) putSize(key, v string, unit int64) error {
+	n, err := parseSize(v, unit)
+	return cmp.Or(err, p.put(key, n))
+}
+
+// putNumber changes a setting to the result of parseNumber.
+func (p *params) putNumber(key, v string, least, most int64) error {
+	n, err := parseNumber(v, least, most)
+	return cmp.Or(err, p.put(key, n))
+}
+
+// extend appends to a setting that is a list.
+func extend[T any](p *params, key string, more ...T) error {
+	return p.put(key, append(setting.Get[[]T](p.set, key), more...))
+}
 
 // overlay copies the settings that are set in over.
 func (p *params) overlay(over params) {
-	to, from := reflect.ValueOf(&p.set).Elem(), reflect.ValueOf(over.set)
-	for i := range from.NumField() {
-		if v := from.Field(i); !v.IsZero() {
-			to.Field(i).Set(v)
-		}
+	for key, value := range over.set {
+		_ = p.put(key, value)
 	}
 	if over.template != "" {
 		p.template = over.template
@@ -59,13 +81,13 @@ type parameter struct {
 // parameters returns all OpenVZ parameters, including the ignored ones.
 func parameters() []parameter {
 	return slices.Concat([]parameter{
-		{"ram", "", func(p *params, v string) error { return parseSize(v, 1, &p.set.RAM) }},
-		{"swap", "", func(p *params, v string) error { return parseSize(v, 1, &p.set.Swap) }},
-		{"physpages", "", func(p *params, v string) error { return parseSize(hardLimit(v), page, &p.set.RAM) }},
-		{"swappages", "", func(p *params, v string) error { return parseSize(hardLimit(v), page, &p.set.Swap) }},
+		{"ram", "", func(p *params, v string) error { return p.putSize("ram", v, 1) }},
+		{"swap", "", func(p *params, v string) error { return p.putSize("swap", v, 1) }},
+		{"physpages", "", func(p *params, v string) error { return p.putSize("ram", hardLimit(v), page) }},
+		{"swappages", "", func(p *params, v string) error { return p.putSize("swap", hardLimit(v), page) }},
 		{"diskspace", "", diskSpace},
 		{"privvmpages", "", privatePages},
-		{"cpuunits", "", func(p *params, v string) error { return parseNumber(v, 8, 500000, &p.set.CPUUnits) }},
+		{"cpuunits", "", func(p *params, v string) error { return p.putNumber("cpuunits", v, 8, 500000) }},
 		{"cpulimit", "", cpuLimit},
 		{"cpus", "", cpuCount},
 		{"cpumask", "", cpuMask},
@@ -74,20 +96,20 @@ func parameters() []parameter {
 		{"ioprio", "", ioPriority},
 		{"iolimit", "", ioLimit},
 		{"iopslimit", "", iopsLimit},
-		{"hostname", "", func(p *params, v string) error { p.set.Hostname = &v; return nil }},
-		{"name", "", func(p *params, v string) error { p.set.Name = &v; return nil }},
+		{"hostname", "", func(p *params, v string) error { return p.put("hostname", v) }},
+		{"name", "", func(p *params, v string) error { return p.put("name", v) }},
 		{"onboot", "", onBoot},
 		{"bootorder", "", bootOrder},
 		{"diskinodes", "", diskInodes},
 		{"numfile", "", numfile},
-		{"description", "", func(p *params, v string) error { p.set.Text = &v; return nil }},
+		{"description", "", func(p *params, v string) error { return p.put("description", v) }},
 		{"ostemplate", "", func(p *params, v string) error { p.template = v; return nil }},
 		{"ipadd", "IP_ADDRESS", func(p *params, v string) error { return parseAddresses(v, &p.ipAdd) }},
 		{"ipdel", "IPDEL", func(p *params, v string) error { return parseIPDel(v, &p.ipDel) }},
 		{"netif_add", "NETIF_ADD", addNIC},
 		{"netif_del", "NETIF_DEL", removeNIC},
-		{"nameserver", "", func(p *params, v string) error { return parseResolver(v, &p.set.NameServers) }},
-		{"searchdomain", "", func(p *params, v string) error { return parseResolver(v, &p.set.SearchDomains) }},
+		{"nameserver", "", func(p *params, v string) error { return p.addResolver("nameserver", v) }},
+		{"searchdomain", "", func(p *params, v string) error { return p.addResolver("searchdomain", v) }},
 		{"disabled", "", disabled},
 		{"features", "", features},
 		{"devnodes", "", devnodes},
@@ -159,11 +181,11 @@ func softLimit(v string) string {
 }
 
 func diskSpace(p *params, v string) error {
-	return cmp.Or(parseSize(hardLimit(v), 1<<10, &p.set.Disk), parseSize(softLimit(v), 1<<10, &p.set.SoftDisk))
+	return cmp.Or(p.putSize("disk", hardLimit(v), 1<<10), p.putSize("disk_soft", softLimit(v), 1<<10))
 }
 
 func diskInodes(p *params, v string) error {
-	return cmp.Or(parseNumber(hardLimit(v), 0, maxNumber, &p.set.Files), parseNumber(softLimit(v), 0, maxNumber, &p.set.SoftFiles))
+	return cmp.Or(p.putNumber("inodes", hardLimit(v), 0, maxNumber), p.putNumber("inodes_soft", softLimit(v), 0, maxNumber))
 }
 
 func numfile(p *params, v string) error {
@@ -171,7 +193,7 @@ func numfile(p *params, v string) error {
 		v = "0"
 	}
 	p.warnings = append(p.warnings, "Warning: --numfile is only a soft limit; `vzcluster events` shows when it is exceeded")
-	return parseNumber(v, 0, maxNumber, &p.set.SoftOpenFiles)
+	return p.putNumber("open_files_soft", v, 0, maxNumber)
 }
 
 // unlimited reports whether v is one of OpenVZ's two spellings of "no limit".
@@ -181,32 +203,26 @@ func unlimited(v string) bool {
 
 // parseSize parses a size with a suffix: B, K, M, G or T in powers of 1024, or P for pages. A number without a suffix
 // is multiplied by unit.
-func parseSize(v string, unit int64, to **int64) error {
+func parseSize(v string, unit int64) (int64, error) {
 	if unlimited(v) {
-		return errors.New("a limit is required, because it decides where the container is placed")
+		return 0, errors.New("a limit is required, because it decides where the container is placed")
 	}
 	if pages, ok := strings.CutSuffix(strings.ToUpper(v), "P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
 		v, unit = pages, page
 	}
-	n, err := cluster.ParseBytesIn(v, unit)
-	if err != nil {
-		return err
-	}
-	*to = &n
-	return nil
+	return cluster.ParseBytesIn(v, unit)
 }
 
 // parseNumber parses an integer between least and most, inclusive.
-func parseNumber(v string, least, most int64, to **int64) error {
+func parseNumber(v string, least, most int64) (int64, error) {
 	n, err := strconv.ParseInt(v, 10, 64)
 	if err != nil {
-		return fmt.Errorf("%s is not a number", v)
+		return 0, fmt.Errorf("%s is not a number", v)
 	}
 	if n < least || n > most {
-		return fmt.Errorf("%d is not between %d and %d", n, least, most)
+		return 0, fmt.Errorf("%d is not between %d and %d", n, least, most)
 	}
-	*to = &n
-	return nil
+	return n, nil
 }
 
 // parseAddresses appends the space-separated addresses in v.
@@ -232,55 +248,41 @@ func parseIPDel(v string, to *[]string) error {
 
 func privatePages(p *params, v string) error {
 	p.warnings = append(p.warnings, "Warning: --privvmpages is ignored: only total memory is limited; use --ram and --swap")
-	var n *int64
-	if parseSize(hardLimit(v), page, &n) == nil {
-		p.privVMBytes = *n
+	if n, err := parseSize(hardLimit(v), page); err == nil {
+		p.privVMBytes = n
 	}
 	return nil
 }
 
 // cpuLimit parses a percentage of one core.
 func cpuLimit(p *params, v string) error {
-	var percent *int64
-	if err := parseNumber(strings.TrimSuffix(v, "%"), 0, 100<<10, &percent); err != nil {
-		return err
-	}
-	p.set.MilliCPU = new(*percent * 10)
-	return nil
+	percent, err := parseNumber(strings.TrimSuffix(v, "%"), 0, 100<<10)
+	return cmp.Or(err, p.put("cpus", cluster.Millicores(percent*10)))
 }
 
 // cpuCount parses the number of visible CPUs, which replaces any CPU mask.
 func cpuCount(p *params, v string) error {
-	if p.set.CPUMask == nil {
-		p.set.CPUMask = new("")
-	}
-	return parseNumber(v, 0, 1<<10, &p.set.CPUCount)
+	return cmp.Or(p.put("cpu_mask", setting.Get[string](p.set, "cpu_mask")), p.putNumber("cpu_count", v, 0, 1<<10))
 }
 
 func cpuMask(p *params, v string) error {
 	if v == "auto" {
 		v = "" // all CPUs of the NUMA nodes
 	}
-	p.set.CPUMask, p.set.CPUCount = &v, new(int64(0))
-	return nil
+	return cmp.Or(p.put("cpu_mask", v), p.put("cpu_count", int64(0)))
 }
 
 func nodeMask(p *params, v string) error {
 	if v == cluster.AllCPUs {
 		v = ""
 	}
-	p.set.NUMANodes = &v
-	return nil
+	return p.put("numa", v)
 }
 
 // ioPriority parses a priority from 0 to 7. The default is 4.
 func ioPriority(p *params, v string) error {
-	var n *int64
-	if err := parseNumber(v, 0, 7, &n); err != nil {
-		return err
-	}
-	p.set.IOWeight = new((*n + 1) * 20)
-	return nil
+	n, err := parseNumber(v, 0, 7)
+	return cmp.Or(err, p.put("io_weight", (n+1)*20))
 }
 
 // ioLimit parses a rate, by default in megabytes per second. Zero and "unlimited" mean no limit.
@@ -288,20 +290,14 @@ func ioLimit(p *params, v string) error {
 	if unlimited(v) {
 		v = "0"
 	}
-	if err := parseSize(v, 1<<20, &p.set.ReadRate); err != nil {
-		return err
-	}
-	p.set.WriteRate = p.set.ReadRate
-	return nil
+	return cmp.Or(p.putSize("read_rate", v, 1<<20), p.putSize("write_rate", v, 1<<20))
 }
 
 func iopsLimit(p *params, v string) error {
 	if unlimited(v) {
 		v = "0"
 	}
-	err := parseNumber(v, 0, math.MaxInt32, &p.set.ReadIOPS)
-	p.set.WriteIOPS = p.set.ReadIOPS
-	return err
+	return cmp.Or(p.putNumber("read_iops", v, 0, math.MaxInt32), p.putNumber("write_iops", v, 0, math.MaxInt32))
 }
 
 func onBoot(p *params, v string) error {
@@ -309,15 +305,9 @@ func onBoot(p *params, v string) error {
 	if boot != cluster.BootYes && boot != cluster.BootNo {
 		return fmt.Errorf("expected yes or no, not %s", v)
 	}
-	p.set.OnBoot = &boot
-	return nil
+	return p.put("onboot", boot)
 }
 
 func bootOrder(p *params, v string) error {
-	var n *int64
-	if err := parseNumber(v, -cluster.MaxBootOrder, cluster.MaxBootOrder, &n); err != nil {
-		return err
-	}
-	p.set.BootOrder = new(int(*n))
-	return nil
+	return p.putNumber("bootorder", v, -cluster.MaxBootOrder, cluster.MaxBootOrder)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // set changes a container. It always saves the changes, because settings exist only in the cluster's state.
@@ -33,7 +35,8 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 		if err != nil {
 			return err
 		}
-		from.template, from.set.Hostname, from.ipAdd = "", nil, nil // a sample must not change these
+		from.template, from.ipAdd = "", nil // a sample must not change these, or the hostname
+		delete(from.set, "hostname")
 		from.overlay(p)
 		p = from
 	}
@@ -57,14 +60,19 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 
 // apply makes the changes and returns the updated container.
 func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) (api.Container, error) {
-	p.set.IPAdd, p.set.IPDel = p.ipAdd, p.ipDel
-	if slices.Contains(p.ipDel, "all") {
-		p.set.IPDel = slices.Clone(c.Addresses)
+	ipDel, nicDel := p.ipDel, setting.Get[[]string](p.set, "nic_del")
+	if slices.Contains(ipDel, "all") {
+		ipDel = c.Addresses
 	}
-	if slices.Contains(p.set.NICDel, "all") {
-		p.set.NICDel = nil
+	if slices.Contains(nicDel, "all") {
+		nicDel = nil
 		for _, n := range c.NICs {
-			p.set.NICDel = append(p.set.NICDel, n.Name)
+			nicDel = append(nicDel, n.Name)
+		}
+	}
+	for key, words := range map[string][]string{"ip_add": p.ipAdd, "ip_del": ipDel, "nic_del": nicDel} {
+		if _ = p.put(key, words); len(words) == 0 {
+			delete(p.set, key)
 		}
 	}
 	switch {
@@ -86,9 +94,9 @@ func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) 
 	if err := t.setPasswords(ctx, c, first); err != nil {
 		return c, err
 	}
-	now, err := t.cl.Set(ctx, id(c), p.set)
+	now, err := t.cl.Set(ctx, id(c), api.SetRequest(p.set))
 	if err != nil {
-		if api.CodeOf(err) == api.CodeConflict && p.set.Name != nil {
+		if api.CodeOf(err) == api.CodeConflict && p.set["name"] != nil {
 			return c, fail(codeName, "Conflict: %v", err)
 		}
 		return c, classifyIPError(err, p.ipAdd)
@@ -108,43 +116,43 @@ func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) 
 // reportChanges prints the changes in vzctl's wording.
 func (t *tool) reportChanges(p params) {
 	s := p.set
-	if len(s.IPDel) > 0 {
-		t.printf("Deleting IP address(es): %s", strings.Join(s.IPDel, " "))
+	if ips := setting.Get[[]string](s, "ip_del"); ips != nil {
+		t.printf("Deleting IP address(es): %s", strings.Join(ips, " "))
 	}
-	if len(s.IPAdd) > 0 {
-		t.printf("Adding IP address(es): %s", strings.Join(s.IPAdd, " "))
+	if len(p.ipAdd) > 0 {
+		t.printf("Adding IP address(es): %s", strings.Join(p.ipAdd, " "))
 	}
-	if s.RAM != nil || s.Swap != nil || s.PIDs != nil {
+	if s["ram"] != nil || s["swap"] != nil || s["pids"] != nil {
 		t.printf("UB limits were set successfully")
 	}
-	if s.CPUUnits != nil {
-		t.printf("Setting CPU units: %d", *s.CPUUnits)
+	if s["cpuunits"] != nil {
+		t.printf("Setting CPU units: %d", s["cpuunits"])
 	}
-	if s.MilliCPU != nil {
-		t.printf("Setting CPU limit: %d", *s.MilliCPU/10)
+	if milli, ok := s["cpus"].(cluster.Millicores); ok {
+		t.printf("Setting CPU limit: %d", milli/10)
 	}
-	if s.CPUCount != nil && *s.CPUCount > 0 {
-		t.printf("Setting CPUs: %d", *s.CPUCount)
+	if n := setting.Get[int64](s, "cpu_count"); n > 0 {
+		t.printf("Setting CPUs: %d", n)
 	}
-	if s.CPUMask != nil && *s.CPUMask != "" {
-		t.printf("Setting CPU mask: %s", *s.CPUMask)
+	if mask := setting.Get[string](s, "cpu_mask"); mask != "" {
+		t.printf("Setting CPU mask: %s", mask)
 	}
-	if s.NUMANodes != nil {
-		t.printf("Setting NUMA node mask: %s", *s.NUMANodes)
+	if s["numa"] != nil {
+		t.printf("Setting NUMA node mask: %s", s["numa"])
 	}
-	for _, n := range s.NICAdd {
+	for _, n := range setting.Get[[]cluster.NIC](s, "nic") {
 		t.printf("Configure veth devices: %s", n.Name)
 	}
-	for _, name := range s.NICDel {
+	for _, name := range setting.Get[[]string](s, "nic_del") {
 		t.printf("Deleting network interface: %s", name)
 	}
-	if len(s.NameServers)+len(s.SearchDomains) > 0 {
+	if s["nameserver"] != nil || s["searchdomain"] != nil {
 		t.printf("File resolv.conf was modified")
 	}
-	if s.Hostname != nil {
-		t.printf("Set hostname: %s", *s.Hostname)
+	if s["hostname"] != nil {
+		t.printf("Set hostname: %s", s["hostname"])
 	}
-	if s.Name != nil {
-		t.printf("Name %s assigned", *s.Name)
+	if s["name"] != nil {
+		t.printf("Name %s assigned", s["name"])
 	}
 }

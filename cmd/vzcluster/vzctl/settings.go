@@ -62,7 +62,7 @@ func numproc(p *params, v string) error {
 	if v = hardLimit(v); unlimited(v) {
 		v = "0"
 	}
-	return parseNumber(v, 0, maxNumber, &p.set.PIDs)
+	return p.putNumber("pids", v, 0, maxNumber)
 }
 
 // addNIC parses ifname[,mac[,host_ifname[,host_mac[,bridge]]]]. The bridge is taken as the name of a cluster network.
@@ -76,36 +76,36 @@ func addNIC(p *params, v string) error {
 	if f[1]+f[2]+f[3] != "" {
 		p.warnings = append(p.warnings, "Warning: --netif_add ignores MAC addresses and host interface names: the cluster chooses them")
 	}
-	p.set.NICAdd = append(p.set.NICAdd, cluster.NIC{Name: f[0], Network: f[parts-1]})
-	return nil
+	return extend(p, "nic", cluster.NIC{Name: f[0], Network: f[parts-1]})
 }
 
 func removeNIC(p *params, v string) error {
 	if v == "" {
 		return errors.New("expected the name of a network interface, such as eth1")
 	}
-	p.set.NICDel = append(p.set.NICDel, v)
-	return nil
+	return extend(p, "nic_del", v)
 }
 
 func disabled(p *params, v string) error {
 	if v != "yes" && v != "no" {
 		return fmt.Errorf("expected yes or no, not %s", v)
 	}
-	off := v == "yes"
-	p.set.Disabled = &off
-	return nil
+	return p.put("disabled", v == "yes")
 }
 
-// postCreateRequest returns the settings that `create` must apply after the creation, and whether there are any.
-func (p *params) postCreateRequest() (r api.SetRequest, ok bool) {
-	s := p.set
-	r = api.SetRequest{OnBoot: s.OnBoot, BootOrder: s.BootOrder, Disabled: s.Disabled, Text: s.Text, NICAdd: s.NICAdd}
-	return r, s.OnBoot != nil || s.BootOrder != nil || s.Disabled != nil || s.Text != nil || len(s.NICAdd) > 0
+// postCreateRequest returns the settings that `create` must apply after the creation.
+func (p *params) postCreateRequest() api.SetRequest {
+	r := api.SetRequest{}
+	for _, key := range []string{"onboot", "bootorder", "disabled", "description", "nic"} {
+		if value, ok := p.set[key]; ok {
+			r[key] = value
+		}
+	}
+	return r
 }
 
-// parseResolver appends name servers or search domains. The value inherit selects the cluster's.
-func parseResolver(v string, to *[]string) error {
+// addResolver appends name servers or search domains. The value inherit selects the cluster's.
+func (p *params) addResolver(key, v string) error {
 	words := strings.Fields(v)
 	if len(words) == 0 {
 		return errors.New("expected an address, a domain or inherit")
@@ -113,6 +113,5 @@ func parseResolver(v string, to *[]string) error {
 	if words[0] == "inherit" {
 		words[0] = cluster.DefaultDNS
 	}
-	*to = append(*to, words...)
-	return nil
+	return extend(p, key, words...)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // TestTranscripts runs the scripts in testdata against a fake agent. They check that output and exit codes match what
@@ -204,8 +205,8 @@ func (a *fakeAgent) create(r *http.Request) any {
 	if q.Limits.RAM > 1<<40 {
 		return api.Errorf(api.CodeNoFit, "", "no host can take it: memory: needs %s", cluster.Bytes(q.Limits.RAM))
 	}
-	if strings.HasPrefix(q.IP, "192.") {
-		return api.Errorf(api.CodeUsage, "", "%s is not among the containers' addresses", q.IP)
+	if strings.HasPrefix(q.IP(), "192.") {
+		return api.Errorf(api.CodeUsage, "", "%s is not among the containers' addresses", q.IP())
 	}
 	if q.Name == "" {
 		q.Name = fmt.Sprintf("ct%d", q.ID)
@@ -214,11 +215,13 @@ func (a *fakeAgent) create(r *http.Request) any {
 		q.Hostname = q.Name
 	}
 	c := &api.Container{
-		ID: q.ID, Name: q.Name, Hostname: q.Hostname, Host: "host1", Template: q.Template, Limits: q.Limits, State: cluster.Stopped, Placement: "host1 has the most capacity",
-		OnBoot: q.OnBoot,
+		ID: q.ID, Spec: cluster.Spec{
+			Name: q.Name, Hostname: q.Hostname, Template: q.Template, Limits: q.Limits,
+			OnBoot: q.OnBoot,
+		}, Status: cluster.Status{Host: "host1", State: cluster.Stopped, Placement: "host1 has the most capacity"},
 	}
-	if q.IP != "none" {
-		c.Addresses = []string{q.IP + "/24"}
+	if q.IP() != "none" {
+		c.Addresses = []string{q.IP() + "/24"}
 	}
 	a.containers[q.ID] = c
 	return c
@@ -227,54 +230,30 @@ func (a *fakeAgent) create(r *http.Request) any {
 func (a *fakeAgent) set(c *api.Container, r *http.Request) any {
 	var q api.SetRequest
 	_ = json.NewDecoder(r.Body).Decode(&q)
-	c.Limits = q.LimitsOver(c.Limits)
-	for _, ip := range q.IPAdd {
+	patch := setting.Patch(q)
+	for _, ip := range setting.Get[[]string](patch, "ip_add") {
 		if strings.HasPrefix(ip, "192.") {
 			return api.Errorf(api.CodeUsage, "", "%s is not among the containers' addresses", ip)
 		}
 	}
-	if q.Disabled != nil {
-		c.Disabled = *q.Disabled
+	if slices.Contains(setting.Get[[]string](patch, "nameserver"), "ns") {
+		return api.Errorf(api.CodeUsage, "", "%q is no address of a name server", "ns")
 	}
-	if q.OnBoot != nil {
-		c.OnBoot = *q.OnBoot
-	}
-	if q.BootOrder != nil {
-		c.BootOrder = *q.BootOrder
-	}
-	if q.Text != nil {
-		c.Text = *q.Text
-	}
-	if q.Hostname != nil {
-		c.Hostname = *q.Hostname
-	}
-	for _, ns := range q.NameServers {
-		if ns == "ns" {
-			return api.Errorf(api.CodeUsage, "", "%q is no address of a name server", ns)
-		}
-	}
-	if q.NameServers != nil {
-		c.NameServers = q.NameServers
-	}
-	for _, n := range q.NICAdd {
+	for _, n := range setting.Get[[]cluster.NIC](patch, "nic") {
 		if n.Network == "none-such" {
 			return api.Errorf(api.CodeNotFound, "", "there is no network %q", n.Network)
 		}
 	}
-	c.NICs = append(c.NICs, q.NICAdd...)
-	c.NICs = slices.DeleteFunc(c.NICs, func(n cluster.NIC) bool { return slices.Contains(q.NICDel, n.Name) })
-	if q.Name != nil {
-		for _, o := range a.containers {
-			if o.Name == *q.Name {
-				return api.Errorf(api.CodeConflict, "", "the name %s is that of %s", *q.Name, o.Ref())
-			}
+	for _, o := range a.containers {
+		if o.Name == q["name"] {
+			return api.Errorf(api.CodeConflict, "", "the name %s is that of %s", o.Name, o.Ref())
 		}
-		c.Name = *q.Name
 	}
+	c.Spec, _ = patch.Apply(c.Spec)
+	c.NICs = slices.DeleteFunc(c.NICs, func(n cluster.NIC) bool { return slices.Contains(setting.Get[[]string](patch, "nic_del"), n.Name) })
 	now := *c
-	if q.Features != nil {
-		c.Features = c.Features.With(q.Features)
-		now.Features, now.Notes = c.Features, []string{"the change of features needs a restart"}
+	if q["feature"] != nil {
+		now.Notes = []string{"the change of features needs a restart"}
 	}
 	return now
 }
@@ -314,9 +293,9 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 	if q.CheckOnly {
 		return api.PreflightResult{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
 	}
-	op := api.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
+	op := api.Operation{Operation: cluster.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, Migration: cluster.Migration{To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
 		DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
-	}}
+	}}}}
 	if c.Name == "fuse" && q.Mode == cluster.ModeLive {
 		op.Status, op.Refused, op.Error = cluster.OpAborted, true, "process fuse (12) has a FUSE mount"
 		return op

@@ -10,12 +10,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 func capacityCommand() *cli.Command {
+	settings := append(setting.In(cluster.Limits{}), setting.In(cluster.Rules{})...)
 	return &cli.Command{
 		Name: "capacity", Usage: "show how many more containers of a given size fit in the cluster", ArgsUsage: " ",
 		Description: `Describe the container with the same flags as for 'create'. The output shows how many fit
@@ -23,17 +25,13 @@ now, how many fit after any one host fails, and which host's failure costs the m
 
 Example:
   vzcluster capacity --ram 2G --cpus 1 --group web --max-per-zone 10`,
-		Flags: append(append(flags.Limits(true), flags.Rules()...), &cli.BoolFlag{Name: "ha", Usage: "count a standby for each container"}),
+		Flags: append(flags.For(true, settings...), &cli.BoolFlag{Name: "ha", Usage: "count a standby for each container"}),
 		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			r := api.CreateRequest{HA: c.Bool("ha")}
-			var err error
-			if r.Rules, err = flags.ReadRules(c, cluster.Rules{}); err != nil {
+			spec, err := flags.Spec(c, setting.Defaults(), append(settings, setting.Find("ha"))...)
+			if err != nil {
 				return err
 			}
-			if r.Limits, err = flags.ReadLimits(c); err != nil {
-				return err
-			}
-			capacity, err := cl.Capacity(ctx, r)
+			capacity, err := cl.Capacity(ctx, api.CreateRequest{Spec: spec})
 			if err != nil {
 				return err
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -79,7 +80,7 @@ func tokenCommand() *cli.Command {
 }
 
 func createToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	ttl, err := flags.Value(c, "ttl", flags.ParseDuration)
+	ttl, err := flags.Value(c, "ttl", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}

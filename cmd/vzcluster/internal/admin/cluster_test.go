@@ -38,7 +38,7 @@ func TestJoinTokens(t *testing.T) {
 
 func TestStatus(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(), Containers: []api.Container{clitest.Web(), clitest.DB()}}
-	st.Operations = []api.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: clitest.At(0)}}
+	st.Operations = []api.Operation{{Operation: cluster.Operation{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1"}, Started: clitest.At(0)}}}
 	f := newAgent(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
 	want := `leader host1, quorum, 2 hosts (1 down)
 2 containers (1 running), reported by host1

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -185,7 +186,7 @@ func setHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 // hostSettings returns what 'host set' can change, by flag.
 func hostSettings(h api.Host) map[string]string {
 	m := map[string]string{
-		"reserve-ram": view.ExactSize(h.Reserve.RAM), "reserve-disk": view.ExactSize(h.Reserve.Disk), "reserve-cpus": cluster.Cores(h.Reserve.MilliCPU),
+		"reserve-ram": setting.ExactSize(h.Reserve.RAM), "reserve-disk": setting.ExactSize(h.Reserve.Disk), "reserve-cpus": cluster.Cores(h.Reserve.MilliCPU),
 		"max-containers": strconv.FormatInt(h.MaxContainers, 10), "power": string(h.Power.Method), "power-hook": h.Power.Hook,
 		"power-address": h.Power.Address, "power-user": h.Power.User, "power-password": h.Power.Password, "power-mac": h.Power.MAC,
 		"watts": strconv.FormatInt(h.Watts, 10),
@@ -197,7 +198,7 @@ func hostSettings(h api.Host) map[string]string {
 }
 
 func hostRequest(c *cli.Context) (r api.HostSetRequest, err error) {
-	if r.Labels, err = flags.ParseLabels(c.StringSlice("label")); err != nil {
+	if r.Labels, err = setting.ParseLabels(c.StringSlice("label")); err != nil {
 		return r, command.Usagef(c, "--label: %v", err)
 	}
 	if c.IsSet("max-containers") {
@@ -233,7 +234,7 @@ func readReserve(c *cli.Context, reserve cluster.Resources, r *api.HostSetReques
 	}
 	if c.IsSet("reserve-cpus") {
 		r.Reserve = &reserve
-		reserve.MilliCPU, err = flags.Value(c, "reserve-cpus", flags.ParseCPUs)
+		reserve.MilliCPU, err = flags.Value(c, "reserve-cpus", cluster.ParseCPUs)
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func TestDrain(t *testing.T) {
 			api.RouteDrain:           clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), clitest.Plan(cluster.OpRunning, "running", "")),
 			api.RouteLeave:           clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), clitest.Plan(cluster.OpRunning, "running", "")),
 			"GET /v1/operations/op9": clitest.Sequence(clitest.Plan(cluster.OpRunning, "done", "running"), clitest.Plan(cluster.OpDone, "done", "done")),
-			"GET /v1/operations/mig": api.Operation{ID: "mig", Status: cluster.OpDone, Result: clitest.MigrationResult()},
+			"GET /v1/operations/mig": api.Operation{Operation: cluster.Operation{ID: "mig", Status: cluster.OpDone, Migration: cluster.Migration{Result: clitest.MigrationResult()}}},
 		}
 	}
 	f := newAgent(t, answers())
@@ -73,7 +73,7 @@ func TestDrain(t *testing.T) {
 }
 
 func TestImpossibleDrain(t *testing.T) {
-	refused := api.Operation{Kind: cluster.OpDrain, Host: "host2", Status: cluster.OpDone, Error: "host2 cannot be emptied: 2 containers must stay: web: no room; big: no room"}
+	refused := api.Operation{Operation: cluster.Operation{Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "host2"}, Status: cluster.OpDone, Error: "host2 cannot be emptied: 2 containers must stay: web: no room; big: no room"}}
 	stays := []api.Container{clitest.Web(), clitest.DB(), clitest.Web()}
 	stays[2].ID, stays[2].Name = 103, "big"
 	f := newAgent(t, map[api.Route]any{api.RouteDrain: refused, api.RouteContainers: stays})
@@ -91,7 +91,7 @@ func TestImpossibleDrain(t *testing.T) {
 
 func TestForcedLeaveListsAndAsks(t *testing.T) {
 	loss := api.RemovedHost{
-		Containers: []api.Container{{ID: 101, Name: "db"}, {ID: 102, Name: "old", Trashed: clitest.At(5)}},
+		Containers: []api.Container{{ID: 101, Spec: cluster.Spec{Name: "db"}}, {ID: 102, Spec: cluster.Spec{Name: "old"}, Status: cluster.Status{Trashed: clitest.At(5)}}},
 		Volumes:    []api.Volume{{Name: "pgdata"}},
 	}
 	f := newAgent(t, map[api.Route]any{api.RouteHostRemovePreview: loss, api.RouteHostRemove: loss})

@@ -12,8 +12,8 @@ import (
 )
 
 func TestPlansAreSavedAndActedOn(t *testing.T) {
-	op := api.Operation{ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed, Steps: []cluster.Move{{Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn, Reason: "web is on h3 now"}}}
-	f := newAgent(t, map[api.Route]any{api.RouteRebalance: op, api.RoutePlanAction: op, api.RouteOperations: []api.Operation{op, {ID: "m", Kind: cluster.OpMigrate}}})
+	op := api.Operation{Operation: cluster.Operation{ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed, Plan: cluster.Plan{Steps: []cluster.Move{{Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn, Reason: "web is on h3 now"}}}}}
+	f := newAgent(t, map[api.Route]any{api.RouteRebalance: op, api.RoutePlanAction: op, api.RouteOperations: []api.Operation{op, {Operation: cluster.Operation{ID: "m", Kind: cluster.OpMigrate}}}})
 	r := f.Run("rebalance", "--save", "--partial", "--imbalance", "7")
 	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"save":true,"partial":true,"imbalance":7`) || !strings.Contains(r.Stderr, "plan approve p1") {
 		t.Errorf("exit %d: %s\n%s", r.Code, got, r.Stderr)
@@ -48,7 +48,7 @@ func TestSettingsChangeOnlyGivenFlags(t *testing.T) {
 }
 
 func TestConsolidate(t *testing.T) {
-	nothing := api.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}
+	nothing := api.Operation{Operation: cluster.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}}
 	f := newAgent(t, map[api.Route]any{api.RouteConsolidate: func() any { return nothing }})
 	if r := f.RunWith(clitest.OnTerminal, "", "consolidate", "--max", "2"); r != (clitest.Result{Stdout: "no host can be freed: none has containers\n"}) {
 		t.Errorf("nothing to do: %+v", r)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -67,9 +68,9 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 		parse func(string) (int64, error)
 	}{
 		{"containers", &q.Containers, parseQuotaCount},
-		{"cpus", &q.MilliCPU, flags.ParseCPUs},
+		{"cpus", &q.MilliCPU, cluster.ParseCPUs},
 		{"addresses", &q.Addresses, parseQuotaCount},
-		{"backups", &backups, flags.ParseSize},
+		{"backups", &backups, cluster.ParseSize},
 	} {
 		if !c.IsSet(f.name) {
 			continue
@@ -178,8 +179,8 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 // quotas returns what 'project set' can change, by flag. It omits the quotas that are not set.
 func quotas(p api.Project) map[string]string {
 	m := map[string]string{
-		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)), "ram": view.ExactSize(p.RAM),
-		"disk": view.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10), "backups": view.ExactSize(p.Backups),
+		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)), "ram": setting.ExactSize(p.RAM),
+		"disk": setting.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10), "backups": setting.ExactSize(p.Backups),
 	}
 	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
 	m["ports"] = string(p.Ports)

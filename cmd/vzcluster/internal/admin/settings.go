@@ -117,7 +117,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	}
 	for name, to := range map[string]*int64{"hold": &a.HoldMS, "cool-down": &a.CoolDownMS, "idle": &a.IdleMS, "rest": &a.RestMS} {
 		if c.IsSet(name) {
-			d, err := flags.Value(c, name, flags.ParseDuration)
+			d, err := flags.Value(c, name, cluster.ParseDuration)
 			if err != nil {
 				return err
 			}
@@ -126,7 +126,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	}
 	for name, to := range map[string]*cluster.BitRate{"host-migration-rate": &p.HostMoveRate, "migration-rate": &p.MoveRate} {
 		if c.IsSet(name) {
-			if *to, err = flags.Value(c, name, api.ParseRate); err != nil {
+			if *to, err = flags.Value(c, name, cluster.ParseRate); err != nil {
 				return err
 			}
 		}

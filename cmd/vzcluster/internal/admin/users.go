@@ -184,7 +184,7 @@ func removeUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 }
 
 func createAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	ttl, err := flags.Value(c, "ttl", flags.ParseDuration)
+	ttl, err := flags.Value(c, "ttl", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func saved() api.Backup {
 }
 
 func done(kind cluster.OperationKind, job cluster.BackupJob) api.Operation {
-	return api.Operation{ID: "op1", Kind: kind, Status: cluster.OpDone, Container: 101, From: "host1", Backup: &job}
+	return api.Operation{Operation: cluster.Operation{ID: "op1", Kind: kind, Status: cluster.OpDone, Container: 101, From: "host1", Backup: &job}}
 }
 
 func posted(f *clitest.Agent) string {

@@ -65,7 +65,7 @@ Examples:
 }
 
 func addSchedule(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	every, err := flags.Value(c, "every", flags.ParseDuration)
+	every, err := flags.Value(c, "every", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func idleSchedules(ctx context.Context, cl *client.Client, schedules ...api.Back
 		selector := cluster.BackupSelector{Project: s.Project, Labels: s.Labels}
 		complete := cl.SelectedProject() == "" || cl.SelectedProject() == s.Project
 		idle[s.Name] = complete && !slices.ContainsFunc(containers, func(c api.Container) bool {
-			return selector.Matches(&cluster.Container{Project: cluster.StoredProject(c.Project), Labels: c.Labels})
+			return selector.Matches(&cluster.Container{Project: cluster.StoredProject(c.Project), Spec: cluster.Spec{Labels: c.Labels}})
 		})
 	}
 	return idle

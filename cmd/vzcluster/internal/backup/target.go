@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
@@ -90,7 +91,7 @@ func addTarget(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 }
 
 func targetRequest(ctx context.Context, e *command.Env, c *cli.Context) (r api.BackupTargetRequest, err error) {
-	r = api.BackupTargetRequest{Name: c.Args().First(), URL: api.CleanPath(c.Args().Get(1)), AccessKey: c.String("access-key"), Region: c.String("region")}
+	r = api.BackupTargetRequest{Name: c.Args().First(), URL: setting.CleanPath(c.Args().Get(1)), AccessKey: c.String("access-key"), Region: c.String("region")}
 	for _, f := range []struct {
 		flag, prompt string // only a secret of one line has a prompt
 		value        *string

@@ -22,15 +22,17 @@ func WriteFile(t *testing.T, name, content string) {
 
 func Web() api.Container {
 	return api.Container{
-		ID: 101, Name: "web", Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Template: "debian-12", Digest: "sha256:abc",
-		Limits:   cluster.Limits{RAM: 512 << 20, MilliCPU: 1500, CPUUnits: 1024, Disk: 2 << 30},
-		Hostname: "web", Addresses: []string{"10.77.0.5/16"}, MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20,
-		Labels: map[string]string{"tier": "front"}, Created: At(0), Placement: "host2 has the most room",
+		ID: 101, Spec: cluster.Spec{
+			Name: "web", Template: "debian-12",
+			Limits:   cluster.Limits{RAM: 512 << 20, MilliCPU: 1500, CPUUnits: 1024, Disk: 2 << 30},
+			Hostname: "web", Addresses: []string{"10.77.0.5/16"},
+			Labels: map[string]string{"tier": "front"},
+		}, Status: cluster.Status{Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Digest: "sha256:abc", MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20, Created: At(0), Placement: "host2 has the most room"},
 	}
 }
 
 func DB() api.Container {
-	return api.Container{ID: 102, Name: "db", Host: "host1", Generation: 1, State: cluster.Stopped, Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}}
+	return api.Container{ID: 102, Spec: cluster.Spec{Name: "db", Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}}, Status: cluster.Status{Host: "host1", Generation: 1, State: cluster.Stopped}}
 }
 
 func Hosts() []api.Host {
@@ -61,7 +63,7 @@ func MigrationResult() *cluster.MoveResult {
 }
 
 func Plan(status cluster.OperationStatus, steps ...string) api.Operation {
-	op := api.Operation{ID: "op9", Kind: cluster.OpDrain, Host: "host2", Status: status, Started: At(0)}
+	op := api.Operation{Operation: cluster.Operation{ID: "op9", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "host2"}, Status: status, Started: At(0)}}
 	for i, s := range steps {
 		m := cluster.Move{Container: 101 + i, Name: []string{"web", "db"}[i], From: "host2", To: "host1", Why: "room", Status: s}
 		if s == "done" {

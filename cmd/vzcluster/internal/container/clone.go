@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
@@ -51,16 +52,16 @@ Examples:
 
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: flags.Paths(c, "unbind")}
-	if r.MountAdd, err = api.ParseVolumes(c.StringSlice("volume")); err != nil {
+	if r.Volume, err = setting.ParseVolumes(c.StringSlice("volume")); err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
 	if r.ID, r.Name, err = flags.IDOrName(c, c.Args().Get(1)); err != nil {
 		return r, err
 	}
-	if r.IP, err = flags.Value(c, "ip", api.ParseIP); err != nil {
+	if r.IP, err = flags.Value(c, "ip", setting.ParseIP); err != nil {
 		return r, err
 	}
-	if r.Labels, err = flags.ParseLabels(c.StringSlice("label")); err != nil {
+	if r.Labels, err = setting.ParseLabels(c.StringSlice("label")); err != nil {
 		return r, command.Usagef(c, "--label: %v", err)
 	}
 	r.TaskRequest, err = taskRequest(c)

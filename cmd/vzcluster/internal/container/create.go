@@ -51,7 +51,7 @@ Examples:
   vzcluster run cache --template redis -e TZ=UTC -- redis-server --save 60 1
   vzcluster run --name node --count 3`,
 		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+			wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 			if err != nil {
 				return err
 			}

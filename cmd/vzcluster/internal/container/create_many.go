@@ -52,7 +52,7 @@ func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 
 // waitAllRunning waits until all placed containers are running. It skips those that wait for capacity.
 func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, made []api.Created) error {
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		if m.Host == "" {
 			continue
 		}
-		ct := api.Container{ID: m.ID, Name: m.Name, Project: m.Project, Host: m.Host, State: m.State}
+		ct := api.Container{ID: m.ID, Spec: cluster.Spec{Name: m.Name}, Project: m.Project, Status: cluster.Status{Host: m.Host, State: m.State}}
 		now, err := WaitRunning(ctx, e, cl, ct, wait)
 		if err != nil {
 			return err

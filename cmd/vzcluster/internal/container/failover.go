@@ -47,7 +47,7 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if err != nil {
 		return err
 	}
-	if !old.HA.Enabled() {
+	if !old.HighlyAvailable() {
 		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Key()+" --ha'", "%s (%d) has no standby", old.Key(), old.ID)
 	}
 	loses := "its memory and snapshots"

@@ -25,7 +25,7 @@ func TestResolverFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"nameserver":["10.0.0.1","10.0.0.2"]}`,
 		"set web --searchdomain a.org --searchdomain b.org":    `{"searchdomain":["a.org","b.org"]}`,
-		"create web --template t --nameserver default":         `"nameserver":["default"]`,
+		"set web --nameserver default":                         `{"nameserver":[]}`,
 		"create web --template t --searchdomain a.org --ip no": ``,
 	} {
 		n := len(f.Requests)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -59,7 +60,7 @@ func start(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	if err := runAction(ctx, e, c, cl, "start"); err != nil || !c.Bool("wait") {
 		return err
 	}
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}
@@ -212,14 +213,14 @@ func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 // runAction applies an action such as "stop" to each selected container and prints the results. An unknown name fails
 // the command before anything is changed.
 func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string) error {
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}
 	wait = max(wait, time.Nanosecond) // 0 would be the agent's default
 	r := api.ActionRequest{Wait: api.Duration(wait), Force: c.Bool("force"), Now: c.Bool("now")}
 	if c.IsSet("grace") {
-		grace, err := flags.Value(c, "grace", flags.ParseDuration)
+		grace, err := flags.Value(c, "grace", cluster.ParseDuration)
 		if err != nil {
 			return err
 		}

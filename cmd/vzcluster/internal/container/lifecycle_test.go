@@ -25,7 +25,7 @@ func TestFailoverRefusesBeforeItAsks(t *testing.T) {
 
 func TestCreate(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteCreate: clitest.Web(), api.RouteTemplates: []api.Template{{Name: "only"}}})
-	base := api.CreateRequest{Template: "only", IP: "auto", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}
+	base := api.CreateRequest{Spec: cluster.Spec{Template: "only", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}}
 	for args, change := range map[string]func(*api.CreateRequest){
 		"create":                              func(*api.CreateRequest) {},
 		"create 105":                          func(r *api.CreateRequest) { r.ID = 105 },
@@ -36,9 +36,9 @@ func TestCreate(t *testing.T) {
 		"create --template debian-12":         func(r *api.CreateRequest) { r.Template = "debian-12" },
 		"create --swap 1G --cpus .5":          func(r *api.CreateRequest) { r.Limits.Swap, r.Limits.MilliCPU = 1<<30, 500 },
 		"create --cpuunits 10 --disk 1.5T":    func(r *api.CreateRequest) { r.Limits.CPUUnits, r.Limits.Disk = 10, 3<<39 },
-		"create --ip none --host host3":       func(r *api.CreateRequest) { r.IP, r.Host = "none", "host3" },
-		"create --label a=b,c --label d=":     func(r *api.CreateRequest) { r.Labels = map[string]string{"a": "b,c", "d": ""} },
-		"create --hostname h --ip 10.77.0.99": func(r *api.CreateRequest) { r.Hostname, r.IP = "h", "10.77.0.99" },
+		"create --ip none --host host3":       func(r *api.CreateRequest) { r.Addresses, r.Host = []string{"none"}, "host3" },
+		"create --label a=b,c --label d=":     func(r *api.CreateRequest) { r.Labels = map[string]string{"a": "b,c"} },
+		"create --hostname h --ip 10.77.0.99": func(r *api.CreateRequest) { r.Hostname, r.Addresses = "h", []string{"10.77.0.99"} },
 		"create --cpu-mask 0-3 --numa 0 --pids 0": func(r *api.CreateRequest) {
 			r.Limits.CPUMask, r.Limits.NUMANodes, r.Limits.PIDs = "0-3", "0", 0
 		},
@@ -49,7 +49,7 @@ func TestCreate(t *testing.T) {
 			r.Limits.IOWeight, r.Limits.ReadRate, r.Limits.WriteRate, r.Limits.ReadIOPS, r.Limits.WriteIOPS = 300, 10<<20, 5<<20, 100, 50
 		},
 		"create --publish 8080:80 --firewall none": func(r *api.CreateRequest) {
-			r.Publish, r.Firewall = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}, &cluster.Firewall{}
+			r.Ports, r.Firewall = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}, &cluster.Firewall{}
 		},
 		"run web": func(r *api.CreateRequest) { r.Name, r.Start = "web", true },
 	} {

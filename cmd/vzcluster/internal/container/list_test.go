@@ -83,7 +83,7 @@ last migration  host1 -> host2, live, downtime 143 ms, total 2100 ms, 3M
 	}
 	for args, want := range map[string]string{
 		"set web --ram 1G":                    `{"ram":1073741824}`,
-		"set web --cpus 0 --swap 0":           `{"swap":0,"cpus":0}`,
+		"set web --cpus 0 --swap 0":           `{"cpus":0,"swap":0}`,
 		"set web --name db --hostname h":      `{"hostname":"h","name":"db"}`,
 		"set web --label a=b --label c=":      `{"labels":{"a":"b","c":""}}`,
 		"set --cpuunits 5 web --disk 1G":      `{"cpuunits":5,"disk":1073741824}`,

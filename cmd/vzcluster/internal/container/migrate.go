@@ -134,7 +134,7 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 		r.Mode = cluster.ModeOffline
 	}
 	if c.IsSet("max-downtime") {
-		d, err := flags.Value(c, "max-downtime", flags.ParseDowntime)
+		d, err := flags.Value(c, "max-downtime", cluster.ParseDowntime)
 		if err != nil {
 			return r, err
 		}

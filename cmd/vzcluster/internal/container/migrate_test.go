@@ -14,7 +14,7 @@ import (
 )
 
 func TestMigrate(t *testing.T) {
-	op := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0)}
+	op := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0)}}
 	committed, done := op, op
 	committed.Status, done.Status, done.Result = cluster.OpCommitted, cluster.OpDone, clitest.MigrationResult()
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: clitest.Sequence(op, committed, done)})
@@ -28,7 +28,7 @@ func TestMigrate(t *testing.T) {
 }
 
 func TestMigrateWide(t *testing.T) {
-	op := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", To: "host1", Mode: "live"}
+	op := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}}}
 	done := op
 	done.Status, done.Result = cluster.OpDone, clitest.MigrationResult()
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: done})
@@ -46,7 +46,7 @@ dump       80 ms
 
 // stagedMigration returns a migration that advances one stage per poll.
 func stagedMigration() (started api.Operation, seen func() any) {
-	started = api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0)}
+	started = api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0)}}
 	done := started
 	done.Status, done.Result, done.Ended = cluster.OpDone, clitest.MigrationResult(), clitest.At(2)
 	stages := []cluster.Stage{{Name: "copying the layer", Bytes: 120 << 20, Of: 480 << 20}, {Name: "copying the memory, round 2", Bytes: 5}, {Name: "frozen, the rest is sent"}, {Name: "on host1, clearing up"}}
@@ -102,7 +102,7 @@ func TestWatch(t *testing.T) {
 }
 
 func TestMigrateStopped(t *testing.T) {
-	done := api.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: clitest.MigrationResult()}
+	done := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", Migration: cluster.Migration{To: "host2", Mode: "offline", Result: clitest.MigrationResult()}}}
 	done.Result.To, done.Result.DowntimeMS = "host2", 0
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: done})
 	if r := f.Run("migrate", "bx"); r != (clitest.Result{Stdout: "bx was migrated to host2 (not running)\n"}) {
@@ -111,7 +111,7 @@ func TestMigrateStopped(t *testing.T) {
 }
 
 func TestMigrateJSON(t *testing.T) {
-	done := api.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", To: "host1", Mode: "offline", Result: clitest.MigrationResult()}
+	done := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "offline", Result: clitest.MigrationResult()}}}
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: done})
 	fields := func(text string) []string {
 		var m map[string]any
@@ -136,7 +136,7 @@ func TestMigrateJSON(t *testing.T) {
 }
 
 func TestMigrateFails(t *testing.T) {
-	aborted := api.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", To: "host1", Error: "criu was killed"}
+	aborted := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", Migration: cluster.Migration{To: "host1"}, Error: "criu was killed"}}
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: aborted})
 	if r := f.Run("migrate", "web"); r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, "migration of web was rolled back; it is still on host2: criu was killed") {
 		t.Errorf("aborted: %+v", r)
@@ -175,8 +175,8 @@ func TestMigrateCheck(t *testing.T) {
 }
 
 func TestMigrateFallsBackToPostCopy(t *testing.T) {
-	refused := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, To: "host1", Mode: cluster.ModeLive}
-	done := api.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Mode: cluster.ModePostCopy, Result: clitest.MigrationResult()}
+	refused := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, Migration: cluster.Migration{To: "host1", Mode: cluster.ModeLive}}}
+	done := api.Operation{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Migration: cluster.Migration{Mode: cluster.ModePostCopy, Result: clitest.MigrationResult()}}}
 	for _, c := range []struct {
 		mode    string
 		allowed bool

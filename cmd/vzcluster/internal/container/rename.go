@@ -8,8 +8,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -32,8 +32,7 @@ func renameCommand() *cli.Command {
 Example:
   vzcluster rename web www`,
 		Action: updateAction(2, 2, func(c *cli.Context) (api.SetRequest, error) {
-			name := c.Args().Get(1)
-			return api.SetRequest{Name: &name}, nil
+			return api.SetRequest{"name": c.Args().Get(1)}, nil
 		}),
 	}
 }
@@ -46,7 +45,7 @@ func labelCommand() *cli.Command {
 Example:
   vzcluster label web tier=front zone=`,
 		Action: updateAction(2, -1, func(c *cli.Context) (api.SetRequest, error) {
-			labels, err := flags.ParseLabels(view.Strings(c.Args().Tail(), func(pair string) string {
+			labels, err := setting.ParseLabels(view.Strings(c.Args().Tail(), func(pair string) string {
 				if key, remove := strings.CutSuffix(pair, "-"); remove && !strings.Contains(key, "=") {
 					return key + "="
 				}
@@ -55,7 +54,7 @@ Example:
 			if err != nil {
 				return api.SetRequest{}, command.Usagef(c, "%v", err)
 			}
-			return api.SetRequest{Labels: labels}, nil
+			return api.SetRequest{"labels": labels}, nil
 		}),
 	}
 }

@@ -45,14 +45,14 @@ func TestCreateManyWithRules(t *testing.T) {
 
 // `set` changes only the given rules, and removes those set to none.
 func TestSetRules(t *testing.T) {
-	old := api.Container{ID: 101, Name: "web", Rules: cluster.Rules{
+	old := api.Container{ID: 101, Spec: cluster.Spec{Name: "web", Rules: cluster.Rules{
 		Group: "web", MaxPerHost: 2, Pinned: "h1", Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
-	}}
+	}}}
 	f := newAgent(t, map[api.Route]any{api.RouteContainer: old, api.RouteSet: old})
 	if r := f.Run("set", "web", "--max-per-host", "1", "--constraint", "none", "--pin", "none"); r.Code != 0 {
 		t.Fatal(r.Stderr)
 	}
-	if got := f.LastBody(); !strings.Contains(got, `"group":"web","max_per_host":1,`) {
+	if got := f.LastBody(); got != `{"constraint":[],"max_per_host":1,"pin":""}` {
 		t.Errorf("the request is %s", got)
 	}
 	if r := f.Run("show", "web"); !strings.Contains(r.Stdout, "pinned to h1") || !strings.Contains(r.Stdout, "at most 2 containers of its group per host") {

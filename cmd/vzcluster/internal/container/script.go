@@ -56,7 +56,7 @@ CTID.postumount from DIR (default: /etc/vz/conf).`,
 }
 
 func setScript(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	limit, err := flags.Value(c, "timeout", flags.ParseDuration)
+	limit, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}

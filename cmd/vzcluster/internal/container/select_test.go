@@ -13,7 +13,7 @@ import (
 
 func TestSelectors(t *testing.T) {
 	all := []api.Container{clitest.Web(), clitest.DB()}
-	migration := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: clitest.MigrationResult()}
+	migration := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Migration: cluster.Migration{Result: clitest.MigrationResult()}}}
 	for args, want := range map[string]string{
 		"stop --all":                            "web db",
 		"stop -l tier=front":                    "web",

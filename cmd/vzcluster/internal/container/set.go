@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -42,9 +43,18 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 	if len(names) > 1 && c.IsSet("name") {
 		return command.Usagef(c, "--name cannot be used with several containers")
 	}
-	r, err := flags.SetRequest(c)
+	patch, err := flags.Patch(c, setting.Where((*setting.Setting).ForSet)...)
 	if err != nil {
 		return err
+	}
+	if err := flags.CheckNames(patch); err != nil {
+		return command.Usagef(c, "--%v", err)
+	}
+	update := func(name string) (api.Container, error) {
+		if len(patch) == 0 {
+			return cl.Container(ctx, name)
+		}
+		return cl.Set(ctx, name, api.SetRequest(patch))
 	}
 	inside, files, err := flags.ProvisionRequest(e, c)
 	if err != nil {
@@ -52,18 +62,18 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 	}
 	return change(ctx, e, c, cl, names, provisioned(inside), func(name string) (api.Container, error) {
 		if !files {
-			return Update(ctx, c, cl, name, r)
+			return update(name)
 		}
 		first := inside
-		first.Check = true // check first, because Update may still fail
+		first.Check = true // check first, because update may still fail
 		if err := cl.Customize(ctx, name, first); err != nil {
 			return api.Container{}, err
 		}
-		ct, err := Update(ctx, c, cl, name, r)
+		ct, err := update(name)
 		if err != nil {
 			return ct, err
 		}
-		return ct, cl.Customize(ctx, strconv.Itoa(ct.ID), inside) // Update may have renamed it
+		return ct, cl.Customize(ctx, strconv.Itoa(ct.ID), inside) // update may have renamed it
 	})
 }
 
@@ -110,28 +120,8 @@ func provisioned(r api.CustomizeRequest) (done []string) {
 	return done
 }
 
-// Update sends r, together with the placement rules that the flags change, for one container.
-func Update(ctx context.Context, c *cli.Context, cl *client.Client, name string, r api.SetRequest) (api.Container, error) {
-	if !hasFlagsExcept(c, command.SelectorFlags(), flags.Provision()) {
-		return cl.Container(ctx, name)
-	}
-	if flags.HasRules(c) {
-		now, err := cl.Container(ctx, name)
-		if err != nil {
-			return now, err
-		}
-		rules, err := flags.ReadRules(c, now.Rules)
-		if err != nil {
-			return now, err
-		}
-		r.Rules = &rules
-	}
-	return cl.Set(ctx, name, r)
-}
-
-// hasFlagsExcept reports whether any flag is set other than those in but.
-func hasFlagsExcept(c *cli.Context, but ...[]cli.Flag) bool {
-	ignored := slices.Concat(but...)
+// hasFlagsExcept reports whether any flag is set other than those that are ignored.
+func hasFlagsExcept(c *cli.Context, ignored []cli.Flag) bool {
 	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool {
 		return !slices.ContainsFunc(ignored, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
 	})

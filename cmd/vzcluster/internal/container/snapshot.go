@@ -19,7 +19,7 @@ func taskTimeoutFlag() cli.Flag {
 }
 
 func taskRequest(c *cli.Context) (api.TaskRequest, error) {
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	return api.TaskRequest{Wait: api.Duration(wait)}, err
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -60,7 +61,7 @@ Example:
 }
 
 func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -243,7 +244,7 @@ func TestDemoHTTP(t *testing.T) {
 func TestPickHalf(t *testing.T) {
 	var cts []api.Container
 	for name, host := range map[string]string{"a": "h1", "b": "h1", "keep": "h1", "c": "h2", "d": "h2", "e": "h3", "f": "h3", "g": "h3", "h": "h3"} {
-		cts = append(cts, api.Container{Name: name, Host: host})
+		cts = append(cts, api.Container{Spec: cluster.Spec{Name: name}, Status: cluster.Status{Host: host}})
 	}
 	slices.SortFunc(cts, func(a, b api.Container) int { return strings.Compare(a.Name, b.Name) })
 	gone := pickHalf(cts, "keep")
@@ -326,7 +327,7 @@ func TestFormatting(t *testing.T) {
 		{ago(49 * time.Hour), "49 hours ago"},
 		{lastLine("one\ntwo \n\n"), "two"},
 		{lastLine(""), "-"},
-		{address(api.Container{Addresses: []string{"10.1.2.3/16"}}), "10.1.2.3"},
+		{address(api.Container{Spec: cluster.Spec{Addresses: []string{"10.1.2.3/16"}}}), "10.1.2.3"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%q, want %q", c.got, c.want)

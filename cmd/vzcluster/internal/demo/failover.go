@@ -55,7 +55,7 @@ func (d *demo) failOver(ctx context.Context) error {
 func (d *demo) protect(ctx context.Context, name string) (api.Container, error) {
 	start := time.Now()
 	if err := d.withClient(d.lab.Hosts()[0], func(cl *client.Client) error {
-		_, err := cl.Set(ctx, name, api.SetRequest{HA: new(true)})
+		_, err := cl.Set(ctx, name, api.SetRequest{"ha": true})
 		return err
 	}); err != nil {
 		return api.Container{}, err

@@ -133,8 +133,10 @@ func createRequest(name string) api.CreateRequest {
 		ports = append(ports, cluster.PublishedPort{Host: redisPort, Container: 6379, Proto: "tcp"}, cluster.PublishedPort{Host: sshPort, Container: 22, Proto: "tcp"})
 	}
 	return api.CreateRequest{
-		Name: name, Template: recipe, Start: true, Publish: ports,
-		Limits: cluster.Limits{RAM: 256 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 512 << 20},
+		Spec: cluster.Spec{
+			Name: name, Template: recipe, Ports: ports,
+			Limits: cluster.Limits{RAM: 256 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 512 << 20},
+		}, Start: true,
 	}
 }
 
@@ -194,7 +196,7 @@ func address(ct api.Container) string {
 
 // pageAt returns the address at which a host serves the page of a container.
 func (d *demo) pageAt(host string, ct api.Container) string {
-	return fmt.Sprint(d.lab.Address(host), ":", createRequest(ct.Name).Publish[0].Host)
+	return fmt.Sprint(d.lab.Address(host), ":", createRequest(ct.Name).Ports[0].Host)
 }
 
 // checkHTTP has the machine outside fetch a page from each container.

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -23,7 +24,7 @@ func userDataFlag() cli.Flag {
 }
 
 // cloudTemplate replaces DefaultTemplate for a container with user data.
-const cloudTemplate = DefaultTemplate + "-cloud"
+const cloudTemplate = setting.DefaultTemplate + "-cloud"
 
 // readUserDataFlag returns the content of the file that --user-data names, or "" without the flag.
 func readUserDataFlag(c *cli.Context) (data string, err error) {

@@ -3,6 +3,8 @@ package help
 import (
 	"slices"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // Selection is a heading and the names of the commands or flags below it.
@@ -12,6 +14,16 @@ type Selection struct {
 }
 
 func selection(title, names string) Selection { return Selection{title, strings.Fields(names)} }
+
+// settings selects the flags of a group of container settings, between the flags first and last.
+func settings(group, first, last string) Selection {
+	for _, s := range setting.All() {
+		if s.Group == group {
+			first += " " + s.Flag()
+		}
+	}
+	return selection(group, first+" "+last)
+}
 
 // FirstScreen returns the commands that the first help screen shows.
 func FirstScreen() []Selection {
@@ -27,27 +39,24 @@ func FlagGroups(command string) []Selection {
 	switch command {
 	case "create", "run", "place", "set", "capacity":
 		return []Selection{
-			selection("Common flags", "template ram cpus disk publish volume host ha wait why"),
+			settings(setting.Common, "template ram cpus disk publish volume host", "wait why"),
 			selection("Selecting containers", "selector all"),
-			selection("Names and labels", "name hostname label description count"),
+			settings(setting.Names, "", "count"),
 			selection("Logins, time zone and cloud-init", "ssh-key password timezone user-data"),
-			selection("Application", "env env-file unset-env entrypoint command user workdir stop-signal"),
-			selection("Starting", "onboot bootorder restart disabled timeout"),
-			selection("Network", "network ip ip-add ip-del nic-add nic-del unpublish firewall nameserver searchdomain net-in net-out"),
-			selection("Mounts and devices", "bind unbind feature"),
-			selection("Memory and CPU", "swap guarantee ram-soft cpuunits cpu-count cpu-mask numa pids"),
-			selection("Disk", "inodes io-weight read-rate write-rate read-iops write-iops"),
-			selection("Usage warnings", "disk-soft inodes-soft open-files-soft sockets-soft"),
-			selection("Placement", "constraint affinity group max-per-host max-per-zone policy priority preempt wait-for-capacity"),
-			selection("Migration and failover", "pin stay max-downtime window rpo max-lag"),
+			settings(setting.Application, "env env-file", ""),
+			settings(setting.Starting, "", "timeout"),
+			settings(setting.Network, "", ""), settings(setting.Mounts, "", ""), settings(setting.Compute, "", ""),
+			settings(setting.Disk, "", ""), settings(setting.Warnings, "", ""),
+			settings(setting.Placement, "", "wait-for-capacity"),
+			settings(setting.Migration, "", ""),
 		}
 	case "import":
 		return []Selection{
 			selection("Common flags", "name start dry-run ip network host ram cpus disk"),
 			selection("Other settings", "config acl-id hostname label feature"),
-			selection("Memory and CPU", "swap ram-soft cpuunits cpu-count cpu-mask numa pids"),
-			selection("Disk and network", "inodes io-weight read-rate write-rate read-iops write-iops net-in net-out"),
-			selection("Usage warnings", "disk-soft inodes-soft open-files-soft sockets-soft"),
+			settings(setting.Compute, "", ""),
+			{"Disk and network", settings(setting.Disk, "", "net-in net-out net-reserved").Names},
+			settings(setting.Warnings, "", ""),
 		}
 	case "ls":
 		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -36,7 +36,7 @@ data that it could not import.
 Examples:
   vzcluster import web.tar.gz --start
   vzcluster import vzdump-lxc-105.tar.zst --name db --ip auto`,
-		Flags: slices.Concat(flags.Limits(false), shared, []cli.Flag{
+		Flags: slices.Concat(flags.For(false, setting.In(cluster.Limits{})...), shared, []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "container `NAME` (default: its old name)"},
 			&cli.StringFlag{Name: "ip", Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)"},
 			&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)"},
@@ -108,24 +108,7 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 		return err
 	}
 	r.ID, r.Name, r.Hostname, r.Host = id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
-	if c.IsSet("ip") {
-		if r.IP, err = flags.Value(c, "ip", api.ParseIP); err != nil {
-			return err
-		}
-	}
-	features, err := api.ParseFeatures(c.StringSlice("feature"))
-	if err != nil {
-		return command.Usagef(c, "--feature: %v", err)
-	}
-	labels, err := flags.ParseLabels(c.StringSlice("label"))
-	if err != nil {
-		return command.Usagef(c, "--label: %v", err)
-	}
-	if r.Features = r.Features.With(features); r.Labels == nil {
-		r.Labels = labels
-	}
-	maps.Copy(r.Labels, labels)
-	r.Limits, err = flags.ReadLimitsOver(c, r.Limits)
+	r.Spec, err = flags.Spec(c, r.Spec, append(setting.In(cluster.Limits{}), setting.Find("ip"), setting.Find("feature"), setting.Find("labels"))...)
 	return err
 }
 
@@ -135,8 +118,8 @@ func showPlan(e *command.Env, c *cli.Context, p *plan) error {
 	}
 	r, l := p.request, p.request.Limits
 	return e.Show(c, map[string]any{"container": r, "notes": p.notes}, view.View{Names: []string{r.Name}, Fields: []string{
-		"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus", cluster.Cores(l.MilliCPU),
+		"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus", cluster.Cores(int64(l.MilliCPU)),
 		"disk", cluster.Bytes(l.Disk), "data", cluster.Bytes(p.dump.bytes), "network", cmp.Or(r.Network, cluster.DefaultNetwork),
-		"ip", cmp.Or(r.IP, "auto"), "features", strings.Join(r.Features, ", "),
+		"ip", cmp.Or(r.IP(), "auto"), "features", strings.Join(r.Features, ", "),
 	}})
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // Options describes an import.
@@ -79,7 +80,7 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 	if err := o.Change(&p.request); err != nil {
 		return nil, err
 	}
-	if p.request.IP == old.IP {
+	if p.request.IP() == old.IP() {
 		p.notes = append(p.notes, addressNotes...)
 	} else {
 		p.ExactAddresses = true // the user has chosen them
@@ -181,7 +182,7 @@ func (p *plan) dropRefusedFeature(refusal string) bool {
 
 // dropRefusedSetting gives its default to the old setting that a refusal names, and reports whether there was one.
 func (p *plan) dropRefusedSetting(refusal string) bool {
-	r, l, usual := &p.request, &p.request.Limits, api.DefaultLimits()
+	r, l, usual := &p.request, &p.request.Limits, setting.Defaults().Limits
 	for _, s := range []struct {
 		name, phrase string
 		reset        func() bool

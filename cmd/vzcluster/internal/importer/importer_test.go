@@ -78,11 +78,11 @@ func (a *agent) create(r *http.Request) any {
 		return api.Errorf(api.CodeDenied, "", "user ann may not set a CPU mask")
 	case req.ID == 101:
 		return api.Errorf(api.CodeConflict, "", "the CTID is taken by container 101")
-	case strings.Contains(req.IP, "10.77.0.9"):
+	case strings.Contains(req.IP(), "10.77.0.9"):
 		return api.Errorf(api.CodeConflict, "", "the address 10.77.0.9 is taken by container 101; choose another address, or auto")
 	}
 	a.created = &req
-	return api.Container{ID: 102, Name: req.Name}
+	return api.Container{ID: 102, Spec: cluster.Spec{Name: req.Name}}
 }
 
 func (a *agent) receive(r *http.Request) any {
@@ -129,10 +129,12 @@ func TestIncusAndLXDExports(t *testing.T) {
 	for _, file := range []string{"incus-export.tar.gz", "lxc-export.tar.gz"} {
 		a := newAgent(t)
 		a.expect(t, api.CreateRequest{
-			Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, IP: "10.77.0.50", OnBoot: cluster.BootYes,
-			Features: cluster.Features{"nesting", "tun"}, Labels: map[string]string{"team": "shop"},
-			Application: cluster.Application{Env: map[string]string{"MODE": "live"}},
-			Limits:      cluster.Limits{RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6},
+			Spec: cluster.Spec{
+				Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, Addresses: []string{"10.77.0.50"}, OnBoot: cluster.BootYes,
+				Features: cluster.Features{"nesting", "tun"}, Labels: map[string]string{"team": "shop"},
+				Application: cluster.Application{Env: map[string]string{"MODE": "live"}},
+				Limits:      cluster.Limits{RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6},
+			},
 		}, []string{
 			"the snapshots before", "snapshots.schedule=@daily", "the device data", "the device http",
 			"the MAC address 00:16:3e:01:02:03",
@@ -205,12 +207,14 @@ func TestProxmoxDumps(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := newAgent(t)
 			a.expect(t, api.CreateRequest{
-				ID: 105, Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database", OnBoot: cluster.BootYes,
-				IP: "10.77.0.5,fd00::5", NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}}, Features: cluster.Features{"nesting"},
-				NameServers: []string{"10.77.0.2", "10.77.0.3"}, SearchDomains: []string{"example.com"},
-				Labels: map[string]string{"prod": "true", "shop": "true"},
-				Limits: cluster.Limits{
-					RAM: 2 << 30, Swap: 512 << 20, MilliCPU: 1500, CPUCount: 4, CPUUnits: 2048, Disk: 12 << 30, PIDs: 4096, NetIn: 8 << 20, NetOut: 8 << 20,
+				ID: 105, Spec: cluster.Spec{
+					Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database", OnBoot: cluster.BootYes,
+					Addresses: []string{"10.77.0.5,fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}}, Features: cluster.Features{"nesting"},
+					NameServers: []string{"10.77.0.2", "10.77.0.3"}, SearchDomains: []string{"example.com"},
+					Labels: map[string]string{"prod": "true", "shop": "true"},
+					Limits: cluster.Limits{
+						RAM: 2 << 30, Swap: 512 << 20, MilliCPU: 1500, CPUCount: 4, CPUUnits: 2048, Disk: 12 << 30, PIDs: 4096, NetIn: 8 << 20, NetOut: 8 << 20,
+					},
 				},
 			}, []string{
 				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the feature fuse", "the mount point /var/lib/db", "mp1=", "mp2=", "net1 mtu=9000",
@@ -236,13 +240,15 @@ DEVNODES="sda:rw"
 IP_ADDRESS="10.77.0.9 fd00::9 203.0.113.1"
 `})
 	want := api.CreateRequest{
-		Name: "old-mail", Hostname: "mail.example.com", Template: cluster.ImportedSysV, IP: "auto4,fd00::9",
-		Limits: cluster.Limits{RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096},
+		Spec: cluster.Spec{
+			Name: "old-mail", Hostname: "mail.example.com", Template: cluster.ImportedSysV, Addresses: []string{"auto4,fd00::9"},
+			Limits: cluster.Limits{RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096},
+		},
 	}
 	always := []string{"KMEMSIZE", "DEVNODES=/dev/sda", "the name Old_Mail", "/etc/vzdump/vps.mount"}
 	newAgent(t).expect(t, want, append(always, "CTID 101", "the disk size 10M", "the address 10.77.0.9", "the address 203.0.113.1"), file)
 
-	want.ID, want.Name, want.IP, want.Network, want.Limits.Disk, want.Limits.PIDs = 300, "mail", "192.0.2.7", "dmz", 5<<30, 0
+	want.ID, want.Name, want.Addresses, want.Network, want.Limits.Disk, want.Limits.PIDs = 300, "mail", []string{"192.0.2.7"}, "dmz", 5<<30, 0
 	newAgent(t).expect(t, want, always, file, "300", "--name", "mail", "--ip", "192.0.2.7", "--network", "dmz", "--disk", "5G", "--pids", "0")
 }
 

@@ -66,7 +66,7 @@ func (n nic) network(all []api.Network) (api.Network, bool) {
 func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes []string) {
 	r := &s.request
 	if r.Network = chosen; len(s.nics) == 0 {
-		r.IP = "none"
+		r.Addresses = []string{"none"}
 		return []string{"it had no network interface, so it gets no address; add one with 'vzcluster set --ip auto'"}
 	}
 	for i, n := range s.nics {
@@ -100,7 +100,7 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 		}
 		var addresses []string
 		addresses, notes = n.request(w, exact)
-		r.IP = strings.Join(addresses, ",")
+		r.Addresses = addresses
 	}
 	return notes
 }
@@ -156,7 +156,7 @@ func (s *settings) replaceRefusedAddress(refusal string) (found bool) {
 		}
 		return addresses
 	}
-	s.request.IP = strings.Join(replace(strings.Split(s.request.IP, ",")), ",")
+	s.request.Addresses = replace(slices.Clone(s.request.Addresses))
 	for _, n := range s.request.NICs {
 		replace(n.Addresses)
 	}

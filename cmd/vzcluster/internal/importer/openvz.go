@@ -36,8 +36,8 @@ func readOpenVZ(text, archive string, trusted bool) (*settings, error) {
 	if m := regexp.MustCompile(`^vzdump-(?:openvz-)?(\d+)[-.]`).FindStringSubmatch(filepath.Base(archive)); m != nil {
 		s.setOldID(m[1])
 	}
-	if r.IP != "" {
-		s.nics = []nic{{addresses: strings.Split(r.IP, ",")}}
+	if r.Addresses != nil {
+		s.nics = []nic{{addresses: r.Addresses}}
 	} else if regexp.MustCompile(`(?m)^NETIF=.*ifname=`).MatchString(text) { // its addresses were set inside
 		s.nics = []nic{{dynamic: true}}
 	}

@@ -52,8 +52,8 @@ func readProxmox(text string) *settings {
 func (s *settings) setCores(cores int64) {
 	switch l := &s.request.Limits; {
 	case cores == 0:
-	case l.MilliCPU == 0 || l.MilliCPU >= cores*1000:
-		l.MilliCPU = cores * 1000
+	case l.MilliCPU == 0 || int64(l.MilliCPU) >= cores*1000:
+		l.MilliCPU = cluster.Millicores(cores * 1000)
 	default:
 		l.CPUCount = cores
 	}

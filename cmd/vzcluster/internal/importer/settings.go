@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
@@ -36,7 +37,7 @@ type settings struct {
 }
 
 func newSettings() *settings {
-	return &settings{request: api.CreateRequest{Limits: cluster.Limits{CPUUnits: api.DefaultLimits().CPUUnits}, Labels: map[string]string{}}}
+	return &settings{request: api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{CPUUnits: setting.Defaults().Limits.CPUUnits}, Labels: map[string]string{}}}}
 }
 
 func (s *settings) notef(format string, args ...any) {
@@ -140,7 +141,7 @@ func scaled[T ~int64 | ~int](text string, unit float64, to *T) error {
 // disk that is too small for the files.
 func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string) bool) {
 	const gib, perInode = 1 << 30, 8 << 10
-	l, usual := &s.request.Limits, api.DefaultLimits()
+	l, usual := &s.request.Limits, setting.Defaults().Limits
 	need := max(d.bytes+d.bytes/8+(64<<20), d.entries*perInode*9/8)
 	ample := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
 	if mayGrow && l.Disk > 0 && l.Disk < need && !chosen("disk") {
@@ -155,7 +156,7 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 		format func(int64) string
 	}{
 		{"ram", &l.RAM, max(usual.RAM, l.SoftRAM), cluster.Bytes},
-		{"cpus", &l.MilliCPU, max(usual.MilliCPU, l.CPUCount*1000), cluster.Cores},
+		{"cpus", (*int64)(&l.MilliCPU), max(int64(usual.MilliCPU), l.CPUCount*1000), cluster.Cores},
 		{"disk", &l.Disk, ample, cluster.Bytes},
 		{"pids", &l.PIDs, usual.PIDs, func(n int64) string { return strconv.FormatInt(n, 10) }},
 	} {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -108,15 +109,15 @@ func up(e *command.Env, c *cli.Context) error {
 	if o.Hosts < 1 || o.Hosts > lab.MaxHosts {
 		return command.Usagef(c, "--hosts must be between 1 and %d", lab.MaxHosts)
 	}
-	milli, err := flags.Value(c, "host-cpus", flags.ParseCPUs)
+	milli, err := flags.Value(c, "host-cpus", cluster.ParseCPUs)
 	if err != nil {
 		return err
 	}
 	o.CPUs = float64(milli) / 1000
-	if o.RAM, err = flags.Value(c, "host-ram", flags.ParseSize); err != nil {
+	if o.RAM, err = flags.Value(c, "host-ram", cluster.ParseSize); err != nil {
 		return err
 	}
-	if o.Disk, err = flags.Value(c, "host-disk", flags.ParseSize); err != nil {
+	if o.Disk, err = flags.Value(c, "host-disk", cluster.ParseSize); err != nil {
 		return err
 	}
 	o.Reserve = c.Bool("reserve-disk")

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
@@ -31,7 +32,7 @@ func runVMs(e *command.Env, c *cli.Context) error {
 		return command.Usagef(c, "--hosts must be between 1 and %d", vm.MaxHosts)
 	}
 	var err error
-	if o.Memory, err = flags.Value(c, "host-ram", flags.ParseSize); err != nil {
+	if o.Memory, err = flags.Value(c, "host-ram", cluster.ParseSize); err != nil {
 		return err
 	}
 	if o.Binary, err = os.Executable(); err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -111,7 +111,7 @@ func apply(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 
 // planChanges compares the manifest with the cluster.
 func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) ([]change, error) {
-	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
 	if err != nil {
 		return nil, err
 	}
@@ -134,10 +134,6 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		}
 		some, err := d.changes(e, old, api.ActionRequest{Wait: api.Duration(wait)})
 		if err != nil {
-			var said *api.Error
-			if errors.As(err, &said) {
-				err = errors.New(strings.TrimPrefix(said.Message, "--")) // name the key, not the flag; usagef adds the hint
-			}
 			return nil, command.Usagef(c, "%s: %v", d.name, err)
 		}
 		out, needed = append(out, some...), append(needed, d.newReferences(old)...)
@@ -168,12 +164,12 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 			})
 			return ct, err
 		})
-		old = &api.Container{Name: d.name, Desired: cluster.WantStopped}
+		old = &api.Container{Spec: cluster.Spec{Name: d.name}, Status: cluster.Status{Desired: cluster.WantStopped}}
 		if disabled, _ := strconv.ParseBool(strings.Join(left["disabled"], "")); d.state == "" && !disabled {
 			d.state = "running"
 		}
 	}
-	options, said, err := diffSettings(view.Settings(*old), left)
+	patch, said, err := diffSettings(view.Settings(old.Spec), left)
 	if err != nil {
 		return nil, err
 	}
@@ -186,15 +182,9 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 	if verb == "stop" { // first, because volumes can only be removed from a stopped container
 		act()
 	}
-	if len(options) > 0 {
+	if len(said) > 0 {
 		add(strings.Join(said, "; "), func(ctx context.Context, cl *client.Client) (api.Container, error) {
-			return parseFlags(flags.Set(), options, func(c *cli.Context) (api.Container, error) {
-				r, err := flags.SetRequest(c)
-				if err != nil {
-					return api.Container{}, err
-				}
-				return container.Update(ctx, c, cl, d.name, r)
-			})
+			return cl.Set(ctx, d.name, api.SetRequest(patch))
 		})
 	}
 	if verb == "start" {
@@ -208,20 +198,24 @@ func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 	if strings.Join(d.settings["template"], "") == "" {
 		return api.CreateRequest{}, errors.New("template is required to create a container")
 	}
-	options := []string{"--name=" + d.name, "--host=" + d.host}
-	for _, key := range slices.Sorted(maps.Keys(left)) {
-		if slices.ContainsFunc(flags.Create(), func(f cli.Flag) bool { return f.Names()[0] == flagName(key) }) {
-			options = append(options, toFlags(key, left[key])...)
-			delete(left, key)
+	taken := map[string][]string{"name": {d.name}}
+	for _, s := range flags.CreateSettings() {
+		if words, ok := left[s.Name()]; ok {
+			taken[s.Key] = words
+			delete(left, s.Name())
 		}
 	}
-	return parseFlags(flags.Create(), options, func(c *cli.Context) (api.CreateRequest, error) {
-		return flags.CreateRequest(c.Context, c, nil) // needs no client when the template is set
-	})
+	patch, err := parseKeys(taken)
+	if err != nil {
+		return api.CreateRequest{}, err
+	}
+	spec, err := patch.Apply(setting.Defaults())
+	return api.CreateRequest{Spec: spec, Host: d.host}, err
 }
 
-// diffSettings returns the set flags that turn the current settings into the requested ones, and describes them.
-func diffSettings(has, wanted map[string][]string) (options, said []string, err error) {
+// diffSettings returns the patch that turns the current settings into the requested ones, and describes it.
+func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []string, err error) {
+	changes := map[string][]string{}
 	for _, key := range slices.Sorted(maps.Keys(wanted)) {
 		if slices.Equal(has[key], wanted[key]) {
 			continue
@@ -233,12 +227,11 @@ func diffSettings(has, wanted map[string][]string) (options, said []string, err 
 		case "network":
 			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; use the key nic to add an interface in another network", was)
 		}
-		some, err := diffKey(key, has[key], wanted[key])
+		differs, err := diffKey(setting.Find(key), has[key], wanted[key], changes)
 		if err != nil {
 			return nil, nil, err
 		}
-		if len(some) > 0 {
-			options = append(options, some...)
+		if differs {
 			if was != "" {
 				want = was + " to " + cmp.Or(want, "none")
 			}
@@ -248,7 +241,10 @@ func diffSettings(has, wanted map[string][]string) (options, said []string, err 
 			said = append(said, key+": "+want)
 		}
 	}
-	return options, said, nil
+	if patch, err = parseKeys(changes); err != nil {
+		return nil, nil, err
+	}
+	return patch, said, flags.CheckNames(patch)
 }
 
 // stateAction returns the action that reaches the requested state, or "" if none is needed.

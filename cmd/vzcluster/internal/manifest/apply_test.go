@@ -38,8 +38,8 @@ func TestApply(t *testing.T) {
 		t.Fatalf("%+v after %v", r, f.Requests)
 	}
 	for i, part := range []string{
-		"", "POST /v1/containers/web/stop", `PATCH /v1/containers/web {"ram":1073741824,"labels":{"zone":"a"}}`,
-		`POST /v1/containers {"name":"new","template":"busybox"`, `PATCH /v1/containers/new {"disabled":true}`, "POST /v1/containers/new/start",
+		"", "POST /v1/containers/web/stop", `PATCH /v1/containers/web {"labels":{"zone":"a"},"ram":1073741824}`,
+		`POST /v1/containers {"bootorder":3,"cpus":0.5,"name":"new","template":"busybox"}`, `PATCH /v1/containers/new {"disabled":true}`, "POST /v1/containers/new/start",
 	} {
 		if !strings.HasPrefix(f.Requests[i], part) {
 			t.Errorf("request %d is %s, want %s", i, f.Requests[i], part)

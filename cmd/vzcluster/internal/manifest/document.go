@@ -14,7 +14,8 @@ import (
 	"github.com/goccy/go-yaml/ast"
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -154,7 +155,7 @@ func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
 	project := ""
 	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host, "user-data": &d.userData}
-	known := slices.Sorted(maps.Keys(view.Settings(api.Container{})))
+	known := slices.Sorted(maps.Keys(view.Settings(cluster.Spec{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {
 		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling
 		if _, twice := says[key]; twice && key != spelled {
@@ -170,7 +171,7 @@ func newDocument(says map[string]yamlValues) (document, error) {
 			}
 			return d, fmt.Errorf("unknown key %q", key)
 		}
-		if says[spelled] == nil && isList(key) {
+		if says[spelled] == nil && setting.Find(key).Kind.List {
 			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
 		}
 		if d.settings[key] = says[spelled]; key == "template" {

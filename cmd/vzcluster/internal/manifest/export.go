@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,8 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -33,10 +34,6 @@ Example:
 			if err != nil {
 				return err
 			}
-			usual, err := parseFlags(flags.Create(), nil, flags.ReadLimits)
-			if err != nil {
-				return err
-			}
 			v, all := view.View{}, []json.RawMessage{}
 			var documents []string
 			for _, name := range names {
@@ -47,7 +44,7 @@ Example:
 				if name = cl.NameOf(ct.Project, ct.Name); name == ct.Name {
 					ct.Project = "" // the file can then be applied to any project
 				}
-				text, err := yaml.Marshal(exportDocument(ct, usual))
+				text, err := yaml.Marshal(exportDocument(ct))
 				var same []byte
 				if err == nil {
 					same, err = yaml.YAMLToJSON(text)
@@ -67,7 +64,7 @@ Example:
 }
 
 // exportDocument returns the settings of a container that differ from the defaults.
-func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
+func exportDocument(ct api.Container) yaml.MapSlice {
 	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
 	if ct.Project != "" {
 		d = append(d, yaml.MapItem{Key: "project", Value: ct.Project})
@@ -76,9 +73,8 @@ func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})
 	}
-	fresh := view.Settings(api.Container{Hostname: ct.Name, Limits: usual})
-	fresh["ip"] = []string{"auto"}
-	has := view.Settings(ct)
+	fresh, has := view.Settings(setting.Defaults()), view.Settings(ct.Spec)
+	fresh["hostname"], fresh["ip"] = []string{ct.Name}, []string{"auto"}
 	for _, key := range slices.Sorted(maps.Keys(has)) {
 		if !slices.Equal(has[key], fresh[key]) {
 			d = append(d, yaml.MapItem{Key: key, Value: yamlValue(key, has[key])})
@@ -89,7 +85,8 @@ func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 
 // yamlValue returns the natural YAML form of a value: unquoted numbers, and labels and variables as maps.
 func yamlValue(key string, words []string) any {
-	if key == "labels" || key == "env" {
+	kind := setting.Find(key).Kind
+	if kind.Type.Kind() == reflect.Map {
 		pairs := map[string]string{}
 		for _, w := range words {
 			name, value, _ := strings.Cut(w, "=")
@@ -97,7 +94,7 @@ func yamlValue(key string, words []string) any {
 		}
 		return pairs
 	}
-	if isList(key) {
+	if kind.List {
 		return words
 	}
 	word := strings.Join(words, ",")

@@ -2,57 +2,42 @@ package manifest
 
 import (
 	"encoding/json"
-	"fmt"
+	"errors"
 	"os"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// Every flag of create and set needs a manifest key in settingsOf, or an exemption with a reason here.
+// A flag of create or set that is no setting cannot be in a manifest, so it needs a reason here.
 func TestEveryFlagHasAKey(t *testing.T) {
 	reasons := map[string]string{
-		"name": "says which container a document is about", "host": "only says where it is created",
+		"host": "only says where it is created", "env-file": "the list is the key env",
 		"count": "each has a document of its own", "wait-for-capacity": "is about the command, not the container",
-		"ip-add": "the list is the key ip", "ip-del": "the list is the key ip", "nic-del": "the list is the key nic",
-		"unpublish": "the list is the key publish", "unbind": "the lists are the keys bind and volume",
-		"env-file": "the list is the key env", "unset-env": "the list is the key env",
 		"user-data": "is a secret that only applies to a new container",
 		"password":  "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",
 	}
-	options := map[string]bool{}
 	for _, f := range slices.Concat(flags.Create(), flags.Set()) {
-		options[f.Names()[0]] = true
-	}
-	keyed := map[string]bool{}
-	for key := range view.Settings(api.Container{}) {
-		keyed[flagName(key)] = true
-		if !options[flagName(key)] {
-			t.Errorf("key %s has no option --%s", key, flagName(key))
-		}
-	}
-	for option := range options {
-		if keyed[option] == (reasons[option] != "") {
-			t.Errorf("--%s needs a key in settingsOf, or a reason why it has none", option)
+		name := f.Names()[0]
+		if slices.ContainsFunc(setting.All(), func(s *setting.Setting) bool { return s.Flag() == name }) == (reasons[name] != "") {
+			t.Errorf("--%s needs a row in the table of settings, or a reason why it has none", name)
 		}
 	}
 }
 
 // fill sets every field of a struct to a distinct value.
-func fill(v reflect.Value, but ...string) {
+func fill(v reflect.Value) {
 	for i := range v.NumField() {
 		f := v.Field(i)
 		switch {
-		case slices.Contains(but, v.Type().Field(i).Name):
 		case f.Kind() == reflect.Int64 || f.Kind() == reflect.Int:
 			f.SetInt(int64(i+1)<<20 + 1024)
 		case f.Kind() == reflect.Bool:
@@ -66,7 +51,7 @@ func fill(v reflect.Value, but ...string) {
 // fullContainer returns a container with every setting in use.
 func fullContainer() api.Container {
 	ct := clitest.Web()
-	fill(reflect.ValueOf(&ct.Limits).Elem(), "Network") // no option reserves any
+	fill(reflect.ValueOf(&ct.Limits).Elem())
 	fill(reflect.ValueOf(&ct.Rules).Elem())
 	ct.Limits.NetIn, ct.Limits.NetOut, ct.Limits.MilliCPU = 8*12345678, 1_001_003, 1250
 	ct.Rules.Constraints = []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a", "b"}}, {Key: "ssd", Op: cluster.OpAbsent}}
@@ -80,7 +65,7 @@ func fullContainer() api.Container {
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Out: cluster.Allow, Rules: []cluster.FirewallRule{
 		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
 	}}
-	ct.HA.RPOMS, ct.HA.MaxLagMS = 1500, 90_000
+	ct.RPOMS, ct.MaxLagMS, ct.HA.RPOMS = 1500, 90_000, 1500
 	ct.Application = cluster.Application{
 		Entrypoint: []string{"sh", "-c"}, Command: []string{" a, b ", "", "80"}, Env: map[string]string{"A": " x,y=z ", "EMPTY": "", "N": "1.10"},
 		User: "app:mail", WorkDir: "/srv", StopSignal: "SIGQUIT",
@@ -93,47 +78,20 @@ func fullContainer() api.Container {
 
 // Exported settings must parse back to the same container.
 func TestSettingsRoundTrip(t *testing.T) {
-	ct := fullContainer()
-	var options []string
-	for key, words := range view.Settings(ct) {
-		if fresh := view.Settings(api.Container{}); slices.Equal(words, fresh[key]) {
-			t.Errorf("%s of a container that has something of all is %v", key, words)
-		}
-		if key != "template" && key != "network" {
-			options = append(options, toFlags(key, words)...)
-		}
-	}
-	r, err := parseFlags(flags.Set(), options, func(c *cli.Context) (api.SetRequest, error) {
-		r, err := flags.SetRequest(c)
-		if err != nil {
-			return r, err
-		}
-		rules, err := flags.ReadRules(c, cluster.Rules{})
-		r.Rules = &rules
-		return r, err
-	})
-	if err != nil {
+	want := fullContainer().Spec
+	patch, err := parseKeys(view.Settings(want))
+	got, applyErr := patch.Apply(cluster.Spec{Name: want.Name})
+	if err := errors.Join(err, applyErr); err != nil {
 		t.Fatal(err)
 	}
-	if l := r.LimitsOver(cluster.Limits{}); l != ct.Limits {
-		t.Errorf("limits\n%+v are read back as\n%+v", ct.Limits, l)
-	}
-	features := map[string]bool{}
-	for _, f := range ct.Features {
-		features[f] = true
-	}
-	for what, pair := range map[string][2]any{
-		"firewall": {r.Firewall, &cluster.Firewall{In: ct.Firewall.In, Rules: ct.Firewall.Rules}}, "ports": {r.Publish, ct.Ports}, "labels": {r.Labels, ct.Labels}, "features": {r.Features, features},
-		"name servers": {append(r.NameServers, r.SearchDomains...), append(ct.NameServers, ct.SearchDomains...)}, "texts": {*r.Text + *r.Hostname, ct.Text + ct.Hostname},
-		"application": {cluster.Application{}.With(r.ApplicationChange), ct.Application},
-		"mounts":      {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS}, "max-lag": {*r.MaxLagMS, ct.HA.MaxLagMS},
-	} {
-		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
-			t.Errorf("%s: %+v are read back as %+v", what, pair[1], pair[0])
+	for _, s := range setting.Where(func(s *setting.Setting) bool { return !s.Edit }) {
+		if slices.Equal(s.Words(&want), s.Words(&cluster.Spec{})) {
+			t.Errorf("%s of a container that has something of all is %v", s.Key, s.Words(&want))
 		}
-	}
-	if !r.Rules.Equal(ct.Rules) {
-		t.Errorf("rules\n%+v are read back as\n%+v", ct.Rules, *r.Rules)
+		requested := slices.Contains([]string{"ip", "nic", "volume", "firewall"}, s.Key) // the state completes these
+		if !slices.Equal(s.Words(&got), s.Words(&want)) || !requested && !reflect.DeepEqual(s.Get(&got), s.Get(&want)) {
+			t.Errorf("%s: %+v is read back as %+v", s.Key, s.Get(&want), s.Get(&got))
+		}
 	}
 }
 
@@ -158,12 +116,12 @@ func TestExport(t *testing.T) {
 		"ram: 1G": `{"ram":1073741824}`, "io-weight: 50": `{"io_weight":50}`, "net-out: 100mbit": `{"net_out":100000000}`,
 		"publish: [8080:80/tcp, 443]": `{"publish":[{"host":443,"container":443,"proto":"tcp"}],"unpublish":[{"host":53,"container":53,"proto":"udp"}]}`,
 		"labels: {tier: back}":        `{"labels":{"tier":"back","zone":""}}`, "labels: {tier: 1.10, zone: 0123}": `{"labels":{"tier":"1.10","zone":"0123"}}`, "labels: {}": `{"labels":{"tier":"","zone":""}}`, "feature: [tun, fuse=off]": `{"feature":["/dev/ttyUSB0=off"]}`,
-		"bind: [/srv/site:/srv:shared]": `{"unbind":["/srv"],"bind":[{"source":"/srv/site","path":"/srv","shared":true}]}`,
-		"volume: []":                    `{"unbind":["/data"]}`, "nameserver: []": `{"nameserver":["default"]}`,
+		"bind: [/srv/site:/srv:shared]": `{"bind":[{"source":"/srv/site","path":"/srv","shared":true}],"unbind":["/srv"]}`,
+		"volume: []":                    `{"unbind":["/data"]}`, "nameserver: []": `{"nameserver":[]}`,
 		"nic: [eth1, \"eth2,network=outer,ip=auto\"]": `{"nic":[{"index":0,"name":"eth2","network":"outer","mac":"","addresses":["auto"]}],"nic_del":["eth2"]}`,
 		"firewall: []": `{"firewall":{}}`, "firewall: [allow tcp/80, deny out udp/1-9 10.77.0.0/16, deny else, allow out else]": "",
 		"firewall: [deny out else]": `{"firewall":{"out":"deny"}}`,
-		"ip: auto":                  "", "ip: [fd00::5, 10.9.0.5]": "", "ip: 10.9.0.5": `{"ip":"10.9.0.5"}`, "stay: false": `"stay":false`, "constraint: []": `"constraint":[],"affinity":[{`,
+		"ip: auto":                  "", "ip: [fd00::5, 10.9.0.5]": "", "ip: 10.9.0.5": `{"ip":"10.9.0.5"}`, "stay: false": `"stay":false`, "constraint: []": `{"constraint":[]}`,
 		"onboot: yes": `{"onboot":"yes"}`, "bootorder: 7": `{"bootorder":7}`, "description:": `{"description":""}`, "cpu-mask: [0, 2-3]": `{"cpu_mask":"0,2-3"}`,
 	} {
 		f.Requests = nil

@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
@@ -23,7 +24,7 @@ type reference struct {
 func (d document) newReferences(old *api.Container) []reference {
 	wanted := references(d.name, d.settings)
 	if old != nil {
-		has := references(d.name, view.Settings(*old))
+		has := references(d.name, view.Settings(old.Spec))
 		return slices.DeleteFunc(wanted, func(r reference) bool { return slices.Contains(has, r) })
 	}
 	if project, _, ok := strings.Cut(d.name, "/"); ok && project != cluster.DefaultProject {
@@ -45,7 +46,7 @@ func references(container string, settings map[string][]string) (out []reference
 	add("host", strings.Join(settings["pin"], ","), "none")
 	add("network", strings.Join(settings["network"], ","), cluster.DefaultNetwork)
 	for _, word := range settings["nic"] {
-		nic, _ := api.ParseNIC(word) // document.changes reports a syntax error
+		nic, _ := setting.ParseNIC(word) // document.changes reports a syntax error
 		add("network", nic.Network, cluster.DefaultNetwork)
 	}
 	for _, word := range settings["volume"] {

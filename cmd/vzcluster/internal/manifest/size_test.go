@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // TestSizesAreParsedTheSameEverywhere also has a counterpart for vzctl, in its testdata/sizes.txtar.
 func TestSizesAreParsedTheSameEverywhere(t *testing.T) {
 	for place, parse := range map[string]func(string) (int64, error){
-		"flags of create, set and lab": flags.ParseSize,
+		"flags of create, set and lab": cluster.ParseSize,
 		"manifest": func(s string) (int64, error) {
 			says := map[string][]string{"template": {"debian"}, "ram": {s}}
 			r, err := document{name: "web", settings: says}.create(says)

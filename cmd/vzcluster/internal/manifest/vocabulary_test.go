@@ -32,7 +32,7 @@ func TestOneVocabulary(t *testing.T) {
 	if err := json.Unmarshal(mustJSON(t, ct), &get); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range slices.Sorted(maps.Keys(view.Settings(ct))) {
+	for _, key := range slices.Sorted(maps.Keys(view.Settings(ct.Spec))) {
 		field := strings.ReplaceAll(key, "-", "_")
 		if get[field] == nil && key != "ip" { // ip asks for addresses, and addresses shows the result
 			t.Errorf("a GET response has no field %s", field)
@@ -46,27 +46,23 @@ func TestOneVocabulary(t *testing.T) {
 		}
 	}
 
-	text, err := yaml.Marshal(exportDocument(ct, api.DefaultLimits()))
+	text, err := yaml.Marshal(exportDocument(ct))
 	if err == nil {
 		text, err = yaml.YAMLToJSON(text)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := view.Settings(ct)
+	want := view.Settings(ct.Spec)
 	for what, body := range map[string][]byte{"a GET response": mustJSON(t, ct), "a manifest": text} {
 		var r api.CreateRequest
 		if err := api.Decode(body, &r); err != nil {
 			t.Fatalf("POST refuses %s: %v", what, err)
 		}
-		got := view.Settings(api.Container{
-			Template: r.Template, Limits: r.Limits, Rules: r.Rules, Mounts: r.Mounts, Features: r.Features, Hostname: r.Hostname,
-			Addresses: ct.Addresses, Network: r.Network, NICs: r.NICs, Firewall: r.Firewall, Ports: r.Publish, Labels: r.Labels,
-			NameServers: r.NameServers, SearchDomains: r.SearchDomains, OnBoot: r.OnBoot, Restart: r.Restart, BootOrder: r.BootOrder,
-			Application: r.Application, Disabled: r.Disabled, Text: r.Text, HA: api.HA{HA: cluster.HA{RPOMS: *r.RPOMS, MaxLagMS: *r.MaxLagMS}},
-		})
+		r.Addresses = ct.Addresses
+		got := view.Settings(r.Spec)
 		for key := range want {
-			if !reflect.DeepEqual(got[key], want[key]) || !r.HA {
+			if !reflect.DeepEqual(got[key], want[key]) {
 				t.Errorf("POST reads %s of %s as %q, want %q", key, what, got[key], want[key])
 			}
 		}

@@ -41,7 +41,7 @@ Example:
 			if c.Bool("history") {
 				return showHistory(ctx, e, c, cl)
 			}
-			interval, err := flags.Value(c, "interval", flags.ParseDuration)
+			interval, err := flags.Value(c, "interval", cluster.ParseDuration)
 			if err != nil {
 				return err
 			}

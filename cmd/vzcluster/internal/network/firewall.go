@@ -70,7 +70,7 @@ func changeFirewall(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err := change(&f); err != nil {
 		return err
 	}
-	if ct, err = cl.Set(ctx, strconv.Itoa(ct.ID), api.SetRequest{Firewall: &f}); err != nil {
+	if ct, err = cl.Set(ctx, strconv.Itoa(ct.ID), api.SetRequest{"firewall": &f}); err != nil {
 		return err
 	}
 	return showFirewall(e, c, ct)

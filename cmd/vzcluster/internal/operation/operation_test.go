@@ -10,7 +10,7 @@ import (
 )
 
 func TestOperations(t *testing.T) {
-	mig := api.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0), Ended: clitest.At(3), Result: clitest.MigrationResult()}
+	mig := api.Operation{Operation: cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live", Result: clitest.MigrationResult()}, Started: clitest.At(0), Ended: clitest.At(3)}}
 	drain := clitest.Plan(cluster.OpFailed, "done", "failed")
 	f := newAgent(t, map[api.Route]any{api.RouteOperations: []api.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
 	want := `ID   KIND     STATUS  TARGET               STARTED               ERROR

@@ -33,7 +33,7 @@ Example:
 }
 
 func collectTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	older, err := flags.Value(c, "older", flags.ParseDuration)
+	older, err := flags.Value(c, "older", cluster.ParseDuration)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -66,7 +67,7 @@ automatically.`,
 }
 
 func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	v := api.VolumeRequest{Name: c.Args().First(), Source: api.CleanPath(c.Args().Get(1)), Host: c.String("on"), MultiWriter: c.Bool("many")}
+	v := api.VolumeRequest{Name: c.Args().First(), Source: setting.CleanPath(c.Args().Get(1)), Host: c.String("on"), MultiWriter: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
 		return command.Usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}
@@ -88,7 +89,7 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 }
 
 func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	size, delta, err := api.ParseSizeChange(c.Args().Get(1))
+	size, delta, err := setting.ParseSizeChange(c.Args().Get(1))
 	if err != nil {
 		return command.Usagef(c, "%v", err)
 	}
@@ -107,7 +108,7 @@ func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if err != nil {
 		return err
 	}
-	sizes := func(v api.Volume) map[string]string { return map[string]string{"size": view.ExactSize(v.Size)} }
+	sizes := func(v api.Volume) map[string]string { return map[string]string{"size": setting.ExactSize(v.Size)} }
 	return e.Show(c, v, view.View{Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v), "size")})
 }
 

@@ -5,10 +5,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 func TestVolumes(t *testing.T) {
-	user := api.Container{ID: 101, Name: "db", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}
+	user := api.Container{ID: 101, Spec: cluster.Spec{Name: "db", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}}
 	f := newAgent(t, map[api.Route]any{
 		api.RouteVolumes:      []api.Volume{{Name: "data", Source: "/srv/data", Host: "host1"}, {Name: "own", Source: "own.1", Size: 16 << 20, Host: "host2"}, {Name: "new", Source: "new.1"}, {Name: "site", Source: "/mnt/site"}},
 		api.RouteContainers:   []api.Container{user},
@@ -33,7 +34,7 @@ site  -     /mnt/site                    all    -
 		t.Errorf("on a host without a directory: %+v", r)
 	}
 	for word, good := range map[string]bool{"data:/srv": true, "data:/srv:ro": true, "data": false, "/a:/b": false, "data:/srv:rw": true, "data:/srv:z": false, ":/srv": false, "data::ro": false} {
-		if _, err := api.ParseVolumes([]string{word}); (err == nil) != good {
+		if _, err := setting.ParseVolumes([]string{word}); (err == nil) != good {
 			t.Errorf("%s: %v", word, err)
 		}
 	}

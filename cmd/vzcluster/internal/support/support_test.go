@@ -19,9 +19,11 @@ func TestBundle(t *testing.T) {
 	secret := strings.Repeat("5ec2e7", 11)
 	hosts := []api.Host{{Name: "up", Labels: map[string]string{"name": "hush"}, Power: cluster.Power{User: "hush"}}, {Name: "down"}}
 	web := api.Container{
-		Application: cluster.Application{Env: map[string]string{"name": "hush"}, Command: []string{"hush"}},
-		Name:        "web", Text: "hush", Labels: map[string]string{"hush": "hush"}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
-		Detail: "the start script failed" + api.OutputMarker + "hush\nhush", Snapshots: []api.Snapshot{{Name: "monday", Text: "hush"}},
+		Spec: cluster.Spec{
+			Application: cluster.Application{Env: map[string]string{"name": "hush"}, Command: []string{"hush"}},
+			Name:        "web", Text: "hush", Labels: map[string]string{"hush": "hush"},
+		}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
+		Status: cluster.Status{Detail: "the start script failed" + api.OutputMarker + "hush\nhush"}, Snapshots: []api.Snapshot{{Name: "monday", Text: "hush"}},
 	}
 	agent := clitest.NewAgent(t, map[api.Route]any{
 		api.RouteStatus: api.Status{Host: "up", Joined: true, Hosts: hosts, Containers: []api.Container{web}},
@@ -29,8 +31,8 @@ func TestBundle(t *testing.T) {
 		api.RouteTemplates: []api.Template{{Name: "tiny", Init: []string{"env", "KEY=hush"}}},
 		api.RouteSettings:  map[string]any{"a_future_field": "hush", "a_future_list": []string{"hush"}, "a_future_number": 4711},
 		api.RouteOperations: []api.Operation{
-			{ID: "bad", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Task: &cluster.Task{Text: "hush"}},
-			{ID: "good", Kind: cluster.OpMigrate, Status: cluster.OpDone},
+			{Operation: cluster.Operation{ID: "bad", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Task: &cluster.Task{Text: "hush"}}},
+			{Operation: cluster.Operation{ID: "good", Kind: cluster.OpMigrate, Status: cluster.OpDone}},
 		},
 		api.RouteOperationLog: "Error (criu/cr-dump.c)",
 		api.RouteEvents: clitest.Sequence(

@@ -1,6 +1,8 @@
 package view
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -26,12 +28,11 @@ func quoteIfNeeded(word string) string {
 
 // envChanges describes how variables have changed, without their values, which may be secrets.
 func envChanges(before, after cluster.Application) (done []string) {
-	change := before.ChangeTo(after)
-	for _, name := range change.EnvDel {
+	set, removed := cluster.EnvChanges(before.Env, after.Env)
+	for _, name := range removed {
 		done = append(done, "removed the variable "+name)
 	}
-	for _, pair := range (cluster.Application{Env: change.Env}).Environment() {
-		name, _, _ := strings.Cut(pair, "=")
+	for _, name := range slices.Sorted(maps.Keys(set)) {
 		done = append(done, "set the variable "+name)
 	}
 	return done

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // containerState returns the state and, during a migration, its stage. It marks a container that has lost an address.
@@ -95,7 +96,7 @@ func Container(c api.Container, wide bool) View {
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update", templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
-	}, applicationPairs(c.Application), haPairs(c.HA), limitPairs(c.Limits), []string{
+	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last, "last backup", lastBackup(c.Backup),
 	})}
@@ -165,33 +166,12 @@ func history(events []cluster.Event) string {
 }
 
 // limitPairs returns the limits as name-value pairs for Record. Unset limits are empty.
-func limitPairs(l cluster.Limits) []string {
-	per := func(n int64) string {
-		if n == 0 {
-			return ""
-		}
-		return cluster.Bytes(n) + "/s"
+func limitPairs(spec *cluster.Spec) (pairs []string) {
+	for _, s := range setting.In(cluster.Limits{}) {
+		label, value := s.Show(spec)
+		pairs = append(pairs, label, value)
 	}
-	some := func(n int64) string {
-		if n == 0 {
-			return ""
-		}
-		return strconv.FormatInt(n, 10)
-	}
-	net := func(b cluster.BitRate) string {
-		if b == 0 {
-			return ""
-		}
-		return b.String()
-	}
-	soft := func(n int64) string { return strings.TrimSuffix(per(n), "/s") }
-	return []string{
-		"ram", Size(l.RAM), "swap", cluster.Bytes(l.Swap), "ram soft", soft(l.SoftRAM), "cpus", Cores(l.MilliCPU), "cpu units", strconv.FormatInt(l.CPUUnits, 10),
-		"cpu count", some(l.CPUCount), "cpu mask", l.CPUMask, "numa nodes", l.NUMANodes, "pids", some(l.PIDs), "disk", Size(l.Disk), "inodes", some(l.Files),
-		"disk soft", soft(l.SoftDisk), "inodes soft", some(l.SoftFiles), "open files soft", some(l.SoftOpenFiles), "sockets soft", some(l.SoftSockets),
-		"io weight", some(l.IOWeight), "read rate", per(l.ReadRate), "write rate", per(l.WriteRate), "read iops", some(l.ReadIOPS), "write iops", some(l.WriteIOPS),
-		"net in", net(l.NetIn), "net out", net(l.NetOut),
-	}
+	return pairs
 }
 
 // rulesText lists a container's placement rules, one per line.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -21,7 +20,7 @@ func Lag(ms *int64) string {
 // standby returns the standby's host, with its state unless it is ready. It returns "" without high availability.
 func standby(h api.HA) string {
 	switch {
-	case !h.Enabled():
+	case h.RPOMS == 0:
 		return ""
 	case h.Standby == "":
 		return "none"
@@ -36,10 +35,11 @@ func standby(h api.HA) string {
 }
 
 // haPairs returns the lines of a container's record about high availability.
-func haPairs(h api.HA) []string {
-	if !h.Enabled() {
+func haPairs(c *api.Container) []string {
+	if !c.HighlyAvailable() {
 		return nil
 	}
+	h := c.HA
 	where, lag, failover := "none", "", ""
 	switch {
 	case h.Ready:
@@ -64,7 +64,7 @@ func haPairs(h api.HA) []string {
 		failover = "blocked since " + Time(h.Failover.Started)
 	}
 	return []string{
-		"standby", where, "lag", lag, "rpo", h.RPO().Round(time.Millisecond).String(), "max lag", h.MaxLag().String(),
+		"standby", where, "lag", lag, "rpo", c.RPO().String(), "max lag", c.MaxLag().String(),
 		"sync error", h.Error, "failover", failover, "warning", h.Warning, "old copy", h.OldCopy,
 	}
 }
@@ -81,7 +81,7 @@ func haWarnings(st api.Status) string {
 		}
 	}
 	voters := slices.DeleteFunc(slices.Clone(st.Hosts), func(h api.Host) bool { return !h.Voter })
-	if st.Project == "" && len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HA.Enabled() }) {
+	if st.Project == "" && len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HighlyAvailable() }) {
 		b.WriteString("warning: " + api.FewVoters + "\n")
 	}
 	return b.String()

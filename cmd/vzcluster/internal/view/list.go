@@ -38,7 +38,7 @@ func containerColumns() []containerColumn {
 		{"state", func(c ct) string { return containerState(c.Summary()) }, nil},
 		{"address", func(c ct) string { return strings.Join(c.Addresses, ",") }, compareAddresses},
 		numberColumn("ram", Size, func(c ct) int64 { return c.Limits.RAM }),
-		numberColumn("cpus", Cores, func(c ct) int64 { return c.Limits.MilliCPU }),
+		numberColumn("cpus", Cores, func(c ct) int64 { return int64(c.Limits.MilliCPU) }),
 		numberColumn("disk", Size, func(c ct) int64 { return c.Limits.Disk }),
 		{"template", templateName, nil},
 		{"ports", func(c ct) string { return strings.Join(Strings(c.Ports, cluster.PublishedPort.String), ",") }, nil},

@@ -13,15 +13,15 @@ import (
 func TestMigratable(t *testing.T) {
 	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
 	for want, c := range map[string]api.Container{
-		"-":   {State: cluster.Stopped, Preflight: &verdict},
-		"yes": {State: cluster.Running, Preflight: &cluster.PreflightResult{}},
-		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {State: cluster.Running, Preflight: &verdict},
+		"-":   {Status: cluster.Status{State: cluster.Stopped, Preflight: &verdict}},
+		"yes": {Status: cluster.Status{State: cluster.Running, Preflight: &cluster.PreflightResult{}}},
+		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {Status: cluster.Status{State: cluster.Running, Preflight: &verdict}},
 	} {
 		if got := migratable(c); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := blockers(api.Container{State: cluster.Running, Preflight: &verdict}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
+	if got := blockers(api.Container{Status: cluster.Status{State: cluster.Running, Preflight: &verdict}}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
 		t.Errorf("show says %q", got)
 	}
 }
@@ -38,7 +38,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 
 func TestOutdatedTemplate(t *testing.T) {
 	for _, outdated := range []bool{false, true} {
-		c := api.Container{Name: "web", Template: "base", TemplateOutdated: outdated}
+		c := api.Container{Spec: cluster.Spec{Name: "web", Template: "base"}, TemplateOutdated: outdated}
 		list, details := Containers([]api.Container{c}).Rows[0], strings.Join(Container(c, false).Fields, "\n")
 		if slices.Contains(list, "base (outdated)") != outdated || strings.Contains(details, "reinstall web") != outdated {
 			t.Errorf("outdated: %v, but the list has %q and the details have %q", outdated, list, details)

@@ -9,6 +9,7 @@ import {
   type Container,
   type Network,
   type Project,
+  type Setting,
   type Template,
 } from "../../api";
 import {
@@ -45,15 +46,18 @@ function parseLabels(text: string): Record<string, string> {
   return Object.fromEntries(entries);
 }
 
+/** The value of a limit until the user edits it. The field shows the default, which the server supplies. */
+const untouched: string = "default";
+
 function CreateDialog() {
   const access = useAccess();
   const [values, bind] = useForm({
     name: "",
     project: access.project ?? "default",
     template: "",
-    cpus: "1",
-    ram: "512M",
-    disk: "2G",
+    cpus: untouched,
+    ram: untouched,
+    disk: untouched,
     host: "",
     network: "",
     publish: "",
@@ -66,6 +70,9 @@ function CreateDialog() {
   const projects = useQuery<Project[]>(access.cluster ? "/v1/projects" : null).data ?? [];
   const networks = useQuery<Network[]>(path`/v1/networks?project=${values.project}`).data ?? [];
   const templates = useQuery<Template[]>(path`/v1/templates?project=${values.project}`);
+  const settings = useQuery<Setting[]>("/v1/container-settings").data;
+  const limit = (key: "cpus" | "ram" | "disk") =>
+    values[key] === untouched ? (settings?.find((s) => s.key === key)?.default ?? "") : values[key];
   const names = [...new Set(templates.data?.map(({ name }) => name))];
   const template = names.includes(values.template) ? values.template : (names[0] ?? "");
   const network = networks.some(({ name }) => name === values.network) ? values.network : "";
@@ -73,13 +80,13 @@ function CreateDialog() {
   const key = useMemo(() => crypto.randomUUID(), [values, template]);
 
   const create = async () => {
-    const { name, host, description, ram, disk, ha } = values;
+    const { name, host, description, cpus, ram, disk, ha } = values;
     const request = {
       ...Object.fromEntries(Object.entries({ name: name.trim(), host, network, description, ha }).filter(([, v]) => v)),
       template,
-      cpus: Number(values.cpus),
-      ram: ram.trim(),
-      disk: disk.trim(),
+      ...(cpus !== untouched && { cpus: Number(cpus) }),
+      ...(ram !== untouched && { ram: ram.trim() }),
+      ...(disk !== untouched && { disk: disk.trim() }),
       publish: words(values.publish),
       labels: parseLabels(values.labels),
       state: values.start ? "running" : "stopped",
@@ -113,9 +120,9 @@ function CreateDialog() {
         </Notice>
       )}
       <div class="columns">
-        <TextField label="CPUs" numeric required {...bind("cpus")} />
-        <TextField label="Memory" required {...bind("ram")} />
-        <TextField label="Disk" required {...bind("disk")} />
+        <TextField label="CPUs" numeric required {...bind("cpus")} value={limit("cpus")} />
+        <TextField label="Memory" required {...bind("ram")} value={limit("ram")} />
+        <TextField label="Disk" required {...bind("disk")} value={limit("disk")} />
       </div>
       <details>
         <summary>More options</summary>

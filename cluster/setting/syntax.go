@@ -1,73 +1,21 @@
-package api
+package setting
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
-	"math"
 	"net/netip"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// This file parses the text form of settings, which flags, manifests and request bodies share.
-
 // unmatched is the keyword for traffic that matches no rule.
 const unmatched = "else"
-
-// ParseSize is like cluster.ParseBytes, but rejects a bare number below 1 MiB, where the unit was probably forgotten.
-func ParseSize(s string) (int64, error) {
-	n, err := cluster.ParseBytes(s)
-	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
-		return 0, fmt.Errorf("%s bytes is too small; did you mean %sM?", s, s)
-	}
-	return n, err
-}
-
-// ParseCPUs reads cores, such as 2, 0.5 or 500m, into thousandths of a core.
-func ParseCPUs(s string) (int64, error) {
-	number, milli := strings.CutSuffix(s, "m")
-	f, err := parseDecimal(number)
-	if milli {
-		f /= 1000
-	}
-	if err != nil || f > 1<<20 {
-		return 0, fmt.Errorf("invalid number of cores %q; use for example 1 or 0.5", s)
-	}
-	if f > 0 && f < 0.0005 { // it would be rounded to 0, which means unlimited
-		return 0, fmt.Errorf("%s cores are too few; use at least 0.001", s)
-	}
-	return int64(math.Round(f * 1000)), nil
-}
-
-// parseDecimal parses a plain decimal number. It rejects other Go syntax such as 1e3, 0x10, inf and 1_0.
-func parseDecimal(s string) (float64, error) {
-	if strings.Trim(s, "0123456789.") != "" {
-		return 0, strconv.ErrSyntax
-	}
-	return strconv.ParseFloat(s, 64)
-}
-
-// ParseRate parses bits per second, such as 100mbit, or bytes per second in the syntax of ParseSize.
-func ParseRate(s string) (cluster.BitRate, error) {
-	text := strings.TrimSuffix(strings.ToLower(s), "/s")
-	for unit, factor := range map[string]float64{"kbit": 1e3, "mbit": 1e6, "gbit": 1e9} {
-		if number, ok := strings.CutSuffix(text, unit); ok {
-			f, err := parseDecimal(number)
-			if err != nil || f*factor > 1<<60 {
-				return 0, fmt.Errorf("invalid rate %q; use for example 100mbit", s)
-			}
-			return cluster.BitRate(math.Round(f * factor)), nil
-		}
-	}
-	n, err := ParseSize(text)
-	if err != nil || n > 1<<57 {
-		return 0, fmt.Errorf("invalid rate %q; use for example 100mbit, or 12M for bytes per second", s)
-	}
-	return cluster.BitRate(8 * n), nil
-}
 
 // ParseIP checks the syntax of an address request. The cluster checks that the addresses are free and in a pool.
 func ParseIP(s string) (string, error) {
@@ -95,8 +43,8 @@ func CleanPath(p string) string {
 	return path.Clean(p)
 }
 
-// ParseBinds parses DIR:PATH[:ro][:shared] values.
-func ParseBinds(words []string) (out []cluster.Mount, err error) {
+// parseBinds parses DIR:PATH[:ro][:shared] values.
+func parseBinds(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		parts := strings.Split(w, ":")
 		if len(parts) < 2 {
@@ -225,3 +173,112 @@ func FormatFirewall(f *cluster.Firewall) (words []string) {
 	}
 	return words
 }
+
+// ParseLabels reads k=v pairs.
+func ParseLabels(pairs []string) (map[string]string, error) {
+	if len(pairs) == 0 {
+		return nil, nil
+	}
+	labels := map[string]string{}
+	for _, p := range pairs {
+		k, v, ok := strings.Cut(p, "=")
+		if !ok || k == "" {
+			return nil, fmt.Errorf("invalid label %q; use KEY=VALUE, for example tier=web", p)
+		}
+		labels[k] = v
+	}
+	return labels, nil
+}
+
+func checkCount(n int64) error {
+	if n < 0 {
+		return fmt.Errorf("invalid number \"%d\"", n)
+	}
+	return nil
+}
+
+func checkWeight(n int64) error {
+	if n <= 0 {
+		return fmt.Errorf("invalid weight %d; use a positive number (1024 is normal)", n)
+	}
+	return nil
+}
+
+func parseBool(word string) (bool, error) {
+	on, err := strconv.ParseBool(word)
+	if err != nil {
+		return false, fmt.Errorf("invalid value %q; use true or false", word)
+	}
+	return on, nil
+}
+
+// parseRanges maps "none" to an empty list of CPUs or nodes. The cluster validates other values.
+func parseRanges(word string) (string, error) {
+	switch word {
+	case "":
+		return "", errors.New("empty list; use for example 0-3,8, or none")
+	case "none":
+		return "", nil
+	}
+	return word, nil
+}
+
+func parseRPO(word string) (time.Duration, error) {
+	rpo, err := cluster.ParseDuration(word)
+	if err == nil && (rpo < cluster.MinRPO || rpo > cluster.MaxRPO) {
+		err = fmt.Errorf("invalid RPO %s; use a value from 1s to 24h", rpo)
+	}
+	return rpo, err
+}
+
+func parseMaxDowntime(word string) (time.Duration, error) {
+	if word == "none" || word == "" {
+		return 0, nil
+	}
+	return cluster.ParseDowntime(word)
+}
+
+func formatMaxDowntime(d time.Duration) string {
+	if d == 0 {
+		return "none"
+	}
+	return fmt.Sprintf("%dms", d.Milliseconds())
+}
+
+// parseAddresses checks the addresses to add or to remove.
+func parseAddresses(words []string) ([]string, error) {
+	for _, word := range words {
+		if _, err := ParseIP(word); err != nil || word == "none" {
+			return nil, fmt.Errorf("invalid address %q; use for example 10.0.0.7", word)
+		}
+	}
+	return words, nil
+}
+
+// BareAddresses returns addresses without their prefix lengths, or "none".
+func BareAddresses(addresses []string) []string {
+	if len(addresses) == 0 {
+		return []string{"none"}
+	}
+	return mapped(addresses, func(a string) string { return before(a, "/") })
+}
+
+func formatIP(addresses string) string {
+	return strings.Join(BareAddresses(splitIP(addresses)), ",")
+}
+
+func splitIP(addresses string) []string {
+	return strings.Fields(strings.ReplaceAll(addresses, ",", " "))
+}
+
+func formatNIC(n cluster.NIC) string {
+	return n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork) + ",ip=" + strings.Join(BareAddresses(n.Addresses), ",ip=")
+}
+
+// before returns the text up to the first sep, or all of it.
+func before(text, sep string) string {
+	text, _, _ = strings.Cut(text, sep)
+	return text
+}
+
+func cleanPaths(paths []string) ([]string, error) { return mapped(paths, CleanPath), nil }

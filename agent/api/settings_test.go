@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // A field of cluster.Limits or cluster.Rules without a JSON name would be lost.
@@ -20,10 +21,10 @@ func TestContainerSurvivesJSON(t *testing.T) {
 }
 
 func TestCreateDefaults(t *testing.T) {
-	changed := api.DefaultLimits()
+	changed := setting.Defaults().Limits
 	changed.RAM, changed.MilliCPU, changed.Disk = 1<<30, 500, 0
 	for body, want := range map[string]cluster.Limits{
-		`{"template":"t"}`:                 api.DefaultLimits(),
+		`{"template":"t"}`:                 setting.Defaults().Limits,
 		`{"ram":"1G","cpus":0.5,"disk":0}`: changed,
 	} {
 		var r api.CreateRequest
@@ -37,7 +38,10 @@ func TestBadRequests(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"memory":1}`:                   `unknown field "memory"`,
 		`{"ram":"lots"}`:                 `ram: `,
-		`{"pids":"many"}`:                `"pids" cannot be a JSON string`,
+		`{"pids":"many"}`:                `pids: invalid number "many"`,
+		`{"pids":true}`:                  `"pids" cannot be a JSON bool`,
+		`{"ip_add":["auto"]}`:            `unknown field "ip_add"`,
+		`{"mounts":[]}`:                  `unknown field "mounts"`,
 		`{"publish":[{"hots":1}]}`:       `unknown field "hots"`,
 		`{"ram-soft":1,"ram_soft":2}`:    `two spellings`,
 		`{"state":"paused"}`:             `invalid state "paused"`,
@@ -56,12 +60,14 @@ func TestBadRequests(t *testing.T) {
 func TestPatchKeepsOtherRules(t *testing.T) {
 	old := cluster.Rules{Group: "web", Priority: 5, Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}}}
 	for body, want := range map[string]cluster.Rules{
-		`{"priority":0,"stay":true}`:                               {Group: "web", Stay: true, Constraints: old.Constraints},
-		string(encode(t, api.SetRequest{Rules: &cluster.Rules{}})): {},
+		`{"priority":0,"stay":true}`:                       {Group: "web", Stay: true, Constraints: old.Constraints},
+		`{"constraint":[],"group":"none","priority":null}`: {Priority: 5},
 	} {
 		var r api.SetRequest
-		if err := api.Decode([]byte(body), &r); err != nil || !r.RulesOver(old).Equal(want) {
-			t.Errorf("%s gives %+v, %v", body, r.RulesOver(old), err)
+		err := api.Decode([]byte(body), &r)
+		now, _ := setting.Patch(r).Apply(cluster.Spec{Rules: old})
+		if err != nil || !now.Rules.Equal(want) {
+			t.Errorf("%s gives %+v, %v", body, now.Rules, err)
 		}
 	}
 }

@@ -1,11 +1,8 @@
-package flags
+package cluster
 
 import (
-	"reflect"
 	"testing"
 	"time"
-
-	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 func TestParseCPUs(t *testing.T) {
@@ -17,31 +14,6 @@ func TestParseCPUs(t *testing.T) {
 	for _, in := range []string{"", "-1", "one", "1e9", "99999999", "1,5"} {
 		if got, err := ParseCPUs(in); err == nil {
 			t.Errorf("parseCPUs(%q) = %d, want an error", in, got)
-		}
-	}
-}
-
-func TestParseIP(t *testing.T) {
-	for _, in := range []string{"auto", "none", "10.0.0.7", "10.0.0.7/24", "fd00::7"} {
-		if got, err := api.ParseIP(in); err != nil || got != in {
-			t.Errorf("parseIP(%q) = %q, %v", in, got, err)
-		}
-	}
-	for _, in := range []string{"", "10.0.0", "host1", "10.0.0.7/99", "AUTO"} {
-		if _, err := api.ParseIP(in); err == nil {
-			t.Errorf("parseIP(%q) is taken", in)
-		}
-	}
-}
-
-func TestParseLabels(t *testing.T) {
-	got, err := ParseLabels([]string{"tier=web", "a=b=c", "gone="})
-	if want := map[string]string{"tier": "web", "a": "b=c", "gone": ""}; err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %v, %v; want %v", got, err, want)
-	}
-	for _, in := range []string{"", "tier", "=web"} {
-		if _, err := ParseLabels([]string{in}); err == nil {
-			t.Errorf("parseLabels(%q) is taken", in)
 		}
 	}
 }

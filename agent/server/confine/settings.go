@@ -1,0 +1,50 @@
+package confine
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
+)
+
+// checkSpec refuses a change from old to now that the table of settings does not allow the caller. A restricted setting
+// may keep its value, because 'vzcluster apply' may repeat it.
+func (p *policy) checkSpec(old, now cluster.Spec) error {
+	changed := setting.Diff(&old, &now)
+	for _, s := range setting.All() {
+		if value, ok := changed[s.Key]; ok {
+			if err := p.checkSetting(s, s.Get(&old), value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (p *policy) checkSetting(s *setting.Setting, old, now any) error {
+	switch {
+	case s.Access.Scope == setting.ProjectScope:
+		return cmp.Or(p.checkFields(now, reflect.Zero(s.Kind.Type).Interface()), p.checkCeiling(s.Ceiling, old, now))
+	case s.Access.Scope != setting.ClusterScope:
+		return p.deny("set " + s.Name())
+	case p.caller.Confined:
+		return p.deny(s.Access.Action)
+	}
+	return nil
+}
+
+// checkCeiling refuses a change by a project's user that removes a limit, or raises one that no quota covers.
+func (p *policy) checkCeiling(c setting.Ceiling, old, now any) error {
+	if c.Name == "" || !p.caller.Confined {
+		return nil
+	}
+	switch is, most := reflect.ValueOf(now).Int(), max(reflect.ValueOf(old).Int(), c.Most); {
+	case is == 0 && c.Required:
+		return p.deny("have a container without a " + c.Name)
+	case is > most && most > 0:
+		return p.deny(fmt.Sprintf("raise the %s above %d", c.Name, most))
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package setting
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestTable(t *testing.T) {
+	var names []string
+	for _, s := range All() {
+		if s.Help == "" || s.Group == "" || s.Access.Scope == "" || (s.Access.Scope == ClusterScope) != (s.Access.Action != "") {
+			t.Errorf("%s needs a help, a group, and who may set it", s.Key)
+		}
+		if slices.Contains(names, s.Key) || slices.Contains(names, s.Flag()) {
+			t.Errorf("%s is declared twice", s.Key)
+		}
+		names = append(names, s.Key, s.Flag())
+		usual := Defaults()
+		if got := reflect.TypeOf(s.Get(&usual)); s.Edit != (got == nil) || !s.Edit && got != s.Kind.Type {
+			t.Errorf("%s has the type %v, and its kind %v", s.Key, got, s.Kind.Type)
+		} else if s.Default != "" && !slices.Equal(s.Words(&usual), []string{s.Default}) {
+			t.Errorf("the default of %s is %q, want %q", s.Key, s.Words(&usual), s.Default)
+		}
+		if (s.Remove != nil) != (s.add != nil && s.Key != "ip") {
+			t.Errorf("%s: a manifest must be able to remove what a patch adds", s.Key)
+		}
+	}
+	for key := range cluster.ValuesOf(cluster.Spec{}) {
+		if Find(key) == nil && key != "addresses" && key != "mounts" { // these are ip, bind and volume
+			t.Errorf("the field %s of cluster.Spec needs a row in the table", key)
+		}
+	}
+}
+
+// The state must not depend on the table, so the table only repeats the ranges that the records enforce.
+func TestRangesAreEnforced(t *testing.T) {
+	valid := func(key string, n int64) bool {
+		base := Defaults()
+		base.RAM, base.Disk, base.RPOMS = 1<<30, 0, 1000
+		spec, err := Patch{key: n}.Apply(base)
+		return errors.Join(err, spec.Limits.Check(), spec.Rules.Check(), cluster.CheckBoot(&cluster.Container{Spec: spec})) == nil
+	}
+	for _, s := range All() {
+		if s.Min != 0 && (!valid(s.Key, s.Min) || valid(s.Key, s.Min-1)) {
+			t.Errorf("the minimum of %s is not %d", s.Key, s.Min)
+		}
+		if s.Max != 0 && (!valid(s.Key, s.Max) || valid(s.Key, s.Max+1)) {
+			t.Errorf("the maximum of %s is not %d", s.Key, s.Max)
+		}
+	}
+}
+
+func TestApply(t *testing.T) {
+	old := Defaults()
+	old.Rules = cluster.Rules{Group: "web", Priority: 5}
+	for text, want := range map[string]any{
+		"priority=0 stay=true":    cluster.Values{"priority": 0, "stay": true},
+		"ram=+512M guarantee=+1M": cluster.Values{"ram": int64(1 << 30), "guarantee": int64(1 << 20)},
+		"ha=true":                 cluster.Values{"rpo": cluster.Millis(5000)},
+		"ha=false max-lag=0":      cluster.Values{},
+		"labels=a=b feature=tun":  cluster.Values{"labels": map[string]string{"a": "b"}, "feature": cluster.Features{"tun"}},
+		"ram=-512M":               "nothing would remain",
+		"ram-soft=+1M":            "no limit to add to",
+		"swap=-1M":                "cannot subtract",
+		"ram=1G ram=+1M":          "both a new value and a delta",
+		"rpo=2s":                  "use --ha",
+		"max-lag=2s":              "use --ha",
+		"ha=true max-lag=2s":      "below the RPO",
+	} {
+		p := Patch{}
+		for pair := range strings.FieldsSeq(text) {
+			key, word, _ := strings.Cut(pair, "=")
+			if err := p.Parse(Find(key), word); err != nil {
+				t.Fatal(err)
+			}
+		}
+		now, err := p.Apply(old)
+		if says, fails := want.(string); fails {
+			if !errors.Is(err, cluster.ErrInvalid) || !strings.Contains(err.Error(), says) {
+				t.Errorf("%s: got %v, want %q", text, err, says)
+			}
+		} else if got := old.Changes(&now); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s changes %v, want %v: %v", text, got, want, err)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+)
+
+// diffKey adds to changes, by key, the words of the patch that turns the current words of a setting into the wanted ones.
+// It reports whether there is a difference.
+func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]string) (differs bool, err error) {
+	if s.Remove == nil {
+		b, err := parseKey(s, wanted)
+		if err != nil {
+			return false, err
+		}
+		if a, err := parseKey(s, has); err == nil && satisfies(a, b) {
+			return false, nil
+		}
+		changes[s.Key] = wanted
+		return true, nil
+	}
+	var missing []string
+	var meant []setting.Patch
+	for _, word := range wanted {
+		m, err := parseKey(s, []string{word})
+		if err != nil {
+			return false, err
+		}
+		if key, removal := s.Remove(word); key != s.Key || removal != word { // a removal such as tun=off adds nothing
+			missing, meant = append(missing, word), append(meant, m)
+		}
+	}
+	for _, word := range has {
+		m, err := parseKey(s, []string{word})
+		if i := slices.IndexFunc(meant, func(o setting.Patch) bool { return err == nil && satisfies(m, o) }); i >= 0 {
+			missing, meant = slices.Delete(missing, i, i+1), slices.Delete(meant, i, i+1)
+			continue
+		}
+		key, removal := s.Remove(word)
+		changes[key], differs = append(changes[key], removal), true
+	}
+	if len(missing) > 0 {
+		changes[s.Key] = append(changes[s.Key], missing...)
+	}
+	return differs || len(missing) > 0, nil
+}
+
+// parseKey returns the patch for a single setting.
+func parseKey(s *setting.Setting, words []string) (setting.Patch, error) {
+	return parseKeys(map[string][]string{s.Key: words})
+}
+
+// parseKeys returns the patch for the words of several settings.
+func parseKeys(words map[string][]string) (setting.Patch, error) {
+	p := setting.Patch{}
+	for _, key := range slices.Sorted(maps.Keys(words)) {
+		s := setting.Find(key)
+		if err := flags.Parse(p, s, words[key]); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Name(), err)
+		}
+		if p[setting.DeltaKey] != nil { // every apply would add it again
+			return nil, fmt.Errorf("%s: give the size without + or -", s.Name())
+		}
+	}
+	return p, nil
+}
+
+// satisfies reports whether the current value meets the requested one.
+func satisfies(has, wanted setting.Patch) bool {
+	if ip, ok := wanted["ip"].(string); ok {
+		return addressesMatch(strings.Split(setting.Get[string](has, "ip"), ","), strings.Split(ip, ","))
+	}
+	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 && len(b) == 1 {
+		a, b := a[0], b[0]
+		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) && (len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
+	}
+	return reflect.DeepEqual(has, wanted)
+}
+
+// addressesMatch reports whether the current addresses meet the request. "auto" accepts existing addresses.
+func addressesMatch(has, wanted []string) bool {
+	have, named := parseAddresses(has), parseAddresses(wanted)
+	chosen := len(named) < len(wanted) && !slices.Contains(wanted, "none")
+	for word, is := range map[string]func(netip.Addr) bool{"auto": netip.Addr.IsValid, "auto4": netip.Addr.Is4, "auto6": netip.Addr.Is6} {
+		if slices.Contains(wanted, word) && !slices.ContainsFunc(have, is) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(named, func(a netip.Addr) bool { return !slices.Contains(have, a) }) && (chosen || len(have) == len(named))
+}
+
+// parseAddresses returns the values that are addresses and skips keywords.
+func parseAddresses(words []string) (out []netip.Addr) {
+	for _, w := range setting.BareAddresses(words) {
+		if a, err := netip.ParseAddr(w); err == nil {
+			out = append(out, a)
+		}
+	}
+	return out
+}

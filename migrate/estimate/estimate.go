@@ -15,8 +15,8 @@ const (
 	base       = 40 * time.Millisecond // namespaces, mounts, the network and the commit
 	perProcess = 2 * time.Millisecond
 	perPair    = 1 * time.Microsecond // times the square of the number of processes
-	perThread  = 550 * time.Microsecond
-	perFile    = 400 * time.Microsecond
+	perThread  = 700 * time.Microsecond
+	perFile    = 250 * time.Microsecond
 	perMiB     = 650 * time.Microsecond // that CRIU copies into the restored processes
 	perStaged  = 10 * time.Microsecond  // MiB that CRIU only lists and moves
 )

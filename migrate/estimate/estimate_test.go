@@ -7,17 +7,16 @@ import (
 	"time"
 )
 
-// The downtimes were measured on the reference machine; see docs/performance.md. Those with many processes or threads
-// are scaled by the gain of the extension "quick" of CRIU.
+// The downtimes were measured, and divided by the slowness of the machine; see docs/performance.md.
 func TestFixedMatchesMeasurements(t *testing.T) {
 	for name, c := range map[string]struct {
 		Container
 		measured time.Duration
 	}{
 		"one process":       {Container{Processes: 1, Threads: 5, Files: 8}, 50 * time.Millisecond},
-		"1,000 connections": {Container{Processes: 1, Threads: 5, Files: 1008}, 575 * time.Millisecond},
+		"1,000 connections": {Container{Processes: 1, Threads: 5, Files: 1008}, 290 * time.Millisecond},
 		"500 processes":     {Container{Processes: 500, Threads: 500, Files: 1500}, 2200 * time.Millisecond},
-		"2,000 threads":     {Container{Processes: 1, Threads: 2000, Files: 8}, 1200 * time.Millisecond},
+		"2,000 threads":     {Container{Processes: 1, Threads: 2000, Files: 8}, 1460 * time.Millisecond},
 	} {
 		for _, c.Slowness = range []float64{1, 10} {
 			if ratio := float64(c.Fixed()) / float64(c.measured) / c.Slowness; ratio < 0.7 || ratio > 1.4 {

@@ -21,9 +21,7 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 	h, ctx := l.Hosts[0], t.Context()
 	h.WaitForThreeVoters()
 	const cause = "conntrack does not answer"
-	_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host4", Start: true})
-	agenttest.Must(t, err)
-	l.Host("host4").Engine.With(func(e *agenttest.Engine) { e.FlowsErr = errors.New(cause) })
+	l.Host("host4").Engine.With(func(e *agenttest.Engine) { e.FlowsErr = errors.New(cause) }) // it has no containers
 
 	for _, start := range []func(context.Context, string, api.PlanRequest) (api.Operation, error){h.Drain, h.Leave} {
 		op, err := start(ctx, "host4", api.PlanRequest{})
@@ -33,7 +31,7 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 		}
 	}
 
-	_, err = h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
+	_, err := h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
 	agenttest.Must(t, err)
 	_, err = h.SetHostState(ctx, "host4", cluster.HostParking)
 	agenttest.Must(t, err)

@@ -270,11 +270,3 @@ func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
 	slices.SortFunc(ct.NICs, func(a, b cluster.NIC) int { return cmp.Compare(a.Index, b.Index) })
 	return nil
 }
-
-// sameNetwork reports whether two records of a container have the same NICs, firewall and resolver.
-func sameNetwork(c *cluster.Container, o *cluster.Container) bool {
-	same := func(a, b cluster.NIC) bool {
-		return a.Index == b.Index && a.Name == b.Name && a.Network == b.Network && a.MAC == b.MAC && slices.Equal(a.Addresses, b.Addresses)
-	}
-	return slices.EqualFunc(c.AllNICs(), o.AllNICs(), same) && sameFirewall(c.Firewall, o.Firewall) && slices.Equal(c.Ports, o.Ports) && sameDNS(c, o)
-}

@@ -178,11 +178,6 @@ func ownDNS(words []string) []string {
 	return slices.Clone(words)
 }
 
-// sameDNS reports whether two records of a container have the same resolver.
-func sameDNS(c *cluster.Container, o *cluster.Container) bool {
-	return slices.Equal(c.NameServers, o.NameServers) && slices.Equal(c.SearchDomains, o.SearchDomains)
-}
-
 // setFeatures changes a container's features. All but FeatureDHCPServer apply from its next start on.
 func (c SetContainer) setFeatures(ct *cluster.Container) error {
 	old := ct.Features

@@ -14,21 +14,19 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Sizes and goals of the cases with many containers on one host.
+// Sizes and goals of the idle case.
 const (
-	idleContainers    = 1000
-	idleSystemd       = 100
-	goalThousandth    = 1.2   // start time of the last containers over that of the first
-	goalIdleMemory    = 256.0 // KiB of agent memory per container
-	goalLs            = 50.0  // ms
-	goalIdleCPU       = 2.0   // percent of one CPU
-	idleSample        = 20    // number of first and last starts to compare
-	idleWatch         = 20 * time.Second
-	idleRAM           = 16 << 20
-	idleOffered       = 4 << 40 // capacity that the host offers; it is never used
-	lsRuns            = 20
-	userClockTicks    = 100 // per second; the unit of CPU time in /proc
-	idleSystemdMemory = 256 << 20
+	idleContainers = 1000
+	goalThousandth = 1.2   // start time of the last containers over that of the first
+	goalIdleMemory = 256.0 // KiB of agent memory per container
+	goalLs         = 50.0  // ms
+	goalIdleCPU    = 2.0   // percent of one CPU
+	idleSample     = 20    // number of first and last starts to compare
+	idleWatch      = 20 * time.Second
+	idleRAM        = 16 << 20
+	idleOffered    = 4 << 40 // capacity that the host offers; it is never used
+	lsRuns         = 20
+	userClockTicks = 100 // per second; the unit of CPU time in /proc
 )
 
 // idle runs 1,000 idle containers on one host. It also times `runc run` before and after, to show how much of the
@@ -55,7 +53,7 @@ func idle(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	starts, err := b.startMany(ctx, "busybox", count, idleRAM)
+	starts, err := b.startMany(ctx, count)
 	if err != nil {
 		return nil, err
 	}
@@ -103,12 +101,12 @@ func (f *baseline) timeStarts(ctx context.Context, n int) ([]float64, error) {
 	return took, nil
 }
 
-// startMany starts n containers in sequence and returns each start time in ms.
-func (b *bench) startMany(ctx context.Context, template string, n int, ram int64) ([]float64, error) {
+// startMany starts n BusyBox containers in sequence and returns each start time in ms.
+func (b *bench) startMany(ctx context.Context, n int) ([]float64, error) {
 	var took []float64
 	for i := range n {
-		r := b.request(b.roles.owner, template)
-		r.Start, r.Limits.RAM = true, ram
+		r := b.request(b.roles.owner, "busybox")
+		r.Start, r.Limits.RAM = true, idleRAM
 		begin := time.Now()
 		c, err := b.client().Create(ctx, r)
 		if err == nil && c.State != cluster.Running {
@@ -156,24 +154,22 @@ func cpuTicks(pid int) (float64, error) {
 	return user + system, errors.Join(err1, err2)
 }
 
-// hundredSystemd starts 100 systemd containers on one host and counts those that do not finish booting.
-func hundredSystemd(ctx context.Context, b *bench, _ int) ([]result, error) {
-	if err := b.upWith(ctx, lab.Options{Hosts: 1, RAM: idleOffered, Disk: idleOffered}); err != nil {
-		return nil, err
+// memoryOf returns a field of /proc/PID/status, such as VmRSS or VmHWM, in MiB.
+func memoryOf(pid int, what string) (float64, error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, fmt.Errorf("failed to read the agent's memory usage: %w", err)
 	}
-	if _, err := b.prepare(ctx, b.roles.owner, "debian-12"); err != nil {
-		return nil, err
-	}
-	first, count := b.nextID+1, b.sized(idleSystemd)
-	if _, err := b.startMany(ctx, "debian-12", count, idleSystemdMemory); err != nil {
-		return nil, err
-	}
-	missing := 0
-	for id := first; id <= b.nextID; id++ {
-		if err := waitForSystemd(ctx, b.runner(id)); err != nil {
-			b.logf("container %d: %v", id, err)
-			missing++
+	return parseMemory(string(b), what)
+}
+
+func parseMemory(status, what string) (float64, error) {
+	for line := range strings.Lines(status) {
+		f := strings.Fields(line)
+		if len(f) == 3 && f[0] == what+":" {
+			kib, err := strconv.ParseFloat(f[1], 64)
+			return kib / 1024, err
 		}
 	}
-	return []result{absolute("hundred-systemd-failed", fmt.Sprintf("of %d", count), []float64{float64(missing)}, 0)}, nil
+	return 0, fmt.Errorf("the agent's memory usage is missing from /proc")
 }

@@ -24,8 +24,7 @@ import (
 type benchmark struct {
 	name   string
 	set    string
-	runs   int // default number of runs, or of pairs of runs
-	slow   bool
+	runs   int  // default number of runs, or of pairs of runs
 	traces bool // it reads public traces
 	run    func(ctx context.Context, b *bench, runs int) ([]result, error)
 }
@@ -47,12 +46,9 @@ func sets() []string {
 
 func benchmarks() []benchmark {
 	return append([]benchmark{
-		{name: "lab-up", set: generalSet, runs: 3, run: labUp},
 		{name: "create-start", set: generalSet, runs: 10, run: createStart},
 		{name: "systemd-boot", set: generalSet, runs: 5, run: systemdBoot},
 		{name: "downtime-systemd", set: migrateSet, runs: 10, run: downtimeSystemd},
-		{name: "agent-memory", set: generalSet, runs: 1, run: agentMemory},
-		{name: "demo", set: generalSet, runs: 1, slow: true, run: demo},
 		{name: "one-process", set: migrateSet, runs: 10, run: oneProcess},
 		{name: "gigabyte", set: migrateSet, runs: 10, run: gigabyte},
 		{name: "post-copy", set: migrateSet, runs: 5, run: postCopy},
@@ -61,18 +57,11 @@ func benchmarks() []benchmark {
 		{name: "layer", set: migrateSet, runs: 10, run: layer},
 		{name: "drain", set: migrateSet, runs: 10, run: drain},
 		{name: "placements", set: schedulerSet, runs: 3, run: pinned(placements)},
-		{name: "million", set: schedulerSet, runs: 1, run: pinned(million)},
-		{name: "drain-plan", set: schedulerSet, runs: 20, run: pinned(drainPlan)},
 		{name: "compact", set: schedulerSet, runs: 3, run: pinned(compact)},
 		{name: "openb", set: schedulerSet, runs: 3, traces: true, run: pinned(openb)},
 		{name: "dlrm", set: schedulerSet, runs: 1, traces: true, run: pinned(dlrm)},
 		{name: "durable", set: schedulerSet, runs: 3, run: durable},
-		{name: "local-start", set: runtimeSet, runs: 20, run: localStart},
-		{name: "local-boot", set: runtimeSet, runs: 5, run: localBoot},
-		{name: "set", set: runtimeSet, runs: 100, run: setLimit},
-		{name: "work", set: runtimeSet, runs: 20, run: overhead},
-		{name: "idle", set: runtimeSet, runs: 1, slow: true, run: idle},
-		{name: "hundred-systemd", set: runtimeSet, runs: 1, slow: true, run: hundredSystemd},
+		{name: "idle", set: runtimeSet, runs: 1, run: idle},
 		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
 		{name: "failover", set: haSet, runs: 20, run: failover},
 		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},
@@ -89,7 +78,6 @@ type options struct {
 	cases  string
 	set    string
 	limit  time.Duration
-	quick  bool
 	out    string
 	binary string
 	traces string
@@ -108,7 +96,6 @@ func main() {
 	flag.StringVar(&o.cases, "case", "", "run only these comma-separated cases: "+strings.Join(names(), ", "))
 	flag.StringVar(&o.set, "set", generalSet, "run this set of cases, or all, unless -case is given: "+strings.Join(sets(), ", "))
 	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "time limit for all cases together")
-	flag.BoolVar(&o.quick, "quick", false, "skip the slow cases: demo, idle and hundred-systemd")
 	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
 	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
@@ -157,7 +144,7 @@ func choose(o options) ([]benchmark, error) {
 	for _, c := range benchmarks() {
 		switch {
 		case slices.Contains(wanted, c.name):
-		case len(wanted) > 0, o.set != "all" && c.set != o.set, o.quick && c.slow:
+		case len(wanted) > 0, o.set != "all" && c.set != o.set:
 			continue
 		case c.traces && o.traces == "":
 			fmt.Fprintf(os.Stderr, "# %s is skipped, because it needs -traces\n", c.name)

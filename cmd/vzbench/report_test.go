@@ -104,7 +104,6 @@ func TestChoose(t *testing.T) {
 		}
 		return list
 	}
-	all := chosen(options{set: generalSet})
 	n := 0
 	for _, set := range sets() {
 		n += len(chosen(options{set: set, traces: "traces"}))
@@ -112,16 +111,13 @@ func TestChoose(t *testing.T) {
 	if n != len(names()) {
 		t.Errorf("the sets have %d cases together, not %d", n, len(names()))
 	}
-	if l := chosen(options{set: generalSet, quick: true}); strings.Contains(strings.Join(l, " "), "demo") || len(l) != len(all)-1 {
-		t.Error("quick:", l)
-	}
 	if l := chosen(options{set: "all"}); len(l) != len(names())-2 {
 		t.Error("all without the two that need traces:", l)
 	}
 	if _, err := choose(options{set: "any"}); err == nil {
 		t.Error("an unknown set was accepted")
 	}
-	if l := chosen(options{set: migrateSet, quick: true, cases: "demo, lab-up"}); strings.Join(l, " ") != "lab-up demo" {
+	if l := chosen(options{set: migrateSet, cases: "idle, create-start"}); strings.Join(l, " ") != "create-start idle" {
 		t.Error("wrong cases for -case:", l)
 	}
 	if _, err := choose(options{set: generalSet, cases: "lab-down"}); err == nil || !strings.Contains(err.Error(), "create-start") {

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -18,16 +17,13 @@ import (
 
 // Goals of the scheduler. Rates are reported as the time of one placement.
 const (
-	goalPlace    = 123.0  // us: 8,100 a second
-	goalEven     = 1.25   // time of the last tenth over the first; allows a 20% lower rate for noise
-	goalMillion  = 250.0  // us: 4,000 a second
-	goalRecords  = 4096.0 // MiB
-	goalDurable  = 266.0  // us: 3,750 a second
-	goalSingle   = 100.0  // ms, p99
-	goalPlan     = 50.0   // ms
-	goalOpenb    = 897.0  // hosts
-	goalFewer    = 890.0  // hosts
-	goalReplay   = 1.025  // over the lower bound
+	goalPlace    = 123.0 // us: 8,100 a second
+	goalEven     = 1.25  // time of the last tenth over the first; allows a 20% lower rate for noise
+	goalDurable  = 266.0 // us: 3,750 a second
+	goalSingle   = 100.0 // ms, p99
+	goalOpenb    = 897.0 // hosts
+	goalFewer    = 890.0 // hosts
+	goalReplay   = 1.025 // over the lower bound
 	goalMigrated = 1.01
 	goalCompact  = 1.02
 	goalMoves    = 1.05 // over the number of containers on the freed hosts
@@ -63,14 +59,14 @@ func randomItem(r *rand.Rand, i int) scheduler.Item {
 	return it
 }
 
-// fill tries to place n containers. It returns the mean time of a placement in each tenth of them, in us.
-func fill(hosts []*cluster.Host, n int, item func(*rand.Rand, int) scheduler.Item, seed uint64) (tenths []float64, unplaced int) {
+// fill tries to place n random containers. It returns the mean time of a placement in each tenth of them, in us.
+func fill(hosts []*cluster.Host, n int, seed uint64) (tenths []float64, unplaced int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	b := scheduler.NewModel(hosts, cluster.Policy{Placement: cluster.Spread}, seed)
 	for range 10 {
 		begin := time.Now()
-		for range n / 10 {
-			i := b.Add(item(r, len(tenths)*n/10))
+		for k := range n / 10 {
+			i := b.Add(randomItem(r, len(tenths)*n/10+k+1))
 			if h := b.Choose(i, nil); h >= 0 {
 				b.Put(i, h)
 			} else {
@@ -86,8 +82,7 @@ func fill(hosts []*cluster.Host, n int, item func(*rand.Rand, int) scheduler.Ite
 func placements(_ context.Context, b *bench, runs int) ([]result, error) {
 	var each, flat []float64
 	for run := range runs {
-		count := 0
-		tenths, unplaced := fill(zonedHosts(5000), 50_000, func(r *rand.Rand, _ int) scheduler.Item { count++; return randomItem(r, count) }, uint64(run))
+		tenths, unplaced := fill(zonedHosts(5000), 50_000, uint64(run))
 		if unplaced > 0 {
 			return nil, fmt.Errorf("%d of 50,000 containers did not fit", unplaced)
 		}
@@ -95,59 +90,6 @@ func placements(_ context.Context, b *bench, runs int) ([]result, error) {
 		b.logf("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
 	}
 	return []result{absolute("placement, 5,000 hosts", "us", each, goalPlace), absolute("last tenth over first", "x", flat, goalEven)}, nil
-}
-
-// million places 1,000,000 small containers on 10,000 hosts.
-func million(_ context.Context, b *bench, runs int) ([]result, error) {
-	var each, memory []float64
-	for run := range runs {
-		small := func(*rand.Rand, int) scheduler.Item {
-			return scheduler.Item{Need: cluster.Resources{MilliCPU: 250, RAM: gib / 2, Disk: gib, Containers: 1}}
-		}
-		tenths, unplaced := fill(zonedHosts(10_000), 1_000_000, small, uint64(run))
-		if unplaced > 0 {
-			return nil, fmt.Errorf("%d of 1,000,000 containers did not fit", unplaced)
-		}
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		each, memory = append(each, mean(tenths)), append(memory, float64(m.Sys)/(1<<20))
-		b.logf("million: %.1f us each, %.0f MiB", each[run], memory[run])
-	}
-	return []result{absolute("placement, 1,000,000 containers", "us", each, goalMillion), absolute("scheduler memory", "MiB", memory, goalRecords)}, nil
-}
-
-// drainPlan plans the drain of one of 100 hosts with 50 containers each. The cluster must be able to survive the loss
-// of any host, before and after.
-func drainPlan(_ context.Context, b *bench, runs int) ([]result, error) {
-	var snap scheduler.Snapshot
-	snap.Policy.Survive = true
-	for i := range 100 {
-		snap.Hosts = append(snap.Hosts, scheduler.HostView{
-			Name: fmt.Sprintf("host%02d", i), State: cluster.HostActive, Alive: true,
-			Capacity: snap.Policy.Offer(&cluster.Host{Capacity: cluster.Resources{MilliCPU: 64_000, RAM: 256 * gib, Disk: 4000 * gib}}),
-		})
-		for range 50 {
-			c := cluster.Container{
-				ID: 101 + len(snap.Containers), Spec: cluster.Spec{
-					Name:   fmt.Sprintf("ct%d", len(snap.Containers)),
-					Limits: cluster.Limits{RAM: 2 * gib, MilliCPU: 500, Disk: 10 * gib},
-				}, Status: cluster.Status{Host: snap.Hosts[i].Name, State: cluster.Running, Desired: cluster.WantRunning},
-			}
-			snap.Containers = append(snap.Containers, c)
-			snap.Hosts[i].Reserved = snap.Hosts[i].Reserved.Add(c.Need())
-		}
-	}
-	var took []float64
-	for run := range runs {
-		begin := time.Now()
-		plan := scheduler.Drain(snap, fmt.Sprintf("host%02d", run%100))
-		took = append(took, ms(time.Since(begin)))
-		if len(plan.Moves) != 50 || len(plan.Unplaced) > 0 {
-			return nil, fmt.Errorf("the drain plan has %d migrations: %s", len(plan.Moves), plan.Why)
-		}
-	}
-	b.logf("drain-plan: %.1f ms", median(took))
-	return []result{absolute("plan of a drain, 100 hosts", "ms", took, goalPlan)}, nil
 }
 
 // compact consolidates 1,000 hosts that are 40% full of random containers.

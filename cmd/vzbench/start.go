@@ -53,35 +53,27 @@ func systemdBoot(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
-	ours, baselines, err := timeBoots(ctx, b, runs)
+	f, err := b.newBaseline(ctx, b.roles.owner, "debian-12", agentStyle)
 	if err != nil {
 		return nil, err
+	}
+	var ours, baselines []float64
+	for range runs {
+		took, err := b.bootOurs(ctx)
+		if err != nil {
+			return nil, err
+		}
+		baselineTook, err := f.boot(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ours, baselines = append(ours, ms(took)), append(baselines, ms(baselineTook))
+		b.logf("boot: ours %.0f ms, baseline %.0f ms", ms(took), ms(baselineTook))
 	}
 	return []result{
 		compare("systemd-boot", ours, baselines, new(goalBoot)),
 		absolute("systemd-boot-time", "ms", ours, goalBootTime),
 	}, nil
-}
-
-// timeBoots boots a vzcluster container and the baseline alternately.
-func timeBoots(ctx context.Context, b *bench, runs int) (ours, baselines []float64, err error) {
-	f, err := b.newBaseline(ctx, b.roles.owner, "debian-12", agentStyle)
-	if err != nil {
-		return nil, nil, err
-	}
-	for range runs {
-		took, err := b.bootOurs(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		baselineTook, err := f.boot(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		ours, baselines = append(ours, ms(took)), append(baselines, ms(baselineTook))
-		b.logf("boot: ours %.0f ms, baseline %.0f ms", ms(took), ms(baselineTook))
-	}
-	return ours, baselines, nil
 }
 
 // bootOurs creates a container, times its boot and destroys it.

@@ -138,3 +138,5 @@ func waitWithin(ctx context.Context, limit time.Duration, what string, every tim
 
 // ms converts a duration to milliseconds.
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+func last(s []float64) float64 { return s[len(s)-1] }

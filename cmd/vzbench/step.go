@@ -54,7 +54,7 @@ type step struct {
 	Copy   bool       `json:"copy,omitempty"`  // restore-in-place: copy the images, as if to another host
 	Width  int        `json:"width,omitempty"` // raw: concurrency
 	Args   []string   `json:"args,omitempty"`  // raw: the command
-	Count  int        `json:"count,omitempty"` // raw: number of processes; hash, syscalls: iterations
+	Count  int        `json:"count,omitempty"` // raw: number of processes
 	Log    string     `json:"log,omitempty"`   // watch: the file
 	Text   string     `json:"text,omitempty"`  // watch: the text to wait for
 }
@@ -75,7 +75,6 @@ func serveStep(ctx context.Context, in io.Reader, out io.Writer) error {
 	verbs := map[string]func(context.Context, step) error{
 		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline, "restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
 		"raw-start": startRaw, "raw": dumpRestoreRaw,
-		"delete": deleteBaseline, "hash": hash, "syscalls": syscalls,
 	}
 	do, ok := verbs[o.Verb]
 	if !ok {
@@ -337,3 +336,6 @@ func watch(ctx context.Context, o step) error {
 		return strings.Contains(string(text), o.Text), nil
 	})
 }
+
+// ms returns the duration of the step in milliseconds.
+func (d stepResult) ms() float64 { return float64(d.End-d.Start) / 1e6 }

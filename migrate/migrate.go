@@ -17,9 +17,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Protocol is the ALPN name of the migration stream.
-const Protocol = "vz-migrate"
-
 // Outcome says whether a migration was committed or aborted.
 type Outcome int
 

@@ -14,13 +14,12 @@ const templateBonus = 0.02
 
 // Request describes one container to place.
 type Request struct {
-	Need     cluster.Resources
-	Rules    cluster.Rules
-	ID       int    // CTID of an existing container, so that it is not counted in its own group
-	Template string // digest; see HostView.HasTemplate
-	Pin      string // the only allowed host; empty: any
-	Exclude  string // the host that the container must leave
-	HA       bool   // a new container also needs a host for its standby
+	Need    cluster.Resources
+	Rules   cluster.Rules
+	ID      int    // CTID of an existing container, so that it is not counted in its own group
+	Pin     string // the only allowed host; empty: any
+	Exclude string // the host that the container must leave
+	HA      bool   // a new container also needs a host for its standby
 
 	cores     int64                  // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
 	class     classRule              // of an existing container

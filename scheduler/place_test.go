@@ -72,11 +72,11 @@ func TestPlaceTies(t *testing.T) {
 func TestPlaceTemplateBreaksNearTies(t *testing.T) {
 	s := snapshot(three)
 	s.Hosts[2].HasTemplate = true
-	if d := Place(s, Request{Need: res(1, 1, 1), Template: "sha256:1"}); d.Host != "host3" {
+	if d := Place(s, Request{Need: res(1, 1, 1)}); d.Host != "host3" {
 		t.Errorf("placed on %s, want the host with the template", d.Host)
 	}
 	s.Hosts[2].Reserved = res(1, 0, 0)
-	if d := Place(s, Request{Need: res(1, 1, 1), Template: "sha256:1"}); d.Host != "host1" {
+	if d := Place(s, Request{Need: res(1, 1, 1)}); d.Host != "host1" {
 		t.Errorf("placed on %s: a template must not outweigh capacity", d.Host)
 	}
 }

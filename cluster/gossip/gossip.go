@@ -34,16 +34,14 @@ const (
 	reclaimAfter  = time.Millisecond      // until a dead host may come back under another address
 	refuteTime    = 50 * time.Millisecond // time for a host to refute its death
 	leaveTimeout  = time.Second
-	updateTimeout = 2 * time.Second
 )
 
 // Meta is the metadata that a host announces.
 type Meta struct {
-	API     string            `json:"a,omitempty"` // host:port of API, raft and migration
-	Version string            `json:"v,omitempty"`
-	Free    cluster.Resources `json:"f,omitzero"`  // measured; only a hint, unlike reservations
-	Kernel  string            `json:"k,omitempty"` // boot ID; equal for all hosts of a lab
-	Health  Health            `json:"h,omitzero"`
+	API     string `json:"a,omitempty"` // host:port of API, raft and migration
+	Version string `json:"v,omitempty"`
+	Kernel  string `json:"k,omitempty"` // boot ID; equal for all hosts of a lab
+	Health  Health `json:"h,omitzero"`
 }
 
 // Health is what a host reports about its ability to follow the replicated log.
@@ -274,26 +272,6 @@ func (g *Gossip) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.changed
-}
-
-// SetMeta updates this host's metadata and waits until it is broadcast. After two seconds it returns an error, and the
-// update spreads later.
-func (g *Gossip) SetMeta(meta Meta) error {
-	b, err := meta.encode()
-	if err != nil {
-		return err
-	}
-	g.mu.Lock()
-	same := string(b) == string(g.meta)
-	g.meta = b
-	g.mu.Unlock()
-	if same {
-		return nil
-	}
-	if err := g.list.UpdateNode(updateTimeout); err != nil {
-		return fmt.Errorf("failed to broadcast the gossip metadata: %w", err)
-	}
-	return nil
 }
 
 // SetHealth updates this host's health in its metadata, and broadcasts a change in the background. It shortens a reason

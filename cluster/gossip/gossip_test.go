@@ -65,17 +65,10 @@ func TestTwoHostsFindEachOther(t *testing.T) {
 		t.Errorf("a knows b as %+v", m)
 	}
 
-	meta := Meta{API: "b:7443", Version: "2", Free: cluster.Resources{RAM: 5}}
-	if err := b.SetMeta(meta); err != nil {
-		t.Fatal(err)
-	}
+	meta := member(a, "b").Meta
+	meta.Health.Leads = true
+	b.SetHealth(meta.Health)
 	until(t, a, "b's new meta", func() bool { return member(a, "b").Meta == meta })
-	if err := b.SetMeta(meta); err != nil {
-		t.Errorf("the same meta again: %v", err)
-	}
-	if err := b.SetMeta(Meta{Version: strings.Repeat("x", 600)}); !errors.Is(err, cluster.ErrInvalid) {
-		t.Errorf("too much meta: %v", err)
-	}
 
 	if err := b.Close(); err != nil {
 		t.Errorf("close: %v", err)

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Every host learns of every other one although each knows only its predecessor, and all notice the one that dies.
@@ -94,7 +92,7 @@ func TestMemberEvents(t *testing.T) {
 	}{
 		{"joins", func() { e.NotifyJoin(node("x", 1, `{"a":"x:1"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}}, true},
 		{"says the same", func() { e.NotifyUpdate(node("x", 1, `{"a":"x:1"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}}, false},
-		{"says more", func() { e.NotifyUpdate(node("x", 1, `{"v":"2","f":{"ram":7}}`)) }, Member{"x", "127.0.0.1:1", true, Meta{Version: "2", Free: cluster.Resources{RAM: 7}}}, true},
+		{"says more", func() { e.NotifyUpdate(node("x", 1, `{"v":"2","k":"7"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{Version: "2", Kernel: "7"}}, true},
 		{"dies", func() { e.NotifyLeave(node("x", 1, "")) }, Member{"x", "127.0.0.1:1", false, Meta{}}, true},
 		{"comes back elsewhere", func() { e.NotifyJoin(node("x", 2, "")) }, Member{"x", "127.0.0.1:2", true, Meta{}}, true},
 		{"talks nonsense", func() { e.NotifyUpdate(node("x", 2, "[[")) }, Member{"x", "127.0.0.1:2", true, Meta{}}, false},

@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"reflect"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -11,7 +12,7 @@ func TestFirewallInState(t *testing.T) {
 	s, c := dual(t)
 	web := cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Peer: "10.0.0.0/8"}}}
 	s = must(t, s, SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &web}})
-	if got := s.Container(c.ID).Firewall; !sameFirewall(got, &web) {
+	if got := s.Container(c.ID).Firewall; !reflect.DeepEqual(got, &web) {
 		t.Fatalf("the firewall is %+v", got)
 	}
 	if next, _, err := s.Apply(SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &web}}); err != nil || next != s {

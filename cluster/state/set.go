@@ -190,13 +190,6 @@ func (c SetContainer) setFeatures(ct *cluster.Container) error {
 	return ct.Features.Check()
 }
 
-func sameFirewall(f *cluster.Firewall, o *cluster.Firewall) bool {
-	if f.Empty() || o.Empty() {
-		return f.Empty() && o.Empty()
-	}
-	return f.In == o.In && f.Out == o.Out && slices.Equal(f.Rules, o.Rules)
-}
-
 // setMounts changes a container's mounts from its next start on. A host-local directory pins the container.
 func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 	if len(c.MountAdd)+len(c.MountDel) == 0 {

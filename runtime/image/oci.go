@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"path"
 	"path/filepath"
@@ -32,11 +31,10 @@ const registryPrefix = "docker://"
 
 // OpenOptions configures OpenSource. The zero value is ready to use.
 type OpenOptions struct {
-	TempDir   string            // where image layers are merged; empty: the system default
-	Transport http.RoundTripper // for registries; nil: the default transport
-	MaxBytes  int64             // of an image's files; 0: DefaultMaxBytes
-	Metadata  string            // the metadata archive of a split image, whose root file system is the source
-	FilesOnly bool              // accept the dump of a container, and omit its settings
+	TempDir   string // where image layers are merged; empty: the system default
+	MaxBytes  int64  // of an image's files; 0: DefaultMaxBytes
+	Metadata  string // the metadata archive of a split image, whose root file system is the source
+	FilesOnly bool   // accept the dump of a container, and omit its settings
 	// Notef reports what an image asks for and does not get. It may be nil, and is called while the archive is read.
 	Notef func(format string, args ...any)
 }
@@ -306,9 +304,6 @@ func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 	options := []remote.Option{
 		remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain),
 		remote.WithPlatform(v1.Platform{OS: "linux", Architecture: goruntime.GOARCH}),
-	}
-	if o.Transport != nil {
-		options = append(options, remote.WithTransport(o.Transport))
 	}
 	img, err := remote.Image(r, options...)
 	if err != nil {

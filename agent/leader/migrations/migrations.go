@@ -123,7 +123,7 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 		return "", err
 	}
 	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
-		ID: c.ID, Need: mc.Store.State().NeedElsewhere(c), Rules: c.PlacementRules(), Template: c.Digest, Pin: want, Exclude: c.Host,
+		ID: c.ID, Need: mc.Store.State().NeedElsewhere(c), Rules: c.PlacementRules(), Pin: want, Exclude: c.Host,
 	})
 	if d.Host == "" {
 		return "", api.Errorf(api.CodeNoFit, "", "%s", d.Why)

@@ -126,7 +126,7 @@ func (ps *Service) placer(unreachable ...string) *scheduler.Placer {
 }
 
 func requestFor(c *cluster.Container, pin string) scheduler.Request {
-	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Template: c.Digest, Pin: pin, HA: c.HighlyAvailable()}
+	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Pin: pin, HA: c.HighlyAvailable()}
 }
 
 // PlaceStandby chooses the host of a standby. The given hosts count as down. It reserves nothing.

@@ -16,7 +16,6 @@ const (
 	codeNoScript       = 11 // a script does not exist
 	codeAccess         = 12 // permission denied
 	codeNoConfig       = 14 // there is no such container
-	codeExecTimeout    = 15
 	codeSuspend        = 16
 	codeResume         = 17
 	codeSyntax         = 20 // unknown or misused command or option

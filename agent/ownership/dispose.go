@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Unclaimed reports whether a CTID has a directory that this host does not need, according to a state.
@@ -214,7 +215,7 @@ func (g *Guard) moveIn(orphan, to string) error {
 	defer g.OrphansChanged()
 	err := os.Rename(g.Store.OrphanDir(orphan), to)
 	if err == nil {
-		err = syncPath(filepath.Dir(to))
+		err = atomicfile.Sync(filepath.Dir(to))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to adopt orphan %s: %w", orphan, err)

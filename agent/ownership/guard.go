@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Engine checks, renames and deletes the directories of containers and volumes. runtime/engine implements it.
@@ -227,7 +228,7 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 		}
 		missing, err := g.Engine.MissingVolume(v.Source)
 		if dir := g.Store.volumeDir(v.Source); err == nil && missing == "" {
-			err = errors.Join(syncPath(dir), syncPath(filepath.Dir(dir)), g.recordNewVolumes(s, c))
+			err = errors.Join(atomicfile.Sync(dir), atomicfile.Sync(filepath.Dir(dir)), g.recordNewVolumes(s, c))
 			report.Volumes = append(report.Volumes, v.Source)
 		}
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}
@@ -92,5 +93,5 @@ func moveImage(from, to string) error {
 	if err != nil {
 		return fmt.Errorf("failed to move a copy: %w", err)
 	}
-	return errors.Join(syncPath(filepath.Dir(to)), syncPath(filepath.Dir(from)))
+	return errors.Join(atomicfile.Sync(filepath.Dir(to)), atomicfile.Sync(filepath.Dir(from)))
 }

@@ -132,10 +132,10 @@ func (s Store) syncLayer(id int) error {
 	entries, err := readDir(s.containerDir(id))
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), "layer") {
-			err = errors.Join(err, syncPath(filepath.Join(s.containerDir(id), e.Name())))
+			err = errors.Join(err, atomicfile.Sync(filepath.Join(s.containerDir(id), e.Name())))
 		}
 	}
-	return errors.Join(err, syncPath(s.containerDir(id)))
+	return errors.Join(err, atomicfile.Sync(s.containerDir(id)))
 }
 
 func (s Store) orphanPath(id string, part ...string) string {
@@ -195,7 +195,7 @@ func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, 
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("failed to keep %s as an orphan: %w", o.Name, err), s.removeDescription(o.ID))
 	}
-	return o.ID, syncPath(s.orphanPath(o.ID))
+	return o.ID, atomicfile.Sync(s.orphanPath(o.ID))
 }
 
 // removeDescription removes what is left of an orphan whose data is gone.
@@ -273,15 +273,7 @@ func makeDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	return syncPath(filepath.Dir(dir))
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return atomicfile.Sync(filepath.Dir(dir))
 }
 
 // readDir treats a missing directory as an empty one.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // versionFile lies beside the image of a layer or volume, so that a backup of the directory has both. It is one sector and
@@ -51,7 +52,7 @@ func (s Store) setVersion(st cluster.Stamp) error {
 		err = unix.Fdatasync(int(f.Fd()))
 	}
 	if err = errors.Join(err, f.Close()); err == nil && isNew {
-		err = syncPath(filepath.Dir(path))
+		err = atomicfile.Sync(filepath.Dir(path))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to write %s: %w", path, err)

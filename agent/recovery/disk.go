@@ -165,20 +165,7 @@ func rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return syncDirs(filepath.Dir(from), filepath.Dir(to))
-}
-
-func syncDirs(dirs ...string) error {
-	for _, dir := range dirs {
-		f, err := os.Open(dir)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
+	return atomicfile.Sync(filepath.Dir(from), filepath.Dir(to))
 }
 
 // Epoch returns the host's cluster epoch.

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Handlers returns the handlers of 'vzcluster recover'.
@@ -106,7 +107,7 @@ func (w *Watcher) found(e cluster.Epoch, state *state.State, self report) error 
 	dir := w.Disk.staged(e)
 	err := raftstore.Seed(dir, withSoleVoter(state.StartingAt(e.Start), self.Name), e.Start, self.Name)
 	if err == nil {
-		err = syncDirs(dir, w.Disk.Replaced(), filepath.Dir(w.Disk.Replaced()))
+		err = atomicfile.Sync(dir, w.Disk.Replaced(), filepath.Dir(w.Disk.Replaced()))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to write the raft log of the new cluster epoch: %w", err)

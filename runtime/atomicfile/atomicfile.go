@@ -29,11 +29,21 @@ func Write(path string, perm os.FileMode, write func(io.Writer) error) error {
 	if err := f.CloseAtomicallyReplace(); err != nil {
 		return err
 	}
-	d, err := os.Open(dir) // renameio does not sync the directory
-	if err != nil {
-		return err
+	return Sync(dir) // renameio does not sync the directory
+}
+
+// Sync makes files, or the entries of directories, durable. It goes in order and stops at the first error.
+func Sync(paths ...string) error {
+	for _, path := range paths {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return nil
 }
 
 // WriteFile is Write for content that is already in memory.

@@ -10,9 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
@@ -86,7 +85,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
 	}
-	return syncFS(images)
+	return atomicfile.SyncFS(images)
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
@@ -262,17 +261,4 @@ func (c *Checkpointer) describeRunning(s runtime.Spec, root string, pages *runti
 	ct = c.resources.describe(s, root)
 	ct.Pages, ct.Lazy = pages, lazy
 	return ct, st.PID, nil
-}
-
-// syncFS syncs the file system that contains dir.
-func syncFS(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("failed to sync a checkpoint: %w", err)
-	}
-	defer d.Close()
-	if err := unix.Syncfs(int(d.Fd())); err != nil {
-		return fmt.Errorf("failed to sync a checkpoint: %w", err)
-	}
-	return nil
 }

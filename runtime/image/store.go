@@ -26,9 +26,9 @@ import (
 	"time"
 
 	"github.com/moby/sys/mountinfo"
-	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
@@ -268,7 +268,7 @@ func (s *Store) publish(tmp string, info Info) error {
 	if err := os.WriteFile(filepath.Join(tmp, infoFile), data, 0o600); err != nil {
 		return err
 	}
-	if err := syncAll(tmp); err != nil {
+	if err := atomicfile.SyncFS(tmp); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -281,14 +281,4 @@ func (s *Store) publish(tmp string, info Info) error {
 		return err
 	}
 	return os.Rename(tmp, templateDir)
-}
-
-// syncAll syncs the file system of dir. That is cheaper than an fsync for each of ten thousand files.
-func syncAll(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return unix.Syncfs(int(f.Fd()))
 }

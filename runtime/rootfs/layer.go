@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
@@ -242,7 +243,7 @@ func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 func (l *Layers) exchange(spec runtime.Spec) error {
 	layer, next := l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage)
 	if spec.OnNextLayer { // its loop device keeps the image open under any name
-		return errors.Join(os.Rename(next, layer), syncDir(l.roots.path(spec.ID)))
+		return errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID)))
 	}
 	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
@@ -256,7 +257,7 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 	if err := l.reserve(next, first); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Rename(next, layer), syncDir(l.roots.path(spec.ID))); err != nil {
+	if err := errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID))); err != nil {
 		return err
 	}
 	if err := l.reserve(layer, spec.Limits.Disk); err != nil {
@@ -276,14 +277,6 @@ func (l *Layers) reserve(image string, limit runtime.Space) error {
 		return err
 	}
 	return errors.Join(raw.Sync(), raw.Close())
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // MissingLayer returns the path that the private layer lacks, or "" if the layer exists.

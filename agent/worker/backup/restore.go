@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	restic "github.com/vzcluster/vzcluster/runtime/backup"
 	"github.com/vzcluster/vzcluster/runtime/backup/tree"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
@@ -138,21 +139,13 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 	}
 	for _, d := range disks[1:] {
 		if err == nil {
-			err = errors.Join(os.Rename(d.image, d.final), syncDir(filepath.Dir(d.final)))
+			err = errors.Join(os.Rename(d.image, d.final), atomicfile.Sync(filepath.Dir(d.final)))
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return rs.Runtime.Layers.ExchangeLayer(spec)
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // planDisks returns the disks to fill, the layer first.

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // lookup reports whether a directory or regular file exists below top, and returns the existing directories above it.
@@ -76,24 +78,11 @@ func copyAttributes(from, to string) error {
 
 // renameDurably renames a directory, and syncs its content before and its new name afterwards.
 func renameDurably(from, to string) error {
-	if err := syncFS(from); err != nil {
+	if err := atomicfile.SyncFS(from); err != nil {
 		return err
 	}
 	if err := os.Rename(from, to); err != nil {
 		return fmt.Errorf("failed to move a directory into place: %w", err)
 	}
-	return syncFS(filepath.Dir(to))
-}
-
-// syncFS syncs the file system that contains dir.
-func syncFS(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("failed to sync a file system: %w", err)
-	}
-	defer d.Close()
-	if err := unix.Syncfs(int(d.Fd())); err != nil {
-		return fmt.Errorf("failed to sync a file system: %w", err)
-	}
-	return nil
+	return atomicfile.SyncFS(filepath.Dir(to))
 }

@@ -176,7 +176,7 @@ func (r replacement) withdraw(ctx context.Context) error {
 	if err := os.Remove(marker); err != nil {
 		return err
 	}
-	return syncFS(filepath.Dir(marker))
+	return atomicfile.SyncFS(filepath.Dir(marker))
 }
 
 // undo deletes what a failed attempt has prepared. The reconciler then thaws, resumes or boots the container.

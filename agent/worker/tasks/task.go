@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/rootdir"
 )
@@ -184,7 +185,7 @@ func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) e
 	if err := blockcopy.CopyTree(ctx, filepath.Join(dir, worker.SnapshotMemory), r.images()); err != nil {
 		return err
 	}
-	if err := syncFS(r.images()); err != nil {
+	if err := atomicfile.SyncFS(r.images()); err != nil {
 		return err
 	}
 	// The restore checks the files too, but this refusal does not interrupt the container.
@@ -242,7 +243,7 @@ func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
 	// The files are removed through the overlay, which keeps its index consistent.
 	root, err := t.runner.RootFS.MountOnHost(to, "", "")
 	if err == nil {
-		err = errors.Join(removeMachineIdentity(root), syncFS(root))
+		err = errors.Join(removeMachineIdentity(root), atomicfile.SyncFS(root))
 	}
 	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
 }
@@ -281,5 +282,5 @@ func (t *task) keep(ctx context.Context, fresh string) error {
 	if err := k.finish(); err != nil {
 		return t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err)
 	}
-	return syncFS(fresh)
+	return atomicfile.SyncFS(fresh)
 }

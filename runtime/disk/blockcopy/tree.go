@@ -11,9 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/fstree"
 )
 
@@ -85,7 +84,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 		}
 		b := buffer[:binary.BigEndian.Uint16(buffer)]
 		if len(b) == 0 {
-			return errors.Join(out.Finish(), syncFileSystem(dir))
+			return errors.Join(out.Finish(), atomicfile.SyncFS(dir))
 		}
 		var e entry
 		if err := readFull(r, b); err != nil {
@@ -118,13 +117,4 @@ func CopyTree(ctx context.Context, from, to string) error {
 		return err
 	}
 	return pipe(func(w io.Writer) error { return SendTree(ctx, w, from) }, func(r io.Reader) error { return ReceiveTree(ctx, r, to) })
-}
-
-// syncFileSystem is faster than a sync of each of the many small files in a checkpoint.
-func syncFileSystem(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.NewSyscallError("syncfs", unix.Syncfs(int(d.Fd()))), d.Close())
 }

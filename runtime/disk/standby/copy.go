@@ -114,7 +114,7 @@ func (c Copy) Label(to any) (bool, error) { return c.readJSON(labelFile, to) }
 func (c Copy) SetLabel(value any) error {
 	if _, err := os.Stat(c.Dir); err != nil {
 		parent := filepath.Dir(c.Dir)
-		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), syncDir(parent), syncDir(filepath.Dir(parent))); err != nil {
+		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent), atomicfile.Sync(filepath.Dir(parent))); err != nil {
 			return err
 		}
 	}
@@ -155,7 +155,7 @@ func (c Copy) CheckWritable() error {
 // Invalidate durably makes the copy incomplete. The images stay, so that the next sync needs only the differences.
 func (c Copy) Invalidate() error {
 	for _, name := range []string{stateFile, journalFile} {
-		if err := ignoreMissing(errors.Join(os.Remove(c.path(name)), syncDir(c.Dir))); err != nil {
+		if err := ignoreMissing(errors.Join(os.Remove(c.path(name)), atomicfile.Sync(c.Dir))); err != nil {
 			return err
 		}
 	}
@@ -218,14 +218,6 @@ func (c Copy) writeJSON(name string, value any) error {
 		return fmt.Errorf("failed to write %s: %w", c.path(name), err)
 	}
 	return nil
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 func ignoreMissing(err error) error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
@@ -40,7 +41,7 @@ func (j *journal) commit() error {
 	if err := os.Rename(c.path(partialFile), c.path(journalFile)); err != nil {
 		return err
 	}
-	return errors.Join(j.close(), syncDir(c.Dir), c.step("journal committed"))
+	return errors.Join(j.close(), atomicfile.Sync(c.Dir), c.step("journal committed"))
 }
 
 // close deletes a journal that was not committed.

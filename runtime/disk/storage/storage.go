@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
@@ -81,17 +82,8 @@ func replace(image string, build func(*os.File) error) error {
 
 // syncParents makes the name of an image durable. The two directories above it may be new as well.
 func syncParents(path string) error {
-	for range 3 {
-		path = filepath.Dir(path)
-		d, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(d.Sync(), d.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
+	dir := filepath.Dir(path)
+	return atomicfile.Sync(dir, filepath.Dir(dir), filepath.Dir(filepath.Dir(dir)))
 }
 
 // Mount implements runtime.Storage.

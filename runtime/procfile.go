@@ -1,9 +1,12 @@
 package runtime
 
 import (
+	"bytes"
+	"fmt"
 	"io/fs"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -30,6 +33,29 @@ func ReadProc(path string) ([]byte, error) {
 			b = b[:len(b)+n]
 		}
 	}
+}
+
+// ProcessStat is the content of /proc/PID/stat.
+type ProcessStat struct {
+	State   string   // as in ps: R, S, D, T, Z
+	Started uint64   // clock ticks since boot
+	Fields  []string // at least 20, starting with the third one, the state
+}
+
+// ReadStat reads /proc/PID/stat. The result is zero after an error.
+func ReadStat(pid int) (ProcessStat, error) {
+	b, err := ReadProc(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return ProcessStat{}, err
+	}
+	// The command name in the second field may itself contain ")".
+	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
+	if len(f) >= 20 {
+		if started, err := strconv.ParseUint(f[19], 10, 64); err == nil {
+			return ProcessStat{f[0], started, f}, nil
+		}
+	}
+	return ProcessStat{}, fmt.Errorf("failed to parse the state of process %d", pid)
 }
 
 // Descriptor is an entry of /proc/PID/fd.

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 )
 
@@ -47,5 +49,28 @@ func TestDescriptors(t *testing.T) {
 	}
 	if _, err := Descriptors(1 << 30); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing process: %v", err)
+	}
+}
+
+func TestReadStatOfACommandWithParentheses(t *testing.T) {
+	sleep, err := exec.LookPath("sleep")
+	if err != nil {
+		t.Fatal(err)
+	}
+	link := filepath.Join(t.TempDir(), "a) Z 1 (b")
+	if err := os.Symlink(sleep, link); err != nil {
+		t.Fatal(err)
+	}
+	cmd := &exec.Cmd{Path: link, Args: []string{"sleep", "60"}}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	stat, err := ReadStat(cmd.Process.Pid)
+	_, _ = cmd.Process.Kill(), cmd.Wait()
+	if err != nil || stat.State == "Z" || stat.Started == 0 || stat.Fields[1] != strconv.Itoa(os.Getpid()) {
+		t.Errorf("a running child: %+v, %v", stat, err)
+	}
+	if _, err := ReadStat(cmd.Process.Pid); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a process that is gone: %v", err)
 	}
 }

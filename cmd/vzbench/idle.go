@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Sizes and goals of the idle case.
@@ -140,17 +141,12 @@ func cpuPercent(ctx context.Context, pid int, during time.Duration) (float64, er
 
 // cpuTicks returns the CPU time of a process in clock ticks.
 func cpuTicks(pid int) (float64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	stat, err := runtime.ReadStat(pid)
 	if err != nil {
 		return 0, fmt.Errorf("failed to read the CPU time: %w", err)
 	}
-	_, rest, _ := strings.Cut(string(b), ") ")
-	f := strings.Fields(rest)
-	if len(f) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat is truncated", pid)
-	}
-	user, err1 := strconv.ParseFloat(f[11], 64)
-	system, err2 := strconv.ParseFloat(f[12], 64)
+	user, err1 := strconv.ParseFloat(stat.Fields[11], 64)
+	system, err2 := strconv.ParseFloat(stat.Fields[12], 64)
 	return user + system, errors.Join(err1, err2)
 }
 

@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Reader reads the memory of running processes for one migration. With write tracking, later rounds and the last pass
@@ -291,15 +293,8 @@ func readStatus(pid int) (inside int, size int64, err error) {
 
 // startOf returns the start time of a process in ticks.
 func startOf(pid int) (uint64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-	if len(f) < 20 {
-		return 0, errors.New("no start time in /proc/PID/stat")
-	}
-	return strconv.ParseUint(f[19], 10, 64)
+	stat, err := runtime.ReadStat(pid)
+	return stat.Started, err
 }
 
 // readMaps returns the mappings of a process.

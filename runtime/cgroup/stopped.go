@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // ptrace cannot attach to a stopped process (SIGSTOP, ^Z) in a frozen v1 cgroup: the kernel waits for the process to
@@ -37,9 +39,8 @@ func stopAgain(pids []int) {
 
 // state returns the state letter of a process from /proc/PID/stat.
 func state(pid int) byte {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if i := bytes.LastIndex(b, []byte(") ")); i >= 0 && len(b) > i+2 {
-		return b[i+2]
+	if stat, err := runtime.ReadStat(pid); err == nil {
+		return stat.State[0]
 	}
 	return 0
 }

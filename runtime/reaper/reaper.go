@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // scanInterval is the time between two scans for zombies.
@@ -83,14 +85,9 @@ func children() (pids []int) {
 
 // isZombie returns the start time of a process and reports whether it is a zombie.
 func isZombie(pid int) (started string, is bool) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	stat, err := runtime.ReadStat(pid)
 	if err != nil {
 		return "", false
 	}
-	text := string(b)
-	f := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
-	if len(f) < 20 {
-		return "", false
-	}
-	return f[19], f[0] == "Z"
+	return stat.Fields[19], stat.State == "Z"
 }

@@ -5,7 +5,6 @@
 package runc
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -249,17 +248,11 @@ func (r *Runc) fifo(id int) string {
 
 // startTime returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
 func startTime(pid int) (uint64, bool) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
+	stat, err := runtime.ReadStat(pid)
+	if err != nil || stat.State == "Z" || stat.State == "X" {
 		return 0, false
 	}
-	_, rest, ok := strings.Cut(string(b[bytes.LastIndexByte(b, ')')+1:]), " ")
-	f := strings.Fields(rest)
-	if !ok || len(f) < 20 || f[0] == "Z" || f[0] == "X" {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(f[19], 10, 64)
-	return n, err == nil
+	return stat.Started, true
 }
 
 // Forget implements runtime.OCI.

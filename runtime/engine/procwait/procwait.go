@@ -5,16 +5,16 @@
 package procwait
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Signal sends a signal to a process and waits until it exits.
@@ -118,11 +118,11 @@ func reapedStatus(pidfd int) unix.WaitStatus {
 
 // ZombieStatus returns the status of a process that has exited and is not reaped yet.
 func ZombieStatus(pid int) (unix.WaitStatus, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	stat, err := runtime.ReadStat(pid)
 	if err != nil {
 		return 0, err
 	}
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
+	f := stat.Fields
 	if len(f) < 50 || f[0] != "Z" {
 		return 0, unix.EAGAIN
 	}

@@ -102,17 +102,12 @@ func firstChild(pid int) int {
 
 // parentOf returns the parent of a process, or 0 if it has exited.
 func parentOf(pid int) int {
-	const n = 1 // fields after the name
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	stat, err := runtime.ReadStat(pid)
 	if err != nil {
 		return 0
 	}
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-	if len(f) <= n {
-		return 0
-	}
-	v, _ := strconv.Atoi(f[n])
-	return v
+	parent, _ := strconv.Atoi(stat.Fields[1])
+	return parent
 }
 
 // process refers to a process by pidfd, so that it is safe against pid reuse.

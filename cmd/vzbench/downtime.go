@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 const (
@@ -156,10 +157,8 @@ func (b *bench) observe(ctx context.Context, m subject, key []byte, address, por
 // measure migrates the container once and records its downtime. If the echo connection of the baseline breaks, measure
 // reopens it and does not count its gap.
 func (m *subject) measure(ctx context.Context, b *bench) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(migrationInterval):
+	if err := wait.Sleep(ctx, migrationInterval); err != nil {
+		return err
 	}
 	from := time.Now().UnixNano()
 	move, err := m.migrate(ctx)

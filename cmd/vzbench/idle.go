@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Sizes and goals of the idle case.
@@ -130,10 +131,8 @@ func cpuPercent(ctx context.Context, pid int, during time.Duration) (float64, er
 		return 0, err
 	}
 	begin := time.Now()
-	select {
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	case <-time.After(during):
+	if err := wait.Sleep(ctx, during); err != nil {
+		return 0, err
 	}
 	after, err := cpuTicks(pid)
 	return (after - before) / userClockTicks / time.Since(begin).Seconds() * 100, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Sizes and goals of the live migration cases. The goals are ratios.
@@ -179,10 +180,8 @@ func quickReturn(ctx context.Context, b *bench, runs int) ([]result, error) {
 				return nil, err
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(returnAfter):
+		if err := wait.Sleep(ctx, returnAfter); err != nil {
+			return nil, err
 		}
 		if _, err := l.migrate(ctx, b); err != nil {
 			return nil, err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // echoPeriod is the delay between lines sent over the SSH session.
@@ -108,10 +109,8 @@ func pingPong(ctx context.Context, w io.Writer, r io.Reader, s *series) error {
 			return fmt.Errorf("the echo of %q is %q", sent, got)
 		}
 		s.add(time.Now().UnixNano())
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(echoPeriod):
+		if err := wait.Sleep(ctx, echoPeriod); err != nil {
+			return err
 		}
 	}
 }

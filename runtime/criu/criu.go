@@ -27,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/criu/procstate"
 	"github.com/vzcluster/vzcluster/runtime/criu/scan"
 	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Criu implements runtime.Checkpointer with the CRIU program at Binary.
@@ -155,10 +156,8 @@ func (c *Criu) waitForExit(ctx context.Context, images string) error {
 		if p.hangs(c.stallTimeout()) {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("failed to wait for criu (pid %d) to exit: %w", pid, ctx.Err())
-		case <-time.After(5 * time.Millisecond):
+		if err := wait.Sleep(ctx, 5*time.Millisecond); err != nil {
+			return fmt.Errorf("failed to wait for criu (pid %d) to exit: %w", pid, err)
 		}
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // DefaultCacheDir is where Build caches archives.
@@ -218,10 +219,8 @@ func lockBuild(ctx context.Context, path string, log io.Writer) (unlock func(), 
 		if !waited {
 			fmt.Fprintln(log, "waiting for another process that is building the same template")
 		}
-		select {
-		case <-ctx.Done():
-			return nil, errors.Join(ctx.Err(), f.Close())
-		case <-time.After(200 * time.Millisecond):
+		if err := wait.Sleep(ctx, 200*time.Millisecond); err != nil {
+			return nil, errors.Join(err, f.Close())
 		}
 	}
 }

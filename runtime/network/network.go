@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Config describes a host's side of the containers' network.
@@ -409,10 +410,8 @@ func waitForwarding(name string) error {
 // poll calls done every 200 microseconds until it returns true.
 func poll(ctx context.Context, what string, done func() bool) error {
 	for !done() {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: %w", what, ctx.Err())
-		case <-time.After(200 * time.Microsecond):
+		if err := wait.Sleep(ctx, 200*time.Microsecond); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
 	return nil

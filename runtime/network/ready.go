@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // probeTimeout is how long to wait for a reply to an address probe.
@@ -89,10 +90,8 @@ func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) *netlink.
 				return &e
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			return nil
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // busyWait bounds how long Mount waits for the kernel to release a layer. The mount namespace of a dead container is
@@ -258,10 +259,8 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
 				return fmt.Errorf("failed to rebuild the overlay index of container %d: %w", id, err)
 			}
 		case errors.Is(err, unix.EBUSY) && time.Now().Before(deadline):
-			select {
-			case <-ctx.Done():
-				return fmt.Errorf("failed to mount the root of container %d: the layer is still in use: %w", id, ctx.Err())
-			case <-time.After(20 * time.Millisecond):
+			if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
+				return fmt.Errorf("failed to mount the root of container %d: the layer is still in use: %w", id, err)
 			}
 		default:
 			return fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err)

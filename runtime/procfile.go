@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,4 +99,20 @@ func Descriptors(pid int) (all []Descriptor, err error) {
 		}
 	}
 	return all, nil
+}
+
+// OwnProcs returns the cgroup.procs file that lists this process in the hierarchy that is mounted on top.
+func OwnProcs(top string) (string, error) {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return "", err
+	}
+	for line := range strings.Lines(string(own)) {
+		_, path, _ := strings.Cut(strings.TrimSpace(line), ":/")
+		file := filepath.Join(top, path, "cgroup.procs")
+		if pids, _ := os.ReadFile(file); slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
+			return file, nil
+		}
+	}
+	return "", fmt.Errorf("the agent's own cgroup is not below %s", top)
 }

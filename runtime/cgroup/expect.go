@@ -3,11 +3,9 @@ package cgroup
 import (
 	"context"
 	"os"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Moving a process to another cgroup waits for an RCU grace period, 10 ms or more, unless another process was moved
@@ -72,16 +70,9 @@ func (t Tree) rejoinLoop(ctx context.Context) error {
 
 // ownProcs opens the cgroup.procs file of this process's cgroup in the main hierarchy.
 func (t Tree) ownProcs() (*os.File, error) {
-	own, err := os.ReadFile("/proc/self/cgroup")
+	file, err := runtime.OwnProcs(t.main())
 	if err != nil {
 		return nil, err
 	}
-	for line := range strings.Lines(string(own)) {
-		_, path, _ := strings.Cut(strings.TrimSpace(line), ":/")
-		file := filepath.Join(t.main(), path, "cgroup.procs")
-		if pids, _ := os.ReadFile(file); slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
-			return os.OpenFile(file, os.O_WRONLY, 0)
-		}
-	}
-	return nil, os.ErrNotExist
+	return os.OpenFile(file, os.O_WRONLY, 0)
 }

@@ -152,7 +152,7 @@ func (st *stage) Charge(on bool) error {
 	if !st.ct.Unified() {
 		top = filepath.Join(filepath.Dir(top), "memory")
 	}
-	procs, err := ownProcs(top)
+	procs, err := runtime.OwnProcs(top)
 	if err == nil {
 		if on {
 			procs, st.used = filepath.Join(top, st.ct.Cgroup, "cgroup.procs"), true
@@ -167,22 +167,6 @@ func (st *stage) Charge(on bool) error {
 		return st.session.criu.failpoint("criu.staging")
 	}
 	return nil
-}
-
-// ownProcs returns the cgroup.procs file that lists this process in the hierarchy at top.
-func ownProcs(top string) (string, error) {
-	own, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return "", err
-	}
-	for line := range strings.Lines(string(own)) {
-		_, path, _ := strings.Cut(strings.TrimSpace(line), ":/")
-		file := filepath.Join(top, path, "cgroup.procs")
-		if pids, _ := os.ReadFile(file); slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
-			return file, nil
-		}
-	}
-	return "", fmt.Errorf("the agent's own cgroup is not below %s", top)
 }
 
 func inArea(area int, offset, length uint64) bool {

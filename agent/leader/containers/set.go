@@ -143,16 +143,7 @@ func (cc *Controller) applyNetwork(ctx context.Context, old, now *cluster.Contai
 	if err != nil || want == was {
 		return err
 	}
-	wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
-	defer cancel()
-	if cc.Peers.Down(wait, now.Host) {
-		return rpc.ErrHostDown(now.Host)
-	}
-	err = cc.Peers.Call(wait, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch, Network: want}, nil)
-	if api.CodeOf(err) == api.CodeRefused {
-		return errors.Join(err, cc.rollback(ctx, old, now))
-	}
-	return err
+	return cc.syncHost(ctx, old, now, peer.SyncRequest{Epoch: now.Epoch, Network: want})
 }
 
 // applyResolver waits until the host has written the container's resolv.conf, and rolls back if that fails.
@@ -161,12 +152,17 @@ func (cc *Controller) applyResolver(ctx context.Context, old, now *cluster.Conta
 	if want == spec.ResolverFingerprint(old) {
 		return nil
 	}
+	return cc.syncHost(ctx, old, now, peer.SyncRequest{Epoch: now.Epoch, DNS: &want})
+}
+
+// syncHost waits until the host has applied a change, and rolls the change back if the host refuses it.
+func (cc *Controller) syncHost(ctx context.Context, old, now *cluster.Container, req peer.SyncRequest) error {
 	wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 	defer cancel()
 	if cc.Peers.Down(wait, now.Host) {
 		return rpc.ErrHostDown(now.Host)
 	}
-	err := cc.Peers.Call(wait, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch, DNS: &want}, nil)
+	err := cc.Peers.Call(wait, now.Host, api.RoutePeerSync.With(now.ID), req, nil)
 	if api.CodeOf(err) == api.CodeRefused {
 		return errors.Join(err, cc.rollback(ctx, old, now))
 	}

@@ -56,13 +56,7 @@ Example:
 			},
 			{
 				Name: "show", Usage: "show a plan's migrations and their reasons", ArgsUsage: "ID",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					op, err := cl.Watch(ctx, c.Args().First(), 0)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, op, view.Operation(op))
-				}),
+				Action: command.WithClient(1, 1, operation.Show),
 			},
 			{Name: "watch", Usage: "show the progress of a plan until it finishes", ArgsUsage: "ID", Action: command.WithClient(1, 1, operation.Watch)},
 			act("approve", "run a saved plan",

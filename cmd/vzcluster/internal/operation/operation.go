@@ -26,13 +26,7 @@ func operationCommand() *cli.Command {
 			},
 			{
 				Name: "show", Usage: "show an operation with its steps or phases", ArgsUsage: "ID",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					op, err := cl.Watch(ctx, c.Args().First(), 0)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, op, view.Operation(op))
-				}),
+				Action: command.WithClient(1, 1, Show),
 			},
 			{
 				Name: "watch", Usage: "show the progress of an operation until it finishes", ArgsUsage: "ID",
@@ -57,4 +51,13 @@ func operationCommand() *cli.Command {
 			},
 		},
 	}
+}
+
+// Show prints the operation that the first argument names.
+func Show(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	op, err := cl.Watch(ctx, c.Args().First(), 0)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, op, view.Operation(op))
 }

@@ -28,11 +28,13 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 		address = net.JoinHostPort(address, port)
 	}
 	if config.CheckAddress("advertise", address) != nil {
-		return nil, api.Errorf(api.CodeUsage, "use the address of another host, such as 192.0.2.1 or 192.0.2.1:7443", "invalid address %q", req.Address)
+		return nil, api.Errorf(api.CodeUsage, "use the address of another host, such as 192.0.2.1 or 192.0.2.1:7443",
+			"invalid address %q", req.Address)
 	}
 	name, err := a.node.Load().finder.Greet(r.Context(), address)
 	if errors.Is(err, peer.ErrDial) {
-		return nil, api.Errorf(api.CodeFailed, "check the address, and that the agent runs there", "found no host of this cluster: %v", err)
+		return nil, api.Errorf(api.CodeFailed, "check the address, and that the agent runs there",
+			"found no host of this cluster: %v", err)
 	}
 	return api.ReconnectReply{Host: name, Address: address}, err
 }
@@ -52,7 +54,8 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 	// A separate command: containers must start even if the addresses are refused.
 	moved := state.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
 	h := n.store.State().Host(want.Name)
-	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity || want.Boot != "" && h.Boot != want.Boot ||
+	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity ||
+		want.Boot != "" && h.Boot != want.Boot ||
 		h.CPUClass != want.CPUClass || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
 		if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
 			a.log.Error("failed to update this host's record", "error", err)

@@ -11,7 +11,8 @@ import (
 
 // moveTo changes the addresses of a host whose agent is stopped.
 func moveTo(h *agenttest.Host, address, gossip string) {
-	h.Config.Listen, h.Config.Advertise, h.Config.Gossip.Bind, h.Config.Gossip.Advertise = address, address, gossip, gossip
+	h.Config.Listen, h.Config.Advertise, h.Config.Gossip.Bind, h.Config.Gossip.Advertise =
+		address, address, gossip, gossip
 }
 
 // waitUntilHealed waits until every host has a leader that sees all hosts alive at their current addresses.
@@ -25,7 +26,8 @@ func waitUntilHealed(t *testing.T, hosts []*agenttest.Host) {
 			}
 			for i, seen := range st.Hosts {
 				cfg, local := hosts[i].Config, h.Node().Store.State().Host(seen.Name)
-				if !seen.Alive || !h.Node().Peers.Alive(seen.Name) || seen.Gossip != cfg.Gossip.Advertise || local == nil || local.Address != cfg.Advertise {
+				if !seen.Alive || !h.Node().Peers.Alive(seen.Name) || seen.Gossip != cfg.Gossip.Advertise ||
+					local == nil || local.Address != cfg.Advertise {
 					return fmt.Errorf("it sees %+v", seen)
 				}
 			}
@@ -93,7 +95,11 @@ func TestAddressesChange(t *testing.T) {
 				return err
 			})
 			for _, h := range hosts {
-				ct, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true})
+				ct, err := h.Create(t.Context(),
+					api.CreateRequest{
+						Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+						Host: h.Config.Name, Start: true,
+					})
 				if err != nil || ct.State != cluster.Running {
 					t.Errorf("a new container on %s is %s, %v", h.Config.Name, ct.State, err)
 				}

@@ -96,7 +96,8 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if deps.NoRuntime == nil && (deps.Runtime.Setup == nil || deps.Connector == nil || deps.Images == nil || deps.Migrator == nil) {
+	if deps.NoRuntime == nil &&
+		(deps.Runtime.Setup == nil || deps.Connector == nil || deps.Images == nil || deps.Migrator == nil) {
 		return nil, errors.New("an agent needs a runtime, a connector, a template store and a migrator")
 	}
 	if deps.Log == nil {
@@ -151,7 +152,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.group, a.ctx = errgroup.WithContext(a.ctx)
 	if f := a.deps.ProcFS; f != nil && a.deps.NoRuntime == nil && !IsWitness(a.cfg) {
 		if err := f.Ensure(a.ctx); err != nil {
-			a.log.Warn("failed to start the procfs server; containers will see the host's values in /proc", "error", err)
+			a.log.Warn("failed to start the procfs server; containers will see the host's values in /proc",
+				"error", err)
 		}
 		a.spawn("procfs", f.Run)
 	}
@@ -209,7 +211,8 @@ func (a *Agent) resume() error {
 		return fmt.Errorf("failed to read this host's identity: %w", err)
 	}
 	if id.Name != a.cfg.Name {
-		return fmt.Errorf("this host joined its cluster as %q, not as %q; set name: %s in the configuration", id.Name, a.cfg.Name, id.Name)
+		return fmt.Errorf("this host joined its cluster as %q, not as %q; set name: %s in the configuration", id.Name,
+			a.cfg.Name, id.Name)
 	}
 	n, err := a.startNode(id)
 	if n == nil {

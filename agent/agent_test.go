@@ -63,7 +63,8 @@ func TestThreeHosts(t *testing.T) {
 		e := l.Host(c.Host).Engine
 		e.With(func(e *agenttest.Engine) { e.IgnoreStop = true })
 		defer e.With(func(e *agenttest.Engine) { e.IgnoreStop = false })
-		_, err = hosts[0].Action(t.Context(), "web1", "stop", api.ActionRequest{Force: true, Wait: api.Duration(agenttest.WaitTimeout)})
+		_, err = hosts[0].Action(t.Context(), "web1", "stop",
+			api.ActionRequest{Force: true, Wait: api.Duration(agenttest.WaitTimeout)})
 		agenttest.Must(t, err)
 	})
 	t.Run("limits reach the kernel or are rolled back", func(t *testing.T) {
@@ -78,9 +79,12 @@ func TestThreeHosts(t *testing.T) {
 		e.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("it uses more") })
 		less, boot := int64(64<<20), cluster.BootYes
 		_, err = hosts[2].Set(t.Context(), "web2", api.SetRequest{
-			"ram": less, "name": "other", "hostname": "other", "description": "other", "onboot": boot, "bootorder": 7, "labels": map[string]string{"tier": "other", "more": "yes"},
-			"priority": 3, "ip_add": []string{"auto"}, "nic": []cluster.NIC{{Name: "eth1"}}, "publish": []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
-			"firewall": &cluster.Firewall{In: "deny"}, "nameserver": []string{"10.0.0.53"}, "searchdomain": []string{"example.org"}, "feature": []string{"tun"},
+			"ram": less, "name": "other", "hostname": "other", "description": "other", "onboot": boot, "bootorder": 7,
+			"labels":   map[string]string{"tier": "other", "more": "yes"},
+			"priority": 3, "ip_add": []string{"auto"}, "nic": []cluster.NIC{{Name: "eth1"}},
+			"publish":  []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
+			"firewall": &cluster.Firewall{In: "deny"}, "nameserver": []string{"10.0.0.53"},
+			"searchdomain": []string{"example.org"}, "feature": []string{"tun"},
 			"bind": []cluster.Mount{{Source: "/srv", Path: "/srv"}},
 		})
 		e.With(func(e *agenttest.Engine) { e.UpdateErr = nil })
@@ -134,7 +138,8 @@ func TestLeaderLost(t *testing.T) {
 	old.Stop()
 	// The user sees no error: the request waits for the next leader.
 	c, err := rest[0].Create(t.Context(), api.CreateRequest{
-		Spec: cluster.Spec{Name: "after", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true, Host: rest[1].Config.Name,
+		Spec: cluster.Spec{Name: "after", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true,
+		Host: rest[1].Config.Name,
 	})
 	agenttest.Must(t, err)
 	if c.State != cluster.Running {
@@ -171,7 +176,8 @@ func TestLeaderLost(t *testing.T) {
 		return err
 	})
 	began := time.Now()
-	_, err = last.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
+	_, err = last.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.WantError(t, err, api.CodeNoQuorum)
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("it took %s to say that there is no quorum", took)

@@ -36,8 +36,10 @@ func rotated(l *agenttest.Cluster, count uint64) *cluster.Settings {
 			if h.Agent == nil || h.Node() == nil {
 				continue
 			}
-			if record := s.Host(h.Config.Name); !record.Certificate.Reached(s.Trust()) || !l.Leader().Node().Peers.Healthy(h.Config.Name) {
-				return fmt.Errorf("%s is %s and reports %+v", h.Config.Name, l.Leader().Node().Peers.Condition(h.Config.Name), record.Certificate)
+			if record := s.Host(h.Config.Name); !record.Certificate.Reached(s.Trust()) ||
+				!l.Leader().Node().Peers.Healthy(h.Config.Name) {
+				return fmt.Errorf("%s is %s and reports %+v", h.Config.Name,
+					l.Leader().Node().Peers.Condition(h.Config.Name), record.Certificate)
 			}
 		}
 		return nil
@@ -105,7 +107,8 @@ func TestForgedCertificate(t *testing.T) {
 					_ = tls.Server(conn, forged.ServerTLS(proto)).Handshake()
 				}
 			}()
-			if _, err := victim.Node().Peers.Dial(t.Context(), "", ln.Addr().String(), proto); !bytes.Contains(fmt.Append(nil, err), []byte("not pinned")) {
+			if _, err := victim.Node().Peers.Dial(t.Context(), "", ln.Addr().String(),
+				proto); !bytes.Contains(fmt.Append(nil, err), []byte("not pinned")) {
 				t.Errorf("%s as a server of %s: %v", name, proto, err)
 			}
 		}
@@ -117,7 +120,8 @@ func TestRemovedHostIsCutOff(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
 	leader, gone := l.Leader(), l.Followers()[0]
-	old, stolen, token := leader.Node().Store.State().Settings(), gone.Node().Peers.Credentials, leader.JoinToken(time.Hour)
+	old, stolen, token := leader.Node().Store.State().Settings(), gone.Node().Peers.Credentials,
+		leader.JoinToken(time.Hour)
 	open, err := tls.Dial("tcp", leader.Config.Listen, stolen.ClientTLS("", peer.ProtoRaft))
 	agenttest.Must(t, err)
 	defer open.Close()
@@ -132,17 +136,21 @@ func TestRemovedHostIsCutOff(t *testing.T) {
 	replica := gone.Node().Store
 	gone.WaitUntilLeft()
 	now := rotated(l, 1)
-	if bytes.Equal(now.CAKey, old.CAKey) || bytes.Equal(now.GossipKey, old.GossipKey) || now.Trust.OtherGossipKey != nil {
+	if bytes.Equal(now.CAKey, old.CAKey) || bytes.Equal(now.GossipKey, old.GossipKey) ||
+		now.Trust.OtherGossipKey != nil {
 		t.Error("the removed host's secrets are still in use")
 	}
 	if got := replica.State().Trust().Rotations; got != 0 {
 		t.Errorf("the removed host has seen %d rotations", got)
 	}
-	if code, said := remote(t, leader, stolen.ClientTLS("", peer.ProtoHTTP), "GET", "/v1/containers", ""); code != http.StatusUnauthorized && code != http.StatusForbidden {
+	if code, said := remote(t, leader, stolen.ClientTLS("", peer.ProtoHTTP), "GET", "/v1/containers",
+		""); code != http.StatusUnauthorized && code != http.StatusForbidden {
 		t.Errorf("with its key: %d %s", code, said)
 	}
 	agenttest.Must(t, verifiedBy(leader, now.CACert, ""))
-	if _, err := gone.Join(t.Context(), api.JoinRequest{Address: leader.Config.Advertise, Token: token}); !bytes.Contains(fmt.Append(nil, err), []byte("rotated")) {
+	if _, err := gone.Join(t.Context(),
+		api.JoinRequest{Address: leader.Config.Advertise, Token: token}); !bytes.Contains(fmt.Append(nil, err),
+		[]byte("rotated")) {
 		t.Errorf("a join token from before the rotation: %v", err)
 	}
 }
@@ -156,7 +164,8 @@ func TestHostReturnsToNewHosts(t *testing.T) {
 	var added []*agenttest.Host
 	for _, name := range []string{"host3", "host4", "host5"} {
 		h := l.AddHost(name)
-		_, err := h.Join(t.Context(), api.JoinRequest{Address: first.Config.Advertise, Token: first.JoinToken(time.Hour)})
+		_, err := h.Join(t.Context(),
+			api.JoinRequest{Address: first.Config.Advertise, Token: first.JoinToken(time.Hour)})
 		agenttest.Must(t, err)
 		added = append(added, h)
 	}
@@ -175,7 +184,8 @@ func TestHostReturnsToNewHosts(t *testing.T) {
 	agenttest.Must(t, err)
 }
 
-// The whole cluster was off for longer than its certificates live, or had a wrong clock. One host also has a new address.
+// The whole cluster was off for longer than its certificates live, or had a wrong clock. One host also has a new
+// address.
 func TestCertificatesRenewWithoutALeader(t *testing.T) {
 	t.Parallel()
 	l, hosts := agenttest.NewCluster(t, 2)
@@ -220,7 +230,10 @@ func TestRotationUnderLoad(t *testing.T) {
 	var load sync.WaitGroup
 	load.Go(func() {
 		for range 20 {
-			if _, err := hosts[1].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Start: true}); err != nil {
+			if _, err := hosts[1].Create(ctx,
+				api.CreateRequest{
+					Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Start: true,
+				}); err != nil {
 				t.Errorf("create: %v", err)
 			}
 		}
@@ -236,7 +249,8 @@ func TestRotationUnderLoad(t *testing.T) {
 	away.Stop()
 	st, err := l.Leader().RotateCertificates(ctx)
 	agenttest.Must(t, err)
-	if i := slices.IndexFunc(st.Hosts, func(h api.HostCredentials) bool { return h.Host == away.Config.Name }); st.Rotating || st.Hosts[i].Current {
+	if i := slices.IndexFunc(st.Hosts,
+		func(h api.HostCredentials) bool { return h.Host == away.Config.Name }); st.Rotating || st.Hosts[i].Current {
 		t.Errorf("with a host down: %+v", st)
 	}
 	away.Start()
@@ -260,11 +274,14 @@ func TestInstalledCertificate(t *testing.T) {
 	cert, _, err := trust.Issue(otherCA, otherKey, csr, "web", []string{name, h.Config.Advertise})
 	agenttest.Must(t, err)
 	own := h.Node().Store.State().Settings().CACert
-	for _, bad := range [][2][]byte{{nil, nil}, {cert, otherKey}, {otherCA, otherKey}, {slices.Concat(cert, own), key}} {
+	for _, bad := range [][2][]byte{
+		{nil, nil}, {cert, otherKey}, {otherCA, otherKey}, {slices.Concat(cert, own), key},
+	} {
 		_, err = h.InstallCertificate(ctx, api.InstallCertificateRequest{Cert: string(bad[0]), Key: string(bad[1])})
 		agenttest.WantError(t, err, api.CodeUsage)
 	}
-	st, err := h.InstallCertificate(ctx, api.InstallCertificateRequest{Cert: string(slices.Concat(cert, key)), Key: string(key)})
+	st, err := h.InstallCertificate(ctx,
+		api.InstallCertificateRequest{Cert: string(slices.Concat(cert, key)), Key: string(key)})
 	agenttest.Must(t, err)
 	if st.Installed.PEM != string(cert) {
 		t.Errorf("the status shows %s", st.Installed.PEM)

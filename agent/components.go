@@ -11,7 +11,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 )
 
-// Components are the parts of a running agent that the tests of other packages call. A witness has only the first three.
+// Components are the parts of a running agent that the tests of other packages call. A witness has only the first
+// three.
 type Components struct {
 	Store      *store.Store
 	Peers      *peer.Client

@@ -78,8 +78,8 @@ func (a *Agent) connectAnd(ctx context.Context, at runtime.Attachment, enter fun
 	return err
 }
 
-// settleConnection ends an init or join, also one that a crash interrupted. A member keeps its bridge, and any other host
-// gets its interfaces back.
+// settleConnection ends an init or join, also one that a crash interrupted. A member keeps its bridge, and any other
+// host gets its interfaces back.
 func (a *Agent) settleConnection() error {
 	raw, err := os.ReadFile(a.rollbackPath())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -66,6 +66,7 @@ func TestJoinFromTheConfiguredAddress(t *testing.T) {
 	defer taken.Close()
 	h.Config.Network.Address, h.Connector.OnConnect = "10.77.0.12/16", taken.Close
 	h.Start()
-	_, err = h.Join(t.Context(), api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	_, err = h.Join(t.Context(),
+		api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
 	agenttest.Must(t, err)
 }

@@ -167,7 +167,8 @@ func (e *episode) await(d time.Duration, cond func() bool) bool {
 		e.world.mu.Unlock()
 		if len(violations) > 0 {
 			e.logf("the end")
-			e.t.Fatalf("the rule for copies is broken: %s\n%s", strings.Join(violations, "; "), strings.Join(e.trace, "\n"))
+			e.t.Fatalf("the rule for copies is broken: %s\n%s", strings.Join(violations, "; "),
+				strings.Join(e.trace, "\n"))
 		}
 		if done := cond != nil && cond(); done || time.Now().After(end) {
 			return done
@@ -181,7 +182,8 @@ func (e *episode) pass(least, most time.Duration) {
 
 func (e *episode) protected() bool {
 	c := e.record()
-	return c.State == cluster.Running && c.HA.Ready && !c.HA.Stale && !c.HA.Failover.Pending() && e.owner().Engine.Runs(c.ID)
+	return c.State == cluster.Running && c.HA.Ready && !c.HA.Stale && !c.HA.Failover.Pending() &&
+		e.owner().Engine.Runs(c.ID)
 }
 
 // command runs a request of an operator. It may fail.
@@ -210,7 +212,13 @@ func (e *episode) undelete() {
 // protect switches high availability on, with times that the API would not accept.
 func (e *episode) protect() {
 	e.command("set --ha", func(ctx context.Context, h *agenttest.Host) error {
-		_, err := h.Node().Store.Commit(ctx, state.SetContainer{ID: e.world.id, Values: cluster.Values{"rpo": cluster.Millis(worldRPO.Milliseconds()), "max_lag": cluster.Millis(worldMaxLag.Milliseconds())}})
+		_, err := h.Node().Store.Commit(ctx,
+			state.SetContainer{
+				ID: e.world.id, Values: cluster.Values{
+					"rpo":     cluster.Millis(worldRPO.Milliseconds()),
+					"max_lag": cluster.Millis(worldMaxLag.Milliseconds()),
+				},
+			})
 		return err
 	})
 }
@@ -252,7 +260,8 @@ func (e *episode) off(h *agenttest.Host) {
 	h.Engine.Forget()
 	e.world.mu.Lock()
 	defer e.world.mu.Unlock()
-	e.world.running[h.Config.Name], e.world.changed[h.Config.Name], e.world.cached[h.Config.Name] = false, time.Now(), false
+	e.world.running[h.Config.Name], e.world.changed[h.Config.Name], e.world.cached[h.Config.Name] =
+		false, time.Now(), false
 }
 
 func (e *episode) on(h *agenttest.Host) {
@@ -319,8 +328,8 @@ func (e *episode) restore(h *agenttest.Host) {
 	e.world.seen, e.world.restored, e.spoilt = e.world.scan(), true, true
 }
 
-// passDays empties the caches, and lets the old copies of failovers expire. Their writes may then be lost, but only if the
-// container's owner is up and has its disks.
+// passDays empties the caches, and lets the old copies of failovers expire. Their writes may then be lost, but only if
+// the container's owner is up and has its disks.
 func (e *episode) passDays() {
 	e.logf("days pass")
 	for _, h := range e.running() {
@@ -363,7 +372,8 @@ func (e *episode) repair() {
 			e.undelete()
 		case !c.HighlyAvailable():
 			e.protect()
-		case c.Operation == "" && !c.HA.Failover.Pending() && (c.Desired != cluster.WantRunning || c.State == cluster.Failed):
+		case c.Operation == "" && !c.HA.Failover.Pending() &&
+			(c.Desired != cluster.WantRunning || c.State == cluster.Failed):
 			e.act("start")
 			e.pass(time.Second, time.Second)
 		}
@@ -416,7 +426,8 @@ func (e *episode) step() {
 			e.pass(2*worldLease, 3*worldLease)
 		},
 		func() { // the container moves, and its new host fails while the old copy gets old
-			pick(e, func() { e.unprotect(); e.migrate() }, func() { e.off(owner); e.pass(2*worldLease, 3*worldLease); e.on(owner) })()
+			pick(e, func() { e.unprotect(); e.migrate() },
+				func() { e.off(owner); e.pass(2*worldLease, 3*worldLease); e.on(owner) })()
 			e.pass(time.Second, 2*time.Second)
 			e.act("stop")
 			e.off(e.owner())
@@ -449,8 +460,8 @@ func (e *episode) run(rounds int) (steps int) {
 	return steps
 }
 
-// TestCopiesFindsPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects TestCopies to find the
-// bug. That takes minutes for each, so it only checks that the patches apply unless the run is long.
+// TestCopiesFindsPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects TestCopies to find
+// the bug. That takes minutes for each, so it only checks that the patches apply unless the run is long.
 func TestCopiesFindsPlantedBugs(t *testing.T) {
 	testenv.SkipIfShort(t, "needs git")
 	patches, _ := filepath.Glob("testdata/bugs/*.patch")
@@ -464,7 +475,8 @@ func TestCopiesFindsPlantedBugs(t *testing.T) {
 				return
 			}
 			t.Setenv(testenv.DurationVariable, "5m")
-			out, _ := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^TestCopies$", ".", "-copies.jobs=8").CombinedOutput()
+			out, _ := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^TestCopies$",
+				".", "-copies.jobs=8").CombinedOutput()
 			_, found, ok := strings.Cut(string(out), "the rule for copies is broken: ")
 			if !ok {
 				t.Fatalf("the test did not find the bug:\n%s", out)

@@ -31,8 +31,8 @@ const (
 	worldSlack  = 2 * time.Second
 )
 
-// copyWorld is the container of TestCopies, and the judge of the rule for its copies. The container appends a new number to
-// its layer and its volume twenty times a second. Each image therefore shows exactly which writes it has.
+// copyWorld is the container of TestCopies, and the judge of the rule for its copies. The container appends a new
+// number to its layer and its volume twenty times a second. Each image therefore shows exactly which writes it has.
 type copyWorld struct {
 	id      int
 	volume  string
@@ -93,7 +93,8 @@ func (w *copyWorld) append(e *agenttest.Engine) {
 	for _, image := range images {
 		f, err := agenttest.OpenImage(image, agenttest.ImageSize)
 		if err == nil {
-			_, err = f.WriteAt(binary.BigEndian.AppendUint32(nil, uint32(len(w.written)-1)), int64(4*len(readWrites(image))))
+			_, err = f.WriteAt(binary.BigEndian.AppendUint32(nil, uint32(len(w.written)-1)),
+				int64(4*len(readWrites(image))))
 			err = errors.Join(err, f.Close())
 		}
 		if err != nil {
@@ -168,13 +169,15 @@ func (w *copyWorld) starting(host string) {
 	c := current.State().Container(w.id)
 	has := readWrites(e.ImagePaths(w.id, nil)[0])
 	if standby := c.HA.Standby; c.HA.Ready && w.running[standby] && time.Since(w.changed[standby]) > worldSlack {
-		newer := readWrites(filepath.Join(w.engines[standby].Dir, runtime.Standbys, fmt.Sprint(w.id), runtime.LayerImage))
+		newer := readWrites(filepath.Join(w.engines[standby].Dir, runtime.Standbys, fmt.Sprint(w.id),
+			runtime.LayerImage))
 		if len(newer) > len(has) && slices.Equal(newer[:len(has)], has) {
 			w.violate("it starts on %s with %d writes, while its standby has %d", host, len(has), len(newer))
 		}
 	}
 	missing := slices.DeleteFunc(slices.Clone(w.last), func(n uint32) bool {
-		destroyed := !slices.ContainsFunc(slices.Collect(maps.Keys(w.engines)), func(h string) bool { return w.seen[holding{h, false, n}] })
+		destroyed := !slices.ContainsFunc(slices.Collect(maps.Keys(w.engines)),
+			func(h string) bool { return w.seen[holding{h, false, n}] })
 		return slices.Contains(has, n) || w.restored && destroyed
 	})
 	loss := w.span(missing)
@@ -184,7 +187,8 @@ func (w *copyWorld) starting(host string) {
 	case !failedOver:
 	case loss > worldMaxLag*3/2+worldLease+worldSlack && !w.accepted:
 		w.violate("it has failed over to %s and lost %v of writes", host, loss)
-	case !w.restored && c.HA.TakenOver == c.Generation && c.HA.Left.Host != "" && loss > time.Duration(c.HA.Left.LossMS)*time.Millisecond+worldSlack:
+	case !w.restored && c.HA.TakenOver == c.Generation && c.HA.Left.Host != "" &&
+		loss > time.Duration(c.HA.Left.LossMS)*time.Millisecond+worldSlack:
 		w.violate("it has lost %v of writes, and reports %+v", loss, c.HA.Left)
 	default:
 		w.failovers++
@@ -211,7 +215,8 @@ func (w *copyWorld) CachedOn(host string) []api.CachedLayer {
 	return []api.CachedLayer{{Container: w.id}}
 }
 
-// Migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images itself.
+// Migrate is an offline migration. It calls the guards of both hosts as package migrate does, and copies the images
+// itself.
 func (w *copyWorld) Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
 	defer source.Enqueue(w.id)
 	from, err := w.engines[op.From], errors.New("the agent was restarted")

@@ -70,9 +70,11 @@ func TestTimeline(t *testing.T) {
 	watcher.Start()
 	waitForEvents(other, api.EventQuery{}, cluster.TypeHostUp)
 
-	events := waitForEvents(leader, api.EventQuery{Container: "web"}, cluster.TypeContainerCreated, cluster.TypeContainerStarted, cluster.TypeContainerDestroyed)
+	events := waitForEvents(leader, api.EventQuery{Container: "web"}, cluster.TypeContainerCreated,
+		cluster.TypeContainerStarted, cluster.TypeContainerDestroyed)
 	destroyed := func(e api.Event) bool {
-		return e.Message == "destroy a container: web" && e.Container == web.ID && e.User != "" && e.Address == "local" && e.Host == other.Config.Name
+		return e.Message == "destroy a container: web" && e.Container == web.ID && e.User != "" &&
+			e.Address == "local" && e.Host == other.Config.Name
 	}
 	if len(slices.DeleteFunc(slices.Clone(events), func(e api.Event) bool { return !destroyed(e) })) != 1 {
 		t.Errorf("the request to destroy web is not recorded once in %+v", events)

@@ -21,7 +21,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// stall opens a connection that stops at the kind's stage. It keeps no TLS state, which would count as the agent's memory.
+// stall opens a connection that stops at the kind's stage. It keeps no TLS state, which would count as the agent's
+// memory.
 func stall(h *agenttest.Host, kind int) (net.Conn, error) {
 	var headers strings.Builder
 	for i := range 1300 {
@@ -34,10 +35,16 @@ func stall(h *agenttest.Host, kind int) (net.Conn, error) {
 		{address: h.Node().Peers.Gossip.Members()[0].Address},
 		{h.Config.Advertise, peer.ProtoHTTP, ""},
 		{h.Config.Advertise, peer.ProtoHTTP, enroll + headers.String()},
-		{h.Config.Advertise, peer.ProtoHTTP, enroll + "Content-Length: 900000\r\n\r\n" + `{"name":"` + strings.Repeat("a", 12<<10)},
+		{
+			h.Config.Advertise, peer.ProtoHTTP,
+			enroll + "Content-Length: 900000\r\n\r\n" + `{"name":"` + strings.Repeat("a", 12<<10),
+		},
 		{h.Config.Advertise, peer.ProtoHTTP, "GET /v1/status HTTP/1.1\r\nHost: h\r\n\r\n"},
 		{h.Config.Advertise, peer.ProtoHTTP, "GET / HTTP/1.1\r\nHost: h\r\n\r\n"},
-		{h.Config.Advertise, peer.ProtoHTTP, "POST /v1/sessions HTTP/1.1\r\nHost: h\r\nContent-Length: 12\r\n\r\n" + `{"code":"a"}`},
+		{
+			h.Config.Advertise, peer.ProtoHTTP,
+			"POST /v1/sessions HTTP/1.1\r\nHost: h\r\nContent-Length: 12\r\n\r\n" + `{"code":"a"}`,
+		},
 		{h.Config.Advertise, []string{peer.ProtoRaft, peer.ProtoMigrate, peer.ProtoEpoch}[kind%3], ""},
 	}
 	k := kinds[kind%len(kinds)]
@@ -48,7 +55,10 @@ func stall(h *agenttest.Host, kind int) (net.Conn, error) {
 	_ = raw.SetDeadline(time.Now().Add(agenttest.WaitTimeout))
 	conn := raw
 	if k.proto != "" {
-		secure := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{k.proto}, CurvePreferences: []tls.CurveID{tls.CurveP256}})
+		secure := tls.Client(raw,
+			&tls.Config{
+				InsecureSkipVerify: true, NextProtos: []string{k.proto}, CurvePreferences: []tls.CurveID{tls.CurveP256},
+			})
 		_, conn = secure.Handshake(), secure
 	}
 	_, _ = conn.Write([]byte(k.text)) // the agent may have closed the connection already
@@ -74,7 +84,9 @@ func TestUnauthenticatedConnectionsAreBounded(t *testing.T) {
 	token, err := h.CreateAPIToken(ctx, "ann", time.Hour)
 	agenttest.Must(t, err)
 	login := func() *client.Client {
-		c, err := client.NewRemote(client.Remote{URL: h.Config.Advertise, Token: token.Token, CA: h.Node().Store.State().Settings().CACert})
+		c, err := client.NewRemote(client.Remote{
+			URL: h.Config.Advertise, Token: token.Token, CA: h.Node().Store.State().Settings().CACert,
+		})
 		agenttest.Must(t, err)
 		t.Cleanup(c.Close)
 		return c

@@ -38,10 +38,12 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 	stays := n.floating.Leave(r.Context())
 	count, err := n.reconciler.Shutdown(r.Context(), how)
 	err = cmp.Or(err, stays)
-	if unsynced := n.syncer.SyncAll(context.WithoutCancel(r.Context())); unsynced != nil { // the standbys take over once this host is off
+	// The standbys take over once this host is off.
+	if unsynced := n.syncer.SyncAll(context.WithoutCancel(r.Context())); unsynced != nil {
 		const hint = "repair the standby's host and run 'vzcluster shutdown' again before you power off; " +
 			"otherwise recover those writes with 'vzcluster orphan ls' when this host is back"
-		err = api.Errorf(api.CodeOf(err), hint, "%v; a failover would lose the writes since the previous sync", errors.Join(err, unsynced))
+		err = api.Errorf(api.CodeOf(err), hint, "%v; a failover would lose the writes since the previous sync",
+			errors.Join(err, unsynced))
 	}
 	reset, failed := n.translator.Release(context.WithoutCancel(r.Context()), true)
 	return api.ShutdownReply{Containers: count, Reset: reset}, errors.Join(err, failed)

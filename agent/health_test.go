@@ -22,7 +22,10 @@ func impatientCluster(t *testing.T, n int, failpoint func(host, point string)) *
 }
 
 func requestOn(name, host string) api.CreateRequest {
-	return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true, Host: host}
+	return api.CreateRequest{
+		Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true,
+		Host: host,
+	}
 }
 
 // runHere runs a container on h, and repeats the request if a busy machine makes it fail.
@@ -46,28 +49,32 @@ func waitForHealth(l *agenttest.Cluster, h *agenttest.Host, reason, container st
 		state = cluster.Running
 	}
 	for _, asked := range l.Hosts {
-		agenttest.Eventually(l.T, fmt.Sprintf("%s reports %s with %q", asked.Config.Name, h.Config.Name, reason), func() error {
-			st, err := asked.Status(l.T.Context())
-			if err != nil {
-				return err
-			}
-			var host api.Host
-			var ct api.Container
-			for _, x := range st.Hosts {
-				if x.Name == h.Config.Name {
-					host = x
+		agenttest.Eventually(l.T,
+			fmt.Sprintf("%s reports %s with %q", asked.Config.Name, h.Config.Name, reason), func() error {
+				st, err := asked.Status(l.T.Context())
+				if err != nil {
+					return err
 				}
-			}
-			for _, c := range st.Containers {
-				if c.Name == container {
-					ct = c
+				var host api.Host
+				var ct api.Container
+				for _, x := range st.Hosts {
+					if x.Name == h.Config.Name {
+						host = x
+					}
 				}
-			}
-			if !host.Alive || host.Healthy != (reason == "") || !strings.Contains(host.Unhealthy, reason) || ct.State != state {
-				return fmt.Errorf("alive %v, healthy %v (%s), and %s is %q", host.Alive, host.Healthy, host.Unhealthy, container, ct.State)
-			}
-			return nil
-		})
+				for _, c := range st.Containers {
+					if c.Name == container {
+						ct = c
+					}
+				}
+				if !host.Alive || host.Healthy != (reason == "") || !strings.Contains(host.Unhealthy, reason) ||
+					ct.State != state {
+					return fmt.Errorf("alive %v, healthy %v (%s), and %s is %q", host.Alive, host.Healthy,
+						host.Unhealthy,
+						container, ct.State)
+				}
+				return nil
+			})
 	}
 }
 
@@ -101,12 +108,18 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 		try  func() error
 		code api.Code
 	}{
-		"create": {func() error { _, err := other.Create(t.Context(), requestOn("no", sick.Config.Name)); return err }, api.CodeNoFit},
+		"create": {
+			func() error { _, err := other.Create(t.Context(), requestOn("no", sick.Config.Name)); return err },
+			api.CodeNoFit,
+		},
 		"migrate to": {func() error {
 			_, err := other.Migrate(t.Context(), "during", api.MigrateRequest{To: sick.Config.Name})
 			return err
 		}, api.CodeNoFit},
-		"migrate from": {func() error { _, err := other.Migrate(t.Context(), "web", api.MigrateRequest{}); return err }, api.CodeConflict},
+		"migrate from": {
+			func() error { _, err := other.Migrate(t.Context(), "web", api.MigrateRequest{}); return err },
+			api.CodeConflict,
+		},
 	} {
 		agenttest.Eventually(t, what+" is refused", func() error {
 			if err := c.try(); api.CodeOf(err) != c.code || !strings.Contains(fmt.Sprint(err), "unhealthy") {
@@ -161,7 +174,8 @@ func TestFullHostCanBeEmptied(t *testing.T) {
 		return nil
 	})
 	agenttest.Eventually(t, "create is refused", func() error {
-		if _, err := other.Create(t.Context(), requestOn("no", full.Config.Name)); !strings.Contains(fmt.Sprint(err), "out of disk space") {
+		if _, err := other.Create(t.Context(), requestOn("no", full.Config.Name)); !strings.Contains(fmt.Sprint(err),
+			"out of disk space") {
 			return fmt.Errorf("got %v", err)
 		}
 		return nil

@@ -114,7 +114,9 @@ func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile
 func (a *Agent) newCluster(p proposal.Proposal) (state.InitCluster, *trust.Identity, error) {
 	var first state.InitCluster
 	var err error
-	pool := cluster.Settings{NAT: p.NAT, Pool: p.Pool.Prefix, PoolFirst: p.Pool.First, PoolLast: p.Pool.Last, Gateway: p.Pool.Gateway}
+	pool := cluster.Settings{
+		NAT: p.NAT, Pool: p.Pool.Prefix, PoolFirst: p.Pool.First, PoolLast: p.Pool.Last, Gateway: p.Pool.Gateway,
+	}
 	raw := make([]byte, 8)
 	_, _ = rand.Read(raw) // never fails
 	pool.ID, pool.GossipKey = hex.EncodeToString(raw), trust.NewGossipKey()
@@ -135,7 +137,8 @@ func (a *Agent) newCluster(p proposal.Proposal) (state.InitCluster, *trust.Ident
 		return first, nil, err
 	}
 	id := &trust.Identity{
-		Name: a.cfg.Name, CertPEM: cert, KeyPEM: key, CACertPEM: pool.CACert, GossipKey: pool.GossipKey, Roster: trust.RosterOf(state, ""),
+		Name: a.cfg.Name, CertPEM: cert, KeyPEM: key, CACertPEM: pool.CACert, GossipKey: pool.GossipKey,
+		Roster: trust.RosterOf(state, ""),
 	}
 	id.Admissions, err = id.Admit(cert, id.Roster.Version)
 	return first, id, err

@@ -31,7 +31,8 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 		return nil, errAlreadyMember()
 	}
 	if err := config.CheckAddress("address", req.Address); err != nil || req.Address == "" {
-		return nil, api.Errorf(api.CodeUsage, "use the host:port of any cluster host, such as 192.0.2.1:7443", "invalid address %q", req.Address)
+		return nil, api.Errorf(api.CodeUsage, "use the host:port of any cluster host, such as 192.0.2.1:7443",
+			"invalid address %q", req.Address)
 	}
 	if err := a.chooseRole(req.Witness); err != nil {
 		return nil, err
@@ -173,9 +174,12 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 		return nil, nil, err
 	}
 	if hash, err := trust.CAHash(reply.CACert); err != nil || hash != token.CAHash {
-		return nil, nil, api.Errorf(api.CodeDenied, "check the address and the token", "the host at %s sent another cluster's CA", req.Address)
+		return nil, nil, api.Errorf(api.CodeDenied, "check the address and the token",
+			"the host at %s sent another cluster's CA", req.Address)
 	}
-	id := &trust.Identity{Name: a.cfg.Name, CertPEM: reply.Cert, KeyPEM: key, CACertPEM: reply.CACert, GossipKey: reply.GossipKey}
+	id := &trust.Identity{
+		Name: a.cfg.Name, CertPEM: reply.Cert, KeyPEM: key, CACertPEM: reply.CACert, GossipKey: reply.GossipKey,
+	}
 	id.OtherGossipKey, id.Admissions = reply.OtherGossipKey, reply.Admissions
 	id.Roster = trust.Roster{Version: reply.TrustVersion, Lineage: reply.Epoch.ID, Keys: reply.HostKeys}
 	return id, reply, nil
@@ -196,7 +200,8 @@ func callEnroll(ctx context.Context, address string, req api.EnrollRequest) (*ap
 		return d.DialContext(ctx, "tcp", addr)
 	}}
 	defer transport.CloseIdleConnections()
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+address+api.RouteEnroll.Path(), bytes.NewReader(body))
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+address+api.RouteEnroll.Path(),
+		bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

@@ -92,7 +92,8 @@ func TestNameTaken(t *testing.T) {
 	twin.Stop()
 	twin.Config.Name = "host1"
 	twin.Start()
-	_, err := twin.Join(t.Context(), api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	_, err := twin.Join(t.Context(),
+		api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
 	agenttest.WantError(t, err, api.CodeConflict)
 }
 
@@ -125,7 +126,8 @@ func remote(t *testing.T, h *agenttest.Host, conf *tls.Config, method, path, bod
 	t.Helper()
 	tr := &http.Transport{TLSClientConfig: conf}
 	defer tr.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(t.Context(), method, "https://"+h.Config.Advertise+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), method, "https://"+h.Config.Advertise+path,
+		strings.NewReader(body))
 	agenttest.Must(t, err)
 	res, err := tr.RoundTrip(req)
 	if err != nil {

@@ -20,8 +20,9 @@ func (a *Agent) wireLeases(n *node) error {
 	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
 	epoch := fmt.Sprintf("%.16s/%s", n.peers.Credentials.Founder, n.peers.Epoch)
 	n.renewer = &lease.Renewer{
-		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
-		File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: n.applied.BootID(), Epoch: epoch, Pacer: n.pacer,
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer,
+		Inspector: rt.Inspector,
+		File:      filepath.Join(a.cfg.RunDir, "leases.json"), BootID: n.applied.BootID(), Epoch: epoch, Pacer: n.pacer,
 	}
 	a.wireReplication(n)
 	n.enforcer = &lease.Enforcer{
@@ -36,9 +37,11 @@ func (a *Agent) wireLeases(n *node) error {
 		return err
 	}
 	n.floating = &floating.Service{
-		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration, Now: runtime.BootTime,
-		ClaimFile: filepath.Join(a.cfg.RunDir, "floating.json"), TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
-		Epoch: epoch, BootID: n.applied.BootID(),
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration,
+		Now:          runtime.BootTime,
+		ClaimFile:    filepath.Join(a.cfg.RunDir, "floating.json"),
+		TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
+		Epoch:        epoch, BootID: n.applied.BootID(),
 		PID: func(id int) int { status, _ := rt.Inspector.Status(id); return status.PID },
 	}
 	if err := n.floating.Open(); err != nil {

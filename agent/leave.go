@@ -135,7 +135,9 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 	}
 	a.reportStopped(ctx, text)
 	paths := a.recoveryPaths()
-	for _, dir := range []string{paths.Identity, paths.Raft, paths.Replaced(), paths.Applied, a.eventSpoolPath(), a.leaveMarkerPath()} {
+	for _, dir := range []string{
+		paths.Identity, paths.Raft, paths.Replaced(), paths.Applied, a.eventSpoolPath(), a.leaveMarkerPath(),
+	} {
 		if err := os.RemoveAll(dir); err != nil {
 			return fmt.Errorf("failed to remove the cluster's state after leaving: %w", err)
 		}

@@ -54,10 +54,15 @@ func TestHostLeaves(t *testing.T) {
 			if code, said := remote(t, other, old, "GET", "/v1/containers", ""); code != http.StatusForbidden {
 				t.Errorf("with the certificate of the host that has left: %d %s", code, said)
 			}
-			_, err = leaving.Join(ctx, api.JoinRequest{Address: other.Config.Advertise, Token: other.JoinToken(time.Hour)})
+			_, err = leaving.Join(ctx,
+				api.JoinRequest{Address: other.Config.Advertise, Token: other.JoinToken(time.Hour)})
 			agenttest.Must(t, err)
 			agenttest.Eventually(t, "the host that is back takes a container", func() error {
-				_, err := other.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: name, Start: true})
+				_, err := other.Create(ctx,
+					api.CreateRequest{
+						Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+						Host: name, Start: true,
+					})
 				return err
 			})
 		})
@@ -87,7 +92,8 @@ func TestLeaveIsRejected(t *testing.T) {
 	agenttest.WantError(t, err, api.CodeConflict) // it is up
 	_, err = alive.CreateVolume(ctx, api.VolumeRequest{Name: "own", Host: alive.Config.Name})
 	agenttest.Must(t, err)
-	if _, err = alive.Leave(ctx, alive.Config.Name, api.PlanRequest{}); err == nil || !strings.Contains(err.Error(), "still has volume own") {
+	if _, err = alive.Leave(ctx, alive.Config.Name, api.PlanRequest{}); err == nil ||
+		!strings.Contains(err.Error(), "still has volume own") {
 		t.Errorf("asked to let a host go with a volume that nobody takes along: %v", err)
 	}
 	agenttest.Must(t, alive.DeleteVolume(ctx, "own"))
@@ -127,7 +133,11 @@ func TestSourceIsRemovedAfterCommit(t *testing.T) {
 	hosts[0].WaitForThreeVoters()
 	f := l.Followers()
 	source, target := f[0], f[1]
-	c, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: source.Config.Name})
+	c, err := hosts[0].Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: source.Config.Name,
+		})
 	agenttest.Must(t, err)
 	source.Stop()
 	apply := func(c state.Command) {
@@ -135,11 +145,13 @@ func TestSourceIsRemovedAfterCommit(t *testing.T) {
 		agenttest.Must(t, err)
 	}
 	apply(state.BeginMigration{Operation: cluster.Operation{
-		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.Config.Name, Migration: cluster.Migration{To: target.Config.Name, Mode: cluster.ModeLive}, Started: time.Now(),
+		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.Config.Name,
+		Migration: cluster.Migration{To: target.Config.Name, Mode: cluster.ModeLive}, Started: time.Now(),
 	}})
 	apply(state.CommitMigration{Operation: "m"})
 	agenttest.Eventually(t, "it is down, and not removed", func() error {
-		if _, err := target.RemoveHost(ctx, source.Config.Name); err == nil || !strings.Contains(err.Error(), "has not finished taking") {
+		if _, err := target.RemoveHost(ctx, source.Config.Name); err == nil ||
+			!strings.Contains(err.Error(), "has not finished taking") {
 			return fmt.Errorf("failed to remove it: %w", err)
 		}
 		return nil

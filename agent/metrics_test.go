@@ -27,7 +27,8 @@ import (
 // sumOf adds up the series of a metric whose lines contain all the given labels.
 func sumOf(text, name string, labels ...string) (sum float64, series int) {
 	for line := range strings.Lines(text) {
-		if strings.HasPrefix(line, "vzcluster_"+name+"{") && !slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
+		if strings.HasPrefix(line, "vzcluster_"+name+"{") &&
+			!slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
 			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
 			sum, series = sum+value, series+1
 		}
@@ -106,7 +107,8 @@ func TestMetricsAndHealthWithoutALeader(t *testing.T) {
 	t.Parallel()
 	l, hosts := agenttest.NewCluster(t, 2)
 	leader, h := hosts[0], hosts[1]
-	token, revoked := leader.NewUser("prometheus", cluster.RoleViewer, ""), leader.NewUser("former", cluster.RoleViewer, "")
+	token, revoked := leader.NewUser("prometheus", cluster.RoleViewer, ""), leader.NewUser("former",
+		cluster.RoleViewer, "")
 	confined := leader.NewUser("ann", cluster.RoleAdmin, cluster.DefaultProject)
 	expired, err := leader.CreateAPIToken(t.Context(), "prometheus", time.Millisecond)
 	agenttest.Must(t, err)
@@ -148,7 +150,10 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	s := scraper{l, h.NewUser("prometheus", cluster.RoleViewer, "")}
 	h.Replicate("db", time.Second)
 	_, err := h.Create(t.Context(), api.CreateRequest{
-		Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100}}, Host: "host1", Start: true,
+		Spec: cluster.Spec{
+			Name: "web", Template: "tiny",
+			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100},
+		}, Host: "host1", Start: true,
 	})
 	agenttest.Must(t, err)
 	h.Engine.With(func(e *agenttest.Engine) {
@@ -156,8 +161,12 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		e.CPU = map[int]int64{101: 1, 102: 1}
 	})
 	for _, c := range []state.Command{
-		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}}},
-		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)}},
+		state.AddBackupTarget{
+			Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}},
+		},
+		state.AddBackupSchedule{
+			Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
+		},
 	} {
 		_, err := l.Leader().Node().Store.Commit(t.Context(), c)
 		agenttest.Must(t, err)
@@ -229,7 +238,8 @@ func TestScrapeTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	agenttest.Must(t, l.Hosts[1].Node().Store.WaitFor(ctx, func(state *state.State) bool {
-		return state.Count() == containers && !slices.ContainsFunc(state.Containers(), func(c *cluster.Container) bool { return c.State != cluster.Running })
+		return state.Count() == containers && !slices.ContainsFunc(state.Containers(),
+			func(c *cluster.Container) bool { return c.State != cluster.Running })
 	}))
 	s.want(containers*4096, "container_disk_used_bytes")
 	cpuTime := func() time.Duration {

@@ -21,7 +21,8 @@ func (a *Agent) wireMetrics(n *node) rpc.Handlers {
 	}
 	if !n.witness {
 		exporter.Worker = &metrics.Worker{
-			Samples: n.sampler.Samples, Hits: n.limits.Hits, Lag: n.syncer.Lag, Observe: n.boot.Observe, Fenced: n.renewer.Fenced,
+			Samples: n.sampler.Samples, Hits: n.limits.Hits, Lag: n.syncer.Lag, Observe: n.boot.Observe,
+			Fenced: n.renewer.Fenced,
 		}
 	}
 	diagnose := func(r *http.Request) (any, error) {

@@ -86,7 +86,8 @@ type node struct {
 }
 
 // startNode opens and starts everything that needs a cluster. Seeds are gossip addresses to use while the replica is
-// empty. After an error nothing is left running. It returns no node for a host that is fenced, which only resume can meet.
+// empty. After an error nothing is left running. It returns no node for a host that is fenced, which only resume can
+// meet.
 func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err error) {
 	var opened []io.Closer
 	defer func() {
@@ -140,8 +141,10 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, err
 	}
 	a.wireLeader(n)
-	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
-	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
+	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(),
+		rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
+	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(),
+		rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
 	handlers = append(handlers, timeline.Handlers(n.store), a.wireMetrics(n))
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
@@ -154,7 +157,8 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 	key, other := n.recovery.Disk.GossipKeys(n.peers.Credentials.Identity())
 	return gossip.Start(gossip.Config{
-		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: key, OtherKey: other, Log: a.log,
+		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: key, OtherKey: other,
+		Log:  a.log,
 		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {
@@ -184,7 +188,8 @@ func (a *Agent) runNode(n *node, key string) {
 		return errors.Join(err, n.store.Close())
 	})
 	a.spawn("epoch", n.recovery.Run)
-	a.spawn("epoch listener", func(ctx context.Context) error { return n.recovery.Serve(ctx, n.listener.For(peer.ProtoEpoch)) })
+	a.spawn("epoch listener",
+		func(ctx context.Context) error { return n.recovery.Serve(ctx, n.listener.For(peer.ProtoEpoch)) })
 	a.spawn("finder", n.finder.Run)
 	a.spawn("certificates", n.certs.Run)
 	a.spawn("health", n.health.Run)

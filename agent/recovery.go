@@ -20,7 +20,8 @@ var ErrRestart = errors.New("the agent must be restarted")
 
 func (a *Agent) recoveryPaths() recovery.Paths {
 	return recovery.Paths{
-		Identity: a.identityDir(), Raft: filepath.Join(a.cfg.DataDir, "raft"), Applied: filepath.Join(a.cfg.RunDir, "containers"),
+		Identity: a.identityDir(), Raft: filepath.Join(a.cfg.DataDir, "raft"),
+		Applied: filepath.Join(a.cfg.RunDir, "containers"),
 	}
 }
 
@@ -41,7 +42,8 @@ func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
 	h := recovery.Host{
 		Self: peer.Contact{Name: a.cfg.Name, Key: creds.Key, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise},
 		Disk: disk, Peers: peer.NewClient(creds, a.log), Timing: a.deps.Timing, Log: a.log,
-		Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Fencer: rt.Fencer, Stamps: ownership.Store{Dir: a.cfg.ContainersDir()}.Stamps,
+		Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Fencer: rt.Fencer,
+		Stamps: ownership.Store{Dir: a.cfg.ContainersDir()}.Stamps,
 		Restart: func() {
 			a.restart.Store(true)
 			time.AfterFunc(a.deps.Timing.Retry, a.cancel) // leave time to send a response

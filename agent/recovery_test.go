@@ -21,7 +21,11 @@ func createAndAwait(l *agenttest.Cluster, h *agenttest.Host, name string) api.Co
 	l.T.Helper()
 	var c api.Container
 	agenttest.Eventually(l.T, name+" is created", func() (err error) {
-		c, err = h.Create(l.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true})
+		c, err = h.Create(l.T.Context(),
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+				Host: h.Config.Name, Start: true,
+			})
 		if api.CodeOf(err) == api.CodeConflict { // an attempt with an unknown outcome has succeeded
 			c, err = h.Container(l.T.Context(), name)
 		}
@@ -109,7 +113,8 @@ func TestRecoverAndRejoin(t *testing.T) {
 	_, err = hosts[0].Recover(ctx, api.RecoverRequest{DryRun: true, Keep: []string{"host9"}})
 	agenttest.WantError(t, err, api.CodeNotFound)
 	p := hosts[0].RunRecovery()
-	if !slices.Equal(p.Lost, []string{"host2", "host3"}) || len(p.Containers) != 1 || p.Containers[0].Name != "c2" || p.Epoch != 1 {
+	if !slices.Equal(p.Lost, []string{"host2", "host3"}) || len(p.Containers) != 1 || p.Containers[0].Name != "c2" ||
+		p.Epoch != 1 {
 		t.Errorf("the plan is %+v", p)
 	}
 	createAndAwait(l, hosts[0], "new")
@@ -137,7 +142,8 @@ func TestRecoverAndRejoin(t *testing.T) {
 	hosts[1].WaitForRestart()
 	agenttest.Eventually(t, "c2 runs again, and late is an orphan", func() error {
 		orphans, err := hosts[1].Orphans(ctx)
-		if st, _ := hosts[1].Engine.Status(c2.ID); err == nil && (!st.Running || st.Paused || len(orphans.Orphans) != 1 || orphans.Orphans[0].Name != "late") {
+		if st, _ := hosts[1].Engine.Status(c2.ID); err == nil &&
+			(!st.Running || st.Paused || len(orphans.Orphans) != 1 || orphans.Orphans[0].Name != "late") {
 			err = fmt.Errorf("c2 is %+v, orphans %+v", st, orphans)
 		}
 		return err
@@ -148,7 +154,8 @@ func TestRecoverAndRejoin(t *testing.T) {
 	agenttest.Must(t, hosts[2].Rejoin(ctx))
 	hosts[2].WaitForRestart()
 	hosts[2].WaitUntilLeft()
-	_, err = hosts[2].Join(ctx, api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	_, err = hosts[2].Join(ctx,
+		api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
 	agenttest.Must(t, err)
 	hosts[2].WaitForThreeVoters()
 }
@@ -171,9 +178,11 @@ func TestSurvivorsFollow(t *testing.T) {
 	kept := createAndAwait(l, off, "kept")
 	each([]*agenttest.Host{off, founder}, (*agenttest.Host).Stop)
 	late := createAndAwait(l, newest, "late")
-	each(slices.DeleteFunc(slices.Clone(hosts), func(h *agenttest.Host) bool { return h == newest }), (*agenttest.Host).Stop)
+	each(slices.DeleteFunc(slices.Clone(hosts), func(h *agenttest.Host) bool { return h == newest }),
+		(*agenttest.Host).Stop)
 	founder.Start()
-	if p := founder.RunRecovery(off.Config.Name); p.Source != newest.Config.Name || len(p.Lost) != 2 || len(p.Survivors) != 2 || p.Outdated {
+	if p := founder.RunRecovery(off.Config.Name); p.Source != newest.Config.Name || len(p.Lost) != 2 ||
+		len(p.Survivors) != 2 || p.Outdated {
 		t.Errorf("the plan is %+v", p)
 	}
 	newest.WaitForRestart()
@@ -181,7 +190,8 @@ func TestSurvivorsFollow(t *testing.T) {
 	off.WaitForRestart()
 	createAndAwait(l, off, "new")
 	knowsRunning(founder, "late")
-	if !off.Engine.Runs(kept.ID) || !newest.Engine.Runs(late.ID) || off.Engine.StartCount() != 2 || newest.Engine.StartCount() != 2 {
+	if !off.Engine.Runs(kept.ID) || !newest.Engine.Runs(late.ID) || off.Engine.StartCount() != 2 ||
+		newest.Engine.StartCount() != 2 {
 		t.Error("the survivors' containers did not keep running")
 	}
 	founder.WaitForThreeVoters()

@@ -13,7 +13,8 @@ func (a *Agent) wireReplication(n *node) {
 	rt := a.deps.Runtime
 	n.keeper = &replica.Keeper{
 		Host: a.cfg.Name, Dir: filepath.Join(a.cfg.ContainersDir(), runtime.Standbys), Store: n.store, Log: a.log,
-		Guard: n.guard, Templates: n.templates, Disks: rt.Disks, Record: n.events.Record, Turns: n.pacer.Copies, Epoch: n.peers.Epoch,
+		Guard: n.guard, Templates: n.templates, Disks: rt.Disks, Record: n.events.Record, Turns: n.pacer.Copies,
+		Epoch: n.peers.Epoch,
 	}
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: n.guard, Keeper: n.keeper, Spec: n.spec,
@@ -21,6 +22,7 @@ func (a *Agent) wireReplication(n *node) {
 	}
 	n.disks = &monitor.DiskWatcher{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Disks: rt.Disks, Health: rt.DiskHealth,
-		Interval: 10 * a.deps.Timing.Retry, Patience: 2 * a.deps.Timing.DeadHost, Unsynced: n.syncer.Unsynced, Follows: n.peers.Follows,
+		Interval: 10 * a.deps.Timing.Retry, Patience: 2 * a.deps.Timing.DeadHost, Unsynced: n.syncer.Unsynced,
+		Follows: n.peers.Follows,
 	}
 }

@@ -49,7 +49,9 @@ import (
 func (a *Agent) wireLeader(n *node) {
 	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
 	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
-	assigner := &standbys.Assigner{Store: st, Peers: peers, Placement: placer, Log: log, Retention: a.failoverRetention()}
+	assigner := &standbys.Assigner{
+		Store: st, Peers: peers, Placement: placer, Log: log, Retention: a.failoverRetention(),
+	}
 	switcher := &power.Controller{Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log}
 	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
@@ -57,7 +59,9 @@ func (a *Agent) wireLeader(n *node) {
 		Host: host, Store: st, Peers: peers, Timing: timing, Log: log,
 		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator, Standbys: assigner,
 	}
-	changer := &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0}
+	changer := &containers.Controller{
+		Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0,
+	}
 	var repositories backup.Repositories = backup.Remote{Store: st, Peers: peers}
 	var observe func(*cluster.Container) (cluster.ContainerState, string)
 	var fenced func(id int) bool
@@ -80,14 +84,23 @@ func (a *Agent) wireLeader(n *node) {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
 		rotation := &certs.Rotation{Store: st, Peers: peers, Timing: timing, Log: log, Started: now}
-		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
+		trash := &leader.TrashCollector{
+			Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now,
+		}
 		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
-		watcher := &failover.Watcher{Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease)}
-		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing}
+		watcher := &failover.Watcher{
+			Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease),
+		}
+		automation := &plans.Automation{
+			Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing,
+		}
 		backups := &backup.Duty{Controller: n.services.Backups, Log: log, Dead: voters.Dead}
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
-			{Name: "record hosts going down and up", Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick},
+			{
+				Name: "record hosts going down and up",
+				Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick,
+			},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "rotate the CA and the gossip key", Tick: rotation.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
@@ -143,7 +156,9 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 			Host: host, Store: st, Peers: peers, Log: log, Guard: n.guard, Retention: a.failoverRetention(),
 		},
 	}
-	sessions := &session.Handler{Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer}
+	sessions := &session.Handler{
+		Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer,
+	}
 	containerAPI := &local.ContainerAPI{
 		Runtime: rt, Host: host, Store: st, Log: log, Guard: n.guard, Spec: n.spec, Templates: n.templates,
 		Locks: n.locks, DataDir: a.cfg.DataDir,
@@ -152,9 +167,11 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 		Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.applied.BootID() + a.bootMark(),
 	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
-		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(), n.backups.Handlers(),
+		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
+		n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
-		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(), n.anchors.Handlers(),
+		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
+		n.anchors.Handlers(),
 		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
 	}), nil
@@ -162,8 +179,12 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 
 // wireWitness is wireWorker for a host that runs no containers.
 func (a *Agent) wireWitness(n *node) ([]rpc.Handlers, error) {
-	hostAPI := &local.HostAPI{Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID() + a.bootMark()}
-	return []rpc.Handlers{(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers()}, nil
+	hostAPI := &local.HostAPI{
+		Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID() + a.bootMark(),
+	}
+	return []rpc.Handlers{
+		(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers(),
+	}, nil
 }
 
 func (a *Agent) wireReconciler(n *node) {
@@ -209,7 +230,9 @@ func (a *Agent) wireMigrator(n *node) {
 		Host: host, Store: n.store, Timing: a.deps.Timing, Log: a.log, Preflight: preflight,
 		Execer: rt.Execer, Stats: rt.Stats,
 	}
-	n.migrator = &migrator.Service{Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats}
+	n.migrator = &migrator.Service{
+		Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats,
+	}
 }
 
 func (a *Agent) wireMonitor(n *node) {
@@ -229,7 +252,8 @@ func (a *Agent) wireMonitor(n *node) {
 		File: filepath.Join(a.cfg.DataDir, "usage"),
 	}
 	n.usage.Open()
-	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats, rt.DiskStats)
+	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats,
+		rt.DiskStats)
 }
 
 // bootMark returns a value that changes whenever run_dir is emptied. It tells the boots of a host apart that shares its

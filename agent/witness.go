@@ -41,8 +41,8 @@ func IsMember(cfg config.Config) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// prepareRuntime prepares this host for containers, unless it is a witness. A host without a cluster survives a failure,
-// because it may be about to become a witness.
+// prepareRuntime prepares this host for containers, unless it is a witness. A host without a cluster survives a
+// failure, because it may be about to become a witness.
 func (a *Agent) prepareRuntime() error {
 	if IsWitness(a.cfg) {
 		return nil
@@ -62,7 +62,8 @@ func (a *Agent) prepareRuntime() error {
 
 func (a *Agent) checkRuntime() error {
 	if a.deps.NoRuntime != nil {
-		return api.Errorf(api.CodeFailed, "see 'vzcluster doctor' and restart the agent, or use 'vzcluster join --witness'",
+		return api.Errorf(api.CodeFailed,
+			"see 'vzcluster doctor' and restart the agent, or use 'vzcluster join --witness'",
 			"this host cannot run containers: %v", a.deps.NoRuntime)
 	}
 	return nil
@@ -76,7 +77,8 @@ func (a *Agent) chooseRole(witness bool) error {
 		}
 		return os.RemoveAll(witnessPath(a.cfg))
 	}
-	if ids, _ := (ownership.Store{Dir: a.cfg.ContainersDir()}).Containers(); len(ids) > 0 { // nothing would stop or list them
+	// Nothing would stop or list them.
+	if ids, _ := (ownership.Store{Dir: a.cfg.ContainersDir()}).Containers(); len(ids) > 0 {
 		return api.Errorf(api.CodeConflict, "join without --witness to recover them as orphans",
 			"this host cannot be a witness: %s holds the data of containers", a.cfg.ContainersDir())
 	}
@@ -120,7 +122,9 @@ func (wa *witnessAPI) forwardUpload(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		proxy := &httputil.ReverseProxy{
-			Rewrite:   func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", h.Name, h.Name },
+			Rewrite: func(p *httputil.ProxyRequest) {
+				p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", h.Name, h.Name
+			},
 			Transport: wa.Peers.Transport,
 			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 				rpc.Respond(w, nil, fmt.Errorf("failed to pass the template on to %s: %w", h.Name, err))
@@ -129,5 +133,6 @@ func (wa *witnessAPI) forwardUpload(w http.ResponseWriter, r *http.Request) {
 		proxy.ServeHTTP(w, r)
 		return
 	}
-	rpc.Respond(w, nil, api.Errorf(api.CodeConflict, "see 'vzcluster host ls'", "%s is a witness, and no host that stores templates is up", wa.Host))
+	rpc.Respond(w, nil, api.Errorf(api.CodeConflict, "see 'vzcluster host ls'",
+		"%s is a witness, and no host that stores templates is up", wa.Host))
 }

@@ -56,7 +56,8 @@ func TestWitness(t *testing.T) {
 			t.Errorf("%s was placed on the witness", c.Name)
 		}
 	}
-	_, err = witness.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "small"})
+	_, err = witness.Create(ctx,
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "small"})
 	agenttest.WantError(t, err, api.CodeNoFit, "is a witness")
 	_, err = witness.Migrate(ctx, "web0", api.MigrateRequest{To: "small"})
 	agenttest.WantError(t, err, api.CodeNoFit, "is a witness")

@@ -28,12 +28,13 @@ const HiddenValue = "(hidden)"
 // maxApplication limits the bytes of an Application, which every host keeps in memory.
 const maxApplication = 64 << 10
 
-// Over returns what a container with the settings a runs from an image, by Docker's rules. The result has no Args if the
-// container boots the init of its template instead, and then only Env is set.
+// Over returns what a container with the settings a runs from an image, by Docker's rules. The result has no Args if
+// the container boots the init of its template instead, and then only Env is set.
 func (a Application) Over(image Application) Application {
 	out := Application{
 		Entrypoint: image.Entrypoint, Command: image.Command, Env: MergeEnv(image.Env, a.Env),
-		User: cmp.Or(a.User, image.User), WorkDir: cmp.Or(a.WorkDir, image.WorkDir), StopSignal: cmp.Or(a.StopSignal, image.StopSignal),
+		User: cmp.Or(a.User, image.User), WorkDir: cmp.Or(a.WorkDir, image.WorkDir),
+		StopSignal: cmp.Or(a.StopSignal, image.StopSignal),
 	}
 	if len(a.Entrypoint) > 0 { // the image's command was meant for the image's entry point
 		out.Entrypoint, out.Command = a.Entrypoint, nil
@@ -52,7 +53,8 @@ func (a Application) Over(image Application) Application {
 
 // isInit reports whether a program is the init system of a distribution.
 func isInit(program string) bool {
-	return slices.Contains([]string{"/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd", "/usr/lib/systemd/systemd"}, program)
+	return slices.Contains([]string{"/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd", "/usr/lib/systemd/systemd"},
+		program)
 }
 
 // isShell reports whether a command line is an interactive shell, as in the base images of distributions. Without a
@@ -118,9 +120,12 @@ func (a Application) Check() error {
 	all := strings.Join(slices.Concat(a.Args(), a.Environment(), []string{a.User, a.WorkDir}), " ")
 	switch {
 	case len(all) > maxApplication:
-		return Refuse(ErrInvalid, "the command and the environment have %d bytes, and the maximum is %d; put large values into files", len(all), maxApplication)
+		return Refuse(ErrInvalid,
+			"the command and the environment have %d bytes, and the maximum is %d; put large values into files",
+			len(all), maxApplication)
 	case strings.Contains(all, "\x00"):
-		return Refuse(ErrInvalid, "the command, the environment, the user and the working directory cannot contain a NUL character")
+		return Refuse(ErrInvalid,
+			"the command, the environment, the user and the working directory cannot contain a NUL character")
 	case a.WorkDir != "" && !path.IsAbs(a.WorkDir):
 		return Refuse(ErrInvalid, "invalid working directory %q; use an absolute path", a.WorkDir)
 	case !userPattern.MatchString(a.User):
@@ -133,7 +138,8 @@ func (a Application) Check() error {
 			return Refuse(ErrInvalid, "the name of an environment variable cannot be empty or contain a space or '='")
 		}
 		if a.Env[name] == HiddenValue {
-			return Refuse(ErrInvalid, "the value of the variable %s was hidden from the viewer who exported it; give the real value", name)
+			return Refuse(ErrInvalid,
+				"the value of the variable %s was hidden from the viewer who exported it; give the real value", name)
 		}
 	}
 	return nil
@@ -143,7 +149,8 @@ func (a Application) Check() error {
 func (a Application) Signal() int {
 	const rtMin, rtMax = 34, 64
 	name := strings.TrimPrefix(strings.ToUpper(cmp.Or(a.StopSignal, "TERM")), "SIG")
-	names := strings.Fields("HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP TTIN TTOU " +
+	names := strings.Fields("HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT " +
+		"STOP TSTP TTIN TTOU " +
 		"URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS")
 	if i := slices.Index(names, name); i >= 0 {
 		return i + 1

@@ -33,7 +33,9 @@ func TestApplicationOverImage(t *testing.T) {
 
 func TestApplicationChanges(t *testing.T) {
 	a := Application{Command: []string{"x"}, Env: map[string]string{"A": "1", "B": "2"}, User: "u"}
-	b := Application{Entrypoint: []string{"y"}, Env: map[string]string{"A": "3", "C": ""}, WorkDir: "/w", StopSignal: "INT"}
+	b := Application{
+		Entrypoint: []string{"y"}, Env: map[string]string{"A": "3", "C": ""}, WorkDir: "/w", StopSignal: "INT",
+	}
 	for _, pair := range [][2]Application{{a, b}, {b, a}, {a, {}}} {
 		set, removed := EnvChanges(pair[0].Env, pair[1].Env)
 		got := MergeEnv(pair[0].Env, set)
@@ -48,7 +50,9 @@ func TestApplicationChanges(t *testing.T) {
 }
 
 func TestApplicationCheck(t *testing.T) {
-	for text, want := range map[string]int{"": 15, "SIGQUIT": 3, "winch": 28, "SYS": 31, "9": 9, "SIGRTMIN+3": 37, "RTMAX-1": 63, "0": 0, "65": 0, "X": 0} {
+	for text, want := range map[string]int{
+		"": 15, "SIGQUIT": 3, "winch": 28, "SYS": 31, "9": 9, "SIGRTMIN+3": 37, "RTMAX-1": 63, "0": 0, "65": 0, "X": 0,
+	} {
 		if got := (Application{StopSignal: text}).Signal(); got != want {
 			t.Errorf("signal %q is %d, not %d", text, got, want)
 		}

@@ -12,8 +12,9 @@ import (
 type BackupTarget struct {
 	Name string `json:"name"`
 	// URL is an absolute directory, sftp:USER@HOST:/DIR, sftp://USER@HOST:PORT//DIR, or s3:ENDPOINT/BUCKET[/DIR].
-	URL        string        `json:"url"`
-	Repository string        `json:"repository"` // restic's ID of the repository; a host that finds another one must refuse it
+	URL string `json:"url"`
+	// restic's ID of the repository; a host that finds another one must refuse it
+	Repository string        `json:"repository"`
 	Secrets    BackupSecrets `json:"secrets"`
 	Created    time.Time     `json:"created"`
 	// Damaged is when a verification found damage. It is zero again after one has read all data without an error.
@@ -25,13 +26,15 @@ const RepositoryDamaged = "the repository is damaged"
 
 // BackupSecrets holds what opens a target. No response, event or log may contain it.
 type BackupSecrets struct {
-	Password   string `json:"password,omitempty"`    // of the repository
-	AccessKey  string `json:"access_key,omitempty"`  // S3
-	SecretKey  string `json:"secret_key,omitempty"`  // S3
-	Region     string `json:"region,omitempty"`      // S3
-	CACert     string `json:"ca_cert,omitempty"`     // S3: PEM of a private CA
-	SSHKey     string `json:"ssh_key,omitempty"`     // SFTP: private key without a passphrase; empty: root's keys on each host
-	KnownHosts string `json:"known_hosts,omitempty"` // SFTP: lines of a known_hosts file; empty: root's file on each host
+	Password  string `json:"password,omitempty"`   // of the repository
+	AccessKey string `json:"access_key,omitempty"` // S3
+	SecretKey string `json:"secret_key,omitempty"` // S3
+	Region    string `json:"region,omitempty"`     // S3
+	CACert    string `json:"ca_cert,omitempty"`    // S3: PEM of a private CA
+	// SFTP: private key without a passphrase; empty: root's keys on each host
+	SSHKey string `json:"ssh_key,omitempty"`
+	// SFTP: lines of a known_hosts file; empty: root's file on each host
+	KnownHosts string `json:"known_hosts,omitempty"`
 }
 
 // IsDirectory reports whether the target is a directory that every host must have mounted.
@@ -50,10 +53,14 @@ func (t *BackupTarget) Check() error {
 		return Refuse(ErrInvalid, "the URL of a backup target must be one line of at most 1024 bytes")
 	case t.IsDirectory() && (path.Clean(t.URL) != t.URL || t.URL == "/"):
 		return Refuse(ErrInvalid, "the directory of a backup target must be a clean absolute path other than /")
-	case !t.IsDirectory() && (scheme != "s3" && scheme != "sftp" || strings.Trim(rest, "/") == "" || strings.HasPrefix(strings.TrimLeft(rest, "/"), "-")):
-		return Refuse(ErrInvalid, "invalid URL of a backup target; use an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET")
+	case !t.IsDirectory() &&
+		(scheme != "s3" && scheme != "sftp" || strings.Trim(rest, "/") == "" ||
+			strings.HasPrefix(strings.TrimLeft(rest, "/"), "-")):
+		return Refuse(ErrInvalid,
+			"invalid URL of a backup target; use an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET")
 	case hasPassword(t.URL) || hasPassword(rest):
-		return Refuse(ErrInvalid, "the URL of a backup target must not contain a password; give an SSH key or S3 keys separately")
+		return Refuse(ErrInvalid,
+			"the URL of a backup target must not contain a password; give an SSH key or S3 keys separately")
 	case scheme != "s3" && s.AccessKey+s.SecretKey+s.Region+s.CACert != "":
 		return Refuse(ErrInvalid, "only an s3: target takes S3 keys, a region or a CA certificate")
 	case scheme != "sftp" && s.SSHKey+s.KnownHosts != "":

@@ -55,12 +55,14 @@ func (m *Manifest) Omissions() (notes []string) {
 		}
 	}
 	for _, t := range m.Cluster.Templates {
-		if !IsImported(t.Name) && !slices.ContainsFunc(m.Cluster.Containers, func(c Backup) bool { return c.Digest == t.Digest }) {
+		if !IsImported(t.Name) &&
+			!slices.ContainsFunc(m.Cluster.Containers, func(c Backup) bool { return c.Digest == t.Digest }) {
 			templates = append(templates, t.Key())
 		}
 	}
 	if len(volumes) > 0 {
-		notes = append(notes, "the files of volumes that no container mounts are not included: "+strings.Join(volumes, ", "))
+		notes = append(notes,
+			"the files of volumes that no container mounts are not included: "+strings.Join(volumes, ", "))
 	}
 	if len(templates) > 0 {
 		notes = append(notes, "templates that no container uses are not included: "+strings.Join(templates, ", "))
@@ -74,14 +76,18 @@ func (m *Manifest) Check(kind BackupKind) error {
 	c := m.Container
 	switch {
 	case m.Version > ManifestVersion:
-		return Refuse(ErrNewer, "the backup has version %d, and this agent reads up to %d; upgrade the agents", m.Version, ManifestVersion)
+		return Refuse(ErrNewer, "the backup has version %d, and this agent reads up to %d; upgrade the agents",
+			m.Version, ManifestVersion)
 	case m.Version > 0 && m.Backup.Kind == BackupOfCluster && kind != BackupOfCluster:
-		return Refuse(ErrInvalid, "this is a backup of the cluster's state, not of a container; 'vzcluster backup ls' shows both kinds")
+		return Refuse(ErrInvalid,
+			"this is a backup of the cluster's state, not of a container; 'vzcluster backup ls' shows both kinds")
 	case m.Version > 0 && m.Backup.Kind == BackupOfContainer && kind != BackupOfContainer:
-		return Refuse(ErrInvalid, "this is a backup of a container, not of the cluster's state; 'vzcluster backup ls' shows both kinds")
+		return Refuse(ErrInvalid,
+			"this is a backup of a container, not of the cluster's state; 'vzcluster backup ls' shows both kinds")
 	case m.Version < 1 || m.Backup.Kind != kind || kind == BackupOfCluster && m.Cluster == nil,
-		kind == BackupOfContainer && (c == nil || m.Template == nil || m.Template.Digest != c.Digest || m.Template.Size < 0 ||
-			c.Project != m.Backup.Project || len(m.Volumes) > MaxMounts || len(m.Networks) > MaxNICs):
+		kind == BackupOfContainer &&
+			(c == nil || m.Template == nil || m.Template.Digest != c.Digest || m.Template.Size < 0 ||
+				c.Project != m.Backup.Project || len(m.Volumes) > MaxMounts || len(m.Networks) > MaxNICs):
 		return Refuse(ErrInvalid, "the manifest of the backup is damaged; use another backup")
 	}
 	for _, v := range m.Volumes {

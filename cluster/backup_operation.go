@@ -4,12 +4,13 @@ import "time"
 
 // The kinds of operation that have a BackupJob. Any of them can be ended early by EndBackup; its host must then stop.
 const (
-	// OpBackup starts as a task on the container's host, which captures the disks. A successful EndTask only unlocks the
-	// container. The host then stores the capture and commits EndBackup, so the container is free to stop or move
+	// OpBackup starts as a task on the container's host, which captures the disks. A successful EndTask only unlocks
+	// the container. The host then stores the capture and commits EndBackup, so the container is free to stop or move
 	// meanwhile. Without a container, the leader backs up the cluster's state.
 	OpBackup OperationKind = "backup"
 	// OpRestore is a task that fills the layer and volumes of a new container. A successful EndTask makes the status
-	// OpCommitted, and the leader then commits FinishRestore. After a failure the container and its new volumes are deleted.
+	// OpCommitted, and the leader then commits FinishRestore. After a failure the container and its new volumes are
+	// deleted.
 	OpRestore OperationKind = "restore"
 
 	OpBackupMany     OperationKind = "backup-many"     // the leader starts an OpBackup for each item
@@ -20,7 +21,8 @@ const (
 
 // BackupJob holds the parameters and results of an operation on backups.
 type BackupJob struct {
-	// Target is empty if the data goes to a file or comes from one, through a request to the host that runs the operation.
+	// Target is empty if the data goes to a file or comes from one, through a request to the host that runs the
+	// operation.
 	Target   string `json:"target,omitempty"`
 	Project  string `json:"project,omitempty"`  // whose users may see the operation, spelled out; empty: nobody's
 	Name     string `json:"name,omitempty"`     // qualified name of the container; restore: the one that it will have
@@ -33,9 +35,10 @@ type BackupJob struct {
 	Volumes map[string]string `json:"volumes,omitempty"`
 	Restore *RestorePlan      `json:"restore,omitempty"`
 
-	Items    []BackupItem `json:"items,omitempty"`     // backup-many, restore-cluster
-	Remove   []string     `json:"remove,omitempty"`    // prune: the backups to delete, unless a schedule's retention decides
-	ReadData bool         `json:"read_data,omitempty"` // verify: read all data, not only the structure
+	Items []BackupItem `json:"items,omitempty"` // backup-many, restore-cluster
+	// prune: the backups to delete, unless a schedule's retention decides
+	Remove   []string `json:"remove,omitempty"`
+	ReadData bool     `json:"read_data,omitempty"` // verify: read all data, not only the structure
 
 	Result BackupResult `json:"result,omitzero"`
 	Notes  []string     `json:"notes,omitempty"` // what it left out or could not keep
@@ -73,15 +76,16 @@ type RestoreOptions struct {
 	Network string   `json:"network,omitempty"` // another network for eth0
 	IP      string   `json:"ip,omitempty"`      // other addresses for eth0, as in CreateContainer
 	Unbind  []string `json:"unbind,omitempty"`  // mounts to leave out, by their paths inside
-	// Replace restores in place if a container has the name: once the data is complete, that container goes to the trash,
-	// and the restored one takes its name, addresses, ports and volume names. Without Replace, a taken name is an error.
+	// Replace restores in place if a container has the name: once the data is complete, that container goes to the
+	// trash, and the restored one takes its name, addresses, ports and volume names. Without Replace, a taken name is
+	// an error.
 	Replace bool `json:"replace,omitempty"`
-	// Start says whether to start the container. If it is nil, a container with its former name starts if it was running
-	// at the backup or replaces a running one, and a container with another name stays stopped.
+	// Start says whether to start the container. If it is nil, a container with its former name starts if it was
+	// running at the backup or replaces a running one, and a container with another name stays stopped.
 	Start     *bool `json:"start,omitempty"`
 	NoScripts bool  `json:"no_scripts,omitempty"` // leave out the action scripts
-	// Trust accepts what gives access to the hosts from a backup file: action scripts, directories, devices and networks
-	// of the hosts. Without it, such a file is refused.
+	// Trust accepts what gives access to the hosts from a backup file: action scripts, directories, devices and
+	// networks of the hosts. Without it, such a file is refused.
 	Trust bool `json:"trust,omitempty"`
 }
 
@@ -94,8 +98,9 @@ type RestorePlan struct {
 
 	Original        int       `json:"original,omitempty"` // CTID of the container to replace
 	OriginalCreated time.Time `json:"original_created,omitzero"`
-	Grants          string    `json:"grants,omitempty"`  // checksum of what the original was allowed when the restore began
-	Inherit         []string  `json:"inherit,omitempty"` // the interfaces that get the original's addresses
+	// checksum of what the original was allowed when the restore began
+	Grants  string   `json:"grants,omitempty"`
+	Inherit []string `json:"inherit,omitempty"` // the interfaces that get the original's addresses
 	// Later holds the mounts, by their index, of the volumes that only the original may write to until it has stopped.
 	Later   map[int]Mount `json:"later,omitempty"`
 	Swapped bool          `json:"swapped,omitempty"` // the original is in the trash, but may still be running
@@ -107,6 +112,8 @@ func (c *Container) CheckStandbyNotNeeded() error {
 	if !c.HA.Ready {
 		return nil
 	}
-	return Refuse(ErrConflict, "the host of %s is down, and a restore in place would delete its only recent copy, on %s; run 'vzcluster failover %s' first, or restore with --name",
+	return Refuse(ErrConflict,
+		"the host of %s is down, and a restore in place would delete its only recent copy, on %s; "+
+			"run 'vzcluster failover %s' first, or restore with --name",
 		c.Ref(), c.HA.Standby, c.Key())
 }

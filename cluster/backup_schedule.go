@@ -15,10 +15,11 @@ type BackupSchedule struct {
 	Target   string         `json:"target"`
 	Selector BackupSelector `json:"selector,omitzero"`
 	EveryMS  int64          `json:"every_ms"`
-	At       string         `json:"at,omitempty"` // HH:MM in UTC that the runs are aligned to; empty: the first starts at once
-	Keep     Retention      `json:"keep,omitzero"`
-	Created  time.Time      `json:"created"`
-	Status   ScheduleStatus `json:"status,omitzero"`
+	// HH:MM in UTC that the runs are aligned to; empty: the first starts at once
+	At      string         `json:"at,omitempty"`
+	Keep    Retention      `json:"keep,omitzero"`
+	Created time.Time      `json:"created"`
+	Status  ScheduleStatus `json:"status,omitzero"`
 }
 
 // ScheduleStatus holds the last results of a schedule.
@@ -38,7 +39,8 @@ func (p *BackupSchedule) Every() time.Duration { return time.Duration(p.EveryMS)
 func (p *BackupSchedule) Next() time.Time {
 	first := p.Created
 	if at, err := time.Parse("15:04", p.At); err == nil {
-		first = p.Created.Truncate(24 * time.Hour).Add(time.Duration(at.Hour())*time.Hour + time.Duration(at.Minute())*time.Minute)
+		first = p.Created.Truncate(24 * time.Hour).Add(time.Duration(at.Hour())*time.Hour +
+			time.Duration(at.Minute())*time.Minute)
 		step := min(p.Every(), 24*time.Hour)
 		if first = first.Add(p.Created.Sub(first) / step * step); first.Before(p.Created) {
 			first = first.Add(step)
@@ -50,7 +52,8 @@ func (p *BackupSchedule) Next() time.Time {
 	return first.Add((p.Status.Started.Sub(first)/p.Every() + 1) * p.Every())
 }
 
-// Deadline returns when the schedule becomes overdue: two intervals after its last successful run, or after its creation.
+// Deadline returns when the schedule becomes overdue: two intervals after its last successful run, or after its
+// creation.
 func (p *BackupSchedule) Deadline() time.Time {
 	return cmp.Or(p.Status.Succeeded, p.Created).Add(2 * p.Every())
 }
@@ -110,7 +113,10 @@ func (p *BackupSchedule) Expired(cluster string, all []Backup) (ids []string) {
 		}
 		t, keep := b.Time.UTC(), false
 		year, week := t.ISOWeek()
-		for i, period := range [6]string{b.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(year, week), t.Format("200601"), t.Format("2006")} {
+		for i, period := range [6]string{
+			b.ID, t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(year, week), t.Format("200601"),
+			t.Format("2006"),
+		} {
 			if c := &series[k][i]; c.kept < limits[i] && c.period != period {
 				c.kept, c.period, keep = c.kept+1, period, true
 			}

@@ -34,9 +34,12 @@ func TestRetention(t *testing.T) {
 	var all []Backup
 	for hours := 0; hours < 400*24; hours += 12 {
 		when := at(0).Add(-time.Duration(hours) * time.Hour)
-		all = append(all, Backup{ID: when.Format("2006-01-02T15"), Time: when, Name: "web", Cluster: "c1", Schedule: "s"})
+		all = append(all, Backup{
+			ID: when.Format("2006-01-02T15"), Time: when, Name: "web", Cluster: "c1", Schedule: "s",
+		})
 	}
-	all = append(all, Backup{ID: "manual", Name: "web", Cluster: "c1"}, Backup{ID: "foreign", Name: "web", Cluster: "c2", Schedule: "s"},
+	all = append(all, Backup{ID: "manual", Name: "web", Cluster: "c1"},
+		Backup{ID: "foreign", Name: "web", Cluster: "c2", Schedule: "s"},
 		Backup{ID: "db", Name: "db", Cluster: "c1", Schedule: "s"})
 	for keep, want := range map[Retention]string{
 		{Last: 2}:               "2026-01-02T03 2026-01-01T15",
@@ -63,8 +66,10 @@ func TestRetention(t *testing.T) {
 
 func TestTargetURLs(t *testing.T) {
 	for url, valid := range map[string]bool{
-		"/mnt/nas": true, "sftp:ann@nas:/backups": true, "sftp://ann@nas:2222//backups": true, "s3:https://s3.example.org/bucket": true,
-		"nas": false, "/": false, "/a/../b": false, "rclone:nas": false, "s3:": false, "/a\nb": false,
+		"/mnt/nas": true, "sftp:ann@nas:/backups": true, "sftp://ann@nas:2222//backups": true,
+		"s3:https://s3.example.org/bucket": true,
+		"nas":                              false, "/": false, "/a/../b": false, "rclone:nas": false, "s3:": false,
+		"/a\nb": false,
 		"s3:https://key:hunter2@s3.example.org/bucket": false, "sftp://ann:hunter2@nas/backups": false,
 	} {
 		err := (&BackupTarget{Name: "nas", URL: url, Secrets: BackupSecrets{Password: "p"}}).Check()

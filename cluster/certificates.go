@@ -22,8 +22,8 @@ const (
 
 // Trust is the part of the settings that changes with the hosts and their secrets.
 type Trust struct {
-	// Version increases when a host joins or is removed, and with each phase of a rotation. It never exceeds the index of
-	// the log.
+	// Version increases when a host joins or is removed, and with each phase of a rotation. It never exceeds the index
+	// of the log.
 	Version        uint64        `json:"version"`
 	Phase          RotationPhase `json:"phase,omitempty"`
 	Due            bool          `json:"due,omitempty"` // a rotation must begin after the current one

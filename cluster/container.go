@@ -118,18 +118,20 @@ type Container struct {
 
 // Status is what the cluster has decided for a container, and what its host last reported. The API shows all of it.
 type Status struct {
-	Host       string         `json:"host"`       // the owner; empty while the container waits for capacity
-	Generation uint64         `json:"generation"` // increases by one with every committed migration
-	Desired    Desired        `json:"desired"`
-	Epoch      uint64         `json:"epoch"`              // increases with every start, stop and restart that a user requests
-	GraceMS    int64          `json:"grace_ms,omitempty"` // time to exit before it is killed; 0: the default
-	State      ContainerState `json:"state"`
-	Detail     string         `json:"detail,omitempty"` // why the container failed or was restarted
-	Digest     string         `json:"digest"`           // of the template
-	MAC        string         `json:"mac"`
-	UIDBase    uint32         `json:"uid_base"`            // first of the 65536 host UIDs and GIDs of its user namespace
-	Operation  string         `json:"operation,omitempty"` // ID of the operation that has locked the container
-	Created    time.Time      `json:"created"`
+	Host       string  `json:"host"`       // the owner; empty while the container waits for capacity
+	Generation uint64  `json:"generation"` // increases by one with every committed migration
+	Desired    Desired `json:"desired"`
+	// increases with every start, stop and restart that a user requests
+	Epoch   uint64         `json:"epoch"`
+	GraceMS int64          `json:"grace_ms,omitempty"` // time to exit before it is killed; 0: the default
+	State   ContainerState `json:"state"`
+	Detail  string         `json:"detail,omitempty"` // why the container failed or was restarted
+	Digest  string         `json:"digest"`           // of the template
+	MAC     string         `json:"mac"`
+	// first of the 65536 host UIDs and GIDs of its user namespace
+	UIDBase   uint32    `json:"uid_base"`
+	Operation string    `json:"operation,omitempty"` // ID of the operation that has locked the container
+	Created   time.Time `json:"created"`
 
 	// NetworkFault names the addresses and routes that the running container has removed.
 	NetworkFault string `json:"network_fault,omitempty"`

@@ -1,7 +1,7 @@
 package cluster
 
-// This file holds the rule for all copies of a disk: a copy is overwritten or deleted only if a complete copy that is at
-// least as new is proven to exist on a host that is up, or if a user deleted its container or volume.
+// This file holds the rule for all copies of a disk: a copy is overwritten or deleted only if a complete copy that is
+// at least as new is proven to exist on a host that is up, or if a user deleted its container or volume.
 
 // CopyRole says why a host has a copy outside the directory of its container or volume.
 type CopyRole string

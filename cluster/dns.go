@@ -18,20 +18,24 @@ const (
 
 func (c *Container) CheckDNS() error {
 	if len(c.NameServers) > maxNameServers {
-		return Refuse(ErrInvalid, "a container can have at most %d name servers, the limit of resolv.conf", maxNameServers)
+		return Refuse(ErrInvalid, "a container can have at most %d name servers, the limit of resolv.conf",
+			maxNameServers)
 	}
 	for _, a := range c.NameServers {
 		ip, err := netip.ParseAddr(a)
 		if err != nil || ip.Zone() != "" || ip.IsMulticast() || ip.IsUnspecified() {
-			return Refuse(ErrInvalid, "invalid name server %q; use an address such as 10.0.0.1, or %s alone", a, DefaultDNS)
+			return Refuse(ErrInvalid, "invalid name server %q; use an address such as 10.0.0.1, or %s alone", a,
+				DefaultDNS)
 		}
 	}
 	if len(c.SearchDomains) > maxSearchDomains || len(strings.Join(c.SearchDomains, " ")) > maxSearchLength {
-		return Refuse(ErrInvalid, "a container can have at most %d search domains with %d characters in total", maxSearchDomains, maxSearchLength)
+		return Refuse(ErrInvalid, "a container can have at most %d search domains with %d characters in total",
+			maxSearchDomains, maxSearchLength)
 	}
 	for _, d := range c.SearchDomains {
 		if !isDomain(d) {
-			return Refuse(ErrInvalid, "invalid search domain %q; use a name such as example.org, or %s alone", d, DefaultDNS)
+			return Refuse(ErrInvalid, "invalid search domain %q; use a name such as example.org, or %s alone", d,
+				DefaultDNS)
 		}
 	}
 	return nil

@@ -61,13 +61,15 @@ func (f Features) Devices() (out []string) {
 func FeatureWarning(feature string) string {
 	switch feature {
 	case FeatureNesting:
-		return "it exposes more of the kernel (keyrings, pivot_root, TUN), /proc and /sys show the host's values and the disks of other containers, and a running nested container blocks live migration"
+		return "it exposes more of the kernel (keyrings, pivot_root, TUN), /proc and /sys show the host's values and " +
+			"the disks of other containers, and a running nested container blocks live migration"
 	case FeatureDHCPServer:
 		return "it can give other machines in its networks an address, a gateway and name servers"
 	case FeatureTUN, FeatureFUSE:
 		return "no live migration while a process has it open"
 	}
-	return "the container gets the same access to the device as the host, and no live migration is possible while a process has it open"
+	return "the container gets the same access to the device as the host, and no live migration is possible while a " +
+		"process has it open"
 }
 
 func (f Features) Check() error {
@@ -78,8 +80,11 @@ func (f Features) Check() error {
 		switch {
 		case name == FeatureNesting, name == FeatureTUN, name == FeatureFUSE, name == FeatureDHCPServer:
 		case name == "nfs", name == "nfsd":
-			return Refuse(ErrInvalid, "cannot enable %s: Linux does not let a user namespace mount or serve NFS; mount it on the hosts and use --bind DIR:PATH:shared", name)
-		case strings.HasPrefix(name, "/dev/") && path.Clean(name) == name && len(name) <= 256 && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }):
+			return Refuse(ErrInvalid,
+				"cannot enable %s: Linux does not let a user namespace mount or serve NFS; "+
+					"mount it on the hosts and use --bind DIR:PATH:shared", name)
+		case strings.HasPrefix(name, "/dev/") && path.Clean(name) == name && len(name) <= 256 &&
+			!strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }):
 		default:
 			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, %s, or a device such as /dev/ttyUSB0",
 				name, FeatureNesting, FeatureTUN, FeatureFUSE, FeatureDHCPServer)

@@ -18,7 +18,10 @@ func TestFeatures(t *testing.T) {
 	if f = f.With(map[string]bool{"/dev/ttyS0": false, "nesting": false, "tun": false, "fuse": false}); f != nil {
 		t.Errorf("all off are %v", f)
 	}
-	for name, says := range map[string]string{"nfs": "--bind", "x": "there is no feature", "/etc/passwd": "there is no feature", "/dev/../etc": "there is no feature", "/dev/a b": "there is no feature"} {
+	for name, says := range map[string]string{
+		"nfs": "--bind", "x": "there is no feature", "/etc/passwd": "there is no feature",
+		"/dev/../etc": "there is no feature", "/dev/a b": "there is no feature",
+	} {
 		if err := (Features{name}).Check(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", name, err)
 		}

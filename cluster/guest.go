@@ -17,13 +17,15 @@ func CheckUserData(data string) error {
 	text := strings.ToLower(strings.TrimSpace(data))
 	switch {
 	case len(data) > MaxUserData:
-		return Refuse(ErrInvalid, "the user data is larger than %s; let it download the rest with #include", Bytes(MaxUserData))
+		return Refuse(ErrInvalid, "the user data is larger than %s; let it download the rest with #include",
+			Bytes(MaxUserData))
 	case !utf8.ValidString(data) || strings.Contains(data, "\x00"):
 		return Refuse(ErrInvalid, "the user data is not UTF-8 text; decompress it if it is compressed")
 	case slices.ContainsFunc(starts, func(start string) bool { return strings.HasPrefix(text, start) }):
 	case strings.Contains(text[:min(len(text), 4096)], "mime-version:"): // the test that cloud-init uses
 	default:
-		return Refuse(ErrInvalid, "cloud-init would ignore the user data; start it with a line such as #cloud-config or #!/bin/sh")
+		return Refuse(ErrInvalid,
+			"cloud-init would ignore the user data; start it with a line such as #cloud-config or #!/bin/sh")
 	}
 	return nil
 }

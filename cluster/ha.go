@@ -23,11 +23,11 @@ type HA struct {
 	Lagging bool `json:"lagging,omitempty"` // the owner last reported a lag above the RPO
 	// Stale means that the lag exceeded the maximum when the owner last reported it, or when the owner's disk failed.
 	Stale bool `json:"stale,omitempty"`
-	// Synced holds recent versions of the disks that the standby has confirmed. It exposes a copy on either host that was
-	// restored from a backup, also while the other host is down.
+	// Synced holds recent versions of the disks that the standby has confirmed. It exposes a copy on either host that
+	// was restored from a backup, also while the other host is down.
 	Synced Tips `json:"synced,omitempty"`
-	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false, but
-	// the owner still runs the container only under a lease.
+	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false,
+	// but the owner still runs the container only under a lease.
 	CopyLost bool `json:"copy_lost,omitempty"`
 	// LostSerial is the last assignment that ended with CopyLost. A copy from it may reappear, and is never deleted.
 	LostSerial uint64 `json:"lost_serial,omitempty"`
@@ -100,12 +100,16 @@ func (c *Container) CheckFailover() error {
 	case !c.HighlyAvailable():
 		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Key())
 	case c.HA.Standby == "":
-		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Key())
+		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'",
+			c.Ref(), c.Key())
 	case c.HA.CopyLost:
-		return Refuse(ErrConflict, "the standby of %s on %s has lost its copy; mount the disk that holds it, or wait until %s has sent a new one",
+		return Refuse(ErrConflict,
+			"the standby of %s on %s has lost its copy; "+
+				"mount the disk that holds it, or wait until %s has sent a new one",
 			c.Ref(), c.HA.Standby, c.Host)
 	case !c.HA.Ready:
-		return Refuse(ErrConflict, "the standby of %s on %s has no complete copy yet; wait for the first sync", c.Ref(), c.HA.Standby)
+		return Refuse(ErrConflict, "the standby of %s on %s has no complete copy yet; wait for the first sync", c.Ref(),
+			c.HA.Standby)
 	}
 	return nil
 }

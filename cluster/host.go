@@ -22,30 +22,33 @@ const (
 
 // Host is a member of the cluster. Its name is its identity in raft, in gossip and in its certificate.
 type Host struct {
-	Name     string    `json:"name"`
-	Address  string    `json:"address"` // host:port of API, raft and migration
-	Gossip   string    `json:"gossip"`  // host:port of gossip
-	State    HostState `json:"state"`
-	Voter    bool      `json:"voter"`
-	Witness  bool      `json:"witness,omitempty"` // it only votes: it has no capacity, containers, standbys or templates
+	Name    string    `json:"name"`
+	Address string    `json:"address"` // host:port of API, raft and migration
+	Gossip  string    `json:"gossip"`  // host:port of gossip
+	State   HostState `json:"state"`
+	Voter   bool      `json:"voter"`
+	// it only votes: it has no capacity, containers, standbys or templates
+	Witness  bool      `json:"witness,omitempty"`
 	Capacity Resources `json:"capacity"`
 	// Reserve is capacity kept for the host itself. MaxContainers is 0 for no limit.
 	Reserve       Resources         `json:"reserve,omitzero"`
 	MaxContainers int64             `json:"max_containers,omitempty"`
 	Watts         int64             `json:"watts,omitempty"` // power draw while it is on; 0: not given
 	Labels        map[string]string `json:"labels,omitempty"`
-	UserLabels    map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
-	Power         Power             `json:"power,omitzero"`  // how to power it off and on
-	Since         time.Time         `json:"since,omitzero"`  // time of the last state change
-	Detail        string            `json:"detail,omitempty"`
-	Key           string            `json:"key"` // pins its public key: the hex SHA-256 of the SubjectPublicKeyInfo
-	Certificate   HostCertificate   `json:"certificate,omitzero"`
-	Joined        time.Time         `json:"joined"`
-	Version       string            `json:"version,omitempty"`
-	CPUClass      string            `json:"cpu_class,omitempty"` // processes can move only between hosts of one class
-	Boot          string            `json:"boot,omitempty"`      // changes at every boot; a replica that has this value has applied all earlier entries
-	Orphans       int               `json:"orphans,omitempty"`   // last reported count
-	Addresses     []string          `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
+	// labels set by a user; the other labels come from agent.yaml
+	UserLabels  map[string]string `json:"given,omitempty"`
+	Power       Power             `json:"power,omitzero"` // how to power it off and on
+	Since       time.Time         `json:"since,omitzero"` // time of the last state change
+	Detail      string            `json:"detail,omitempty"`
+	Key         string            `json:"key"` // pins its public key: the hex SHA-256 of the SubjectPublicKeyInfo
+	Certificate HostCertificate   `json:"certificate,omitzero"`
+	Joined      time.Time         `json:"joined"`
+	Version     string            `json:"version,omitempty"`
+	CPUClass    string            `json:"cpu_class,omitempty"` // processes can move only between hosts of one class
+	// changes at every boot; a replica that has this value has applied all earlier entries
+	Boot      string   `json:"boot,omitempty"`
+	Orphans   int      `json:"orphans,omitempty"`   // last reported count
+	Addresses []string `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

@@ -60,7 +60,9 @@ func ImportedArchive(digest string) []byte {
 
 // importedArchive returns an archive with nothing but a placeholder for /sbin/init, which the layer covers.
 func importedArchive(name string) []byte {
-	h := &tar.Header{Name: "sbin/init", Typeflag: tar.TypeSymlink, Mode: 0o755, ModTime: time.Unix(0, 0), Format: tar.FormatUSTAR}
+	h := &tar.Header{
+		Name: "sbin/init", Typeflag: tar.TypeSymlink, Mode: 0o755, ModTime: time.Unix(0, 0), Format: tar.FormatUSTAR,
+	}
 	switch name {
 	case ImportedSystemd:
 		h.Linkname = "systemd"

@@ -22,7 +22,8 @@ func (l ProjectLinks) check() error {
 		a, b, _ := strings.Cut(pair, ":")
 		for _, name := range []string{a, b} {
 			if name != anyProject && CheckName("project", name) != nil {
-				return Refuse(ErrInvalid, "invalid project link %q; use two project names such as shop:db, or * for every project", pair)
+				return Refuse(ErrInvalid,
+					"invalid project link %q; use two project names such as shop:db, or * for every project", pair)
 			}
 		}
 	}

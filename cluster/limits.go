@@ -87,7 +87,8 @@ const (
 func (l Limits) Check() error {
 	switch {
 	case l.RAM < MinRAM:
-		return Refuse(ErrInvalid, "%s of memory is too little for a container; give it at least %s", Bytes(l.RAM), Bytes(MinRAM))
+		return Refuse(ErrInvalid, "%s of memory is too little for a container; give it at least %s", Bytes(l.RAM),
+			Bytes(MinRAM))
 	case l.Swap < 0:
 		return Refuse(ErrInvalid, "swap cannot be negative; use 0 for no swap limit")
 	case l.MilliCPU < 0:
@@ -99,7 +100,8 @@ func (l Limits) Check() error {
 	case l.Files > MaxFiles:
 		return Refuse(ErrInvalid, "a container can have at most %d inodes", MaxFiles)
 	case l.Disk > 0 && l.Files > l.Disk/minBytesPerInode:
-		return Refuse(ErrInvalid, "a disk of %s can have at most %d inodes; lower --inodes or raise --disk", Bytes(l.Disk), l.Disk/minBytesPerInode)
+		return Refuse(ErrInvalid, "a disk of %s can have at most %d inodes; lower --inodes or raise --disk",
+			Bytes(l.Disk), l.Disk/minBytesPerInode)
 	case l.CPUUnits < MinCPUUnits || l.CPUUnits > MaxCPUUnits:
 		return Refuse(ErrInvalid, "cpu units must be between %d and %d, 1024 is normal", MinCPUUnits, MaxCPUUnits)
 	case l.NetReserved < 0:
@@ -113,7 +115,8 @@ func (l Limits) Check() error {
 	case l.Files > 0 && l.SoftFiles > l.Files:
 		return Refuse(ErrInvalid, "the soft inode limit must be between 0 and the limit, %d", l.Files)
 	}
-	if n := max(l.PIDs, l.ReadRate, l.WriteRate, l.ReadIOPS, l.WriteIOPS, int64(l.NetIn), int64(l.NetOut)); n > maxLimit {
+	if n := max(l.PIDs, l.ReadRate, l.WriteRate, l.ReadIOPS, l.WriteIOPS, int64(l.NetIn),
+		int64(l.NetOut)); n > maxLimit {
 		return Refuse(ErrInvalid, "a limit of %d is too large; use 0 for no limit", n)
 	}
 	if err := l.checkCPUs(); err != nil {
@@ -133,7 +136,8 @@ func (l Limits) checkCPUs() error {
 	case l.NUMANodes != "" && !isRangeList(l.NUMANodes):
 		return Refuse(ErrInvalid, "invalid NUMA node list %q; use a value such as 0 or 0-1", l.NUMANodes)
 	case l.PIDs != 0 && l.PIDs < MinPIDs:
-		return Refuse(ErrInvalid, "%d processes are too few for a container; give it at least %d, or 0 for no limit", l.PIDs, MinPIDs)
+		return Refuse(ErrInvalid, "%d processes are too few for a container; give it at least %d, or 0 for no limit",
+			l.PIDs, MinPIDs)
 	}
 	return nil
 }
@@ -144,12 +148,16 @@ func (l Limits) checkRates() error {
 	}
 	for what, n := range map[string]int64{"reading from": l.ReadRate, "writing to": l.WriteRate} {
 		if n != 0 && n < MinDiskRate {
-			return Refuse(ErrInvalid, "%s per second is too low a limit for %s the disk; use at least %s, or 0 for no limit", Bytes(n), what, Bytes(MinDiskRate))
+			return Refuse(ErrInvalid,
+				"%s per second is too low a limit for %s the disk; use at least %s, or 0 for no limit", Bytes(n), what,
+				Bytes(MinDiskRate))
 		}
 	}
 	for what, n := range map[string]BitRate{"to": l.NetIn, "from": l.NetOut} {
 		if n != 0 && n < MinNet {
-			return Refuse(ErrInvalid, "%s is too low a limit for traffic %s a container; use at least %s, or 0 for no limit", n, what, BitRate(MinNet))
+			return Refuse(ErrInvalid,
+				"%s is too low a limit for traffic %s a container; use at least %s, or 0 for no limit", n, what,
+				BitRate(MinNet))
 		}
 	}
 	if min(l.ReadIOPS, l.WriteIOPS) < 0 {

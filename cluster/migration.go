@@ -27,13 +27,16 @@ type MoveResult struct {
 	Bytes      int64   `json:"bytes"`
 	Phases     []Phase `json:"phases"`
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
-	OOMKills   int64   `json:"oom_kills,omitempty"` // container processes that the OOM killer killed during the migration
+	// container processes that the OOM killer killed during the migration
+	OOMKills int64 `json:"oom_kills,omitempty"`
 
-	DroppedDatagrams int64 `json:"dropped_datagrams,omitempty"` // datagrams that were queued in the container and are lost
+	// datagrams that were queued in the container and are lost
+	DroppedDatagrams int64 `json:"dropped_datagrams,omitempty"`
 
-	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // downtime predicted just before the freeze
-	FixedMS       float64 `json:"fixed_ms,omitempty"`        // part of the downtime that is independent of memory size
-	MemoryMS      float64 `json:"memory_ms,omitempty"`       // downtime due to memory size and dirty pages, which post-copy avoids
+	PredictedMS float64 `json:"predicted_ms,omitempty"` // downtime predicted just before the freeze
+	FixedMS     float64 `json:"fixed_ms,omitempty"`     // part of the downtime that is independent of memory size
+	// downtime due to memory size and dirty pages, which post-copy avoids
+	MemoryMS      float64 `json:"memory_ms,omitempty"`
 	MaxDowntimeMS int64   `json:"max_downtime_ms,omitempty"` // the requested limit
 
 	// Inputs for predicting the next migration.

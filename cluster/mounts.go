@@ -43,7 +43,8 @@ func (m Mount) Check() error {
 	}
 	for _, p := range dirs {
 		if !path.IsAbs(p) || path.Clean(p) != p || p == "/" || len(p) > 1024 || strings.ContainsAny(p, ":\n\x00") {
-			return Refuse(ErrInvalid, "cannot mount %q: both directories must be clean absolute paths other than /, without a colon", p)
+			return Refuse(ErrInvalid,
+				"cannot mount %q: both directories must be clean absolute paths other than /, without a colon", p)
 		}
 		for _, own := range []string{"/proc", "/sys", "/dev"} {
 			if p == own || strings.HasPrefix(p, own+"/") {
@@ -87,9 +88,12 @@ func (c *Container) CheckMounts() error {
 	switch {
 	case m == nil:
 	case c.Rules.Pinned == "":
-		return Refuse(ErrInvalid, "%s is a directory on one host; choose the host with --host, or mark it as shared storage (%s)", m.Source, m.String()+":shared")
+		return Refuse(ErrInvalid,
+			"%s is a directory on one host; choose the host with --host, or mark it as shared storage (%s)", m.Source,
+			m.String()+":shared")
 	case c.Host != "" && c.Rules.Pinned != c.Host:
-		return Refuse(ErrInvalid, "the container mounts the directory %s of %s and must stay pinned there", m.Source, c.Host)
+		return Refuse(ErrInvalid, "the container mounts the directory %s of %s and must stay pinned there",
+			m.Source, c.Host)
 	}
 	return nil
 }

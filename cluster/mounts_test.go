@@ -22,7 +22,8 @@ func TestMountsAreChecked(t *testing.T) {
 			t.Errorf("%+v is taken: %v", m, err)
 		}
 	}
-	local, shared := Mount{Source: "/srv", Path: "/data"}, Mount{Source: "/srv", Path: "/data", Shared: true, ReadOnly: true}
+	local, shared := Mount{Source: "/srv", Path: "/data"},
+		Mount{Source: "/srv", Path: "/data", Shared: true, ReadOnly: true}
 	for _, c := range []struct {
 		ct Container
 		ok bool
@@ -31,7 +32,8 @@ func TestMountsAreChecked(t *testing.T) {
 		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}}}, false},
 		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h1"}}}, true},
 		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}}, false},
-		{Container{Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}}, true}, // it waits for capacity there
+		// It waits for capacity there.
+		{Container{Spec: Spec{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}}, true},
 		{Container{Status: Status{Host: "h1"}, Spec: Spec{Mounts: []Mount{shared, shared}}}, false},
 	} {
 		if err := c.ct.CheckMounts(); (err == nil) != c.ok {

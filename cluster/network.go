@@ -33,14 +33,15 @@ const (
 
 // Network is a network that NICs attach to. The cluster allocates its addresses, and networks never overlap.
 type Network struct {
-	Name    string        `json:"name"`
-	Project string        `json:"project,omitempty"` // empty: the default project
-	Kind    NetworkKind   `json:"kind"`
-	VLAN    int           `json:"vlan,omitempty"`   // vlan
-	Bridge  string        `json:"bridge,omitempty"` // bridge
-	VNI     int           `json:"vni,omitempty"`    // overlay
-	NAT     bool          `json:"nat,omitempty"`    // overlay; each container's host is its gateway and masquerades its traffic
-	Pools   []AddressPool `json:"pools"`            // at most one IPv4 and one IPv6 pool
+	Name    string      `json:"name"`
+	Project string      `json:"project,omitempty"` // empty: the default project
+	Kind    NetworkKind `json:"kind"`
+	VLAN    int         `json:"vlan,omitempty"`   // vlan
+	Bridge  string      `json:"bridge,omitempty"` // bridge
+	VNI     int         `json:"vni,omitempty"`    // overlay
+	// overlay; each container's host is its gateway and masquerades its traffic
+	NAT   bool          `json:"nat,omitempty"`
+	Pools []AddressPool `json:"pools"` // at most one IPv4 and one IPv6 pool
 }
 
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
@@ -92,17 +93,21 @@ func (n *Network) Check() error {
 		}
 	case NetworkOverlay:
 		if n.VNI < 0 || n.VNI > maxVNI {
-			return Refuse(ErrInvalid, "invalid VXLAN ID %d; choose one up to %d, or omit it to get a free one", n.VNI, maxVNI)
+			return Refuse(ErrInvalid, "invalid VXLAN ID %d; choose one up to %d, or omit it to get a free one",
+				n.VNI, maxVNI)
 		}
 	case NetworkRouted:
 	default:
 		return Refuse(ErrInvalid, "invalid network kind %q; use vlan, bridge, overlay or routed", n.Kind)
 	}
-	if n.VLAN != 0 && n.Kind != NetworkVLAN || n.Bridge != "" && n.Kind != NetworkBridge || n.VNI != 0 && n.Kind != NetworkOverlay {
-		return Refuse(ErrInvalid, "the VLAN ID, bridge name or VXLAN ID does not match the network kind; give only one of them")
+	if n.VLAN != 0 && n.Kind != NetworkVLAN || n.Bridge != "" && n.Kind != NetworkBridge ||
+		n.VNI != 0 && n.Kind != NetworkOverlay {
+		return Refuse(ErrInvalid,
+			"the VLAN ID, bridge name or VXLAN ID does not match the network kind; give only one of them")
 	}
 	if n.NAT && n.Kind != NetworkOverlay {
-		return Refuse(ErrInvalid, "only an overlay network can use NAT; for the hosts' LAN, set 'nat' in each host's agent.yaml")
+		return Refuse(ErrInvalid,
+			"only an overlay network can use NAT; for the hosts' LAN, set 'nat' in each host's agent.yaml")
 	}
 	return nil
 }

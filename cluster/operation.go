@@ -29,8 +29,8 @@ const (
 	OpAborted   OperationStatus = "aborted"
 )
 
-// Operation records a multi-step change, so that a restarted agent or a new leader can finish it or roll it back. It has
-// the payload of its kind, and the others are zero: a Migration, a Plan, a Task or a BackupJob.
+// Operation records a multi-step change, so that a restarted agent or a new leader can finish it or roll it back. It
+// has the payload of its kind, and the others are zero: a Migration, a Plan, a Task or a BackupJob.
 type Operation struct {
 	ID         string          `json:"id"`
 	Kind       OperationKind   `json:"kind"`
@@ -61,7 +61,8 @@ type Migration struct {
 	Force         bool        `json:"force,omitempty"`   // migration: exec sessions are killed
 	Volumes       []string    `json:"volumes,omitempty"` // migration: sources of the volumes that migrate too
 	Result        *MoveResult `json:"result,omitempty"`
-	Restarted     bool        `json:"restarted,omitempty"` // migration: the memory was lost, and the restart was counted
+	// migration: the memory was lost, and the restart was counted
+	Restarted bool `json:"restarted,omitempty"`
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`
 }

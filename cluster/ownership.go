@@ -21,7 +21,8 @@ type Stamp struct {
 
 // Same reports whether two stamps name the same container or volume, in any generation.
 func (st Stamp) Same(o Stamp) bool {
-	return st.Cluster == o.Cluster && st.Container == o.Container && st.Volume == o.Volume && st.Created.Equal(o.Created)
+	return st.Cluster == o.Cluster && st.Container == o.Container && st.Volume == o.Volume &&
+		st.Created.Equal(o.Created)
 }
 
 // SupersededBy reports whether the state has given the data of this copy to the owner with the other stamp. Only Covers

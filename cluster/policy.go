@@ -67,7 +67,8 @@ func (p Policy) Check() error {
 	}
 	for name, v := range map[string]int64{"cpu": p.CPUPercent, "memory": p.RAMPercent, "disk": p.DiskPercent} {
 		if v != 0 && (v < 1 || v > maxPercent) {
-			return Refuse(ErrInvalid, "invalid overcommit of %d%% for %s; use 1 to %d, where 100 means no overcommit", v, name, maxPercent)
+			return Refuse(ErrInvalid, "invalid overcommit of %d%% for %s; use 1 to %d, where 100 means no overcommit",
+				v, name, maxPercent)
 		}
 	}
 	if p.MovesPerHost < 0 || p.HostMoveRate < 0 || p.MoveRate < 0 {

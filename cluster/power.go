@@ -12,18 +12,20 @@ const (
 
 // Power configures how a host is powered off and on. Hooks and ipmitool run on the leader.
 type Power struct {
-	Method   PowerMethod `json:"method"`
-	Hook     string      `json:"hook,omitempty"`     // command: file name in the leader's hooks_dir
-	Address  string      `json:"address,omitempty"`  // ipmi: the controller; wol: destination of the packet, empty: broadcast
-	User     string      `json:"user,omitempty"`     // ipmi
-	Password string      `json:"password,omitempty"` // ipmi: name of the password file in the leader's hooks_dir
-	MAC      string      `json:"mac,omitempty"`      // wol
+	Method PowerMethod `json:"method"`
+	Hook   string      `json:"hook,omitempty"` // command: file name in the leader's hooks_dir
+	// ipmi: the controller; wol: destination of the packet, empty: broadcast
+	Address  string `json:"address,omitempty"`
+	User     string `json:"user,omitempty"`     // ipmi
+	Password string `json:"password,omitempty"` // ipmi: name of the password file in the leader's hooks_dir
+	MAC      string `json:"mac,omitempty"`      // wol
 }
 
 // CheckHook returns ErrInvalid unless name is a valid file name in the hooks directory.
 func CheckHook(name string) error {
 	if CheckName("hook", name) != nil {
-		return Refuse(ErrInvalid, "invalid hook name %q; use the name of a file in hooks_dir: lower-case letters, digits, '-' and '.'", name)
+		return Refuse(ErrInvalid,
+			"invalid hook name %q; use the name of a file in hooks_dir: lower-case letters, digits, '-' and '.'", name)
 	}
 	return nil
 }
@@ -45,7 +47,8 @@ func (p Power) Check() error {
 			return Refuse(ErrInvalid, "wake-on-lan needs the MAC of the host's network interface")
 		}
 	default:
-		return Refuse(ErrInvalid, "invalid power method %q; use %s, %s or %s", p.Method, PowerCommand, PowerIPMI, PowerWOL)
+		return Refuse(ErrInvalid, "invalid power method %q; use %s, %s or %s", p.Method, PowerCommand, PowerIPMI,
+			PowerWOL)
 	}
 	for _, name := range []string{p.Hook, p.Password} {
 		if name != "" && CheckHook(name) != nil {

@@ -11,7 +11,8 @@ func blocker(process, what string) Blocker {
 
 func TestPreflightResultsAreBoundedAndCompared(t *testing.T) {
 	many := NewPreflightResult([]Blocker{blocker("1 a", strings.Repeat("ä", 500)), {}, {}, {}, {}, {}, {}, {}, {}, {}})
-	if len(many.Blockers) != MaxBlockers || many.More != 2 || len(many.Blockers[0].What) > MaxText || !strings.HasSuffix(many.Blockers[0].What, "ä...") {
+	if len(many.Blockers) != MaxBlockers || many.More != 2 || len(many.Blockers[0].What) > MaxText ||
+		!strings.HasSuffix(many.Blockers[0].What, "ä...") {
 		t.Errorf("it was cut to %+v", many)
 	}
 	a := NewPreflightResult([]Blocker{blocker("1 a", "x"), blocker("2 b", "x")})

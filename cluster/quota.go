@@ -7,8 +7,9 @@ type Quota struct {
 	Containers int64 `json:"containers"` // outside the trash
 	MilliCPU   int64 `json:"milli_cpu"`  // millicores
 	RAM        int64 `json:"ram"`        // bytes, including swap
-	Disk       int64 `json:"disk"`       // bytes of private layers, snapshots, suspended memory, volumes and templates, including the trash
-	Addresses  int64 `json:"addresses"`  // IP addresses, including the trash
+	// bytes of private layers, snapshots, suspended memory, volumes and templates, including the trash
+	Disk      int64 `json:"disk"`
+	Addresses int64 `json:"addresses"` // IP addresses, including the trash
 }
 
 // QuotaChange changes quotas. A nil field keeps its quota, and zero removes it.
@@ -49,7 +50,8 @@ func (q Quota) Check() error {
 // Usage is what counts against the quotas of a project.
 type Usage struct {
 	Quota
-	NoCPULimit  int64 `json:"no_cpu_limit,omitempty"`  // containers whose CPU use is not included, because they have no limit
+	// containers whose CPU use is not included, because they have no limit
+	NoCPULimit  int64 `json:"no_cpu_limit,omitempty"`
 	NoDiskLimit int64 `json:"no_disk_limit,omitempty"` // containers and volumes whose disk use is not included
 }
 
@@ -101,8 +103,14 @@ func dimensions() []dimension {
 		{"container", func(q Quota) int64 { return q.Containers }, count, "destroy a container"},
 		{"CPU", func(q Quota) int64 { return q.MilliCPU }, Cores, "choose a lower --cpus"},
 		{"memory", func(q Quota) int64 { return q.RAM }, Bytes, "choose a lower --ram or --swap"},
-		{"disk", func(q Quota) int64 { return q.Disk }, Bytes, "choose a lower --disk or --size, delete snapshots, volumes or templates, run 'vzcluster trash empty'"},
-		{"address", func(q Quota) int64 { return q.Addresses }, count, "remove an address, run 'vzcluster trash empty'"},
+		{
+			"disk", func(q Quota) int64 { return q.Disk }, Bytes,
+			"choose a lower --disk or --size, delete snapshots, volumes or templates, run 'vzcluster trash empty'",
+		},
+		{
+			"address", func(q Quota) int64 { return q.Addresses }, count,
+			"remove an address, run 'vzcluster trash empty'",
+		},
 	}
 }
 
@@ -111,18 +119,23 @@ func (p *Project) Admit(before, after Usage) error {
 	for _, d := range dimensions() {
 		limit, was, now := d.of(p.Quota), d.of(before.Quota), d.of(after.Quota)
 		if limit > 0 && now > was && now > limit {
-			return Refuse(ErrQuota, "the %s quota of project %s is %s: %s in use, %s more requested; %s, or ask an administrator to raise the quota",
+			return Refuse(ErrQuota,
+				"the %s quota of project %s is %s: %s in use, %s more requested; "+
+					"%s, or ask an administrator to raise the quota",
 				d.name, p.Name, d.format(limit), d.format(was), d.format(now-was), d.advice)
 		}
 	}
 	unlimited := func(quota, limit, used, advice string) error {
-		return Refuse(ErrQuota, "the %s quota of project %s is %s: %s in use, no limit requested; %s", quota, p.Name, limit, used, advice)
+		return Refuse(ErrQuota, "the %s quota of project %s is %s: %s in use, no limit requested; %s", quota, p.Name,
+			limit, used, advice)
 	}
 	switch {
 	case p.Quota.MilliCPU > 0 && after.NoCPULimit > before.NoCPULimit:
-		return unlimited("CPU", Cores(p.Quota.MilliCPU), Cores(before.MilliCPU), "give the container a limit with --cpus")
+		return unlimited("CPU", Cores(p.Quota.MilliCPU), Cores(before.MilliCPU),
+			"give the container a limit with --cpus")
 	case p.Quota.Disk > 0 && after.NoDiskLimit > before.NoDiskLimit:
-		return unlimited("disk", Bytes(p.Quota.Disk), Bytes(before.Disk), "give a container a limit with --disk, and a volume with --size")
+		return unlimited("disk", Bytes(p.Quota.Disk), Bytes(before.Disk),
+			"give a container a limit with --disk, and a volume with --size")
 	}
 	return nil
 }

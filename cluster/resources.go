@@ -127,7 +127,8 @@ func Cores(milli int64) string { return strconv.FormatFloat(float64(milli)/1000,
 // Positive returns r with negative values set to zero.
 func (r Resources) Positive() Resources {
 	return Resources{
-		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0), max(r.Guaranteed, 0), r.Cores,
+		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0),
+		max(r.Guaranteed, 0), r.Cores,
 	}
 }
 

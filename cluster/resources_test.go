@@ -57,7 +57,9 @@ func TestCheckName(t *testing.T) {
 			t.Errorf("%q was refused: %v", name, err)
 		}
 	}
-	for _, name := range []string{"", ".", "-a", "a-", "a..b", "A", "a_b", "a/b", "ä", "a\nb", "12", strings.Repeat("x", 64)} {
+	for _, name := range []string{
+		"", ".", "-a", "a-", "a..b", "A", "a_b", "a/b", "ä", "a\nb", "12", strings.Repeat("x", 64),
+	} {
 		if err := CheckName("container", name); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%q was accepted (error %v)", name, err)
 		}

@@ -6,8 +6,9 @@ type RestartPolicy string
 
 // The restart policies. The empty value means RestartOnFailure.
 const (
-	RestartNo        RestartPolicy = "no"
-	RestartOnFailure RestartPolicy = "on-failure" // unless it was shut down from inside, or its init exited with status 0
+	RestartNo RestartPolicy = "no"
+	// unless it was shut down from inside, or its init exited with status 0
+	RestartOnFailure RestartPolicy = "on-failure"
 	RestartAlways    RestartPolicy = "always"
 )
 

@@ -184,7 +184,8 @@ func ParseAffinity(s string) (Affinity, error) {
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		n, err := strconv.Atoi(s[i+1:])
 		if err != nil {
-			return a, Refuse(ErrInvalid, "invalid affinity weight %q; use a number from -%d to %d", s[i+1:], MaxWeight, MaxWeight)
+			return a, Refuse(ErrInvalid, "invalid affinity weight %q; use a number from -%d to %d", s[i+1:], MaxWeight,
+				MaxWeight)
 		}
 		a.Weight, text = n, s[:i]
 	}

@@ -9,9 +9,12 @@ import (
 func TestConstraints(t *testing.T) {
 	h := Host{Name: "h1", Labels: map[string]string{"zone": "a", "kernel": "6.12.3", "cpu": "x86-64-v3", "gpu": "yes"}}
 	for text, want := range map[string]bool{
-		"zone=a": true, "zone=b,a": true, "zone=b": false, "zone!=b": true, "zone!=a,b": false, "gpu": true, "!gpu": false,
-		"ssd": false, "!ssd": true, "ssd=yes": false, "ssd!=yes": true, "kernel>=6.9": true, "kernel>=6.12.3": true, "kernel>=6.13": false,
-		"kernel>=6.012": true, "cpu>=x86-64-v2": true, "cpu>=x86-64-v4": false, "ssd>=1": false, "name=h1": true, "name!=h1": false,
+		"zone=a": true, "zone=b,a": true, "zone=b": false, "zone!=b": true, "zone!=a,b": false, "gpu": true,
+		"!gpu": false,
+		"ssd":  false, "!ssd": true, "ssd=yes": false, "ssd!=yes": true, "kernel>=6.9": true, "kernel>=6.12.3": true,
+		"kernel>=6.13":  false,
+		"kernel>=6.012": true, "cpu>=x86-64-v2": true, "cpu>=x86-64-v4": false, "ssd>=1": false, "name=h1": true,
+		"name!=h1": false,
 	} {
 		c, err := ParseConstraint(text)
 		if err != nil || c.String() != text {
@@ -79,13 +82,17 @@ func TestWindows(t *testing.T) {
 
 func TestTallies(t *testing.T) {
 	two := Tally{}.Add(0).Add(2)
-	if two.Allows(0) || two.Allows(3) || !(Tally{}).Allows(1) || (Tally{}).Add(0).Allows(1) || !(Tally{}).Add(3).Allows(2) {
+	if two.Allows(0) || two.Allows(3) || !(Tally{}).Allows(1) || (Tally{}).Add(0).Allows(1) ||
+		!(Tally{}).Add(3).Allows(2) {
 		t.Errorf("%+v: neither a newcomer's limit nor that of one that is there may be broken", two)
 	}
 }
 
 func TestOffer(t *testing.T) {
-	h := Host{Capacity: Resources{MilliCPU: 4000, RAM: 8 * gib, Disk: 100 * gib, Network: 1e9}, Reserve: Resources{RAM: gib, Network: 1e8}, MaxContainers: 3}
+	h := Host{
+		Capacity: Resources{MilliCPU: 4000, RAM: 8 * gib, Disk: 100 * gib, Network: 1e9},
+		Reserve:  Resources{RAM: gib, Network: 1e8}, MaxContainers: 3,
+	}
 	got := Policy{CPUPercent: 400, RAMPercent: 150}.Offer(&h)
 	if want := (Resources{16000, 7 * gib / 100 * 150, 100 * gib, 9e8, 3, 7 * gib, 4000}); got != want {
 		t.Errorf("offers %+v, want %+v", got, want)

@@ -21,7 +21,10 @@ const (
 
 // ScriptEvents lists the events in order.
 func ScriptEvents() []string {
-	return []string{ScriptPremount, ScriptMount, ScriptStart, ScriptStop, ScriptUmount, ScriptPostumount, ScriptPremigrate, ScriptPostmigrate}
+	return []string{
+		ScriptPremount, ScriptMount, ScriptStart, ScriptStop, ScriptUmount, ScriptPostumount, ScriptPremigrate,
+		ScriptPostmigrate,
+	}
 }
 
 // Limits of scripts.
@@ -79,9 +82,12 @@ func (s Scripts) Check() error {
 	for _, when := range slices.Sorted(maps.Keys(s)) {
 		switch one := s[when]; {
 		case !slices.Contains(ScriptEvents(), when):
-			return Refuse(ErrInvalid, "there is no action script %q; use one of %s", when, strings.Join(ScriptEvents(), ", "))
+			return Refuse(ErrInvalid, "there is no action script %q; use one of %s", when,
+				strings.Join(ScriptEvents(), ", "))
 		case len(one.Text) > MaxScript || strings.Contains(one.Text, "\x00"):
-			return Refuse(ErrInvalid, "the %s script must be text of at most %s; put a longer script in a file and call that", when, Bytes(MaxScript))
+			return Refuse(ErrInvalid,
+				"the %s script must be text of at most %s; put a longer script in a file and call that", when,
+				Bytes(MaxScript))
 		case one.TimeMS < 0 || one.Timeout() > MaxScriptTime:
 			return Refuse(ErrInvalid, "the timeout of the %s script must be between 0 and %s", when, MaxScriptTime)
 		}

@@ -9,7 +9,8 @@ import (
 
 func TestScripts(t *testing.T) {
 	s := Scripts(nil).With(Scripts{"start": {Text: "a"}, "mount": {Text: "b", TimeMS: 5}})
-	if next := s.With(Scripts{"start": {}}); !maps.Equal(next, Scripts{"mount": {Text: "b", TimeMS: 5}}) || len(s) != 2 {
+	if next := s.With(Scripts{"start": {}}); !maps.Equal(next, Scripts{"mount": {Text: "b", TimeMS: 5}}) ||
+		len(s) != 2 {
 		t.Errorf("without one they are %v, and were %v", next, s)
 	}
 	if names := s.Names(); len(names) != 2 || names["mount"] != (Script{TimeMS: 5}) {

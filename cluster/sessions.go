@@ -22,5 +22,6 @@ func (t *APIToken) IsLogin() bool { return !t.Login.Until.IsZero() }
 
 // ErrLoginLink is the error for every link that cannot be used. It does not tell a stranger which links exist.
 func ErrLoginLink() error {
-	return Refuse(ErrToken, "the login link is invalid, has expired or was already used; create another with 'vzcluster ui'")
+	return Refuse(ErrToken,
+		"the login link is invalid, has expired or was already used; create another with 'vzcluster ui'")
 }

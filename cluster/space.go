@@ -2,8 +2,8 @@ package cluster
 
 import "cmp"
 
-// LayerSpace returns the bytes that the private layer counts on its host and in quotas. A lowered limit counts only once
-// the layer has shrunk, and no snapshot can bring back the larger disk image.
+// LayerSpace returns the bytes that the private layer counts on its host and in quotas. A lowered limit counts only
+// once the layer has shrunk, and no snapshot can bring back the larger disk image.
 func (c *Container) LayerSpace() int64 {
 	space := max(c.Limits.DiskSpace(), c.FormerSpace)
 	for _, snap := range c.Snapshots {

@@ -25,14 +25,15 @@ const ProcessesEnded = "its processes have ended, so it boots again"
 
 // Task holds the parameters of a local operation.
 type Task struct {
-	Snapshot string   `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
-	Text     string   `json:"description,omitempty"` // snapshot: description
-	Memory   bool     `json:"memory,omitempty"`      // snapshot: include the memory
-	Bytes    int64    `json:"bytes,omitempty"`       // snapshot, backup: expected size; switch: growth of the disk; counts against the disk quota meanwhile
-	Clone    int      `json:"clone,omitempty"`       // CTID of the new container
-	Digest   string   `json:"digest,omitempty"`      // reinstall: digest of the template
-	Template string   `json:"template,omitempty"`    // reinstall: name of the template
-	Keep     []string `json:"keep,omitempty"`        // reinstall: absolute paths to keep
+	Snapshot string `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
+	Text     string `json:"description,omitempty"` // snapshot: description
+	Memory   bool   `json:"memory,omitempty"`      // snapshot: include the memory
+	// snapshot, backup: expected size; switch: growth of the disk; counts against the disk quota meanwhile
+	Bytes    int64    `json:"bytes,omitempty"`
+	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
+	Digest   string   `json:"digest,omitempty"`   // reinstall: digest of the template
+	Template string   `json:"template,omitempty"` // reinstall: name of the template
+	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths to keep
 
 	DiscardMemory bool `json:"discard_memory,omitempty"` // switch: use only the snapshot's disk
 }

@@ -4,8 +4,9 @@ import "time"
 
 // ErrNoTemplate returns the error for a template that a new container needs and the cluster lacks.
 func ErrNoTemplate(name string) error {
-	return Refuse(ErrNotFound, "template %q not found; see 'vzcluster template ls', or add it with 'vzcluster template build' or "+
-		"'vzcluster template import NAME FILE|docker://IMAGE'", name)
+	return Refuse(ErrNotFound,
+		"template %q not found; see 'vzcluster template ls', or add it with 'vzcluster template build' or "+
+			"'vzcluster template import NAME FILE|docker://IMAGE'", name)
 }
 
 // Template is a root file system for containers, identified by the digest of its archive.

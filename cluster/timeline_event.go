@@ -9,7 +9,10 @@ import (
 
 // NewEvent returns an event about the container.
 func (c *Container) NewEvent(t EventType, message, detail string) TimelineEvent {
-	return TimelineEvent{Type: t, Project: ProjectName(c.Project), Container: c.ID, Name: c.Name, Host: c.Host, Message: message, Detail: detail}
+	return TimelineEvent{
+		Type: t, Project: ProjectName(c.Project), Container: c.ID, Name: c.Name, Host: c.Host, Message: message,
+		Detail: detail,
+	}
 }
 
 // EventType classifies an event of the timeline. The part before the dot is its group.
@@ -73,8 +76,9 @@ const (
 
 	TypeLimitHit EventType = "limit.hit"
 
-	TypeRequestChange  EventType = "request.change"
-	TypeRequestAccess  EventType = "request.access" // a command was run in a container, or its files were read or written
+	TypeRequestChange EventType = "request.change"
+	// A command was run in a container, or its files were read or written.
+	TypeRequestAccess  EventType = "request.access"
 	TypeRequestRefused EventType = "request.refused"
 	TypeRequestFailed  EventType = "request.failed"
 
@@ -85,8 +89,10 @@ const (
 func EventTypes() []EventType {
 	return []EventType{
 		TypeContainerCreated, TypeContainerPlaced, TypeContainerRenamed, TypeContainerStarted, TypeContainerStopped,
-		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed, TypeContainerRestored,
-		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone, TypeMigrationFailed,
+		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed,
+		TypeContainerRestored,
+		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone,
+		TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
 		TypeNetworkLost, TypeNetworkRestored, TypeFloatingMoved, TypeFloatingTakenOver,
 		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverBlocked, TypeFailoverDone,
@@ -107,18 +113,19 @@ func (t EventType) Is(name string) bool {
 type TimelineEvent struct {
 	// ID grows with every event. It derives from the time of the commit, so that it keeps growing after a recovery from
 	// an older state, and does not tell a project how many events the others have.
-	ID        uint64    `json:"id,omitempty"`
-	Time      time.Time `json:"time"`
-	Type      EventType `json:"type"`
-	Project   string    `json:"project,omitempty"` // spelled out, also for the default project; empty: the cluster's event
-	Container int       `json:"container,omitempty"`
-	Name      string    `json:"name,omitempty"` // of the container
-	Host      string    `json:"host,omitempty"`
-	Operation string    `json:"operation,omitempty"`
-	Resource  string    `json:"resource,omitempty"` // limit.hit: the user beancounter
-	Message   string    `json:"message"`            // the project's users may read it
-	Detail    string    `json:"detail,omitempty"`   // may name hosts, so the project's users may not read it
-	Count     int64     `json:"count,omitempty"`    // occurrences that the event stands for; 0 means 1
+	ID   uint64    `json:"id,omitempty"`
+	Time time.Time `json:"time"`
+	Type EventType `json:"type"`
+	// spelled out, also for the default project; empty: the cluster's event
+	Project   string `json:"project,omitempty"`
+	Container int    `json:"container,omitempty"`
+	Name      string `json:"name,omitempty"` // of the container
+	Host      string `json:"host,omitempty"`
+	Operation string `json:"operation,omitempty"`
+	Resource  string `json:"resource,omitempty"` // limit.hit: the user beancounter
+	Message   string `json:"message"`            // the project's users may read it
+	Detail    string `json:"detail,omitempty"`   // may name hosts, so the project's users may not read it
+	Count     int64  `json:"count,omitempty"`    // occurrences that the event stands for; 0 means 1
 
 	// The remaining fields describe a request.
 	User     string `json:"user,omitempty"` // empty: not authenticated
@@ -136,7 +143,9 @@ const (
 
 // Clean returns the event with short, printable texts, so that no text can forge a line or control a terminal.
 func (e TimelineEvent) Clean() TimelineEvent {
-	for _, word := range []*string{(*string)(&e.Type), &e.Project, &e.Name, &e.Host, &e.Operation, &e.Resource, &e.User, &e.Address, &e.Outcome} {
+	for _, word := range []*string{
+		(*string)(&e.Type), &e.Project, &e.Name, &e.Host, &e.Operation, &e.Resource, &e.User, &e.Address, &e.Outcome,
+	} {
 		*word = printable(*word, maxEventWord)
 	}
 	for _, text := range []*string{&e.Message, &e.Detail, &e.Request} {
@@ -183,7 +192,8 @@ type eventClass struct {
 
 func (e *TimelineEvent) Class() eventClass {
 	switch e.Type {
-	case TypeContainerStarted, TypeContainerStopped, TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted:
+	case TypeContainerStarted, TypeContainerStopped, TypeContainerSuspended, TypeContainerFailed,
+		TypeContainerRestarted:
 		return eventClass{"runs", 4000, 200}
 	case TypeLimitHit, TypeStandbyLagging, TypeStandbyReady:
 		return eventClass{"limits", 2000, 200}

@@ -14,8 +14,8 @@ type MigrationTotals struct {
 	Restarted uint64 `json:"restarted,omitempty"` // committed, but a fault lost the memory
 	Refused   uint64 `json:"refused,omitempty"`
 	Failed    uint64 `json:"failed,omitempty"`
-	// Downtimes counts the measured downtimes by the first of DowntimeBoundsMS that they do not exceed. The last element
-	// counts the longer ones.
+	// Downtimes counts the measured downtimes by the first of DowntimeBoundsMS that they do not exceed. The last
+	// element counts the longer ones.
 	Downtimes  [12]uint64 `json:"downtimes,omitzero"`
 	DowntimeMS float64    `json:"downtime_ms,omitempty"` // their sum
 }

@@ -15,7 +15,9 @@ type Traffic struct {
 // Plus returns the sum.
 func (t Traffic) Plus(o Traffic) Traffic {
 	return Traffic{
-		t.LocalIn + o.LocalIn, t.LocalInPackets + o.LocalInPackets, t.LocalOut + o.LocalOut, t.LocalOutPackets + o.LocalOutPackets,
-		t.OutsideIn + o.OutsideIn, t.OutsideInPackets + o.OutsideInPackets, t.OutsideOut + o.OutsideOut, t.OutsideOutPackets + o.OutsideOutPackets,
+		t.LocalIn + o.LocalIn, t.LocalInPackets + o.LocalInPackets, t.LocalOut + o.LocalOut,
+		t.LocalOutPackets + o.LocalOutPackets,
+		t.OutsideIn + o.OutsideIn, t.OutsideInPackets + o.OutsideInPackets, t.OutsideOut + o.OutsideOut,
+		t.OutsideOutPackets + o.OutsideOutPackets,
 	}
 }

@@ -19,7 +19,9 @@ func TestParseCPUs(t *testing.T) {
 }
 
 func TestParseDuration(t *testing.T) {
-	for in, want := range map[string]time.Duration{"30": 30 * time.Second, "90s": 90 * time.Second, "1h30m": 90 * time.Minute, "0": 0} {
+	for in, want := range map[string]time.Duration{
+		"30": 30 * time.Second, "90s": 90 * time.Second, "1h30m": 90 * time.Minute, "0": 0,
+	} {
 		if got, err := ParseDuration(in); err != nil || got != want {
 			t.Errorf("parseDuration(%q) = %s, %v; want %s", in, got, err, want)
 		}

@@ -16,7 +16,8 @@ func CheckName(what, name string) error {
 		!strings.Contains(name, "..")
 	if !ok {
 		return Refuse(ErrInvalid,
-			"%q is not a valid %s name; use at most 63 lower-case letters, digits, '-' and '.', with a letter or digit at both ends",
+			"%q is not a valid %s name; "+
+				"use at most 63 lower-case letters, digits, '-' and '.', with a letter or digit at both ends",
 			name, what)
 	}
 	if strings.Trim(name, "0123456789") == "" && what == "container" {
@@ -28,7 +29,8 @@ func CheckName(what, name string) error {
 func CheckHostname(name string) error {
 	if err := CheckName("host name", strings.ToLower(name)); err != nil {
 		return Refuse(ErrInvalid,
-			"%q is not a valid host name; use at most 63 letters, digits, '-' and '.', with a letter or digit at both ends", name)
+			"%q is not a valid host name; "+
+				"use at most 63 letters, digits, '-' and '.', with a letter or digit at both ends", name)
 	}
 	return nil
 }
@@ -43,7 +45,8 @@ func (r *Rules) Check() error {
 			return err
 		}
 		if c.Key == GroupKey {
-			return Refuse(ErrInvalid, "a constraint cannot match a group; use --affinity to prefer a group, or --max-per-host to spread one")
+			return Refuse(ErrInvalid,
+				"a constraint cannot match a group; use --affinity to prefer a group, or --max-per-host to spread one")
 		}
 	}
 	for _, a := range r.Affinities {
@@ -65,13 +68,15 @@ func (r *Rules) Check() error {
 	case r.MaxPerHost < 0 || r.MaxPerZone < 0:
 		return Refuse(ErrInvalid, "--max-per-host and --max-per-zone cannot be negative; use 0 for no limit")
 	case strings.Contains(r.Group, "/"):
-		return Refuse(ErrInvalid, "invalid group %q; a group belongs to its container's project, and its name cannot contain '/'", r.Group)
+		return Refuse(ErrInvalid,
+			"invalid group %q; a group belongs to its container's project, and its name cannot contain '/'", r.Group)
 	case r.Group == "" && r.MaxPerHost+r.MaxPerZone > 0:
 		return Refuse(ErrInvalid, "--max-per-host and --max-per-zone require --group")
 	case r.Priority < -MaxPriority || r.Priority > MaxPriority:
 		return Refuse(ErrInvalid, "the priority must be between -%d and %d, 0 is normal", MaxPriority, MaxPriority)
 	case r.Preempt != "" && r.Preempt != PreemptOffline && r.Preempt != PreemptNever:
-		return Refuse(ErrInvalid, "invalid preemption mode %q; use live, %s or %s", r.Preempt, PreemptOffline, PreemptNever)
+		return Refuse(ErrInvalid, "invalid preemption mode %q; use live, %s or %s", r.Preempt, PreemptOffline,
+			PreemptNever)
 	case r.Guarantee < 0:
 		return Refuse(ErrInvalid, "guaranteed memory cannot be negative; use 0 for none")
 	}
@@ -90,10 +95,12 @@ func CheckRules(r *Rules, l Limits) error {
 		return Refuse(ErrInvalid, "the maximum downtime cannot be negative; use 0 for no limit")
 	}
 	if l.SoftRAM > 0 && r.Guarantee > l.SoftRAM {
-		return Refuse(ErrInvalid, "memory above the soft limit of %s is reclaimed, so %s cannot be guaranteed", Bytes(l.SoftRAM), Bytes(r.Guarantee))
+		return Refuse(ErrInvalid, "memory above the soft limit of %s is reclaimed, so %s cannot be guaranteed",
+			Bytes(l.SoftRAM), Bytes(r.Guarantee))
 	}
 	if r.Guarantee > l.RAM {
-		return Refuse(ErrInvalid, "%s of guaranteed memory is more than the container may use (%s)", Bytes(r.Guarantee), Bytes(l.RAM))
+		return Refuse(ErrInvalid, "%s of guaranteed memory is more than the container may use (%s)", Bytes(r.Guarantee),
+			Bytes(l.RAM))
 	}
 	return nil
 }
@@ -117,17 +124,21 @@ func (c Constraint) check() error {
 		ok = n == 0
 	}
 	if !ok {
-		return Refuse(ErrInvalid, "invalid operator %q with %d values in the constraint on %s; use key=a,b or key!=a,b or key>=a or key or !key", c.Op, n, c.Key)
+		return Refuse(ErrInvalid,
+			"invalid operator %q with %d values in the constraint on %s; "+
+				"use key=a,b or key!=a,b or key>=a or key or !key", c.Op, n, c.Key)
 	}
 	return nil
 }
 
 func (a Affinity) check() error {
 	if a.Weight == 0 || a.Weight < -MaxWeight || a.Weight > MaxWeight {
-		return Refuse(ErrInvalid, "invalid affinity weight %d; use a number from -%d to %d, not 0", a.Weight, MaxWeight, MaxWeight)
+		return Refuse(ErrInvalid, "invalid affinity weight %d; use a number from -%d to %d, not 0", a.Weight, MaxWeight,
+			MaxWeight)
 	}
 	if a.Key == GroupKey && a.Op != OpIn {
-		return Refuse(ErrInvalid, "a group affinity must have the form group=NAME; use a negative weight to avoid the group")
+		return Refuse(ErrInvalid,
+			"a group affinity must have the form group=NAME; use a negative weight to avoid the group")
 	}
 	return a.Constraint.check()
 }
@@ -136,7 +147,8 @@ func (a Affinity) check() error {
 func checkText(what, text string) error {
 	bad := func(r rune) bool { return r <= ' ' || r == 0x7f || strings.ContainsRune("=,!<>:", r) }
 	if text == "" || len(text) > maxRuleText || strings.ContainsFunc(text, bad) {
-		return Refuse(ErrInvalid, "%q is not a valid %s; use 1 to %d characters without spaces and = , ! < > :", text, what, maxRuleText)
+		return Refuse(ErrInvalid, "%q is not a valid %s; use 1 to %d characters without spaces and = , ! < > :", text,
+			what, maxRuleText)
 	}
 	return nil
 }

@@ -40,5 +40,6 @@ func (v *Volume) Managed() bool { return !path.IsAbs(v.Source) }
 
 // MountsVolume reports whether the container mounts a volume (for writing, if writes is set).
 func (c *Container) MountsVolume(v *Volume, writes bool) bool {
-	return c.Project == v.Project && slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Volume == v.Name && !(writes && m.ReadOnly) })
+	return c.Project == v.Project &&
+		slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Volume == v.Name && !(writes && m.ReadOnly) })
 }

@@ -32,7 +32,8 @@ func TestPlantedBugs(t *testing.T) {
 }
 
 func findBug(t *testing.T, overlay string) {
-	cmd := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestSimulation$", "-sim.first=1", "-sim.schedules=20000", ".")
+	cmd := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestSimulation$",
+		"-sim.first=1", "-sim.schedules=20000", ".")
 	out, err := cmd.CombinedOutput()
 	switch {
 	case err == nil:

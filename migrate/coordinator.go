@@ -54,7 +54,8 @@ func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string
 	defer cancel()
 	reason = runtime.Explain(errors.New(reason), l.Host)
 	_, err := l.Cluster.Commit(ctx, state.AbortMigration{
-		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()), At: time.Now().UTC(),
+		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()),
+		At:                time.Now().UTC(),
 		CheckpointFailure: runtime.CheckpointFailure(reason),
 	})
 	if err == nil {
@@ -68,7 +69,9 @@ func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string
 
 // Read implements Coordinator. It derives the operation's status from the container: the operation holds the
 // container's lock until it is final, and a commit increases the generation.
-func (l *ClusterCoordinator) Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error) {
+func (l *ClusterCoordinator) Read(
+	ctx context.Context, operation string,
+) (*cluster.Operation, *cluster.Container, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	op, err := l.record(ctx, operation)

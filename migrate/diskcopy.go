@@ -32,7 +32,8 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 		if err == nil || !again || m.dials >= maxDials {
 			return err
 		}
-		m.Log.Warn("migration connection failed, reconnecting", "operation", m.op.ID, "container", m.op.Container, "error", err)
+		m.Log.Warn("migration connection failed, reconnecting", "operation", m.op.ID, "container", m.op.Container,
+			"error", err)
 		m.disconnect()
 		if m.s != nil {
 			m.s, m.sent = nil, m.s.Bytes

@@ -63,7 +63,8 @@ func (mgr *Manager) runSource(ctx context.Context, op *cluster.Operation) {
 			return mgr.source.Resolve(ctx, op, spec, err)
 		}
 		if mgr.agent.RestartDue(op.Container) {
-			return mgr.source.Resolve(ctx, op, spec, errors.New("the container is about to be restarted; migrate it after that"))
+			return mgr.source.Resolve(ctx, op, spec,
+				errors.New("the container is about to be restarted; migrate it after that"))
 		}
 		return mgr.source.Run(ctx, op, spec)
 	})
@@ -75,7 +76,9 @@ func (mgr *Manager) recoverSource(ctx context.Context, op *cluster.Operation) {
 }
 
 // asSource calls do, and then retries recovery until the outcome is applied on this host.
-func (mgr *Manager) asSource(ctx context.Context, op *cluster.Operation, do func(context.Context, *cluster.Operation, runtime.Spec) error) {
+func (mgr *Manager) asSource(
+	ctx context.Context, op *cluster.Operation, do func(context.Context, *cluster.Operation, runtime.Spec) error,
+) {
 	log := mgr.log.With("operation", op.ID, "container", op.Container, "from", op.From, "to", op.To)
 	for {
 		spec, err := mgr.sourceSpec(op)

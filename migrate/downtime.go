@@ -64,7 +64,8 @@ func (m *outgoing) predict(context.Context) error {
 		m.predicted.memory, m.predicted.avoided = 0, m.predicted.memory
 	}
 	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
-		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory, and %s for %d processes with %d threads), "+
+		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory, and %s for %d processes with "+
+			"%d threads), "+
 			"and the limit is %s",
 			ErrRefused, roundDowntime(m.predicted.total()), roundDowntime(m.predicted.memory),
 			roundDowntime(m.predicted.fixed), c.Processes, c.Threads, budget)
@@ -100,7 +101,8 @@ func (m *outgoing) startDeadline(ctx context.Context) {
 		allowed := d.allowed
 		d.mu.Unlock()
 		if allowed {
-			if outcome, err := m.Coordinator.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil || outcome != Aborted {
+			if outcome, err := m.Coordinator.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil ||
+				outcome != Aborted {
 				return
 			}
 		}
@@ -112,7 +114,8 @@ func (m *outgoing) startDeadline(ctx context.Context) {
 }
 
 func (m *outgoing) tooLong() error {
-	return fmt.Errorf("%w: the container was frozen for %s, and the downtime limit is %s", ErrRefused, roundDowntime(time.Since(m.frozen)), m.maxDowntime())
+	return fmt.Errorf("%w: the container was frozen for %s, and the downtime limit is %s", ErrRefused,
+		roundDowntime(time.Since(m.frozen)), m.maxDowntime())
 }
 
 // stopDeadline stops the timer. If the deadline has caused err, the returned error says so.

@@ -16,7 +16,9 @@ import (
 )
 
 // runWithLimit runs a migration with a downtime limit and pauses it at a failpoint. It returns the source's error.
-func runWithLimit(t *testing.T, most time.Duration, last *cluster.MoveResult, at Failpoint, until func(*run)) (*run, error) {
+func runWithLimit(
+	t *testing.T, most time.Duration, last *cluster.MoveResult, at Failpoint, until func(*run),
+) (*run, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
@@ -39,16 +41,18 @@ func runWithLimit(t *testing.T, most time.Duration, last *cluster.MoveResult, at
 func quick() *cluster.MoveResult { return &cluster.MoveResult{FixedMS: 1} }
 
 func TestPredictionAboveLimitIsRefused(t *testing.T) {
-	r, err := runWithLimit(t, 100*time.Millisecond, &cluster.MoveResult{FixedMS: 900}, FailpointSourceFreeze, func(*run) {
-		t.Error("the container was about to be frozen")
-	})
+	r, err := runWithLimit(t, 100*time.Millisecond, &cluster.MoveResult{FixedMS: 900}, FailpointSourceFreeze,
+		func(*run) {
+			t.Error("the container was about to be frozen")
+		})
 	if !errors.Is(err, ErrRefused) || r.container().Host != "a" {
 		t.Errorf("it is on %s: %v", r.container().Host, err)
 	}
 	if r, err = runWithLimit(t, time.Minute, nil, "", nil); err != nil || r.container().Host != "b" {
 		t.Errorf("with time enough it is on %s: %v", r.container().Host, err)
 	}
-	if result := r.state.LastMove(ctid); result.PredictedMS <= 0 || result.FixedMS <= 0 || result.MaxDowntimeMS != 60000 {
+	if result := r.state.LastMove(ctid); result.PredictedMS <= 0 || result.FixedMS <= 0 ||
+		result.MaxDowntimeMS != 60000 {
 		t.Errorf("the result is %+v", result)
 	}
 }
@@ -67,7 +71,8 @@ func TestDeadlineBeforeCommitRollsBack(t *testing.T) {
 func TestDeadlineAfterTheCommitIsReported(t *testing.T) {
 	t.Parallel()
 	const limit = 3 * time.Second // the commit must come first, also on a busy machine
-	r, err := runWithLimit(t, limit, quick(), FailpointTargetCommitted, func(*run) { <-time.After(limit + 100*time.Millisecond) })
+	r, err := runWithLimit(t, limit, quick(), FailpointTargetCommitted,
+		func(*run) { <-time.After(limit + 100*time.Millisecond) })
 	if err != nil || r.container().Host != "b" {
 		t.Fatalf("it is on %s: %v", r.container().Host, err)
 	}
@@ -112,7 +117,10 @@ func TestPredictionIgnoresRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replies := bytes.Repeat([]byte{byte(msgPassDone), 0, 0, 0, 2, '{', '}'}, maxMemoryRounds)
 		conn, host := &throttledConn{ReadCloser: io.NopCloser(bytes.NewReader(replies))}, r.agents["a"]
-		m := &outgoing{Source: r.source(host), op: r.op(), progress: &progress{}, conn: conn, s: wire.New(conn), precopy: &precopy{Memory: host, send: memory.NewSender()}}
+		m := &outgoing{
+			Source: r.source(host), op: r.op(), progress: &progress{}, conn: conn, s: wire.New(conn),
+			precopy: &precopy{Memory: host, send: memory.NewSender()},
+		}
 		if err := m.copyMemory(t.Context()); err != nil {
 			t.Fatal(err)
 		}

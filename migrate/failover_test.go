@@ -11,7 +11,9 @@ import (
 func (r *run) makeReady(owner, standby string) {
 	r.must(state.AssignStandby{ID: ctid, Serial: r.container().HA.Serial, Host: standby})
 	c := r.container()
-	r.must(state.ReportStandby{ID: ctid, Host: owner, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+	r.must(state.ReportStandby{
+		ID: ctid, Host: owner, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(),
+	})
 }
 
 func (r *run) failOver() {
@@ -38,7 +40,9 @@ func TestAFailoverIsNotReadAsACommit(t *testing.T) {
 	r.must(state.AbortMigration{Operation: operation})
 	r.must(state.SetContainer{ID: ctid, Values: cluster.Values{"rpo": cluster.Millis(5000)}})
 	r.makeReady("a", "b")
-	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", Migration: cluster.Migration{To: "b"}}})
+	r.must(state.BeginMigration{Operation: cluster.Operation{
+		ID: "op2", Container: ctid, Generation: 1, From: "a", Migration: cluster.Migration{To: "b"},
+	}})
 	r.failOver()
 	op, _, err := (&ClusterCoordinator{Host: "a", Cluster: fixedCluster{state: r.state}}).Read(testContext(t), "op2")
 	if err != nil || outcomeOf(op) != Aborted {

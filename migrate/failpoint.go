@@ -44,38 +44,43 @@ const (
 	FailpointTargetStaged      Failpoint = "target.staged" // the last memory pass has arrived
 	FailpointTargetHeld        Failpoint = "target.held"
 	FailpointTargetPostCopy    Failpoint = "target.postcopy" // post-copy: the copy runs without most of its memory
-	FailpointTargetComplete    Failpoint = "target.complete" // post-copy: the memory is complete; the source does not know yet
-	FailpointTargetSynced      Failpoint = "target.synced"   // the layer is on disk
-	FailpointTargetCommit      Failpoint = "target.commit"
-	FailpointTargetCommitted   Failpoint = "target.committed"
-	FailpointTargetResuming    Failpoint = "target.resuming" // recorded in the journal
-	FailpointTargetResumed     Failpoint = "target.resumed"
-	FailpointTargetCleared     Failpoint = "target.cleared"  // leftovers of an earlier attempt are gone
-	FailpointTargetPrepared    Failpoint = "target.prepared" // recorded in the journal
-	FailpointTargetReported    Failpoint = "target.reported" // the source was told that the copy has resumed
-	FailpointTargetFinished    Failpoint = "target.finished"
-	FailpointTargetDiscard     Failpoint = "target.discard" // the copy is about to be removed
-	FailpointTargetDiscarded   Failpoint = "target.discarded"
-	FailpointTargetRecover     Failpoint = "target.recover" // recovery starts
-	FailpointTargetSettled     Failpoint = "target.settled" // recovery knows the outcome
-	FailpointTargetRecovered   Failpoint = "target.recovered"
-	FailpointTargetRetry       Failpoint = "target.retry" // the checkpoint is restored again
-	FailpointDiskWritten       Failpoint = "disk.written" // a file's content is durable, its name may not be
-	FailpointDiskRenamed       Failpoint = "disk.renamed"
-	FailpointDiskNamed         Failpoint = "disk.named" // the names in a directory are durable
-	FailpointDiskSynced        Failpoint = "disk.synced"
-	FailpointDiskRemoved       Failpoint = "disk.removed"
+	// post-copy: the memory is complete; the source does not know yet
+	FailpointTargetComplete  Failpoint = "target.complete"
+	FailpointTargetSynced    Failpoint = "target.synced" // the layer is on disk
+	FailpointTargetCommit    Failpoint = "target.commit"
+	FailpointTargetCommitted Failpoint = "target.committed"
+	FailpointTargetResuming  Failpoint = "target.resuming" // recorded in the journal
+	FailpointTargetResumed   Failpoint = "target.resumed"
+	FailpointTargetCleared   Failpoint = "target.cleared"  // leftovers of an earlier attempt are gone
+	FailpointTargetPrepared  Failpoint = "target.prepared" // recorded in the journal
+	FailpointTargetReported  Failpoint = "target.reported" // the source was told that the copy has resumed
+	FailpointTargetFinished  Failpoint = "target.finished"
+	FailpointTargetDiscard   Failpoint = "target.discard" // the copy is about to be removed
+	FailpointTargetDiscarded Failpoint = "target.discarded"
+	FailpointTargetRecover   Failpoint = "target.recover" // recovery starts
+	FailpointTargetSettled   Failpoint = "target.settled" // recovery knows the outcome
+	FailpointTargetRecovered Failpoint = "target.recovered"
+	FailpointTargetRetry     Failpoint = "target.retry" // the checkpoint is restored again
+	FailpointDiskWritten     Failpoint = "disk.written" // a file's content is durable, its name may not be
+	FailpointDiskRenamed     Failpoint = "disk.renamed"
+	FailpointDiskNamed       Failpoint = "disk.named" // the names in a directory are durable
+	FailpointDiskSynced      Failpoint = "disk.synced"
+	FailpointDiskRemoved     Failpoint = "disk.removed"
 )
 
 // Failpoints returns the failpoints that every successful live migration passes.
 func Failpoints() []Failpoint {
 	return []Failpoint{
-		FailpointSourcePreflight, FailpointSourceHello, FailpointSourceCopy, FailpointSourcePrepare, FailpointSourceMemory,
+		FailpointSourcePreflight, FailpointSourceHello, FailpointSourceCopy, FailpointSourcePrepare,
+		FailpointSourceMemory,
 		FailpointSourcePredict, FailpointSourceFreeze, FailpointSourceFrozen, FailpointSourceDump, FailpointSourceDelta,
 		FailpointSourceImages, FailpointSourceAssert, FailpointSourceAllow, FailpointSourceResumed, FailpointSourceEnd,
-		FailpointSourceFinish, FailpointSourceFinished, FailpointTargetHello, FailpointTargetCleared, FailpointTargetCopy,
-		FailpointTargetPrepare, FailpointTargetPrepared, FailpointTargetMemory, FailpointTargetDelta, FailpointTargetImages,
-		FailpointTargetStage, FailpointTargetStaged, FailpointTargetRestore, FailpointTargetHeld, FailpointTargetSynced, FailpointTargetCommit,
+		FailpointSourceFinish, FailpointSourceFinished, FailpointTargetHello, FailpointTargetCleared,
+		FailpointTargetCopy,
+		FailpointTargetPrepare, FailpointTargetPrepared, FailpointTargetMemory, FailpointTargetDelta,
+		FailpointTargetImages,
+		FailpointTargetStage, FailpointTargetStaged, FailpointTargetRestore, FailpointTargetHeld, FailpointTargetSynced,
+		FailpointTargetCommit,
 		FailpointTargetCommitted, FailpointTargetResuming, FailpointTargetResumed, FailpointTargetReported,
 	}
 }

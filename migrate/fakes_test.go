@@ -60,18 +60,28 @@ type fakeCopy struct {
 func firstState() *state.State {
 	capacity := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	host := func(name string) cluster.Host {
-		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity, Key: "5e" + name}
+		return cluster.Host{
+			Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity,
+			Key: "5e" + name,
+		}
 	}
 	digest := "sha256:" + fmt.Sprintf("%064d", 1)
 	s := state.NewState()
 	for _, c := range []state.Command{
 		state.InitCluster{
-			Settings: cluster.Settings{ID: "test", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.100", PoolLast: "10.0.0.200", CACert: []byte("x"), CAKey: []byte("x"), GossipKey: make([]byte, 32)},
-			Host:     host("a"),
+			Settings: cluster.Settings{
+				ID: "test", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.100", PoolLast: "10.0.0.200", CACert: []byte("x"),
+				CAKey: []byte("x"), GossipKey: make([]byte, 32),
+			},
+			Host: host("a"),
 		},
-		state.AddToken{Token: cluster.Token{ID: "t", Hash: fmt.Sprintf("%064d", 0), Created: time.Unix(1, 0), Expires: time.Unix(1e9, 0)}},
+		state.AddToken{Token: cluster.Token{
+			ID: "t", Hash: fmt.Sprintf("%064d", 0), Created: time.Unix(1, 0), Expires: time.Unix(1e9, 0),
+		}},
 		state.AddHost{Host: host("b"), TokenID: "t", At: time.Unix(2, 0)},
-		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Size: 1, Init: []string{"/sbin/init"}, Hosts: []string{"a"}}},
+		state.PutTemplate{Template: cluster.Template{
+			Name: "tiny", Digest: digest, Size: 1, Init: []string{"/sbin/init"}, Hosts: []string{"a"},
+		}},
 		state.CreateContainer{Container: cluster.Container{
 			ID: ctid, Spec: cluster.Spec{
 				Name: "ct", Template: "tiny",
@@ -89,7 +99,9 @@ func firstState() *state.State {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, copies: map[string]*fakeCopy{}, state: firstState(), volumes: t.TempDir(), loseReply: map[string]int{}}
+	w := &world{
+		t: t, copies: map[string]*fakeCopy{}, state: firstState(), volumes: t.TempDir(), loseReply: map[string]int{},
+	}
 	w.copies["a"] = &fakeCopy{running: true, open: true, memory: "counter=42", layer: newLayer(t)}
 	if err := os.WriteFile(w.copies["a"].layer, []byte("on disk"), 0o600); err != nil {
 		t.Fatal(err)
@@ -293,7 +305,8 @@ func (a *agent) Checkpoint(_ runtime.Spec, _, images string, pages *runtime.Page
 		return errors.New("not a frozen container")
 	}
 	if a.w.dumpFails {
-		if err := os.WriteFile(filepath.Join(images, dumpLog), []byte("Error (criu/fsnotify.c:1): an inotify watch"), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(images, dumpLog), []byte("Error (criu/fsnotify.c:1): an inotify watch"),
+			0o600); err != nil {
 			return err
 		}
 		return errors.New("criu: an inotify watch cannot be dumped")
@@ -470,7 +483,10 @@ func (a *agent) Read(_ context.Context, op string) (*cluster.Operation, *cluster
 }
 
 func (a *agent) Restarted(_ context.Context, _ string, running bool) error {
-	report := state.ReportContainer{ID: ctid, Host: a.host, Generation: a.w.container().Generation, State: cluster.Starting, Restarted: true, Operation: operation}
+	report := state.ReportContainer{
+		ID: ctid, Host: a.host, Generation: a.w.container().Generation, State: cluster.Starting, Restarted: true,
+		Operation: operation,
+	}
 	if running {
 		report.State = cluster.Running
 	}

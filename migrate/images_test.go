@@ -56,7 +56,8 @@ func TestInvalidImagesAreRejected(t *testing.T) {
 			if err != nil || k != msgImage {
 				t.Fatal(k, err)
 			}
-			if err := receiveImage(r, LocalDisk{}, dir, body, &budget{files: 10, bytes: 1 << 20}); (err == nil) != tt.ok {
+			if err := receiveImage(r, LocalDisk{}, dir, body,
+				&budget{files: 10, bytes: 1 << 20}); (err == nil) != tt.ok {
 				t.Fatalf("got %v", err)
 			}
 			if left, _ := os.ReadDir(outside); len(left) > 0 {
@@ -68,7 +69,10 @@ func TestInvalidImagesAreRejected(t *testing.T) {
 
 func TestSendImages(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
-	files := map[string]string{"inventory.img": "a", "pages-1.img": strings.Repeat("x", 700_000), "dump.log": "no", "stats-dump": "no", "criu.pid": "no"}
+	files := map[string]string{
+		"inventory.img": "a", "pages-1.img": strings.Repeat("x", 700_000), "dump.log": "no", "stats-dump": "no",
+		"criu.pid": "no",
+	}
 	for name, body := range files {
 		if err := os.WriteFile(filepath.Join(from, name), []byte(body), 0o600); err != nil {
 			t.Fatal(err)

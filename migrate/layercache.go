@@ -17,7 +17,8 @@ type LayerStore interface {
 	Stash(ctx context.Context, id int, volumes []string) (int64, error)
 	// Unstash makes the stashed layer the layer of a container that has none.
 	Unstash(id int) error
-	// DropStashed gives up the stashed layer. The store deletes it once a newer copy is proven to exist. It is idempotent.
+	// DropStashed gives up the stashed layer. The store deletes it once a newer copy is proven to exist. It is
+	// idempotent.
 	DropStashed(id int) error
 }
 

@@ -54,10 +54,15 @@ type trip struct {
 }
 
 func newTrip(t *testing.T) *trip {
-	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*LayerCache{}, stashes: map[string]string{}}
+	tr := &trip{
+		run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*LayerCache{},
+		stashes: map[string]string{},
+	}
 	for host, a := range tr.agents {
 		tr.stashes[host] = t.TempDir()
-		tr.caches[host] = &LayerCache{Store: store{a, tr.stashes[host]}, TTL: time.Hour, MaxBytes: 1 << 30, Log: slog.New(slog.DiscardHandler)}
+		tr.caches[host] = &LayerCache{
+			Store: store{a, tr.stashes[host]}, TTL: time.Hour, MaxBytes: 1 << 30, Log: slog.New(slog.DiscardHandler),
+		}
 	}
 	tr.contents = bytes.Repeat([]byte("x"), 1_000_000)
 	tr.write("a", 0, "")
@@ -121,8 +126,10 @@ func (tr *trip) begin(from, to string) {
 	tr.t.Helper()
 	tr.legs++
 	tr.must(state.BeginMigration{Operation: cluster.Operation{
-		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid, Generation: tr.container().Generation,
-		From: from, Migration: cluster.Migration{To: to, Mode: tr.wayBack}, Started: time.Unix(int64(10+tr.legs), 0),
+		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid,
+		Generation: tr.container().Generation,
+		From:       from, Migration: cluster.Migration{To: to, Mode: tr.wayBack},
+		Started: time.Unix(int64(10+tr.legs), 0),
 	}})
 }
 
@@ -348,7 +355,9 @@ func cachePages(dir string, n int) (CachedMemory, error) {
 // newCache returns a cache of 100,000 bytes. Park adds a layer, with five pages of memory if the id is odd.
 func newCache(t *testing.T, dir string) (s *LayerCache, park func(id, size int) bool) {
 	w := newWorld(t)
-	s = &LayerCache{Store: store{w.newAgent("a"), dir}, TTL: time.Minute, MaxBytes: 100_000, Log: slog.New(slog.DiscardHandler)}
+	s = &LayerCache{
+		Store: store{w.newAgent("a"), dir}, TTL: time.Minute, MaxBytes: 100_000, Log: slog.New(slog.DiscardHandler),
+	}
 	return s, func(id int, size int) bool {
 		var pages CachedMemory
 		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
@@ -403,10 +412,12 @@ func TestLayerCacheLimits(t *testing.T) {
 	if kept := s.List(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk < 60_000+5*memory.PageSize {
 		t.Errorf("the cache exceeds its limit, or the newest entry was evicted: %+v", kept)
 	}
-	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil || len(s.List()) != 1 {
+	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil ||
+		len(s.List()) != 1 {
 		t.Errorf("pruned too early: %v", err)
 	}
-	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil || len(s.List()) != 0 {
+	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil ||
+		len(s.List()) != 0 {
 		t.Errorf("kept too long: %v", err)
 	}
 	if !park(105, 85_000) || s.List()[0].Disk > 100_000 {

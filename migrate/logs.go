@@ -82,7 +82,8 @@ func (mgr *Manager) pruneLogs(s *state.State) {
 	for _, f := range files {
 		operation, name, _ := strings.Cut(f.Name(), ".")
 		info, err := f.Info()
-		if name != dumpLog && name != restoreLog || s.Operation(operation) != nil || err != nil || time.Since(info.ModTime()) < minLogAge {
+		if name != dumpLog && name != restoreLog || s.Operation(operation) != nil || err != nil ||
+			time.Since(info.ModTime()) < minLogAge {
 			continue
 		}
 		if err := mgr.source.Disk.RemoveAll(filepath.Join(mgr.source.Dir, f.Name())); err != nil {

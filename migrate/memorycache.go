@@ -27,7 +27,8 @@ func (m *outgoing) cacheMemory(ctx context.Context) {
 	}
 	pids, err := m.Host.PIDs(m.spec.ID)
 	if err == nil {
-		m.cached, err = m.CacheMemory(m.spec.ID, m.Cache.MaxBytes, func(visit memory.Visit) error { return m.precopy.ReadAll(ctx, pids, visit) })
+		m.cached, err = m.CacheMemory(m.spec.ID, m.Cache.MaxBytes,
+			func(visit memory.Visit) error { return m.precopy.ReadAll(ctx, pids, visit) })
 	}
 	if err != nil {
 		m.Log.Info("failed to cache the memory of a migrated container", "container", m.spec.ID, "error", err)

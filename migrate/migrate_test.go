@@ -56,7 +56,8 @@ func newRunWithLimit(t *testing.T, mode string, most time.Duration) *run {
 		sourceDone: make(chan error, 1), targetDone: make(chan error, 1),
 	}
 	r.must(state.BeginMigration{Operation: cluster.Operation{
-		ID: operation, Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "a", Migration: cluster.Migration{To: "b", Mode: mode, MaxDowntimeMS: most.Milliseconds()}, Started: time.Unix(5, 0),
+		ID: operation, Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "a",
+		Migration: cluster.Migration{To: "b", Mode: mode, MaxDowntimeMS: most.Milliseconds()}, Started: time.Unix(5, 0),
 	}})
 	r.agents["a"], r.agents["b"] = r.newAgent("a"), r.newAgent("b")
 	return r
@@ -86,7 +87,8 @@ func spec() runtime.Spec { return runtime.Spec{ID: ctid} }
 
 func (r *run) source(a *agent) *Source {
 	return &Source{
-		Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: func() Memory { return a }, Disk: LocalDisk{},
+		Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		LastMigration: func(int) *cluster.MoveResult { return r.last }, Progress: &r.progress,
 		Dial: func(context.Context, string) (io.ReadWriteCloser, error) {
 			if r.conn == nil {
@@ -103,7 +105,8 @@ func openPages(images string, charge func(int64) error) (PageStore, error) {
 
 func (r *run) target(a *agent) *Target {
 	return &Target{
-		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Disk: LocalDisk{},
+		Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		Spec:      func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
 		FetchSize: func(*cluster.Container) int64 { return 180 << 20 },
 	}
@@ -234,7 +237,8 @@ func TestMigration(t *testing.T) {
 			}
 			r.start(ctx)
 			r.settle(ctx, "")
-			if b, err := os.ReadFile(filepath.Join(r.agents["b"].SavedDir(ctid), "snapshot")); string(b) != "of yesterday" {
+			if b, err := os.ReadFile(filepath.Join(r.agents["b"].SavedDir(ctid),
+				"snapshot")); string(b) != "of yesterday" {
 				t.Errorf("the snapshot arrived as %q, %v", b, err)
 			}
 			if mode == cluster.ModeOffline { // the memory is given up on purpose
@@ -244,7 +248,10 @@ func TestMigration(t *testing.T) {
 			if r.container().Host != "b" {
 				t.Fatal("the container was not migrated")
 			}
-			onlyLive := []Failpoint{FailpointTargetPrepare, FailpointTargetMemory, FailpointTargetPrepared, FailpointTargetImages, FailpointTargetStage, FailpointTargetStaged, FailpointTargetResuming}
+			onlyLive := []Failpoint{
+				FailpointTargetPrepare, FailpointTargetMemory, FailpointTargetPrepared, FailpointTargetImages,
+				FailpointTargetStage, FailpointTargetStaged, FailpointTargetResuming,
+			}
 			for _, p := range Failpoints() {
 				if !seen[p] && (mode == cluster.ModeLive || !slices.Contains(onlyLive, p)) {
 					t.Errorf("failpoint %s was not reached", p)
@@ -351,7 +358,10 @@ func TestRecoverIgnoresOldMigration(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.must(state.CommitMigration{Operation: operation})
 	r.must(state.FinishMigration{Operation: operation, At: time.Unix(6, 0)})
-	r.must(state.BeginMigration{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b", Migration: cluster.Migration{To: "a"}, Started: time.Unix(7, 0)}})
+	r.must(state.BeginMigration{Operation: cluster.Operation{
+		ID: "op2", Kind: cluster.OpMigrate, Container: ctid, Generation: r.container().Generation, From: "b",
+		Migration: cluster.Migration{To: "a"}, Started: time.Unix(7, 0),
+	}})
 	r.must(state.CommitMigration{Operation: "op2"})
 	r.must(state.FinishMigration{Operation: "op2", At: time.Unix(8, 0)})
 	if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); err != nil {
@@ -389,7 +399,8 @@ func (r *run) writePreparedJournal(images string) error {
 	j := journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}
 	next := j
 	next.Stage = stageResuming
-	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]), next.write(LocalDisk{}, (&incoming{images: images}).nextJournal()))
+	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]),
+		next.write(LocalDisk{}, (&incoming{images: images}).nextJournal()))
 }
 
 // noLeader is a Coordinator whose Restarted fails at first.
@@ -411,7 +422,8 @@ func committedCheckpoint(t *testing.T) *run {
 	r := newRun(t, cluster.ModeLive)
 	r.must(state.CommitMigration{Operation: operation})
 	images := filepath.Join(r.dirs["b"], operation)
-	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), []byte("counter=42"), 0o600),
+	err := errors.Join(os.MkdirAll(images, 0o755),
+		os.WriteFile(filepath.Join(images, "pages-1.img"), []byte("counter=42"), 0o600),
 		r.writePreparedJournal(images))
 	if err != nil {
 		t.Fatal(err)
@@ -474,7 +486,8 @@ func (r *run) isKilled(killed chan struct{}) bool {
 
 func TestLostReplies(t *testing.T) {
 	for _, what := range []string{"commit", "abort"} {
-		for _, p := range append([]Failpoint{""}, FailpointSourceAllow, FailpointTargetHeld, FailpointTargetCommit, FailpointTargetCommitted) {
+		for _, p := range append([]Failpoint{""}, FailpointSourceAllow, FailpointTargetHeld, FailpointTargetCommit,
+			FailpointTargetCommitted) {
 			t.Run(what+" "+string(p), func(t *testing.T) {
 				t.Parallel()
 				ctx := testContext(t)
@@ -501,7 +514,10 @@ func TestLostReplies(t *testing.T) {
 func TestRefusedByPreflight(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.blockers = []runtime.Process{{PID: 1, Name: "init"}, {PID: 7, Name: "dockerd", Unit: "docker.service", Files: []runtime.File{{Target: "anon_inode:bpf-prog"}}}}
+	r.blockers = []runtime.Process{
+		{PID: 1, Name: "init"},
+		{PID: 7, Name: "dockerd", Unit: "docker.service", Files: []runtime.File{{Target: "anon_inode:bpf-prog"}}},
+	}
 	r.start(ctx)
 	r.settle(ctx, "b") // the target is never contacted
 	r.verify()
@@ -661,14 +677,16 @@ func logsOf(t *testing.T, mgr *Manager) int {
 func TestLargeLogIsTruncated(t *testing.T) {
 	dir := t.TempDir()
 	text := append([]byte("begin"), make([]byte, 3*maxLog)...)
-	if err := errors.Join(os.Mkdir(filepath.Join(dir, operation), 0o700), os.WriteFile(filepath.Join(dir, operation, dumpLog), append(text, "end"...), 0o600)); err != nil {
+	if err := errors.Join(os.Mkdir(filepath.Join(dir, operation), 0o700),
+		os.WriteFile(filepath.Join(dir, operation, dumpLog), append(text, "end"...), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if err := saveLog(LocalDisk{}, dir, operation, dumpLog); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := os.ReadFile(filepath.Join(dir, operation+"."+dumpLog))
-	if err != nil || len(kept) > maxLog+100 || !strings.HasPrefix(string(kept), "begin") || !strings.HasSuffix(string(kept), "end") {
+	if err != nil || len(kept) > maxLog+100 || !strings.HasPrefix(string(kept), "begin") ||
+		!strings.HasSuffix(string(kept), "end") {
 		t.Errorf("%d bytes are kept (%v)", len(kept), err)
 	}
 }
@@ -687,10 +705,15 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	r.conn = ours
 	target, src := r.target(r.agents["b"]), r.source(r.agents["a"])
 	src.Describe = func(_ int, live bool) (SourceInfo, error) {
-		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64", Features: []string{"avx2"}}}}, nil
+		return SourceInfo{
+			Version: Version, Host: "a", Live: live,
+			Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64", Features: []string{"avx2"}}},
+		}, nil
 	}
 	target.Check = func(_ context.Context, _ *cluster.Container, o SourceInfo) []Blocker {
-		return CheckTarget(o, TargetInfo{Host: "b", Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64"}}})
+		return CheckTarget(o, TargetInfo{
+			Host: "b", Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64"}},
+		})
 	}
 	go func() { r.targetDone <- target.Serve(ctx, theirs, "a", func(string) error { return nil }) }()
 	r.sourceDone <- src.Run(ctx, r.op(), spec())

@@ -18,7 +18,9 @@ func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Failpoint, _ string) error {
 		if at == FailpointSourceFreeze { // the parent of the workers has exited
-			r.footprint = runtime.Footprint{Limit: 1 << 30, Used: 1 << 28, Sharing: runtime.Sharing{Shared: 1 << 30, Copies: 1 << 30}}
+			r.footprint = runtime.Footprint{
+				Limit: 1 << 30, Used: 1 << 28, Sharing: runtime.Sharing{Shared: 1 << 30, Copies: 1 << 30},
+			}
 		}
 		return nil
 	}

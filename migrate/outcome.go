@@ -64,7 +64,8 @@ func (src *Source) outcome(ctx context.Context, operation string) (Outcome, erro
 // Resolve ends a migration that failed with cause. It requests an abort and rolls back, or rolls forward if the commit
 // came first. It returns cause after a rollback, and nil if the container runs on the target.
 func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
-	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, cause.Error()) })
+	outcome, err := retryUntilKnown(ctx,
+		func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, cause.Error()) })
 	if err != nil {
 		return errors.Join(cause, err) // shutting down: the container stays frozen for the next agent
 	}
@@ -94,7 +95,8 @@ func (src *Source) rollForward(ctx context.Context, op *cluster.Operation) error
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, ctx.Err()) // the next agent serves the remaining pages
 	}
 	if err := src.Host.Kill(ctx, op.Container); err != nil {
-		return fmt.Errorf("%w: failed to kill the source's copy of container %d: %w", ErrRecoveryNeeded, op.Container, err)
+		return fmt.Errorf("%w: failed to kill the source's copy of container %d: %w", ErrRecoveryNeeded,
+			op.Container, err)
 	}
 	return nil
 }

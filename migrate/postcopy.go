@@ -64,7 +64,8 @@ func (m *outgoing) startPostCopy() error {
 	m.pageSource = pages
 	s := m.s
 	take := func(request []byte) error { return replyToRequest(s, pages, request) }
-	s.Divert(msgPageRequest, take, func(error) { m.disconnect() }) // the target must not wait for a reply that never comes
+	// The target must not wait for a reply that never comes.
+	s.Divert(msgPageRequest, take, func(error) { m.disconnect() })
 	return nil
 }
 

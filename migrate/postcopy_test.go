@@ -27,7 +27,8 @@ func (e *killCounter) RestoreLazily(context.Context, runtime.Spec, string) error
 type failingHost struct{ TargetHost }
 
 func (failingHost) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
-	return errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700), os.WriteFile(filepath.Join(images, restoreLog), []byte("why"), 0o600))
+	return errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700),
+		os.WriteFile(filepath.Join(images, restoreLog), []byte("why"), 0o600))
 }
 
 // lostMemory never becomes complete.
@@ -51,7 +52,10 @@ func TestLateFailureKillsNothing(t *testing.T) {
 	host, fetcher := &killCounter{}, &failingFetcher{}
 	conn, other := net.Pipe()
 	t.Cleanup(func() { conn.Close(); other.Close() })
-	a := &incoming{s: wire.New(conn), op: &cluster.Operation{}, fetcher: fetcher, Target: &Target{Host: host, Log: slog.New(slog.DiscardHandler)}}
+	a := &incoming{
+		s: wire.New(conn), op: &cluster.Operation{}, fetcher: fetcher,
+		Target: &Target{Host: host, Log: slog.New(slog.DiscardHandler)},
+	}
 	if err := a.restoreLazily(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +73,11 @@ func TestLateFailureKillsNothing(t *testing.T) {
 func TestFailedPostCopySavesLog(t *testing.T) {
 	conn, _ := connect(t)
 	tg := &Target{Host: failingHost{}, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
-	a := &incoming{s: wire.New(conn), op: &cluster.Operation{ID: operation, Migration: cluster.Migration{Mode: cluster.ModePostCopy}}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg}
+	a := &incoming{
+		s: wire.New(conn), op: &cluster.Operation{
+			ID: operation, Migration: cluster.Migration{Mode: cluster.ModePostCopy},
+		}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg,
+	}
 	if err := a.restore(t.Context()); err == nil {
 		t.Fatal("it was restored")
 	}

@@ -74,7 +74,9 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 			m.precopy.dirtyRate = float64(s.Bytes) / tookBefore.Seconds()
 		}
 		tookBefore = time.Since(started)
-		round := estimate.Round{Read: int64(s.Pages) * memory.PageSize, Sent: s.Bytes, Took: tookBefore - (m.throttledTime() - paused)}
+		round := estimate.Round{
+			Read: int64(s.Pages) * memory.PageSize, Sent: s.Bytes, Took: tookBefore - (m.throttledTime() - paused),
+		}
 		m.precopy.measured.Last = round
 		if i == 0 {
 			m.precopy.measured.First = round

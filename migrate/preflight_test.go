@@ -43,8 +43,10 @@ func (rootless) Root(context.Context, runtime.Spec) (string, error) {
 // Source.Before is not called for a container that cannot be migrated.
 func TestBeforeRunsOnlyAfterPreflight(t *testing.T) {
 	for name, blocked := range map[string]func(*run, *Source){
-		"":                        func(*run, *Source) {},
-		"from outside":            func(r *run, _ *Source) { r.blockers = []runtime.Process{{PID: 7, Name: "sleep", Foreign: true}} },
+		"": func(*run, *Source) {},
+		"from outside": func(r *run, _ *Source) {
+			r.blockers = []runtime.Process{{PID: 7, Name: "sleep", Foreign: true}}
+		},
 		"its mounts were changed": func(r *run, src *Source) { src.Host = rootless{r.agents["a"]} },
 	} {
 		r := newRun(t, cluster.ModeLive)
@@ -53,7 +55,8 @@ func TestBeforeRunsOnlyAfterPreflight(t *testing.T) {
 		blocked(r, src)
 		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Progress.begin(operation)}
 		err := m.preflight(t.Context())
-		if announced != (name == "") || (err == nil) != (name == "") || err != nil && !strings.Contains(err.Error(), name) {
+		if announced != (name == "") || (err == nil) != (name == "") ||
+			err != nil && !strings.Contains(err.Error(), name) {
 			t.Errorf("%q: announced: %v, %v", name, announced, err)
 		}
 	}
@@ -67,7 +70,9 @@ type busyHost struct {
 
 func (h *busyHost) Scan(int) (runtime.Scan, error) {
 	h.scans++
-	return runtime.Scan{Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.scans < 3, New: true}}}, nil
+	return runtime.Scan{
+		Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.scans < 3, New: true}},
+	}, nil
 }
 
 func TestPreflightWaitsForStartingService(t *testing.T) {

@@ -11,11 +11,13 @@ import (
 func TestProgress(t *testing.T) {
 	for mode, want := range map[string][]string{
 		cluster.ModeLive: {
-			"running preflight checks", "checking b", "fetching the template on b, 180M", "copying the layer", "preparing b", "copying the memory",
+			"running preflight checks", "checking b", "fetching the template on b, 180M", "copying the layer",
+			"preparing b", "copying the memory",
 			"frozen, sending the last changes", "frozen, restoring on b", "running on b, cleaning up",
 		},
 		cluster.ModeNearLive: {
-			"checking b", "fetching the template on b, 180M", "copying the layer", "stopping the container", "copying the rest of the layer", "starting on b", "running on b, cleaning up",
+			"checking b", "fetching the template on b, 180M", "copying the layer", "stopping the container",
+			"copying the rest of the layer", "starting on b", "running on b, cleaning up",
 		},
 	} {
 		t.Run(mode, func(t *testing.T) {
@@ -25,7 +27,8 @@ func TestProgress(t *testing.T) {
 			r.settle(ctx, "")
 			var got []string
 			for _, s := range r.progress.Progress(operation).Stages {
-				if !strings.Contains(s.Name, ", pass") && !strings.Contains(s.Name, ", round") { // there may be more of them
+				// There may be more of them.
+				if !strings.Contains(s.Name, ", pass") && !strings.Contains(s.Name, ", round") {
 					got = append(got, s.Name)
 				}
 				if strings.HasPrefix(s.Name, "copying the layer") && s.Bytes == 0 {

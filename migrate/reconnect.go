@@ -58,7 +58,9 @@ func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages 
 
 // servePagesOnce serves pages over one new connection and reports whether the target accepted it. It returns nil if the
 // target needs no more pages.
-func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pages PageSource) (reached bool, err error) {
+func (src *Source) servePagesOnce(
+	ctx context.Context, op *cluster.Operation, pages PageSource,
+) (reached bool, err error) {
 	conn, err := src.Dial(ctx, op.To)
 	if err != nil {
 		return false, &wire.ConnError{What: "failed to reach host " + op.To, Err: err}

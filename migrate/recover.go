@@ -16,7 +16,8 @@ import (
 // If the migration is aborted, Recover removes the copy. If it is committed, Recover resumes a held copy, or else
 // restores a checkpoint that has never run, or else starts the container from disk and reports the restart.
 func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
-	return t.recoverWithReason(ctx, op, spec, "the migration was interrupted on the target "+op.To+"; see the log of its agent")
+	return t.recoverWithReason(ctx, op, spec,
+		"the migration was interrupted on the target "+op.To+"; see the log of its agent")
 }
 
 // recoverWithReason is like Recover, and records reason if it aborts the migration.
@@ -43,7 +44,8 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 	if err != nil {
 		return err
 	}
-	if ct.HA.TakenOver > spec.Generation { // it failed over from here; the reconciler kills this copy and keeps its disks
+	// It failed over from here; the reconciler kills this copy and keeps its disks.
+	if ct.HA.TakenOver > spec.Generation {
 		return t.cleanUp(op.ID)
 	}
 	if ct.HA.TakenOver > op.Generation { // it has failed over since the commit; its layer may hold the last writes
@@ -61,7 +63,9 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 		return err
 	}
 	if !now.Final() {
-		result := cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, TotalMS: milliseconds(a.clock.total()), Restarted: restarted}
+		result := cluster.MoveResult{
+			From: op.From, To: op.To, Mode: op.Mode, TotalMS: milliseconds(a.clock.total()), Restarted: restarted,
+		}
 		if err := t.Coordinator.Finish(ctx, op.ID, result); err != nil {
 			return err
 		}

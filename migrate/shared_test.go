@@ -56,7 +56,10 @@ func TestSharedDirectoriesAreSynced(t *testing.T) {
 		r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
 	}()
 	s := spec()
-	s.Mounts = []runtime.DirMount{{Source: dir, Path: "/srv", Shared: true}, {Source: t.TempDir() + "/missing", Path: "/ro", Shared: true, ReadOnly: true}}
+	s.Mounts = []runtime.DirMount{
+		{Source: dir, Path: "/srv", Shared: true},
+		{Source: t.TempDir() + "/missing", Path: "/ro", Shared: true, ReadOnly: true},
+	}
 	if err := src.Run(ctx, r.op(), s); err != nil {
 		t.Fatal(err)
 	}

@@ -42,16 +42,20 @@ func (h *simHost) start() {
 	h.agent = a
 	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterCoordinator{Host: h.name, Cluster: a}
 	source := &Source{
-		Host: kernel{a, "source: "}, Coordinator: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir, Log: log, Dial: a.dial,
+		Host: kernel{a, "source: "}, Coordinator: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir,
+		Log: log, Dial: a.dial,
 		Spec: func(*cluster.Container) (runtime.Spec, error) { return spec(), nil },
 	}
 	target := &Target{
-		Name: h.name, Host: kernel{a, "target: "}, Coordinator: coordinator, Copy: kernel{a, "target: "}, MemoryComplete: kernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
+		Name: h.name, Host: kernel{a, "target: "}, Coordinator: coordinator, Copy: kernel{a, "target: "},
+		MemoryComplete: kernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 			return spec(), a.Quiesce(ctx, ct.ID)
 		},
 	}
-	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) { return simPageSource{kernel{a, "source: "}}, nil }
+	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) {
+		return simPageSource{kernel{a, "source: "}}, nil
+	}
 	target.NewPageFetcher = kernel{a, "target: "}.lazy
 	a.mover = NewManager(a, source, target)
 	go func() { _ = a.mover.Run(a.ctx) }()
@@ -292,7 +296,9 @@ func (a *simAgent) recordApplied(ct *cluster.Container) error {
 	return a.do("reconcile: note", func() error { a.h.applied = ct.Generation; return nil })
 }
 
-func (a *simAgent) report(ctx context.Context, ct *cluster.Container, seen cluster.ContainerState) (*cluster.Container, error) {
+func (a *simAgent) report(
+	ctx context.Context, ct *cluster.Container, seen cluster.ContainerState,
+) (*cluster.Container, error) {
 	v, err := a.Commit(ctx, state.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: seen})
 	if errors.Is(err, cluster.ErrStale) {
 		return nil, nil

@@ -216,7 +216,8 @@ func (s *sim) begin() {
 	ct := s.container()
 	to := map[string]string{"a": "b", "b": "a"}[ct.Host]
 	op := cluster.Operation{
-		ID: fmt.Sprintf("op%d", s.begun+1), Kind: cluster.OpMigrate, Container: ctid, Generation: ct.Generation, From: ct.Host, Migration: cluster.Migration{
+		ID: fmt.Sprintf("op%d", s.begun+1), Kind: cluster.OpMigrate, Container: ctid, Generation: ct.Generation,
+		From: ct.Host, Migration: cluster.Migration{
 			To:   to,
 			Mode: s.mode,
 		}, Started: time.Now(),

@@ -25,7 +25,10 @@ type simCRIU struct {
 }
 
 func (k kernel) criu(what, images string) *simCRIU {
-	c := &simCRIU{h: k.a.h, caller: k.a, what: what, images: images, ask: make(chan struct{}, 1), answer: make(chan error, 1), result: make(chan error, 1)}
+	c := &simCRIU{
+		h: k.a.h, caller: k.a, what: what, images: images, ask: make(chan struct{}, 1), answer: make(chan error, 1),
+		result: make(chan error, 1),
+	}
 	if err := k.do("start criu "+what, func(h *simHost) error { h.criu = append(h.criu, c); return nil }); err != nil {
 		c.result <- err
 	}

@@ -48,7 +48,9 @@ func (k kernel) lazy(int) (PageFetcher, error) { return simPageFetcher{k}, nil }
 type simPageFetcher struct{ k kernel }
 
 func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (LazyMemory, error) {
-	l := &simLazyMemory{kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{})}
+	l := &simLazyMemory{
+		kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{}),
+	}
 	return l, b.k.do("mark the memory as incomplete", func(h *simHost) error {
 		h.disk.change(func(n map[string]*inode) { n[unfilled(images)] = &inode{} })
 		return nil
@@ -118,7 +120,8 @@ func (l *simLazyMemory) FetchAll(ctx context.Context) error {
 		}
 		err := l.do("bring memory", func(h *simHost) error {
 			if h.ct != nil && (memory[0] != h.ct.lineage || memory[1] > h.ct.n) {
-				h.s.violate("the copy on %s has %d of lineage %d, and gets memory of %v", h.name, h.ct.n, h.ct.lineage, memory)
+				h.s.violate("the copy on %s has %d of lineage %d, and gets memory of %v", h.name, h.ct.n,
+					h.ct.lineage, memory)
 			}
 			return nil
 		})

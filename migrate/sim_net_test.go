@@ -130,7 +130,8 @@ func (c *simConn) events() []*event {
 			if up && len(e.inflight) > 0 && e.gone.IsZero() {
 				add("nobody reads on", func() { e.inflight = nil; p.fail(errReset) })
 			}
-		case !p.gone.IsZero() && time.Since(p.gone) > simKeepalive || !up && time.Since(c.s.downSince["ab"]) > simKeepalive:
+		case !p.gone.IsZero() && time.Since(p.gone) > simKeepalive ||
+			!up && time.Since(c.s.downSince["ab"]) > simKeepalive:
 			add("times out on", func() { e.fail(errTimeout) })
 		case !up:
 		case p.err != nil || !p.gone.IsZero() && p.h.agent != nil:

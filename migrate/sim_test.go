@@ -65,14 +65,16 @@ func TestSimulation(t *testing.T) {
 				seed := first + uint64(n)
 				if _, violations := simulate(t, seed, false); len(violations) > 0 {
 					failed.Add(1)
-					t.Errorf("seed %d: %v\n  replay: go test ./migrate -run TestSimulation -v -sim.seed=%d", seed, violations, seed)
+					t.Errorf("seed %d: %v\n  replay: go test ./migrate -run TestSimulation -v -sim.seed=%d", seed,
+						violations, seed)
 				}
 			}
 		})
 	}
 	workers.Wait()
 	took := time.Since(started)
-	fmt.Fprintf(os.Stderr, "simulated %d schedules from seed %d in %v: %.0f a minute\n", count.Load(), first+1, took.Round(time.Millisecond), float64(count.Load())/took.Minutes())
+	fmt.Fprintf(os.Stderr, "simulated %d schedules from seed %d in %v: %.0f a minute\n", count.Load(), first+1,
+		took.Round(time.Millisecond), float64(count.Load())/took.Minutes())
 }
 
 // The same seed must produce the same trace.

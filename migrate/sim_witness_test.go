@@ -86,7 +86,8 @@ func (s *sim) tick(h *simHost) {
 		return
 	}
 	if h.ct.lineage < s.ackedBy || h.ct.lineage == s.ackedBy && h.ct.n <= s.acked {
-		s.violate("the client hears %d of lineage %d from %s after %d of lineage %d", h.ct.n, h.ct.lineage, h.name, s.acked, s.ackedBy)
+		s.violate("the client hears %d of lineage %d from %s after %d of lineage %d", h.ct.n, h.ct.lineage, h.name,
+			s.acked, s.ackedBy)
 	}
 	s.acked, s.ackedBy = h.ct.n, h.ct.lineage
 	if s.chance(20) { // fsync

@@ -101,7 +101,8 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		return src.Resolve(ctx, op, spec, err)
 	}
 	if cluster.IsLiveMode(op.Mode) && !st.Running {
-		return src.Resolve(ctx, op, spec, fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
+		return src.Resolve(ctx, op, spec,
+			fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
 	}
 	broken, err := src.Host.Broken(spec.ID)
 	if err == nil && broken { // an earlier migration damaged it and left the restart to this one
@@ -112,7 +113,8 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	}
 	m := &outgoing{
 		Source: src, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
-		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode), postCopy: st.Running && op.Mode == cluster.ModePostCopy,
+		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode),
+		postCopy: st.Running && op.Mode == cluster.ModePostCopy,
 		progress: src.Progress.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
 	}
 	defer m.cleanUp(ctx)
@@ -126,7 +128,8 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		m.disconnect()
 		m.closeDisks()
 		err = src.Resolve(ctx, op, spec, m.oom.explain(m.stopDeadline(err)))
-		if kept := saveLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // after Resolve, so that it does not delay the thaw
+		// After Resolve, so that it does not delay the thaw.
+		if kept := saveLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil {
 			src.Log.Warn("failed to save the log of a failed checkpoint", "operation", op.ID, "error", kept)
 		}
 		return err
@@ -142,7 +145,8 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		src.Log.Warn("failed to send buffered packets", "container", spec.ID, "error", err)
 	}
 	if outcome, err := src.outcome(ctx, op.ID); err != nil || outcome != Committed {
-		return src.Resolve(ctx, op, spec, errors.Join(err, fmt.Errorf("host %s reports that the container has resumed, but the migration is not committed", op.To)))
+		return src.Resolve(ctx, op, spec, errors.Join(err,
+			fmt.Errorf("host %s reports that the container has resumed, but the migration is not committed", op.To)))
 	}
 	return m.finish(ctx, resumed)
 }
@@ -223,7 +227,8 @@ func (m *outgoing) checkLive(ctx context.Context) error {
 			return err
 		}
 	}
-	blockers, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
+	blockers, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec,
+		m.keepsIdentity())
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,9 @@ type incoming struct {
 // Serve handles one migration stream from peer, which the caller must have authenticated. It returns when the container
 // runs here and the source knows it, or when the copy has been removed. Serve calls claim once it knows the operation.
 // The caller must hold that claim until Serve returns.
-func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string, claim func(operation string) error) error {
+func (t *Target) Serve(
+	ctx context.Context, conn io.ReadWriteCloser, peer string, claim func(operation string) error,
+) error {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
@@ -119,7 +121,8 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 		_ = a.synced.Wait() // likewise, but the source need not wait for it
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
-			return errors.Join(err, t.recoverWithReason(ctx, a.op, a.spec, "the migration failed on the target: "+err.Error()))
+			return errors.Join(err,
+				t.recoverWithReason(ctx, a.op, a.spec, "the migration failed on the target: "+err.Error()))
 		}
 		return errors.Join(err, a.rollBack(ctx))
 	}
@@ -149,7 +152,8 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 		return err
 	}
 	if hello.Version != Version {
-		return fmt.Errorf("host %s uses version %d of the migration protocol and %s uses version %d; upgrade the older host", a.peer, hello.Version, a.Name, Version)
+		return fmt.Errorf("host %s uses version %d of the migration protocol and %s uses version %d; "+
+			"upgrade the older host", a.peer, hello.Version, a.Name, Version)
 	}
 	if _, _, err := a.readOperation(ctx, hello.Operation); err != nil {
 		return err
@@ -186,7 +190,9 @@ func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Opera
 }
 
 // setUp removes leftovers, takes the container's layer from the cache, and tells the source to start.
-func (a *incoming) setUp(ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container) (err error) {
+func (a *incoming) setUp(
+	ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container,
+) (err error) {
 	if err := a.Hook.at(FailpointTargetHello, op.ID); err != nil {
 		return err
 	}
@@ -341,7 +347,8 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("held")
-	if err := a.synced.Wait(); err != nil { // data that was durable on the source must be durable here before the commit
+	// data that was durable on the source must be durable here before the commit
+	if err := a.synced.Wait(); err != nil {
 		return err
 	}
 	a.clock.lap("sync")
@@ -429,7 +436,10 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 		sendErr = a.s.Send(msgDone, finishedMsg{oomKills(a.Host, a.spec.ID)})
 	}
 	if sendErr != nil || !a.finishedBySource(ctx) {
-		result := cluster.MoveResult{From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()), Phases: a.clock.phases()}
+		result := cluster.MoveResult{
+			From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()),
+			Phases: a.clock.phases(),
+		}
 		if err := a.Coordinator.Finish(ctx, a.op.ID, result); err != nil {
 			return err
 		}
@@ -489,7 +499,8 @@ func (a *incoming) tearDown(ctx context.Context, remove func(context.Context) er
 func (t *Target) imagesOf(operation string) string { return filepath.Join(t.Dir, operation) }
 
 func (t *Target) cleanUp(operation string) error {
-	if err := errors.Join(t.Disk.RemoveAll(t.imagesOf(operation)), t.Disk.RemoveAll(journalFile(t.Dir, operation))); err != nil {
+	if err := errors.Join(t.Disk.RemoveAll(t.imagesOf(operation)),
+		t.Disk.RemoveAll(journalFile(t.Dir, operation))); err != nil {
 		return fmt.Errorf("failed to remove the checkpoint of a finished migration: %w", err)
 	}
 	return nil

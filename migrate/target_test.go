@@ -22,11 +22,17 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		want       string
 	}{
 		"unknown operation": {"a", "b", hello(helloMsg{Version: Version, Operation: "op9"}), "record"},
-		"another source":    {"c", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
-		"another target":    {"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
-		"its own target":    {"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
-		"version":           {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
-		"no hello":          {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
+		"another source": {
+			"c", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+		},
+		"another target": {
+			"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+		},
+		"its own target": {
+			"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+		},
+		"version":  {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
+		"no hello": {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *wire.Stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.Send(msgAllow, struct{}{})
@@ -59,7 +65,9 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 
 // FuzzImages checks that receiveImage writes only valid names and stays within its budget.
 func FuzzImages(f *testing.F) {
-	for _, name := range []string{"pages-1.img", "../evil.img", "a/b.img", "x.sh", "core-1.img\x00", strings.Repeat("n", 200) + ".img"} {
+	for _, name := range []string{
+		"pages-1.img", "../evil.img", "a/b.img", "x.sh", "core-1.img\x00", strings.Repeat("n", 200) + ".img",
+	} {
 		var b bytes.Buffer
 		w := wire.New(&b)
 		sendOne(w, name, 4, "body")

@@ -61,7 +61,8 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy})
 	}
 	if o.Version != Version {
-		add("upgrade the older host", "%s uses version %d of the migration protocol and %s uses version %d", o.Host, o.Version, p.Host, Version)
+		add("upgrade the older host", "%s uses version %d of the migration protocol and %s uses version %d", o.Host,
+			o.Version, p.Host, Version)
 	}
 	if p.Template != "" {
 		add("start a host that has it, or build it again", "%s cannot fetch the template: %s", p.Host, p.Template)
@@ -71,10 +72,12 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	}
 	o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved)
 	if p.Free.Disk < o.Need.Disk {
-		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Free.Disk))
+		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free",
+			cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Free.Disk))
 	}
 	for _, lacks := range kernelLacks(o.Need, p.Facts) {
-		add("load its module there (modprobe), or choose another host", "the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
+		add("load its module there (modprobe), or choose another host",
+			"the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
 	}
 	out = append(out, checkCPU(o, p)...)
 	if !o.Live {
@@ -85,19 +88,25 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	}
 	checkpoint := o.Need.RAM + o.Need.Memory.Shared // it holds a shared page once for each process
 	if p.SeparateDisk && p.CheckpointSpace < checkpoint {
-		add("free disk space there, or choose another host", "the checkpoint needs %s and %s has %s free in its data directory", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.CheckpointSpace))
+		add("free disk space there, or choose another host",
+			"the checkpoint needs %s and %s has %s free in its data directory", cluster.Bytes(checkpoint), p.Host,
+			cluster.Bytes(p.CheckpointSpace))
 	}
 	if need := o.Need.Disk + checkpoint; !p.SeparateDisk && p.Free.Disk >= o.Need.Disk && p.Free.Disk < need {
-		add("free disk space there, or choose another host", "the container and its checkpoint need %s of disk space and %s has %s free", cluster.Bytes(need), p.Host, cluster.Bytes(p.Free.Disk))
+		add("free disk space there, or choose another host",
+			"the container and its checkpoint need %s of disk space and %s has %s free", cluster.Bytes(need), p.Host,
+			cluster.Bytes(p.Free.Disk))
 	}
 	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Free.RAM < ram {
-		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Free.RAM))
+		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free",
+			cluster.Bytes(ram), p.Host, cluster.Bytes(p.Free.RAM))
 	}
 	if o.PostCopy && len(preflight.CheckMemory(o.Need.Memory, false)) == 0 { // otherwise the preflight reports it
 		out = append(out, preflight.CheckMemory(o.Need.Memory, true)...)
 	}
 	if o.PostCopy && !p.Facts.Userfault {
-		add("run 'vzcluster setup --post-copy' there, or leave out --mode post-copy", "on %s the processes of a container may not use userfaultfd (vm.unprivileged_userfaultfd is 0)", p.Host)
+		add("run 'vzcluster setup --post-copy' there, or leave out --mode post-copy",
+			"on %s the processes of a container may not use userfaultfd (vm.unprivileged_userfaultfd is 0)", p.Host)
 	}
 	return append(out, checkCompatible(o, p)...)
 }
@@ -133,7 +142,8 @@ func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
 		return nil
 	}
 	return []Blocker{{
-		What:   fmt.Sprintf("%s CPU class %s, and %s has %s (%s)", whose, class.Name(), p.Host, p.Facts.CPU.Name(), what),
+		What: fmt.Sprintf("%s CPU class %s, and %s has %s (%s)", whose, class.Name(), p.Host,
+			p.Facts.CPU.Name(), what),
 		Remedy: "choose a host of the same class ('vzcluster host ls'), or " + remedy,
 	}}
 }
@@ -142,7 +152,9 @@ func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
 func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
-		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy + ", or migrate the container with --offline"})
+		out = append(out, cluster.Blocker{
+			What: fmt.Sprintf(format, args...), Remedy: remedy + ", or migrate the container with --offline",
+		})
 	}
 	for _, h := range []struct {
 		name  string
@@ -152,14 +164,17 @@ func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 		case h.facts.CRIU == 0:
 			add("install the current vzcluster package there", "CRIU cannot be used on %s: %s", h.name, h.facts.Fault)
 		case h.facts.CRIU < oldestCRIU:
-			add("install the current vzcluster package there", "%s has CRIU %s, %s is needed", h.name, criuVersion(h.facts.CRIU), criuVersion(oldestCRIU))
+			add("install the current vzcluster package there", "%s has CRIU %s, %s is needed", h.name,
+				criuVersion(h.facts.CRIU), criuVersion(oldestCRIU))
 		}
 	}
 	if p.Facts.CRIU >= oldestCRIU && p.Facts.CRIU/100 < o.Facts.CRIU/100 {
-		add("install the current vzcluster package there", "%s has CRIU %s, older than %s of %s", p.Host, criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
+		add("install the current vzcluster package there", "%s has CRIU %s, older than %s of %s", p.Host,
+			criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
 	}
 	if missing := without(o.Facts.Cgroups, p.Facts.Cgroups); len(missing) > 0 {
-		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host, strings.Join(hierarchyNames(missing), ", "))
+		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host,
+			strings.Join(hierarchyNames(missing), ", "))
 	}
 	if o.Facts.Time && !p.Facts.Time {
 		add("run a kernel with time namespaces there", "the kernel of %s has no time namespaces", p.Host)

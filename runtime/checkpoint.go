@@ -194,12 +194,12 @@ type Mount struct {
 // images must not be restored again.
 var ErrCopyRan = errors.New("the copy may have run for a moment")
 
-// ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file as
-// before. The restore must not be repeated on these files.
+// ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file
+// as before. The restore must not be repeated on these files.
 var ErrFilesChanged = errors.New("files of the container changed during the restore")
 
-// ChangedFilesError lists the files in volumes and host directories that saved processes have open and that have changed
-// since. Those processes must not continue: a database would write its old pages over newer ones.
+// ChangedFilesError lists the files in volumes and host directories that saved processes have open and that have
+// changed since. Those processes must not continue: a database would write its old pages over newer ones.
 type ChangedFilesError []string
 
 func (e ChangedFilesError) Error() string {
@@ -215,15 +215,15 @@ func (e ChangedFilesError) Error() string {
 // not depend on the container's memory.
 const DeletedFileImage = "vz-deleted-"
 
-// ErrDumpFailed and ErrRestoreFailed mark failures that the container's state has probably caused, so that another try would
-// fail too. A full disk, a killed CRIU and a broken connection are not marked.
+// ErrDumpFailed and ErrRestoreFailed mark failures that the container's state has probably caused, so that another try
+// would fail too. A full disk, a killed CRIU and a broken connection are not marked.
 var (
 	ErrDumpFailed    = errors.New("the dump failed")
 	ErrRestoreFailed = errors.New("the restore failed")
 )
 
-// CheckpointFailure returns the line of an error message that begins with ErrDumpFailed or ErrRestoreFailed, or "" if there is
-// none. It takes text because the error may come from another host.
+// CheckpointFailure returns the line of an error message that begins with ErrDumpFailed or ErrRestoreFailed, or "" if
+// there is none. It takes text because the error may come from another host.
 func CheckpointFailure(message string) string {
 	for _, mark := range []error{ErrDumpFailed, ErrRestoreFailed} {
 		if i := strings.Index(message, mark.Error()); i >= 0 {

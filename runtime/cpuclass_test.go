@@ -27,7 +27,8 @@ func TestCPUClassesMustBeEqual(t *testing.T) {
 	} {
 		other := base
 		change(&other)
-		if err := other.CheckRestore(images); !errors.As(err, new(CPUClassError)) || !strings.Contains(err.Error(), want) {
+		if err := other.CheckRestore(images); !errors.As(err, new(CPUClassError)) ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 		if other.Name() == base.Name() || other.Differences(base) == "" {

@@ -24,7 +24,9 @@ func FindDevice(file string) (DeviceNode, error) {
 	err := unix.Stat(file, &st)
 	kind := st.Mode & unix.S_IFMT
 	if err != nil || kind != unix.S_IFCHR && kind != unix.S_IFBLK {
-		return DeviceNode{}, UnsupportedError(fmt.Sprintf("this host has no device %s; is the module of its driver loaded?", file))
+		return DeviceNode{}, UnsupportedError(
+			fmt.Sprintf("this host has no device %s; is the module of its driver loaded?", file),
+		)
 	}
 	return DeviceNode{kind == unix.S_IFBLK, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev))}, nil
 }

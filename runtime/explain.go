@@ -18,21 +18,25 @@ func IsDiskFull(err error) bool {
 		return false
 	}
 	text := strings.ToLower(err.Error())
-	if slices.ContainsFunc([]string{"notify", "namespace", "unshare", "cgroup", "session key"}, func(table string) bool { return strings.Contains(text, table) }) {
+	if slices.ContainsFunc([]string{"notify", "namespace", "unshare", "cgroup", "session key"},
+		func(table string) bool { return strings.Contains(text, table) }) {
 		return false
 	}
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || strings.Contains(text, unix.ENOSPC.Error())
 }
 
 // ErrContainerDiskFull marks a failure caused by the container's disk limit rather than by the host's disk.
-var ErrContainerDiskFull = errors.New("the container's disk is full (the host's is not); enlarge it with 'vzcluster set --disk', or delete files in the container")
+var ErrContainerDiskFull = errors.New("the container's disk is full (the host's is not); " +
+	"enlarge it with 'vzcluster set --disk', or delete files in the container")
 
 // ErrContainerInodes marks a failure caused by the container's limit on the number of files.
-var ErrContainerInodes = errors.New("the container's disk has no free inodes; delete files in the container, or enlarge the disk with 'vzcluster set --disk'")
+var ErrContainerInodes = errors.New("the container's disk has no free inodes; " +
+	"delete files in the container, or enlarge the disk with 'vzcluster set --disk'")
 
 // IsKilled reports whether err was caused by a child process getting SIGKILL, for example from the OOM killer.
 func IsKilled(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "signal: "+unix.SIGKILL.String()) // errors from other hosts arrive as text
+	// errors from other hosts arrive as text
+	return err != nil && strings.Contains(err.Error(), "signal: "+unix.SIGKILL.String())
 }
 
 // Explain returns a message for the user about an error on the named host. It reduces the many forms of a full disk or
@@ -53,7 +57,8 @@ func Explain(err error, host string) string {
 	case IsDiskFull(err):
 		return fmt.Sprintf("no space is left on the disk of %s; free some and try again", host)
 	case IsKilled(err) && !strings.Contains(err.Error(), "got nothing done"): // the watchdog killed that one
-		return fmt.Sprintf("a helper program was killed on %s, perhaps because the host ran out of memory; try again", host)
+		return fmt.Sprintf("a helper program was killed on %s, perhaps because the host ran out of memory; try again",
+			host)
 	}
 	return err.Error()
 }
@@ -64,5 +69,6 @@ func IsDiskFault(err error) bool {
 	// Opening a file of the host for writing fails with EPERM only if the file is immutable.
 	var path *fs.PathError
 	rejected := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, unix.EPERM)
-	return !own && (rejected || IsDiskFull(err) || errors.Is(err, ErrDisk) || errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS))
+	return !own && (rejected || IsDiskFull(err) || errors.Is(err, ErrDisk) || errors.Is(err, unix.EIO) ||
+		errors.Is(err, unix.EROFS))
 }

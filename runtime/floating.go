@@ -18,16 +18,18 @@ type Floating struct {
 type FloatingExit struct {
 	Address netip.Addr
 	Pool    netip.Prefix
-	// Forwards are the published ports of the overlay's containers. Their Link is the pool if clients keep their address.
+	// Forwards are the published ports of the overlay's containers. Their Link is the pool if clients keep their
+	// address.
 	Forwards []Forward
 }
 
-// FloatingHost controls the floating addresses that SetRoutes has installed. Addresses and leases outlive the agent, but
-// not a reboot. The methods may be called concurrently.
+// FloatingHost controls the floating addresses that SetRoutes has installed. Addresses and leases outlive the agent,
+// but not a reboot. The methods may be called concurrently.
 type FloatingHost interface {
 	// Addresses returns those that are installed.
 	Addresses() ([]netip.Addr, error)
-	// Probe returns the MAC of a machine that has an address, or "". It fails if this host is not in the address's subnet.
+	// Probe returns the MAC of a machine that has an address, or "". It fails if this host is not in the address's
+	// subnet.
 	Probe(ctx context.Context, a netip.Addr) (string, error)
 	// Check fails unless the addresses are installed, and this host is in their subnets.
 	Check(addresses []netip.Addr) error
@@ -42,14 +44,14 @@ type FloatingHost interface {
 
 // FloatingFlows moves the connection tracking entries of floating addresses.
 type FloatingFlows interface {
-	// Flows returns the entries in a format private to the adapter, and never nil. Without closed, it leaves out the TCP
-	// connections that have ended.
+	// Flows returns the entries in a format private to the adapter, and never nil. Without closed, it leaves out the
+	// TCP connections that have ended.
 	Flows(addresses []netip.Addr, closed bool) ([]byte, error)
 	// SetFlows replaces the entries with a result of Flows, or with none.
 	SetFlows(addresses []netip.Addr, flows []byte) error
 	// Reset deletes the entries, and resets both ends of TCP connections.
 	Reset(addresses []netip.Addr) error
-	// Nudge makes the TCP sockets in the network namespace of a process send an acknowledgement, if their peer is behind
-	// a floating address.
+	// Nudge makes the TCP sockets in the network namespace of a process send an acknowledgement, if their peer is
+	// behind a floating address.
 	Nudge(pid int) error
 }

@@ -54,7 +54,8 @@ func (f Footprint) Problem(postCopy bool) (what, remedy string) {
 	}
 	const step = 64 // MiB; the suggestion lets the container grow a little until the next try
 	mib := required>>20 + 1
-	return what, fmt.Sprintf("it needs %d MiB: raise the limit with 'vzcluster set CT --ram %dM'", mib, (mib/step+2)*step)
+	return what, fmt.Sprintf("it needs %d MiB: raise the limit with 'vzcluster set CT --ram %dM'", mib,
+		(mib/step+2)*step)
 }
 
 // footprintFile holds the Footprint in the directory of a checkpoint on disk.

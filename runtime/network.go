@@ -66,7 +66,8 @@ type Egress struct {
 	Pool        netip.Prefix
 	First, Last netip.Addr // the range that only containers use
 	Gateway     netip.Addr
-	// Exit is the Gateway.MAC of the host that translates all outgoing flows of an overlay; empty: each container's host.
+	// Exit is the Gateway.MAC of the host that translates all outgoing flows of an overlay; empty: each container's
+	// host.
 	Exit string `json:",omitempty"`
 }
 

@@ -14,7 +14,8 @@ import (
 func DropOverlayOrigins(top string) error {
 	drop := func(path string) error {
 		for _, name := range []string{"trusted.overlay.nlink", "trusted.overlay.origin"} {
-			if err := unix.Lremovexattr(path, name); err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
+			if err := unix.Lremovexattr(path,
+				name); err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
 				return &os.PathError{Op: "removexattr", Path: path, Err: err}
 			}
 		}

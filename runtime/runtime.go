@@ -20,15 +20,17 @@ import (
 var (
 	ErrNotFound   = errors.New("not found")
 	ErrNotRunning = errors.New("not running")
-	ErrFenced     = errors.New("the container is fenced, because its lease has expired; try again when its host can reach the standby or the quorum")
+	ErrFenced     = errors.New("the container is fenced, because its lease has expired; " +
+		"try again when its host can reach the standby or the quorum")
 	ErrNoTemplate = errors.New("the template is not on this host")
 	ErrMoved      = errors.New("the container has migrated, and the command continues on its new host")
 	ErrLeft       = errors.New("the container migrated before the command started")
 	ErrInUse      = errors.New("another client is using it")
-	ErrDetached   = errors.New("the client detached and may reattach") // as the cause of an Exec's context, it leaves the command running
-	ErrNoSession  = errors.New("the command has exited and its exit code was already read")
-	ErrBroken     = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
-	ErrCutOff     = errors.New("criu was killed; a connection that was active at that moment may be lost")
+	// As the cause of an Exec's context, it leaves the command running.
+	ErrDetached  = errors.New("the client detached and may reattach")
+	ErrNoSession = errors.New("the command has exited and its exit code was already read")
+	ErrBroken    = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
+	ErrCutOff    = errors.New("criu was killed; a connection that was active at that moment may be lost")
 )
 
 // UnsupportedError is a message for the user about something that this host cannot do, although another host might.

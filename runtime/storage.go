@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's saved directory.
+// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's saved
+// directory.
 const (
 	SnapshotsDir = "snapshots"
 	LayerImage   = "layer.img"
@@ -72,7 +73,8 @@ type DiskFault struct {
 	Stalled  time.Duration // for how long no request has completed; 0: requests complete
 }
 
-// ErrDisk marks an image that the kernel cannot attach or mount. Its message is empty, so that it adds nothing to the cause.
+// ErrDisk marks an image that the kernel cannot attach or mount. Its message is empty, so that it adds nothing to the
+// cause.
 var ErrDisk = errors.New("")
 
 // Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots

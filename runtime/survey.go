@@ -19,7 +19,8 @@ type Interface struct {
 	Port      string // of a bridge: the port that leads to the LAN, if any
 	Master    string // the bridge or bond that it belongs to, if any
 	Manager   string // what keeps it configured, such as "NetworkManager"; empty: nothing
-	Firewall  string // describes a table with a rule for this interface and no equal rule for the agent's bridge, if any
+	// describes a table with a rule for this interface and no equal rule for the agent's bridge, if any
+	Firewall string
 
 	LinkLocalPeer netip.Addr // the peer of a TCP connection that uses its link-local address, if any
 }

@@ -165,8 +165,11 @@ func moveAll(m *Model, stay, leave []int, choose targetRule) (steps []Step) {
 // replaceHosts moves all containers of a host to the cheapest empty host that holds them, wherever that pays. It finds
 // the small hosts that suit a remainder, which a ranking by efficiency puts last.
 func replaceHosts(m *Model, c compaction) (steps []Step) {
-	empty := slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return len(m.hostItems[h]) > 0 || m.unavailable[h] != "" })
-	slices.SortFunc(empty, func(x, y int) int { return cmp.Or(cmp.Compare(m.cost.of[x], m.cost.of[y]), m.byRank(x, y)) })
+	empty := slices.DeleteFunc(slices.Clone(m.everyHost),
+		func(h int) bool { return len(m.hostItems[h]) > 0 || m.unavailable[h] != "" })
+	slices.SortFunc(empty, func(x, y int) int {
+		return cmp.Or(cmp.Compare(m.cost.of[x], m.cost.of[y]), m.byRank(x, y))
+	})
 	unsafe := 0
 	for _, h := range lightestFirst(m, c) {
 		need := m.needOn([]int{h})

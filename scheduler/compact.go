@@ -13,8 +13,8 @@ type compaction struct {
 	keep         []bool  // by host: it must not be emptied
 	hosts, moves int     // the most hosts to empty, and the most moves
 	minGain      float64 // in percentage points
-	// survivable reports whether the model's current state is acceptable; nil accepts all. If it is set, no container is
-	// displaced for another, so a safe final state implies safe intermediate states.
+	// survivable reports whether the model's current state is acceptable; nil accepts all. If it is set, no container
+	// is displaced for another, so a safe final state implies safe intermediate states.
 	survivable func() bool
 }
 
@@ -52,7 +52,8 @@ func compact(m *Model, c compaction) []Step {
 
 // mustStayInUse reports whether a host cannot be emptied.
 func (m *Model) mustStayInUse(h int) bool {
-	return stuck(m.unavailable[h]) || slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
+	return stuck(m.unavailable[h]) ||
+		slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
 }
 
 // displacePercent limits displaced containers, as a percentage of those that leave emptied hosts.
@@ -152,7 +153,8 @@ func largestFitsElsewhere(m *Model, host int) bool {
 func contiguity(m *Model) (sum float64) {
 	for h := range m.hosts {
 		if len(m.hostItems[h]) > 0 {
-			free := min(float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells, float64(m.free[h].RAM)*m.wasteTable.ram/ramCells)
+			free := min(float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells,
+				float64(m.free[h].RAM)*m.wasteTable.ram/ramCells)
 			sum += free * free
 		}
 	}
@@ -205,7 +207,8 @@ func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except
 func displace(m *Model, it *Item, skip int) (Step, bool) {
 	ok := m.eligibleHosts(it.Rules)
 	for h := range m.hosts {
-		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
+		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] ||
+			!m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
 			continue
 		}
 		if m.leavesClass(it, h) {

@@ -16,7 +16,8 @@ type ConcurrencyLimits struct {
 func (s Snapshot) ConcurrencyLimits() ConcurrencyLimits {
 	t := ConcurrencyLimits{
 		Zone: map[string]string{}, Group: map[int]string{},
-		PerHost: s.Policy.MovesPerHost, HostRate: float64(s.Policy.HostMoveRate) / 8, Rate: float64(s.Policy.MoveRate) / 8,
+		PerHost: s.Policy.MovesPerHost, HostRate: float64(s.Policy.HostMoveRate) / 8,
+		Rate: float64(s.Policy.MoveRate) / 8,
 	}
 	for _, h := range s.Hosts {
 		t.Zone[h.Name] = h.Labels[cluster.ZoneLabel]

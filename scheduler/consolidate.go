@@ -46,15 +46,21 @@ func consolidateAtPeak(snap Snapshot, limit int) Plan {
 	}
 	plan = consolidate(snap, limit)
 	if len(plan.Moves) > 0 && peak.after(plan.Moves).overloaded(plan.Moves) {
-		plan = Plan{Kept: plan.Kept, Why: fmt.Sprintf("%s could be freed based on reservations, but at peak load the containers would use more than "+
-			"%.0f%% of the cores of a host, or all of its memory", joinNames(plan.Freed), maxPeakShare*100)}
+		plan = Plan{
+			Kept: plan.Kept,
+			Why: fmt.Sprintf("%s could be freed based on reservations, but at peak load the containers would use "+
+				"more than "+
+				"%.0f%% of the cores of a host, or all of its memory", joinNames(plan.Freed), maxPeakShare*100),
+		}
 	}
 	return plan
 }
 
 func consolidate(snap Snapshot, limit int) Plan {
 	var first *consolidation
-	left := compaction{hosts: cmp.Or(max(limit, 0), math.MaxInt), moves: cmp.Or(snap.MaxMoves, math.MaxInt), minGain: snap.minGain()}
+	left := compaction{
+		hosts: cmp.Or(max(limit, 0), math.MaxInt), moves: cmp.Or(snap.MaxMoves, math.MaxInt), minGain: snap.minGain(),
+	}
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		if left.hosts <= 0 || left.moves <= 0 {
 			return nil
@@ -142,7 +148,8 @@ func (c *consolidation) blocker(host int, h HostView) string {
 		return "a migration to " + h.Name + " is in progress"
 	}
 	if gain := c.model.cost.points(c.model.cost.of[host]); cost > 0 && cost > gain-c.snap.minGain() {
-		return fmt.Sprintf("freeing %s costs more than it gains: the migrations cost %.0f points and the free host gains %.0f", h.Name, cost, gain)
+		return fmt.Sprintf("freeing %s costs more than it gains: "+
+			"the migrations cost %.0f points and the free host gains %.0f", h.Name, cost, gain)
 	}
 	return ""
 }
@@ -176,7 +183,8 @@ func (c *consolidation) movesOf(steps []Step) (moves []cluster.Move) {
 	for _, s := range steps {
 		why, gain := c.why(s), m.cost.points(m.cost.of[s.From])/float64(max(len(c.on[s.From]), 1))
 		if len(m.hostItems[s.From]) > 0 {
-			why, gain = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", c.containers[s.Item].Name, m.Name(s.From)), 0
+			why, gain = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host",
+				c.containers[s.Item].Name, m.Name(s.From)), 0
 		}
 		moves = append(moves, c.move(s, why, gain))
 	}
@@ -209,7 +217,8 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 	for i := range moves { // the hosts that the plan fills reduce the gain of every move
 		moves[i].Gain *= plan.Gain / gross
 	}
-	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed), plural(migrations, "move"),
+	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed),
+		plural(migrations, "move"),
 		cluster.Bytes(bytes), joinNames(slices.Sorted(maps.Keys(receivers))))
 	if len(receivers) == 0 {
 		plan.Why = joinNames(plan.Freed) + " can be freed without a migration"
@@ -232,7 +241,8 @@ func (c *consolidation) why(s Step) string {
 			n, memory = n+1, memory+c.model.items[i].Need.RAM
 		}
 	}
-	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from, plural(n, "container"), cluster.Bytes(memory), ct.Name, to)
+	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from,
+		plural(n, "container"), cluster.Bytes(memory), ct.Name, to)
 }
 
 // explainNoPlan explains why no host can be freed.

@@ -31,7 +31,8 @@ func TestSubsetSearchIsBounded(t *testing.T) {
 		cs[i].Rules, cs[i].Limits.MilliCPU = cluster.Rules{Group: "one", MaxPerHost: 1}, 1
 	}
 	c := newConsolidation(snapshot(names, cs...))
-	if steps := c.steps(compaction{hosts: math.MaxInt, moves: math.MaxInt}); len(steps) > 0 || c.model.work > 2*exactWork {
+	if steps := c.steps(compaction{hosts: math.MaxInt, moves: math.MaxInt}); len(steps) > 0 ||
+		c.model.work > 2*exactWork {
 		t.Errorf("%d steps after %d placements", len(steps), c.model.work)
 	}
 }
@@ -42,7 +43,11 @@ func TestConsolidationLowersTheCost(t *testing.T) {
 		s := drawSnapshotWithRules(t)
 		for _, name := range hostNames(rapid.SampledFrom([]int{0, exactHosts}).Draw(t, "empty hosts")) {
 			like := rapid.SampledFrom(s.Hosts).Draw(t, "like")
-			s.Hosts = append(s.Hosts, HostView{Name: "z" + name, State: cluster.HostActive, Alive: true, Labels: like.Labels, Capacity: like.Capacity})
+			s.Hosts = append(s.Hosts,
+				HostView{
+					Name: "z" + name, State: cluster.HostActive, Alive: true, Labels: like.Labels,
+					Capacity: like.Capacity,
+				})
 		}
 		for i := range s.Hosts {
 			s.Hosts[i].Watts = rapid.SampledFrom([]int64{0, 100, 150, 400}).Draw(t, "watts")
@@ -53,7 +58,8 @@ func TestConsolidationLowersTheCost(t *testing.T) {
 			before, _ := s.model()
 			s = s.after(p.Moves)
 			if after, _ := s.model(); after.cost.inUse >= before.cost.inUse || limit > 0 && len(p.Freed) > limit {
-				t.Fatalf("%s frees %v and changes the cost from %d to %d", targetsOf(p), p.Freed, before.cost.inUse, after.cost.inUse)
+				t.Fatalf("%s frees %v and changes the cost from %d to %d", targetsOf(p), p.Freed, before.cost.inUse,
+					after.cost.inUse)
 			}
 		}
 	})

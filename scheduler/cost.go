@@ -84,7 +84,8 @@ func (s Snapshot) OverBudget(c cluster.Container) string {
 	if cost.Assumed {
 		measured = "estimated; it has never been migrated"
 	}
-	return fmt.Sprintf("its predicted downtime of %s (%s) exceeds --max-downtime %s", millis(cost.DowntimeMS), measured, millis(float64(c.Rules.MaxDowntimeMS)))
+	return fmt.Sprintf("its predicted downtime of %s (%s) exceeds --max-downtime %s", millis(cost.DowntimeMS), measured,
+		millis(float64(c.Rules.MaxDowntimeMS)))
 }
 
 func millis(ms float64) time.Duration {

@@ -54,7 +54,8 @@ func TestDrainWithCPUClasses(t *testing.T) {
 		{"suspended before the CPU changed", cluster.Suspended, "b", false, "big>host3 small>host2", "takes 2"},
 	} {
 		s := withClasses(snapshot(three,
-			ct(1, "big", "host1", res(1, 3, 1)), ct(2, "small", "host1", res(1, 2, 1)), ct(3, "db", "host3", res(1, 4, 1))), "aba")
+			ct(1, "big", "host1", res(1, 3, 1)), ct(2, "small", "host1", res(1, 2, 1)),
+			ct(3, "db", "host3", res(1, 4, 1))), "aba")
 		s.Containers[1].State, s.Containers[1].SavedCPUClass, s.MayRestart = tt.state, tt.saved, tt.mayRestart
 		if p := Drain(s, "host1"); routes(p.Moves) != tt.want || !strings.Contains(p.Why, tt.why) {
 			t.Errorf("%s: %s: %s", tt.name, routes(p.Moves), p.Why)
@@ -77,7 +78,9 @@ func TestOptionalPlansRestartOnlyAsLastResort(t *testing.T) {
 		},
 		{
 			"consolidate", func(s Snapshot) Plan { return Consolidate(s, 0) },
-			[]cluster.Container{ct(1, "a", "host1", small), ct(2, "b", "host2", res(1, 7, 1)), ct(3, "c", "host3", large)},
+			[]cluster.Container{
+				ct(1, "a", "host1", small), ct(2, "b", "host2", res(1, 7, 1)), ct(3, "c", "host3", large),
+			},
 			"a>host2!", "a>host3",
 		},
 	} {
@@ -117,7 +120,9 @@ func TestPlansNeverMoveProcessesAcrossCPUClasses(t *testing.T) {
 			hosts, classes, class[name] = append(hosts, name), classes+letter, letter
 			for range 1 + r.IntN(3) {
 				c := ct(len(cs)+1, fmt.Sprint("c", len(cs)), name, res(0.5, 0.5+2*r.Float64(), 1))
-				c.State = []cluster.ContainerState{cluster.Running, cluster.Running, cluster.Suspended, cluster.Stopped}[r.IntN(4)]
+				c.State = []cluster.ContainerState{
+					cluster.Running, cluster.Running, cluster.Suspended, cluster.Stopped,
+				}[r.IntN(4)]
 				cs = append(cs, c)
 			}
 		}
@@ -125,7 +130,8 @@ func TestPlansNeverMoveProcessesAcrossCPUClasses(t *testing.T) {
 		urgent := Request{Need: res(1, 7.6, 1), Rules: cluster.Rules{Priority: 1, Preempt: cluster.PreemptOffline}}
 		plans := map[string]Plan{"preempt": Preempt(s, urgent).Plan}
 		s.MayRestart = seed%2 == 0
-		plans["drain"], plans["rebalance"], plans["consolidate"] = Drain(s, hosts[0]), Rebalance(s, 5), Consolidate(s, 0)
+		plans["drain"], plans["rebalance"], plans["consolidate"] =
+			Drain(s, hosts[0]), Rebalance(s, 5), Consolidate(s, 0)
 		plans["saved"] = Arrange(s, []cluster.Move{{Container: 1, To: hosts[1]}})
 		for kind, p := range plans {
 			for _, m := range p.Moves {

@@ -49,7 +49,8 @@ func subsets(m *Model, c compaction) (sets []subset) {
 		for i, h := range freeable {
 			switch in, n := bits&(1<<i) != 0, len(m.hostItems[h]); {
 			case in && n > 0:
-				set.hosts, set.saved, set.moves, freed = append(set.hosts, h), set.saved+m.cost.of[h], set.moves+n, freed+1
+				set.hosts, set.saved, set.moves, freed =
+					append(set.hosts, h), set.saved+m.cost.of[h], set.moves+n, freed+1
 			case in:
 				set.hosts = append(set.hosts, h)
 			case n == 0:
@@ -59,14 +60,16 @@ func subsets(m *Model, c compaction) (sets []subset) {
 		if set.saved <= 0 || freed > c.hosts || set.moves > c.moves {
 			continue
 		}
-		set.others = slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return slices.Contains(set.hosts, h) })
+		set.others = slices.DeleteFunc(slices.Clone(m.everyHost),
+			func(h int) bool { return slices.Contains(set.hosts, h) })
 		if need := m.needOn(set.hosts); m.couldHold(set.others, need) {
 			set.memory = need.RAM
 			sets = append(sets, set)
 		}
 	}
 	slices.SortFunc(sets, func(a, b subset) int {
-		return cmp.Or(cmp.Compare(b.saved, a.saved), cmp.Compare(a.memory, b.memory), cmp.Compare(a.moves, b.moves), slices.Compare(a.hosts, b.hosts))
+		return cmp.Or(cmp.Compare(b.saved, a.saved), cmp.Compare(a.memory, b.memory), cmp.Compare(a.moves, b.moves),
+			slices.Compare(a.hosts, b.hosts))
 	})
 	return sets
 }

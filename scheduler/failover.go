@@ -29,10 +29,13 @@ func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
 		loss.Protects++
 		c := cs[i]
 		if to, ok := targets[i]; ok {
-			moves = append(moves, cluster.Move{Container: c.ID, Name: c.Name, From: host, To: m.Name(to), Why: host + " failed"})
+			moves = append(moves, cluster.Move{
+				Container: c.ID, Name: c.Name, From: host, To: m.Name(to), Why: host + " failed",
+			})
 			continue
 		}
-		loss.Unplaced = append(loss.Unplaced, Unplaced{c.ID, c.Name, "no host has capacity for it after placing the other containers of " + host})
+		loss.Unplaced = append(loss.Unplaced,
+			Unplaced{c.ID, c.Name, "no host has capacity for it after placing the other containers of " + host})
 	}
 	return loss, moves
 }
@@ -47,7 +50,8 @@ func (m *Model) protectedOn(host int) []int {
 	}
 	slices.SortFunc(is, func(x, y int) int {
 		p, q := &m.items[x], &m.items[y]
-		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(m.size(q), m.size(p)), cmp.Compare(x, y))
+		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(m.size(q), m.size(p)),
+			cmp.Compare(x, y))
 	})
 	return is
 }
@@ -178,7 +182,9 @@ func scale(r cluster.Resources, n int64) cluster.Resources {
 
 func (l Loss) String() string {
 	if len(l.Unplaced) == 0 {
-		return fmt.Sprintf("the loss of %s would be survived: its %s fit elsewhere", l.Host, plural(l.Protects, "protected container"))
+		return fmt.Sprintf("the loss of %s would be survived: its %s fit elsewhere", l.Host,
+			plural(l.Protects, "protected container"))
 	}
-	return fmt.Sprintf("after the loss of %s %s would fit nowhere: %s", l.Host, plural(len(l.Unplaced), "container"), describeUnplaced(l.Unplaced))
+	return fmt.Sprintf("after the loss of %s %s would fit nowhere: %s", l.Host, plural(len(l.Unplaced), "container"),
+		describeUnplaced(l.Unplaced))
 }

@@ -11,14 +11,16 @@ import (
 )
 
 func TestWhatIfAndCapacity(t *testing.T) {
-	s := snapshot(three, ct(101, "a", "host1", res(2, 5, 1)), ct(102, "b", "host2", res(2, 5, 1)), ct(103, "c", "host1", res(1, 1, 1)))
+	s := snapshot(three, ct(101, "a", "host1", res(2, 5, 1)), ct(102, "b", "host2", res(2, 5, 1)),
+		ct(103, "c", "host1", res(1, 1, 1)))
 	loss, moves := WhatIf(s, "host1")
 	if len(loss.Unplaced) > 0 || len(moves) != 2 || loss.Protects != 2 || moves[0].To != "host3" {
 		t.Errorf("%s, %+v", loss, moves)
 	}
 	headroom := Capacity(s, Request{Need: res(1, 3, 1)})
 	if headroom.Now != 3 || headroom.AfterAny != 1 {
-		t.Errorf("%+v; 1 fits on host2 and 2 on host3, and 1 on host2 or host3 once what was on host1 has gone there", headroom)
+		t.Errorf("%+v; 1 fits on host2 and 2 on host3, and 1 on host2 or host3 once what was on host1 has gone there",
+			headroom)
 	}
 	s.Containers[2].Limits.RAM, s.Containers[0].Limits.RAM = 7*gib, 0
 	s = snapshot(three[:2], s.Containers[1], s.Containers[2])
@@ -34,8 +36,10 @@ func TestWhatIfAndCapacity(t *testing.T) {
 }
 
 func TestDrainKeepsTheClusterSafe(t *testing.T) {
-	s := snapshot([]string{"host1", "host2", "host3", "host4"}, ct(101, "a", "host1", res(1, 3, 1)), ct(102, "b", "host2", res(1, 3, 1)),
-		ct(103, "c", "host3", res(1, 3, 1)), ct(104, "d", "host4", res(0.5, 1, 1)), ct(105, "e", "host4", res(0.5, 1, 1)))
+	s := snapshot([]string{"host1", "host2", "host3", "host4"}, ct(101, "a", "host1", res(1, 3, 1)),
+		ct(102, "b", "host2", res(1, 3, 1)),
+		ct(103, "c", "host3", res(1, 3, 1)), ct(104, "d", "host4", res(0.5, 1, 1)),
+		ct(105, "e", "host4", res(0.5, 1, 1)))
 	s.Policy = cluster.Policy{Survive: true}
 	p := Drain(s, "host4")
 	check(t, s, p)
@@ -47,7 +51,8 @@ func TestDrainKeepsTheClusterSafe(t *testing.T) {
 	p = Drain(s, "host4")
 	check(t, s, p)
 	if len(p.Unplaced) != 0 {
-		t.Errorf("16G fit on any two of three hosts, if they are put there with that in mind: %s, %s", targetsOf(p), p.Why)
+		t.Errorf("16G fit on any two of three hosts, if they are put there with that in mind: %s, %s",
+			targetsOf(p), p.Why)
 	}
 	s = snapshot(s.names(), append(s.Containers, ct(107, "g", "host4", res(0.5, 1, 1)))...)
 	s.Policy.Survive = true
@@ -78,9 +83,13 @@ func TestPlaceAppliesRules(t *testing.T) {
 	}{
 		"apart":      {web.Rules, "host2"},
 		"constraint": {cluster.Rules{Constraints: []cluster.Constraint{{Key: "zone", Op: cluster.OpAbsent}}}, "host3"},
-		"wish":       {cluster.Rules{Affinities: []cluster.Affinity{{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: 100}}}, "host1"},
-		"pack":       {cluster.Rules{Policy: cluster.Pack}, "host1"},
-		"pinned":     {cluster.Rules{Pinned: "host9"}, ""},
+		"wish": {
+			cluster.Rules{Affinities: []cluster.Affinity{
+				{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: 100},
+			}}, "host1",
+		},
+		"pack":   {cluster.Rules{Policy: cluster.Pack}, "host1"},
+		"pinned": {cluster.Rules{Pinned: "host9"}, ""},
 	} {
 		if d := Place(s, Request{Need: res(1, 1, 1), Rules: c.rules}); d.Host != c.want {
 			t.Errorf("%s: placed on %q, want %q: %s", name, d.Host, c.want, d.Why)
@@ -110,7 +119,8 @@ func TestPlacementKeepsTheClusterSafe(t *testing.T) {
 	if d := Place(full, Request{Need: res(1, 3, 1), Rules: cluster.Rules{Pinned: "host3"}}); d.Host != "" {
 		t.Errorf("what is pinned is lost with its host, but was placed on %s", d.Host)
 	}
-	if d := Place(full, Request{Need: res(1, 3, 1), Rules: cluster.Rules{Pinned: "host3", Priority: -1}}); d.Host != "host3" {
+	if d := Place(full, Request{Need: res(1, 3, 1), Rules: cluster.Rules{Pinned: "host3", Priority: -1}}); d.Host !=
+		"host3" {
 		t.Errorf("what is not protected may be lost: %s", d.Why)
 	}
 }
@@ -150,7 +160,11 @@ func BenchmarkPlaceSafely(b *testing.B) {
 			b.Run(fmt.Sprintf("hosts=%d survive=%v", hosts, survive), func(b *testing.B) {
 				s := Snapshot{Policy: cluster.Policy{Survive: survive}}
 				for i := range hosts {
-					s.Hosts = append(s.Hosts, HostView{Name: fmt.Sprintf("host%04d", i), State: cluster.HostActive, Alive: true, Capacity: many(res(64, 256, 4000))})
+					s.Hosts = append(s.Hosts,
+						HostView{
+							Name: fmt.Sprintf("host%04d", i), State: cluster.HostActive, Alive: true,
+							Capacity: many(res(64, 256, 4000)),
+						})
 				}
 				p := NewPlacer(s)
 				n := 0

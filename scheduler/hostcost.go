@@ -49,7 +49,8 @@ func (m *Model) Watts() int64 {
 // capacity that the workload cannot use counts for nothing.
 func (m *Model) efficiency(h int, demand *cluster.Resources) float64 {
 	p := &m.invCapacity[h]
-	share := max(float64(demand.MilliCPU)*p.cpu, float64(demand.RAM)*p.ram, float64(demand.Disk)*p.disk, float64(demand.Containers)*p.slots)
+	share := max(float64(demand.MilliCPU)*p.cpu, float64(demand.RAM)*p.ram, float64(demand.Disk)*p.disk,
+		float64(demand.Containers)*p.slots)
 	if share <= 0 {
 		return 0
 	}

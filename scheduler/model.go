@@ -69,8 +69,10 @@ func noRules() *cluster.Rules { return &cluster.Rules{} }
 func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model {
 	n := len(hosts)
 	m := &Model{
-		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n), invCapacity: make([]inverse, n),
-		use: make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n), hostItems: make([][]int32, n), waste: make([]float64, n),
+		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n),
+		invCapacity: make([]inverse, n),
+		use:         make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n),
+		hostItems: make([][]int32, n), waste: make([]float64, n),
 		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
 		cost: newHostCosts(hosts),
 	}
@@ -280,7 +282,8 @@ func (m *Model) zoneLimit(name string, host int) (limit int) {
 // groupAllows reports whether the limits of a container's group allow it on a host.
 func (m *Model) groupAllows(r *cluster.Rules, host int) bool {
 	g := m.groups[r.Group]
-	return r.Group == "" || g == nil || g.onHost[host].Allows(r.MaxPerHost) && g.inZone[m.zone[host]].Allows(r.MaxPerZone)
+	return r.Group == "" || g == nil ||
+		g.onHost[host].Allows(r.MaxPerHost) && g.inZone[m.zone[host]].Allows(r.MaxPerZone)
 }
 
 // eligibleHosts returns the hosts that satisfy the constraints, or nil for all hosts.

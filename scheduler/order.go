@@ -62,7 +62,8 @@ func (m *Model) tryMove(item, to int) bool {
 // detour moves the smallest item that blocks another move to a temporary host, preferably one that is not a target.
 func detour(m *Model, left []Step, exclude func(item int) bool) (Step, bool) {
 	order := slices.Clone(left)
-	slices.SortStableFunc(order, func(x, y Step) int { return cmp.Compare(m.size(&m.items[x.Item]), m.size(&m.items[y.Item])) })
+	slices.SortStableFunc(order,
+		func(x, y Step) int { return cmp.Compare(m.size(&m.items[x.Item]), m.size(&m.items[y.Item])) })
 	requested := map[int]bool{}
 	for _, w := range left {
 		requested[w.To] = true

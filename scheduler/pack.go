@@ -13,7 +13,8 @@ const packBacktracks = 2000
 // pack places all items by best fit with backtracking. If it finds no packing within its limit, it returns false and
 // leaves the model unchanged. No item may be on a host that onto accepts.
 func pack(m *Model, items []int, onto func(host int) bool) bool {
-	return packOnto(m, items, slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return !onto(h) }), packBacktracks)
+	return packOnto(m, items, slices.DeleteFunc(slices.Clone(m.everyHost), func(h int) bool { return !onto(h) }),
+		packBacktracks)
 }
 
 // packOnto is pack for a list of hosts, with another limit.
@@ -67,12 +68,15 @@ func (p *packing) candidates(item int) (cs []scoredHost) {
 			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] &&
 				m.hosts[c.host].CPUClass == m.hosts[h].CPUClass
 		}
-		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) || !m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
+		if m.unavailable[h] != "" || !m.free[h].Fits(*need) || p.plain && slices.ContainsFunc(cs, same) ||
+			!m.groupAllows(m.items[item].Rules, h) || m.Check(item, h) != "" {
 			continue
 		}
 		left, _ := freeShare(m.free[h].Sub(*need), m.capacity[h])
 		cs = append(cs, scoredHost{h, left + m.classPenalty(&m.items[item], h)})
 	}
-	slices.SortFunc(cs, func(x, y scoredHost) int { return cmp.Or(cmp.Compare(x.score, y.score), m.byRank(x.host, y.host)) })
+	slices.SortFunc(cs, func(x, y scoredHost) int {
+		return cmp.Or(cmp.Compare(x.score, y.score), m.byRank(x.host, y.host))
+	})
 	return cs
 }

@@ -21,7 +21,8 @@ type Request struct {
 	Exclude string // the host that the container must leave
 	HA      bool   // a new container also needs a host for its standby
 
-	cores     int64                  // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
+	// CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
+	cores     int64
 	class     classRule              // of an existing container
 	standby   string                 // the host of its current standby
 	isStandby bool                   // the request is for a new standby, not for the container
@@ -63,8 +64,9 @@ func Place(snap Snapshot, req Request) Decision {
 			m.Take(i)
 			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HighlyAvailable(), cs[i].HA.Standby
 			req.class = m.items[i].class
-			req.class.mayLeave = true // the hosts refuse such a migration if it keeps the processes, and say what differs
-			m.free[host] = free       // its capacity stays reserved until it has left
+			// The hosts refuse such a migration if it keeps the processes, and say what differs.
+			req.class.mayLeave = true
+			m.free[host] = free // its capacity stays reserved until it has left
 		}
 	}
 	m.trackSurvival()
@@ -87,7 +89,8 @@ func place(m *Model, views []HostView, req Request) Decision {
 	}
 	if m.placement(&req.Rules) == cluster.Pack && m.used >= wasteHosts && len(req.Rules.Affinities) == 0 {
 		// Pack may prefer an empty host to a used one, which the scores of single hosts do not show.
-		if h := m.choosePack(&m.items[item], func(h int) bool { return !d.Hosts[h].Fits }); h >= 0 && len(m.hostItems[h]) == 0 {
+		if h := m.choosePack(&m.items[item],
+			func(h int) bool { return !d.Hosts[h].Fits }); h >= 0 && len(m.hostItems[h]) == 0 {
 			d.Hosts[h].Score += emptyHostPenalty + 0.5
 		}
 	}
@@ -100,7 +103,8 @@ func place(m *Model, views []HostView, req Request) Decision {
 	case fitting == 1:
 		d.Host, d.Why = best.Host, fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
 	default:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req), fitting, best.Reason)
+		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req), fitting,
+			best.Reason)
 	}
 	return d
 }
@@ -200,7 +204,8 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 }
 
 func compareHosts(a, b HostReason) int {
-	return cmp.Or(cmp.Compare(b.Score, a.Score), cmp.Compare(a.containers, b.containers), cmp.Compare(a.rank, b.rank), strings.Compare(a.Host, b.Host))
+	return cmp.Or(cmp.Compare(b.Score, a.Score), cmp.Compare(a.containers, b.containers), cmp.Compare(a.rank, b.rank),
+		strings.Compare(a.Host, b.Host))
 }
 
 // explainNoFit explains in one sentence why no host fits. It groups hosts with the same reason.

@@ -12,7 +12,9 @@ const gib = int64(1) << 30
 
 // res returns resources from cores and GiB.
 func res(cores, ram, disk float64) cluster.Resources {
-	return cluster.Resources{MilliCPU: int64(cores * 1000), RAM: int64(ram * float64(gib)), Disk: int64(disk * float64(gib))}
+	return cluster.Resources{
+		MilliCPU: int64(cores * 1000), RAM: int64(ram * float64(gib)), Disk: int64(disk * float64(gib)),
+	}
 }
 
 // many removes the container limit from a host's capacity.
@@ -93,13 +95,33 @@ func TestPlaceExplainsNoFit(t *testing.T) {
 		req  Request
 		want string
 	}{
-		{"memory", s, Request{Need: res(1, 64, 1)}, "no host can take it: memory: needs 64G, 2G free on host1 and host2; host3 is cordoned"},
-		{"cpu", twoDown, Request{Need: res(1, 1, 1)}, "no host can take it: cpu: needs 1, 0 free on host1; host2 and host3 are down"},
-		{"disk", snapshot(three), Request{Need: res(1, 1, 200)}, "no host can take it: disk: needs 200G, 100G free on host1, host2 and host3"},
+		{
+			"memory", s,
+			Request{Need: res(1, 64, 1)},
+			"no host can take it: memory: needs 64G, 2G free on host1 and host2; host3 is cordoned",
+		},
+		{
+			"cpu", twoDown,
+			Request{Need: res(1, 1, 1)},
+			"no host can take it: cpu: needs 1, 0 free on host1; host2 and host3 are down",
+		},
+		{
+			"disk", snapshot(three),
+			Request{Need: res(1, 1, 200)},
+			"no host can take it: disk: needs 200G, 100G free on host1, host2 and host3",
+		},
 		{"pin unknown", s, Request{Pin: "moon"}, "no host can take it: there is no host named moon"},
 		{"pin cordoned", s, Request{Pin: "host3"}, "no host can take it: host3 is cordoned"},
-		{"pin is where it is", s, Request{Pin: "host1", Exclude: "host1"}, "no host can take it: it is already on host1"},
-		{"alone", snapshot([]string{"host1"}), Request{Exclude: "host1"}, "no host can take it: there is no other host"},
+		{
+			"pin is where it is", s,
+			Request{Pin: "host1", Exclude: "host1"},
+			"no host can take it: it is already on host1",
+		},
+		{
+			"alone", snapshot([]string{"host1"}),
+			Request{Exclude: "host1"},
+			"no host can take it: there is no other host",
+		},
 		{"no hosts", Snapshot{}, Request{}, "no host can take it: the cluster has no hosts"},
 	} {
 		d := Place(c.snap, c.req)
@@ -152,11 +174,13 @@ func TestCoresOfOneContainer(t *testing.T) {
 	for i, cores := range []int64{8, 2, 16} {
 		s.Hosts[i].Capacity.MilliCPU, s.Hosts[i].Capacity.Cores = cores*10_000, cores*1000
 	}
-	if d := Place(s, Request{Need: wide.Need(), Exclude: "host1"}); d.Host != "host3" || d.Hosts[1].Reason != "cores: needs 8, the host has 2" {
+	if d := Place(s, Request{Need: wide.Need(), Exclude: "host1"}); d.Host != "host3" ||
+		d.Hosts[1].Reason != "cores: needs 8, the host has 2" {
 		t.Errorf("placed on %q: %+v", d.Host, d.Hosts)
 	}
 	s.Hosts[2].State = cluster.HostCordoned
-	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 || !strings.Contains(p.Unplaced[0].Why, "cores: needs 8, the host has 2") {
+	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 ||
+		!strings.Contains(p.Unplaced[0].Why, "cores: needs 8, the host has 2") {
 		t.Errorf("host1 is drained by %+v", p)
 	}
 	if p := Drain(s, "host1"); len(p.Kept) != 1 || p.Kept[0] != "wide stays on host1: "+p.Unplaced[0].Why {

@@ -21,7 +21,10 @@ type Placer struct {
 func NewPlacer(snap Snapshot) *Placer {
 	m, cs := snap.model()
 	m.trackSurvival()
-	p := &Placer{model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: make(map[int]int, len(cs))}
+	p := &Placer{
+		model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy,
+		items: make(map[int]int, len(cs)),
+	}
 	for i := range cs {
 		if m.Host(i) >= 0 {
 			p.items[cs[i].ID] = i
@@ -76,7 +79,8 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 	}
 	if i, ok := p.items[id]; ok {
 		it := &p.model.items[i]
-		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(*rules) {
+		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) &&
+			it.Rules.Equal(*rules) {
 			return
 		}
 		p.model.Take(i)
@@ -96,7 +100,8 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 // new Placer: the hosts or policy changed, or the model holds too many unused items.
 func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 	views := Snapshot{Hosts: hosts}.sortedHosts()
-	if policy != p.policy || policy.Survive || len(p.model.items) > 2*len(p.items)+1<<14 || !slices.EqualFunc(views, p.views, sameHost) {
+	if policy != p.policy || policy.Survive || len(p.model.items) > 2*len(p.items)+1<<14 ||
+		!slices.EqualFunc(views, p.views, sameHost) {
 		return false
 	}
 	p.views = views
@@ -117,5 +122,6 @@ func sameHost(a, b HostView) bool {
 
 // usesPack reports whether anything uses the pack policy, which needs the waste table.
 func (s Snapshot) usesPack() bool {
-	return s.Policy.Placement == cluster.Pack || slices.ContainsFunc(s.Containers, func(c cluster.Container) bool { return c.Rules.Policy == cluster.Pack })
+	return s.Policy.Placement == cluster.Pack ||
+		slices.ContainsFunc(s.Containers, func(c cluster.Container) bool { return c.Rules.Policy == cluster.Pack })
 }

@@ -67,7 +67,9 @@ func TestPlacerReuse(t *testing.T) {
 			id := 101 + r.IntN(40)
 			switch c := there[id]; {
 			case c == nil: // place it with the reused Placer, then confirm or revert
-				c = &cluster.Container{ID: id, Spec: cluster.Spec{Limits: cluster.Limits{RAM: int64(1+r.IntN(3)) * gib, MilliCPU: 500}}}
+				c = &cluster.Container{
+					ID: id, Spec: cluster.Spec{Limits: cluster.Limits{RAM: int64(1+r.IntN(3)) * gib, MilliCPU: 500}},
+				}
 				c.Rules = cluster.Rules{Group: fmt.Sprintf("g%d", id%4), MaxPerHost: 2}
 				req := Request{Need: c.Need(), Rules: c.Rules}
 				got, want := kept.Place(req), NewPlacer(snap).Place(req)
@@ -109,7 +111,8 @@ func TestPlacerReuse(t *testing.T) {
 		}
 	}
 	p := NewPlacer(Snapshot{Hosts: []HostView{{Name: "a"}}})
-	if p.Refresh([]HostView{{Name: "b"}}, cluster.Policy{}) || p.Refresh([]HostView{{Name: "a"}}, cluster.Policy{Survive: true}) {
+	if p.Refresh([]HostView{{Name: "b"}}, cluster.Policy{}) ||
+		p.Refresh([]HostView{{Name: "a"}}, cluster.Policy{Survive: true}) {
 		t.Error("it was kept for other hosts, or another policy")
 	}
 }

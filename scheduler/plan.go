@@ -14,7 +14,8 @@ type Plan struct {
 	Moves    []cluster.Move
 	Standbys []cluster.StandbyMove // carried out after the moves
 	Freed    []string              // hosts that the plan empties
-	Gain     float64               // of a consolidation: the cost of the hosts that it saves, in percentage points of an average host
+	// of a consolidation: the cost of the hosts that it saves, in percentage points of an average host
+	Gain     float64
 	Unplaced []Unplaced
 	Kept     []string // containers or hosts that the plan skips, with reasons
 	Why      string   // one-sentence summary, or why there is nothing to do
@@ -66,7 +67,8 @@ func drain(snap Snapshot, host string) Plan {
 	plan.Kept = limitKept(plan.Kept)
 	switch {
 	case len(plan.Unplaced) > 0:
-		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"), describeUnplaced(plan.Unplaced))
+		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"),
+			describeUnplaced(plan.Unplaced))
 		if slices.ContainsFunc(plan.Unplaced, func(u Unplaced) bool { return strings.Contains(u.Why, NeedsRestart) }) {
 			plan.Why += "; --offline allows restarts"
 		}
@@ -146,7 +148,11 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 	for _, i := range moving {
 		c := p.containers[i]
 		p.model.unassign(i)
-		d := place(p.model, views, Request{Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HighlyAvailable(), standby: c.HA.Standby, cores: p.model.items[i].cores, class: p.model.items[i].class})
+		d := place(p.model, views,
+			Request{
+				Need: p.model.items[i].Need, Rules: c.PlacementRules(), Exclude: host, HA: c.HighlyAvailable(),
+				standby: c.HA.Standby, cores: p.model.items[i].cores, class: p.model.items[i].class,
+			})
 		if d.Host == "" {
 			p.model.assign(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})
@@ -181,7 +187,9 @@ func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left
 			left = append(left, Unplaced{c.ID, c.Name, p.whyStuck(s)})
 			continue
 		}
-		moves = append(moves, p.move(s, fmt.Sprintf("to drain %s: everything on it fits elsewhere only if %s goes to %s", p.model.Name(src), c.Name, p.model.Name(to[k])), 0))
+		moves = append(moves, p.move(s,
+			fmt.Sprintf("to drain %s: everything on it fits elsewhere only if %s goes to %s", p.model.Name(src), c.Name,
+				p.model.Name(to[k])), 0))
 	}
 	return moves, left
 }

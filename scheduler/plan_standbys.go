@@ -9,7 +9,9 @@ import (
 
 // replaceStandbys plans the standbys of a drain: those on the drained host, and those whose host receives their own
 // container. It returns the standbys that must stay as unplaced.
-func replaceStandbys(snap Snapshot, moves []cluster.Move, host string) (planned []cluster.StandbyMove, stay []Unplaced) {
+func replaceStandbys(
+	snap Snapshot, moves []cluster.Move, host string,
+) (planned []cluster.StandbyMove, stay []Unplaced) {
 	was := map[int]string{}
 	for _, c := range snap.Containers {
 		if c.HA.Standby != "" {
@@ -38,7 +40,8 @@ func replaceStandbys(snap Snapshot, moves []cluster.Move, host string) (planned 
 		if d.Host != "" {
 			p.model.reserve(p.model.Find(d.Host), c.Need())
 		}
-		planned = append(planned, cluster.StandbyMove{Container: c.ID, Name: c.Name, From: was[c.ID], To: d.Host, Why: d.Why})
+		planned = append(planned,
+			cluster.StandbyMove{Container: c.ID, Name: c.Name, From: was[c.ID], To: d.Host, Why: d.Why})
 	}
 	return planned, stay
 }
@@ -78,8 +81,8 @@ func describeStandbys(planned []cluster.StandbyMove) (text string) {
 	return text
 }
 
-// withStandbysAsContainers returns a snapshot in which each standby is a stopped container with the negative CTID of its
-// original, so that a plan can move it. extractStandbys converts those moves back.
+// withStandbysAsContainers returns a snapshot in which each standby is a stopped container with the negative CTID of
+// its original, so that a plan can move it. extractStandbys converts those moves back.
 func (s Snapshot) withStandbysAsContainers() Snapshot {
 	all := slices.Clone(s.Containers)
 	for i, c := range s.Containers {
@@ -90,7 +93,9 @@ func (s Snapshot) withStandbysAsContainers() Snapshot {
 			ID: -c.ID, Spec: cluster.Spec{
 				Name:   standbyName(c),
 				Limits: c.Limits, Rules: c.Rules, Mounts: c.Mounts, RPOMS: c.RPOMS,
-			}, Project: c.Project, Status: cluster.Status{Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation},
+			}, Project: c.Project, Status: cluster.Status{
+				Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation,
+			},
 		}
 		if standby.Rules.Stay = false; !s.alive(c.Host) {
 			standby.State = cluster.Unknown
@@ -111,7 +116,8 @@ func (s Snapshot) extractStandbys(plan Plan) Plan {
 	for _, c := range s.Containers {
 		for _, m := range slices.Backward(moves) {
 			if m.Container == -c.ID {
-				plan.Standbys = append(plan.Standbys, cluster.StandbyMove{Container: c.ID, Name: c.Name, From: c.HA.Standby, To: m.To, Why: m.Why})
+				plan.Standbys = append(plan.Standbys,
+					cluster.StandbyMove{Container: c.ID, Name: c.Name, From: c.HA.Standby, To: m.To, Why: m.Why})
 				break
 			}
 		}

@@ -12,14 +12,19 @@ import (
 
 // Every plan respects known blockers of live migration.
 func TestPlansSkipImmovableContainers(t *testing.T) {
-	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{
+		{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"},
+	})
 	headroom := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	var s Snapshot
 	for _, h := range []string{"host1", "host2", "host3"} {
 		s.Hosts = append(s.Hosts, HostView{Name: h, State: cluster.HostActive, Alive: true, Capacity: many(headroom)})
 	}
 	for id := 101; id <= 103; id++ {
-		c := cluster.Container{ID: id, Spec: cluster.Spec{Name: fmt.Sprintf("ct%d", id), Limits: cluster.Limits{RAM: 1 << 20}}, Status: cluster.Status{Host: "host3", State: cluster.Running, Desired: cluster.WantRunning}}
+		c := cluster.Container{
+			ID: id, Spec: cluster.Spec{Name: fmt.Sprintf("ct%d", id), Limits: cluster.Limits{RAM: 1 << 20}},
+			Status: cluster.Status{Host: "host3", State: cluster.Running, Desired: cluster.WantRunning},
+		}
 		if id > 101 {
 			c.Preflight = &verdict
 		}
@@ -30,12 +35,16 @@ func TestPlansSkipImmovableContainers(t *testing.T) {
 	if len(p.Moves) != 1 || len(p.Unplaced) != 2 {
 		t.Fatalf("%d migrate and %d stay", len(p.Moves), len(p.Unplaced))
 	}
-	for _, want := range []string{"2 containers must stay", "ct102: it cannot be migrated live: 12 dockerd: it has a BPF program open", "ct103: it cannot"} {
+	for _, want := range []string{
+		"2 containers must stay", "ct102: it cannot be migrated live: 12 dockerd: it has a BPF program open",
+		"ct103: it cannot",
+	} {
 		if !strings.Contains(p.Why, want) {
 			t.Errorf("want %q in %q", want, p.Why)
 		}
 	}
-	if p := Consolidate(s, 0); len(p.Moves) != 0 || !strings.Contains(p.Why, "host3 holds ct102: it cannot be migrated live") {
+	if p := Consolidate(s, 0); len(p.Moves) != 0 ||
+		!strings.Contains(p.Why, "host3 holds ct102: it cannot be migrated live") {
 		t.Errorf("a consolidation moves %v: %s", p.Moves, p.Why)
 	}
 	for i := range s.Containers {
@@ -55,7 +64,8 @@ func targetsOf(p Plan) string {
 }
 
 func TestDrainBiggestFirst(t *testing.T) {
-	s := snapshot(three, ct(101, "small", "host3", res(1, 1, 1)), ct(102, "big", "host3", res(1, 4, 1)), ct(103, "other", "host1", res(1, 1, 1)))
+	s := snapshot(three, ct(101, "small", "host3", res(1, 1, 1)), ct(102, "big", "host3", res(1, 4, 1)),
+		ct(103, "other", "host1", res(1, 1, 1)))
 	p := Drain(s, "host3")
 	if got, want := targetsOf(p), "big:host3>host2 small:host3>host1"; got != want {
 		t.Errorf("moves %q, want %q", got, want)
@@ -63,14 +73,17 @@ func TestDrainBiggestFirst(t *testing.T) {
 	if !slices.Equal(p.Freed, []string{"host3"}) || len(p.Unplaced) > 0 {
 		t.Errorf("freed %v, unplaced %v", p.Freed, p.Unplaced)
 	}
-	if want := "to drain host3: host2 has the most free capacity of 2 hosts: 50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
+	if want := "to drain host3: host2 has the most free capacity of 2 hosts: " +
+		"50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
 		t.Errorf("why %q, want %q", p.Moves[0].Why, want)
 	}
 }
 
 func TestDrainPacksWhenSpreadingFails(t *testing.T) {
-	// Spreading puts the two containers of 3 on different hosts, so the one of 6 fits nowhere. Only packing empties host3.
-	s := snapshot(three, ct(101, "a", "host1", res(0, 2, 0)), ct(104, "x", "host3", res(0, 3, 0)), ct(105, "y", "host3", res(0, 3, 0)),
+	// Spreading puts the two containers of 3 on different hosts, so the one of 6 fits nowhere. Only packing empties
+	// host3.
+	s := snapshot(three, ct(101, "a", "host1", res(0, 2, 0)), ct(104, "x", "host3", res(0, 3, 0)),
+		ct(105, "y", "host3", res(0, 3, 0)),
 		ct(106, "z", "host3", res(0, 2, 0)))
 	s.Hosts[1].Reserved = res(0, 1, 0)
 	s.Hosts[0].Capacity, s.Hosts[1].Capacity = many(res(4, 5, 100)), many(res(4, 6, 100))
@@ -86,7 +99,8 @@ func TestDrainReportsUnplaced(t *testing.T) {
 	locked.Operation = "op1"
 	starting := ct(103, "starting", "host3", res(1, 1, 1))
 	starting.State = cluster.Starting
-	s := snapshot([]string{"host1", "host3"}, locked, starting, ct(104, "huge", "host3", res(1, 5, 1)), ct(105, "full", "host1", res(1, 6, 1)))
+	s := snapshot([]string{"host1", "host3"}, locked, starting, ct(104, "huge", "host3", res(1, 5, 1)),
+		ct(105, "full", "host1", res(1, 6, 1)))
 	p := Drain(s, "host3")
 	if len(p.Moves) != 0 || len(p.Unplaced) != 3 || len(p.Freed) != 0 {
 		t.Fatalf("plan %+v", p)
@@ -122,16 +136,20 @@ func TestConsolidate(t *testing.T) {
 		why   string
 	}{
 		{
-			"the cheapest host is freed", snapshot(three, ct(101, "a", "host1", half), ct(102, "b", "host1", half), ct(103, "c", "host2", half),
+			"the cheapest host is freed",
+			snapshot(three, ct(101, "a", "host1", half), ct(102, "b", "host1", half), ct(103, "c", "host2", half),
 				ct(104, "d", "host2", half), ct(105, "e", "host3", half)), 0,
 			"host3", "e:host3>host1", "host3 can be freed by 1 move (2G of memory) to host1",
 		},
 		{
-			"two hosts", snapshot(three, ct(101, "a", "host1", half), ct(103, "c", "host2", half), ct(105, "e", "host3", half)), 0,
-			"host1 host2", "a:host1>host3 c:host2>host3", "host1 and host2 can be freed by 2 moves (4G of memory) to host3",
+			"two hosts", snapshot(three, ct(101, "a", "host1", half), ct(103, "c", "host2", half),
+				ct(105, "e", "host3", half)), 0,
+			"host1 host2", "a:host1>host3 c:host2>host3",
+			"host1 and host2 can be freed by 2 moves (4G of memory) to host3",
 		},
 		{
-			"at most one", snapshot(three, ct(101, "a", "host1", half), ct(103, "c", "host2", half), ct(105, "e", "host3", half)), 1,
+			"at most one", snapshot(three, ct(101, "a", "host1", half), ct(103, "c", "host2", half),
+				ct(105, "e", "host3", half)), 1,
 			"host1", "a:host1>host2", "host1 can be freed by 1 move (2G of memory) to host2",
 		},
 		{
@@ -139,26 +157,31 @@ func TestConsolidate(t *testing.T) {
 			"host1", "a:host1>host2", "host1 can be freed by 1 move (2G of memory) to host2",
 		},
 		{
-			"a locked container keeps its host", snapshot(three[:2], lock(ct(101, "a", "host1", half)), ct(103, "c", "host2", res(1, 4, 1))), 0,
+			"a locked container keeps its host",
+			snapshot(three[:2], lock(ct(101, "a", "host1", half)), ct(103, "c", "host2", res(1, 4, 1))), 0,
 			"host2", "c:host2>host1", "host2 can be freed by 1 move (4G of memory) to host1",
 		},
 		{
-			"a cordoned host is freed, not filled", cordon(snapshot(three[:2], ct(101, "a", "host1", half), ct(103, "c", "host2", res(1, 4, 1))), 1), 0,
+			"a cordoned host is freed, not filled",
+			cordon(snapshot(three[:2], ct(101, "a", "host1", half), ct(103, "c", "host2", res(1, 4, 1))), 1), 0,
 			"host2", "c:host2>host1", "host2 can be freed by 1 move (4G of memory) to host1",
 		},
 		{
-			"a host that is down is left alone", down(snapshot(three[:2], ct(101, "a", "host1", half), ct(103, "c", "host2", half)), 0), 0,
+			"a host that is down is left alone",
+			down(snapshot(three[:2], ct(101, "a", "host1", half), ct(103, "c", "host2", half)), 0), 0,
 			"", "", "no host can be freed: the containers of any one host do not fit on the others; host1 is down",
 		},
 		{
-			"no capacity", snapshot(three[:2], ct(101, "a", "host1", res(3, 2, 1)), ct(103, "c", "host2", res(3, 2, 1))), 0,
+			"no capacity", snapshot(three[:2], ct(101, "a", "host1", res(3, 2, 1)),
+				ct(103, "c", "host2", res(3, 2, 1))), 0,
 			"", "", "no host can be freed: the containers of any one host do not fit on the others",
 		},
 		{"nothing there", snapshot(three), 0, "", "", "no host can be freed: none has containers"},
 	} {
 		p := Consolidate(c.snap, c.limit)
 		if got := strings.Join(p.Freed, " "); got != c.freed || targetsOf(p) != c.moves || p.Why != c.why {
-			t.Errorf("%s:\n  freed %q, want %q\n  moves %q, want %q\n  why %q,\n want %q", c.name, got, c.freed, targetsOf(p), c.moves, p.Why, c.why)
+			t.Errorf("%s:\n  freed %q, want %q\n  moves %q, want %q\n  why %q,\n want %q", c.name, got, c.freed,
+				targetsOf(p), c.moves, p.Why, c.why)
 		}
 		check(t, c.snap, p)
 	}
@@ -214,7 +237,11 @@ func TestConsolidateManyHostsIsGreedyAndQuick(t *testing.T) {
 
 func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 	cost := cluster.MoveCost{Bytes: 1000, Seconds: 1}
-	steps := []cluster.Move{{Container: 1, From: "a", To: "b", Cost: cost}, {Container: 2, From: "a", To: "c", Cost: cost}, {Container: 3, From: "d", To: "e", Cost: cost}}
+	steps := []cluster.Move{
+		{Container: 1, From: "a", To: "b", Cost: cost},
+		{Container: 2, From: "a", To: "c", Cost: cost},
+		{Container: 3, From: "d", To: "e", Cost: cost},
+	}
 	for _, c := range []struct {
 		policy cluster.Policy
 		beside int // the step that may run concurrently with the first
@@ -224,7 +251,8 @@ func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 		{cluster.Policy{HostMoveRate: 15000}, 2},
 		{cluster.Policy{MoveRate: 15000}, -1},
 	} {
-		if got := (Snapshot{Policy: c.policy}).ConcurrencyLimits().Next(steps, []bool{true, false, false}, make([]bool, 3)); got != c.beside {
+		if got := (Snapshot{Policy: c.policy}).ConcurrencyLimits().Next(steps, []bool{true, false, false},
+			make([]bool, 3)); got != c.beside {
 			t.Errorf("%+v: step %d, want %d", c.policy, got, c.beside)
 		}
 	}

@@ -27,7 +27,8 @@ func newPlanner(snap Snapshot) *planner {
 func (p *planner) move(s Step, why string, gain float64) cluster.Move {
 	c := p.containers[s.Item]
 	return cluster.Move{
-		Container: c.ID, Name: c.Name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain, Cost: p.snap.cost(c),
+		Container: c.ID, Name: c.Name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain,
+		Cost: p.snap.cost(c),
 	}
 }
 
@@ -123,7 +124,8 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 		i, known := index[m.Container]
 		to := p.model.Find(m.To)
 		if !known || to < 0 || p.model.Host(i) < 0 {
-			plan.Unplaced = append(plan.Unplaced, Unplaced{m.Container, m.Name, "the container or the target host does not exist"})
+			plan.Unplaced = append(plan.Unplaced,
+				Unplaced{m.Container, m.Name, "the container or the target host does not exist"})
 			continue
 		}
 		reason := snap.moveBlocker(p.containers[i])
@@ -145,14 +147,16 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 		m := why[s.Item]
 		reason, gain := m.Why, m.Gain
 		if to := p.model.Find(m.To); s.To != to {
-			reason, gain = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other", m.Name, p.model.Name(s.To), m.To), 0
+			reason, gain = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other",
+				m.Name, p.model.Name(s.To), m.To), 0
 		}
 		move := p.move(s, reason, gain)
 		move.Mode = m.Mode
 		plan.Moves = append(plan.Moves, move)
 	}
 	for _, s := range stuck {
-		plan.Unplaced = append(plan.Unplaced, Unplaced{p.containers[s.Item].ID, p.containers[s.Item].Name, p.whyStuck(s)})
+		plan.Unplaced = append(plan.Unplaced,
+			Unplaced{p.containers[s.Item].ID, p.containers[s.Item].Name, p.whyStuck(s)})
 	}
 	snap.markRestarts(plan.Moves)
 	return plan

@@ -36,7 +36,8 @@ func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string
 		}
 		for host, now := range w.survivable(false, drained) {
 			if safe[host] && !now {
-				t.Fatalf("after move %d, %s from %s to %s: the loss of %s can be survived no more", i, m.Name, m.From, m.To, host)
+				t.Fatalf("after move %d, %s from %s to %s: the loss of %s can be survived no more", i, m.Name, m.From,
+					m.To, host)
 			}
 		}
 	}
@@ -95,7 +96,8 @@ func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
 		downtime = m.DowntimeMS
 	}
 	live := c.State == cluster.Running
-	drain = c.Operation == "" && !(live && c.Preflight != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))
+	drain = c.Operation == "" && !(live && c.Preflight != nil) &&
+		!(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))
 	return drain, drain && !c.Rules.Stay && c.Rules.Window.Open(s.Now)
 }
 
@@ -185,7 +187,8 @@ func TestArrangeFindsAnOrder(t *testing.T) {
 		var requested []cluster.Move
 		for _, c := range s.Containers {
 			if to := rapid.SampledFrom(s.Hosts).Draw(t, "to").Name; to != c.Host {
-				requested = append(requested, cluster.Move{Container: c.ID, Name: c.Name, From: c.Host, To: to, Why: "wanted"})
+				requested = append(requested,
+					cluster.Move{Container: c.ID, Name: c.Name, From: c.Host, To: to, Why: "wanted"})
 			}
 		}
 		p := Arrange(s, requested)
@@ -209,7 +212,10 @@ func TestArrangeFindsAnOrder(t *testing.T) {
 
 func TestArrangeBreaksCycles(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 6, 1)))
-	requested := []cluster.Move{{Container: 101, Name: "a", From: "host1", To: "host2", Why: "w"}, {Container: 102, Name: "b", From: "host2", To: "host1", Why: "w"}}
+	requested := []cluster.Move{
+		{Container: 101, Name: "a", From: "host1", To: "host2", Why: "w"},
+		{Container: 102, Name: "b", From: "host2", To: "host1", Why: "w"},
+	}
 	p := Arrange(s, requested)
 	if got := targetsOf(p); got != "b:host2>host3 a:host1>host2 b:host3>host1" || len(p.Unplaced) > 0 {
 		t.Errorf("%s, %v", got, p.Unplaced)
@@ -262,7 +268,8 @@ func TestMoveCost(t *testing.T) {
 	if len(p.Moves) != 1 {
 		t.Fatalf("%s: %s", targetsOf(p), p.Why)
 	}
-	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.DowntimeMS != 300 || c.Assumed || p.Moves[0].Gain < 30 {
+	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.DowntimeMS != 300 || c.Assumed ||
+		p.Moves[0].Gain < 30 {
 		t.Errorf("the move gains %.0f and costs %+v", p.Moves[0].Gain, c)
 	}
 	s.LastMoves[101].DirtyRate = 50 << 20

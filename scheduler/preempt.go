@@ -44,13 +44,19 @@ func NewPreempter(snap Snapshot) *Preempter {
 	snap.keepApart = true
 	m, cs := snap.model()
 	m.trackSurvival()
-	return &Preempter{Placer{model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: map[int]int{}}, snap, cs}
+	return &Preempter{
+		Placer{
+			model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: map[int]int{},
+		}, snap, cs,
+	}
 }
 
 // Preempt plans a preemption for a container for which Place found no host. On success it applies the moves and the
 // placement to the model.
 func (p *Preempter) Preempt(req Request) Preemption {
-	r := &preemptSearch{model: p.model, snap: p.snap, containers: p.containers, req: req, movable: make([]bool, len(p.containers))}
+	r := &preemptSearch{
+		model: p.model, snap: p.snap, containers: p.containers, req: req, movable: make([]bool, len(p.containers)),
+	}
 	lower, why := r.markMovable(false)
 	if lower == 0 {
 		return Preemption{Plan: Plan{Why: "there are no lower-priority containers to migrate"}}
@@ -64,7 +70,10 @@ func (p *Preempter) Preempt(req Request) Preemption {
 		if why != "" {
 			why = "; " + why
 		}
-		return Preemption{Plan: Plan{Why: fmt.Sprintf("migrating lower-priority containers (%s) would not free enough capacity%s", plural(lower, "container"), why)}}
+		return Preemption{
+			Plan: Plan{Why: fmt.Sprintf("migrating lower-priority containers (%s) would not free enough capacity%s",
+				plural(lower, "container"), why)},
+		}
 	}
 	for _, s := range r.best.steps {
 		r.model.unassign(s.Item)
@@ -126,7 +135,8 @@ func (r *preemptSearch) search() {
 	type candidate struct{ host, least int }
 	var hosts []candidate
 	for h := range r.model.hosts {
-		bars := r.model.unavailable[h] != "" || r.req.Rules.HostViolation(r.model.hosts[h]) != "" || r.model.Name(h) == r.req.Exclude ||
+		bars := r.model.unavailable[h] != "" || r.req.Rules.HostViolation(r.model.hosts[h]) != "" ||
+			r.model.Name(h) == r.req.Exclude ||
 			!r.model.capacity[h].Fits(cluster.Resources{Cores: r.req.Need.Cores})
 		if bars || r.req.Pin != "" && r.model.Name(h) != r.req.Pin {
 			continue
@@ -135,14 +145,17 @@ func (r *preemptSearch) search() {
 			hosts = append(hosts, candidate{h, max(least, 1)})
 		}
 	}
-	slices.SortFunc(hosts, func(x, y candidate) int { return cmp.Or(cmp.Compare(x.least, y.least), r.model.byRank(x.host, y.host)) })
+	slices.SortFunc(hosts, func(x, y candidate) int {
+		return cmp.Or(cmp.Compare(x.least, y.least), r.model.byRank(x.host, y.host))
+	})
 	for _, c := range hosts {
 		if r.best != nil && c.least > len(r.best.steps) {
 			break
 		}
 		victims := r.victims(c.host)
 		r.greedy(c.host, victims)
-		for k := c.least; k <= min(len(victims), maxPreemptMoves) && r.budget > 0 && (r.best == nil || k <= len(r.best.steps)); k++ {
+		for k := c.least; k <= min(len(victims), maxPreemptMoves) && r.budget > 0 &&
+			(r.best == nil || k <= len(r.best.steps)); k++ {
 			r.exact(c.host, victims, nil, k, r.shortfall(c.host), 0)
 		}
 	}
@@ -331,7 +344,9 @@ func (r *preemptSearch) relocate(host int, chosen []int) ([]Step, bool) {
 }
 
 // moveEach moves the items in order. If displace is not nil, it frees capacity for an item that fits nowhere.
-func (r *preemptSearch) moveEach(items []int, host int, displace func(v, host int) (Step, bool)) (steps []Step, ok bool) {
+func (r *preemptSearch) moveEach(
+	items []int, host int, displace func(v, host int) (Step, bool),
+) (steps []Step, ok bool) {
 	for _, v := range items {
 		r.model.Take(v)
 		to := r.model.Choose(v, func(h int) bool { return h == host })
@@ -385,9 +400,11 @@ func (r *preemptSearch) plan() Preemption {
 	for _, s := range r.best.steps {
 		c := &r.containers[s.Item]
 		from, to := r.model.Name(s.From), r.model.Name(s.To)
-		why := fmt.Sprintf("it frees capacity on %s for a container of priority %d; its own priority is %d", p.Host, r.req.Rules.Priority, c.Rules.Priority)
+		why := fmt.Sprintf("it frees capacity on %s for a container of priority %d; its own priority is %d", p.Host,
+			r.req.Rules.Priority, c.Rules.Priority)
 		if from != p.Host {
-			why = fmt.Sprintf("it frees capacity on %s for a container that leaves %s; its priority is %d", from, p.Host, c.Rules.Priority)
+			why = fmt.Sprintf("it frees capacity on %s for a container that leaves %s; its priority is %d", from,
+				p.Host, c.Rules.Priority)
 		}
 		move := cluster.Move{Container: c.ID, Name: c.Name, From: from, To: to, Why: why, Cost: r.snap.cost(*c)}
 		if blocker := cmp.Or(c.Immovable(), r.snap.OverBudget(*c)); blocker != "" && c.State == cluster.Running {
@@ -396,6 +413,7 @@ func (r *preemptSearch) plan() Preemption {
 		p.Moves = append(p.Moves, move)
 		bytes += r.cost(s.Item)
 	}
-	p.Why = fmt.Sprintf("%s (%s to copy) to free capacity on %s", plural(len(p.Moves), "move"), cluster.Bytes(bytes), p.Host)
+	p.Why = fmt.Sprintf("%s (%s to copy) to free capacity on %s", plural(len(p.Moves), "move"),
+		cluster.Bytes(bytes), p.Host)
 	return p
 }

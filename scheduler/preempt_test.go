@@ -26,17 +26,20 @@ func TestPreempt(t *testing.T) {
 		t.Errorf("capacity is freed on %s by %s: %s", p.Host, got, p.Why)
 	}
 	check(t, s, p.Plan)
-	if p := Preempt(s, important(res(1, 3, 1), 0)); p.Host != "" || len(p.Moves) > 0 || !strings.Contains(p.Why, "no lower-priority containers") {
+	if p := Preempt(s, important(res(1, 3, 1), 0)); p.Host != "" || len(p.Moves) > 0 ||
+		!strings.Contains(p.Why, "no lower-priority containers") {
 		t.Errorf("for a container of the same priority: %+v", p)
 	}
 	if p := Preempt(s, important(res(1, 2, 1), 10)); p.Host == "" || len(p.Moves) > 0 {
 		t.Errorf("for one that fits anyway: %+v", p)
 	}
-	if p := Preempt(s, important(res(1, 8, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "would not free enough capacity") {
+	if p := Preempt(s, important(res(1, 8, 1), 10)); p.Host != "" ||
+		!strings.Contains(p.Why, "would not free enough capacity") {
 		t.Errorf("for one that needs a whole host: %+v", p)
 	}
 	s.Containers[1].Rules.Stay = true
-	if p := Preempt(s, important(res(1, 3, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "b must stay: it has --stay set") {
+	if p := Preempt(s, important(res(1, 3, 1), 10)); p.Host != "" ||
+		!strings.Contains(p.Why, "b must stay: it has --stay set") {
 		t.Errorf("a container that must stay is migrated: %+v", p)
 	}
 }
@@ -60,8 +63,11 @@ func TestPreemptDisplacesThirdContainer(t *testing.T) {
 
 // A container is stopped for the migration only if that is allowed and nothing else helps.
 func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
-	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
-	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 7, 1)), ct(103, "c", "host3", res(1, 1, 1)))
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{
+		{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"},
+	})
+	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 7, 1)),
+		ct(103, "c", "host3", res(1, 1, 1)))
 	for i := range s.Containers {
 		s.Containers[i].Preflight = &verdict
 	}
@@ -72,7 +78,8 @@ func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 	}
 	req.Rules.Preempt = cluster.PreemptOffline
 	p := Preempt(s, req)
-	if len(p.Moves) != 1 || p.Moves[0].Mode != cluster.ModeNearLive || !strings.Contains(p.Moves[0].Why, "stopped for the migration") {
+	if len(p.Moves) != 1 || p.Moves[0].Mode != cluster.ModeNearLive ||
+		!strings.Contains(p.Moves[0].Why, "stopped for the migration") {
 		t.Errorf("it was allowed, and yet: %+v", p)
 	}
 	s.Containers[1].Preflight = nil
@@ -83,7 +90,8 @@ func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 
 // A group limit blocks like memory does, so a member of the group is preempted.
 func TestPreemptWithGroupLimit(t *testing.T) {
-	s := snapshot(three, ct(101, "a", "host1", res(1, 1, 1)), ct(102, "b", "host2", res(1, 1, 1)), ct(103, "c", "host1", res(1, 1, 1)))
+	s := snapshot(three, ct(101, "a", "host1", res(1, 1, 1)), ct(102, "b", "host2", res(1, 1, 1)),
+		ct(103, "c", "host1", res(1, 1, 1)))
 	for i := range 2 {
 		s.Containers[i].Rules = cluster.Rules{Group: "web", MaxPerHost: 1}
 	}
@@ -114,7 +122,9 @@ func TestPreemptProperties(t *testing.T) {
 		for i := range s.Containers {
 			s.Containers[i].Rules.Priority = rapid.IntRange(-1, 2).Draw(t, "priority")
 		}
-		req := important(cluster.Resources{MilliCPU: rapid.Int64Range(0, 6).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 12).Draw(t, "ram"), Disk: 1}, rapid.IntRange(-1, 3).Draw(t, "of"))
+		req := important(cluster.Resources{
+			MilliCPU: rapid.Int64Range(0, 6).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 12).Draw(t, "ram"), Disk: 1,
+		}, rapid.IntRange(-1, 3).Draw(t, "of"))
 		p := Preempt(s, req)
 		check(t, s, p.Plan)
 		if again := Preempt(shuffled(s, rapid.Uint64().Draw(t, "seed")), req); !reflect.DeepEqual(p, again) {
@@ -171,7 +181,8 @@ func fewestMoves(s Snapshot, req Request) int {
 					others[o.Name] = o.Free()
 				}
 			}
-			if h.Free().Add(totalNeed(items)).Fits(req.Need) && (best == 0 || len(items) < best) && assign(items, others) {
+			if h.Free().Add(totalNeed(items)).Fits(req.Need) && (best == 0 || len(items) < best) &&
+				assign(items, others) {
 				best = len(items)
 			}
 		}

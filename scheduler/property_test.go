@@ -19,8 +19,11 @@ func drawSnapshot(t *rapid.T) Snapshot {
 	for i := range rapid.IntRange(0, 7).Draw(t, "hosts") {
 		h := HostView{
 			Name: fmt.Sprintf("host%d", i+1), State: cluster.HostActive,
-			Alive:    rapid.IntRange(0, 7).Draw(t, "dead") > 0,
-			Capacity: cluster.Resources{MilliCPU: rapid.Int64Range(1, 8).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 16).Draw(t, "ram"), Disk: 20, Containers: 1 << 20},
+			Alive: rapid.IntRange(0, 7).Draw(t, "dead") > 0,
+			Capacity: cluster.Resources{
+				MilliCPU: rapid.Int64Range(1, 8).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 16).Draw(t, "ram"), Disk: 20,
+				Containers: 1 << 20,
+			},
 		}
 		if rapid.IntRange(0, 7).Draw(t, "cordoned") == 0 {
 			h.State = cluster.HostCordoned
@@ -28,12 +31,15 @@ func drawSnapshot(t *rapid.T) Snapshot {
 		for range rapid.IntRange(0, 5).Draw(t, "containers") {
 			id++
 			c := ct(id, fmt.Sprintf("ct%d", id), h.Name, cluster.Resources{
-				MilliCPU: rapid.Int64Range(0, 3).Draw(t, "c"), RAM: rapid.Int64Range(1, 6).Draw(t, "r"), Disk: rapid.Int64Range(0, 6).Draw(t, "d"),
+				MilliCPU: rapid.Int64Range(0, 3).Draw(t, "c"), RAM: rapid.Int64Range(1, 6).Draw(t, "r"),
+				Disk: rapid.Int64Range(0, 6).Draw(t, "d"),
 			})
 			if !h.Free().Fits(c.Need()) {
 				continue
 			}
-			c.State = rapid.SampledFrom([]cluster.ContainerState{cluster.Running, cluster.Running, cluster.Running, cluster.Stopped, cluster.Starting}).Draw(t, "state")
+			c.State = rapid.SampledFrom([]cluster.ContainerState{
+				cluster.Running, cluster.Running, cluster.Running, cluster.Stopped, cluster.Starting,
+			}).Draw(t, "state")
 			if rapid.IntRange(0, 15).Draw(t, "locked") == 0 {
 				c.Operation = "op"
 			}
@@ -100,7 +106,9 @@ func shuffled(s Snapshot, seed uint64) Snapshot {
 func TestPlacementProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSnapshot(t)
-		req := Request{Need: cluster.Resources{MilliCPU: rapid.Int64Range(0, 8).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 16).Draw(t, "ram"), Disk: 1}}
+		req := Request{Need: cluster.Resources{
+			MilliCPU: rapid.Int64Range(0, 8).Draw(t, "cpu"), RAM: rapid.Int64Range(1, 16).Draw(t, "ram"), Disk: 1,
+		}}
 		d := Place(s, req)
 		if again := Place(shuffled(s, rapid.Uint64().Draw(t, "seed")), req); !reflect.DeepEqual(d, again) {
 			t.Fatalf("another order, another decision:\n%+v\n%+v", d, again)
@@ -173,8 +181,8 @@ func TestConsolidateProperties(t *testing.T) {
 	})
 }
 
-// TestConsolidateIsExact compares with every possible assignment of all movable containers of hosts that become empty. A
-// plan may do better, because it continues from there.
+// TestConsolidateIsExact compares with every possible assignment of all movable containers of hosts that become empty.
+// A plan may do better, because it continues from there.
 func TestConsolidateIsExact(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSnapshot(t)

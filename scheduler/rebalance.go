@@ -56,7 +56,9 @@ func (r *rebalancing) byPressure() []int {
 			hosts = append(hosts, h)
 		}
 	}
-	slices.SortFunc(hosts, func(x, y int) int { return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.model.byRank(x, y)) })
+	slices.SortFunc(hosts, func(x, y int) int {
+		return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.model.byRank(x, y))
+	})
 	return hosts
 }
 
@@ -103,7 +105,8 @@ const maxOptions = 20
 func (r *rebalancing) best(all []option) []option {
 	all = slices.DeleteFunc(all, func(x option) bool { return x.net < r.snap.minGain() })
 	slices.SortFunc(all, func(x, y option) int {
-		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back), r.model.byRank(x.to, y.to))
+		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back),
+			r.model.byRank(x.to, y.to))
 	})
 	return all[:min(len(all), maxOptions)]
 }
@@ -184,7 +187,8 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 			r.model.Undo(steps)
 			continue
 		}
-		why := fmt.Sprintf("%s and %s swap hosts to reduce the load on %s", r.containers[x.item].Name, r.containers[x.back].Name, r.model.Name(src))
+		why := fmt.Sprintf("%s and %s swap hosts to reduce the load on %s", r.containers[x.item].Name,
+			r.containers[x.back].Name, r.model.Name(src))
 		for k, s := range steps {
 			gain := 0.0
 			if k == len(steps)-1 { // the gain is realized only by the last step

@@ -24,7 +24,9 @@ func TestRebalanceFillsANewHost(t *testing.T) {
 		}
 	}
 	for i := range s.Containers {
-		s.Containers[i].Rules.Constraints = []cluster.Constraint{{Key: cluster.NameKey, Op: cluster.OpNotIn, Values: []string{"host4"}}}
+		s.Containers[i].Rules.Constraints = []cluster.Constraint{
+			{Key: cluster.NameKey, Op: cluster.OpNotIn, Values: []string{"host4"}},
+		}
 	}
 	if none := Rebalance(s, 15); len(none.Moves) != 0 || none.Why == "" {
 		t.Errorf("moves that are not allowed: %s (%s)", targetsOf(none), none.Why)

@@ -136,7 +136,8 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 	best, least := -1, 0.0
 	ok := m.eligibleHosts(it.Rules)
 	for _, h := range hosts {
-		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) || ok != nil && !ok[h] {
+		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) ||
+			ok != nil && !ok[h] {
 			continue
 		}
 		if !m.classAllows(it, h) {
@@ -144,7 +145,8 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 		}
 		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
 		left += m.classPenalty(it, h)
-		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) && m.staysApart(it, h) {
+		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) &&
+			m.staysApart(it, h) {
 			best, least = h, left
 		}
 	}

@@ -108,7 +108,10 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	views := s.sortedHosts()
 	hosts := make([]*cluster.Host, len(views))
 	for i, v := range views {
-		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass, Power: cluster.Power{Method: v.Power}}
+		hosts[i] = &cluster.Host{
+			Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass,
+			Power: cluster.Power{Method: v.Power},
+		}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)
 	for i, v := range views {
@@ -116,14 +119,18 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		m.unavailable[i] = v.unavailable()
 	}
 	m.wasteTable = newWasteTable(m.capacity)
-	cs := slices.SortedFunc(slices.Values(s.Containers), func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
+	cs := slices.SortedFunc(slices.Values(s.Containers),
+		func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
 	for i := range cs {
 		need := cs[i].Need()
 		if cores, raised := s.cores[cs[i].ID]; raised {
 			need.Cores = cores
 		}
 		cs[i].Rules = cs[i].PlacementRules()
-		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HighlyAvailable(), standby: int32(m.Find(cs[i].HA.Standby) + 1)})
+		m.Add(Item{
+			Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HighlyAvailable(),
+			standby: int32(m.Find(cs[i].HA.Standby) + 1),
+		})
 		if h := m.Find(cs[i].Host); h >= 0 {
 			m.Put(i, h)
 			m.items[i].class = s.classRuleOf(&cs[i], hosts[h].CPUClass)
@@ -163,7 +170,8 @@ func (s Snapshot) containersOn(host string) []cluster.Container {
 // and runs out first.
 func largerFirst(a, b cluster.Container) int {
 	x, y := a.Limits, b.Limits
-	return cmp.Or(cmp.Compare(y.RAM, x.RAM), cmp.Compare(y.MilliCPU, x.MilliCPU), cmp.Compare(y.Disk, x.Disk), cmp.Compare(a.ID, b.ID))
+	return cmp.Or(cmp.Compare(y.RAM, x.RAM), cmp.Compare(y.MilliCPU, x.MilliCPU), cmp.Compare(y.Disk, x.Disk),
+		cmp.Compare(a.ID, b.ID))
 }
 
 // autoMoveBlocker returns why an optional plan must not migrate the container now, or "".
@@ -211,7 +219,11 @@ func freeShare(free, capacity cluster.Resources) (share float64, scarcest string
 	for _, r := range []struct {
 		name           string
 		free, capacity int64
-	}{{"memory", free.RAM, capacity.RAM}, {"cpu", free.MilliCPU, capacity.MilliCPU}, {"disk", free.Disk, capacity.Disk}} {
+	}{
+		{"memory", free.RAM, capacity.RAM},
+		{"cpu", free.MilliCPU, capacity.MilliCPU},
+		{"disk", free.Disk, capacity.Disk},
+	} {
 		if r.capacity <= 0 {
 			continue
 		}

@@ -38,7 +38,8 @@ func (p *Placer) PlaceStandby(req StandbyRequest) Decision {
 	if owner >= 0 {
 		need = c.NeedFrom(m.capacity[owner].Cores)
 	}
-	return placeStandby(m, p.views, Request{Need: need, Rules: c.PlacementRules(), Exclude: c.Host, standby: c.HA.Standby}, req)
+	return placeStandby(m, p.views,
+		Request{Need: need, Rules: c.PlacementRules(), Exclude: c.Host, standby: c.HA.Standby}, req)
 }
 
 // placeStandby chooses a host for the standby of the container that req describes. req.Exclude is the owner.

@@ -24,17 +24,24 @@ func newHACluster(t interface{ Fatalf(string, ...any) }, slots int64, zones ...s
 	w := &haCluster{t, state.NewState()}
 	for i, zone := range zones {
 		h := cluster.Host{
-			Name: fmt.Sprint("h", i+1), Address: fmt.Sprintf("10.0.0.%d:1", i+1), Labels: map[string]string{cluster.ZoneLabel: zone},
+			Name: fmt.Sprint("h", i+1), Address: fmt.Sprintf("10.0.0.%d:1", i+1),
+			Labels:   map[string]string{cluster.ZoneLabel: zone},
 			Capacity: cluster.Resources{MilliCPU: 4000, RAM: slots << 30, Disk: 1 << 40},
 		}
 		if i == 0 {
-			w.must(state.InitCluster{Host: h, Settings: cluster.Settings{ID: "c", Pool: "10.1.0.0/16", PoolFirst: "10.1.0.2", PoolLast: "10.1.9.0"}})
+			w.must(state.InitCluster{
+				Host: h, Settings: cluster.Settings{
+					ID: "c", Pool: "10.1.0.0/16", PoolFirst: "10.1.0.2", PoolLast: "10.1.9.0",
+				},
+			})
 			continue
 		}
 		w.must(state.AddToken{Token: cluster.Token{ID: h.Name, Hash: "h", Expires: time.Unix(1, 0)}})
 		w.must(state.AddHost{Host: h, TokenID: h.Name})
 	}
-	w.must(state.PutTemplate{Template: cluster.Template{Name: "deb", Digest: "sha256:" + strings.Repeat("a", 64), Init: []string{"/init"}, Hosts: []string{"h1"}}})
+	w.must(state.PutTemplate{Template: cluster.Template{
+		Name: "deb", Digest: "sha256:" + strings.Repeat("a", 64), Init: []string{"/init"}, Hosts: []string{"h1"},
+	}})
 	return w
 }
 
@@ -54,7 +61,8 @@ func (w *haCluster) snapshot() Snapshot {
 	snap := Snapshot{Policy: w.s.Policy()}
 	for _, h := range w.s.Hosts() {
 		snap.Hosts = append(snap.Hosts, HostView{
-			Name: h.Name, State: h.State, Alive: true, Labels: h.Labels, Power: h.Power.Method, Capacity: w.s.Policy().Offer(h), Reserved: w.s.Reserved(h.Name),
+			Name: h.Name, State: h.State, Alive: true, Labels: h.Labels, Power: h.Power.Method,
+			Capacity: w.s.Policy().Offer(h), Reserved: w.s.Reserved(h.Name),
 		})
 	}
 	for _, c := range w.s.Containers() {
@@ -72,7 +80,9 @@ func haSpec(slots int64, ha bool) cluster.Container {
 }
 
 func (w *haCluster) create(c cluster.Container, host, standby string) *cluster.Container {
-	create := state.CreateContainers{Specs: []cluster.Container{c}, Items: []state.NewContainer{{Host: host, Standby: standby}}}
+	create := state.CreateContainers{
+		Specs: []cluster.Container{c}, Items: []state.NewContainer{{Host: host, Standby: standby}},
+	}
 	return w.must(create).([]state.Created)[0].Container
 }
 
@@ -80,7 +90,9 @@ func (w *haCluster) run(plan Plan) {
 	for _, m := range plan.Moves {
 		c := w.s.Container(m.Container)
 		id := fmt.Sprint(c.ID, "-", c.Generation)
-		w.must(state.BeginMigration{Operation: cluster.Operation{ID: id, Container: c.ID, Generation: c.Generation, From: m.From, Migration: cluster.Migration{To: m.To}}})
+		w.must(state.BeginMigration{Operation: cluster.Operation{
+			ID: id, Container: c.ID, Generation: c.Generation, From: m.From, Migration: cluster.Migration{To: m.To},
+		}})
 		w.must(state.CommitMigration{Operation: id})
 		w.must(state.FinishMigration{Operation: id})
 	}
@@ -103,10 +115,22 @@ func TestPlaceStandby(t *testing.T) {
 		{name: "another zone before free capacity", want: "h4"},
 		{name: "the preferred host", req: StandbyRequest{Prefer: "h3"}, want: "h3"},
 		{name: "another zone before the preferred host", req: StandbyRequest{Prefer: "h2"}, want: "h4"},
-		{name: "the same zone before hosts that a plan empties", req: StandbyRequest{Avoid: []string{"h3", "h4"}}, want: "h2"},
-		{name: "constraints", rules: cluster.Rules{Constraints: []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a"}}}}, want: "h2"},
+		{
+			name: "the same zone before hosts that a plan empties", req: StandbyRequest{Avoid: []string{"h3", "h4"}},
+			want: "h2",
+		},
+		{
+			name: "constraints", rules: cluster.Rules{
+				Constraints: []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a"}}},
+			}, want: "h2",
+		},
 		{name: "it is not counted in its own group", rules: cluster.Rules{Group: "g", MaxPerZone: 1}, want: "h2"},
-		{name: "never the owner", rules: cluster.Rules{Constraints: []cluster.Constraint{{Key: "name", Op: cluster.OpIn, Values: []string{"h1"}}}}},
+		{
+			name: "never the owner",
+			rules: cluster.Rules{
+				Constraints: []cluster.Constraint{{Key: "name", Op: cluster.OpIn, Values: []string{"h1"}}},
+			},
+		},
 	} {
 		w := newHACluster(t, 8, "a", "a", "b", "b")
 		member := haSpec(1, false)
@@ -133,7 +157,8 @@ func TestMigrationAvoidsTheStandbyUnlessNothingElseFits(t *testing.T) {
 	w.create(haSpec(1, false), "h3", "")
 	w.create(haSpec(3, false), "h2", "")
 	plan := Drain(w.snapshot(), "h1")
-	if len(plan.Moves) != 1 || plan.Moves[0].To != "h2" || len(plan.Standbys) != 1 || plan.Standbys[0].To != "" || !strings.Contains(plan.Why, "without a standby") {
+	if len(plan.Moves) != 1 || plan.Moves[0].To != "h2" || len(plan.Standbys) != 1 || plan.Standbys[0].To != "" ||
+		!strings.Contains(plan.Why, "without a standby") {
 		t.Fatalf("when only the standby's reservation is left: %+v", plan)
 	}
 	w.run(plan)
@@ -158,7 +183,8 @@ func TestConsolidateMovesStandbys(t *testing.T) {
 	w.create(haSpec(4, false), "h1", "")
 	w.create(haSpec(4, false), "h2", "")
 	plan := Consolidate(w.snapshot(), 0)
-	if len(plan.Moves) != 0 || len(plan.Standbys) != 1 || plan.Standbys[0].To != "h2" || !slices.Equal(plan.Freed, []string{"h3"}) {
+	if len(plan.Moves) != 0 || len(plan.Standbys) != 1 || plan.Standbys[0].To != "h2" ||
+		!slices.Equal(plan.Freed, []string{"h3"}) {
 		t.Errorf("the plan is %+v", plan)
 	}
 }
@@ -207,7 +233,8 @@ func TestPlansWithStandbys(t *testing.T) {
 			}
 		}
 		for _, c := range w.s.HighlyAvailable() {
-			announced := slices.ContainsFunc(plan.Standbys, func(m cluster.StandbyMove) bool { return m.Container == c.ID && m.To == "" })
+			announced := slices.ContainsFunc(plan.Standbys,
+				func(m cluster.StandbyMove) bool { return m.Container == c.ID && m.To == "" })
 			if c.HA.Standby == "" && (kind != "drain" || !announced) {
 				t.Fatalf("%s has no standby after %+v", c.Ref(), plan)
 			}

@@ -21,7 +21,10 @@ type survival struct {
 // get their targets then.
 func newSurvival(m *Model) *survival {
 	n := len(m.hosts)
-	s := &survival{model: m, targets: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n), lost: make([]int, n)}
+	s := &survival{
+		model: m, targets: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n),
+		lost: make([]int, n),
+	}
 	for h := range m.hosts {
 		if m.unavailable[h] == "" {
 			targets, lost := s.findTargets(h)
@@ -135,7 +138,8 @@ func (s *survival) admit(item int) (found []failover, worse int) {
 		}
 	}
 	delete(ask, int32(host))
-	for _, h := range slices.Sorted(maps.Keys(ask)) { // sorted, because floating-point sums in the model depend on the order
+	// sorted, because floating-point sums in the model depend on the order
+	for _, h := range slices.Sorted(maps.Keys(ask)) {
 		if m.unavailable[h] != "" {
 			continue
 		}

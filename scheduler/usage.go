@@ -82,7 +82,8 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 		if c.Limits.RAM > 0 {
 			use.PeakRAM = min(use.PeakRAM, c.Limits.RAM) // the histogram rounds up
 		}
-		cpu := max(overcommitted(int64(float64(use.Peak)/maxPeakShare), s.Policy.CPUPercent)-int64(c.Limits.MilliCPU), 0)
+		cpu := max(overcommitted(int64(float64(use.Peak)/maxPeakShare), s.Policy.CPUPercent)-int64(c.Limits.MilliCPU),
+			0)
 		ram := max(overcommitted(use.PeakRAM, s.Policy.RAMPercent)-c.Limits.RAM, 0)
 		if cpu == 0 && ram == 0 {
 			continue
@@ -101,6 +102,7 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 func (s Snapshot) overloaded(moves []cluster.Move) bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostView) bool {
 		free := h.Free()
-		return (free.MilliCPU < 0 || free.RAM < 0) && slices.ContainsFunc(moves, func(m cluster.Move) bool { return m.To == h.Name })
+		return (free.MilliCPU < 0 || free.RAM < 0) &&
+			slices.ContainsFunc(moves, func(m cluster.Move) bool { return m.To == h.Name })
 	})
 }

@@ -37,7 +37,8 @@ func TestPlaceConsidersMeasuredUse(t *testing.T) {
 		"busy, but it fits":      {big, 4000, "host1"},
 		"busy, but much emptier": {res(3, 1, 1), 1200, "host1"},
 	} {
-		s := measured(snapshot(two, ct(101, "a", "host1", small), ct(102, "b", "host2", c.other)), map[int]int64{101: c.use})
+		s := measured(snapshot(two, ct(101, "a", "host1", small), ct(102, "b", "host2", c.other)),
+			map[int]int64{101: c.use})
 		d := Place(s, Request{Need: small})
 		if d.Host != c.want {
 			t.Errorf("%s: it goes to %s: %s", name, d.Host, d.Why)
@@ -65,7 +66,8 @@ func TestRebalanceEvensMeasuredUse(t *testing.T) {
 	if len(p.Moves) == 0 || now.Hosts[0].Use != 2000 || now.Hosts[1].Use != 2000 {
 		t.Errorf("hosts use %d and %d after %s (%s)", now.Hosts[0].Use, now.Hosts[1].Use, targetsOf(p), p.Why)
 	}
-	if why := p.Moves[0].Why; !strings.Contains(why, "100% of its cores are busy") && !strings.Contains(why, "swap hosts") {
+	if why := p.Moves[0].Why; !strings.Contains(why, "100% of its cores are busy") &&
+		!strings.Contains(why, "swap hosts") {
 		t.Errorf("the reason says nothing of the use: %s", why)
 	}
 	if again := Rebalance(now, 10); len(again.Moves) > 0 {
@@ -123,7 +125,8 @@ func TestBurstsCauseNoMigrations(t *testing.T) {
 
 // Busy containers are not consolidated just because their reservations are small.
 func TestConsolidateLeavesBusyContainersApart(t *testing.T) {
-	s := snapshot(three, ct(101, "a", "host1", res(0.5, 1, 1)), ct(102, "b", "host2", res(0.5, 1, 1)), ct(103, "c", "host3", res(0.5, 1, 1)))
+	s := snapshot(three, ct(101, "a", "host1", res(0.5, 1, 1)), ct(102, "b", "host2", res(0.5, 1, 1)),
+		ct(103, "c", "host3", res(0.5, 1, 1)))
 	if p := Consolidate(measured(s, nil), 0); len(p.Freed) != 2 {
 		t.Errorf("idle ones: %s (%s)", targetsOf(p), p.Why)
 	}

@@ -131,7 +131,8 @@ func (w *wasteTable) fillers() []filler {
 			continue
 		}
 		fs = append(fs, filler{
-			int(math.Ceil(float64(s.cpu)*w.cpu - 1e-6)), int(max(math.Ceil(float64(s.ram)*w.ram-ramSlack), 0)), float32(price),
+			int(math.Ceil(float64(s.cpu)*w.cpu - 1e-6)), int(max(math.Ceil(float64(s.ram)*w.ram-ramSlack), 0)),
+			float32(price),
 		})
 	}
 	slices.SortFunc(fs, func(a, b filler) int {
@@ -143,7 +144,8 @@ func (w *wasteTable) fillers() []filler {
 // rebuild fills the table by dynamic programming, smallest cell first. The waste of a cell is all its capacity, or
 // the lowest waste that remains after adding one filler. demand and offer are those of the hosts in use.
 func (w *wasteTable) rebuild(demand, offer cluster.Resources) {
-	cpu, ram := float64(demand.MilliCPU+1)/float64(max(offer.MilliCPU, 1)), float64(demand.RAM+1)/float64(max(offer.RAM, 1))
+	cpu, ram := float64(demand.MilliCPU+1)/float64(max(offer.MilliCPU, 1)),
+		float64(demand.RAM+1)/float64(max(offer.RAM, 1))
 	w.cpuWeight, w.stale = 1/(1+math.Pow(ram/cpu, scarcityExponent)), false
 	if w.table == nil {
 		w.table = make([]float32, (cpuCells+1)*(ramCells+1))

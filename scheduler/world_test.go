@@ -25,7 +25,8 @@ type world struct {
 
 func newWorld(s Snapshot) *world {
 	w := &world{
-		snap: s, hosts: map[string]*HostView{}, containers: map[int]*cluster.Container{}, at: map[int]string{}, coming: map[int]string{}, lost: map[int]string{},
+		snap: s, hosts: map[string]*HostView{}, containers: map[int]*cluster.Container{}, at: map[int]string{},
+		coming: map[int]string{}, lost: map[int]string{},
 		foreign: map[string]cluster.Resources{},
 	}
 	for _, h := range s.Hosts {
@@ -81,7 +82,8 @@ func (w *world) excess() map[string]int64 {
 					}
 				}
 				from := w.hosts[cmp.Or(w.lost[id], w.at[id])]
-				over(fmt.Sprintf("%s is on %s, where cores are lacking", c.Name, name), min(int64(c.Limits.MilliCPU), from.Capacity.Cores)-h.Capacity.Cores)
+				over(fmt.Sprintf("%s is on %s, where cores are lacking", c.Name, name),
+					min(int64(c.Limits.MilliCPU), from.Capacity.Cores)-h.Capacity.Cores)
 				if c.Rules.Pinned != "" && c.Rules.Pinned != name {
 					over(fmt.Sprintf("%s is on %s and pinned to %s", c.Name, name, c.Rules.Pinned), 1)
 				}
@@ -148,7 +150,8 @@ func (w *world) survivable(withoutEmpty bool, drained string) map[string]bool {
 			w.at[id], w.lost[id] = "", name
 		}
 		out[name] = w.rehome(protected, func(h HostView) bool {
-			return h.Name != name && h.Name != drained && h.Alive && h.State == cluster.HostActive && (used[h.Name] || !withoutEmpty)
+			return h.Name != name && h.Name != drained && h.Alive && h.State == cluster.HostActive &&
+				(used[h.Name] || !withoutEmpty)
 		})
 		for _, id := range dead {
 			w.at[id] = name
@@ -200,7 +203,10 @@ func worse(before, now map[string]int64) string {
 // drawSnapshotWithRules draws a cluster with rules of every kind, some of them broken already.
 func drawSnapshotWithRules(t *rapid.T) Snapshot {
 	some := func(name string, n int) bool { return rapid.IntRange(0, n).Draw(t, name) == 0 }
-	s := Snapshot{Now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), LastMoves: map[int]*cluster.MoveResult{}, Uses: map[int]Use{}, Seed: uint64(rapid.IntRange(0, 3).Draw(t, "seed"))}
+	s := Snapshot{
+		Now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), LastMoves: map[int]*cluster.MoveResult{},
+		Uses: map[int]Use{}, Seed: uint64(rapid.IntRange(0, 3).Draw(t, "seed")),
+	}
 	s.Policy = cluster.Policy{
 		Placement: rapid.SampledFrom(cluster.Placements()).Draw(t, "placement"), Survive: some("survive", 1),
 		RAMPercent: rapid.SampledFrom([]int64{0, 150}).Draw(t, "overcommit"),
@@ -208,9 +214,17 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 	names := []string{"host1", "host2", "host3", "host4", "host5"}[:rapid.IntRange(1, 5).Draw(t, "hosts")]
 	id := 100
 	for _, name := range names {
-		host := cluster.Host{Name: name, Capacity: cluster.Resources{MilliCPU: rapid.Int64Range(4, 10).Draw(t, "cpu"), RAM: 100 * rapid.Int64Range(4, 16).Draw(t, "ram"), Disk: 20}}
+		host := cluster.Host{
+			Name: name, Capacity: cluster.Resources{
+				MilliCPU: rapid.Int64Range(4, 10).Draw(t, "cpu"), RAM: 100 * rapid.Int64Range(4, 16).Draw(t, "ram"),
+				Disk: 20,
+			},
+		}
 		host.MaxContainers = rapid.Int64Range(0, 6).Draw(t, "most")
-		h := HostView{Name: name, State: cluster.HostActive, Alive: !some("dead", 9), Labels: map[string]string{}, Capacity: s.Policy.Offer(&host)}
+		h := HostView{
+			Name: name, State: cluster.HostActive, Alive: !some("dead", 9), Labels: map[string]string{},
+			Capacity: s.Policy.Offer(&host),
+		}
 		h.Capacity.Cores = rapid.Int64Range(1, 3).Draw(t, "cores") // cores are overcommitted
 		if zone := rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "zone"); zone != "" {
 			h.Labels["zone"] = zone
@@ -231,11 +245,17 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 			s.Containers = append(s.Containers, c)
 			if some("measured", 1) {
 				mean := rapid.Int64Range(0, 4).Draw(t, "use")
-				s.Uses[c.ID] = Use{Mean: mean, Peak: mean + rapid.Int64Range(0, 2).Draw(t, "peak"), PeakRAM: 100 * rapid.Int64Range(0, 6).Draw(t, "memory")}
+				s.Uses[c.ID] = Use{
+					Mean: mean, Peak: mean + rapid.Int64Range(0, 2).Draw(t, "peak"),
+					PeakRAM: 100 * rapid.Int64Range(0, 6).Draw(t, "memory"),
+				}
 				h.Use += mean
 			}
 			if some("migrated", 2) {
-				s.LastMoves[c.ID] = &cluster.MoveResult{DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
+				s.LastMoves[c.ID] = &cluster.MoveResult{
+					DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000,
+					Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2,
+				}
 			}
 		}
 		s.Hosts = append(s.Hosts, h)
@@ -246,9 +266,12 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 func drawContainer(t *rapid.T, id int, host string, hosts []string) cluster.Container {
 	some := func(name string, n int) bool { return rapid.IntRange(0, n).Draw(t, name) == 0 }
 	c := ct(id, fmt.Sprintf("ct%d", id), host, cluster.Resources{
-		MilliCPU: rapid.Int64Range(0, 3).Draw(t, "c"), RAM: 100 * rapid.Int64Range(1, 6).Draw(t, "r"), Disk: rapid.Int64Range(0, 6).Draw(t, "d"),
+		MilliCPU: rapid.Int64Range(0, 3).Draw(t, "c"), RAM: 100 * rapid.Int64Range(1, 6).Draw(t, "r"),
+		Disk: rapid.Int64Range(0, 6).Draw(t, "d"),
 	})
-	c.State = rapid.SampledFrom([]cluster.ContainerState{cluster.Running, cluster.Running, cluster.Running, cluster.Stopped, cluster.Suspended}).Draw(t, "state")
+	c.State = rapid.SampledFrom([]cluster.ContainerState{
+		cluster.Running, cluster.Running, cluster.Running, cluster.Stopped, cluster.Suspended,
+	}).Draw(t, "state")
 	r := &c.Rules
 	r.Priority = rapid.SampledFrom([]int{0, 0, 5, -1}).Draw(t, "priority")
 	if some("group", 1) {
@@ -257,11 +280,16 @@ func drawContainer(t *rapid.T, id int, host string, hosts []string) cluster.Cont
 	}
 	if some("constraint", 4) {
 		r.Constraints = []cluster.Constraint{rapid.SampledFrom([]cluster.Constraint{
-			{Key: "zone", Op: cluster.OpIn, Values: []string{"a"}}, {Key: "zone", Op: cluster.OpNotIn, Values: []string{"b"}}, {Key: "ssd", Op: cluster.OpExists},
+			{Key: "zone", Op: cluster.OpIn, Values: []string{"a"}},
+			{Key: "zone", Op: cluster.OpNotIn, Values: []string{"b"}},
+			{Key: "ssd", Op: cluster.OpExists},
 		}).Draw(t, "which")}
 	}
 	if some("affinity", 4) {
-		r.Affinities = []cluster.Affinity{{Constraint: cluster.Constraint{Key: cluster.GroupKey, Op: cluster.OpIn, Values: []string{"web"}}, Weight: rapid.SampledFrom([]int{-60, 60}).Draw(t, "weight")}}
+		r.Affinities = []cluster.Affinity{{
+			Constraint: cluster.Constraint{Key: cluster.GroupKey, Op: cluster.OpIn, Values: []string{"web"}},
+			Weight:     rapid.SampledFrom([]int{-60, 60}).Draw(t, "weight"),
+		}}
 	}
 	r.Policy = rapid.SampledFrom([]cluster.Placement{"", "", cluster.Pack, cluster.Balanced}).Draw(t, "policy")
 	r.Stay = some("stay", 9)

@@ -4,8 +4,8 @@
 //
 // [NewCluster] starts hosts with the default options. For other options, fill in a [Cluster] and call [Cluster.Grow].
 // A [Host] is a client of its own agent. [Host.As] calls it as a remote user, and [Host.Replicate] creates a container
-// with a standby. Helpers that return no error fail the test, and everything stops when the test ends. Set VZ_TEST_LOG=1
-// to see the logs of the agents.
+// with a standby. Helpers that return no error fail the test, and everything stops when the test ends. Set
+// VZ_TEST_LOG=1 to see the logs of the agents.
 //
 // The one rule for callers: import it only from an external test package (package x_test), because it imports the
 // whole agent.
@@ -33,8 +33,8 @@ import (
 	"github.com/vzcluster/vzcluster/migrate"
 )
 
-// Cluster is a few hosts on the loopback interface. T must be set. The other exported fields, except Hosts, are options.
-// An agent reads them when it starts.
+// Cluster is a few hosts on the loopback interface. T must be set. The other exported fields, except Hosts, are
+// options. An agent reads them when it starts.
 type Cluster struct {
 	T     *testing.T
 	Hosts []*Host // in the order of AddHost
@@ -102,7 +102,8 @@ func (l *Cluster) Grow(n int) {
 	_, err := first.Init(t.Context(), api.InitRequest{})
 	Must(t, err)
 	for _, h := range l.Hosts[1:] {
-		_, err := h.Join(t.Context(), api.JoinRequest{Address: first.Config.Advertise, Token: first.JoinToken(time.Hour)})
+		_, err := h.Join(t.Context(),
+			api.JoinRequest{Address: first.Config.Advertise, Token: first.JoinToken(time.Hour)})
 		Must(t, err)
 	}
 	_, err = first.PutTemplate(t.Context(), "tiny", nil, strings.NewReader("a tiny root"))
@@ -123,7 +124,10 @@ func (l *Cluster) AddHost(name string) *Host {
 	cfg.Network.Pool = "10.77.0.0/16"
 	cfg.Capacity = config.Capacity{CPUs: 4, RAM: config.Size(cmp.Or(l.RAM, 1<<30)), Disk: 10 << 30}
 	cfg.HooksDir = cmp.Or(l.HooksDir, cfg.HooksDir)
-	h := &Host{T: t, Cluster: l, Config: cfg, Engine: NewEngine(cfg.ContainersDir()), Images: &Templates{blobs: map[string][]byte{}}}
+	h := &Host{
+		T: t, Cluster: l, Config: cfg, Engine: NewEngine(cfg.ContainersDir()),
+		Images: &Templates{blobs: map[string][]byte{}},
+	}
 	l.engines.Store(name, h.Engine)
 	l.Hosts = append(l.Hosts, h)
 	t.Cleanup(h.Stop)
@@ -226,7 +230,8 @@ var loopbackClaim = sync.OnceValue(func() net.Listener {
 	panic(fmt.Errorf("failed to reserve loopback addresses: %w", err))
 })
 
-// UniqueAddress returns an unused loopback address with a port. A free port on 127.0.0.1 could be taken before it is used.
+// UniqueAddress returns an unused loopback address with a port. A free port on 127.0.0.1 could be taken before it is
+// used.
 func UniqueAddress() string {
 	n := addresses.Add(1)
 	return fmt.Sprintf("127.%d.%d.%d:7443", loopbackClaim().Addr().(*net.TCPAddr).IP.To4()[1], n>>8, n&255)

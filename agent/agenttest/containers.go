@@ -13,15 +13,21 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Request returns the request for count stopped containers of the template "tiny". A count of 0 means one without a suffix.
+// Request returns the request for count stopped containers of the template "tiny". A count of 0 means one without a
+// suffix.
 func Request(name string, count int, ram int64) api.CreateRequest {
-	return api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Name: name, Limits: cluster.Limits{RAM: ram}}, Count: count}
+	return api.CreateRequest{
+		Spec: cluster.Spec{Template: "tiny", Name: name, Limits: cluster.Limits{RAM: ram}}, Count: count,
+	}
 }
 
 // Run creates a container of the template "tiny" on any host, and checks that it runs.
 func (h *Host) Run(name string, ram int64) api.Container {
 	h.T.Helper()
-	c, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Start: true})
+	c, err := h.Create(h.T.Context(),
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Start: true,
+		})
 	Must(h.T, err)
 	if c.State != cluster.Running {
 		h.T.Fatalf("container %s is %s (%s), want running", name, c.State, c.Detail)
@@ -36,7 +42,11 @@ func (h *Host) RunOn(host, name string, ram int64) {
 		if c, err := h.Container(h.T.Context(), name); err == nil && c.State == cluster.Running {
 			return nil
 		}
-		_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host, Start: true})
+		_, err := h.Create(h.T.Context(),
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host,
+				Start: true,
+			})
 		return err
 	})
 }
@@ -44,13 +54,18 @@ func (h *Host) RunOn(host, name string, ram int64) {
 // RunHere runs a container on h with the given settings, and waits until h's replica has them.
 func (h *Host) RunHere(name string, set api.SetRequest) api.Container {
 	h.T.Helper()
-	Eventually(h.T, "the leader sees "+h.Config.Name, func() error { // a restarted agent is ready before gossip announces it
+	// A restarted agent is ready before gossip announces it.
+	Eventually(h.T, "the leader sees "+h.Config.Name, func() error {
 		if peers := h.Cluster.Leader().Node().Services.Peers; !peers.Healthy(h.Config.Name) {
 			return errors.New("it is " + peers.Condition(h.Config.Name))
 		}
 		return nil
 	})
-	_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Host: h.Config.Name, Start: true})
+	_, err := h.Create(h.T.Context(),
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}},
+			Host: h.Config.Name, Start: true,
+		})
 	Must(h.T, err)
 	c, err := h.Set(h.T.Context(), name, set)
 	Must(h.T, err)
@@ -96,7 +111,8 @@ func (h *Host) WaitForState(name string, state cluster.ContainerState, restarted
 	var c api.Container
 	Eventually(h.T, name, func() (err error) {
 		c, err = h.Container(h.T.Context(), name)
-		if err == nil && (c.State != state || c.Restarted != restarted || h.Engine.Runs(c.ID) != (state == cluster.Running)) {
+		if err == nil && (c.State != state || c.Restarted != restarted ||
+			h.Engine.Runs(c.ID) != (state == cluster.Running)) {
 			err = fmt.Errorf("it is %s (%s), was restarted %d times", c.State, c.Detail, c.Restarted)
 		}
 		return err
@@ -122,7 +138,8 @@ func (h *Host) WantEvent(kind cluster.EventType, says ...string) {
 	Eventually(h.T, "the event "+string(kind), func() error {
 		events, err := h.Events(h.T.Context(), api.EventQuery{})
 		if !slices.ContainsFunc(events, func(e api.Event) bool {
-			return e.Type == kind && !slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(e.Detail, s) })
+			return e.Type == kind &&
+				!slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(e.Detail, s) })
 		}) {
 			return errors.Join(err, fmt.Errorf("there are only %+v", events))
 		}
@@ -151,7 +168,8 @@ func (h *Host) RunWithData(name string) api.Container {
 // DataDirs returns the directories of a container's layer and first volume.
 func (h *Host) DataDirs(c *api.Container) []string {
 	return []string{
-		filepath.Join(h.Engine.Dir, fmt.Sprint(c.ID), "layer"), filepath.Join(h.Engine.Dir, "volumes", c.Mounts[0].Source),
+		filepath.Join(h.Engine.Dir, fmt.Sprint(c.ID), "layer"),
+		filepath.Join(h.Engine.Dir, "volumes", c.Mounts[0].Source),
 	}
 }
 
@@ -172,7 +190,8 @@ func (h *Host) WantOrphans(names ...string) (found []api.Orphan) {
 		list, err := h.Orphans(h.T.Context())
 		found = list.Orphans
 		slices.SortFunc(found, func(a, b api.Orphan) int { return strings.Compare(a.Name, b.Name) })
-		if err == nil && !slices.EqualFunc(found, names, func(o api.Orphan, name string) bool { return o.Name == name }) {
+		if err == nil && !slices.EqualFunc(found, names,
+			func(o api.Orphan, name string) bool { return o.Name == name }) {
 			err = fmt.Errorf("got %+v, want %v", list, names)
 		}
 		return err

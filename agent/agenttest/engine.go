@@ -420,7 +420,8 @@ func (e *Engine) Processes(int) (found []runtime.ProcessInfo, err error) {
 func (e *Engine) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error) {
 	ids, err := e.List()
 	e.With(func(e *Engine) {
-		if i := slices.IndexFunc(e.ProcessList, func(p runtime.ProcessInfo) bool { return p.PID == pid }); i >= 0 && len(ids) > 0 {
+		if i := slices.IndexFunc(e.ProcessList,
+			func(p runtime.ProcessInfo) bool { return p.PID == pid }); i >= 0 && len(ids) > 0 {
 			id, p = slices.Min(ids), e.ProcessList[i]
 		}
 	})

@@ -75,8 +75,8 @@ func (e *Engine) Sends(id int) bool {
 	return e.Runs(id) && (!leased || runtime.BootTime() < expiry)
 }
 
-// IfWritable calls write if a container can write to its disks: it runs, is not fenced, and its disks work. The engine is
-// locked meanwhile.
+// IfWritable calls write if a container can write to its disks: it runs, is not fenced, and its disks work. The engine
+// is locked meanwhile.
 func (e *Engine) IfWritable(id int, write func()) {
 	e.with(id, func(c *fakeContainer) {
 		expiry, leased := e.fence.expiry[id]

@@ -46,10 +46,12 @@ type Host struct {
 func (h *Host) deps() agent.Deps {
 	l, name := h.Cluster, h.Config.Name
 	migrations := fakeMigrator{
-		engines: &l.engines, fail: l.OnMigration, targetBlockers: l.TargetBlockers, sourceBlockers: l.SourceBlockers, mover: l.Mover,
+		engines: &l.engines, fail: l.OnMigration, targetBlockers: l.TargetBlockers, sourceBlockers: l.SourceBlockers,
+		mover: l.Mover,
 	}
 	deps := agent.Deps{
-		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test", CPUClass: l.CPUClasses[name],
+		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test",
+		CPUClass: l.CPUClasses[name],
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := migrations
 			f.a = a
@@ -57,12 +59,14 @@ func (h *Host) deps() agent.Deps {
 		},
 	}
 	if os.Getenv("VZ_TEST_LOG") != "" {
-		deps.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("test", h.T.Name())
+		deps.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("test",
+			h.T.Name())
 	}
 	if !l.RealTiming {
 		deps.Raft.HeartbeatTimeout = 600 * time.Millisecond
 		deps.Timing = config.Timing{
-			Quorum: 4 * time.Second, Stale: time.Second, DeadHost: cmp.Or(l.DeadHost, time.Second), Retry: 20 * time.Millisecond,
+			Quorum: 4 * time.Second, Stale: time.Second, DeadHost: cmp.Or(l.DeadHost, time.Second),
+			Retry:   20 * time.Millisecond,
 			Restart: cmp.Or(l.RestartDelay, time.Hour), Survey: cmp.Or(l.PreflightInterval, 120*time.Millisecond),
 		}
 	}
@@ -178,7 +182,8 @@ func (h *Host) WaitUntilLeft() {
 	}
 }
 
-// RunRecovery recovers the cluster on this host, and restarts its agent. Keep names the hosts that are down but not lost.
+// RunRecovery recovers the cluster on this host, and restarts its agent. Keep names the hosts that are down but not
+// lost.
 func (h *Host) RunRecovery(keep ...string) api.RecoverPlan {
 	h.T.Helper()
 	p, err := h.Recover(h.T.Context(), api.RecoverRequest{DryRun: true, Keep: keep})
@@ -200,7 +205,9 @@ func (h *Host) Node() *agent.Components {
 // Automation returns the automation duty as a new term would start it, so that a test can tick it with its own clock.
 func (h *Host) Automation() *plans.Automation {
 	s := h.Node().Services
-	return &plans.Automation{Store: s.Store, Peers: s.Peers, Placement: s.Placement, Power: s.Power, Standbys: s.Standbys, Timing: s.Timing}
+	return &plans.Automation{
+		Store: s.Store, Peers: s.Peers, Placement: s.Placement, Power: s.Power, Standbys: s.Standbys, Timing: s.Timing,
+	}
 }
 
 // DataPath returns a path below the agent's data directory.

@@ -17,7 +17,8 @@ import (
 
 // Mover replaces the migrations of a Cluster.
 type Mover interface {
-	// Migrate runs on the source. It also gets the unfinished migrations of a former agent, and must finish or abort each.
+	// Migrate runs on the source. It also gets the unfinished migrations of a former agent, and must finish or abort
+	// each.
 	Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation)
 	// CachedOn lists the layers that migrations have left on a host.
 	CachedOn(host string) []api.CachedLayer
@@ -49,7 +50,8 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 	for {
 		changed, s := f.a.Changed(), f.a.State()
 		for _, op := range s.Operations() {
-			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.mover != nil && !op.Final()) && op.From == f.a.Config.Name && !begun[op.ID] {
+			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.mover != nil && !op.Final()) &&
+				op.From == f.a.Config.Name && !begun[op.ID] {
 				begun[op.ID] = true
 				all.Go(func() { f.migrate(ctx, op) })
 			}
@@ -89,7 +91,8 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 		_ = to.Start(ctx, spec)
 	}
 	_, _ = f.a.Store.Commit(ctx, state.FinishMigration{
-		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
+		Operation: op.ID, At: time.Now(),
+		Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
 	})
 }
 
@@ -128,7 +131,10 @@ func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 }
 
 func (f *fakeMigrator) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
-	return migrate.SourceInfo{Version: migrate.Version, Host: f.a.Config.Name, Live: live, Need: runtime.Requirements{Capacity: runtime.Capacity{RAM: int64(id)}}}, nil
+	return migrate.SourceInfo{
+		Version: migrate.Version, Host: f.a.Config.Name, Live: live,
+		Need: runtime.Requirements{Capacity: runtime.Capacity{RAM: int64(id)}},
+	}, nil
 }
 
 // CheckTarget accepts every container unless targetBlockers is set.

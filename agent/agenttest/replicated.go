@@ -27,7 +27,8 @@ type Replicated struct {
 func (h *Host) Replicate(name string, rpo time.Duration) Replicated {
 	h.T.Helper()
 	r, ms := Replicated{T: h.T, ID: h.RunWithData(name).ID, Owner: h}, rpo.Milliseconds()
-	_, err := h.Cluster.Leader().Node().Store.Commit(h.T.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(ms)}})
+	_, err := h.Cluster.Leader().Node().Store.Commit(h.T.Context(),
+		state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(ms)}})
 	Must(h.T, err)
 	r.WaitFor("the standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
 	r.Standby = h.Cluster.Host(r.Record().HA.Standby)
@@ -125,7 +126,8 @@ func (r Replicated) Sync(text string) {
 func (r Replicated) Jam() (undo func()) {
 	names := []string{filepath.Join(r.Copy().Dir, "journal.part"), filepath.Join(r.Copy().Dir, "probe")}
 	for _, name := range names {
-		Eventually(r.T, "no sync is being received", func() error { return os.MkdirAll(filepath.Join(name, "jam"), 0o700) })
+		Eventually(r.T, "no sync is being received",
+			func() error { return os.MkdirAll(filepath.Join(name, "jam"), 0o700) })
 	}
 	return func() { Must(r.T, errors.Join(os.RemoveAll(names[0]), os.RemoveAll(names[1]))) }
 }
@@ -141,9 +143,11 @@ func (r Replicated) WaitForTakeover() Replicated {
 	r.T.Helper()
 	WaitUntil(r.T, "it runs on the standby", func() bool { return r.Standby.Engine.Runs(r.ID) })
 	if r.Owner.Engine.Sends(r.ID) {
-		r.T.Errorf("container %d runs on %s while its fence on %s is open", r.ID, r.Standby.Config.Name, r.Owner.Config.Name)
+		r.T.Errorf("container %d runs on %s while its fence on %s is open", r.ID, r.Standby.Config.Name,
+			r.Owner.Config.Name)
 	}
 	r.Owner, r.Standby = r.Standby, r.Owner
-	r.WaitFor("it is reported as running", func(c *cluster.Container) bool { return c.State == cluster.Running && c.Host == r.Owner.Config.Name })
+	r.WaitFor("it is reported as running",
+		func(c *cluster.Container) bool { return c.State == cluster.Running && c.Host == r.Owner.Config.Name })
 	return r
 }

@@ -35,7 +35,8 @@ func (e *Engine) SaveMemory(_ context.Context, spec runtime.Spec, images string)
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Mkdir(images, 0o755), os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
+	return errors.Join(os.Mkdir(images, 0o755),
+		os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
 }
 
 // at passes a step at which a test may inject a fault.
@@ -167,7 +168,8 @@ func (e *Engine) receive(s *state.State, op *cluster.Operation, from *Engine) (e
 	err = errors.Join(err, e.CreateData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
 	for i, image := range from.ImagePaths(c.ID, op.Volumes) {
 		if version, absent := os.ReadFile(filepath.Join(filepath.Dir(image), "version")); absent == nil {
-			err = errors.Join(err, os.WriteFile(filepath.Join(filepath.Dir(e.ImagePaths(c.ID, op.Volumes)[i]), "version"), version, 0o600))
+			err = errors.Join(err,
+				os.WriteFile(filepath.Join(filepath.Dir(e.ImagePaths(c.ID, op.Volumes)[i]), "version"), version, 0o600))
 		}
 	}
 	return err

@@ -22,7 +22,9 @@ type User struct {
 
 // As returns a caller of this host with an API token, which may be empty.
 func (h *Host) As(token string) *User {
-	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}}}
+	transport := &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}},
+	}
 	h.T.Cleanup(transport.CloseIdleConnections)
 	return &User{h.T, "https://" + h.Config.Advertise, token, http.Header{}, &http.Client{Transport: transport}}
 }

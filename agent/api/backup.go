@@ -12,7 +12,8 @@ type BackupTarget struct {
 	URL        string    `json:"url,omitempty"`        // hidden from the users of a project
 	Repository string    `json:"repository,omitempty"` // restic's ID of the repository
 	Created    time.Time `json:"created"`
-	Damaged    time.Time `json:"damaged,omitzero"` // when a verification found damage; the target then refuses new backups
+	// when a verification found damage; the target then refuses new backups
+	Damaged time.Time `json:"damaged,omitzero"`
 
 	// The remaining fields are set only in the response that adds the target.
 	Password string   `json:"password,omitempty"` // if it was generated; it is never shown again
@@ -28,15 +29,18 @@ func NewBackupTarget(t *cluster.BackupTarget) BackupTarget {
 // BackupTargetRequest adds a target, and creates its repository if there is none. For an existing target with the same
 // repository, it replaces the URL and the credentials.
 type BackupTargetRequest struct {
-	Name       string `json:"name"`
-	URL        string `json:"url"`                   // an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET
-	Password   string `json:"password,omitempty"`    // of the repository; empty: generate one for a new repository
-	AccessKey  string `json:"access_key,omitempty"`  // S3
-	SecretKey  string `json:"secret_key,omitempty"`  // S3
-	Region     string `json:"region,omitempty"`      // S3
-	CACert     string `json:"ca_cert,omitempty"`     // S3: PEM of a private CA
-	SSHKey     string `json:"ssh_key,omitempty"`     // SFTP: private key without a passphrase; empty: root's keys on each host
-	KnownHosts string `json:"known_hosts,omitempty"` // SFTP: lines of a known_hosts file; empty: root's file on each host
+	Name string `json:"name"`
+	// an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET
+	URL       string `json:"url"`
+	Password  string `json:"password,omitempty"`   // of the repository; empty: generate one for a new repository
+	AccessKey string `json:"access_key,omitempty"` // S3
+	SecretKey string `json:"secret_key,omitempty"` // S3
+	Region    string `json:"region,omitempty"`     // S3
+	CACert    string `json:"ca_cert,omitempty"`    // S3: PEM of a private CA
+	// SFTP: private key without a passphrase; empty: root's keys on each host
+	SSHKey string `json:"ssh_key,omitempty"`
+	// SFTP: lines of a known_hosts file; empty: root's file on each host
+	KnownHosts string `json:"known_hosts,omitempty"`
 }
 
 // Backup describes a complete backup in a repository.
@@ -72,8 +76,9 @@ type BackupRequest struct {
 	Target     string   `json:"target,omitempty"`     // empty: the only target
 	Containers []string `json:"containers,omitempty"` // names or CTIDs
 	Labels     []string `json:"labels,omitempty"`     // KEY or KEY=VALUE; all must match
-	All        bool     `json:"all,omitempty"`        // all containers; unless a project is selected, also the cluster's state
-	Cluster    bool     `json:"cluster,omitempty"`    // the cluster's state
+	// all containers; unless a project is selected, also the cluster's state
+	All     bool `json:"all,omitempty"`
+	Cluster bool `json:"cluster,omitempty"` // the cluster's state
 }
 
 // BackupRemoveRequest deletes backups of one target. Nothing is deleted if one of them does not exist.
@@ -94,8 +99,8 @@ type BackupRestoreRequest struct {
 	cluster.RestoreOptions
 }
 
-// ClusterRestoreRequest restores a cluster's state, and the newest backup of each of its containers that was made before
-// the next backup of that state. What exists already stays unchanged, so the request can be repeated.
+// ClusterRestoreRequest restores a cluster's state, and the newest backup of each of its containers that was made
+// before the next backup of that state. What exists already stays unchanged, so the request can be repeated.
 type ClusterRestoreRequest struct {
 	Target string `json:"target,omitempty"` // empty: the only target
 	ID     string `json:"id,omitempty"`     // of a backup of kind cluster; empty: the newest
@@ -124,18 +129,21 @@ type BackupSchedule struct {
 func NewBackupSchedule(p *cluster.BackupSchedule) BackupSchedule {
 	st := p.Status
 	return BackupSchedule{
-		Name: p.Name, Target: p.Target, Project: p.Selector.Project, Labels: p.Selector.Labels, EveryMS: p.EveryMS, At: p.At, Keep: p.Keep,
-		Created: p.Created, Next: p.Next(), Started: st.Started, Operation: st.Operation, Succeeded: st.Succeeded, Error: st.Error, Overdue: st.Overdue,
+		Name: p.Name, Target: p.Target, Project: p.Selector.Project, Labels: p.Selector.Labels, EveryMS: p.EveryMS,
+		At: p.At, Keep: p.Keep,
+		Created: p.Created, Next: p.Next(), Started: st.Started, Operation: st.Operation, Succeeded: st.Succeeded,
+		Error: st.Error, Overdue: st.Overdue,
 	}
 }
 
 // BackupScheduleRequest creates a schedule. Each run backs up the cluster's state and the containers that match then.
 type BackupScheduleRequest struct {
-	Name    string            `json:"name"`
-	Target  string            `json:"target,omitempty"`   // empty: the only target
-	Project string            `json:"project,omitempty"`  // empty: the selected project, or else all projects
-	Labels  []string          `json:"labels,omitempty"`   // KEY or KEY=VALUE; all must match
-	EveryMS int64             `json:"every_ms,omitempty"` // 0: one day
-	At      string            `json:"at,omitempty"`       // HH:MM in UTC that the runs are aligned to; empty: the first starts at once
-	Keep    cluster.Retention `json:"keep,omitzero"`      // zero: keep all backups
+	Name    string   `json:"name"`
+	Target  string   `json:"target,omitempty"`   // empty: the only target
+	Project string   `json:"project,omitempty"`  // empty: the selected project, or else all projects
+	Labels  []string `json:"labels,omitempty"`   // KEY or KEY=VALUE; all must match
+	EveryMS int64    `json:"every_ms,omitempty"` // 0: one day
+	// HH:MM in UTC that the runs are aligned to; empty: the first starts at once
+	At   string            `json:"at,omitempty"`
+	Keep cluster.Retention `json:"keep,omitzero"` // zero: keep all backups
 }

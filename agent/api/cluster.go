@@ -9,12 +9,13 @@ const HeaderStale = "X-Stale"
 
 // Status is an overview of the cluster.
 type Status struct {
-	Host       string      `json:"host"`   // the host that was asked
-	Joined     bool        `json:"joined"` // whether that host belongs to a cluster
-	Leader     string      `json:"leader"` // empty if no leader is known
-	Quorum     bool        `json:"quorum"`
-	Stale      bool        `json:"stale,omitempty"` // this is the last known state of Host, which may be out of date
-	Full       []string    `json:"full,omitempty"`  // voters whose full disks block writes; with a quorum, only writes that free space succeed
+	Host   string `json:"host"`   // the host that was asked
+	Joined bool   `json:"joined"` // whether that host belongs to a cluster
+	Leader string `json:"leader"` // empty if no leader is known
+	Quorum bool   `json:"quorum"`
+	Stale  bool   `json:"stale,omitempty"` // this is the last known state of Host, which may be out of date
+	// voters whose full disks block writes; with a quorum, only writes that free space succeed
+	Full       []string    `json:"full,omitempty"`
 	Version    string      `json:"version"`
 	Hosts      []Host      `json:"hosts"`
 	Containers []Container `json:"containers"`
@@ -32,7 +33,8 @@ type Status struct {
 
 // InitRequest creates a cluster.
 type InitRequest struct {
-	Pool      string `json:"pool"` // CIDR of container addresses; empty: from agent.yaml, or else a private subnet with NAT
+	// CIDR of container addresses; empty: from agent.yaml, or else a private subnet with NAT
+	Pool      string `json:"pool"`
 	PoolFirst string `json:"pool_first"`
 	PoolLast  string `json:"pool_last"`
 	Gateway   string `json:"gateway"`

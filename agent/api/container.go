@@ -14,16 +14,19 @@ type Container struct {
 	cluster.Status
 	cluster.Spec // viewers do not get the values of env
 
-	Scripts        cluster.Scripts `json:"scripts,omitempty"`
-	UserDataDigest string          `json:"user_data_digest,omitempty"` // sha256:HEX of its user data; "hidden" for viewers; empty: it has none
-	Snapshots      []Snapshot      `json:"snapshots,omitempty"`        // oldest first
-	HA             HA              `json:"ha,omitzero"`                // zero unless the container is highly available
+	Scripts cluster.Scripts `json:"scripts,omitempty"`
+	// sha256:HEX of its user data; "hidden" for viewers; empty: it has none
+	UserDataDigest string     `json:"user_data_digest,omitempty"`
+	Snapshots      []Snapshot `json:"snapshots,omitempty"` // oldest first
+	HA             HA         `json:"ha,omitzero"`         // zero unless the container is highly available
 
-	TemplateOutdated bool `json:"template_outdated,omitempty"` // its template has a newer version, which a reinstall installs
+	// its template has a newer version, which a reinstall installs
+	TemplateOutdated bool `json:"template_outdated,omitempty"`
 
 	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
-	Notes    []string            `json:"notes,omitempty"`    // messages for the user about this request, one sentence each
-	Progress *cluster.Progress   `json:"progress,omitempty"` // of the running migration, if any
+	// messages for the user about this request, one sentence each
+	Notes    []string          `json:"notes,omitempty"`
+	Progress *cluster.Progress `json:"progress,omitempty"` // of the running migration, if any
 }
 
 // NewContainer converts a stored container.
@@ -108,29 +111,32 @@ func (c ContainerSummary) Container() Container {
 	}
 }
 
-// CreateRequest creates a container. Limits that are entirely zero stand for those of setting.Defaults. Otherwise a zero
-// limit means no limit, so start from the defaults to change only some.
+// CreateRequest creates a container. Limits that are entirely zero stand for those of setting.Defaults. Otherwise a
+// zero limit means no limit, so start from the defaults to change only some.
 type CreateRequest struct {
 	// Spec has requests in place of addresses: "none", or any of "auto" (default), "auto4", "auto6" and pool addresses.
 	// An empty name stands for ct<ID>. A mount that is not on shared storage requires Host.
 	cluster.Spec `json:"-"`
 
-	ID       int    `json:"id,omitempty"`        // 0: the next free one
-	Project  string `json:"project,omitempty"`   // empty: the selected project
-	Host     string `json:"host,omitempty"`      // empty: the scheduler chooses
-	UserData string `json:"user_data,omitempty"` // text for cloud-init, which the template must have; no response includes it
+	ID      int    `json:"id,omitempty"`      // 0: the next free one
+	Project string `json:"project,omitempty"` // empty: the selected project
+	Host    string `json:"host,omitempty"`    // empty: the scheduler chooses
+	// text for cloud-init, which the template must have; no response includes it
+	UserData string `json:"user_data,omitempty"`
 	Start    bool   `json:"-"`
 	// WaitForCapacity queues the container if it fits on no host. Otherwise the request fails.
 	WaitForCapacity bool `json:"wait_for_capacity,omitempty"`
-	Count           int  `json:"count,omitempty"` // only in a CreateManyRequest: number of containers, named NAME-1 and so on; 0: one
+	// only in a CreateManyRequest: number of containers, named NAME-1 and so on; 0: one
+	Count int `json:"count,omitempty"`
 }
 
 // ActionRequest holds the options of start, stop, restart, suspend, resume and destroy.
 type ActionRequest struct {
-	Wait  Duration `json:"timeout,omitempty"` // how long to wait for the result; 0: 60 s
-	Force bool     `json:"force"`             // stop, destroy: kill immediately; stop: discard suspended memory; suspend: kill exec sessions
-	Now   bool     `json:"now,omitempty"`     // destroy: bypass the trash
-	Grace Duration `json:"grace,omitempty"`   // stop, restart: time to exit before the container is killed; 0: 30 s
+	Wait Duration `json:"timeout,omitempty"` // how long to wait for the result; 0: 60 s
+	// stop, destroy: kill immediately; stop: discard suspended memory; suspend: kill exec sessions
+	Force bool     `json:"force"`
+	Now   bool     `json:"now,omitempty"`   // destroy: bypass the trash
+	Grace Duration `json:"grace,omitempty"` // stop, restart: time to exit before the container is killed; 0: 30 s
 }
 
 // RestoreRequest restores a container from the trash.

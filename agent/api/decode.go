@@ -33,5 +33,6 @@ func invalidRequest(err error, key string) error {
 		}
 		err = fmt.Errorf("%s cannot be a JSON %s", where, wrong.Value)
 	}
-	return Errorf(CodeUsage, "/v1/openapi.json describes the fields", "invalid request: %s", strings.TrimPrefix(err.Error(), "json: "))
+	return Errorf(CodeUsage, "/v1/openapi.json describes the fields", "invalid request: %s",
+		strings.TrimPrefix(err.Error(), "json: "))
 }

@@ -12,14 +12,16 @@ type HA struct {
 	MaxLagMS int64 `json:"max_lag_ms,omitempty"` // max_lag in milliseconds
 	cluster.HA
 	// The remaining fields are observed when the request is served.
-	LagMS       *int64    `json:"lag_ms,omitempty"`       // nil: no host that responded knows of a complete copy
-	SyncedAt    time.Time `json:"synced_at,omitzero"`     // the instant that the standby's copy shows
-	Error       string    `json:"error,omitempty"`        // why the last sync failed
-	CopiedBytes int64     `json:"copied_bytes,omitempty"` // progress of a sync that compares all data, such as the first
-	TotalBytes  int64     `json:"total_bytes,omitempty"`
-	Lease       string    `json:"lease,omitempty"`    // "held" or "expired"; empty: the owner has no lease or did not respond
-	Warning     string    `json:"warning,omitempty"`  // why the container is not protected as requested
-	OldCopy     string    `json:"old_copy,omitempty"` // what the last failover has left behind, where, and until when
+	LagMS    *int64    `json:"lag_ms,omitempty"`   // nil: no host that responded knows of a complete copy
+	SyncedAt time.Time `json:"synced_at,omitzero"` // the instant that the standby's copy shows
+	Error    string    `json:"error,omitempty"`    // why the last sync failed
+	// progress of a sync that compares all data, such as the first
+	CopiedBytes int64 `json:"copied_bytes,omitempty"`
+	TotalBytes  int64 `json:"total_bytes,omitempty"`
+	// "held" or "expired"; empty: the owner has no lease or did not respond
+	Lease   string `json:"lease,omitempty"`
+	Warning string `json:"warning,omitempty"`  // why the container is not protected as requested
+	OldCopy string `json:"old_copy,omitempty"` // what the last failover has left behind, where, and until when
 }
 
 // The values of HA.Lease.
@@ -29,7 +31,8 @@ const (
 )
 
 // FewVoters is the warning for highly available containers in a cluster with fewer than three voters.
-const FewVoters = "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"
+const FewVoters = "the cluster has fewer than three voters, so nothing can fail over if its voter dies; " +
+	"add a third host, or a small machine with 'vzcluster join --witness'"
 
 // FailoverRequest asks for a failover.
 type FailoverRequest struct {

@@ -6,14 +6,15 @@ import (
 
 // Network describes a network that containers can attach to.
 type Network struct {
-	Name    string                `json:"name"`
-	Project string                `json:"project"`
-	Kind    cluster.NetworkKind   `json:"kind"`
-	VLAN    int                   `json:"vlan,omitempty"`   // for kind vlan
-	Bridge  string                `json:"bridge,omitempty"` // for kind bridge
-	VNI     int                   `json:"vni,omitempty"`    // for kind overlay: the VXLAN ID
-	NAT     bool                  `json:"nat,omitempty"`    // for kind overlay: each host is the gateway and masquerades
-	Pools   []cluster.AddressPool `json:"pools"`            // at most one each for IPv4 and IPv6
+	Name    string              `json:"name"`
+	Project string              `json:"project"`
+	Kind    cluster.NetworkKind `json:"kind"`
+	VLAN    int                 `json:"vlan,omitempty"`   // for kind vlan
+	Bridge  string              `json:"bridge,omitempty"` // for kind bridge
+	VNI     int                 `json:"vni,omitempty"`    // for kind overlay: the VXLAN ID
+	// for kind overlay: each host is the gateway and masquerades
+	NAT   bool                  `json:"nat,omitempty"`
+	Pools []cluster.AddressPool `json:"pools"` // at most one each for IPv4 and IPv6
 
 	Floating *Floating `json:"floating,omitempty"` // with NAT
 }
@@ -45,13 +46,15 @@ func (n Network) WithFloating(f *cluster.Floating) Network {
 // NewNetwork converts a stored network.
 func NewNetwork(n *cluster.Network) Network {
 	return Network{
-		Name: n.Name, Project: cluster.ProjectName(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge, VNI: n.VNI, NAT: n.NAT, Pools: n.Pools,
+		Name: n.Name, Project: cluster.ProjectName(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge, VNI: n.VNI,
+		NAT: n.NAT, Pools: n.Pools,
 	}
 }
 
 // Record converts n to its stored form.
 func (n *Network) Record() cluster.Network {
 	return cluster.Network{
-		Name: n.Name, Project: cluster.StoredProject(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge, VNI: n.VNI, NAT: n.NAT, Pools: n.Pools,
+		Name: n.Name, Project: cluster.StoredProject(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge,
+		VNI: n.VNI, NAT: n.NAT, Pools: n.Pools,
 	}
 }

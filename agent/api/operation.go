@@ -7,7 +7,8 @@ import (
 // Operation describes a migration, a plan, a task on a container, or an operation on backups.
 type Operation struct {
 	cluster.Operation
-	Progress *cluster.Progress `json:"progress,omitempty"` // migration, backup, restore: only on request, while its host has it
+	// migration, backup, restore: only on request, while its host has it
+	Progress *cluster.Progress `json:"progress,omitempty"`
 }
 
 // NewOperation converts a stored operation.

@@ -18,7 +18,8 @@ type Orphan struct {
 	Path       string      `json:"path"`                 // on its host
 	Bytes      int64       `json:"bytes"`                // disk space
 	FailedOver time.Time   `json:"failed_over,omitzero"` // when the failover that left it behind was committed
-	Expires    time.Time   `json:"expires,omitzero"`     // when its host deletes it if the agent keeps running; zero: never
+	// when its host deletes it if the agent keeps running; zero: never
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // OwnerRecord describes the container or volume that an orphan belonged to.

@@ -15,16 +15,18 @@ type Settings struct {
 
 // HostSetRequest changes a host; nil fields stay as they are.
 type HostSetRequest struct {
-	Reserve          *cluster.Resources `json:"reserve,omitempty"`
-	ReserveRAMDelta  int64              `json:"reserve_ram_delta,omitempty"`  // bytes to add to the current reserve; replaces the memory in reserve
-	ReserveDiskDelta int64              `json:"reserve_disk_delta,omitempty"` // the same for disk space
-	MaxContainers    *int64             `json:"max_containers,omitempty"`
-	Watts            *int64             `json:"watts,omitempty"`  // power draw while the host is on; 0 removes it
-	Labels           map[string]string  `json:"labels,omitempty"` // an empty value removes the label
-	Power            *cluster.Power     `json:"power,omitempty"`
+	Reserve *cluster.Resources `json:"reserve,omitempty"`
+	// bytes to add to the current reserve; replaces the memory in reserve
+	ReserveRAMDelta  int64             `json:"reserve_ram_delta,omitempty"`
+	ReserveDiskDelta int64             `json:"reserve_disk_delta,omitempty"` // the same for disk space
+	MaxContainers    *int64            `json:"max_containers,omitempty"`
+	Watts            *int64            `json:"watts,omitempty"`  // power draw while the host is on; 0 removes it
+	Labels           map[string]string `json:"labels,omitempty"` // an empty value removes the label
+	Power            *cluster.Power    `json:"power,omitempty"`
 }
 
-// ReserveOver returns the reserve that the request asks for, or nil if it keeps old. It fails as setting.AddToSize does.
+// ReserveOver returns the reserve that the request asks for, or nil if it keeps old. It fails as setting.AddToSize
+// does.
 func (r HostSetRequest) ReserveOver(old cluster.Resources) (*cluster.Resources, error) {
 	var ram, disk *int64
 	err := cmp.Or(
@@ -62,11 +64,12 @@ type PlanRequest struct {
 	// Save stores the plan for approval instead of running it.
 	Save bool `json:"save,omitempty"`
 	// Partial skips containers that cannot be migrated. Otherwise one such container blocks the whole plan.
-	Partial   bool     `json:"partial,omitempty"`
-	Park      bool     `json:"park,omitempty"`      // consolidate: power off the freed hosts
-	Imbalance int      `json:"imbalance,omitempty"` // rebalance: allowed difference in load, in percentage points; 0: 10
-	Hosts     []string `json:"hosts,omitempty"`     // maintain: the hosts, in order; empty: all
-	Hook      string   `json:"hook,omitempty"`      // maintain: the hook to run on each host while it is empty
+	Partial bool `json:"partial,omitempty"`
+	Park    bool `json:"park,omitempty"` // consolidate: power off the freed hosts
+	// rebalance: allowed difference in load, in percentage points; 0: 10
+	Imbalance int      `json:"imbalance,omitempty"`
+	Hosts     []string `json:"hosts,omitempty"` // maintain: the hosts, in order; empty: all
+	Hook      string   `json:"hook,omitempty"`  // maintain: the hook to run on each host while it is empty
 	// Steps is a saved plan to run unchanged; empty: compute a new plan.
 	Steps []cluster.Move `json:"steps,omitempty"`
 }

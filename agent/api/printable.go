@@ -20,7 +20,8 @@ func escapeControls(s, keep string) string {
 	for s != "" {
 		r, size := utf8.DecodeRuneInString(s)
 		char := s[:size]
-		control := unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+		control := unicode.IsControl(r) ||
+			r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 		if control && !strings.ContainsRune(keep, r) || r == utf8.RuneError && size == 1 {
 			char = strings.Trim(strconv.QuoteToASCII(char), `"`)
 		}

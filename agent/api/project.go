@@ -16,9 +16,10 @@ const HeaderProject = "X-Vz-Project"
 type Amounts struct {
 	Containers int64              `json:"containers"` // outside the trash
 	MilliCPU   cluster.Millicores `json:"cpus"`
-	RAM        int64              `json:"ram"`       // bytes, including swap
-	Disk       int64              `json:"disk"`      // bytes of private layers, snapshots, volumes and templates, including the trash
-	Addresses  int64              `json:"addresses"` // including the trash
+	RAM        int64              `json:"ram"` // bytes, including swap
+	// bytes of private layers, snapshots, volumes and templates, including the trash
+	Disk      int64 `json:"disk"`
+	Addresses int64 `json:"addresses"` // including the trash
 }
 
 func newAmounts(q cluster.Quota) Amounts {
@@ -29,22 +30,28 @@ func newAmounts(q cluster.Quota) Amounts {
 type Project struct {
 	Name    string            `json:"name"`
 	Amounts                   // the quotas; 0 for none
-	Ports   cluster.HostPorts `json:"ports,omitempty"`   // of the hosts, which the project's users may publish
-	Backups int64             `json:"backups,omitempty"` // bytes of backups in each target; 0: three times the disk quota
-	Usage   ProjectUsage      `json:"usage"`
-	Created time.Time         `json:"created,omitzero"`
+	Ports   cluster.HostPorts `json:"ports,omitempty"` // of the hosts, which the project's users may publish
+	// bytes of backups in each target; 0: three times the disk quota
+	Backups int64        `json:"backups,omitempty"`
+	Usage   ProjectUsage `json:"usage"`
+	Created time.Time    `json:"created,omitzero"`
 }
 
 // ProjectUsage is what counts against the quotas of a project.
 type ProjectUsage struct {
 	Amounts
-	NoCPULimit  int64 `json:"no_cpu_limit,omitempty"`  // containers that are not included in cpus, because they have no limit
+	// containers that are not included in cpus, because they have no limit
+	NoCPULimit  int64 `json:"no_cpu_limit,omitempty"`
 	NoDiskLimit int64 `json:"no_disk_limit,omitempty"` // containers and volumes that are not included in disk
 }
 
 // NewProject converts a stored project and its usage.
 func NewProject(p *cluster.Project, u cluster.Usage) Project {
-	return Project{p.Name, newAmounts(p.Quota), p.Ports, p.Backups, ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
+	return Project{
+		p.Name, newAmounts(p.Quota), p.Ports, p.Backups,
+		ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit},
+		p.Created,
+	}
 }
 
 // ProjectRequest creates a project.
@@ -60,29 +67,36 @@ type QuotaRequest struct {
 	RAM        *int64              `json:"ram,omitempty"`
 	Disk       *int64              `json:"disk,omitempty"`
 	Addresses  *int64              `json:"addresses,omitempty"`
-	RAMDelta   int64               `json:"ram_delta,omitempty"`  // instead of ram: bytes to add to the current quota, or to subtract if negative
-	DiskDelta  int64               `json:"disk_delta,omitempty"` // like ram_delta
+	// instead of ram: bytes to add to the current quota, or to subtract if negative
+	RAMDelta  int64 `json:"ram_delta,omitempty"`
+	DiskDelta int64 `json:"disk_delta,omitempty"` // like ram_delta
 	// Ports are the ports of the hosts that the project's users may publish, such as "20000-20099"; empty for none.
 	Ports *cluster.HostPorts `json:"ports,omitempty"`
-	// Backups limits the bytes of backups that the project's users make in each target; 0 for three times the disk quota.
+	// Backups limits the bytes of backups that the project's users make in each target; 0 for three times the disk
+	// quota.
 	Backups *int64 `json:"backups,omitempty"`
 }
 
 // Change converts r to its stored form.
 func (r QuotaRequest) Change() cluster.QuotaChange {
 	return cluster.QuotaChange{
-		Containers: r.Containers, MilliCPU: (*int64)(r.MilliCPU), RAM: (*int64)(r.RAM), Disk: (*int64)(r.Disk), Addresses: r.Addresses,
+		Containers: r.Containers, MilliCPU: (*int64)(r.MilliCPU), RAM: (*int64)(r.RAM), Disk: (*int64)(r.Disk),
+		Addresses: r.Addresses,
 	}
 }
 
 // NewQuotaRequest is the inverse of QuotaRequest.Change.
 func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
-	return QuotaRequest{Containers: c.Containers, MilliCPU: (*cluster.Millicores)(c.MilliCPU), RAM: c.RAM, Disk: c.Disk, Addresses: c.Addresses}
+	return QuotaRequest{
+		Containers: c.Containers, MilliCPU: (*cluster.Millicores)(c.MilliCPU), RAM: c.RAM, Disk: c.Disk,
+		Addresses: c.Addresses,
+	}
 }
 
 // WithSizes returns the request with its deltas turned into values. It fails as AddToLimit does.
 func (r QuotaRequest) WithSizes(old cluster.Quota) (QuotaRequest, error) {
-	err := cmp.Or(setting.AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta), setting.AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
+	err := cmp.Or(setting.AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta),
+		setting.AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
 	r.RAMDelta, r.DiskDelta = 0, 0
 	return r, err
 }

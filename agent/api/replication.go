@@ -2,7 +2,8 @@ package api
 
 import "time"
 
-// Replication is what one host knows about the syncs of one container. The owner and the standby's host both report one.
+// Replication is what one host knows about the syncs of one container. The owner and the standby's host both report
+// one.
 type Replication struct {
 	Container int    `json:"container"`
 	Host      string `json:"host"`    // that reports
@@ -13,7 +14,8 @@ type Replication struct {
 	LagMS    int64     `json:"lag_ms"`             // the age of the oldest write that the standby may lack
 	SyncedAt time.Time `json:"synced_at,omitzero"` // the instant that the copy shows, by the clock of Host
 	Error    string    `json:"error,omitempty"`    // why the last sync failed
-	// FailingMS is for how long the syncs have failed because of the standby or the way to it. Only the owner reports it.
+	// FailingMS is for how long the syncs have failed because of the standby or the way to it. Only the owner reports
+	// it.
 	FailingMS int64  `json:"failing_ms,omitempty"`
 	Lease     string `json:"lease,omitempty"` // see HA.Lease; only the owner reports it
 	// CopiedBytes and TotalBytes give the progress of a sync that compares all data, such as the first. Only the owner

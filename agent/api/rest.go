@@ -22,7 +22,8 @@ var collections = sync.OnceValue(func() (paths []string) {
 
 // Creates reports whether the route creates a resource, and so answers 201.
 func (r Route) Creates() bool {
-	return r == RouteClone || r == RouteCreateMany || r.Method() == http.MethodPost && slices.Contains(collections(), r.Path())
+	return r == RouteClone || r == RouteCreateMany ||
+		r.Method() == http.MethodPost && slices.Contains(collections(), r.Path())
 }
 
 // Success returns the status and the Location header, if any, of a response to the request for u that carries value. An
@@ -40,7 +41,8 @@ func (r Route) Success(u *url.URL, value any) (status int, location string) {
 	if v := reflect.Indirect(reflect.ValueOf(value)); v.Kind() == reflect.Struct {
 		for _, key := range []string{"ID", "Name"} {
 			if f := v.FieldByName(key); f.IsValid() {
-				element := url.URL{Path: u.Path + "/" + fmt.Sprint(f), RawQuery: u.RawQuery} // the query selects the project
+				// The query selects the project.
+				element := url.URL{Path: u.Path + "/" + fmt.Sprint(f), RawQuery: u.RawQuery}
 				return http.StatusCreated, element.String()
 			}
 		}
@@ -56,10 +58,15 @@ const (
 
 // Idempotent reports whether the route accepts an idempotency key.
 func (r Route) Idempotent() bool {
-	return slices.Contains([]Route{RouteCreate, RouteCreateMany, RouteImport, RouteClone, RouteSnapshotCreate, RouteVolumeCreate, RouteNetworkCreate}, r)
+	return slices.Contains([]Route{
+		RouteCreate, RouteCreateMany, RouteImport, RouteClone, RouteSnapshotCreate, RouteVolumeCreate,
+		RouteNetworkCreate,
+	}, r)
 }
 
 // RunsTask reports whether the route waits for an operation on a container, unless the request prefers respond-async.
 func (r Route) RunsTask() bool {
-	return slices.Contains([]Route{RouteClone, RouteReinstall, RouteSnapshotCreate, RouteSnapshotSwitch, RouteSnapshotDelete}, r)
+	return slices.Contains([]Route{
+		RouteClone, RouteReinstall, RouteSnapshotCreate, RouteSnapshotSwitch, RouteSnapshotDelete,
+	}, r)
 }

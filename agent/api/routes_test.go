@@ -12,7 +12,8 @@ import (
 
 func TestRouteWith(t *testing.T) {
 	r := api.RouteSnapshotDelete.With(101, "a/{b} ?").Query(url.Values{"x": {"1 2"}})
-	if want := "/v1/containers/101/snapshots/a%2F%7Bb%7D%20%3F?x=1+2"; r.Method() != http.MethodDelete || r.Path() != want {
+	if want := "/v1/containers/101/snapshots/a%2F%7Bb%7D%20%3F?x=1+2"; r.Method() != http.MethodDelete ||
+		r.Path() != want {
 		t.Errorf("got %q, want DELETE %s", r, want)
 	}
 	if r := api.RouteStatus.Query(nil); r != api.RouteStatus {

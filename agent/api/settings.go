@@ -36,7 +36,10 @@ type Setting struct {
 // NewSetting converts a row of the table.
 func NewSetting(s *setting.Setting) Setting {
 	help := strings.ReplaceAll(s.Help, "`", "")
-	return Setting{s.Key, s.Flag(), s.Kind.Name, s.Kind.List, s.Default, s.Min, s.Max, help, s.Group, s.Edit, s.Access.Scope, s.Effect}
+	return Setting{
+		s.Key, s.Flag(), s.Kind.Name, s.Kind.List, s.Default, s.Min, s.Max, help, s.Group, s.Edit, s.Access.Scope,
+		s.Effect,
+	}
 }
 
 // MountFields is the JSON form of a list of mounts.
@@ -137,7 +140,8 @@ type SetRequest setting.Patch
 
 // SetJSON is the JSON form of a SetRequest, without its settings.
 type SetJSON struct {
-	Delta setting.Deltas `json:"delta,omitempty"` // bytes to add to sizes such as ram or disk, or to subtract if negative
+	// bytes to add to sizes such as ram or disk, or to subtract if negative
+	Delta setting.Deltas `json:"delta,omitempty"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler. It accepts the text form of settings and rejects unknown fields.
@@ -217,7 +221,8 @@ func hasKey[T any](key string) bool {
 
 // dropReadOnly turns the JSON of a Container into that of a CreateRequest.
 func dropReadOnly(o object) {
-	if desired, state := o["desired"], string(o["state"]); desired != nil && state != `"running"` && state != `"stopped"` {
+	if desired, state := o["desired"], string(o["state"]); desired != nil && state != `"running"` &&
+		state != `"stopped"` {
 		if o["state"] = desired; string(desired) != `"running"` { // a reported state, such as migrating, is no request
 			delete(o, "state")
 		}

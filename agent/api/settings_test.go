@@ -51,14 +51,17 @@ func TestBadRequests(t *testing.T) {
 		`{} {}`:                          `data after`,
 		`[]`:                             `cannot be a JSON array`,
 	} {
-		if err := api.Decode([]byte(body), new(api.CreateRequest)); api.CodeOf(err) != api.CodeUsage || !strings.Contains(err.Error(), want) {
+		if err := api.Decode([]byte(body), new(api.CreateRequest)); api.CodeOf(err) != api.CodeUsage ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", body, err, want)
 		}
 	}
 }
 
 func TestPatchKeepsOtherRules(t *testing.T) {
-	old := cluster.Rules{Group: "web", Priority: 5, Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}}}
+	old := cluster.Rules{
+		Group: "web", Priority: 5, Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
+	}
 	for body, want := range map[string]cluster.Rules{
 		`{"priority":0,"stay":true}`:                       {Group: "web", Stay: true, Constraints: old.Constraints},
 		`{"constraint":[],"group":"none","priority":null}`: {Priority: 5},

@@ -30,7 +30,8 @@ type Stats struct {
 	PeakCPU  int64 `json:"peak_cpu"`
 	PeakRAM  int64 `json:"peak_ram"`
 
-	Traffic cluster.Traffic `json:"traffic"` // total since its creation, across hosts and restarts; a host reboot loses that host's part
+	// total since its creation, across hosts and restarts; a host reboot loses that host's part
+	Traffic cluster.Traffic `json:"traffic"`
 }
 
 // StallTime is the total time that some process has waited for a resource, in microseconds.

@@ -26,7 +26,8 @@ type Template struct {
 // NewTemplate converts a stored template.
 func NewTemplate(t *cluster.Template) Template {
 	return Template{
-		Name: t.Name, Project: cluster.ProjectName(t.Project), Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
+		Name: t.Name, Project: cluster.ProjectName(t.Project), Digest: t.Digest, Size: t.Size, Init: t.Init,
+		Systemd: t.Systemd, Prepared: t.Prepared,
 		Hosts: t.Hosts, Created: t.Created, CloudInit: t.CloudInit, Image: t.Image,
 	}
 }

@@ -8,13 +8,14 @@ import (
 
 // Volume describes a named directory that containers can mount.
 type Volume struct {
-	Name        string              `json:"name"`
-	Project     string              `json:"project"`
-	Source      string              `json:"source"`                // absolute host path, or the unique name of a volume that migrates
-	Host        string              `json:"host,omitempty"`        // empty for shared storage, and for a migrating volume without data
-	MultiWriter bool                `json:"many,omitempty"`        // several containers may write to it
-	Size        int64               `json:"size,omitempty"`        // limit in bytes of a migrating volume; 0 for none
-	StaleWriter cluster.StaleWriter `json:"stale_writer,omitzero"` // container of a removed host that may still write to it
+	Name        string `json:"name"`
+	Project     string `json:"project"`
+	Source      string `json:"source"`         // absolute host path, or the unique name of a volume that migrates
+	Host        string `json:"host,omitempty"` // empty for shared storage, and for a migrating volume without data
+	MultiWriter bool   `json:"many,omitempty"` // several containers may write to it
+	Size        int64  `json:"size,omitempty"` // limit in bytes of a migrating volume; 0 for none
+	// container of a removed host that may still write to it
+	StaleWriter cluster.StaleWriter `json:"stale_writer,omitzero"`
 
 	Device      int       `json:"device,omitempty"` // unique, from 1; selects the device number of the files
 	Created     time.Time `json:"created,omitzero"`
@@ -36,14 +37,16 @@ type VolumeRequest struct {
 
 // VolumeResizeRequest changes the size of a volume that has no source.
 type VolumeResizeRequest struct {
-	Size  int64 `json:"size"`            // bytes; 0 for no limit, unless delta is set
-	Delta int64 `json:"delta,omitempty"` // instead of size: bytes to add to the current size, or to subtract if negative
+	Size int64 `json:"size"` // bytes; 0 for no limit, unless delta is set
+	// instead of size: bytes to add to the current size, or to subtract if negative
+	Delta int64 `json:"delta,omitempty"`
 }
 
 // NewVolume converts a stored volume.
 func NewVolume(v *cluster.Volume) Volume {
 	return Volume{
-		Name: v.Name, Project: cluster.ProjectName(v.Project), Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
+		Name: v.Name, Project: cluster.ProjectName(v.Project), Source: v.Source, Host: v.Host,
+		MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}

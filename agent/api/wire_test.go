@@ -80,7 +80,8 @@ func checkGolden[T any](t *testing.T) {
 		}
 	}
 	if want, err := os.ReadFile(file); err != nil || string(got) != string(want) {
-		t.Errorf("%s differs (%v); run with -update if the API change is intended\ngot:\n%swant:\n%s", file, err, got, want)
+		t.Errorf("%s differs (%v); run with -update if the API change is intended\ngot:\n%swant:\n%s", file, err,
+			got, want)
 	}
 }
 

@@ -1,5 +1,6 @@
-// Package certs keeps the credentials of a running cluster current. On every host, it renews the certificate and applies
-// the pinned keys, the CA and the gossip keys of the replicated state. On the leader, it rotates the CA and the gossip key.
+// Package certs keeps the credentials of a running cluster current. On every host, it renews the certificate and
+// applies the pinned keys, the CA and the gossip keys of the replicated state. On the leader, it rotates the CA and the
+// gossip key.
 //
 // The one rule for callers: nothing may wait for a certificate, because hosts trust each other by their keys alone.
 package certs
@@ -158,7 +159,8 @@ func (k *Keeper) keepReporting(ctx context.Context, wake <-chan struct{}) {
 		if h := k.Store.State().Host(name); h == nil || report.CA == "" || h.Certificate == report {
 			continue
 		}
-		if _, err := k.Store.Commit(ctx, state.ReportCertificate{Host: name, Certificate: report}); err != nil && ctx.Err() == nil {
+		if _, err := k.Store.Commit(ctx,
+			state.ReportCertificate{Host: name, Certificate: report}); err != nil && ctx.Err() == nil {
 			k.Log.Warn("failed to report this host's certificate", "error", err)
 		}
 	}

@@ -16,12 +16,12 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
-// phaseTimeout limits how long a phase waits for a host that seems to be up but does not report. Such a host appears to be
-// down from then on, until it has caught up.
+// phaseTimeout limits how long a phase waits for a host that seems to be up but does not report. Such a host appears to
+// be down from then on, until it has caught up.
 const phaseTimeout = 30 * time.Second
 
-// Rotation is the leader's duty that rotates the CA and the gossip key. Its progress is in the replicated state. Each term
-// needs a new one.
+// Rotation is the leader's duty that rotates the CA and the gossip key. Its progress is in the replicated state. Each
+// term needs a new one.
 type Rotation struct {
 	Store   *store.Store
 	Peers   *peer.Client
@@ -72,7 +72,10 @@ func (r *Rotation) begin(ctx context.Context, s *state.State, now time.Time) err
 	if err != nil {
 		return err
 	}
-	_, err = r.Store.Commit(ctx, state.BeginRotation{Version: s.Trust().Version, CACert: cert, CAKey: key, GossipKey: trust.NewGossipKey(), At: now.UTC()})
+	_, err = r.Store.Commit(ctx,
+		state.BeginRotation{
+			Version: s.Trust().Version, CACert: cert, CAKey: key, GossipKey: trust.NewGossipKey(), At: now.UTC(),
+		})
 	if err == nil {
 		fingerprint, _ := trust.CAHash(cert) // NextCA has made it
 		r.Log.Info("replaced the cluster's CA", "fingerprint", fingerprint)

@@ -18,7 +18,9 @@ func (c *Client) RotateCertificates(ctx context.Context) (api.CertificateStatus,
 }
 
 // InstallCertificate makes all hosts present a certificate to the users and browsers that connect to one of its names.
-func (c *Client) InstallCertificate(ctx context.Context, req api.InstallCertificateRequest) (api.CertificateStatus, error) {
+func (c *Client) InstallCertificate(
+	ctx context.Context, req api.InstallCertificateRequest,
+) (api.CertificateStatus, error) {
 	return call[api.CertificateStatus](ctx, c, api.RouteCertificateInstall, req)
 }
 

@@ -166,15 +166,21 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return api.Errorf(api.CodeTimeout, "", "the agent at %s did not answer in time", c.endpoint)
 	case errors.Is(err, syscall.ECONNREFUSED) && c.IsRemote():
-		return api.Errorf(api.CodeFailed, "check the address, or use another host of the cluster", "no agent answers at %s", c.endpoint)
+		return api.Errorf(api.CodeFailed, "check the address, or use another host of the cluster",
+			"no agent answers at %s", c.endpoint)
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
-		return api.Errorf(api.CodeFailed, "start it with `vzcluster agent` or set VZCLUSTER_HOST", "no agent answers at %s", c.endpoint)
+		return api.Errorf(api.CodeFailed, "start it with `vzcluster agent` or set VZCLUSTER_HOST",
+			"no agent answers at %s", c.endpoint)
 	case errors.Is(err, fs.ErrPermission) && !c.IsRemote():
-		return api.Errorf(api.CodeDenied, "run as root or as a member of the vzcluster group", "no permission to open the socket at %s", c.endpoint)
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE), errors.Is(err, net.ErrClosed):
-		return api.Errorf(api.CodeFailed, "check whether the command took effect, and retry if it did not", "the agent at %s closed the connection before it answered", c.endpoint)
+		return api.Errorf(api.CodeDenied, "run as root or as a member of the vzcluster group",
+			"no permission to open the socket at %s", c.endpoint)
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
+		errors.Is(err, net.ErrClosed):
+		return api.Errorf(api.CodeFailed, "check whether the command took effect, and retry if it did not",
+			"the agent at %s closed the connection before it answered", c.endpoint)
 	case errors.As(err, &unknownCA):
-		return api.Errorf(api.CodeDenied, cmp.Or(c.untrustedHint, "use the current CA certificate of its cluster"), "the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
+		return api.Errorf(api.CodeDenied, cmp.Or(c.untrustedHint, "use the current CA certificate of its cluster"),
+			"the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
 	}
 	if ue := (*url.Error)(nil); errors.As(err, &ue) {
 		err = ue.Err
@@ -417,7 +423,9 @@ func (c *Client) Template(ctx context.Context, name string) (api.Template, error
 }
 
 // PutTemplate uploads a tar archive, which may be compressed, as a template.
-func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values, archive io.Reader) (api.Template, error) {
+func (c *Client) PutTemplate(
+	ctx context.Context, name string, params url.Values, archive io.Reader,
+) (api.Template, error) {
 	var out api.Template
 	err := c.sendArchive(ctx, api.RouteTemplatePut.With(name).Query(params), archive, &out)
 	return out, err
@@ -426,7 +434,8 @@ func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values
 func (c *Client) sendArchive(ctx context.Context, to api.Route, archive io.Reader, out any) error {
 	from := &errorRecorder{Reader: archive}
 	err := c.send(ctx, to, api.MediaTar, from, out)
-	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil { // the read error is more useful than the agent's complaint about a truncated archive
+	// The read error is more useful than the agent's complaint about a truncated archive.
+	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil {
 		err = api.Errorf(api.CodeFailed, "", "%v", *why)
 	}
 	return err

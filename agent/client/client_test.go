@@ -124,17 +124,22 @@ func TestEveryRoute(t *testing.T) {
 			return err
 		}},
 		{"GET /v1/operations ", func() error { _, err := c.Operations(ctx); return err }},
-		{"GET /v1/operations/op1?wait=30 ", func() error { _, err := c.Operation(ctx, "op1", 30*time.Second); return err }},
+		{
+			"GET /v1/operations/op1?wait=30 ",
+			func() error { _, err := c.Operation(ctx, "op1", 30*time.Second); return err },
+		},
 		{"GET /v1/doctor ", func() error { _, err := c.Doctor(ctx); return err }},
 	} {
 		if err := call.do(); err != nil || got != call.want {
 			t.Errorf("sent %q, want %q (error %v)", got, call.want, err)
 		}
 	}
-	if _, err := c.Place(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil || !strings.HasPrefix(got, `POST /v1/place {"name":"x"`) {
+	if _, err := c.Place(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil ||
+		!strings.HasPrefix(got, `POST /v1/place {"name":"x"`) {
 		t.Errorf("place sent %q (%v)", got, err)
 	}
-	if _, err := c.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil || !strings.HasPrefix(got, `POST /v1/containers {"name":"x"`) {
+	if _, err := c.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "x"}}); err != nil ||
+		!strings.HasPrefix(got, `POST /v1/containers {"name":"x"`) {
 		t.Errorf("create sent %q (%v)", got, err)
 	}
 }
@@ -206,7 +211,9 @@ func TestContextEnds(t *testing.T) {
 }
 
 func TestBadEndpoints(t *testing.T) {
-	for _, e := range []string{"", "host1", "http://host1:7900", "unix://run/x", "https://", "https://h:1/path", "unix://", "https://h:x"} {
+	for _, e := range []string{
+		"", "host1", "http://host1:7900", "unix://run/x", "https://", "https://h:1/path", "unix://", "https://h:x",
+	} {
 		if _, err := client.New(e, nil); api.CodeOf(err) != api.CodeUsage {
 			t.Errorf("%q: %v, want a usage error", e, err)
 		}
@@ -293,7 +300,8 @@ func TestExec(t *testing.T) {
 	c := serve(t, upper(t))
 	input := strings.Repeat("abc", 100_000)
 	var out, errs bytes.Buffer
-	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"tr", "a"}}, client.Streams{Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs})
+	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"tr", "a"}},
+		client.Streams{Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs})
 	if err != nil || code != 42 || out.String() != strings.ToUpper(input) || errs.String() != "[tr a]" {
 		t.Errorf("code %d, error %v, %d bytes out, stderr %q", code, err, out.Len(), errs.String())
 	}
@@ -301,7 +309,8 @@ func TestExec(t *testing.T) {
 
 func TestExecWithoutInputAndWithSizes(t *testing.T) {
 	c := serve(t, upper(t))
-	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard}); err != nil || code != 42 {
+	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}},
+		client.Streams{Stdout: io.Discard, Stderr: io.Discard}); err != nil || code != 42 {
 		t.Errorf("no input: code %d, %v", code, err)
 	}
 	// Close stdin only after the size has been echoed.
@@ -314,7 +323,8 @@ func TestExecWithoutInputAndWithSizes(t *testing.T) {
 		}
 		return len(p), nil
 	})
-	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, client.Streams{Stdin: r, Stdout: io.Discard, Stderr: seen, Resize: sizes}); err != nil || code != 42 {
+	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}},
+		client.Streams{Stdin: r, Stdout: io.Discard, Stderr: seen, Resize: sizes}); err != nil || code != 42 {
 		t.Errorf("sizes: code %d, %v", code, err)
 	}
 }
@@ -380,7 +390,8 @@ func TestExecReconnects(t *testing.T) {
 		}
 	}))
 	var out bytes.Buffer
-	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, client.Streams{Stdin: strings.NewReader("0123456789"), Stdout: &out, Stderr: io.Discard})
+	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}},
+		client.Streams{Stdin: strings.NewReader("0123456789"), Stdout: &out, Stderr: io.Discard})
 	if code != 7 || err != nil || out.String() != "0123456789" {
 		t.Errorf("code %d, %v, %q", code, err, out.String())
 	}
@@ -393,17 +404,20 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 func TestExecFails(t *testing.T) {
 	c := serve(t, upper(t))
 	s := client.Streams{Stdout: io.Discard, Stderr: io.Discard}
-	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"missing"}}, s); err == nil || err.Error() != "there is no missing" {
+	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"missing"}}, s); err == nil ||
+		err.Error() != "there is no missing" {
 		t.Errorf("an error at the end: %v", err)
 	}
-	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"vanish"}}, s); err == nil || !strings.Contains(err.Error(), "the exec session was lost") {
+	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"vanish"}}, s); err == nil ||
+		!strings.Contains(err.Error(), "the exec session was lost") {
 		t.Errorf("a session that breaks: %v", err)
 	}
 	refusing := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		_ = json.NewEncoder(w).Encode(api.Errorf(api.CodeNotFound, "", "there is no container web"))
 	}))
-	if _, err := refusing.Exec(t.Context(), "web", api.Exec{}, s); api.CodeOf(err) != api.CodeNotFound || err.Error() != "there is no container web" {
+	if _, err := refusing.Exec(t.Context(), "web", api.Exec{}, s); api.CodeOf(err) != api.CodeNotFound ||
+		err.Error() != "there is no container web" {
 		t.Errorf("a refused session: %v", err)
 	}
 }
@@ -422,7 +436,8 @@ func TestAgentExitsDuringRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "the agent at unix://" + socket + " closed the connection before it answered; check whether the command took effect, and retry if it did not"
+	want := "the agent at unix://" + socket +
+		" closed the connection before it answered; check whether the command took effect, and retry if it did not"
 	if _, err := c.Create(t.Context(), api.CreateRequest{}); err == nil || err.Error() != want {
 		t.Errorf("got %v", err)
 	}
@@ -440,7 +455,8 @@ func TestPutTemplateReadError(t *testing.T) {
 		w.WriteHeader(http.StatusBadRequest)
 		_, _ = io.WriteString(w, `{"code":"usage","message":"the archive is truncated"}`)
 	}))
-	half := io.MultiReader(strings.NewReader("TAR"), iotest.ErrReader(errors.New("/srv/root was changed while it was read")))
+	half := io.MultiReader(strings.NewReader("TAR"),
+		iotest.ErrReader(errors.New("/srv/root was changed while it was read")))
 	_, err := c.PutTemplate(t.Context(), "x", nil, half)
 	if err == nil || err.Error() != "/srv/root was changed while it was read" {
 		t.Errorf("got %v", err)

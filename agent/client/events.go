@@ -45,8 +45,8 @@ type EventHandler struct {
 // resumeDelay is the pause before FollowEvents connects again.
 const resumeDelay = 500 * time.Millisecond
 
-// FollowEvents passes each past and future event that q selects to h, once and in the order of the IDs. Once it has been
-// connected, it reconnects until ctx is done or the agent denies the request. It always returns an error.
+// FollowEvents passes each past and future event that q selects to h, once and in the order of the IDs. Once it has
+// been connected, it reconnects until ctx is done or the agent denies the request. It always returns an error.
 func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHandler) error {
 	for connected := false; ; {
 		attempt, cancel := context.WithCancel(ctx)
@@ -97,7 +97,8 @@ func readEvents(stream io.Reader, idle *time.Timer, after *uint64, h EventHandle
 		case fields["event"] == "" && fields["data"] != "":
 			var e api.Event
 			if err := json.Unmarshal([]byte(fields["data"]), &e); err != nil {
-				return api.Errorf(api.CodeFailed, "check that the client and the agent have the same version", "failed to decode an event: %v", err)
+				return api.Errorf(api.CodeFailed, "check that the client and the agent have the same version",
+					"failed to decode an event: %v", err)
 			}
 			if err := h.Event(e); err != nil {
 				return err

@@ -106,11 +106,13 @@ func exampleCluster() (url, token string, ca []byte, stop func()) {
 	token = "example"
 	mux := http.NewServeMux()
 	for route, answer := range map[api.Route]any{
-		api.RouteWhoAmI:     api.Identity{User: "ann", Role: cluster.RoleOperator},
-		api.RouteContainers: []api.Container{{ID: 101, Spec: cluster.Spec{Name: "web"}, Status: cluster.Status{State: cluster.Running}}},
-		api.RouteContainer:  api.Errorf(api.CodeNotFound, "", "container db not found"),
-		api.RouteMigrate:    api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpRunning}},
-		api.RouteOperation:  api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone}},
+		api.RouteWhoAmI: api.Identity{User: "ann", Role: cluster.RoleOperator},
+		api.RouteContainers: []api.Container{
+			{ID: 101, Spec: cluster.Spec{Name: "web"}, Status: cluster.Status{State: cluster.Running}},
+		},
+		api.RouteContainer: api.Errorf(api.CodeNotFound, "", "container db not found"),
+		api.RouteMigrate:   api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpRunning}},
+		api.RouteOperation: api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone}},
 	} {
 		mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) {
 			body := answer

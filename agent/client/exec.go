@@ -75,13 +75,15 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 		case is && refused.Code.DeniesAccess():
 			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session was lost: %s", refused.Message)
 		case is && refused.Code == api.CodeNotFound:
-			return 0, api.Errorf(api.CodeFailed, "", "the exec session was lost: its command has exited, or its container was restarted")
+			return 0, api.Errorf(api.CodeFailed, "",
+				"the exec session was lost: its command has exited, or its container was restarted")
 		case lost.IsZero(), !is && time.Since(begun) > time.Second: // a reattached connection was lost again
 			lost = time.Now()
 		case time.Since(lost) > reconnectTimeout && is:
 			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session was lost: %s", refused.Message)
 		case time.Since(lost) > reconnectTimeout:
-			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'", "the exec session was lost: the container's host is unreachable")
+			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'",
+				"the exec session was lost: the container's host is unreachable")
 		}
 		e.Attach = e.Attach || !exit.Again
 		_ = wait.Sleep(ctx, reconnectDelay)
@@ -96,7 +98,9 @@ var errSession = errors.New("the exec session failed")
 
 // execOnce runs one connection of a session. An *api.Error means that the connection was refused or not established.
 // Other errors mean that it broke.
-func (c *Client) execOnce(ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox) (exit api.ExecExit, err error) {
+func (c *Client) execOnce(
+	ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox,
+) (exit api.ExecExit, err error) {
 	ws, resp, err := websocket.Dial(ctx, c.url(api.RouteExec.With(ct)), &websocket.DialOptions{HTTPClient: c.http})
 	if err != nil {
 		if resp != nil && resp.StatusCode/100 != 2 && resp.StatusCode != 101 {
@@ -126,7 +130,9 @@ func (c *Client) execOnce(ctx context.Context, ct string, e *api.Exec, s Streams
 }
 
 // receive copies output until the last message, and adds its length to *got.
-func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, got *int64) (exit api.ExecExit, err error) {
+func receive(
+	ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, got *int64,
+) (exit api.ExecExit, err error) {
 	for {
 		kind, msg, err := ws.Read(ctx)
 		if err != nil {

@@ -20,9 +20,11 @@ const DefaultPort = "7443"
 type Remote struct {
 	URL   string // https://HOST:PORT of any host of the cluster
 	Token string // API token; it is sent only to URL, and only after the server is verified
-	// CA holds the only PEM certificates to trust. If it is empty, the system must trust the server for the name in URL.
+	// CA holds the only PEM certificates to trust. If it is empty, the system must trust the server for the name in
+	// URL.
 	CA []byte
-	// ReloadCA, if set, returns the PEM certificates to trust now. The client calls it when CA does not vouch for the server.
+	// ReloadCA, if set, returns the PEM certificates to trust now. The client calls it when CA does not vouch for the
+	// server.
 	ReloadCA func() []byte
 
 	// UntrustedHint, if set, replaces the advice in the error about a server that cannot be verified.
@@ -41,7 +43,8 @@ func NewRemote(r Remote) (*Client, error) {
 	}
 	token := strings.TrimSpace(r.Token)
 	if strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return nil, api.Errorf(api.CodeUsage, "copy only the output of 'vzcluster user token create'", "the API token contains invalid characters")
+		return nil, api.Errorf(api.CodeUsage, "copy only the output of 'vzcluster user token create'",
+			"the API token contains invalid characters")
 	}
 	conf := tlsConfig(func(cs tls.ConnectionState) error {
 		chain := cs.PeerCertificates
@@ -91,15 +94,21 @@ func parseURL(address string) (*url.URL, error) {
 		text = "https://" + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||
+		u.RawQuery != "" || u.Fragment != "" {
 		return nil, api.Errorf(api.CodeUsage, "use https://HOST:PORT", "invalid agent address %q", address)
 	}
-	return &url.URL{Scheme: "https", Host: net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), DefaultPort))}, nil
+	return &url.URL{
+		Scheme: "https", Host: net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), DefaultPort)),
+	}, nil
 }
 
 // tlsConfig replaces Go's verification with verify, which runs before the client sends any data.
 func tlsConfig(verify func(tls.ConnectionState) error) *tls.Config {
-	return &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, InsecureSkipVerify: true, VerifyConnection: verify}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, InsecureSkipVerify: true,
+		VerifyConnection: verify,
+	}
 }
 
 // bearer adds an API token to the requests for one host, and refuses all others, such as those of a redirect.

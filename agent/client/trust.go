@@ -37,14 +37,16 @@ func parsePins(text []byte) (pins, error) {
 }
 
 // verify checks the chain of the server with the given name. A cluster's CA signs only its hosts, each of which serves
-// the whole API, so the name does not matter and may be that of a NAT gateway or a tunnel. Any other CA must confirm it.
+// the whole API, so the name does not matter and may be that of a NAT gateway or a tunnel. Any other CA must confirm
+// it.
 func (p pins) verify(chain []*x509.Certificate, name string) error {
 	err := errPinMismatch
 	for _, pin := range p {
 		roots, wanted, path := x509.NewCertPool(), name, chain
 		roots.AddCert(pin)
 		if isClusterCA(pin) {
-			wanted, path = "", chain[:min(len(chain), 1)] // it cannot vouch for its successor, because its key may be stolen
+			// It cannot vouch for its successor, because its key may be stolen.
+			wanted, path = "", chain[:min(len(chain), 1)]
 		}
 		if err = verifyChain(path, roots, wanted); err == nil {
 			return nil
@@ -167,7 +169,8 @@ func (s *Server) CA() ([]byte, error) {
 func (s *Server) CAWithFingerprint(text string) ([]byte, error) {
 	wanted := strings.ReplaceAll(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "sha256:"), ":", "")
 	if b, err := hex.DecodeString(wanted); err != nil || len(b) != sha256.Size {
-		return nil, api.Errorf(api.CodeUsage, "copy the 64 hexadecimal digits that 'vzcluster status' shows on a host", "invalid CA fingerprint %q", text)
+		return nil, api.Errorf(api.CodeUsage, "copy the 64 hexadecimal digits that 'vzcluster status' shows on a host",
+			"invalid CA fingerprint %q", text)
 	}
 	for _, c := range slices.Concat(s.pinned, s.named) {
 		if fingerprint(c) == wanted {
@@ -183,7 +186,8 @@ func (s *Server) CAWithFingerprint(text string) ([]byte, error) {
 
 func (s *Server) pin(ca *x509.Certificate) ([]byte, error) {
 	if err := s.verify(pins{ca}); err != nil {
-		return nil, api.Errorf(api.CodeDenied, "check the address and this machine's clock", "the server at %s has an invalid certificate: %v", s.url, err)
+		return nil, api.Errorf(api.CodeDenied, "check the address and this machine's clock",
+			"the server at %s has an invalid certificate: %v", s.url, err)
 	}
 	return encodePEM(ca), nil
 }

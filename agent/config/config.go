@@ -280,14 +280,17 @@ func (c Config) Validate() error {
 		}
 	}
 	for key, addr := range map[string]string{
-		"listen": c.Listen, "advertise": c.Advertise, "gossip.bind": c.Gossip.Bind, "gossip.advertise": c.Gossip.Advertise,
+		"listen": c.Listen, "advertise": c.Advertise, "gossip.bind": c.Gossip.Bind,
+		"gossip.advertise": c.Gossip.Advertise,
 	} {
 		if err := CheckAddress(key, addr); err != nil {
 			return err
 		}
 	}
-	if u, err := url.Parse(c.DashboardURL); c.DashboardURL != "" && (err != nil || u.Hostname() == "" || c.DashboardURL != "https://"+u.Host) {
-		return fmt.Errorf("dashboard_url: %q is not https://HOST or https://HOST:PORT; leave out any path, even /", c.DashboardURL)
+	if u, err := url.Parse(c.DashboardURL); c.DashboardURL != "" &&
+		(err != nil || u.Hostname() == "" || c.DashboardURL != "https://"+u.Host) {
+		return fmt.Errorf("dashboard_url: %q is not https://HOST or https://HOST:PORT; leave out any path, even /",
+			c.DashboardURL)
 	}
 	for key, dir := range map[string]string{"data_dir": c.DataDir, "run_dir": c.RunDir, "hooks_dir": c.HooksDir} {
 		if !filepath.IsAbs(dir) {
@@ -298,7 +301,8 @@ func (c Config) Validate() error {
 		return errors.New("capacity: values must not be negative")
 	}
 	if n := c.Storage.DeviceNumbers; n != 0 && (n < anondev.MinSize || n > anondev.MaxSize) {
-		return fmt.Errorf("storage.device_numbers: %d is neither 0 nor between %d and %d", n, anondev.MinSize, anondev.MaxSize)
+		return fmt.Errorf("storage.device_numbers: %d is neither 0 nor between %d and %d", n, anondev.MinSize,
+			anondev.MaxSize)
 	}
 	if s := c.Network.DrainSeconds; s < 0 || s > maxDrainSeconds {
 		return fmt.Errorf("network.drain_seconds: %d is not between 0 and %d", s, maxDrainSeconds)
@@ -316,7 +320,8 @@ func (c Config) Validate() error {
 		return errors.New("network.bridge must not be empty")
 	}
 	if c.Runtime.CgroupParent == "" || strings.ContainsAny(c.Runtime.CgroupParent, "/.") {
-		return fmt.Errorf("runtime.cgroup_parent: %q must be one plain name without slashes and dots", c.Runtime.CgroupParent)
+		return fmt.Errorf("runtime.cgroup_parent: %q must be one plain name without slashes and dots",
+			c.Runtime.CgroupParent)
 	}
 	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.Log.Level) {
 		return fmt.Errorf("log.level: %q is not one of debug, info, warn, error", c.Log.Level)
@@ -326,7 +331,8 @@ func (c Config) Validate() error {
 	}
 	if c.Network.Address != "" {
 		if _, err := netip.ParsePrefix(c.Network.Address); err != nil {
-			return fmt.Errorf("network.address: %q is not an address with a prefix length, such as 10.77.0.1/16", c.Network.Address)
+			return fmt.Errorf("network.address: %q is not an address with a prefix length, such as 10.77.0.1/16",
+				c.Network.Address)
 		}
 	}
 	return CheckPool(c.Network)
@@ -336,7 +342,10 @@ func (c Config) Validate() error {
 func (n Network) NearNetworks() []netip.Prefix {
 	near := n.Near
 	if len(near) == 0 {
-		near = []string{"0.0.0.0/32", "::/128", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "fc00::/7", "fe80::/10", "ff00::/8"}
+		near = []string{
+			"0.0.0.0/32", "::/128", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "169.254.0.0/16", "224.0.0.0/4",
+			"255.255.255.255/32", "fc00::/7", "fe80::/10", "ff00::/8",
+		}
 	}
 	var out []netip.Prefix
 	for _, s := range append(slices.Clone(near), n.Pool) {
@@ -361,7 +370,10 @@ func (l Log) Logger(copies ...io.Writer) *slog.Logger {
 
 // Resources returns the configured capacity.
 func (c Capacity) Resources() cluster.Resources {
-	return cluster.Resources{MilliCPU: int64(c.CPUs * 1000), RAM: int64(c.RAM), Disk: int64(c.Disk), Network: cluster.BitRate(c.NetworkMbit * 1e6)}
+	return cluster.Resources{
+		MilliCPU: int64(c.CPUs * 1000), RAM: int64(c.RAM), Disk: int64(c.Disk),
+		Network: cluster.BitRate(c.NetworkMbit * 1e6),
+	}
 }
 
 // UnmarshalYAML parses a size such as "512M" or 536870912.

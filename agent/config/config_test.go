@@ -35,7 +35,10 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 }
 
 func TestParseConfig(t *testing.T) {
-	c, err := Parse([]byte("name: host1\nruntime: {runc: /bin/runc}\ncapacity:\n  ram: 1.5G\n  cpus: 0.5\nnetwork: {pool: 192.0.2.0/24, gateway: 192.0.2.1}\n"))
+	c, err := Parse(
+		[]byte("name: host1\nruntime: {runc: /bin/runc}\ncapacity:\n  ram: 1.5G\n  cpus: 0.5\nnetwork: {pool: " +
+			"192.0.2.0/24, gateway: 192.0.2.1}\n"),
+	)
 	must(t, err)
 	if r := c.Capacity.Resources(); r.RAM != 3<<29 || r.MilliCPU != 500 {
 		t.Errorf("capacity %+v, want 1.5G and half a core", r)
@@ -110,7 +113,10 @@ func TestResolveDetectsHostDefaults(t *testing.T) {
 // FuzzConfig checks that any agent.yaml is either rejected with a message or valid.
 func FuzzConfig(f *testing.F) {
 	f.Add(Example())
-	for _, s := range []string{"", "name: a\nname: b", "capacity: {ram: 1e99T}", "network: *x", "labels: &a {a: *a}", "? [a]: b", "network:\n  near: [null]", "- 1", "storage: 7"} {
+	for _, s := range []string{
+		"", "name: a\nname: b", "capacity: {ram: 1e99T}", "network: *x", "labels: &a {a: *a}", "? [a]: b",
+		"network:\n  near: [null]", "- 1", "storage: 7",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

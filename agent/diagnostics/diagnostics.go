@@ -24,7 +24,8 @@ import (
 func Kernel() string {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // cannot fail
-	return unix.ByteSliceToString(u.Release[:]) + " " + unix.ByteSliceToString(u.Version[:]) + " " + unix.ByteSliceToString(u.Machine[:])
+	return unix.ByteSliceToString(u.Release[:]) + " " + unix.ByteSliceToString(u.Version[:]) + " " +
+		unix.ByteSliceToString(u.Machine[:])
 }
 
 // Config returns cfg with the keys of agent.yaml.
@@ -36,7 +37,8 @@ func Config(cfg config.Config) (keys map[string]any) {
 
 // Journal returns the last 10,000 lines of the agent's systemd unit. They include earlier runs and crashes.
 func Journal(ctx context.Context) (string, error) {
-	out, err := exec.CommandContext(ctx, "journalctl", "--unit=vzcluster", "--lines=10000", "--output=short-iso", "--quiet", "--no-pager").Output()
+	out, err := exec.CommandContext(ctx, "journalctl", "--unit=vzcluster", "--lines=10000", "--output=short-iso",
+		"--quiet", "--no-pager").Output()
 	if err != nil {
 		return "", fmt.Errorf("failed to run journalctl: %w", err)
 	}

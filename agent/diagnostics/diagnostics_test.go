@@ -11,7 +11,8 @@ func TestTailKeepsWholeRecentLines(t *testing.T) {
 	for i := range 100_000 {
 		fmt.Fprintf(&tail, "line %d\n", i)
 	}
-	if text := tail.String(); len(text) > 2*tailBytes || len(text) < tailBytes-20 || !strings.HasPrefix(text, "line ") || !strings.HasSuffix(text, "line 99999\n") {
+	if text := tail.String(); len(text) > 2*tailBytes || len(text) < tailBytes-20 ||
+		!strings.HasPrefix(text, "line ") || !strings.HasSuffix(text, "line 99999\n") {
 		t.Errorf("kept %d bytes that start with %.20q", len(text), text)
 	}
 }

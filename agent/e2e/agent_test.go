@@ -63,11 +63,13 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 			t.Errorf("after %s exit of the agent, PID 1 changed from %v to %v", how, init, now)
 		}
 		if now := k.show("outlives"); now.State != cluster.Running || now.Restarted != 0 {
-			t.Errorf("after %s exit of the agent, the container is %s and was restarted %d times", how, now.State, now.Restarted)
+			t.Errorf("after %s exit of the agent, the container is %s and was restarted %d times", how, now.State,
+				now.Restarted)
 		}
 		bb.client.waitForProgress()
 		if got := k.vz("logs", "outlives"); !strings.HasPrefix(got, log) {
-			t.Errorf("after %s exit of the agent, the boot log (%d bytes) does not start with the earlier %d bytes", how, len(got), len(log))
+			t.Errorf("after %s exit of the agent, the boot log (%d bytes) does not start with the earlier %d bytes",
+				how, len(got), len(log))
 		}
 		k.inside("outlives", "systemctl restart nginx")
 	}
@@ -156,7 +158,8 @@ func TestLeaderIsKilled(t *testing.T) {
 	})
 	k.destroyAfter("orphan")
 	k.waitFor("the other hosts accept a create", recoveryTimeout, func() error {
-		r := k.at(alive, nil, "run", "orphan", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", alive)
+		r := k.at(alive, nil, "run", "orphan", "--template", "busybox", "--ram", "64M", "--cpus", "0.1",
+			"--host", alive)
 		if r.code != 0 && !strings.Contains(r.stderr, "taken") {
 			return fmt.Errorf("%v", r)
 		}

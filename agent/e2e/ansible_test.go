@@ -27,7 +27,8 @@ func TestGuestAnsible(t *testing.T) {
 	rand.Read(sent)
 	for name, content := range map[string][]byte{
 		"vzcluster.py": plugin, "sent": sent,
-		"hosts": []byte("web ansible_host=ansible\nabsent\n[all:vars]\nansible_connection=vzcluster\nhere=" + dir + "\n"),
+		"hosts": []byte("web ansible_host=ansible\nabsent\n[all:vars]\nansible_connection=vzcluster\nhere=" +
+			dir + "\n"),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
 			t.Fatal(err)
@@ -36,7 +37,8 @@ func TestGuestAnsible(t *testing.T) {
 	ansible := func(pipelining, program string, args ...string) result {
 		cmd := exec.CommandContext(t.Context(), program, append(args, "-i", filepath.Join(dir, "hosts"))...)
 		cmd.Env = append(os.Environ(), "PATH="+shared.dir+":"+os.Getenv("PATH"), "HOME="+dir, "LC_ALL=C.UTF-8",
-			"VZCLUSTER_HOST="+k.lab.Endpoint("host1"), "ANSIBLE_CONNECTION_PLUGINS="+dir, "ANSIBLE_PIPELINING="+pipelining)
+			"VZCLUSTER_HOST="+k.lab.Endpoint("host1"), "ANSIBLE_CONNECTION_PLUGINS="+dir,
+			"ANSIBLE_PIPELINING="+pipelining)
 		return k.result(cmd)
 	}
 
@@ -55,7 +57,8 @@ func TestGuestAnsible(t *testing.T) {
 	if got := k.inside("ansible", "stat -c %U /home/alice/became /home/alice/own"); got != "alice\nalice" {
 		t.Errorf("the files of alice belong to %q", got)
 	}
-	if r := ansible("true", "ansible", "absent", "-m", "ping"); !strings.Contains(r.stdout, "UNREACHABLE") || !strings.Contains(r.stdout, "not found") {
+	if r := ansible("true", "ansible", "absent", "-m", "ping"); !strings.Contains(r.stdout, "UNREACHABLE") ||
+		!strings.Contains(r.stdout, "not found") {
 		t.Errorf("a container that does not exist: %v", r)
 	}
 }

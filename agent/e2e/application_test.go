@@ -44,10 +44,14 @@ func (k *kit) importImage(template string, config v1.Config, applets string, fil
 		check(err)
 	}
 	for applet := range strings.FieldsSeq(applets) {
-		check(w.WriteHeader(&tar.Header{Name: "opt/bin/" + applet, Typeflag: tar.TypeSymlink, Linkname: "/opt/busybox"}))
+		check(
+			w.WriteHeader(&tar.Header{Name: "opt/bin/" + applet, Typeflag: tar.TypeSymlink, Linkname: "/opt/busybox"}),
+		)
 	}
 	check(w.Close())
-	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil })
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
+		return io.NopCloser(bytes.NewReader(archive.Bytes())), nil
+	})
 	check(err)
 	img, err := mutate.AppendLayers(empty.Image, layer)
 	check(err)
@@ -104,10 +108,12 @@ while sleep 0.05; do i=$((i+1)); echo "tick $i" >/dev/stdout; done
 func TestApplication(t *testing.T) {
 	k := sharedLab(t)
 	k.importImage("counter", v1.Config{
-		Entrypoint: []string{"count", "first"}, Cmd: []string{"second"}, User: "app", WorkingDir: "/srv/new", StopSignal: "SIGQUIT",
-		Env: []string{"PATH=/opt/bin", "KEPT=a=b", "CHANGED=old"},
+		Entrypoint: []string{"count", "first"}, Cmd: []string{"second"}, User: "app", WorkingDir: "/srv/new",
+		StopSignal: "SIGQUIT",
+		Env:        []string{"PATH=/opt/bin", "KEPT=a=b", "CHANGED=old"},
 	}, "sh id cat sleep httpd", map[string]string{
-		"opt/bin/count": countingScript, "run/app/file": "in-run", "etc/passwd": "app:x:70:71::/home/app:/bin/false\n", "etc/group": "mail:x:8:other,app\n",
+		"opt/bin/count": countingScript, "run/app/file": "in-run", "etc/passwd": "app:x:70:71::/home/app:/bin/false\n",
+		"etc/group": "mail:x:8:other,app\n",
 	})
 	envFile := filepath.Join(t.TempDir(), "env")
 	if err := os.WriteFile(envFile, []byte("# comment\nCHANGED=file\nFROM_FILE=\"x, y\"\n"), 0o600); err != nil {
@@ -164,20 +170,24 @@ func TestApplication(t *testing.T) {
 // TestApplicationExits uses an image without /etc/passwd.
 func TestApplicationExits(t *testing.T) {
 	k := sharedLab(t)
-	k.importImage("bare", v1.Config{Entrypoint: []string{"/opt/bin/sh", "-c"}, Cmd: []string{"echo done"}, Env: []string{"PATH=/opt/bin"}},
+	k.importImage("bare", v1.Config{
+		Entrypoint: []string{"/opt/bin/sh", "-c"}, Cmd: []string{"echo done"}, Env: []string{"PATH=/opt/bin"},
+	},
 		"sh seq sleep stat", map[string]string{"init": "#!/opt/bin/sh\necho PID $$; while sleep 1; do :; done"})
 	k.runApplication("job", "bare")
 	k.waitForExit("job", cluster.Stopped, "exited with status 0")
 	k.waitForLog("job", "done\n")
 
-	k.vz("set", "job", "--restart", "no", "--", "seq 700000; echo $(($(stat -c %b /dev/kmsg) / 4096)) times 2 MiB; exit 3")
+	k.vz("set", "job", "--restart", "no", "--",
+		"seq 700000; echo $(($(stat -c %b /dev/kmsg) / 4096)) times 2 MiB; exit 3")
 	k.try("start", "job") // it may see the exit
 	k.waitForExit("job", cluster.Failed, "exited with status 3")
 	if log := k.waitForLog("job", "\n700000\n0 times 2 MiB\n"); len(log) > runtime.MaxBootLog {
 		t.Errorf("the log has %d bytes", len(log))
 	}
 
-	k.vz("set", "job", "--restart", "on-failure", "--", "[ -e /crashed ] || { : >/crashed; kill -9 $$; }; echo again; sleep 1000")
+	k.vz("set", "job", "--restart", "on-failure", "--",
+		"[ -e /crashed ] || { : >/crashed; kill -9 $$; }; echo again; sleep 1000")
 	k.try("start", "job")
 	k.waitForExit("job", cluster.Running, "restarted by its restart policy: its command exited with status 137")
 	if got := k.inside("job", "echo $PWD $HOME"); got != "/ /" {
@@ -193,7 +203,8 @@ func TestApplicationExits(t *testing.T) {
 	k.vz("start", "job")
 	k.waitForLog("job", "PID 1\n")
 	k.vz("migrate", "job", "--mode", "live") // k.migrate expects no earlier restarts
-	if got := k.inside("job", "read -r name </proc/1/comm; echo $name") + " " + k.vz("logs", "job", "--tail", "2"); got != "init again\nPID 1\n" {
+	if got := k.inside("job", "read -r name </proc/1/comm; echo $name") + " " + k.vz("logs", "job", "--tail",
+		"2"); got != "init again\nPID 1\n" {
 		t.Errorf("after a migration, PID 1 and the log are %q", got)
 	}
 }

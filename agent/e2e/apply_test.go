@@ -64,8 +64,10 @@ func TestApply(t *testing.T) {
 		}
 	}
 	follow(fullManifest)
-	follow("name: described\nip: [auto, 10.77.9.9]\nnic: [\"eth1,ip=none\", eth2]\npublish: [18080:81]\nfirewall: []\nvolume: [described:/data:ro]\nbind: []\nfeature: []\nconstraint: []\n" +
-		"nameserver: []\nlabels: {tier: back, zone: a}\ncpu-mask: none\ncpu-count: 1\nstay: false\nwindow: always\nstate: stopped\n")
+	follow("name: described\nip: [auto, 10.77.9.9]\nnic: [\"eth1,ip=none\", eth2]\npublish: [18080:81]\nfirewall: " +
+		"[]\nvolume: [described:/data:ro]\nbind: []\nfeature: []\nconstraint: []\n" +
+		"nameserver: []\nlabels: {tier: back, zone: a}\ncpu-mask: none\ncpu-count: 1\nstay: false\nwindow: " +
+		"always\nstate: stopped\n")
 
 	file := k.vz("export", "described")
 	k.vz("destroy", "-y", "--now", "described")

@@ -65,7 +65,8 @@ func (k *kit) inventory() string {
 	k.t.Helper()
 	var out strings.Builder
 	for _, c := range k.status().Containers {
-		fmt.Fprintln(&out, c.ID, c.Project, c.Name, c.Hostname, c.Desired, c.Template, c.Digest, c.Limits, c.Labels, c.Scripts, c.Network, c.MAC, c.Addresses, c.Ports)
+		fmt.Fprintln(&out, c.ID, c.Project, c.Name, c.Hostname, c.Desired, c.Template, c.Digest, c.Limits, c.Labels,
+			c.Scripts, c.Network, c.MAC, c.Addresses, c.Ports)
 		for _, m := range c.Mounts {
 			fmt.Fprintln(&out, m, m.Size)
 		}
@@ -79,7 +80,8 @@ func (k *kit) inventory() string {
 	return out.String()
 }
 
-// TestBackupDrill destroys a whole lab, and brings everything back in a new one with only the repository and its password.
+// TestBackupDrill destroys a whole lab, and brings everything back in a new one with only the repository and its
+// password.
 func TestBackupDrill(t *testing.T) {
 	ctx, k := t.Context(), ownLab(t, "lost", 2)
 	k.ensureTemplate("busybox")
@@ -90,7 +92,9 @@ func TestBackupDrill(t *testing.T) {
 	k.vz("user", "token", "create", "ann")
 	k.vz("volume", "create", "site", "--size", "128M")
 	small := []string{"--template", "busybox", "--ram", "48M"}
-	k.vz(append([]string{"run", "web", "--host", "host1", "--volume", "site:/srv", "--publish", "8080:80", "--label", "tier=front"}, small...)...)
+	k.vz(append([]string{
+		"run", "web", "--host", "host1", "--volume", "site:/srv", "--publish", "8080:80", "--label", "tier=front",
+	}, small...)...)
 	k.vz(append([]string{"run", "acme/db", "--host", "host2", "--network", "inner"}, small...)...)
 	k.vz(append([]string{"create", "idle"}, small...)...)
 	const files = "cat /etc/machine-id /data /srv/data 2>&1; stat -c '%u %a %Y' /data"
@@ -164,7 +168,8 @@ func TestBackupOfAProjectUser(t *testing.T) {
 	k.inside("acme/web", "echo damaged | tee /data >/srv/data")
 
 	ann := k.remoteUser("host2", "ann", "--role", "admin", "--project", "acme")
-	ann(fmt.Sprintf(`{ vz backup ls -o json; vz backup target ls -o json; } | grep -c -e %s -e %s -e %s || true`, state, other, target.URL), "0")
+	ann(fmt.Sprintf(`{ vz backup ls -o json; vz backup target ls -o json; } | grep -c -e %s -e %s -e %s || true`, state,
+		other, target.URL), "0")
 	for _, id := range []string{state, other} {
 		for _, command := range []string{"restore %s --name stolen", "restore %s --path /data --to -", "rm -y %s"} {
 			ann("vz backup "+fmt.Sprintf(command, id)+" 2>&1 | grep -c 'not found'", "1")
@@ -173,7 +178,8 @@ func TestBackupOfAProjectUser(t *testing.T) {
 	ann("vz backup restore "+own+" --name copy 2>&1 | grep -c 'container quota'", "1")
 	ann("vz backup restore "+own+" --replace", "")
 	now := k.awaitState("acme/web", cluster.Running)
-	if got := k.inside("acme/web", "cat /data /srv/data"); got != "acme\nacme" || now.ID == was.ID || !slices.Equal(now.Addresses, was.Addresses) {
+	if got := k.inside("acme/web", "cat /data /srv/data"); got != "acme\nacme" || now.ID == was.ID ||
+		!slices.Equal(now.Addresses, was.Addresses) {
 		t.Errorf("after the restore in place, %s has %q and %v", now.Ref(), got, now.Addresses)
 	}
 	k.vz("project", "set", "acme", "--containers", "0")
@@ -203,14 +209,18 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 	b := k.backupClient(k.entry)
 	target := b.addDirectory()
 	manual := b.done(b.Create(ctx, api.BackupRequest{Containers: []string{"web"}})).Backup.ID
-	_, err := b.AddSchedule(ctx, api.BackupScheduleRequest{Name: "often", Labels: []string{"backup"}, EveryMS: 10_000, Keep: cluster.Retention{Last: 1}})
+	_, err := b.AddSchedule(ctx,
+		api.BackupScheduleRequest{
+			Name: "often", Labels: []string{"backup"}, EveryMS: 10_000, Keep: cluster.Retention{Last: 1},
+		})
 	k.must(err)
 	keepsOne := func(host string, after time.Time) {
 		t.Helper()
 		k.waitFor("the schedule keeps one backup from "+host, backupTimeout, func() error {
 			all, err := b.List(ctx, "", "")
 			all = slices.DeleteFunc(all, func(b api.Backup) bool { return b.Kind == cluster.BackupOfCluster })
-			if err != nil || len(all) != 2 || all[0].ID != manual || all[1].Name != "web" || all[1].Host != host || all[1].Time.Before(after) {
+			if err != nil || len(all) != 2 || all[0].ID != manual || all[1].Name != "web" || all[1].Host != host ||
+				all[1].Time.Before(after) {
 				return fmt.Errorf("the backups are %+v: %w", all, err)
 			}
 			return nil
@@ -230,12 +240,14 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 	k.waitFor("the alarms", backupTimeout, func() error {
 		var metrics string
 		for _, host := range k.lab.Hosts() {
-			out, _ := k.on(host, "curl -sS --noproxy '*' --unix-socket /run/vzcluster/agent.sock http://localhost/metrics")
+			out, _ := k.on(host,
+				"curl -sS --noproxy '*' --unix-socket /run/vzcluster/agent.sock http://localhost/metrics")
 			metrics += out
 		}
 		events := k.vz("events", "--type", "backup", "-o", "json")
 		for _, name := range []string{"vzcluster_backup_schedule_overdue{", "vzcluster_container_backup_failed{"} {
-			if !slices.ContainsFunc(strings.Split(metrics, "\n"), func(l string) bool { return strings.HasPrefix(l, name) && strings.HasSuffix(l, " 1") }) {
+			if !slices.ContainsFunc(strings.Split(metrics, "\n"),
+				func(l string) bool { return strings.HasPrefix(l, name) && strings.HasSuffix(l, " 1") }) {
 				return fmt.Errorf("%s} is not 1", name)
 			}
 		}
@@ -275,7 +287,8 @@ func TestBackupDelaysNoDrainFailoverOrDestroy(t *testing.T) {
 	k.entry = k.leader()
 	k.vz("host", "cordon", k.entry)
 	k.vz("run", "ha", "--template", "busybox", "--ram", "128M", "--ha")
-	sum := k.inside("ha", "head -c 60000000 /dev/urandom >/file; sync; md5sum /file") // more than the connections buffer
+	// More than the connections buffer.
+	sum := k.inside("ha", "head -c 60000000 /dev/urandom >/file; sync; md5sum /file")
 	protected := func() (c api.Container) {
 		k.waitFor("the standby", backupTimeout, func() error {
 			if c = k.show("ha"); !c.HA.Ready {
@@ -321,7 +334,8 @@ func TestBackupWhileAWitnessLeads(t *testing.T) {
 	ctx, k := t.Context(), unjoinedLab(t, "witness", lab.Options{Hosts: 3, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
 	k.vz("init")
 	k.join("host2")
-	if r := k.at("host3", nil, "join", k.peerAddress("host1"), "--witness", "--token", k.token("host1").Token); r.code != 0 {
+	if r := k.at("host3", nil, "join", k.peerAddress("host1"), "--witness", "--token",
+		k.token("host1").Token); r.code != 0 {
 		t.Fatal(r)
 	}
 	k.ensureTemplate("busybox")

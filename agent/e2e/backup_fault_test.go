@@ -136,7 +136,8 @@ func (s *backupSubject) busyRestic(host string) *os.Process {
 			name, _ := os.ReadFile("/proc/" + child + "/comm")
 			counters, _ := os.ReadFile("/proc/" + child + "/io")
 			var read, written int64
-			if _, _ = fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read, &written); string(name) == "restic\n" && written > 4<<20 {
+			if _, _ = fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read,
+				&written); string(name) == "restic\n" && written > 4<<20 {
 				pid, _ := strconv.Atoi(child)
 				p, _ := os.FindProcess(pid)
 				return p
@@ -187,7 +188,8 @@ func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
 	s.checkFailed(k.try(add...), "password")
 	add = append(add, "--password-file", "-")
 	s.checkFailed(k.at("host1", strings.NewReader("not "+password), add...), "password")
-	if r := k.at("host1", strings.NewReader(password+"\n"), add...); r.code != 0 || strings.Contains(r.String(), password) {
+	if r := k.at("host1", strings.NewReader(password+"\n"), add...); r.code != 0 ||
+		strings.Contains(r.String(), password) {
 		t.Fatalf("with the right password: %v", r)
 	}
 	s.checkIntact()
@@ -195,16 +197,19 @@ func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
 	delete(s.sums, first)
 	s.checkIntact()
 	s.checkRestores()
-	if log, err := os.ReadFile(k.lab.Log("host1")); err != nil || strings.Contains(string(log)+k.vz("events", "-o", "json"), password) {
+	if log, err := os.ReadFile(k.lab.Log("host1")); err != nil ||
+		strings.Contains(string(log)+k.vz("events", "-o", "json"), password) {
 		t.Errorf("the log or the timeline has the password (%v)", err)
 	}
 
-	onHost(`f=$(ls -S /tmp/nas/repository/data/*/* | head -n 1); chmod u+w $f; printf damaged | dd of=$f bs=1 seek=1000 conv=notrunc`)
+	onHost(`f=$(ls -S /tmp/nas/repository/data/*/* | head -n 1); chmod u+w $f; ` +
+		`printf damaged | dd of=$f bs=1 seek=1000 conv=notrunc`)
 	s.checkFailed(k.try("backup", "verify"), "damaged", s.last[:8]+" (subject)")
 	if list := k.vz("backup", "target", "ls"); !strings.Contains(list, "FOUND") {
 		t.Errorf("the list does not show the damage:\n%s", list)
 	}
-	if r := k.try("backup", "create", "--cluster"); r.code == 0 || !strings.Contains(r.stdout+r.stderr, "found damaged") {
+	if r := k.try("backup", "create", "--cluster"); r.code == 0 ||
+		!strings.Contains(r.stdout+r.stderr, "found damaged") {
 		k.t.Errorf("a backup to the damaged target: %v", r)
 	}
 	s.checkFailed(k.try("backup", "restore", s.last, "-y"), "damaged")
@@ -214,7 +219,8 @@ func TestBackupToFullTargetAndWithWrongPassword(t *testing.T) {
 func (k *kit) addSFTPTarget(host string) {
 	k.t.Helper()
 	dir := k.t.TempDir()
-	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", dir+"/key").CombinedOutput(); err != nil {
+	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f",
+		dir+"/key").CombinedOutput(); err != nil {
 		k.t.Fatalf("ssh-keygen: %v: %s", err, out)
 	}
 	vault := k.runDebian("vault", "--host", host, "--ssh-key", "root:"+dir+"/key.pub")
@@ -222,7 +228,8 @@ func (k *kit) addSFTPTarget(host string) {
 	if err := os.WriteFile(dir+"/known", []byte(known), 0o600); err != nil {
 		k.t.Fatal(err)
 	}
-	k.vz("backup", "target", "add", "vault", "sftp:root@"+address(vault)+":/srv/backups", "--ssh-key", dir+"/key", "--known-hosts", dir+"/known")
+	k.vz("backup", "target", "add", "vault", "sftp:root@"+address(vault)+":/srv/backups", "--ssh-key", dir+"/key",
+		"--known-hosts", dir+"/known")
 }
 
 func TestBackupIsInterrupted(t *testing.T) {
@@ -234,7 +241,8 @@ func TestBackupIsInterrupted(t *testing.T) {
 
 	t.Log("the server loses power")
 	s.change(mib)
-	r := s.interrupt("host2", func() { k.inside("vault", "sync"); k.vz("stop", "--force", "vault") }, "create", "subject")
+	r := s.interrupt("host2", func() { k.inside("vault", "sync"); k.vz("stop", "--force", "vault") }, "create",
+		"subject")
 	s.checkFailed(r, "vault", "cannot be reached")
 	k.vz("start", "vault")
 	k.waitForSystemd("vault")
@@ -263,7 +271,8 @@ func TestBackupIsInterrupted(t *testing.T) {
 	t.Log("the container migrates, and its backup still shows the instant at which it began")
 	s.change(mib)
 	before := s.sum("subject")
-	r = s.interrupt("host2", func() { s.change(1); k.vz("migrate", "subject", "host1") }, "create", "subject", "-o", "name")
+	r = s.interrupt("host2", func() { s.change(1); k.vz("migrate", "subject", "host1") }, "create", "subject",
+		"-o", "name")
 	if r.code != 0 {
 		t.Fatalf("%v", r)
 	}
@@ -289,7 +298,8 @@ func TestBackupOfBusyDatabase(t *testing.T) {
 		systemd-run -q -p User=postgres timeout 900 sh -c 'while psql -qc checkpoint; do sleep 0.1; done'
 		systemd-run -q timeout 900 sh -c 'n=0; while n=$((n + 1)); do echo $n >>/numbers; echo $n >>/wal/numbers; sleep 0.001; done'`)
 	k.waitForPort(db, "5432")
-	const attributes = `python3 -c 'import os; print([(a, os.getxattr("/opt/a/b", a)) for a in sorted(os.listxattr("/opt/a/b"))])'`
+	const attributes = `python3 -c 'import os; ` +
+		`print([(a, os.getxattr("/opt/a/b", a)) for a in sorted(os.listxattr("/opt/a/b"))])'`
 	want := k.inside("db", `mkdir /opt/a; touch /opt/a/b; ln /opt/a/b /opt/a/c; python3 -c 'import os
 os.setxattr("/opt/a/b", "user.note", b"kept")
 os.setxattr("/opt/a/b", "security.capability", bytes([1, 0, 0, 2, 0, 32] + 14 * [0]))'; `+attributes)
@@ -315,14 +325,18 @@ os.setxattr("/opt/a/b", "security.capability", bytes([1, 0, 0, 2, 0, 32] + 14 * 
 		var rows, total, highest, inLayer, inVolume int64
 		out := k.inside("copy", `cd /; runuser -u postgres -- psql -AtF ' ' -c 'select (select count(*) from ledger), (select sum(total) from account),
 			(select sum(n) from (select max(n) n from ledger group by worker) w)' | tr '\n' ' '; echo $(wc -l </numbers) $(wc -l </wal/numbers)`)
-		if _, err := fmt.Sscan(out, &rows, &total, &highest, &inLayer, &inVolume); err != nil || rows < least || total != rows || highest != rows {
-			t.Errorf("backup %s has %d rows, the total %d and the highest numbers %d, after %d commits (%v)", id, rows, total, highest, least, err)
+		if _, err := fmt.Sscan(out, &rows, &total, &highest, &inLayer, &inVolume); err != nil || rows < least ||
+			total != rows || highest != rows {
+			t.Errorf("backup %s has %d rows, the total %d and the highest numbers %d, after %d commits (%v)", id, rows,
+				total, highest, least, err)
 		}
 		if inLayer == 0 || inLayer != inVolume && inLayer != inVolume+1 {
 			t.Errorf("backup %s has %d numbers in the layer and %d in the volume", id, inLayer, inVolume)
 		}
 		t.Logf("backup %s: %d rows after %d commits, and %d numbers", id, rows, least, inLayer)
-		k.inside("copy", "cd /; runuser -u postgres -- /usr/lib/postgresql/15/bin/pg_amcheck --install-missing --heapallindexed postgres")
+		k.inside("copy",
+			"cd /; runuser -u postgres -- /usr/lib/postgresql/15/bin/pg_amcheck --install-missing --heapallindexed "+
+				"postgres")
 		if k.inside("copy", identity) != k.inside("db", identity) {
 			t.Error("the copy has another machine-id or other SSH host keys")
 		}

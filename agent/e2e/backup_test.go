@@ -37,7 +37,9 @@ func TestBackupCommands(t *testing.T) {
 	web := k.run("web", "busybox", "--host", "host1", "--volume", "data:/srv", "--cpus", "1")
 	k.entry = "host2"
 	const list = "cd /; stat -c '%n %a %u:%g %h %y' site site/* srv/db; cat site/page srv/db"
-	want := k.inside("web", `mkdir /site; cd /site; echo one >page; ln page link; chown 7:8 page; chmod 4750 page; echo two >/srv/db; `+list)
+	want := k.inside("web",
+		`mkdir /site; cd /site; echo one >page; ln page link; chown 7:8 page; chmod 4750 page; echo two >/srv/db; `+
+			list)
 	same := func(name string) {
 		t.Helper()
 		if got := k.inside(name, list); got != want {
@@ -45,7 +47,8 @@ func TestBackupCommands(t *testing.T) {
 		}
 	}
 
-	if target := vzJSON[api.BackupTarget](k, "backup", "target", "add", "nas", dir+"/nas"); target.Password == "" || len(target.Notes) > 0 {
+	if target := vzJSON[api.BackupTarget](k, "backup", "target", "add", "nas", dir+"/nas"); target.Password == "" ||
+		len(target.Notes) > 0 {
 		t.Fatalf("the new target: %+v", target)
 	}
 	id := k.backUp("web")
@@ -85,14 +88,17 @@ func TestBackupCommands(t *testing.T) {
 	}
 	k.mustFail(1, []string{"volume resize small"}, "cp", large, "tight:/srv/")
 	k.mustFail(1, []string{"set --disk"}, "cp", large, "tight:/")
-	k.inside("tight", "cd /root; for i in $(seq 1500); do echo x >$i; done; for f in /srv/filler filler; do cat /dev/urandom >$f; sync; cat /dev/urandom >>$f; done 2>/dev/null; true")
+	k.inside("tight",
+		"cd /root; for i in $(seq 1500); do echo x >$i; done; for f in /srv/filler filler; do cat /dev/urandom >$f; "+
+			"sync; cat /dev/urandom >>$f; done 2>/dev/null; true")
 	k.vz("backup", "export", "tight", file)
 	k.vz("backup", "import", file, "--name", "full", "--start")
 	k.inside("full", "rm /root/filler")
 
 	// Over HTTPS through a follower, every file is larger than a JSON request may be.
 	remote := k.remoteUser(k.otherHost(k.leader()), "ann", "--role", "operator")
-	remote("head -c 3000000 /dev/urandom >big; vz cp big web:/srv/big; vz backup export web file; vz backup import file --name far --start -y", "restored far")
+	remote("head -c 3000000 /dev/urandom >big; vz cp big web:/srv/big; vz backup export web file; "+
+		"vz backup import file --name far --start -y", "restored far")
 	remote("vz backup import - --name far <file 2>&1 || true", "is taken")
 	remote("vz backup restore $(vz backup create far -o name) --path /srv/big --to back; cmp big back", "")
 }

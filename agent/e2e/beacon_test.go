@@ -43,7 +43,8 @@ func (k *kit) observe() *observer {
 	r, w := io.Pipe()
 	var running sync.WaitGroup
 	running.Go(func() {
-		_, _ = k.lab.Exec(ctx, lab.Outside, []string{shared.traffic, "listen", ":9001"}, nil, w, nil) // the test notices the missing datagrams
+		// The test notices the missing datagrams.
+		_, _ = k.lab.Exec(ctx, lab.Outside, []string{shared.traffic, "listen", ":9001"}, nil, w, nil)
 		w.Close()
 	})
 	running.Go(func() { o.read(r) })

@@ -13,7 +13,10 @@ var recipes = map[string]struct{ suite, packages string }{
 	debian:    {debian, "redis-server,nginx"},
 	debian13:  {debian13, "mariadb-server"},
 	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
-	everyday:  {debian, "busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools"},
+	everyday: {
+		debian,
+		"busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",
+	},
 }
 
 // TestTemplatesBuild fills the cache early and in the queue for own labs, so that the tests of the shared lab, which

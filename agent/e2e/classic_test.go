@@ -30,7 +30,8 @@ func TestClassicTools(t *testing.T) {
 			t.Errorf("%s: %v, want code %d and %q", strings.Join(args, " "), r, code, want)
 		}
 	}
-	tool(0, "Container private area was created", "vzctl", "create", "4001", "--ostemplate", "busybox-x86_64", "--name", "classic", "--ram", "64M", "--cpulimit", "10")
+	tool(0, "Container private area was created", "vzctl", "create", "4001", "--ostemplate", "busybox-x86_64", "--name",
+		"classic", "--ram", "64M", "--cpulimit", "10")
 	tool(0, "Container start in progress...", "vzctl", "start", "classic")
 	tool(32, "already running", "vzctl", "start", "4001")
 	tool(0, "hello", "vzctl", "exec", "4001", "echo hello")
@@ -43,7 +44,8 @@ func TestClassicTools(t *testing.T) {
 		to = "host2"
 	}
 	tool(0, "Successfully completed", "vzmigrate", "--live", to, "4001")
-	if c := k.show("classic"); c.Host != to || c.State != cluster.Running || c.Restarted != 0 || c.Limits.CPUUnits != 500 || c.Limits.PIDs != 50 {
+	if c := k.show("classic"); c.Host != to || c.State != cluster.Running || c.Restarted != 0 ||
+		c.Limits.CPUUnits != 500 || c.Limits.PIDs != 50 {
 		t.Errorf("after vzmigrate it is %+v", c)
 	}
 	tool(0, "Checkpointing completed successfully", "vzctl", "suspend", "4001")

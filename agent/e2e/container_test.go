@@ -22,7 +22,8 @@ func TestContainerLifecycle(t *testing.T) {
 	k := sharedLab(t)
 	k.ensureTemplate("busybox")
 	k.destroyAfter("life")
-	c := vzJSON[api.Container](k, "create", "life", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--label", "tier=web")
+	c := vzJSON[api.Container](k, "create", "life", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--label",
+		"tier=web")
 	if c.State != cluster.Stopped && c.State != cluster.Pending || c.Labels["tier"] != "web" || c.ID < 101 {
 		t.Fatalf("it was created as %+v", c)
 	}
@@ -33,7 +34,12 @@ func TestContainerLifecycle(t *testing.T) {
 		command string
 		state   cluster.ContainerState
 		copies  int
-	}{{"start", cluster.Running, 1}, {"stop", cluster.Stopped, 0}, {"start", cluster.Running, 1}, {"restart", cluster.Running, 1}} {
+	}{
+		{"start", cluster.Running, 1},
+		{"stop", cluster.Stopped, 0},
+		{"start", cluster.Running, 1},
+		{"restart", cluster.Running, 1},
+	} {
 		k.vz(step.command, "life")
 		if now := k.show(strconv.Itoa(c.ID)); now.State != step.state || now.Host != c.Host {
 			t.Fatalf("after %s it is %s on %s", step.command, now.State, now.Host)
@@ -75,7 +81,8 @@ func TestRestartKeepsOnlyTheDisk(t *testing.T) {
 func TestFeatures(t *testing.T) {
 	k := sharedLab(t)
 	k.run("extra", "busybox")
-	const all = "unshare -Urpf --mount-proc true 2>/dev/null && echo nesting; for d in fuse net/tun; do (: < /dev/$d) 2>/dev/null && echo $d; done; true"
+	const all = "unshare -Urpf --mount-proc true 2>/dev/null && echo nesting; for d in fuse net/tun; do (: " +
+		"< /dev/$d) 2>/dev/null && echo $d; done; true"
 	if got := k.inside("extra", all); got != "" {
 		t.Errorf("by default it has %q", got)
 	}
@@ -118,7 +125,8 @@ func (k *kit) checkActionScripts(name string) {
 	t.Helper()
 	script := func(when, text string, more ...string) {
 		t.Helper()
-		if r := k.at("host2", strings.NewReader(text), append([]string{"script", "set", name, when, "-"}, more...)...); r.code != 0 {
+		if r := k.at("host2", strings.NewReader(text),
+			append([]string{"script", "set", name, when, "-"}, more...)...); r.code != 0 {
 			t.Fatal(r)
 		}
 	}
@@ -196,7 +204,9 @@ func (k *kit) checkHostMounts(name string) {
 	k.vz("stop", name)
 	old := strings.TrimSpace(k.vz("snapshot", "mount", name, "one"))
 	now := strings.TrimSpace(k.vz("mount", name))
-	if got, _ := k.on(host, "cat "+old+"/root/file "+now+"/root/file; stat -c %u "+now+"/root/file; echo three > "+now+"/root/file"); got != "one\ntwo\n0" {
+	if got, _ := k.on(host,
+		"cat "+old+"/root/file "+now+"/root/file; stat -c %u "+now+"/root/file; echo three > "+now+"/root/file"); got !=
+		"one\ntwo\n0" {
 		t.Errorf("the host reads %q", got)
 	}
 	if all := vzJSON[[]api.Disk](k, "df", name); len(all) != 1 || all[0].Layer == 0 || all[0].Snapshots == 0 {
@@ -222,7 +232,8 @@ func TestExec(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("exec", "busybox")
 	t.Run("exit code", func(t *testing.T) {
-		if r := k.try("exec", "exec", "--", "sh", "-c", "echo out; echo err >&2; exit 42"); r.code != 42 || r.stdout != "out\n" || r.stderr != "err\n" {
+		if r := k.try("exec", "exec", "--", "sh", "-c", "echo out; echo err >&2; exit 42"); r.code != 42 ||
+			r.stdout != "out\n" || r.stderr != "err\n" {
 			t.Error(r)
 		}
 	})
@@ -248,7 +259,8 @@ func TestExec(t *testing.T) {
 	})
 	t.Run("user and directory", func(t *testing.T) {
 		k.inside("exec", "echo 'www:x:33:33::/tmp:/bin/sh' >> /etc/passwd; mkdir -p /srv")
-		if r := k.try("exec", "-u", "www", "exec", "sh", "-c", "id -u; pwd; echo $HOME"); r.stdout != "33\n/tmp\n/tmp\n" {
+		if r := k.try("exec", "-u", "www", "exec", "sh", "-c",
+			"id -u; pwd; echo $HOME"); r.stdout != "33\n/tmp\n/tmp\n" {
 			t.Error(r)
 		}
 		if r := k.try("exec", "-w", "/srv", "exec", "pwd"); r.stdout != "/srv\n" {
@@ -257,7 +269,8 @@ func TestExec(t *testing.T) {
 		k.mustFail(1, []string{"no user \"nobody-there\""}, "exec", "-u", "nobody-there", "exec", "true")
 	})
 	t.Run("signal", func(t *testing.T) {
-		cmd := k.command(t.Context(), "host2", "exec", "exec", "sh", "-c", "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done")
+		cmd := k.command(t.Context(), "host2", "exec", "exec", "sh", "-c",
+			"trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done")
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -285,7 +298,8 @@ func TestExec(t *testing.T) {
 		all := pidsOf(k.initPIDs(c.Host, c.ID)[0])
 		r := k.at(c.Host, nil, "pid", all[len(all)-2], "-o", "json")
 		var w api.ProcessOwner
-		if err := json.Unmarshal([]byte(r.stdout), &w); err != nil || w.Container != c.ID || w.Name != "exec" || w.Host != c.Host || w.Process.Inside != 1 {
+		if err := json.Unmarshal([]byte(r.stdout), &w); err != nil || w.Container != c.ID || w.Name != "exec" ||
+			w.Host != c.Host || w.Process.Inside != 1 {
 			t.Errorf("pid lookup of init %v: %v (%v)", all, r, err)
 		}
 		k.checkFailure(k.at(c.Host, nil, "pid", "1"), 3, []string{"does not belong to a container"}, "pid 1")
@@ -337,11 +351,13 @@ func TestLimitsAreInTheKernel(t *testing.T) {
 	k.migrate("limits")
 	check(k.show("limits"), fmt.Sprint(80<<20), "50000")
 	k.checkManyLimits(k.show("limits"))
-	if r := k.try("exec", "limits", "--", "sh", "-c", "x=$(yes | head -c 200000000); echo survived"); strings.Contains(r.stdout, "survived") {
+	if r := k.try("exec", "limits", "--", "sh", "-c",
+		"x=$(yes | head -c 200000000); echo survived"); strings.Contains(r.stdout, "survived") {
 		t.Errorf("200 MB fitted into 80M: %v", r)
 	}
 	k.vz("set", "limits", "--net-out", "100K")
-	k.inside("limits", "for i in 1 2 3 4; do ping -s 60000 10.77.0.1 >/dev/null 2>&1 & done") // each pings once a second
+	// Each pings once a second.
+	k.inside("limits", "for i in 1 2 3 4; do ping -s 60000 10.77.0.1 >/dev/null 2>&1 & done")
 	for _, met := range []string{"a process was killed", "raise --net-out"} {
 		k.waitFor("an event reports: "+met, recoveryTimeout, func() error {
 			if out := k.vz("events", "limits"); !strings.Contains(out, met) {
@@ -373,7 +389,8 @@ func (k *kit) setManyLimits(c api.Container) {
 	}
 	k.checkManyLimits(c)
 	before := k.show(c.Name).Limits
-	k.mustFail(7, []string{"has CPUs", "nothing was changed"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4000")
+	k.mustFail(7, []string{"has CPUs", "nothing was changed"}, "set", c.Name, "--pids", "50", "--cpu-count", "0",
+		"--cpu-mask", "4000")
 	k.mustFail(2, []string{"invalid CPU mask"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4-")
 	if got := k.show(c.Name).Limits; got != before {
 		k.t.Errorf("refused limits have changed %+v into %+v", before, got)
@@ -399,10 +416,12 @@ func (k *kit) checkManyLimits(c api.Container) {
 	if out, _ := k.on(c.Host, fmt.Sprintf("tc qdisc show dev vz%d", c.ID)); !strings.Contains(out, "tbf") {
 		k.t.Errorf("network rate on %s: %s", c.Host, out)
 	}
-	if out, _ := k.on(c.Host, fmt.Sprintf("nft list chain bridge vzcluster vz%d-sent", c.ID)); !strings.Contains(out, "limit rate over 5 mbytes/second") {
+	if out, _ := k.on(c.Host, fmt.Sprintf("nft list chain bridge vzcluster vz%d-sent", c.ID)); !strings.Contains(out,
+		"limit rate over 5 mbytes/second") {
 		k.t.Errorf("network rate from it on %s: %s", c.Host, out)
 	}
-	if got := k.inside(c.Name, "awk '/^MemTotal/ {print $2}' /proc/meminfo; nproc; grep -c ^processor /proc/cpuinfo"); got != "81920\n1\n1" {
+	if got := k.inside(c.Name,
+		"awk '/^MemTotal/ {print $2}' /proc/meminfo; nproc; grep -c ^processor /proc/cpuinfo"); got != "81920\n1\n1" {
 		k.t.Errorf("memory and CPUs inside on %s: %q", c.Host, got)
 	}
 }

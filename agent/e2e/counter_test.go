@@ -49,7 +49,8 @@ func (k *kit) copyProgram(c api.Container, from, to string) {
 func (k *kit) waitForPort(c api.Container, port string) {
 	k.t.Helper()
 	k.waitFor("port "+port+" listens", recoveryTimeout, func() error {
-		if out, code := k.on(lab.Outside, fmt.Sprintf("timeout 1 bash -c '</dev/tcp/%s/%s'", address(c), port)); code != 0 {
+		if out, code := k.on(lab.Outside,
+			fmt.Sprintf("timeout 1 bash -c '</dev/tcp/%s/%s'", address(c), port)); code != 0 {
 			return errors.New(out)
 		}
 		return nil
@@ -104,7 +105,8 @@ func (k *kit) client(command ...string) *counter {
 
 func (k *kit) startClient(command ...string) *counter {
 	k.t.Helper()
-	in, stdin, err := os.Pipe() // not io.Pipe: the goroutine that copies from it would not notice that the client has exited
+	// Not io.Pipe: the goroutine that copies from it would not notice that the client has exited.
+	in, stdin, err := os.Pipe()
 	if err != nil {
 		k.t.Fatal(err)
 	}

@@ -14,7 +14,8 @@ import (
 func (k *kit) setCPUTag(host, tag string) (class string) {
 	k.t.Helper()
 	old := k.host(host).CPUClass
-	if out, code := k.on(host, fmt.Sprintf(`sed -i 's/^cpu_tag:.*/cpu_tag: %q/' /etc/vzcluster/agent.yaml`, tag)); code != 0 {
+	if out, code := k.on(host,
+		fmt.Sprintf(`sed -i 's/^cpu_tag:.*/cpu_tag: %q/' /etc/vzcluster/agent.yaml`, tag)); code != 0 {
 		k.t.Fatal(out)
 	}
 	if err := k.lab.Kill(k.t.Context(), host, false); err != nil {
@@ -74,7 +75,8 @@ func TestCPUClasses(t *testing.T) {
 	k.mustFail(4, []string{"needs a restart", "--offline"}, "host", "drain", "host1")
 	expect("host1", cluster.Running)
 	plan := vzJSON[api.Operation](k, "host", "drain", "host1", "--offline")
-	if s := plan.Steps; len(s) != 1 || s[0].Status != cluster.StepDone || !strings.Contains(s[0].Why, "requires a restart") {
+	if s := plan.Steps; len(s) != 1 || s[0].Status != cluster.StepDone ||
+		!strings.Contains(s[0].Why, "requires a restart") {
 		t.Fatalf("the drain has the steps %+v", s)
 	}
 	k.inside("web", "hostname remembered")

@@ -77,7 +77,8 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	if len(turns) > 0 {
 		shared.mu.Lock()
 		defer shared.mu.Unlock()
-		shared.incomplete = append(shared.incomplete, fmt.Sprintf("%s: %d of %d cases did not run; %s", g.name, len(turns), all, b.resumeHint()))
+		shared.incomplete = append(shared.incomplete,
+			fmt.Sprintf("%s: %d of %d cases did not run; %s", g.name, len(turns), all, b.resumeHint()))
 	}
 	t.Logf("%s: %v", g.name, b.outcomes)
 	return b.outcomes

@@ -46,19 +46,40 @@ func (v commandCase) String() string { return strings.Join(v.args, " ") }
 
 func commandCases() []commandCase {
 	return []commandCase{
-		{args: []string{"create", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1"}, to: cluster.Stopped, checkResult: (*crashLab).checkNothing},
+		{
+			args: []string{"create", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1"},
+			to:   cluster.Stopped, checkResult: (*crashLab).checkNothing,
+		},
 		{args: []string{"start", victim}, from: cluster.Stopped, to: cluster.Running},
 		{args: []string{"stop", victim}, from: cluster.Running, to: cluster.Stopped},
-		{args: []string{"exec", victim, "--", "sh", "-c", "echo later > /root/note"}, from: cluster.Running, to: cluster.Running, note: "later"},
+		{
+			args: []string{"exec", victim, "--", "sh", "-c", "echo later > /root/note"}, from: cluster.Running,
+			to: cluster.Running, note: "later",
+		},
 		{args: []string{"suspend", victim}, from: cluster.Running, to: cluster.Suspended},
 		{args: []string{"resume", victim}, from: cluster.Suspended, to: cluster.Running},
-		{args: []string{"snapshot", "create", victim, "new", "--memory"}, from: cluster.Running, to: cluster.Running, checkResult: (*crashLab).checkSnapshot},
-		{args: []string{"snapshot", "switch", "-y", victim, "before"}, from: cluster.Running, to: cluster.Running, note: "before"},
-		{args: []string{"snapshot", "switch", "-y", victim, "memory"}, from: cluster.Running, to: cluster.Running, note: "before"},
-		{args: []string{"clone", victim, copied}, from: cluster.Running, to: cluster.Running, checkResult: (*crashLab).checkClone},
+		{
+			args: []string{"snapshot", "create", victim, "new", "--memory"}, from: cluster.Running, to: cluster.Running,
+			checkResult: (*crashLab).checkSnapshot,
+		},
+		{
+			args: []string{"snapshot", "switch", "-y", victim, "before"}, from: cluster.Running, to: cluster.Running,
+			note: "before",
+		},
+		{
+			args: []string{"snapshot", "switch", "-y", victim, "memory"}, from: cluster.Running, to: cluster.Running,
+			note: "before",
+		},
+		{
+			args: []string{"clone", victim, copied}, from: cluster.Running, to: cluster.Running,
+			checkResult: (*crashLab).checkClone,
+		},
 		{args: []string{"reinstall", "-y", victim, "--keep", "/root/note"}, from: cluster.Running, to: cluster.Running},
 		{args: []string{"destroy", "-y", "-f", victim}, from: cluster.Running, checkResult: (*crashLab).checkInTrash},
-		{args: []string{"destroy", "-y", "-f", "--now", victim}, from: cluster.Running, checkResult: (*crashLab).checkNothing},
+		{
+			args: []string{"destroy", "-y", "-f", "--now", victim}, from: cluster.Running,
+			checkResult: (*crashLab).checkNothing,
+		},
 		{args: []string{"template", "import", victim, "-"}, checkResult: (*crashLab).checkTemplate},
 	}
 }
@@ -154,7 +175,10 @@ func (c *crashLab) cleanUp(what string) {
 func (c *crashLab) removeObjects(what string) {
 	c.t.Helper()
 	for _, args := range [][]string{
-		{"destroy", "-y", "-f", "--now", victim}, {"destroy", "-y", "-f", "--now", copied}, {"trash", "empty", "-y"}, {"template", "rm", victim},
+		{"destroy", "-y", "-f", "--now", victim},
+		{"destroy", "-y", "-f", "--now", copied},
+		{"trash", "empty", "-y"},
+		{"template", "rm", victim},
 	} {
 		if r := c.try(args...); r.code != 0 && r.code != 3 {
 			c.t.Errorf("%s: %s: %v", what, strings.Join(args, " "), r)
@@ -268,11 +292,13 @@ func (c *crashLab) interrupt(v commandCase, h injection, part float64) {
 	first := <-ended
 	reached = reached || c.reached(hostOf, h)
 	c.disarm()
-	if output := strings.Split(strings.TrimSpace(first.stderr), "\n"); first.code != 0 && !strings.HasPrefix(output[len(output)-1], "vzcluster: ") {
+	if output := strings.Split(strings.TrimSpace(first.stderr),
+		"\n"); first.code != 0 && !strings.HasPrefix(output[len(output)-1], "vzcluster: ") {
 		c.t.Errorf("%s: the command failed without an error message: %v", what, first)
 	}
 	again := c.retry(v, what)
-	c.t.Logf("%s: reached %t, stderr %q, stderr of the retry %q, %.1f s", what, reached, first.stderr, again.stderr, time.Since(began).Seconds())
+	c.t.Logf("%s: reached %t, stderr %q, stderr of the retry %q, %.1f s", what, reached, first.stderr, again.stderr,
+		time.Since(began).Seconds())
 }
 
 // retry runs a command again, whether or not it has failed, checks the result and cleans up.
@@ -280,7 +306,10 @@ func (c *crashLab) retry(v commandCase, what string) (again result) {
 	c.t.Helper()
 	c.waitFor(what+": a consistent state", recoveryTimeout, func() error { return c.checkConsistent(v) })
 	again = c.runCommand(v)
-	if there := v.checkResult != nil && (strings.Contains(again.stderr, "taken") || strings.Contains(again.stderr, "not found") || strings.Contains(again.stderr, "there is no") || strings.Contains(again.stderr, "already")); again.code != 0 && !there {
+	if there := v.checkResult != nil &&
+		(strings.Contains(again.stderr, "taken") || strings.Contains(again.stderr, "not found") ||
+			strings.Contains(again.stderr, "there is no") || strings.Contains(again.stderr, "already")); again.code !=
+		0 && !there {
 		c.t.Errorf("%s: retry: %v", what, again)
 	}
 	c.waitFor(what+": done", recoveryTimeout, func() error { return c.checkDone(v) })
@@ -301,7 +330,8 @@ func (c *crashLab) checkConsistent(v commandCase) error {
 		return fmt.Errorf("quorum %t, operations %v", st.Quorum, st.Operations)
 	}
 	for _, ct := range st.Containers {
-		if ct.Name == victim && ct.State != v.from && ct.State != v.to && ct.State != v.afterFailure || ct.Name == copied && ct.State != cluster.Stopped {
+		if ct.Name == victim && ct.State != v.from && ct.State != v.to && ct.State != v.afterFailure ||
+			ct.Name == copied && ct.State != cluster.Stopped {
 			return fmt.Errorf("%s is %s: %s", ct.Name, ct.State, ct.Detail)
 		}
 		if err := c.checkNoLeftovers(ct); err != nil {
@@ -378,7 +408,8 @@ func TestCommandsAreInterrupted(t *testing.T) {
 	}
 	if !testenv.Long() {
 		first := int((seed - 1) % uint64(len(all)))
-		interruptCommands(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sampleTime / 5), true})
+		interruptCommands(t, slices.Concat(all[first:], all[:first]),
+			sampling{random, 1, time.Now().Add(sampleTime / 5), true})
 		return
 	}
 	end := time.Now().Add(testenv.Duration(t, time.Hour))
@@ -418,7 +449,8 @@ func interruptCommands(t *testing.T, all []commandCase, s sampling) {
 		c.t.Logf("%s: %d steps", v, len(points))
 		s.random.Shuffle(len(points), func(i, j int) { points[i], points[j] = points[j], points[i] })
 		slices.SortStableFunc(points, func(a, b injection) int { return cmp.Compare(storageFirst(a), storageFirst(b)) })
-		if i := slices.IndexFunc(points, func(h injection) bool { return h.action != fault.Kill }); s.programs && i > 0 {
+		if i := slices.IndexFunc(points,
+			func(h injection) bool { return h.action != fault.Kill }); s.programs && i > 0 {
 			points[0], points[i] = points[i], points[0]
 		}
 		for n, h := range points[:min(s.maxSteps, len(points))] {
@@ -427,7 +459,8 @@ func interruptCommands(t *testing.T, all []commandCase, s sampling) {
 				break
 			}
 			c.subtest(func() { c.interrupt(v, h, s.random.Float64()) })
-			held := strings.HasPrefix(h.point, "raft.") && !strings.HasPrefix(h.point, "raft.asked") // the cluster state cannot change meanwhile
+			// The cluster state cannot change meanwhile.
+			held := strings.HasPrefix(h.point, "raft.") && !strings.HasPrefix(h.point, "raft.asked")
 			if !s.programs && n%4 == 0 && !held && v.args[0] != "template" {
 				c.subtest(func() { c.disrupt(v, h, templateRemoved()) })
 			}

@@ -32,9 +32,15 @@ func programRuns() map[string]programRun {
 	lost := scenarios()[len(scenarios())-1]
 	at := func(role, point string) injection { return injection{role, point, 1, fault.Hold} }
 	return map[string]programRun{
-		"dump": {"criu", at("source", "source.dump"), scenario{name: "dump", injections: []injection{{"source", "source.images", 1, fault.Fail}}}, "criu, dumping"},
+		"dump": {
+			"criu", at("source", "source.dump"),
+			scenario{name: "dump", injections: []injection{{"source", "source.images", 1, fault.Fail}}},
+			"criu, dumping",
+		},
 		"restore": {
-			"criu", at("target", "target.restore"), scenario{name: "restore", injections: []injection{{"target", "target.held", 1, fault.Fail}}}, "criu, restoring",
+			"criu", at("target", "target.restore"),
+			scenario{name: "restore", injections: []injection{{"target", "target.held", 1, fault.Fail}}},
+			"criu, restoring",
 		},
 		"create":       {"runc", at("target", "runc.creating"), offline, "runc create after an offline move"},
 		"start":        {"runc", at("target", "runc.starting"), offline, "runc start after an offline move"},
@@ -165,7 +171,8 @@ func (c *crashLab) killAt(host string, s timedKill) (killed int) {
 			}
 			continue
 		case len(pids) == 0:
-			if c.runTime[s.name] = time.Since(started); known { // always shorten the estimate, or kills near the end never hit
+			// always shorten the estimate, or kills near the end never hit
+			if c.runTime[s.name] = time.Since(started); known {
 				c.runTime[s.name] = min((2*usual+time.Since(started))/3, usual*19/20)
 			}
 			return 0
@@ -223,7 +230,9 @@ func hasOpen(dir string, names ...string) bool {
 // processes returns the pids of a host's processes outside of its containers.
 func (k *kit) processes(host string) []string {
 	k.t.Helper()
-	for _, pattern := range []string{"/sys/fs/cgroup/pids/vzlab-%s/%s/cgroup.procs", "/sys/fs/cgroup/vzlab-%s/%s/cgroup.procs"} {
+	for _, pattern := range []string{
+		"/sys/fs/cgroup/pids/vzlab-%s/%s/cgroup.procs", "/sys/fs/cgroup/vzlab-%s/%s/cgroup.procs",
+	} {
 		if b, err := os.ReadFile(fmt.Sprintf(pattern, k.lab.Name(), host)); err == nil {
 			return strings.Fields(string(b))
 		}

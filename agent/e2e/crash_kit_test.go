@@ -58,7 +58,10 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 		t.Fatal(err)
 	}
 	downAfter(t, l)
-	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{}, runTime: map[string]time.Duration{}}
+	c := &crashLab{
+		kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{},
+		runTime: map[string]time.Duration{},
+	}
 	c.logAgentsOnFailure()
 	for _, h := range l.Hosts() {
 		if c.clients[h], err = client.New(l.Endpoint(h), nil); err != nil {
@@ -68,12 +71,17 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 	c.vz("volume", "create", "answers", "--size", "16M")
 	ct := c.run(c.name, template, "--volume", "answers:/srv", "--disk", "100M")
 	c.id, c.addr = ct.ID, address(ct)+":"+port
-	c.inside(c.name, "ln -s /srv/counter /var/log/counter") // so that damage to the volume shows, as well as damage to the layer
+	// So that damage to the volume shows, as well as damage to the layer.
+	c.inside(c.name, "ln -s /srv/counter /var/log/counter")
 	c.serve(ct, "witness :"+port+" /var/log")
 	if template == debian { // start the server again after a restart from disk
-		c.inside(c.name, `printf '[Service]\nExecStart=/bin/traffic witness :`+port+` /var/log\n[Install]\nWantedBy=multi-user.target\n' > /etc/systemd/system/traffic.service; systemctl enable -q traffic`)
+		c.inside(c.name,
+			`printf '[Service]\nExecStart=/bin/traffic witness :`+port+
+				` /var/log\n[Install]\nWantedBy=multi-user.target\n' > /etc/systemd/system/traffic.service; `+
+				`systemctl enable -q traffic`)
 	} else {
-		c.inside(c.name, `printf '#!/bin/sh\n/bin/traffic witness :`+port+` /var/log </dev/null >/dev/null 2>&1 &\n' > /etc/rc`)
+		c.inside(c.name,
+			`printf '#!/bin/sh\n/bin/traffic witness :`+port+` /var/log </dev/null >/dev/null 2>&1 &\n' > /etc/rc`)
 	}
 	c.client = c.startCount(c.addr, requestInterval)
 	t.Cleanup(func() { c.client.abandon() })
@@ -132,7 +140,8 @@ type roles map[string]string
 func (c *crashLab) assignRoles() roles {
 	c.t.Helper()
 	var ct api.Container
-	c.waitFor("an agent returns the container", recoveryTimeout, func() (err error) { ct, err = c.container(); return err })
+	c.waitFor("an agent returns the container", recoveryTimeout,
+		func() (err error) { ct, err = c.container(); return err })
 	hosts := c.hosts
 	if len(hosts) == 0 {
 		hosts = c.lab.Hosts()
@@ -170,7 +179,8 @@ func (c *crashLab) failpointFile(hostOf roles, h injection) string {
 
 func (c *crashLab) arm(hostOf roles, h injection) {
 	c.t.Helper()
-	if err := os.WriteFile(c.failpointFile(hostOf, h), fmt.Appendf(nil, "%s %d", h.action, max(1, h.passage)), 0o600); err != nil {
+	if err := os.WriteFile(c.failpointFile(hostOf, h), fmt.Appendf(nil, "%s %d", h.action, max(1, h.passage)),
+		0o600); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -266,7 +276,8 @@ func (c *crashLab) reconnect(what string, ct api.Container) string {
 	c.t.Helper()
 	c.client.abandon()
 	last := c.client.latest().Last
-	c.waitFor(what+": a new connection", recoveryTimeout, func() error { // after a restart the server needs a moment to listen
+	// After a restart the server needs a moment to listen.
+	c.waitFor(what+": a new connection", recoveryTimeout, func() error {
 		if c.client.broken() {
 			c.client = c.startCount(c.addr, requestInterval)
 		}
@@ -301,7 +312,8 @@ func (c *crashLab) checkSettled() (api.Container, error) {
 		return ct, fmt.Errorf("the container belongs to %s and runs on %v", ct.Host, copies)
 	}
 	if host, generation := c.detector.latest(); host != ct.Host || generation != ct.Generation {
-		return ct, fmt.Errorf("the container belongs to %s with generation %d, but its last heartbeat is from %s with generation %d", ct.Host, ct.Generation, host, generation)
+		return ct, fmt.Errorf("the container belongs to %s with generation %d, but its last heartbeat is from %s "+
+			"with generation %d", ct.Host, ct.Generation, host, generation)
 	}
 	for _, h := range c.lab.Hosts() {
 		if c.hostInitPID(h) == 0 {
@@ -348,7 +360,8 @@ func (c *crashLab) checkAgentViews() error {
 			return err
 		}
 		if !st.Quorum || len(st.Containers) != 1 || len(st.Operations) != 0 {
-			return fmt.Errorf("%s sees quorum %t, %d containers, %d operations", asked, st.Quorum, len(st.Containers), len(st.Operations))
+			return fmt.Errorf("%s sees quorum %t, %d containers, %d operations", asked, st.Quorum, len(st.Containers),
+				len(st.Operations))
 		}
 		ct := st.Containers[0]
 		for _, h := range st.Hosts {
@@ -357,7 +370,8 @@ func (c *crashLab) checkAgentViews() error {
 				want = want.Add(ct.Need())
 			}
 			if h.Reserved != want {
-				return fmt.Errorf("%s sees %v reserved on %s, and the container needs %v on %s", asked, h.Reserved, h.Name, ct.Need(), ct.Host)
+				return fmt.Errorf("%s sees %v reserved on %s, and the container needs %v on %s", asked, h.Reserved,
+					h.Name, ct.Need(), ct.Host)
 			}
 		}
 	}

@@ -38,8 +38,10 @@ func stages() []injection {
 	var all []injection
 	for _, role := range []string{"source", "target"} {
 		for _, p := range []string{
-			"source.hello", "source.prepare", "source.frozen", "source.images", "source.assert", "source.resumed", "source.finish",
-			"target.copy", "target.restore", "target.held", "target.commit", "target.committed", "target.resuming", "target.reported",
+			"source.hello", "source.prepare", "source.frozen", "source.images", "source.assert", "source.resumed",
+			"source.finish",
+			"target.copy", "target.restore", "target.held", "target.commit", "target.committed", "target.resuming",
+			"target.reported",
 		} {
 			if strings.HasPrefix(p, role) {
 				all = append(all, injection{role, p, 1, fault.Hold})
@@ -120,7 +122,8 @@ func (c *crashLab) runPartitionCase(name, mode string, at injection, how partiti
 		if n == 0 {
 			c.release(hostOf, at)
 		}
-		for end := time.Now().Add(partitionTime / (2 * flaps)); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+		for end := time.Now().Add(partitionTime / (2 * flaps)); time.Now().Before(end); <-time.After(20 *
+			time.Millisecond) {
 			if n := c.runningCopies(); n > 1 {
 				c.t.Fatalf("%s: %d copies run", name, n)
 			}
@@ -183,7 +186,8 @@ func (k *kit) drop(at, from string) {
 func (k *kit) healAll() {
 	k.t.Helper()
 	for _, h := range k.lab.Hosts() {
-		if out, code := k.on(h, "nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {
+		if out, code := k.on(h,
+			"nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {
 			k.t.Fatalf("heal the partition of %s: %s", h, out)
 		}
 	}

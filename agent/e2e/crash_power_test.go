@@ -95,7 +95,8 @@ func systemdCases() (all []crashCase) {
 // container must keep its memory and its connection.
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
-	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.retry", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
+	// The action has no effect; the failpoint only has to be reached.
+	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.retry", 1, fault.Slow}}
 	for range sized(1, 2) {
 		if outcome := c.runCase(again, stableTime); outcome != "continued" {
 			t.Errorf("the outcome is %s", outcome)
@@ -111,7 +112,8 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 	first := c.assignRoles()
 	c.hosts = []string{first["source"], first["target"]}
 	c.runCase(crashCase{}, stableTime)
-	hostOf, past := c.assignRoles(), injection{"target", "raft.committed.BeginMigration", 2, fault.Hold} // first this migration's entry, then the replayed entry of the first one
+	// First this migration's entry, then the replayed entry of the first one.
+	hostOf, past := c.assignRoles(), injection{"target", "raft.committed.BeginMigration", 2, fault.Hold}
 	for _, h := range []injection{{"target", "target.committed", 1, fault.Kill}, past} {
 		c.arm(hostOf, h)
 	}
@@ -124,7 +126,8 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 	if !c.awaitPoint(hostOf, crashCase{injection: past}, op) {
 		t.Fatal("the agent did not replay the first migration")
 	}
-	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id) // the client retransmits meanwhile
+	// The client retransmits meanwhile.
+	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id)
 	if out, code := c.on(hostOf["target"], watch); code != 0 || strings.Contains(out, "brport") {
 		t.Errorf("the port of the held copy is open, or gone: code %d", code)
 	}
@@ -140,7 +143,9 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 func TestCopyIsKilledDuringRestore(t *testing.T) {
 	testenv.NeedLong(t)
 	c := newCrashLab(t, "under", 3)
-	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
+	for point, orphan := range map[string]bool{
+		"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false,
+	} {
 		hostOf, h := c.assignRoles(), injection{"target", point, 1, fault.Hold}
 		c.arm(hostOf, h)
 		op := make(chan string, 1)
@@ -162,7 +167,8 @@ func TestCopyIsKilledDuringRestore(t *testing.T) {
 			})
 		}
 		c.release(hostOf, h)
-		c.waitFor(point+": the target has cleaned up", 15*time.Second, func() error { // shorter than the timeout for a CRIU that is only slow
+		// shorter than the timeout for a CRIU that is only slow
+		c.waitFor(point+": the target has cleaned up", 15*time.Second, func() error {
 			if left := c.leftMigrations(hostOf["target"]); len(left) > 0 {
 				return fmt.Errorf("found %v", left)
 			}

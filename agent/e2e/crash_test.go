@@ -36,13 +36,23 @@ func scenarios() []scenario {
 		{name: "post-copy", mode: cluster.ModePostCopy},
 		{name: "near-live", mode: cluster.ModeNearLive},
 		{name: "offline", mode: cluster.ModeOffline},
-		{name: "memory lost", dead: true, injections: []injection{{"source", "source.assert", 1, fault.Hold}, {"target", "target.held", 1, fault.Fail}}},
+		{
+			name: "memory lost", dead: true,
+			injections: []injection{
+				{"source", "source.assert", 1, fault.Hold}, {"target", "target.held", 1, fault.Fail},
+			},
+		},
 	}
 }
 
 // restoreAgainScenario kills the held copy, and the target's agent after the commit. The copy must be restored again.
 func restoreAgainScenario() scenario {
-	return scenario{name: "target loses its copy", copyDies: true, injections: []injection{{"target", "target.commit", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill}}}
+	return scenario{
+		name: "target loses its copy", copyDies: true,
+		injections: []injection{
+			{"target", "target.commit", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill},
+		},
+	}
 }
 
 // crashCase is one fault in one scenario.
@@ -71,7 +81,8 @@ func (c crashCase) allows(outcome string, hostOf roles, owner string) bool {
 	case h.action == fault.Child && strings.HasPrefix(h.point, "criu.dump."):
 		return true
 	case c.scenario.mode == cluster.ModePostCopy: // the process that fetches the memory dies after the commit
-		ended := hostOf[h.role] == hostOf["target"] && h.action == fault.Kill || h.action == fault.Hold && hostOf["leader"] == hostOf["target"]
+		ended := hostOf[h.role] == hostOf["target"] && h.action == fault.Kill ||
+			h.action == fault.Hold && hostOf["leader"] == hostOf["target"]
 		return outcome == "restarted" && ended && owner == hostOf["target"]
 	}
 	return outcome == "restarted" && c.scenario.dead
@@ -216,7 +227,8 @@ func (c *crashLab) tracePoints(these []scenario) (all []crashCase, points []stri
 			for _, p := range lines[role] {
 				count[p]++
 				place := role + p
-				if s.mode == cluster.ModePostCopy || strings.HasPrefix(p, role+".") { // these have different consequences in each mode
+				// These have different consequences in each mode.
+				if s.mode == cluster.ModePostCopy || strings.HasPrefix(p, role+".") {
 					place += s.mode
 				}
 				if n := count[p]; belongsToRole(role, p) && n <= maxPassages && n > seen[place] {
@@ -238,11 +250,13 @@ func (c *crashLab) checkMaxDowntime() {
 	hostOf, h := c.assignRoles(), injection{role: "target", point: "target.restore", action: fault.Hold}
 	c.arm(hostOf, h)
 	defer c.disarm()
-	c.checkFailure(c.try("migrate", c.name, hostOf["target"], "--max-downtime", "3s"), 7, []string{"the container was frozen for", "limit is 3s"}, "a migration that takes too long")
+	c.checkFailure(c.try("migrate", c.name, hostOf["target"], "--max-downtime", "3s"), 7,
+		[]string{"the container was frozen for", "limit is 3s"}, "a migration that takes too long")
 	c.client.waitForProgress() // while the target is still held
 	c.t.Logf("the downtime was %.0f ms", c.client.latest().GapMS)
 	c.release(hostOf, h)
-	if outcome := c.waitForOutcome("a migration that takes too long", stableTime); outcome != "continued" || c.show(c.name).Host != hostOf["source"] {
+	if outcome := c.waitForOutcome("a migration that takes too long", stableTime); outcome != "continued" ||
+		c.show(c.name).Host != hostOf["source"] {
 		c.t.Errorf("the outcome is %s on %s", outcome, c.show(c.name).Host)
 	}
 }
@@ -288,7 +302,8 @@ func withActions(p crashCase) (all []crashCase) {
 		next.injection.action, next.what = a, what
 		all = append(all, next)
 	}
-	if committed := strings.HasPrefix(p.injection.point, "raft.committed") || strings.HasPrefix(p.injection.point, "raft.applied"); !committed {
+	if committed := strings.HasPrefix(p.injection.point, "raft.committed") ||
+		strings.HasPrefix(p.injection.point, "raft.applied"); !committed {
 		add(fault.Fail, "")
 	}
 	add(fault.Kill, "")

@@ -38,7 +38,8 @@ func TestDashboard(t *testing.T) {
 	cmd := exec.CommandContext(ctx, "node", "--test-reporter=spec", "tests/dashboard.test.js")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // Playwright then closes the browser
 	cmd.Dir, cmd.WaitDelay = web, 10*time.Second
-	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster, "VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
+	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster,
+		"VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
 		"BACKUP_DIR="+backups, "HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir(),
 		"ONLY="+testenv.Only(t).String())
 	out, err := cmd.CombinedOutput()

@@ -41,16 +41,19 @@ func templateRemoved() disruption {
 		name: "the template is replaced and deleted",
 		begin: func(c *crashLab) func() {
 			c.t.Helper()
-			if r := c.at(c.entryHost(), bytes.NewReader(c.uniqueArchive()), "template", "import", "busybox", "-"); r.code != 0 {
+			if r := c.at(c.entryHost(), bytes.NewReader(c.uniqueArchive()), "template", "import", "busybox",
+				"-"); r.code != 0 {
 				c.t.Fatal(r)
 			}
 			c.vz("template", "rm", "busybox")
-			if r := c.try("template", "gc", "--older", "0s"); r.code != 0 && !strings.Contains(r.stderr, "a template transfer is in progress") {
+			if r := c.try("template", "gc", "--older",
+				"0s"); r.code != 0 && !strings.Contains(r.stderr, "a template transfer is in progress") {
 				c.t.Fatal(r)
 			}
 			return func() {
 				c.t.Helper()
-				if r := c.at(c.entryHost(), bytes.NewReader(busyboxTar(c.t)), "template", "import", "busybox", "-"); r.code != 0 {
+				if r := c.at(c.entryHost(), bytes.NewReader(busyboxTar(c.t)), "template", "import", "busybox",
+					"-"); r.code != 0 {
 					c.t.Fatal(r)
 				}
 			}
@@ -72,7 +75,8 @@ func (c *crashLab) fillDiskDuringCommands(host string) {
 		}
 	}
 	random, all, only := seededRandom(c.t), commandCases(), testenv.Only(c.t)
-	all = slices.DeleteFunc(all, func(v commandCase) bool { return v.args[0] == "exec" || !only.MatchString(v.String()) })
+	all = slices.DeleteFunc(all,
+		func(v commandCase) bool { return v.args[0] == "exec" || !only.MatchString(v.String()) })
 	for _, v := range all {
 		var points []injection
 		c.subtest(func() { points = c.steps(v) })

@@ -44,14 +44,17 @@ type copySpan struct {
 // detectDuplicates starts a detector. It sees a layer only while its host has it mounted.
 func (k *kit) detectDuplicates(id int) *duplicateDetector {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &duplicateDetector{files: map[string]string{}, stop: cancel, ended: make(chan struct{}), read: map[string]int64{}}
+	w := &duplicateDetector{
+		files: map[string]string{}, stop: cancel, ended: make(chan struct{}), read: map[string]int64{},
+	}
 	w.reset()
 	go func() {
 		defer close(w.ended)
 		for ctx.Err() == nil {
 			for _, host := range k.lab.Hosts() {
 				pid, _ := k.lab.InitPID(host) // 0 if the host is powered off
-				w.files[host] = fmt.Sprintf("/proc/%d/root/var/lib/vzcluster/containers/%d/layer/upper/var/log/beat", pid, id)
+				w.files[host] = fmt.Sprintf("/proc/%d/root/var/lib/vzcluster/containers/%d/layer/upper/var/log/beat",
+					pid, id)
 				w.poll(host)
 			}
 			select {
@@ -108,16 +111,20 @@ func (w *duplicateDetector) poll(host string) {
 // recordBeat records a heartbeat. The caller holds the lock.
 func (w *duplicateDetector) recordBeat(host string, k beatKey, at int64) {
 	if before, seen := w.beats[k]; seen && before != at {
-		w.proofs = append(w.proofs, fmt.Sprintf("beat %d was written at two times, %s apart, the later known copy on %s", k.number, time.Duration(at-before), host))
+		w.proofs = append(w.proofs,
+			fmt.Sprintf("beat %d was written at two times, %s apart, the later known copy on %s", k.number,
+				time.Duration(at-before), host))
 	}
 	w.beats[k] = at
 	w.lives[k.life] = max(w.lives[k.life], at)
 	for life := range w.lives {
 		if life > k.life && at > life {
-			w.proofs = append(w.proofs, fmt.Sprintf("on %s the old process ran %s after the new one had begun", host, time.Duration(at-life)))
+			w.proofs = append(w.proofs,
+				fmt.Sprintf("on %s the old process ran %s after the new one had begun", host, time.Duration(at-life)))
 		}
 		if life < k.life && w.lives[life] > k.life {
-			w.proofs = append(w.proofs, fmt.Sprintf("on %s a new process had begun %s before the old one's end", host, time.Duration(w.lives[life]-k.life)))
+			w.proofs = append(w.proofs, fmt.Sprintf("on %s a new process had begun %s before the old one's end", host,
+				time.Duration(w.lives[life]-k.life)))
 		}
 	}
 }
@@ -137,8 +144,9 @@ func (w *duplicateDetector) recordWriter(by copySpan) {
 	for older, o := range w.copies {
 		for newer, n := range w.copies {
 			if older < newer && o.last > n.first {
-				w.proofs = append(w.proofs, fmt.Sprintf("generation %d ran on %s for %s concurrently with generation %d on %s",
-					older, o.host, time.Duration(o.last-n.first), newer, n.host))
+				w.proofs = append(w.proofs,
+					fmt.Sprintf("generation %d ran on %s for %s concurrently with generation %d on %s",
+						older, o.host, time.Duration(o.last-n.first), newer, n.host))
 			}
 		}
 	}

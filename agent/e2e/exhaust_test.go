@@ -38,7 +38,8 @@ func TestAccessWatchesAreBounded(t *testing.T) {
 	runAlone(t) // labs share the kernel and use the same user IDs, so their containers share the inotify limits
 	k := sharedLab(t)
 	for _, name := range []string{"greedy", "neighbour"} {
-		k.copyProgram(k.run(name, "busybox", "--host", "host1", "--ram", "1G", "--cpus", "1"), shared.traffic, "/bin/traffic")
+		k.copyProgram(k.run(name, "busybox", "--host", "host1", "--ram", "1G", "--cpus", "1"), shared.traffic,
+			"/bin/traffic")
 	}
 	limit := k.sysctl("fs/inotify/max_user_watches", 1<<21)
 	got, release := k.take("greedy", "watches", limit+1)
@@ -46,7 +47,8 @@ func TestAccessWatchesAreBounded(t *testing.T) {
 	if got != limit {
 		t.Errorf("the container got %d watches, want %d", got, limit)
 	}
-	k.checkTakes("another user of the container", 0, "--user", "1000", "greedy", "--", "traffic", "take", "watches", "10")
+	k.checkTakes("another user of the container", 0, "--user", "1000", "greedy", "--", "traffic", "take",
+		"watches", "10")
 	k.checkTakes("the neighbour", 10, "neighbour", "--", "traffic", "take", "watches", "10")
 }
 
@@ -90,7 +92,9 @@ func (k *kit) checkTakes(who string, want int, exec ...string) {
 func (k *kit) checkHandlesAreBounded(when string) {
 	k.t.Helper()
 	k.inside("greedy", "mount -o remount,max=1000 /dev/pts; echo 100000 >/proc/sys/user/max_inotify_instances; true")
-	for kind, limit := range map[string]int{"instances": k.sysctl("fs/inotify/max_user_instances", 16384), "terminals": 256} {
+	for kind, limit := range map[string]int{
+		"instances": k.sysctl("fs/inotify/max_user_instances", 16384), "terminals": 256,
+	} {
 		got, release := k.take("greedy", kind, limit+10)
 		if got > limit || got < limit-10 { // the kernel frees inotify instances with a delay
 			k.t.Errorf("%s the container got %d %s, want %d", when, got, kind, limit)
@@ -115,7 +119,8 @@ func (k *kit) checkBootLogIsBounded() {
 		}
 		return nil
 	})
-	if log := k.vz("logs", "greedy"); len(log) != 1<<20 || !strings.HasSuffix(log, "line\nlast\n") || strings.Contains(log, "\x00") {
+	if log := k.vz("logs", "greedy"); len(log) != 1<<20 || !strings.HasSuffix(log, "line\nlast\n") ||
+		strings.Contains(log, "\x00") {
 		k.t.Errorf("logs printed %d bytes that end with %q", len(log), log[max(0, len(log)-20):])
 	}
 	follow := k.command(k.t.Context(), k.entryHost(), "logs", "-f", "greedy")
@@ -140,7 +145,8 @@ func (k *kit) checkConntrackIsBounded(host string, greedy, neighbour api.Contain
 	limit := k.sysctl("net/netfilter/nf_conntrack_max", 1<<19) / 16
 	to, _, _ := strings.Cut(k.host(host).Address, ":")
 	entries := func(c api.Container) int {
-		out, _ := k.on(host, fmt.Sprintf("grep -c 'udp.* src=%s dst=%s .*UNREPLIED' /proc/net/nf_conntrack", address(c), to))
+		out, _ := k.on(host, fmt.Sprintf("grep -c 'udp.* src=%s dst=%s .*UNREPLIED' /proc/net/nf_conntrack",
+			address(c), to))
 		n, _ := strconv.Atoi(out)
 		return n
 	}

@@ -153,7 +153,8 @@ func (f *faultSubject) strayCRIUs() (pids []string) {
 			continue
 		}
 		dir := filepath.Dir(path)
-		if groups, err := os.ReadFile(filepath.Join(dir, "cgroup")); err == nil && strings.Contains(string(groups), "/vzlab-"+f.lab.Name()+"/") {
+		if groups, err := os.ReadFile(filepath.Join(dir, "cgroup")); err == nil &&
+			strings.Contains(string(groups), "/vzlab-"+f.lab.Name()+"/") {
 			pids = append(pids, filepath.Base(dir))
 		}
 	}
@@ -187,10 +188,13 @@ func TestAgentsAreKilledDuringMigration(t *testing.T) {
 	for round := range rounds() {
 		for _, victim := range []string{"source", "target", "leader", "both"} {
 			after := time.Duration(random.Int64N(int64(usual)))
-			what := fmt.Sprintf("round %d, %s killed after %s of usually %s", round, victim, after.Round(time.Millisecond), usual.Round(time.Millisecond))
+			what := fmt.Sprintf("round %d, %s killed after %s of usually %s", round, victim,
+				after.Round(time.Millisecond), usual.Round(time.Millisecond))
 			leader := k.leader()
 			f.migrateWithFault(what, func(source, target string, _ <-chan struct{}) {
-				victims := map[string][]string{"source": {source}, "target": {target}, "leader": {leader}, "both": {source, target}}[victim]
+				victims := map[string][]string{
+					"source": {source}, "target": {target}, "leader": {leader}, "both": {source, target},
+				}[victim]
 				<-time.After(after)
 				for _, h := range victims {
 					if err := k.lab.Kill(t.Context(), h, false); err != nil {
@@ -210,7 +214,8 @@ func TestCRIUIsKilledDuringMigration(t *testing.T) {
 	for round := range rounds() {
 		for _, side := range []string{"source", "target"} {
 			after := time.Duration(random.Int64N(int64(80 * time.Millisecond)))
-			what := fmt.Sprintf("round %d, criu of the %s killed %s after its start", round, side, after.Round(time.Millisecond))
+			what := fmt.Sprintf("round %d, criu of the %s killed %s after its start", round, side,
+				after.Round(time.Millisecond))
 			f.fragile = side == "source"
 			f.migrateWithFault(what, func(source, target string, ended <-chan struct{}) {
 				host := map[string]string{"source": source, "target": target}[side]

@@ -15,7 +15,8 @@ func freshLab(t *testing.T, name string) *kit {
 	t.Helper()
 	const start = `sed -Ei '/^[a-z]/h; G; /\n(network|listen|advertise|gossip):/d; s/\n.*//' /etc/vzcluster/agent.yaml
 		exec /run/bin/vzcluster agent`
-	return unjoinedLab(t, name, lab.Options{Hosts: 2, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30, Agent: []string{"/bin/sh", "-c", start}})
+	return unjoinedLab(t, name,
+		lab.Options{Hosts: 2, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30, Agent: []string{"/bin/sh", "-c", start}})
 }
 
 // initCluster runs init on host1 and returns the arguments of the join command that it prints.
@@ -54,7 +55,9 @@ func TestFirstRunWithNAT(t *testing.T) {
 	var runs sync.WaitGroup
 	for name, flags := range map[string]string{"web": "--host host1 --publish 8080:80", "db": "--host host2"} {
 		runs.Go(func() { // both find no template
-			if r := k.try(strings.Fields("run " + name + " --template busybox --ram 64M --cpus 0.1 " + flags)...); r.code != 0 {
+			if r := k.try(
+				strings.Fields("run " + name + " --template busybox --ram 64M --cpus 0.1 " + flags)...,
+			); r.code != 0 {
 				t.Error(r)
 			}
 		})
@@ -64,7 +67,9 @@ func TestFirstRunWithNAT(t *testing.T) {
 	}
 	k.inside("web", serveHello)
 	// That machine has no route to the containers.
-	k.on(lab.Outside, "mkdir -p /tmp/www && echo hello >/tmp/www/index.html && { busybox httpd -f -p 8088 -h /tmp/www >/dev/null 2>&1 & }")
+	k.on(lab.Outside,
+		"mkdir -p /tmp/www && echo hello >/tmp/www/index.html && { busybox httpd -f -p 8088 -h /tmp/www >/dev/null "+
+			"2>&1 & }")
 	check := func() {
 		for from, to := range map[string]string{"db": "web", "web": k.lab.Address(lab.Outside) + ":8088"} {
 			k.waitFor(from+" reaches "+to, recoveryTimeout, func() error {
@@ -89,7 +94,9 @@ func TestFirstRunWithNAT(t *testing.T) {
 		k.on(host, fmt.Sprintf(`ip link add br0 address $(cat /sys/class/net/eth0/address) up type bridge; ip link set eth0 master br0
 			ip addr add %s/16 dev br0; ip -4 addr flush dev eth0`, k.lab.Address(host)))
 	}
-	k.vz(strings.Fields("network create lan --bridge br0 --pool 10.77.0.0/16 --gateway 10.77.0.1 --first 10.77.5.1 --last 10.77.5.99")...)
+	k.vz(strings.Fields(
+		"network create lan --bridge br0 --pool 10.77.0.0/16 --gateway 10.77.0.1 --first 10.77.5.1 --last 10.77.5.99",
+	)...)
 	k.vz("set", "web", "--nic-add", "eth1,network=lan")
 	k.waitForHello(lab.Outside, "10.77.5.1")
 }
@@ -98,7 +105,8 @@ func TestFirstRunWithOnlyAConfiguredAddress(t *testing.T) {
 	const start = `address=$(ip -o -4 addr show eth0 | awk '{print $4}'); ip -4 addr flush dev eth0; ip link set eth0 down
 		sed -Ei "/^network:/,/^[a-z]/{/^ +address:/d; s|^( +)uplink:.*|&\n\1address: $address|}" /etc/vzcluster/agent.yaml
 		exec /run/bin/vzcluster agent`
-	k := unjoinedLab(t, "address", lab.Options{Hosts: 2, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30, Agent: []string{"/bin/sh", "-c", start}})
+	k := unjoinedLab(t, "address",
+		lab.Options{Hosts: 2, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30, Agent: []string{"/bin/sh", "-c", start}})
 	if r := k.at("host2", nil, k.initCluster()...); r.code != 0 {
 		t.Fatal(r)
 	}
@@ -121,7 +129,8 @@ func TestFirstRunOnTheLAN(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.waitFor("a container on the rebooted host", recoveryTimeout, func() error {
-		if r := k.try("create", "web", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", "host2"); r.code != 0 {
+		if r := k.try("create", "web", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host",
+			"host2"); r.code != 0 {
 			return fmt.Errorf("%v", r)
 		}
 		return nil

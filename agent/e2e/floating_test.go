@@ -23,7 +23,9 @@ func newFloatingLab(t *testing.T, name string, hosts int) floatingLab {
 	t.Helper()
 	f := floatingLab{&haLab{kit: ownLab(t, name, hosts)}}
 	create := []string{"network", "create", "inner", "--overlay", "--nat", "--pool", "10.9.0.0/24", "--floating"}
-	for address, why := range map[string]string{outsideAddress: "another machine", "10.77.0.11": "host1", "198.51.100.1": "subnet"} {
+	for address, why := range map[string]string{
+		outsideAddress: "another machine", "10.77.0.11": "host1", "198.51.100.1": "subnet",
+	} {
 		if r := f.try(append(create, address)...); r.code == 0 || !strings.Contains(r.stderr, why) {
 			t.Errorf("the floating address %s: %v", address, r)
 		}
@@ -38,7 +40,8 @@ func newFloatingLab(t *testing.T, name string, hosts int) floatingLab {
 // serveCounters starts a container with a published counter. The client in the container counts on lab.Outside.
 func (f floatingLab) serveCounters(host string) *counter {
 	f.t.Helper()
-	c := f.run("counter", "busybox", "--host", host, "--network", "inner", "--publish", "9001:"+port, "--publish", "8081:80")
+	c := f.run("counter", "busybox", "--host", host, "--network", "inner", "--publish", "9001:"+port, "--publish",
+		"8081:80")
 	f.copyProgram(c, shared.traffic, "/bin/traffic")
 	f.inside(c.Name, "setsid /bin/traffic serve :"+port+" /var/log/counter </dev/null >/dev/null 2>&1 &")
 	f.t.Cleanup(f.startClient(shared.traffic, "serve", ":"+port, "/tmp/counter").abandon)
@@ -50,7 +53,8 @@ func (f floatingLab) serveCounters(host string) *counter {
 			return nil
 		})
 	}
-	f.inside(c.Name, "setsid sh -c 'sleep 9999 | /bin/traffic count "+outsideAddress+":"+port+" 50ms' </dev/null >/dev/null 2>/var/log/out &")
+	f.inside(c.Name, "setsid sh -c 'sleep 9999 | /bin/traffic count "+outsideAddress+":"+port+
+		" 50ms' </dev/null >/dev/null 2>/var/log/out &")
 	in := f.countEvery(floatingAddress+":9001", 20*time.Millisecond)
 	f.checkOutgoing()
 	if sockets := f.inside(c.Name, "netstat -tn"); !strings.Contains(sockets, "ffff:"+outsideAddress+":") {
@@ -65,11 +69,13 @@ func (f floatingLab) checkOutgoing() {
 	before, _ := f.on(lab.Outside, "wc -l </tmp/counter")
 	f.waitFor("the outgoing connection makes progress", recoveryTimeout, func() error {
 		if now, _ := f.on(lab.Outside, "wc -l </tmp/counter"); now == before {
-			return fmt.Errorf("the counter is still at %s: %s", now, f.try("exec", "counter", "--", "cat", "/var/log/out").stdout)
+			return fmt.Errorf("the counter is still at %s: %s", now,
+				f.try("exec", "counter", "--", "cat", "/var/log/out").stdout)
 		}
 		return nil
 	})
-	if sockets, _ := f.on(lab.Outside, "ss -Htn state established sport = :"+port); !strings.Contains(sockets, floatingAddress) {
+	if sockets, _ := f.on(lab.Outside, "ss -Htn state established sport = :"+port); !strings.Contains(sockets,
+		floatingAddress) {
 		f.t.Errorf("the outgoing connection does not come from the floating address: %s", sockets)
 	}
 }
@@ -89,7 +95,9 @@ func (f floatingLab) waitForRoles() (roles api.Floating) {
 // checkOneHolder checks that exactly one MAC address answers for the address.
 func (f floatingLab) checkOneHolder() {
 	f.t.Helper()
-	out, _ := f.on(lab.Outside, "for i in 1 2 3; do busybox arping -b -c 1 -w 1 -I eth0 "+floatingAddress+" & done | grep -o '\\[.*\\]' | sort -u")
+	out, _ := f.on(lab.Outside,
+		"for i in 1 2 3; do busybox arping -b -c 1 -w 1 -I eth0 "+floatingAddress+
+			" & done | grep -o '\\[.*\\]' | sort -u")
 	if len(strings.Fields(out)) != 1 {
 		f.t.Errorf("these answer for the floating address: %q", out)
 	}
@@ -98,7 +106,9 @@ func (f floatingLab) checkOneHolder() {
 // handOverUnderWebClients moves the address, and nothing else, under clients that never retry.
 func (f floatingLab) handOverUnderWebClients(times int) {
 	f.t.Helper()
-	f.inside("counter", "mkdir /www && cd /www && head -c 2000 /dev/urandom >small && head -c 1500000 /dev/urandom >large && httpd -h /www")
+	f.inside("counter",
+		"mkdir /www && cd /www && head -c 2000 /dev/urandom >small && head -c 1500000 /dev/urandom >large && httpd "+
+			"-h /www")
 	clients := f.webClients(floatingAddress + ":8081")
 	for range times {
 		from := f.roles().Host
@@ -135,7 +145,8 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 			f.try("maintain", "--hook", "switch", "--yes") // it loses its host, but the plan continues
 			var plans string
 			f.waitFor("the maintenance ends", failoverTimeout, func() error {
-				if plans = f.try("events", "--type", "plan.done,plan.failed,plan.paused").stdout; !strings.Contains(plans, "maintain") {
+				if plans = f.try("events", "--type",
+					"plan.done,plan.failed,plan.paused").stdout; !strings.Contains(plans, "maintain") {
 					return errors.New(plans)
 				}
 				return nil
@@ -148,7 +159,8 @@ func TestFloatingAddressSurvivesMaintenance(t *testing.T) {
 				c.waitForProgress()
 				t.Logf("%+v", c.stop())
 			}
-			if events := f.vz("events", "--type", "floating"); !strings.Contains(events, "handed over") || strings.Contains(events, "taken-over") {
+			if events := f.vz("events", "--type", "floating"); !strings.Contains(events, "handed over") ||
+				strings.Contains(events, "taken-over") {
 				t.Errorf("the events are:\n%s", events)
 			}
 		})
@@ -164,8 +176,14 @@ func TestFloatingAddressSurvivesFaults(t *testing.T) {
 		fault func(host string)
 		moves bool
 	}{
-		{"restart of the agent", func(host string) { f.must(f.lab.Kill(t.Context(), host, false)); f.hold(longerThanALease) }, false},
-		{"election", func(string) { f.must(f.lab.Kill(t.Context(), f.leader(), false)); f.hold(longerThanALease) }, false},
+		{
+			"restart of the agent",
+			func(host string) { f.must(f.lab.Kill(t.Context(), host, false)); f.hold(longerThanALease) }, false,
+		},
+		{
+			"election", func(string) { f.must(f.lab.Kill(t.Context(), f.leader(), false)); f.hold(longerThanALease) },
+			false,
+		},
 		{"stopped agent", f.stopAgent, true},
 		{"partition", f.isolate, true},
 		{"power failure", f.powerOff, true},

@@ -42,7 +42,9 @@ func (c *crashLab) fill(host string) (free func()) { return c.fillExcept(host, 0
 // fillExcept is like fill, but leaves some bytes free.
 func (c *crashLab) fillExcept(host string, left int) (free func()) {
 	c.t.Helper()
-	c.on(host, fmt.Sprintf("cd /var/lib/vzcluster; cat /dev/zero > ballast; sync; cat /dev/zero >> ballast; truncate -s -%d ballast; sync", left))
+	c.on(host,
+		fmt.Sprintf("cd /var/lib/vzcluster; cat /dev/zero > ballast; sync; cat /dev/zero >> ballast; "+
+			"truncate -s -%d ballast; sync", left))
 	return func() {
 		c.t.Helper()
 		if out, code := c.on(host, "rm -f /var/lib/vzcluster/ballast; sync"); code != 0 {
@@ -85,7 +87,8 @@ func (c *crashLab) checkUndamaged(name, what string) {
 	if err := c.checkNoLeftovers(c.show(name)); err != nil {
 		c.t.Errorf("%s: %v", what, err)
 	}
-	if got := c.inside(name, "ls -A /root; stat -c %s "+bigFile+"; kill -0 $(cat /run/pid) 2>&1"); got != fmt.Sprintf("big\n%d", bigSize) {
+	if got := c.inside(name,
+		"ls -A /root; stat -c %s "+bigFile+"; kill -0 $(cat /run/pid) 2>&1"); got != fmt.Sprintf("big\n%d", bigSize) {
 		c.t.Errorf("%s: the container has %q", what, got)
 	}
 }
@@ -127,7 +130,8 @@ func TestFullDisk(t *testing.T) {
 	const small = "small"
 	c.subtest(func() {
 		defer c.fill("host2")()
-		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", "host2")
+		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host",
+			"host2")
 		c.checkFailure(r, 1, []string{"no space is left", "host2"}, "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("a template that did not fit left %v", left)
@@ -159,7 +163,11 @@ func TestFullDisk(t *testing.T) {
 			c.t.Errorf("left over: %v", left)
 		}
 	})
-	for _, args := range [][]string{{"destroy", "-y", "-f", "--now", small}, {"destroy", "-y", "-f", "--now", copied}, {"template", "rm", "another"}} {
+	for _, args := range [][]string{
+		{"destroy", "-y", "-f", "--now", small},
+		{"destroy", "-y", "-f", "--now", copied},
+		{"template", "rm", "another"},
+	} {
 		c.vz(args...)
 	}
 	if !testenv.Long() {
@@ -215,10 +223,12 @@ func (c *crashLab) migrateToFull() {
 	free()
 	points := []migrate.Failpoint{migrate.FailpointTargetCopy}
 	if testenv.Long() {
-		points = slices.DeleteFunc(migrate.Failpoints(), func(p migrate.Failpoint) bool { return !strings.HasPrefix(string(p), "target.") })
+		points = slices.DeleteFunc(migrate.Failpoints(),
+			func(p migrate.Failpoint) bool { return !strings.HasPrefix(string(p), "target.") })
 	}
 	for _, point := range points {
-		hostOf, h := roles{"source": "host1", "target": "host2"}, injection{role: "target", point: string(point), action: fault.Hold}
+		hostOf, h := roles{"source": "host1", "target": "host2"},
+			injection{role: "target", point: string(point), action: fault.Hold}
 		what, began := "the disk is full from "+h.point+" on", time.Now()
 		c.arm(hostOf, h)
 		ended := make(chan result, 1)
@@ -246,7 +256,9 @@ func (c *crashLab) migrateToFull() {
 // the disk nor block the return.
 func (c *crashLab) returnToFull() {
 	c.vz("set", c.name, "--ram", "256M")
-	c.inside(c.name, "head -c 60000000 /dev/urandom > /root/large; sync; mkfifo /run/in; dd if=/dev/urandom bs=30M count=1 iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
+	c.inside(c.name,
+		"head -c 60000000 /dev/urandom > /root/large; sync; mkfifo /run/in; dd if=/dev/urandom bs=30M count=1 "+
+			"iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
 	defer c.fillExcept("host2", 55<<20)()
 	c.vz("migrate", c.name, "host1")
 	if kept, _ := c.on("host2", "ls /var/lib/vzcluster/memory"); strings.TrimSpace(kept) != "" {

@@ -33,7 +33,8 @@ func TestGuestCloudInit(t *testing.T) {
 	ranOnce := func(k *kit, name, when string) {
 		k.t.Helper()
 		k.waitForSystemd(name)
-		if got := k.inside(name, "cloud-init status --wait --long >&2 && cat /var/runs && hostname"); got != "ran\n"+name {
+		if got := k.inside(name,
+			"cloud-init status --wait --long >&2 && cat /var/runs && hostname"); got != "ran\n"+name {
 			k.t.Errorf("%s, the runs and the hostname are %q", when, got)
 		}
 		if !strings.Contains(k.networkOf(name), address(k.show(name))) {
@@ -42,7 +43,8 @@ func TestGuestCloudInit(t *testing.T) {
 	}
 
 	lab.ensureTemplate("busybox")
-	lab.mustFail(2, []string{"busybox does not run cloud-init", "debian-12-cloud"}, "run", "no", "--template", "busybox", "--user-data", file)
+	lab.mustFail(2, []string{"busybox does not run cloud-init", "debian-12-cloud"}, "run", "no", "--template",
+		"busybox", "--user-data", file)
 
 	t.Run("default template", func(t *testing.T) {
 		k := &kit{t: t, lab: lab.lab}
@@ -51,10 +53,17 @@ func TestGuestCloudInit(t *testing.T) {
 		if got := k.inside("web", "cat /var/runs; su ann -c 'sudo cat /etc/token'"); got != "ran\ns3cr3t-token" {
 			t.Errorf("after run --wait, the files hold %q", got)
 		}
-		if got := k.inside("web", "su nobody -s /bin/sh -c 'grep -rls s3cr3t /var/lib/cloud /run/cloud-init /var/log'; true"); got != "" {
+		if got := k.inside("web",
+			"su nobody -s /bin/sh -c 'grep -rls s3cr3t /var/lib/cloud /run/cloud-init /var/log'; true"); got != "" {
 			t.Errorf("every user can read the secret in %s", got)
 		}
-		for _, args := range [][]string{{"show", "web", "-o", "json"}, {"status", "-o", "json"}, {"events", "-o", "json"}, {"export", "web"}, {"logs", "web"}} {
+		for _, args := range [][]string{
+			{"show", "web", "-o", "json"},
+			{"status", "-o", "json"},
+			{"events", "-o", "json"},
+			{"export", "web"},
+			{"logs", "web"},
+		} {
 			if strings.Contains(k.vz(args...), "s3cr3t") {
 				t.Errorf("%s prints the user data", args[0])
 			}

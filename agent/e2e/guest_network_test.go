@@ -12,7 +12,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// managerPackages holds all network managers, so that one template for each release is enough. cloud-init counts as one.
+// managerPackages holds all network managers, so that one template for each release is enough. cloud-init counts as
+// one.
 const managerPackages = "cloud-init,dhcpcd,ifupdown,isc-dhcp-client,netplan.io,network-manager,systemd-resolved"
 
 // networkManagers are configured as on another machine: with DHCP, or with an old static address.
@@ -43,7 +44,8 @@ var networkManagers = []struct {
 		"NetworkManager", "NetworkManager NetworkManager-wait-online",
 		`umask 077; cd /etc/NetworkManager; printf '[keyfile]\nunmanaged-devices=none\n[ifupdown]\nmanaged=true\n' >conf.d/all.conf
 		printf '[connection]\nid=old\ntype=ethernet\ninterface-name=eth0\n[ipv4]\nmethod=manual\naddress1=192.0.2.9/24,192.0.2.1\n' >system-connections/old.nmconnection`,
-		`nm-online -sq && nmcli -t device >/tmp/links && grep -q ^eth0 /tmp/links && ! grep -Ev '^lo:|unmanaged' /tmp/links`,
+		`nm-online -sq && nmcli -t device >/tmp/links && grep -q ^eth0 /tmp/links && ! grep -Ev '^lo:|unmanaged' ` +
+			`/tmp/links`,
 	},
 	{
 		"dhcpcd", "dhcpcd",
@@ -102,7 +104,10 @@ func TestGuestNetworkManagers(t *testing.T) {
 				run(k, "guest")
 				k.inside("guest", "systemctl -q disable --now networking NetworkManager dhcpcd")
 				want := k.networkOf("guest")
-				for _, part := range []string{"eth0 ", address(k.show("guest")), "fd77:", "back ", "10.9.0.", "default via", "lookup 102", "nameserver"} {
+				for _, part := range []string{
+					"eth0 ", address(k.show("guest")), "fd77:", "back ", "10.9.0.", "default via", "lookup 102",
+					"nameserver",
+				} {
 					if !strings.Contains(want, part) {
 						t.Fatalf("the first boot left no %q:\n%s", part, want)
 					}
@@ -148,7 +153,9 @@ func TestGuestNetworkManagers(t *testing.T) {
 			k.waitForSystemd("guest")
 			want := k.networkOf("guest")
 			k.inside("guest", "set -e; timeout 60 ifup -a; timeout 60 ifup -a --allow hotplug")
-			k.inside("guest", "timeout 60 dhcpcd --oneshot --timeout 5 </dev/null >/tmp/out 2>&1; grep 'no valid interfaces' /tmp/out")
+			k.inside("guest",
+				"timeout 60 dhcpcd --oneshot --timeout 5 </dev/null >/tmp/out 2>&1; "+
+					"grep 'no valid interfaces' /tmp/out")
 			if got := k.networkOf("guest"); got != want {
 				t.Errorf("the network is\n%s\nwant\n%s", got, want)
 			}
@@ -175,7 +182,8 @@ func TestGuestNetworkManagers(t *testing.T) {
 			k.waitInside("guest", m.settled)
 		}
 		got := k.networkOf("guest")
-		if !strings.Contains(got, "inet "+c.Addresses[0]) || !strings.Contains(got, "default via") || strings.Contains(got, "192.0.2.") {
+		if !strings.Contains(got, "inet "+c.Addresses[0]) || !strings.Contains(got, "default via") ||
+			strings.Contains(got, "192.0.2.") {
 			t.Errorf("the network is\n%s", got)
 		}
 	})
@@ -183,7 +191,9 @@ func TestGuestNetworkManagers(t *testing.T) {
 		k := &kit{t: t, lab: lab.lab}
 		c := k.run("guest", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")
 		k.waitForSystemd("guest")
-		k.inside("guest", "ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf; systemctl restart systemd-resolved") // as its package does
+		// As its package does.
+		k.inside("guest",
+			"ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf; systemctl restart systemd-resolved")
 		k.waitInside("guest", "resolvectl query -4 guest."+spec.DNSDomain+" | grep -F "+address(c))
 	})
 	t.Run("BusyBox", func(t *testing.T) { // the ifup of Alpine
@@ -201,7 +211,8 @@ func TestGuestNetworkManagers(t *testing.T) {
 		k := &kit{t: t, lab: lab.lab}
 		c := k.run("guest", "managers-"+debian13, "--ram", "512M", "--cpus", "0", "--host", "host1")
 		k.waitForSystemd("guest")
-		k.inside("guest", networkManagers[0].configure+"; systemctl -q enable systemd-networkd; touch /etc/vzcluster/own-network")
+		k.inside("guest",
+			networkManagers[0].configure+"; systemctl -q enable systemd-networkd; touch /etc/vzcluster/own-network")
 		k.vz("restart", "guest")
 		k.waitForNetworkFault("guest", "eth0 has lost the address "+address(c))
 	})
@@ -212,7 +223,8 @@ func TestLostAddressIsReported(t *testing.T) {
 	c := k.run("loser", "busybox")
 	k.inside("loser", "ip address flush dev eth0")
 	k.waitForNetworkFault("loser", "eth0 has lost the address "+c.Addresses[0])
-	if out := k.vz("show", "loser"); !strings.Contains(out, "eth0 has lost the address") || !strings.Contains(out, "vzcluster restart loser") {
+	if out := k.vz("show", "loser"); !strings.Contains(out, "eth0 has lost the address") ||
+		!strings.Contains(out, "vzcluster restart loser") {
 		t.Errorf("show prints %s", out)
 	}
 	if out := k.vz("ls"); !strings.Contains(out, "network fault") {

@@ -15,7 +15,8 @@ func (k *kit) runPodmanHost(name string, flags ...string) {
 	k.t.Helper()
 	if k.try("template", "show", "podman").code != 0 {
 		k.vz("template", "build", "podman", "--suite", debian,
-			"--include", "aardvark-dns,busybox-static,crun,iptables,netavark,nginx,podman,redis-tools,slirp4netns,uidmap")
+			"--include",
+			"aardvark-dns,busybox-static,crun,iptables,netavark,nginx,podman,redis-tools,slirp4netns,uidmap")
 	}
 	k.run(name, "podman", append([]string{"--ram", "1G", "--cpus", "2", "--wait"}, flags...)...)
 }
@@ -70,7 +71,8 @@ func TestGuestApplications(t *testing.T) {
 		k.vz("template", "import", image+"-image", file)
 	}
 
-	k.runApplication("cache", "redis-image", "-e", "REDISCLI_AUTH=secret", "--", "--requirepass", "secret", "--save", "3600", "1")
+	k.runApplication("cache", "redis-image", "-e", "REDISCLI_AUTH=secret", "--", "--requirepass", "secret", "--save",
+		"3600", "1")
 	k.waitForLog("cache", "Ready to accept connections")
 	k.vz("exec", "cache", "redis-cli", "set", "key", "in memory")
 	k.migrate("cache", "--mode", "live")

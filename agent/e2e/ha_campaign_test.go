@@ -68,8 +68,14 @@ func (h *haLab) faults(random *rand.Rand) (all []haFault) {
 		haFault{"partition between the owner and the standby", continues, func() { h.separate(owner(), standby()) }},
 		haFault{"partition between the owner and the third host", either, func() { h.separate(owner(), h.third()) }},
 		haFault{"power cut of the third host", continues, func() { h.powerOff(h.third()) }},
-		haFault{"power cut of all hosts", either, func() { h.powerOff(owner()); h.powerOff(standby()); h.powerOff(h.third()) }},
-		haFault{"flushed rules and stopped agent of the owner", failsOver, func() { h.stopAgent(owner()); h.on(owner(), "nft flush ruleset") }},
+		haFault{
+			"power cut of all hosts", either,
+			func() { h.powerOff(owner()); h.powerOff(standby()); h.powerOff(h.third()) },
+		},
+		haFault{
+			"flushed rules and stopped agent of the owner", failsOver,
+			func() { h.stopAgent(owner()); h.on(owner(), "nft flush ruleset") },
+		},
 		haFault{"migration to the standby", continues, func() { h.vz("migrate", h.ct.Name, standby()) }},
 		haFault{"migration to the third host", continues, func() { h.vz("migrate", h.ct.Name, h.third()) }},
 		haFault{"requested failover", failsOver, func() { h.vz("failover", "-y", h.ct.Name) }},
@@ -118,7 +124,8 @@ func (h *haLab) play(round int, f haFault, lasts time.Duration) haOutcome {
 	h.sql(fmt.Sprintf("insert into rounds values (%d)", round))
 	h.waitProtected()
 	old, before := h.ct, h.observer.reset()
-	h.t.Logf("%s round %d: %s; owner %s, standby %s, leader %s", time.Now().Format(time.TimeOnly), round, f.name, old.Host, old.HA.Standby, h.leader())
+	h.t.Logf("%s round %d: %s; owner %s, standby %s, leader %s", time.Now().Format(time.TimeOnly), round, f.name,
+		old.Host, old.HA.Standby, h.leader())
 	if f.inject(); f.want == failsOver {
 		h.waitForBoot(before)
 		lasts /= 4 // the old copy may still exist
@@ -132,7 +139,8 @@ func (h *haLab) play(round int, f haFault, lasts time.Duration) haOutcome {
 	} else if now.life != before.life {
 		outcome = "restarted"
 	}
-	h.t.Logf("  %s on %s after %.1f s of the fault; the longest gap was %.1f s", outcome, h.ct.Host, lasts.Seconds(), now.gap.Seconds())
+	h.t.Logf("  %s on %s after %.1f s of the fault; the longest gap was %.1f s", outcome, h.ct.Host, lasts.Seconds(),
+		now.gap.Seconds())
 	if f.want != either && outcome != f.want {
 		h.t.Fatalf("the container should have %s", f.want)
 	}
@@ -147,11 +155,13 @@ func (h *haLab) startDatabase() {
 		pg_createcluster 15 main -o listen_addresses='*' -o checkpoint_timeout=30s -o max_wal_size=128MB -- --data-checksums --waldir /srv/wal
 		systemctl daemon-reload; systemctl start postgresql@15-main; su - postgres -c 'pgbench -i -q'`)
 	h.sql("create extension amcheck; create table rounds (n int primary key)")
-	h.enableService("pgbench", `User=postgres\nExecStart=/usr/bin/pgbench -n -c 2 -R 100 -T 86400\nRestart=always\nRestartSec=3`)
+	h.enableService("pgbench",
+		`User=postgres\nExecStart=/usr/bin/pgbench -n -c 2 -R 100 -T 86400\nRestart=always\nRestartSec=3`)
 }
 
 func (h *haLab) trySQL(query string) result {
-	return h.at(h.entryHost(), strings.NewReader(query), "exec", h.ct.Name, "--", "su", "-", "postgres", "-c", "psql -qAt -v ON_ERROR_STOP=1")
+	return h.at(h.entryHost(), strings.NewReader(query), "exec", h.ct.Name, "--", "su", "-", "postgres", "-c",
+		"psql -qAt -v ON_ERROR_STOP=1")
 }
 
 func (h *haLab) sql(query string) string {
@@ -178,7 +188,8 @@ func (h *haLab) checkDatabase(rounds int) {
 		return nil
 	})
 	h.waitForPort(h.ct, "5432")
-	h.sql("select bt_index_check(indexrelid, true) from pg_index join pg_class on oid = indrelid where relname like 'pgbench%'")
+	h.sql("select bt_index_check(indexrelid, true) from pg_index join pg_class on oid = indrelid where relname like " +
+		"'pgbench%'")
 	const consistent = `select (select count(*) from rounds), count(distinct total) from (select sum(abalance) total from pgbench_accounts
 		union all select sum(tbalance) from pgbench_tellers union all select sum(bbalance) from pgbench_branches
 		union all select sum(delta) from pgbench_history) totals`

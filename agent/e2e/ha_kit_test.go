@@ -30,7 +30,8 @@ func newHALab(t *testing.T, name string, hosts int, template string, flags ...st
 	h.observer = h.observe()
 	h.ensureTemplate(template)
 	h.vz("volume", "create", "data", "--size", "512M")
-	h.ct = vzJSON[api.Container](h.kit, append([]string{"run", "ha", "--template", template, "--ha", "--volume", "data:/srv"}, flags...)...)
+	h.ct = vzJSON[api.Container](h.kit,
+		append([]string{"run", "ha", "--template", template, "--ha", "--volume", "data:/srv"}, flags...)...)
 	h.copyProgram(h.ct, shared.traffic, "/bin/traffic")
 	if template == "busybox" {
 		for _, command := range []string{beaconCommand, "/bin/traffic serve :" + port + " /var/log/counter"} {
@@ -48,7 +49,9 @@ func newHALab(t *testing.T, name string, hosts int, template string, flags ...st
 // enableService starts a systemd service now and at every boot.
 func (h *haLab) enableService(name, settings string) {
 	h.t.Helper()
-	h.inside(h.ct.Name, fmt.Sprintf(`printf '[Service]\n%s\n[Install]\nWantedBy=multi-user.target\n' > /etc/systemd/system/%s.service && systemctl enable -q --now %[2]s`, settings, name))
+	h.inside(h.ct.Name,
+		fmt.Sprintf(`printf '[Service]\n%s\n[Install]\nWantedBy=multi-user.target\n' > `+
+			`/etc/systemd/system/%s.service && systemctl enable -q --now %[2]s`, settings, name))
 }
 
 // current returns the container as the entry host sees it. It fails the test if two copies were heard.

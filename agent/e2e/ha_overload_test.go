@@ -58,7 +58,8 @@ func TestHAOverloadedHostKeepsItsLeases(t *testing.T) {
 	waitProtected(old)
 	archive := filepath.Join(t.TempDir(), "root.tar")
 	k.vz("exec", "old-1", "--", "sh", "-c", "head -c 16000000 /dev/urandom > /bin/noise")
-	if err := os.WriteFile(archive, []byte(k.vz("exec", "old-1", "--", "tar", "-C", "/", "-c", "bin", "sbin")), 0o600); err != nil {
+	if err := os.WriteFile(archive, []byte(k.vz("exec", "old-1", "--", "tar", "-C", "/", "-c", "bin", "sbin")),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 

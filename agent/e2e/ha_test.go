@@ -13,7 +13,8 @@ import (
 // TestHAFailover powers the owner off, and then breaks the disk of the next one. It runs by default.
 func TestHAFailover(t *testing.T) {
 	h := newHALab(t, "failover", 3, "busybox", "--ram", "128M", "--disk", "100M")
-	const facts = "cat /root/kept /srv/kept /sys/class/net/eth0/address; hostname; ip -o -4 addr show eth0 | awk '{print $4}'"
+	const facts = "cat /root/kept /srv/kept /sys/class/net/eth0/address; hostname; " +
+		"ip -o -4 addr show eth0 | awk '{print $4}'"
 	h.inside(h.ct.Name, "echo layer > /root/kept; echo volume > /srv/kept; sync")
 	want := h.inside(h.ct.Name, facts)
 	h.waitProtected()
@@ -30,7 +31,8 @@ func TestHAFailover(t *testing.T) {
 	h.waitProtected()
 	client.waitForProgress()
 	client.stop()
-	if now := h.ct; now.Host != old.HA.Standby || now.ID != old.ID || now.MAC != old.MAC || !slices.Equal(now.Addresses, old.Addresses) {
+	if now := h.ct; now.Host != old.HA.Standby || now.ID != old.ID || now.MAC != old.MAC ||
+		!slices.Equal(now.Addresses, old.Addresses) {
 		t.Errorf("the container was\n%+v\nand is\n%+v", old, now)
 	}
 	if got := h.inside(h.ct.Name, facts); got != want {
@@ -85,7 +87,8 @@ func TestHANeedlessFenceKeepsMemoryAndConnections(t *testing.T) {
 			}
 			return nil
 		})
-		if out, code := h.on(h.ct.Host, "nft flush ruleset; timeout 2 bash -c '</dev/tcp/"+address(h.ct)+"/"+port+"'"); code == 0 {
+		if out, code := h.on(h.ct.Host,
+			"nft flush ruleset; timeout 2 bash -c '</dev/tcp/"+address(h.ct)+"/"+port+"'"); code == 0 {
 			t.Errorf("%s: the fenced container accepts a connection from its host: %s", c.name, out)
 		}
 		h.checkContinued(c.name, before, client)

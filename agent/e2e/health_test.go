@@ -29,7 +29,8 @@ func (k *kit) freezeDisk(host string) (thaw func()) {
 		own.Dev == below.Dev || unix.Major(own.Dev) != 7 {
 		k.t.Fatalf("the data directory of %s is not on a loop device of its own", host)
 	}
-	cmd := exec.Command("sh", "-c", "trap '' INT TERM HUP; fsfreeze -f /proc/self/fd/3/. && { read -r _; fsfreeze -u /proc/self/fd/3/.; }")
+	cmd := exec.Command("sh", "-c",
+		"trap '' INT TERM HUP; fsfreeze -f /proc/self/fd/3/. && { read -r _; fsfreeze -u /proc/self/fd/3/.; }")
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{dir}, os.Stderr
 	in, err := cmd.StdinPipe()
 	if err == nil {
@@ -55,7 +56,8 @@ func (k *kit) blockPort(host string) (open func()) {
 			k.t.Fatal(out)
 		}
 	}
-	nft("add table inet blocked; add chain inet blocked in { type filter hook input priority 0; }; add rule inet blocked in iifname != lo tcp dport 7443 drop")
+	nft("add table inet blocked; add chain inet blocked in { type filter hook input priority 0; }; " +
+		"add rule inet blocked in iifname != lo tcp dport 7443 drop")
 	return func() { nft("delete table inet blocked") }
 }
 
@@ -68,7 +70,8 @@ func (k *kit) waitForHealth(sick, reason string) {
 		k.waitFor(fmt.Sprintf("%s reports %s with %q", asked, sick, reason), 2*recoveryTimeout, func() error {
 			st := k.statusOf(asked)
 			for _, h := range st.Hosts {
-				if ill := h.Name == sick && reason != ""; h.Healthy == ill || ill && !strings.Contains(h.Unhealthy, reason) {
+				if ill := h.Name == sick && reason != ""; h.Healthy == ill ||
+					ill && !strings.Contains(h.Unhealthy, reason) {
 					return fmt.Errorf("%s: alive %v, healthy %v, reason %q", h.Name, h.Alive, h.Healthy, h.Unhealthy)
 				}
 			}
@@ -101,7 +104,8 @@ func TestRepairUnhealthyHosts(t *testing.T) {
 	k.useSmallDisk("host2", "400M")
 	k.ensureTemplate("busybox")
 	for _, host := range k.lab.Hosts() {
-		k.vz("run", "on-"+host, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", host)
+		k.vz("run", "on-"+host, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1",
+			"--host", host)
 	}
 	for leader := k.leader(); leader != "host2"; leader = k.leader() {
 		k.moveLeadership(leader)

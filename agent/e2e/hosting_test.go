@@ -51,18 +51,21 @@ func TestHosting(t *testing.T) {
 	}
 
 	for c, other := range map[*customer]*customer{ann: bob, bob: ann} {
-		k.waitFor("the administrator's timeline has the events of "+c.user, recoveryTimeout, func() error { return c.missingFrom(admin.timeline()) })
+		k.waitFor("the administrator's timeline has the events of "+c.user, recoveryTimeout,
+			func() error { return c.missingFrom(admin.timeline()) })
 		own := c.timeline()
 		if err := c.missingFrom(own); err != nil {
 			t.Errorf("the timeline of %s: %v", c.user, err)
 		}
 		for _, e := range own {
-			if e.Project != c.project || e.User == other.user || e.Container == other.web.ID || e.Container == other.db.ID {
+			if e.Project != c.project || e.User == other.user || e.Container == other.web.ID ||
+				e.Container == other.db.ID {
 				t.Errorf("%s sees the event %+v", c.user, e)
 			}
 		}
 	}
-	if !slices.ContainsFunc(admin.timeline(), func(e api.Event) bool { return e.User == "boss" && e.Request == "POST /v1/projects" }) {
+	if !slices.ContainsFunc(admin.timeline(),
+		func(e api.Event) bool { return e.User == "boss" && e.Request == "POST /v1/projects" }) {
 		t.Error("the timeline does not show who created the projects")
 	}
 }
@@ -131,7 +134,8 @@ func (l laptop) timeline() (events []api.Event) {
 // signUp creates a project with room for two containers, and logs its user in.
 func (l laptop) signUp(user, project string) *customer {
 	l.t.Helper()
-	l.succeeds("project", "create", project, "--containers", "2", "--cpus", "4", "--ram", "1G", "--disk", "1G", "--addresses", "4")
+	l.succeeds("project", "create", project, "--containers", "2", "--cpus", "4", "--ram", "1G", "--disk", "1G",
+		"--addresses", "4")
 	l.succeeds("user", "create", user, "--role", "admin", "--project", project)
 	return &customer{laptop: l.logIn(user, l.send("", "user", "token", "create", user)), project: project}
 }
@@ -165,27 +169,31 @@ func (c *customer) failOnContainers(other *customer) {
 	}
 	for _, target := range []string{strconv.Itoa(other.web.ID), other.project + "/web"} {
 		for _, command := range []string{
-			"show %s", "exec %s true", "logs %s", "cp %s:/owner /run/stolen", "set %s --ram 96M", "stop %s", "clone %s copy",
+			"show %s", "exec %s true", "logs %s", "cp %s:/owner /run/stolen", "set %s --ram 96M", "stop %s",
+			"clone %s copy",
 			"snapshot create %s second", "snapshot rm %s first", "destroy -y -f %s",
 		} {
 			c.fails(exitNotFound, fmt.Sprintf(command, target))
 		}
 	}
 	id := strconv.Itoa(other.web.ID)
-	if hidden, absent := c.fails(exitNotFound, "show "+id), c.fails(exitNotFound, "show 999"); strings.ReplaceAll(hidden, id, "999") != absent {
+	if hidden, absent := c.fails(exitNotFound, "show "+id), c.fails(exitNotFound,
+		"show 999"); strings.ReplaceAll(hidden, id, "999") != absent {
 		c.t.Errorf("%s can tell a hidden container from a missing one: %q, %q", c.user, hidden, absent)
 	}
 	if r := c.send("", "--project", other.project, "exec", "web", "cat", "/owner"); r.code == 0 {
 		c.t.Errorf("%s can select the project %s: %v", c.user, other.project, r)
 	}
-	if now := other.succeeds("snapshot", "ls", "web"); !strings.Contains(now, "first") || strings.Contains(now, "second") {
+	if now := other.succeeds("snapshot", "ls", "web"); !strings.Contains(now, "first") ||
+		strings.Contains(now, "second") {
 		c.t.Errorf("%s has changed the snapshots of %s:\n%s", c.user, other.user, now)
 	}
 }
 
 func (c *customer) failOnNetwork(other *customer) {
 	c.waitFor("web reaches db of the same project by name", recoveryTimeout, func() error {
-		if r := c.send("", "exec", "web", "--", "ping", "-c", "1", "-W", "2", "db"); r.code != 0 || !strings.Contains(r.stdout, "("+address(c.db)+")") {
+		if r := c.send("", "exec", "web", "--", "ping", "-c", "1", "-W", "2", "db"); r.code != 0 ||
+			!strings.Contains(r.stdout, "("+address(c.db)+")") {
 			return fmt.Errorf("%s: %v", c.user, r)
 		}
 		return nil
@@ -193,11 +201,14 @@ func (c *customer) failOnNetwork(other *customer) {
 	// Each probe prints only if it succeeds.
 	var probes string
 	for _, to := range []string{address(other.web), address(other.db)} {
-		probes += fmt.Sprintf("ping -c 1 -W 1 %s >/dev/null && echo reached %[1]s & nslookup %[1]s 2>&1 | grep -E 'web|db' & ", to)
+		probes += fmt.Sprintf(
+			"ping -c 1 -W 1 %s >/dev/null && echo reached %[1]s & nslookup %[1]s 2>&1 | grep -E 'web|db' & ", to,
+		)
 	}
 	for _, host := range c.lab.Hosts() {
 		for _, port := range []string{"7443", "7946"} {
-			probes += fmt.Sprintf("nc -w 1 %s %s -e echo 2>/dev/null && echo reached %[1]s:%[2]s & ", c.lab.Address(host), port)
+			probes += fmt.Sprintf("nc -w 1 %s %s -e echo 2>/dev/null && echo reached %[1]s:%[2]s & ",
+				c.lab.Address(host), port)
 		}
 	}
 	if got := c.succeeds("exec", "web", "--", "sh", "-c", probes+"wait"); got != "" {
@@ -207,7 +218,8 @@ func (c *customer) failOnNetwork(other *customer) {
 
 func (c *customer) failOnHosts() {
 	for _, command := range []string{
-		"host ls", "host cordon host1", "host drain host1 --yes", "migrate web host2", "mount web", "token create", "settings",
+		"host ls", "host cordon host1", "host drain host1 --yes", "migrate web host2", "mount web", "token create",
+		"settings",
 		"set web --bind /etc:/host", "set web --feature /dev/fuse", "volume create host /etc --on host1",
 		"user create evil --role admin", "user token create boss", "project set " + c.project + " --containers 9",
 	} {
@@ -222,11 +234,14 @@ func (c *customer) missingFrom(timeline []api.Event) error {
 	from := c.lab.Address(lab.Outside)
 	request := func(kind cluster.EventType, path string) func(api.Event) bool {
 		return func(e api.Event) bool {
-			return e.Type == kind && e.User == c.user && strings.HasPrefix(e.Address, from) && strings.Contains(e.Request, path)
+			return e.Type == kind && e.User == c.user && strings.HasPrefix(e.Address, from) &&
+				strings.Contains(e.Request, path)
 		}
 	}
 	for what, is := range map[string]func(api.Event) bool{
-		"the start of web":      func(e api.Event) bool { return e.Type == cluster.TypeContainerStarted && e.Container == c.web.ID },
+		"the start of web": func(e api.Event) bool {
+			return e.Type == cluster.TypeContainerStarted && e.Container == c.web.ID
+		},
 		"the creation":          request(cluster.TypeRequestChange, "POST /v1/containers"),
 		"the exceeded quota":    request(cluster.TypeRequestRefused, "POST /v1/containers"),
 		"the shell":             request(cluster.TypeRequestAccess, "/exec"),

@@ -52,14 +52,16 @@ tar cpf - --one-file-system -p --sparse --numeric-owner --acls --xattrs '--xattr
 
 	c := vzJSON[api.Container](k, "import", dump, "--start", "--host", "host2")
 	notes := strings.Join(c.Notes, "\n")
-	if c.Name != "arrived" || c.State != cluster.Running || c.Limits.RAM != 96<<20 || c.Limits.Disk != 256<<20 || len(c.Addresses) == 0 ||
+	if c.Name != "arrived" || c.State != cluster.Running || c.Limits.RAM != 96<<20 || c.Limits.Disk != 256<<20 ||
+		len(c.Addresses) == 0 ||
 		!strings.Contains(notes, "tty=2") || !strings.Contains(notes, "203.0.113.9") {
 		t.Fatalf("%+v", c)
 	}
 	k.migrate("arrived", "host1")
 	got := k.inside("arrived", `hostname; cat /etc/machine-id /var/backups/vzcluster-import/etc/hosts; stat -c '%u:%g %a %h %Y' /srv/data
 tail -c 4 /srv/holes; [ ! -e /etc/vzdump ] && [ -c /dev/null ] && [ $(df -m / | awk 'END {print $3}') -ge 30 ] && echo own`)
-	if want := "arrived.example\n0123456789abcdef0123456789abcdef\n192.0.2.1 old\n33:34 4750 2 1000000000\nend\nown"; strings.TrimSpace(got) != want {
+	want := "arrived.example\n0123456789abcdef0123456789abcdef\n192.0.2.1 old\n33:34 4750 2 1000000000\nend\nown"
+	if strings.TrimSpace(got) != want {
 		t.Errorf("the container has:\n%s", got)
 	}
 	if list := k.vz("template", "ls"); strings.Contains(list, "imported") {
@@ -73,7 +75,8 @@ tail -c 4 /srv/holes; [ ! -e /etc/vzdump ] && [ -c /dev/null ] && [ $(df -m / | 
 func TestInterruptedImportStaysMarked(t *testing.T) {
 	k := sharedLab(t)
 	k.destroyAfter("partial")
-	_, err := k.backupClient("host1").api.BeginImport(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "partial", Template: cluster.ImportedOther}, Host: "host2"})
+	_, err := k.backupClient("host1").api.BeginImport(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Name: "partial", Template: cluster.ImportedOther}, Host: "host2"})
 	k.must(err)
 	file := filepath.Join(t.TempDir(), "file")
 	k.must(os.WriteFile(file, nil, 0o600))
@@ -97,19 +100,24 @@ func TestInterruptedImportStaysMarked(t *testing.T) {
 func TestRunRemoteImage(t *testing.T) {
 	k := sharedLab(t)
 	testenv.NeedPrograms(t, "gensquashfs", "sqfs2tar")
-	root, err := os.ReadFile(filepath.Join(withBusyboxTree(t, "echo remote >root/origin; gensquashfs -q -c gzip -D root image"), "image"))
+	root, err := os.ReadFile(
+		filepath.Join(withBusyboxTree(t, "echo remote >root/origin; gensquashfs -q -c gzip -D root image"), "image"),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := httptest.NewServer(http.FileServerFS(fstest.MapFS{
-		"streams/v1/index.json": {Data: []byte(`{"index": {"images": {"datatype": "image-downloads", "path": "images.json"}}}`)},
+		"streams/v1/index.json": {
+			Data: []byte(`{"index": {"images": {"datatype": "image-downloads", "path": "images.json"}}}`),
+		},
 		"images.json": {Data: fmt.Appendf(nil, `{"products": {"p": {"aliases": "tiny/1", "arch": %q, "versions": {"20250101": {"items":
 			{"root.squashfs": {"ftype": "squashfs", "path": "root", "size": %d, "sha256": "%x"}}}}}}}`, goruntime.GOARCH, len(root), sha256.Sum256(root))},
 		"root": {Data: root},
 	}))
 	defer server.Close()
 	k.destroyAfter("remote-image")
-	cmd := k.command(t.Context(), "host1", "run", "remote-image", "--template", "images:tiny/1", "--ram", "64M", "--cpus", "0.1", "--disk", "64M")
+	cmd := k.command(t.Context(), "host1", "run", "remote-image", "--template", "images:tiny/1", "--ram", "64M",
+		"--cpus", "0.1", "--disk", "64M")
 	cmd.Env = append(cmd.Environ(), "VZCLUSTER_IMAGE_SERVER="+server.URL)
 	if r := k.result(cmd); r.code != 0 {
 		t.Fatal(r)

@@ -20,7 +20,8 @@ func (k *kit) clusterFacts() string {
 		fmt.Fprintln(&out, h.Name, h.State, h.Reserved, h.Containers)
 	}
 	for _, c := range st.Containers {
-		fmt.Fprintln(&out, c.ID, c.Name, c.Host, c.Generation, c.Desired, c.Epoch, c.State, c.Limits, c.Addresses, c.Hostname, c.Labels)
+		fmt.Fprintln(&out, c.ID, c.Name, c.Host, c.Generation, c.Desired, c.Epoch, c.State, c.Limits, c.Addresses,
+			c.Hostname, c.Labels)
 	}
 	return out.String() + k.vz("template", "ls", "-o", "json") + k.vz("operation", "ls", "-o", "json")
 }
@@ -56,7 +57,11 @@ func TestBadInput(t *testing.T) {
 		{3, []string{"nope"}, []string{"operation", "show", "nope"}},
 		{1, []string{taken.Host}, []string{"migrate", "taken", taken.Host}},
 		{1, []string{"taken"}, []string{"create", "taken", "--template", "busybox", "--ram", "64M", "--cpus", "0.1"}},
-		{1, []string{fmt.Sprint(taken.ID)}, []string{"create", fmt.Sprint(taken.ID), "--template", "busybox", "--ram", "64M", "--cpus", "0.1"}},
+		{
+			1,
+			[]string{fmt.Sprint(taken.ID)},
+			[]string{"create", fmt.Sprint(taken.ID), "--template", "busybox", "--ram", "64M", "--cpus", "0.1"},
+		},
 		{1, []string{address(taken)}, create("--ip", address(taken))},
 		{2, []string{"192.0.2.7"}, create("--ip", "192.0.2.7")},
 		{4, []string{"host1", "host2", "host3", "memory"}, create("--ram", "64G")},

@@ -19,7 +19,8 @@ func TestProjectNetworks(t *testing.T) {
 	web := k.run("web", "busybox", "--host", "host1")
 	k.run("closed", "busybox", "--host", "host1", "--network", "closed")
 	k.run("nat", "busybox", "--host", "host1", "--network", "nat")
-	k.vz("--project", "shop", "run", "web", "--template", "busybox", "--host", "host2", "--ram", "128M", "--cpus", "0.1", "--publish", "8080:80")
+	k.vz("--project", "shop", "run", "web", "--template", "busybox", "--host", "host2", "--ram", "128M", "--cpus",
+		"0.1", "--publish", "8080:80")
 	own, shop := fmt.Sprint(web.ID), fmt.Sprint(web.ID+3)
 	ownAddress, shopAddress := address(web), address(k.show(shop))
 	for _, id := range []string{own, shop} {

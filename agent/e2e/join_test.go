@@ -71,7 +71,8 @@ func TestJoin(t *testing.T) {
 	}
 	k.checkBadTokens(used)
 	for _, h := range []string{"host3", "host4"} {
-		if r := k.at(h, nil, "join", k.peerAddress("host2"), "--token", k.token("host2").Token); r.code != 0 { // not the first host
+		// Not the first host.
+		if r := k.at(h, nil, "join", k.peerAddress("host2"), "--token", k.token("host2").Token); r.code != 0 {
 			t.Fatal(r)
 		}
 	}

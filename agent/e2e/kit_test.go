@@ -218,7 +218,8 @@ func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
 	k.ensureTemplate(template)
 	k.destroyAfter(name)
-	c := vzJSON[api.Container](k, append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
+	c := vzJSON[api.Container](k,
+		append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
 	if template != "busybox" && vzJSON[api.Template](k, "template", "show", template).Systemd {
 		k.waitFor("an answer from systemd of "+name, 2*recoveryTimeout, func() error {
 			if r := k.try("exec", name, "--", "systemctl", "show", "--property", "Version"); r.code != 0 {
@@ -354,11 +355,13 @@ func (k *kit) migrate(name string, args ...string) cluster.MoveResult {
 	before := k.show(name)
 	r := vzJSON[cluster.MoveResult](k, append([]string{"migrate", name}, args...)...)
 	after := k.show(name)
-	if after.Host != r.To || after.Host == before.Host || after.Generation != before.Generation+1 || after.State != before.State {
+	if after.Host != r.To || after.Host == before.Host || after.Generation != before.Generation+1 ||
+		after.State != before.State {
 		k.t.Fatalf("%s was %s on %s with generation %d, is %s on %s with %d, and %+v was reported",
 			name, before.State, before.Host, before.Generation, after.State, after.Host, after.Generation, r)
 	}
-	if after.MAC != before.MAC || fmt.Sprint(after.Addresses) != fmt.Sprint(before.Addresses) || after.UIDBase != before.UIDBase {
+	if after.MAC != before.MAC || fmt.Sprint(after.Addresses) != fmt.Sprint(before.Addresses) ||
+		after.UIDBase != before.UIDBase {
 		k.t.Errorf("a migration has changed addresses of %s: %+v, %+v", name, before, after)
 	}
 	if after.Restarted != 0 || r.Restarted {

@@ -25,7 +25,8 @@ type fleet struct {
 	*kit
 	all []service
 
-	// sidelined is a host that stays empty and cordoned; see sideline. While it is set, a plan must offer the requested role.
+	// sidelined is a host that stays empty and cordoned; see sideline. While it is set, a plan must offer the requested
+	// role.
 	sidelined string
 }
 
@@ -48,7 +49,8 @@ func newFleet(t *testing.T, containers int, on string) *fleet {
 	f := &fleet{kit: k}
 	f.serveHooks()
 	for i := range containers {
-		k.run(fmt.Sprintf("deb%d", i), debian, "--ram", "256M", "--cpus", fmt.Sprint(1/float64(containers)), "--host", on)
+		k.run(fmt.Sprintf("deb%d", i), debian, "--ram", "256M", "--cpus", fmt.Sprint(1/float64(containers)),
+			"--host", on)
 	}
 	for i := range containers {
 		f.all = append(f.all, f.startService(fmt.Sprintf("deb%d", i)))
@@ -64,12 +66,14 @@ func (k *kit) join(host string) {
 }
 
 // startTimesScript prints when init and Redis were started.
-const startTimesScript = `systemctl show --value -p UserspaceTimestampMonotonic && systemctl show --value -p MainPID -p ExecMainStartTimestampMonotonic redis-server`
+const startTimesScript = `systemctl show --value -p UserspaceTimestampMonotonic && systemctl show --value -p MainPID ` +
+	`-p ExecMainStartTimestampMonotonic redis-server`
 
 // startService waits until a container has booted and starts a counting client for it.
 func (f *fleet) startService(name string) service {
 	f.t.Helper()
-	const open = `systemctl is-system-running --wait >/dev/null && redis-cli config set protected-mode no >/dev/null && redis-cli config set bind '* -::*' >/dev/null && `
+	const open = `systemctl is-system-running --wait >/dev/null && redis-cli config set protected-mode no >/dev/null ` +
+		`&& redis-cli config set bind '* -::*' >/dev/null && `
 	var started string
 	f.waitFor("systemd and redis of "+name, 2*recoveryTimeout, func() error {
 		r := f.try("exec", name, "--", "sh", "-c", open+startTimesScript) // fails at once until D-Bus is up
@@ -88,7 +92,8 @@ func (f *fleet) checkUndamaged(after string) {
 	for _, s := range f.all {
 		s.client.waitForProgress()
 		if c := f.show(s.name); c.State != cluster.Running || c.Restarted != 0 || c.Operation != "" {
-			f.t.Errorf("after %s %s is %s (%s), operation %q, was restarted %d times", after, s.name, c.State, c.Detail, c.Operation, c.Restarted)
+			f.t.Errorf("after %s %s is %s (%s), operation %q, was restarted %d times", after, s.name, c.State, c.Detail,
+				c.Operation, c.Restarted)
 		}
 	}
 }
@@ -98,7 +103,8 @@ func (f *fleet) finish() {
 	f.t.Helper()
 	for _, s := range f.all {
 		if now := f.inside(s.name, startTimesScript); now != s.startTimes {
-			f.t.Errorf("in %s init and redis were started at %q, and now %q: something was started again", s.name, s.startTimes, now)
+			f.t.Errorf("in %s init and redis were started at %q, and now %q: something was started again", s.name,
+				s.startTimes, now)
 		}
 		s.client.stop()
 	}
@@ -211,7 +217,8 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 	}
 	op := vzJSON[api.Operation](f.kit, append(args, "--save", "--parallel", width)...)
 	if len(op.Steps) < 2 {
-		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why, f.containersPerHost())
+		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why,
+			f.containersPerHost())
 	}
 	leader := f.electLeader(role, op.Steps)
 	f.leader()
@@ -244,7 +251,8 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 		}
 		return err
 	})
-	f.t.Logf("%s: %d migrations; %s led and was killed, %s leads %.1f s later", what, len(op.Steps), leader, f.leader(), time.Since(killed).Seconds())
+	f.t.Logf("%s: %d migrations; %s led and was killed, %s leads %.1f s later", what, len(op.Steps), leader, f.leader(),
+		time.Since(killed).Seconds())
 	return f.checkDone(what, op)
 }
 
@@ -352,7 +360,8 @@ func (f *fleet) serveHook(line string) {
 func TestPlansOutliveTheirLeaders(t *testing.T) {
 	containers := sized(5, 10)
 	f := newFleet(t, containers, "host1")
-	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < containers || f.containersPerHost()["host1"] != 0 {
+	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < containers ||
+		f.containersPerHost()["host1"] != 0 {
 		t.Errorf("the drain has made %d migrations, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
@@ -375,8 +384,9 @@ func TestPlansWithEveryLeader(t *testing.T) {
 	f := newFleet(t, 10, "host1")
 	f.join("host4")
 	for _, role := range []string{source, target, neither} {
-		// Three hosts share the ten containers, so every plan has several migrations. Without host4, the only non-voter,
-		// every source and target can become the leader. Without host2, one voter takes part in no migration.
+		// Three hosts share the ten containers, so every plan has several migrations. Without host4, the only
+		// non-voter, every source and target can become the leader. Without host2, one voter takes part in no
+		// migration.
 		f.sideline(map[string]string{source: "host4", target: "host4", neither: "host2"}[role])
 		full := f.fullest()
 		f.runPlanAndKillLeader(role, "host", "drain", full)
@@ -478,7 +488,8 @@ func (f *fleet) parkAndWake(role string) {
 	for i := range burst {
 		f.destroyAfter(fmt.Sprintf("burst-%d", i+1))
 	}
-	f.vz("create", "burst", "--count", fmt.Sprint(burst), "--template", "busybox", "--ram", "1536M", "--cpus", "0.1", "--wait-for-room")
+	f.vz("create", "burst", "--count", fmt.Sprint(burst), "--template", "busybox", "--ram", "1536M", "--cpus", "0.1",
+		"--wait-for-room")
 	f.waitFor("the parked host is awake and has containers", planTimeout, func() error {
 		if h := f.host(parked); h.State != cluster.HostActive || h.Containers == 0 {
 			return fmt.Errorf("%s is %s with %d containers", parked, h.State, h.Containers)

@@ -18,7 +18,8 @@ func (k *kit) renumber(host, from, to string) {
 	for _, file := range []string{filepath.Join(dir, "..", "lab.json"), filepath.Join(dir, "etc", "agent.yaml")} {
 		raw, err := os.ReadFile(file)
 		if err == nil {
-			err = os.WriteFile(file, []byte(strings.NewReplacer(from+`"`, to+`"`, from+":", to+":").Replace(string(raw))), 0o600)
+			err = os.WriteFile(file,
+				[]byte(strings.NewReplacer(from+`"`, to+`"`, from+":", to+":").Replace(string(raw))), 0o600)
 		}
 		if err != nil {
 			k.t.Fatal(err)
@@ -44,7 +45,8 @@ func TestBootWithoutLeader(t *testing.T) {
 	if err := k.lab.Start(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
-	if r := k.try("ls", "-o", "name"); r.code != 0 || strings.TrimSpace(r.stdout) != "web" || !strings.Contains(r.stderr, "stale") {
+	if r := k.try("ls", "-o", "name"); r.code != 0 || strings.TrimSpace(r.stdout) != "web" ||
+		!strings.Contains(r.stderr, "stale") {
 		t.Errorf("ls without a leader: %s", r)
 	}
 	k.awaitState("web", cluster.Running)

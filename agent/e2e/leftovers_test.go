@@ -115,7 +115,8 @@ func (k *kit) leftovers(host string, id int) []string {
 	k.t.Helper()
 	found := k.cgroups(host, id)
 	for _, path := range []string{
-		fmt.Sprintf("/sys/class/net/vz%d", id), fmt.Sprintf("/run/vzcluster/runc/%d", id), fmt.Sprintf("/run/vzcluster/containers/%d.json", id),
+		fmt.Sprintf("/sys/class/net/vz%d", id), fmt.Sprintf("/run/vzcluster/runc/%d", id),
+		fmt.Sprintf("/run/vzcluster/containers/%d.json", id),
 		fmt.Sprintf("/var/lib/vzcluster/containers/%d", id),
 	} {
 		if _, err := os.Lstat(k.hostPath(host, path)); err == nil {

@@ -82,7 +82,8 @@ func (w *suite) prepare() error {
 	w.vzcluster, w.traffic = filepath.Join(w.dir, "vzcluster"), filepath.Join(w.dir, "traffic")
 	w.load, w.objects = filepath.Join(w.dir, "load"), filepath.Join(w.dir, "objects")
 	for program, source := range map[string]string{
-		w.vzcluster: "../../cmd/vzcluster", w.traffic: "./testdata/traffic", w.load: "./testdata/load", w.objects: "./testdata/objects",
+		w.vzcluster: "../../cmd/vzcluster", w.traffic: "./testdata/traffic", w.load: "./testdata/load",
+		w.objects: "./testdata/objects",
 	} {
 		if err := buildProgram(program, source); err != nil {
 			return err

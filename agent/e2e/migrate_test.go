@@ -24,7 +24,8 @@ func TestConnectionAndOpenFilesMigrate(t *testing.T) {
 		t.Errorf("the first value was %d", seen.First)
 	}
 	// The file was open all the time. It must have every value once, in order.
-	if got := k.inside("moves", "awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(seen.Last) {
+	if got := k.inside("moves",
+		"awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(seen.Last) {
 		t.Errorf("the file holds %s values, the client saw %d", got, seen.Last)
 	}
 }
@@ -34,11 +35,13 @@ func TestMigrateReports(t *testing.T) {
 	c := k.run("report", "busybox")
 	to := k.otherHost(c.Host)
 	k.mustFail(7, []string{"predicted downtime", "limit is 1ms"}, "migrate", "report", to, "--max-downtime", "1ms")
-	if now := k.show("report"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" || now.Restarted != 0 {
+	if now := k.show("report"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" ||
+		now.Restarted != 0 {
 		t.Errorf("a migration that would take too long has left it %+v", now)
 	}
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal([]byte(k.vz("migrate", "report", to, "--max-downtime", "30s", "-o", "json")), &fields); err != nil {
+	if err := json.Unmarshal([]byte(k.vz("migrate", "report", to, "--max-downtime", "30s", "-o", "json")),
+		&fields); err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range []string{"from", "to", "mode", "downtime_ms", "total_ms", "bytes", "phases"} {
@@ -50,7 +53,8 @@ func TestMigrateReports(t *testing.T) {
 	if r == nil {
 		t.Fatal("the container does not show its last migration")
 	}
-	if r.From != c.Host || r.To != to || r.Mode != "live" || r.DowntimeMS <= 0 || r.TotalMS <= r.DowntimeMS || r.Bytes <= 0 || len(r.Phases) < 5 || r.MaxDowntimeMS != 30000 {
+	if r.From != c.Host || r.To != to || r.Mode != "live" || r.DowntimeMS <= 0 || r.TotalMS <= r.DowntimeMS ||
+		r.Bytes <= 0 || len(r.Phases) < 5 || r.MaxDowntimeMS != 30000 {
 		t.Errorf("it was reported %+v", r)
 	}
 }
@@ -59,7 +63,8 @@ func TestMigrateReports(t *testing.T) {
 func TestForeignProcessBlocksMigration(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("blocked", "busybox")
-	enter := fmt.Sprintf("/var/cache/vzcluster/bin/runc --root /run/vzcluster/runc exec -d %d sleep 4321 </dev/null >/dev/null 2>&1", c.ID)
+	enter := fmt.Sprintf("/var/cache/vzcluster/bin/runc --root /run/vzcluster/runc exec -d %d sleep 4321 </dev/null "+
+		">/dev/null 2>&1", c.ID)
 	if out, code := k.on(c.Host, enter); code != 0 {
 		t.Fatalf("runc: %s", out)
 	}
@@ -90,11 +95,15 @@ func TestForeignProcessBlocksMigration(t *testing.T) {
 func TestOfflineMigration(t *testing.T) {
 	k := sharedLab(t)
 	k.run("offline", "busybox")
-	k.inside("offline", "echo kept > /root/file; mkfifo /root/pipe; ln -s file /root/link; chown 33:44 /root/file; echo lost > /run/file; rm /etc/os-release")
+	k.inside("offline",
+		"echo kept > /root/file; mkfifo /root/pipe; ln -s file /root/link; chown 33:44 /root/file; "+
+			"echo lost > /run/file; rm /etc/os-release")
 	if r := k.migrate("offline", "--offline"); r.Mode != "offline" {
 		t.Errorf("its mode was %s", r.Mode)
 	}
-	got := k.inside("offline", "cat /root/link; stat -c %u:%g:%F /root/file; stat -c %F /root/pipe; ls /etc/os-release /run/file 2>/dev/null | wc -l")
+	got := k.inside("offline",
+		"cat /root/link; stat -c %u:%g:%F /root/file; stat -c %F /root/pipe; "+
+			"ls /etc/os-release /run/file 2>/dev/null | wc -l")
 	if got != "kept\n33:44:regular file\nfifo\n0" {
 		t.Errorf("after the migration there is %q", got)
 	}

@@ -61,7 +61,8 @@ func (k *kit) startPrometheus() func(query string, want float64) {
 	exited := make(chan error)
 	go func() {
 		_, err := k.lab.Exec(k.t.Context(), lab.Outside, []string{
-			dir + "/prometheus", "--config.file=" + dir + "/prometheus.yml", "--storage.tsdb.path=/tmp/" + filepath.Base(dir),
+			dir + "/prometheus", "--config.file=" + dir + "/prometheus.yml",
+			"--storage.tsdb.path=/tmp/" + filepath.Base(dir),
 			"--web.listen-address=127.0.0.1:9090",
 		}, nil, &log, &log)
 		exited <- err
@@ -74,9 +75,11 @@ func (k *kit) startPrometheus() func(query string, want float64) {
 	return func(query string, want float64) {
 		k.t.Helper()
 		k.waitFor(query, 2*recoveryTimeout, func() error {
-			out, _ := k.on(lab.Outside, "curl -sS --noproxy '*' 127.0.0.1:9090/api/v1/query --data-urlencode 'query=scalar("+query+")'")
+			out, _ := k.on(lab.Outside,
+				"curl -sS --noproxy '*' 127.0.0.1:9090/api/v1/query --data-urlencode 'query=scalar("+query+")'")
 			var reply struct{ Data struct{ Result [2]any } }
-			if json.Unmarshal([]byte(out), &reply) != nil || reply.Data.Result[1] != strconv.FormatFloat(want, 'f', -1, 64) {
+			if json.Unmarshal([]byte(out), &reply) != nil ||
+				reply.Data.Result[1] != strconv.FormatFloat(want, 'f', -1, 64) {
 				return fmt.Errorf("got %s, want %v", out, want)
 			}
 			return nil
@@ -93,7 +96,10 @@ func TestPrometheusScrapesALab(t *testing.T) {
 	const labels = `{name="scraped"}`
 	want("sum(up)", 3)
 	want("sum(vzcluster_raft_is_leader)", 1)
-	for _, metric := range []string{"cpu_seconds_total", "memory_used_bytes", "processes", "network_sent_bytes_total", "network_received_bytes_total"} {
+	for _, metric := range []string{
+		"cpu_seconds_total", "memory_used_bytes", "processes", "network_sent_bytes_total",
+		"network_received_bytes_total",
+	} {
 		want("count(vzcluster_container_"+metric+labels+" > 0)", 1)
 	}
 	want("count(vzcluster_container_disk_used_bytes"+labels+" > 20*2^20 < 32*2^20)", 1)
@@ -103,7 +109,8 @@ func TestPrometheusScrapesALab(t *testing.T) {
 	var before int
 	for _, host := range k.lab.Hosts() {
 		text, _ := k.on(host, "curl -sS --noproxy '*' --unix-socket /run/vzcluster/agent.sock http://localhost/metrics")
-		for _, m := range regexp.MustCompile(`(?m)^vzcluster_migration_downtime_seconds_count.* (\d+)$`).FindAllStringSubmatch(text, -1) {
+		for _, m := range regexp.MustCompile(`(?m)^vzcluster_migration_downtime_seconds_count.* (\d+)$`).
+			FindAllStringSubmatch(text, -1) {
 			n, _ := strconv.Atoi(m[1])
 			before += n
 		}
@@ -153,11 +160,13 @@ func TestSupportBundle(t *testing.T) {
 	k.try("start", apiToken)
 
 	k.ensureTemplate("busybox")
-	k.vz("run", "web", "--template", "busybox", "--ram", "64M", "--disk", "64M", "--host", "host2", "--password", "root:hush1", "--label", "name=hush2", "--label", "hush3=x")
+	k.vz("run", "web", "--template", "busybox", "--ram", "64M", "--disk", "64M", "--host", "host2", "--password",
+		"root:hush1", "--label", "name=hush2", "--label", "hush3=x")
 	k.vz("set", "web", "--description", "hush4")
 	k.vz("exec", "-e", "PASSWORD=hush5", "web", "--", "sh", "-c", "echo hush6 > /proc/1/fd/1")
 	k.vz("snapshot", "create", "web", "one", "--description", "hush7")
-	k.vz("host", "set", "host2", "--label", "address=hush8", "--power", "ipmi", "--power-address", "127.0.0.1", "--power-user", "hush9", "--power-password", "hush10")
+	k.vz("host", "set", "host2", "--label", "address=hush8", "--power", "ipmi", "--power-address", "127.0.0.1",
+		"--power-user", "hush9", "--power-password", "hush10")
 	script := file("echo hush11; echo hush12; exit 3 # hush13")
 	for _, when := range []string{"premigrate", "stop", "premount"} {
 		k.vz("script", "set", "web", when, script)
@@ -193,9 +202,11 @@ func TestSupportBundle(t *testing.T) {
 	}
 	files := k.supportBundle("host1")
 	check("healthy", files, map[string]string{
-		"containers.json": "premount script failed with exit code 3", "operations.json": "exit status 1; it printed", "events.json": "migration.failed",
-		"hosts.json": "host2", "status.json": "host1", "hosts/host1/doctor.json": "found", "hosts/host1/config.json": "vzbr0",
-		"hosts/host2/agent.log": "action script failed", "hosts/host2/metrics.txt": "vzcluster_container_state",
+		"containers.json": "premount script failed with exit code 3", "operations.json": "exit status 1; it printed",
+		"events.json": "migration.failed",
+		"hosts.json":  "host2", "status.json": "host1", "hosts/host1/doctor.json": "found",
+		"hosts/host1/config.json": "vzbr0",
+		"hosts/host2/agent.log":   "action script failed", "hosts/host2/metrics.txt": "vzcluster_container_state",
 	})
 	if files["missing.txt"] != "" {
 		t.Errorf("not collected from a healthy cluster: %s", files["missing.txt"])
@@ -203,7 +214,8 @@ func TestSupportBundle(t *testing.T) {
 
 	k.must(k.lab.Kill(t.Context(), "host1", true))
 	check("without a leader", k.supportBundle("host2"), map[string]string{
-		"containers.json": "web", "events.json": "migration.failed", "hosts/host2/agent.log": "agent started", "missing.txt": "hosts/host1: ",
+		"containers.json": "web", "events.json": "migration.failed", "hosts/host2/agent.log": "agent started",
+		"missing.txt": "hosts/host1: ",
 	})
 	check("without an agent", k.supportBundle("host1", "--config", config), map[string]string{
 		"this-machine/config.json": "host1", "this-machine/doctor.json": "found", "missing.txt": "no agent answers",

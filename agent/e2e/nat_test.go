@@ -76,14 +76,16 @@ func newNATLab(t *testing.T) *natLab {
 		t.Errorf("a host without an IPv6 address does not reach the port at ::1: %q", out)
 	}
 	for _, m := range append(k.lab.Hosts(), lab.Outside) {
-		script := "nic=$(ls /sys/class/net | grep -x vzbr0 || echo eth0); sysctl -qw net.ipv6.conf.$nic.disable_ipv6=0; ip address add " + k.at6(m) + "/64 dev $nic nodad"
+		script := "nic=$(ls /sys/class/net | grep -x vzbr0 || echo eth0); " +
+			"sysctl -qw net.ipv6.conf.$nic.disable_ipv6=0; ip address add " + k.at6(m) + "/64 dev $nic nodad"
 		if out, code := k.on(m, script); code != 0 {
 			t.Fatal(out)
 		}
 	}
 	for _, host := range k.lab.Hosts() {
 		k.waitFor(host+" knows the IPv6 address of every host", recoveryTimeout, func() error {
-			if out, _ := k.on(host, "nft list map bridge vzcluster-steering hosts6"); strings.Count(out, "fd77::") != len(k.lab.Hosts()) {
+			if out, _ := k.on(host,
+				"nft list map bridge vzcluster-steering hosts6"); strings.Count(out, "fd77::") != len(k.lab.Hosts()) {
 				return errors.New(out)
 			}
 			return nil
@@ -152,7 +154,8 @@ func (k *natLab) open(hosts ...string) {
 				}
 				k.flows = append(k.flows, f)
 			}
-			k.flows = append(k.flows, k.callBack(natFlow{name: name("out"), via: here}, proto, address(lab.Outside), k.lab.Address(here)))
+			k.flows = append(k.flows,
+				k.callBack(natFlow{name: name("out"), via: here}, proto, address(lab.Outside), k.lab.Address(here)))
 		}
 	}
 	k.checkFlows("after they were opened")
@@ -167,7 +170,9 @@ func (k *natLab) callBack(f natFlow, proto, address, through string) natFlow {
 	}
 	var err error
 	if hello, limit := make([]byte, len("hello\n")), time.Now().Add(recoveryTimeout); proto == "udp" {
-		c := outside(k, func() (*net.UDPConn, error) { return net.ListenUDP(proto, &net.UDPAddr{IP: net.ParseIP(address)}) })
+		c := outside(k, func() (*net.UDPConn, error) {
+			return net.ListenUDP(proto, &net.UDPAddr{IP: net.ParseIP(address)})
+		})
 		ask(c.LocalAddr())
 		f.Conn, _ = c, c.SetDeadline(limit)
 		_, f.to, err = c.ReadFrom(hello)
@@ -226,7 +231,9 @@ func (k *natLab) wantResetInside(all []natFlow) {
 	k.waitFor("the container's ends are reset", 2*recoveryTimeout, func() error {
 		lines := strings.Split(k.inside("echo", "cat /echo.log"), "\n")
 		for _, f := range all {
-			if !slices.ContainsFunc(lines, func(l string) bool { return strings.HasPrefix(l, f.name+" ") && strings.HasSuffix(l, "reset by peer") }) {
+			if !slices.ContainsFunc(lines, func(l string) bool {
+				return strings.HasPrefix(l, f.name+" ") && strings.HasSuffix(l, "reset by peer")
+			}) {
 				return fmt.Errorf("%s is not among %q", f.name, lines)
 			}
 		}
@@ -237,7 +244,8 @@ func (k *natLab) wantResetInside(all []natFlow) {
 func (k *natLab) restartAgent(host string) {
 	k.t.Helper()
 	k.on(host, `sed -Ei 's/drain_seconds:.*/drain_seconds: 2/' /etc/vzcluster/agent.yaml`)
-	if err := errors.Join(k.lab.Kill(k.t.Context(), host, true), k.lab.Start(k.t.Context(), host), k.lab.WaitReady(k.t.Context(), host)); err != nil {
+	if err := errors.Join(k.lab.Kill(k.t.Context(), host, true), k.lab.Start(k.t.Context(), host),
+		k.lab.WaitReady(k.t.Context(), host)); err != nil {
 		k.t.Fatal(err)
 	}
 }
@@ -272,7 +280,8 @@ func TestFlowsThroughNAT(t *testing.T) {
 
 	tcp, udp := k.take("host1")
 	r := k.try("drain", "host1", "--yes")
-	if count := fmt.Sprint(len(tcp), " connections through NAT on host1"); r.code != 0 || !strings.Contains(r.String(), count+" did not close") {
+	if count := fmt.Sprint(len(tcp), " connections through NAT on host1"); r.code != 0 ||
+		!strings.Contains(r.String(), count+" did not close") {
 		t.Errorf("want %q in %s", count, r)
 	}
 	k.wantResetOutside(tcp)
@@ -284,7 +293,8 @@ func TestFlowsThroughNAT(t *testing.T) {
 	}
 	k.checkFlows("after the drain of host1")
 	k.take("host1")
-	if out, _ := k.on("host2", "nft list table bridge vzcluster-steering"); strings.Count(out, k.gatewayMAC("host1")) != 2 {
+	if out, _ := k.on("host2",
+		"nft list table bridge vzcluster-steering"); strings.Count(out, k.gatewayMAC("host1")) != 2 {
 		t.Errorf("want host1 only in the maps of hosts: %s", out)
 	}
 

@@ -19,7 +19,8 @@ func TestNetworks(t *testing.T) {
 	k.vz("network", "create", "office", "--overlay", "--pool", "10.20.0.0/24")
 	a, b := k.run("a", "busybox", "--host", "host1"), k.run("b", "busybox", "--host", "host2")
 	for _, name := range []string{a.Name, b.Name} {
-		k.vz("set", name, "--nic-add", "eth1,network=inner", "--nic-add", "eth2,network=office", "--ip-add", "10.77.9."+map[string]string{"a": "1", "b": "2"}[name])
+		k.vz("set", name, "--nic-add", "eth1,network=inner", "--nic-add", "eth2,network=office", "--ip-add",
+			"10.77.9."+map[string]string{"a": "1", "b": "2"}[name])
 	}
 	k.vz("set", "b", "--publish", "8080:80")
 	k.mustFail(1, []string{"8080", "b ("}, "set", "a", "--publish", "8080:81")
@@ -31,12 +32,16 @@ func TestNetworks(t *testing.T) {
 		t.Fatalf("b has %v and %+v", second.Addresses, second.NICs)
 	}
 	bare := func(cidr string) string { addr, _, _ := strings.Cut(cidr, "/"); return addr }
-	all := []string{bare(second.Addresses[0]), bare(second.Addresses[1]), "10.77.9.2", bare(second.NICs[0].Addresses[0]), bare(second.NICs[1].Addresses[0])}
+	all := []string{
+		bare(second.Addresses[0]), bare(second.Addresses[1]), "10.77.9.2", bare(second.NICs[0].Addresses[0]),
+		bare(second.NICs[1].Addresses[0]),
+	}
 	reached := func(when string) {
 		t.Helper()
 		for _, addr := range all {
 			k.waitFor("a reaches "+addr+" "+when, recoveryTimeout, func() error {
-				if out := k.inside("a", "ping -c 1 -W 1 "+addr+" >/dev/null 2>&1 && echo yes || echo no"); strings.TrimSpace(out) != "yes" {
+				if out := k.inside("a",
+					"ping -c 1 -W 1 "+addr+" >/dev/null 2>&1 && echo yes || echo no"); strings.TrimSpace(out) != "yes" {
 					return fmt.Errorf("%s", out)
 				}
 				return nil
@@ -44,7 +49,9 @@ func TestNetworks(t *testing.T) {
 		}
 		for _, host := range k.lab.Hosts() {
 			k.waitFor("port 8080 of "+host+" forwards to b "+when, recoveryTimeout, func() error {
-				if out, code := k.on(lab.Outside, "timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8080/"); code != 0 || strings.TrimSpace(out) != "hello" {
+				if out, code := k.on(lab.Outside,
+					"timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8080/"); code != 0 ||
+					strings.TrimSpace(out) != "hello" {
 					return fmt.Errorf("exit code %d: %s", code, out)
 				}
 				return nil
@@ -53,7 +60,8 @@ func TestNetworks(t *testing.T) {
 	}
 	reached("before the migration")
 	k.serveCounter(b)
-	if out, code := k.on(lab.Outside, "sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0 && ip address add fd77::ffff/64 dev eth0 nodad"); code != 0 {
+	if out, code := k.on(lab.Outside,
+		"sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0 && ip address add fd77::ffff/64 dev eth0 nodad"); code != 0 {
 		t.Fatal(out)
 	}
 	client := k.count("[" + bare(second.Addresses[1]) + "]:" + port)
@@ -66,7 +74,8 @@ func TestNetworks(t *testing.T) {
 	denied := func(when string) {
 		t.Helper()
 		for _, addr := range all {
-			if out := k.inside("a", "ping -c 1 -W 1 "+addr+" >/dev/null 2>&1 && echo yes || echo no"); strings.TrimSpace(out) != "no" {
+			if out := k.inside("a",
+				"ping -c 1 -W 1 "+addr+" >/dev/null 2>&1 && echo yes || echo no"); strings.TrimSpace(out) != "no" {
 				t.Errorf("a reaches %s %s, which b's firewall denies", addr, when)
 			}
 		}
@@ -83,7 +92,8 @@ func TestNetworks(t *testing.T) {
 		t.Fatal(out)
 	}
 	k.waitFor("the rules of b are applied again", recoveryTimeout, func() error {
-		if out, _ := k.on("host3", "nft list map bridge vzcluster ports"); !strings.Contains(out, fmt.Sprintf("vz%d", b.ID)) {
+		if out, _ := k.on("host3", "nft list map bridge vzcluster ports"); !strings.Contains(out,
+			fmt.Sprintf("vz%d", b.ID)) {
 			return fmt.Errorf("found %s", out)
 		}
 		return nil
@@ -91,7 +101,8 @@ func TestNetworks(t *testing.T) {
 	denied("after the host's firewall was flushed")
 	k.vz("firewall", "clear", "b")
 	reached("after the migration")
-	if got := k.inside("b", "ping -c 1 -W 5 "+bare(first.NICs[0].Addresses[0])+" >/dev/null && echo yes"); strings.TrimSpace(got) != "yes" {
+	if got := k.inside("b",
+		"ping -c 1 -W 5 "+bare(first.NICs[0].Addresses[0])+" >/dev/null && echo yes"); strings.TrimSpace(got) != "yes" {
 		t.Error("b does not reach a through the overlay after its migration")
 	}
 	k.vz("set", "b", "--nic-del", "eth2", "--unpublish", "8080")
@@ -107,7 +118,8 @@ func TestRoutedAddressMigrates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("network", "create", "public", "--routed", "--pool", "203.0.113.0/30")
 	k.vz("network", "add-pool", "public", "2001:db8::/126")
-	if out, code := k.on(lab.Outside, "ip route replace 203.0.113.0/30 dev eth0"); code != 0 { // the route that the LAN's router would have
+	// The route that the LAN's router would have.
+	if out, code := k.on(lab.Outside, "ip route replace 203.0.113.0/30 dev eth0"); code != 0 {
 		t.Fatal(out)
 	}
 	c := k.run("routed", "busybox", "--network", "public")
@@ -131,7 +143,8 @@ func TestRoutedAddressMigrates(t *testing.T) {
 			}
 		}
 	}
-	if after := counted(); before.LocalIn == 0 || after.LocalIn <= before.LocalIn || after.LocalOutPackets <= before.LocalOutPackets {
+	if after := counted(); before.LocalIn == 0 || after.LocalIn <= before.LocalIn ||
+		after.LocalOutPackets <= before.LocalOutPackets {
 		t.Errorf("its traffic was %+v, and %+v after two migrations", before, after)
 	}
 	seen := client.stop()
@@ -158,14 +171,18 @@ func TestOverlayEgress(t *testing.T) {
 		t.Helper()
 		host := k.show("hidden").Host
 		k.waitFor("the container reaches the outside "+when, recoveryTimeout, func() error {
-			if seen := k.inside("hidden", "timeout 3 wget -q -O - http://"+k.lab.Address(lab.Outside)+":8088/cgi-bin/who || true"); !strings.Contains(seen, k.lab.Address(host)+"]") {
+			if seen := k.inside("hidden",
+				"timeout 3 wget -q -O - http://"+k.lab.Address(lab.Outside)+
+					":8088/cgi-bin/who || true"); !strings.Contains(seen, k.lab.Address(host)+"]") {
 				return fmt.Errorf("it is seen as %q, and is on %s", seen, host)
 			}
 			return nil
 		})
 		for _, host := range k.lab.Hosts() {
 			k.waitFor("port 8085 of "+host+" forwards to it "+when, recoveryTimeout, func() error {
-				if out, code := k.on(lab.Outside, "timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8085/"); code != 0 || strings.TrimSpace(out) != "hello" {
+				if out, code := k.on(lab.Outside,
+					"timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8085/"); code != 0 ||
+					strings.TrimSpace(out) != "hello" {
 					return fmt.Errorf("exit code %d: %s", code, out)
 				}
 				return nil
@@ -201,7 +218,8 @@ func TestContainerNetworkSetupMigrates(t *testing.T) {
 		}
 	}
 	c := k.show("router")
-	tunnel := fmt.Sprintf("nsenter --net --target $(cat /sys/fs/cgroup/freezer/vz/%[1]d/cgroup.procs /sys/fs/cgroup/vz/%[1]d/cgroup.procs 2>/dev/null | head -1) ip link add vx type vxlan id 5 dstport 4789", c.ID)
+	tunnel := fmt.Sprintf("nsenter --net --target $(cat /sys/fs/cgroup/freezer/vz/%[1]d/cgroup.procs "+
+		"/sys/fs/cgroup/vz/%[1]d/cgroup.procs 2>/dev/null | head -1) ip link add vx type vxlan id 5 dstport 4789", c.ID)
 	if out, code := k.on(c.Host, tunnel); code != 0 {
 		t.Fatal(out)
 	}
@@ -224,14 +242,19 @@ func TestMigrationThroughRouter(t *testing.T) {
 		}
 		return strings.TrimSpace(out)
 	}
-	router := sh(lab.Outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0; cat /sys/class/net/eth0/address")
+	router := sh(lab.Outside,
+		"sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0; "+
+			"cat /sys/class/net/eth0/address")
 	for _, host := range k.lab.Hosts() {
 		for _, other := range k.lab.Hosts() {
 			sh(host, "ip route add "+k.lab.Address(other)+" via "+k.lab.Address(lab.Outside))
 		}
 	}
 	for _, host := range k.lab.Hosts() {
-		sh(host, "echo 'table bridge apart { chain in { type filter hook prerouting priority 0; iifname eth0 ether saddr != "+router+" drop; }; }' | nft -f -")
+		sh(host,
+			"echo 'table bridge apart { chain in { type filter hook prerouting priority 0; "+
+				"iifname eth0 ether saddr != "+
+				router+" drop; }; }' | nft -f -")
 	}
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")
 	k.run("a", "busybox", "--host", "host1")
@@ -256,7 +279,8 @@ func TestMigrationThroughRouter(t *testing.T) {
 // connectEcho opens one connection between two containers. The returned function waits until a word is echoed over it.
 func (k *kit) connectEcho(from, to, addr string) (echoed func(word string)) {
 	k.inside(to, "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
-	k.inside(from, "mkfifo /root/say; touch /root/heard; until nc "+addr+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
+	k.inside(from, "mkfifo /root/say; touch /root/heard; until nc "+addr+
+		" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
 	return func(word string) {
 		k.t.Helper()
 		k.waitFor("the connection echoes "+word, recoveryTimeout, func() error {

@@ -83,13 +83,14 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 	shellAnswers := func(i int, when string) {
 		t.Helper()
 		file := fmt.Sprintf("/tmp/%d-%s", i, when)
-		k.waitFor(fmt.Sprintf("the shell in %q has job control %s", sessions[i].enter, when), recoveryTimeout, func() error {
-			sessions[i].write("sh -c 'ps -o stat= -p $$ </dev/tty >" + file + "'\r")
-			if got := k.inside(c.Name, "sleep 0.3; cat "+file+" 2>&1 || true"); !strings.HasSuffix(got, "+") {
-				return fmt.Errorf("got %q; the output is %q", got, sessions[i].lastLines())
-			}
-			return nil
-		})
+		k.waitFor(fmt.Sprintf("the shell in %q has job control %s", sessions[i].enter, when),
+			recoveryTimeout, func() error {
+				sessions[i].write("sh -c 'ps -o stat= -p $$ </dev/tty >" + file + "'\r")
+				if got := k.inside(c.Name, "sleep 0.3; cat "+file+" 2>&1 || true"); !strings.HasSuffix(got, "+") {
+					return fmt.Errorf("got %q; the output is %q", got, sessions[i].lastLines())
+				}
+				return nil
+			})
 	}
 	for i := range sessions {
 		s := &sessions[i]
@@ -107,7 +108,8 @@ func TestEverydayProgramsMigrate(t *testing.T) {
 		k.migrate(c.Name, "--mode", mode)
 		vpnsWork()
 	}
-	if after := k.inside(c.Name, "ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route"); after != before {
+	if after := k.inside(c.Name,
+		"ps -e -o pid,tty,tpgid,comm | grep pts/; ip -o address | cut -d s -f 1; ip route"); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 	for i, s := range sessions {

@@ -55,7 +55,8 @@ func TestCordonedHostTakesNothingNew(t *testing.T) {
 			t.Errorf("%s was put on the cordoned host", c.Name)
 		}
 	}
-	k.mustFail(4, []string{"host2", "cordoned"}, "create", "pinned", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", "host2")
+	k.mustFail(4, []string{"host2", "cordoned"}, "create", "pinned", "--template", "busybox", "--ram", "64M", "--cpus",
+		"0.1", "--host", "host2")
 	k.mustFail(4, []string{"host2", "cordoned"}, "migrate", "elsewhere0", "host2")
 	if n := k.copies(kept.ID); len(n) != 1 || n[0] != "host2" {
 		t.Errorf("what it had runs on %v", n)
@@ -81,7 +82,8 @@ func TestDrain(t *testing.T) {
 	if op.Status != cluster.OpDone || len(op.Steps) != 3 {
 		t.Errorf("the operation ended as %+v", op)
 	}
-	if h := k.host("host3"); h.Containers != 0 || h.Reserved != (cluster.Resources{}) || h.State != cluster.HostCordoned {
+	if h := k.host("host3"); h.Containers != 0 || h.Reserved != (cluster.Resources{}) ||
+		h.State != cluster.HostCordoned {
 		t.Errorf("the drained host is %+v", h)
 	}
 	k.checkAllLive(all)
@@ -95,7 +97,9 @@ func TestDrain(t *testing.T) {
 
 func TestConsolidate(t *testing.T) {
 	k := sharedLab(t)
-	all := []countedContainer{k.runCounted("pack1", "host1"), k.runCounted("pack2", "host2"), k.runCounted("pack3", "host3")}
+	all := []countedContainer{
+		k.runCounted("pack1", "host1"), k.runCounted("pack2", "host2"), k.runCounted("pack3", "host3"),
+	}
 	before := k.clusterFacts()
 	plan := vzJSON[api.Operation](k, "consolidate", "--dry-run")
 	if len(plan.Steps) != 2 {

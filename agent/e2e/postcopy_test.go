@@ -28,12 +28,15 @@ done
 // TestPostCopy migrates a container that resumes on the target before its memory has arrived. It kills each process
 // that is needed until then. The container must have its old memory, or be restarted from disk and report that.
 func TestPostCopy(t *testing.T) {
-	if b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); err != nil || strings.TrimSpace(string(b)) != "1" {
+	if b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); err != nil ||
+		strings.TrimSpace(string(b)) != "1" {
 		testenv.Missing(t, "vm.unprivileged_userfaultfd is not 1: run `vzcluster setup --post-copy`")
 	}
 	c := newCrashLab(t, "later", 3)
-	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell holds several copies of its variable while it compares
-	c.inside(c.name, "cat > /root/hold <<'END'\n"+memoryChecker+"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
+	// The shell holds several copies of its variable while it compares.
+	c.vz("set", c.name, "--ram", "512M", "--cpus", "1")
+	c.inside(c.name, "cat > /root/hold <<'END'\n"+memoryChecker+
+		"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
 	c.checkMemory()
 	for range sized(1, 2) {
 		live, later := c.migrate(c.name, "--mode", cluster.ModeLive), c.migrate(c.name, "--mode", cluster.ModePostCopy)
@@ -51,14 +54,16 @@ func TestPostCopy(t *testing.T) {
 		{role: "target", point: "target.postcopy", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
 		{role: "target", point: "target.postcopy", action: fault.Fail},
-		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory arrives while the copy is still held
+		// The memory arrives while the copy is still held.
+		{role: "target", point: "target.resuming", action: fault.Fail},
 		{role: "target", point: "target.complete", action: fault.Kill},
 	}
 	for _, h := range sized(faults[:1], faults) {
 		c.subtest(func() {
 			outcome := c.runCase(crashCase{scenario: mode, injection: h}, longStableTime)
 			c.t.Logf("%s: %s", h, outcome)
-			if want := map[bool]string{true: "restarted", false: "continued"}[h.point == "target.postcopy" && h.action == fault.Kill]; outcome != want {
+			if want := map[bool]string{true: "restarted", false: "continued"}[h.point == "target.postcopy" &&
+				h.action == fault.Kill]; outcome != want {
 				c.t.Errorf("%s: the outcome is %s", h, outcome)
 			}
 			c.checkMemory()
@@ -71,7 +76,8 @@ func TestPostCopy(t *testing.T) {
 	c.subtest(c.killGuard)
 	c.subtest(func() {
 		apart := partitions()[0] // partition source and target for a while
-		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy, injection{"target", "target.postcopy", 1, fault.Hold}, apart))
+		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy,
+			injection{"target", "target.postcopy", 1, fault.Hold}, apart))
 		c.checkMemory()
 	})
 }
@@ -123,7 +129,9 @@ func (c *crashLab) killGuard() {
 		c.t.Fatal(err)
 	}
 	c.waitFor("the copy is killed", recoveryTimeout, func() error { // before its memory can arrive
-		if left, _ := c.on(hostOf["target"], fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null", ct.ID)); left != "" {
+		if left, _ := c.on(hostOf["target"],
+			fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null",
+				ct.ID)); left != "" {
 			return errors.New("it has processes")
 		}
 		return nil
@@ -141,7 +149,8 @@ func (c *crashLab) guards() (pids []int) {
 	for _, path := range all {
 		line, _ := os.ReadFile(path) // empty if the process has exited
 		groups, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "cgroup"))
-		if strings.Contains(string(line), "\x00memory-guard\x00") && strings.Contains(string(groups), "/vzlab-"+c.lab.Name()+"/") {
+		if strings.Contains(string(line), "\x00memory-guard\x00") &&
+			strings.Contains(string(groups), "/vzlab-"+c.lab.Name()+"/") {
 			if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path))); err == nil {
 				pids = append(pids, pid)
 			}

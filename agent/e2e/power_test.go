@@ -43,7 +43,8 @@ func TestPartition(t *testing.T) {
 	r := k.at(alone, nil, "create", "never", "--template", "busybox", "--ram", "64M", "--cpus", "0.1")
 	k.checkFailure(r, 5, []string{"leader"}, "create on the minority's side")
 	k.destroyAfter("meanwhile")
-	if r := k.at(majority, nil, "run", "meanwhile", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", majority); r.code != 0 {
+	if r := k.at(majority, nil, "run", "meanwhile", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host",
+		majority); r.code != 0 {
 		t.Errorf("the majority, asked to run: %v", r)
 	}
 	if r := k.at(majority, nil, "migrate", "alone", majority); r.code == 0 {
@@ -65,7 +66,8 @@ func TestPartition(t *testing.T) {
 					return fmt.Errorf("%s sees that %s is %s, operation %q", h, c.Name, c.State, c.Operation)
 				}
 			}
-			if !st.Quorum || !slices.Contains(names, "meanwhile") || !slices.Contains(names, "alone") || slices.Contains(names, "never") {
+			if !st.Quorum || !slices.Contains(names, "meanwhile") || !slices.Contains(names, "alone") ||
+				slices.Contains(names, "never") {
 				return fmt.Errorf("%s sees %v, quorum %t", h, names, st.Quorum)
 			}
 		}
@@ -117,8 +119,10 @@ func TestPowerCut(t *testing.T) {
 	if got := k.inside("survivor", "cat /root/file"); got != "kept" {
 		t.Errorf("the file has %q", got)
 	}
-	if lost, never := k.show("survivor"), k.show("stopped"); lost.Restarted != 1 || !strings.Contains(lost.Detail, "host went down") || never.Restarted != 0 {
-		t.Errorf("the output is %q and counts %d restarts, the stopped one %d", lost.Detail, lost.Restarted, never.Restarted)
+	if lost, never := k.show("survivor"), k.show("stopped"); lost.Restarted != 1 ||
+		!strings.Contains(lost.Detail, "host went down") || never.Restarted != 0 {
+		t.Errorf("the output is %q and counts %d restarts, the stopped one %d", lost.Detail, lost.Restarted,
+			never.Restarted)
 	}
 	if out, code := k.on(lab.Outside, "busybox ping -c 1 -W 2 "+address(c)); code != 0 {
 		t.Errorf("outside does not reach it: %s", out)
@@ -164,7 +168,8 @@ func readMachineState(t *testing.T, name string) (m machineState) {
 		if err != nil || !strings.Contains(string(b), "/vzlab-"+name) {
 			continue
 		}
-		if b, err = os.ReadFile(filepath.Join(filepath.Dir(path), "status")); err == nil && !strings.Contains(string(b), "State:\tZ") {
+		if b, err = os.ReadFile(filepath.Join(filepath.Dir(path), "status")); err == nil &&
+			!strings.Contains(string(b), "State:\tZ") {
 			m.processes = append(m.processes, filepath.Dir(path))
 		}
 	}
@@ -199,7 +204,8 @@ func TestLabFromTheCommandLine(t *testing.T) {
 	if !ok {
 		t.Fatalf("lab env prints %q", script)
 	}
-	if st := vz(env, "status"); !strings.Contains(st, "host2") || !strings.Contains(st, "2 hosts") || !strings.Contains(st, "/3") {
+	if st := vz(env, "status"); !strings.Contains(st, "host2") || !strings.Contains(st, "2 hosts") ||
+		!strings.Contains(st, "/3") {
 		t.Errorf("the status is %s", st)
 	}
 	vz(env, "template", "build", "busybox")
@@ -207,7 +213,8 @@ func TestLabFromTheCommandLine(t *testing.T) {
 	if got := command("exec", "host2", "--", "hostname"); got != "host2\n" {
 		t.Errorf("host2 is called %q", got)
 	}
-	if err := exec.Command(shared.vzcluster, "lab", "exec", "--name", name, "outside", "--", "sh", "-c", "exit 7").Run(); exitOf(err) != 7 {
+	if err := exec.Command(shared.vzcluster, "lab", "exec", "--name", name, "outside", "--", "sh", "-c",
+		"exit 7").Run(); exitOf(err) != 7 {
 		t.Errorf("the exit code 7 came back as %v", err)
 	}
 	command("kill", "host1", "--stay")
@@ -228,7 +235,8 @@ func TestLabFromTheCommandLine(t *testing.T) {
 		t.Errorf("the lab shows on this machine: %+v", now)
 	}
 	command("down")
-	if after := readMachineState(t, name); !slices.Equal(after.links, before.links) || len(after.mounts)+len(after.cgroups)+len(after.processes) != 0 {
+	if after := readMachineState(t, name); !slices.Equal(after.links, before.links) ||
+		len(after.mounts)+len(after.cgroups)+len(after.processes) != 0 {
 		t.Errorf("the lab has left %+v", after)
 	}
 	if _, err := os.Stat(filepath.Join(lab.DefaultDir, name)); err == nil {

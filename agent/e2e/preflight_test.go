@@ -47,7 +47,8 @@ func startHolder(t *testing.T, program, kind string) holderProcess {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(program, kind, dir+"/ready")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWIPC} // shared memory is dumped with its namespace
+	// shared memory is dumped with its namespace
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWIPC}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -98,8 +99,10 @@ func (h holderProcess) dump(t *testing.T) (refusal string) {
 	if err := os.Mkdir(images, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(ctx, criuBinary, "dump", "-t", strconv.Itoa(h.pid), "-D", images, "-R", "--tcp-established", "--skip-in-flight",
-		"--file-locks", "--ext-unix-sk", "--ghost-limit", "1G", "--network-lock", "skip", "--manage-cgroups=ignore", "-v2")
+	cmd := exec.CommandContext(ctx, criuBinary, "dump", "-t", strconv.Itoa(h.pid), "-D", images, "-R",
+		"--tcp-established", "--skip-in-flight",
+		"--file-locks", "--ext-unix-sk", "--ghost-limit", "1G", "--network-lock", "skip",
+		"--manage-cgroups=ignore", "-v2")
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return ""
@@ -118,15 +121,22 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 	requireLab(t)
 	holder := testProgram(t, "holder")
 	for kind, names := range map[string]string{ // a word of the blocker; "" if there is none
-		"nothing": "", "inotify": "inotify", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "", "ring": "", "netlink": "", "generic": "", "audit": "",
-		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "", "opening": "", "waiting": "", "ghost": "",
-		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "", "tty": "",
+		"nothing": "", "inotify": "inotify", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "",
+		"ring": "", "netlink": "", "generic": "", "audit": "",
+		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "",
+		"opening": "", "waiting": "", "ghost": "",
+		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "",
+		"tty":   "",
 		"pager": "", "semaphore": "semaphore",
-		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "cgroup namespace", "bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
-		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink", "log-line": "unix socket", "calling": "",
-		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret", "landlock": "landlock",
-		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "not mounted in the container",
-		"sealed": "JIT", "nofile": "limit of open files",
+		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "", "cgroup-ns": "cgroup namespace",
+		"bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
+		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink",
+		"log-line": "unix socket", "calling": "",
+		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret",
+		"landlock": "landlock",
+		"traced":   "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace",
+		"detached": "not mounted in the container",
+		"sealed":   "JIT", "nofile": "limit of open files",
 		"packet-pipe": "packet mode", "thread-file": "single thread",
 	} {
 		t.Run(kind, func(t *testing.T) {
@@ -171,7 +181,8 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	k.serve(c, "witness :"+port+" /var/log")
 	client, seen := k.count(address(c)+":"+port), k.detectDuplicates(c.ID)
 	r := k.try("migrate", "undumpable")
-	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "PIDFD_THREAD") || !strings.Contains(r.stderr, "operation log") {
+	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "PIDFD_THREAD") ||
+		!strings.Contains(r.stderr, "operation log") {
 		t.Errorf("the migration ended with %v", r)
 	}
 	if now := k.show("undumpable"); now.Host != c.Host || now.State != cluster.Running || now.Restarted != 0 {
@@ -189,7 +200,8 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 			if log := k.supportBundle("host1")["criu/"+op.ID+".log"]; !strings.Contains(log, "PIDFD_THREAD") {
 				t.Errorf("the support bundle has the CRIU log %q", log)
 			}
-			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") || !strings.Contains(log, "PIDFD_THREAD") {
+			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") ||
+				!strings.Contains(log, "PIDFD_THREAD") {
 				t.Errorf("its log is %q", log)
 			}
 		}
@@ -205,7 +217,8 @@ func (k *kit) startProgram(c api.Container, path string, args ...string) {
 		k.t.Fatal(err)
 	}
 	defer program.Close()
-	if r := k.at("host1", program, "exec", c.Name, "--", "sh", "-c", "cat > /bin/"+name+" && chmod 755 /bin/"+name); r.code != 0 {
+	if r := k.at("host1", program, "exec", c.Name, "--", "sh", "-c",
+		"cat > /bin/"+name+" && chmod 755 /bin/"+name); r.code != 0 {
 		k.t.Fatal(r)
 	}
 	k.inside(c.Name, "setsid /bin/"+name+" "+strings.Join(args, " ")+" </dev/null >/dev/null 2>&1 &")

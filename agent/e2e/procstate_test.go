@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// harmless maps the first column of the table "Harmless differences" in docs/migration-compatibility.md to the properties of
-// testdata/selfstate.py that the row covers.
+// harmless maps the first column of the table "Harmless differences" in docs/migration-compatibility.md to the
+// properties of testdata/selfstate.py that the row covers.
 var harmless = map[string]string{
 	"Start times and CPU clocks": `/(start time|CPU time goes on)$`,
 	// The device and inode numbers of regular files belong to the tests of the storage.
@@ -78,13 +78,16 @@ func TestProcessStateIsKept(t *testing.T) {
 		chain redirects { type nat hook output priority -100; tcp dport 5079 redirect to 5080; }
 		chain stateful { type filter hook input priority 0; ct state invalid drop; tcp flags != syn ct state new drop; }
 	}`
-	if out, code := k.on(c.Host, "nsenter -n -t $(pgrep -of 'selfstate.py hold [f]irewall') nft '"+firewall+"'"); code != 0 {
+	if out, code := k.on(c.Host,
+		"nsenter -n -t $(pgrep -of 'selfstate.py hold [f]irewall') nft '"+firewall+"'"); code != 0 {
 		t.Fatal(out)
 	}
 	checkPending := k.startPending(c)
 	k.startSelfState(c, "ready", "serve")
 	before := k.askSelfState(c, "record")
-	for _, property := range []string{"main udp4 member/membership in 232.1.2.3", "main udp6 member/membership in ff35::8"} {
+	for _, property := range []string{
+		"main udp4 member/membership in 232.1.2.3", "main udp6 member/membership in ff35::8",
+	} {
 		if before[property] == nil {
 			t.Errorf("the record lacks %q", property)
 		}
@@ -149,8 +152,9 @@ func TestProcessStateIsKept(t *testing.T) {
 	}
 	checkInFlight(t, got["in_flight"])
 	// These commands use restored connections: D-Bus, nginx's channels to its workers, and the journal's streams.
-	k.inside(c.Name, "busctl --timeout=20 status org.freedesktop.systemd1 && systemctl restart systemd-journald nginx && "+
-		"runuser -u postgres -- psql -c 'select 1'")
+	k.inside(c.Name,
+		"busctl --timeout=20 status org.freedesktop.systemd1 && systemctl restart systemd-journald nginx && "+
+			"runuser -u postgres -- psql -c 'select 1'")
 	k.waitForSystemd(c.Name)
 }
 
@@ -185,10 +189,14 @@ func TestProcessStateIsRefused(t *testing.T) {
 	k.inside(c.Name, "systemctl stop postgresql nginx redis-server")
 	refusals := map[string]string{
 		"landlock": "Landlock", "key": "kernel keyring", "md5": "TCP-MD5", "datagram": "sender address",
-		"socket": "a socket that was sent", "lock": "a locked file that was sent", "mapping": "only through a memory mapping",
-		"lease": "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V", "owner": "socket owners",
-		"early": "sent data over a unix connection", "abandoned": "whose client has closed it", "unixurgent": "urgent data on a unix",
-		"urgent": "TCP connection with urgent data", "zerocopy": "MSG_ZEROCOPY", "errorqueue": "error queue", "corked": "part of a datagram",
+		"socket": "a socket that was sent", "lock": "a locked file that was sent",
+		"mapping": "only through a memory mapping",
+		"lease":   "write lease", "unaccepted": "not accepted yet", "creator": "creator of the System V",
+		"owner": "socket owners",
+		"early": "sent data over a unix connection", "abandoned": "whose client has closed it",
+		"unixurgent": "urgent data on a unix",
+		"urgent":     "TCP connection with urgent data", "zerocopy": "MSG_ZEROCOPY", "errorqueue": "error queue",
+		"corked":    "part of a datagram",
 		"unixreset": "unix connection that was reset",
 		"inotify":   "does not read its inotify", "poll": "AIO poll", "dnotify": "F_NOTIFY",
 	}
@@ -197,7 +205,8 @@ func TestProcessStateIsRefused(t *testing.T) {
 	}
 	nft := func(commands string) {
 		t.Helper()
-		if out, code := k.on(c.Host, "nsenter -n -t $(pgrep -of 'selfstate.py hold [o]wner') nft '"+commands+"'"); code != 0 {
+		if out, code := k.on(c.Host,
+			"nsenter -n -t $(pgrep -of 'selfstate.py hold [o]wner') nft '"+commands+"'"); code != 0 {
 			t.Fatal(out)
 		}
 	}
@@ -212,7 +221,8 @@ func TestProcessStateIsRefused(t *testing.T) {
 	stop := func(kinds ...string) {
 		k.inside(c.Name, "systemctl stop selfstate-"+strings.Join(kinds, " selfstate-"))
 	}
-	stop(slices.DeleteFunc(slices.Collect(maps.Keys(refusals)), func(kind string) bool { return kind == "landlock" })...)
+	stop(slices.DeleteFunc(slices.Collect(maps.Keys(refusals)),
+		func(kind string) bool { return kind == "landlock" })...)
 	k.inside(c.Name, "ipcrm -S 7003")
 	if r := k.try("suspend", c.Name); r.code == 0 || !strings.Contains(r.stderr, "Landlock") {
 		t.Errorf("suspend: %v", r)
@@ -222,7 +232,8 @@ func TestProcessStateIsRefused(t *testing.T) {
 	// Services keep separate session keyrings, and the threads of a service keep a common one.
 	k.startSelfState(c, "a", "keyrings a")
 	k.startSelfState(c, "b", "keyrings b")
-	k.waitFor("nothing is refused any more", recoveryTimeout, func() error { // the kernel removes the key in the background
+	// The kernel removes the key in the background.
+	k.waitFor("nothing is refused any more", recoveryTimeout, func() error {
 		if r := k.try("migrate", c.Name, "--check-only"); r.code != 0 {
 			return fmt.Errorf("%v", r)
 		}
@@ -231,7 +242,8 @@ func TestProcessStateIsRefused(t *testing.T) {
 	k.migrate(c.Name)
 	k.inside(c.Name, "systemctl kill -s USR1 selfstate-a selfstate-b")
 	k.waitFor("each service has a keyring of its own", recoveryTimeout, func() error {
-		const count = `cat /srv/self/keyring-* >/tmp/k; echo $(wc -l </tmp/k) $(sort -u /tmp/k | wc -l) $(cut -d' ' -f2 /tmp/k | sort -u | wc -l)`
+		const count = `cat /srv/self/keyring-* >/tmp/k; ` +
+			`echo $(wc -l </tmp/k) $(sort -u /tmp/k | wc -l) $(cut -d' ' -f2 /tmp/k | sort -u | wc -l)`
 		if got := k.inside(c.Name, count); got != "4 2 2" {
 			return fmt.Errorf("threads, pairs of process and keyring, and keyrings: %s", got)
 		}

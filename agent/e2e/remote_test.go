@@ -33,7 +33,8 @@ func (k *kit) remoteUser(host, name string, flags ...string) func(script, want s
 		k.t.Fatalf("user token create: %v", r)
 	}
 	dir := "/run/" + name
-	prefix := fmt.Sprintf("set -e; unset VZCLUSTER_HOST; mkdir -p %s; cd %[1]s; export VZCLUSTER_CONFIG=%[1]s; vz() { %s \"$@\"; }\n", dir, shared.vzcluster)
+	prefix := fmt.Sprintf("set -e; unset VZCLUSTER_HOST; mkdir -p %s; cd %[1]s; export VZCLUSTER_CONFIG=%[1]s; "+
+		"vz() { %s \"$@\"; }\n", dir, shared.vzcluster)
 	run := func(script, want string) {
 		k.t.Helper()
 		if out, code := k.on(lab.Outside, prefix+script); code != 0 || !strings.Contains(out, want) {
@@ -55,10 +56,14 @@ func TestRemoteCommands(t *testing.T) {
 	run("vz exec far -- sh -c 'exit 7' || echo code $?", "code 7")
 	run("echo 'echo a$((40+2)); exit' | vz enter far", "a42")
 	run("vz cp data far:/tmp/data; vz cp far:/tmp/data back; cmp data back", "")
-	run(`: > console; { echo 'echo b$((40+2))'; until grep -q b42 console; do sleep 0.1; done; printf '\035'; } | vz console far > console`, "attached")
+	run(`: > console; { echo 'echo b$((40+2))'; until grep -q b42 console; do sleep 0.1; done; printf '\035'; `+
+		`} | vz console far > console`, "attached")
 	run("vz top far -o json", "init")
 	run("vz vzctl exec far hostname", "far")
-	run(shared.vzcluster+` logs -f far > log 2>&1 & until grep -q followed log; do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; kill $!`, "")
+	run(
+		shared.vzcluster+` logs -f far > log 2>&1 & until grep -q followed log; `+
+			`do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; kill $!`, "",
+	)
 	run("vz recover || true", "works only on a host")
 }
 
@@ -70,10 +75,12 @@ func TestAccessRemoteCommands(t *testing.T) {
 	run := k.remoteUser(k.otherHost(k.leader()), "ann", "--role", "admin", "--project", "acme")
 	for _, script := range []string{
 		"vz template build own --suite busybox", "vz template ls; vz template show own",
-		"vz run web --template own --ram 64M --disk 64M --cpus 0.1", "vz status; vz ls; vz show web; vz set web --ram 96M",
+		"vz run web --template own --ram 64M --disk 64M --cpus 0.1",
+		"vz status; vz ls; vz show web; vz set web --ram 96M",
 		"vz exec web true; vz logs web; vz top --once -d 10ms; vz top web -d 10ms; vz df; vz events",
 		"vz cp web:/bin bin; vz template import files . -o name; vz template rm files",
-		"vz export web > web.yaml; vz diff -f web.yaml; sed s/web/db/ web.yaml | grep -v 'id:\\|ip:' > db.yaml; vz apply -f db.yaml",
+		"vz export web > web.yaml; vz diff -f web.yaml; sed s/web/db/ web.yaml | grep -v 'id:\\|ip:' > db.yaml; " +
+			"vz apply -f db.yaml",
 		"vz snapshot create web one; vz snapshot ls web; vz snapshot rm web one",
 		"vz volume create data --size 16M; vz volume ls; vz volume rm -y data; vz network ls; vz operation ls",
 		"vz vzlist -a; vz vzctl status web; vz vzctl restart web; vz complete -- show w",
@@ -153,7 +160,8 @@ func (k *kit) flood(host string, kind floodKind, halfway func()) []net.Conn {
 				all.Go(halfway)
 			}
 			if conns[i], err = net.DialTimeout("tcp", address, time.Minute); err == nil && kind.secure {
-				c := tls.Client(conns[i], &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.CurveP256}})
+				c := tls.Client(conns[i],
+					&tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.CurveP256}})
 				_ = c.SetDeadline(time.Now().Add(time.Minute))
 				_, _ = c.Write([]byte(kind.text)) // the agent may have closed the connection already
 			}

@@ -30,18 +30,22 @@ func TestRenamedDirectories(t *testing.T) {
 	}
 	watch := func(name, dir string) {
 		t.Helper()
-		k.inside(name, "rm -f /events; cd "+dir+"/work; setsid watcher ../open . .. ../dir? ../file? </dev/null >/dev/null 2>&1 &")
+		k.inside(name,
+			"rm -f /events; cd "+dir+"/work; setsid watcher ../open . .. ../dir? ../file? </dev/null >/dev/null 2>&1 &")
 		k.waitInside(name, "test -e /events")
 	}
 	// Each round uses files that only the template has until then.
 	checkWatches := func(name string, round int) {
 		t.Helper()
 		k.inside(name, fmt.Sprintf("cd /srv/app; touch dir%d/new file%[1]d", round))
-		k.waitInside(name, fmt.Sprintf("for f in dir file; do grep -x \"../${f}%d /srv/app/work content\" /events || exit 1; done", round))
+		k.waitInside(name,
+			fmt.Sprintf("for f in dir file; do grep -x \"../${f}%d /srv/app/work content\" /events || exit 1; done",
+				round))
 	}
 	onHost := func(c api.Container, script string) {
 		t.Helper()
-		if out, code := k.on(c.Host, fmt.Sprintf("cd /var/lib/vzcluster/containers/%d && %s", c.ID, script)); code != 0 {
+		if out, code := k.on(c.Host,
+			fmt.Sprintf("cd /var/lib/vzcluster/containers/%d && %s", c.ID, script)); code != 0 {
 			t.Fatal(out)
 		}
 	}
@@ -88,7 +92,8 @@ func TestRenamedDirectories(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
 	k.vz("backup", "export", "renamer", file)
 	k.destroyAfter("restored")
-	if r := k.try("backup", "import", file, "--name", "restored", "--start"); r.code != 0 || !strings.Contains(r.stderr, `"/null"`) {
+	if r := k.try("backup", "import", file, "--name", "restored", "--start"); r.code != 0 ||
+		!strings.Contains(r.stderr, `"/null"`) {
 		t.Fatalf("the import does not report the device: %v", r)
 	}
 	checkFiles("restored", "after a restore")
@@ -100,7 +105,8 @@ func TestRenamedDirectories(t *testing.T) {
 	k.inside("renamer", "mkdir -p /opt")
 	checkFiles("renamer", "after a reinstall")
 	device := imagetest.Tar(imagetest.Device("null", tar.TypeChar, 1, 3))
-	if r := k.at("host1", bytes.NewReader(device), "cp", "-", "renamer:/srv"); r.code != 0 || !strings.Contains(r.stderr, `"/srv/null"`) {
+	if r := k.at("host1", bytes.NewReader(device), "cp", "-", "renamer:/srv"); r.code != 0 ||
+		!strings.Contains(r.stderr, `"/srv/null"`) {
 		t.Errorf("cp does not report a device: %v", r)
 	}
 }

@@ -66,7 +66,8 @@ func TestRepairsKeepData(t *testing.T) {
 	t.Log("the disk with the containers is not mounted at boot")
 	k.repair("host2", func(data string) error { return os.Rename(data+"/containers", data+"/aside") })
 	for _, name := range []string{"web", "asleep"} {
-		if c := k.awaitState(name, cluster.Failed); !strings.Contains(c.Detail, fmt.Sprintf("%s/%d/", containers, c.ID)) {
+		if c := k.awaitState(name, cluster.Failed); !strings.Contains(c.Detail,
+			fmt.Sprintf("%s/%d/", containers, c.ID)) {
 			t.Errorf("%s has failed with %q", name, c.Detail)
 		}
 	}

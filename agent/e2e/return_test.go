@@ -27,7 +27,9 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	if pages, _ := k.on(c.Host, "find /var/lib/vzcluster/memory -type f 2>/dev/null"); pages != "" {
 		t.Errorf("%s has kept memory:\n%s", c.Host, pages)
 	}
-	k.inside("boomerang", "cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc 2>/dev/null")
+	k.inside("boomerang",
+		"cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc "+
+			"2>/dev/null")
 	sum := "cd /data && ls -l && cat f* big linked soft | sha256sum"
 	before := k.inside("boomerang", sum)
 	back := k.migrate("boomerang", c.Host)
@@ -78,7 +80,8 @@ func TestQuickReturnOfMemory(t *testing.T) {
 	again := k.migrate("remember", first.To)
 	t.Logf("%d bytes there, %d back, %d there again", first.Bytes, back.Bytes, again.Bytes)
 	if first.Bytes < 64<<20 || back.Bytes > first.Bytes*15/100 || again.Bytes > first.Bytes*15/100 {
-		t.Errorf("the first migration sent %d bytes, the return %d, going again %d", first.Bytes, back.Bytes, again.Bytes)
+		t.Errorf("the first migration sent %d bytes, the return %d, going again %d", first.Bytes, back.Bytes,
+			again.Bytes)
 	}
 	if after := sum(); after != before {
 		t.Errorf("the memory had the checksum %s and has %s", before, after)

@@ -45,7 +45,8 @@ func (k *kit) startSession(host, name string, tty bool, command ...string) *exec
 		for s := bufio.NewScanner(out); s.Scan(); {
 			d.mu.Lock()
 			line := strings.TrimRight(s.Text(), "\r")
-			d.lines = append(d.lines, line[strings.LastIndexByte(line, '\r')+1:]) // as a terminal shows it; bash writes control codes first
+			// As a terminal shows it; bash writes control codes first.
+			d.lines = append(d.lines, line[strings.LastIndexByte(line, '\r')+1:])
 			d.mu.Unlock()
 		}
 	}()
@@ -144,7 +145,8 @@ func TestSessionsMigrate(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("talks", "busybox")
 	shell := k.startSession("host1", "talks", true, "sh")
-	shell.write("sh; exit\n") // a nested shell needs the controlling terminal for its job control, and has /dev/tty open
+	// A nested shell needs the controlling terminal for its job control, and has /dev/tty open.
+	shell.write("sh; exit\n")
 	// The loop is one job. In the shell itself, it would miss a Ctrl-C that arrives while usleep exits.
 	shell.write("sh -c 'i=0; while :; do i=$((i+1)); echo n $i; usleep 5000; done'\n")
 	copier := k.startSession(k.otherHost(c.Host), "talks", false, "sh", "-c", "cat; exit 9")

@@ -71,7 +71,8 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	// Both leave the container on its host, where the peak of its memory use can be read afterwards.
 	before := k.peakMemory(name)
 	k.vz("snapshot", "create", name, "shared", "--memory")
-	k.mustFail(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms") // refused after the pre-copy rounds
+	// refused after the pre-copy rounds
+	k.mustFail(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms")
 	// Half a copy of the data is allowed, because systemd and exec use memory meanwhile.
 	if after := k.peakMemory(name); after > before+20<<20 {
 		t.Errorf("reading the memory raised its peak from %d to %d bytes", before, after)
@@ -99,7 +100,9 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	k.inside(name, "kill $(cat /run/workers.ready)")
 	alive("8")
 	k.vz("set", name, "--ram", "160M")
-	for _, args := range [][]string{{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"}} {
+	for _, args := range [][]string{
+		{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"},
+	} {
 		k.mustFail(7, []string{"as copies", "set CT --ram"}, args...)
 	}
 	alive("8")

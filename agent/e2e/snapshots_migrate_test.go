@@ -10,8 +10,9 @@ const (
 	// 32 MiB in one file, 8 in small ones, and changes to the template.
 	someFiles = `mkdir /data; cd /data; head -c 32m /dev/urandom >big; for i in $(seq 128); do head -c 64k /dev/urandom >f$i; done
 		ln f100 linked; rm /etc/os-release; echo >>/etc/group`
-	fewChanges = `cd /data; echo %[1]d | dd of=big bs=1M seek=%[1]d conv=notrunc 2>/dev/null; rm f%[1]d; echo %[1]d >new%[1]d; chown %[1]d f99`
-	allFiles   = `cd /data; (cat * /etc/group; stat -c '%n %u %a %h %Y' *; ls /etc/os-release 2>&1) | sha256sum`
+	fewChanges = `cd /data; echo %[1]d | dd of=big bs=1M seek=%[1]d conv=notrunc 2>/dev/null; rm f%[1]d; ` +
+		`echo %[1]d >new%[1]d; chown %[1]d f99`
+	allFiles = `cd /data; (cat * /etc/group; stat -c '%n %u %a %h %Y' *; ls /etc/os-release 2>&1) | sha256sum`
 )
 
 // TestSnapshotsMigrate checks that each snapshot is the same after its container has migrated.

@@ -224,7 +224,8 @@ func (s *soak) startLogins() check {
 			mu.Lock()
 			if err == nil && code == 0 {
 				acknowledged = append(acknowledged, fmt.Sprint(n))
-			} else if last = fmt.Sprintf("login %d: exit code %d, %v: %s", n, code, err, &out); strings.HasPrefix(out.String(), "connected") {
+			} else if last = fmt.Sprintf("login %d: exit code %d, %v: %s", n, code, err,
+				&out); strings.HasPrefix(out.String(), "connected") {
 				broken = append(broken, last)
 			}
 			mu.Unlock()

@@ -13,7 +13,9 @@ import (
 // startScript runs a Python program as a service and waits until it has created /run/NAME.ready.
 func (k *kit) startScript(container, name, program string) {
 	k.t.Helper()
-	script := fmt.Sprintf("cat > /root/%[1]s.py; rm -f /run/%[1]s.ready; systemd-run -q -u %[1]s python3 /root/%[1]s.py", name)
+	script := fmt.Sprintf(
+		"cat > /root/%[1]s.py; rm -f /run/%[1]s.ready; systemd-run -q -u %[1]s python3 /root/%[1]s.py", name,
+	)
 	if r := k.at(k.entryHost(), strings.NewReader(program), "exec", container, "--", "sh", "-c", script); r.code != 0 {
 		k.t.Fatal(r)
 	}
@@ -73,7 +75,8 @@ time.sleep(999)
 	if moved := vzJSON[cluster.MoveResult](k, "migrate", c.Name, "--mode", "auto"); moved.Mode != cluster.ModeNearLive {
 		t.Errorf("--mode auto chose %s", moved.Mode)
 	}
-	count := `python3 -c 'import sqlite3; print(sqlite3.connect("/srv/wal").execute("select count(*) from t").fetchone()[0])'`
+	count := `python3 -c 'import sqlite3; ` +
+		`print(sqlite3.connect("/srv/wal").execute("select count(*) from t").fetchone()[0])'`
 	if rows := k.inside(c.Name, count); rows != "1" {
 		t.Errorf("the database has %s rows", rows)
 	}

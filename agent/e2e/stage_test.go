@@ -26,7 +26,8 @@ func TestStagedMemory(t *testing.T) {
 		t.Errorf("the container uses %d MiB on the source and %d MiB on the target", before>>20, after>>20)
 	}
 	// The first region has 64 MiB and does not ask for huge pages.
-	huge := k.inside(c.Name, `awk '/^100000000000-/ { found = 1 } found && /^AnonHugePages/ { print $2; exit }' /proc/$(pidof shadow)/smaps`)
+	huge := k.inside(c.Name,
+		`awk '/^100000000000-/ { found = 1 } found && /^AnonHugePages/ { print $2; exit }' /proc/$(pidof shadow)/smaps`)
 	policy, _ := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")
 	if kib, _ := strconv.Atoi(huge); kib == 0 && len(policy) > 0 && !strings.Contains(string(policy), "[never]") {
 		t.Error("the restore has taken no huge page from the stage")
@@ -42,7 +43,8 @@ func TestStagedMemory(t *testing.T) {
 	for _, host := range hosts {
 		log, _ := os.ReadFile(k.lab.Log(host))
 		for line := range strings.Lines(string(log)) {
-			if strings.Contains(line, "container="+strconv.Itoa(c.ID)+" ") && (strings.Contains(line, "failed to stage") || strings.Contains(line, "restore failed")) {
+			if strings.Contains(line, "container="+strconv.Itoa(c.ID)+" ") &&
+				(strings.Contains(line, "failed to stage") || strings.Contains(line, "restore failed")) {
 				t.Errorf("%s: %s", host, line)
 			}
 		}

@@ -37,12 +37,16 @@ func TestDiskLimits(t *testing.T) {
 	k := reservingLab(t, "storage", 2)
 	k.vz("volume", "create", "files", "--size", "32M")
 	k.run("roams", "busybox", "--disk", "64M", "--inodes", "2000", "--host", "host1", "--volume", "files:/srv")
-	made := k.inside("roams", "mkdir /many; i=0; while [ $i -lt 2100 ] && true > /many/$i; do i=$((i+1)); done 2>/dev/null; rm -r /many; echo $i")
+	made := k.inside("roams",
+		"mkdir /many; i=0; while [ $i -lt 2100 ] && true > /many/$i; do i=$((i+1)); done 2>/dev/null; rm -r /many; "+
+			"echo $i")
 	if n, err := strconv.Atoi(made); err != nil || n < 1000 || n > 2000 {
 		t.Errorf("a disk of 2000 inodes holds %s files", made)
 	}
 	fits := func(dir string, size int) bool {
-		return k.inside("roams", fmt.Sprintf("dd if=/dev/zero of=%[1]s/big bs=1M count=%d conv=fsync 2>/dev/null && echo fits; rm -f %[1]s/big; sync", dir, size)) == "fits"
+		return k.inside("roams",
+			fmt.Sprintf("dd if=/dev/zero of=%[1]s/big bs=1M count=%d conv=fsync 2>/dev/null && echo fits; "+
+				"rm -f %[1]s/big; sync", dir, size)) == "fits"
 	}
 	holds := func(when string) {
 		t.Helper()
@@ -89,11 +93,14 @@ func (k *kit) checkBindMounts() {
 	k.t.Cleanup(func() { os.RemoveAll(dir) })
 	k.run("local", "busybox", "--bind", dir+":/data:ro", "--host", "host1")
 	k.run("shared", "busybox", "--bind", dir+":/data:shared", "--host", "host1")
-	k.mustFail(2, []string{"directory on one host", "--host"}, "create", "other", "--template", "busybox", "--bind", dir+":/data")
-	k.mustFail(2, []string{"belongs to the kernel"}, "create", "other", "--template", "busybox", "--bind", "/proc/1:/data", "--host", "host1")
+	k.mustFail(2, []string{"directory on one host", "--host"}, "create", "other", "--template", "busybox", "--bind",
+		dir+":/data")
+	k.mustFail(2, []string{"belongs to the kernel"}, "create", "other", "--template", "busybox", "--bind",
+		"/proc/1:/data", "--host", "host1")
 	k.inside("shared", "echo one > /data/f; tail -f /data/f > /root/log 2>&1 &")
 	k.vz("migrate", "shared", "host2")
-	if got := k.inside("shared", "echo two >> /data/f; cat /data/f") + k.inside("local", "cat /data/f"); got != "one\ntwoone\ntwo" {
+	if got := k.inside("shared", "echo two >> /data/f; cat /data/f") + k.inside("local",
+		"cat /data/f"); got != "one\ntwoone\ntwo" {
 		k.t.Errorf("the shared directory has %q", got)
 	}
 	k.mustFail(4, []string{"pinned to host1"}, "migrate", "local", "host2")
@@ -118,8 +125,11 @@ func (k *kit) checkSnapshotsAndClones(host string) {
 	k.vz("clone", "roams", "now", "--start")
 	k.vz("clone", "roams", "then", "--start", "--snapshot", host)
 	k.vz("snapshot", "switch", "-y", "roams", host)
-	const what = "cat /root/where; stat -c %h /root/where; ls /root/more 2>/dev/null; cat /root/note; rm -f /root/same /root/where"
-	for name, want := range map[string]string{"roams": host + "\n2", "then": host + "\n2", "now": "later\n2\n/root/more"} {
+	const what = "cat /root/where; stat -c %h /root/where; ls /root/more 2>/dev/null; cat /root/note; " +
+		"rm -f /root/same /root/where"
+	for name, want := range map[string]string{
+		"roams": host + "\n2", "then": host + "\n2", "now": "later\n2\n/root/more",
+	} {
 		if got := k.inside(name, what); got != want+"\na note" {
 			k.t.Errorf("on %s %s has %q", host, name, got)
 		}

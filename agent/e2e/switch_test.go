@@ -9,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// A switch to a snapshot with memory leaves the files, the processes and the settings all as they were, or all as in the
-// snapshot.
+// A switch to a snapshot with memory leaves the files, the processes and the settings all as they were, or all as in
+// the snapshot.
 func TestSwitchIsAllOrNothing(t *testing.T) {
 	testenv.NeedLong(t)
 	c := newCrashLab(t, "switch", 1)
@@ -40,7 +40,9 @@ func TestSwitchIsAllOrNothing(t *testing.T) {
 		defer c.disarm()
 		return c.try("snapshot", "switch", "-y", victim, "old")
 	}
-	for point, action := range map[string]fault.Action{"runc.adopt": fault.Kill, "roots.exchange": fault.Kill, "cgroup.kill": fault.Fail} {
+	for point, action := range map[string]fault.Action{
+		"runc.adopt": fault.Kill, "roots.exchange": fault.Kill, "cgroup.kill": fault.Fail,
+	} {
 		change()
 		switchWith(point, action)
 		want(fmt.Sprint(action, " at ", point), "old", 24<<20)

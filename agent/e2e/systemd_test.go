@@ -29,7 +29,8 @@ func (k *kit) waitForSystemd(name string) {
 		case "running":
 			return nil
 		case "degraded":
-			k.t.Fatalf("units of %s have failed: %s", name, k.try("exec", name, "--", "systemctl", "--failed", "--no-legend").stdout)
+			k.t.Fatalf("units of %s have failed: %s", name,
+				k.try("exec", name, "--", "systemctl", "--failed", "--no-legend").stdout)
 		}
 		return errors.New(r.String())
 	})
@@ -100,10 +101,13 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 	k.checkProcShowsLimits("redis")
 	client := k.count(address(c) + ":6379")
 	pid := k.inside("redis", "systemctl show -p MainPID redis-server")
-	k.inside("redis", "sysctl -qw net.ipv4.tcp_keepalive_time=77")              // a network setting that the container makes itself
+	// A network setting that the container makes itself.
+	k.inside("redis", "sysctl -qw net.ipv4.tcp_keepalive_time=77")
 	k.inside("redis", "systemd-run -q sh -c 'exec sleep infinity </proc/stat'") // monitoring tools keep this file open
-	shell := k.startSession("host1", "redis", true, "bash")                     // with job control, so the foreground job has its own process group
-	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` + "\n")
+	// With job control, so the foreground job has its own process group.
+	shell := k.startSession("host1", "redis", true, "bash")
+	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` +
+		"\n")
 	k.waitForLines(shell)
 	booted := k.bootTime("redis")
 	for range sized(2, 4) {
@@ -140,7 +144,8 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 		t.Errorf("redis was %s and is %s: it was restarted", pid, got)
 	}
 	k.inside("redis", "systemctl restart nginx && systemctl is-active nginx")
-	if out, code := k.on("outside", "timeout 10 busybox wget -q -O - http://"+address(c)+"/"); code != 0 || !strings.Contains(out, "nginx") {
+	if out, code := k.on("outside", "timeout 10 busybox wget -q -O - http://"+address(c)+"/"); code != 0 ||
+		!strings.Contains(out, "nginx") {
 		t.Errorf("nginx answers %q", out)
 	}
 	began := time.Now()
@@ -158,7 +163,8 @@ func TestRedisMigratesWithClientConnected(t *testing.T) {
 // checkProcShowsLimits checks that /proc shows the container's own limits.
 func (k *kit) checkProcShowsLimits(name string) {
 	k.t.Helper()
-	if got := k.inside(name, "free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
+	if got := k.inside(name,
+		"free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
 		k.t.Errorf("free, nproc and top say %q", got)
 	}
 	// procps 4.0.2 can report 130 years for a process that is younger than one clock tick: see
@@ -175,7 +181,9 @@ func (k *kit) checkProcShowsLimits(name string) {
 func (k *kit) bootTime(name string) int64 {
 	k.t.Helper()
 	var up, began, now int64
-	if _, err := fmt.Sscan(k.inside(name, "echo $(cut -d. -f1 /proc/uptime) $(awk '/^btime/ {print $2}' /proc/stat) $(date +%s)"), &up, &began, &now); err != nil {
+	if _, err := fmt.Sscan(k.inside(name,
+		"echo $(cut -d. -f1 /proc/uptime) $(awk '/^btime/ {print $2}' /proc/stat) $(date +%s)"), &up, &began,
+		&now); err != nil {
 		k.t.Fatal(err)
 	}
 	if other := now - up; other < began-1 || other > began+2 {
@@ -193,23 +201,33 @@ func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	c := k.run("newer", debian13, "--ram", "512M", "--cpus", "0")
 	k.waitForSystemd(c.Name)
 	k.checkAdminTools(c.Name)
-	k.inside(c.Name, "mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; insert into shop.sold values (0)'")
+	k.inside(c.Name,
+		"mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; "+
+			"insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
-	k.inside(c.Name, "mariadb -e 'create table shop.log (n serial, t text) engine=innodb; set global innodb_max_dirty_pages_pct = 0.001' && "+
-		`systemd-run -q -u writer sh -c "yes 'replace into log select seq, repeat(rand(), 200) from seq_1_to_500;' | mariadb shop"`)
-	const written = `mariadb -N -e "select variable_value from information_schema.global_status where variable_name = 'innodb_pages_written'"`
+	k.inside(c.Name,
+		"mariadb -e 'create table shop.log (n serial, t text) engine=innodb; "+
+			"set global innodb_max_dirty_pages_pct = 0.001' && "+
+			`systemd-run -q -u writer sh -c "yes 'replace into log select seq, repeat(rand(), 200) from `+
+			`seq_1_to_500;' | `+
+			`mariadb shop"`)
+	const written = `mariadb -N -e "select variable_value from information_schema.global_status where variable_name ` +
+		`= 'innodb_pages_written'"`
 	if got := k.inside(c.Name, "grep -c '/.aio' /proc/$(pidof mariadbd)/maps || true"); got == "0" {
 		t.Error("MariaDB does not use Linux AIO")
 	}
 	for i := range sized(2, 10) {
-		if got := k.inside(c.Name, "mariadb -N -e 'update shop.sold set n = n + 1; select n from shop.sold'"); got != fmt.Sprint(i+1) {
+		if got := k.inside(c.Name,
+			"mariadb -N -e 'update shop.sold set n = n + 1; select n from shop.sold'"); got != fmt.Sprint(i+1) {
 			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}
 		k.migrate(c.Name)
 		k.waitForSystemd(c.Name)
 		from := k.inside(c.Name, written)
-		k.inside(c.Name, "timeout 60 sh -s <<'END'\nuntil [ $("+written+") -gt $(("+from+" + 500)) ]; do sleep 0.1; done\nEND")
-		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind") // finishes only if systemd recognizes logind's process
+		k.inside(c.Name,
+			"timeout 60 sh -s <<'END'\nuntil [ $("+written+") -gt $(("+from+" + 500)) ]; do sleep 0.1; done\nEND")
+		// finishes only if systemd recognizes logind's process
+		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind")
 		k.inside(c.Name, "systemctl restart systemd-journald")
 		if got := k.inside(c.Name, "timeout 60 journalctl -f -n 0 -o cat -u ticker | head -n 1"); got != "tick" {
 			t.Errorf("the restarted journal received %q from the service", got)

@@ -99,7 +99,8 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	if r := k.at(to, nil, "doctor", "-o", "json"); strings.Contains(r.stdout, "files of a template") {
 		t.Errorf("doctor reports edited template files although there are none: %v", r)
 	}
-	if got := k.inside("fetched", "cat /etc/mark") + ", " + k.inside("edited", "cat /etc/mark"); got != "from a directory, edited" {
+	if got := k.inside("fetched", "cat /etc/mark") + ", " + k.inside("edited",
+		"cat /etc/mark"); got != "from a directory, edited" {
 		t.Errorf("the old and the new container have %q", got)
 	}
 }
@@ -111,7 +112,8 @@ func TestTemplateChangesDuringCreate(t *testing.T) {
 	k.removeTemplateAfter("moving")
 	sources := []string{unpackBusybox(t, "one"), unpackBusybox(t, "other")}
 	for i, source := range sources {
-		if err := os.WriteFile(filepath.Join(source, "bin/mark"), []byte([]string{"one", "other"}[i]), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(source, "bin/mark"), []byte([]string{"one", "other"}[i]),
+			0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -121,7 +123,9 @@ func TestTemplateChangesDuringCreate(t *testing.T) {
 	go func() {
 		defer close(failed)
 		for ; ctx.Err() == nil; changes++ {
-			for _, args := range [][]string{{"template", "import", "moving", sources[changes%2]}, {"template", "gc", "--older", "0s"}} {
+			for _, args := range [][]string{
+				{"template", "import", "moving", sources[changes%2]}, {"template", "gc", "--older", "0s"},
+			} {
 				out, err := k.command(context.Background(), "host2", args...).CombinedOutput()
 				if err != nil && !strings.Contains(string(out), "a template transfer is in progress") {
 					failed <- fmt.Sprintf("%v: %v, %s", args, err, out)

@@ -78,9 +78,10 @@ func TestTutorial(t *testing.T) {
 	requireLab(t)
 	const counterCommand = "while sleep"
 	substitutions := map[string]string{
-		"apt install ./vzcluster*.deb":                       "true",
-		"make setup build":                                   "mkdir bin; ln -s " + shared.vzcluster + " bin/",
-		"vzcluster template build debian-12 --include nginx": "vzcluster template build debian-12 --include " + recipes[debian].packages,
+		"apt install ./vzcluster*.deb": "true",
+		"make setup build":             "mkdir bin; ln -s " + shared.vzcluster + " bin/",
+		"vzcluster template build debian-12 --include nginx": "vzcluster template build debian-12 --include " +
+			recipes[debian].packages,
 	}
 	// The patterns that the outputs of a command must match, in order.
 	claims := map[string][]string{

@@ -16,7 +16,9 @@ import (
 // startFileCounter starts a counter in /run/n, which a boot clears. It returns a function that reads the counter.
 func (k *kit) startFileCounter(name string) func() int {
 	k.t.Helper()
-	k.inside(name, "setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /run/n.new; mv /run/n.new /run/n; usleep 5000; done' </dev/null >/dev/null 2>&1 &")
+	k.inside(name,
+		"setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /run/n.new; mv /run/n.new /run/n; usleep 5000; "+
+			"done' </dev/null >/dev/null 2>&1 &")
 	read := func() int {
 		n, _ := strconv.Atoi(k.inside(name, "cat /run/n 2>/dev/null || echo 0"))
 		return n
@@ -85,7 +87,8 @@ func TestEverydayCommands(t *testing.T) {
 	if two.State != cluster.Running || two.ID == c.ID {
 		t.Errorf("the clone is %+v", two)
 	}
-	if a, b := k.inside("year", "cat /etc/machine-id /root/file"), k.inside("year2", "cat /etc/machine-id /root/file"); a == b || !strings.HasSuffix(b, "one") {
+	if a, b := k.inside("year", "cat /etc/machine-id /root/file"), k.inside("year2",
+		"cat /etc/machine-id /root/file"); a == b || !strings.HasSuffix(b, "one") {
 		t.Errorf("the two have %q and %q", a, b)
 	}
 	if got := k.inside("year2", "hostname"); got != "year2" {
@@ -130,7 +133,8 @@ func TestEverydayCommands(t *testing.T) {
 		k.inside("year", "echo 1 > /run/n")
 		k.try("exec", "year", "reboot")
 		k.waitFor("it has rebooted", recoveryTimeout, func() error {
-			if r := k.try("exec", "year", "--", "sh", "-c", "cat /run/n 2>/dev/null || echo booted"); r.stdout != "booted\n" {
+			if r := k.try("exec", "year", "--", "sh", "-c",
+				"cat /run/n 2>/dev/null || echo booted"); r.stdout != "booted\n" {
 				return fmt.Errorf("%v", r)
 			}
 			return nil
@@ -158,7 +162,8 @@ func TestEverydayCommands(t *testing.T) {
 	off()
 	k.vz("label", "year", "tier=year")
 	k.vz("start", "--wait", "-l", "tier=year")
-	if r := k.try("exec", "-l", "tier=year", "--", "sh", "-c", "hostname; exit 3"); r.code != 3 || r.stdout != "year: year\n" {
+	if r := k.try("exec", "-l", "tier=year", "--", "sh", "-c", "hostname; exit 3"); r.code != 3 ||
+		r.stdout != "year: year\n" {
 		t.Errorf("by its label: %v", r)
 	}
 	if now := k.show("year"); len(now.Snapshots) != 0 {
@@ -173,7 +178,8 @@ func (k *kit) checkFileCommands(name string) {
 	t.Helper()
 	dir := t.TempDir()
 	site := filepath.Join(dir, "site")
-	if err := errors.Join(os.Mkdir(site, 0o755), os.WriteFile(filepath.Join(site, "index"), []byte("hello"), 0o640)); err != nil {
+	if err := errors.Join(os.Mkdir(site, 0o755),
+		os.WriteFile(filepath.Join(site, "index"), []byte("hello"), 0o640)); err != nil {
 		t.Fatal(err)
 	}
 	k.inside(name, "mkdir -p /srv/real; ln -sfn /srv/real /srv/way; ln -sfn /../../../../etc /srv/out")
@@ -186,7 +192,9 @@ func (k *kit) checkFileCommands(name string) {
 		t.Errorf("copied is %q", got)
 	}
 	k.vz("set", name, "--password", "root:secret", "--ssh-key", "root:"+k.publicKey(dir))
-	if got := k.inside(name, "grep -c '^root:.6.' /etc/shadow /etc/passwd; stat -c %u:%a /root/.ssh/authorized_keys"); !strings.Contains(got, ":1") || !strings.HasSuffix(got, "0:600") {
+	if got := k.inside(name,
+		"grep -c '^root:.6.' /etc/shadow /etc/passwd; stat -c %u:%a /root/.ssh/authorized_keys"); !strings.Contains(got,
+		":1") || !strings.HasSuffix(got, "0:600") {
 		t.Errorf("inside are %q", got)
 	}
 	if out := k.vz("top", name, "--once", "-d", "50ms"); !strings.Contains(out, "init") {
@@ -194,10 +202,12 @@ func (k *kit) checkFileCommands(name string) {
 	}
 	usual := k.inside(name, "cat /etc/resolv.conf")
 	k.vz("set", name, "--nameserver", "10.0.0.53", "--searchdomain", "example.org")
-	if got := k.inside(name, "cat /etc/resolv.conf; stat -c %u:%a /etc/resolv.conf"); !strings.Contains(got, "search example.org\nnameserver 10.0.0.53\n0:644") {
+	if got := k.inside(name, "cat /etc/resolv.conf; stat -c %u:%a /etc/resolv.conf"); !strings.Contains(got,
+		"search example.org\nnameserver 10.0.0.53\n0:644") {
 		t.Errorf("its resolver asks %q", got)
 	}
-	if k.vz("set", name, "--nameserver", "default", "--searchdomain", "default"); k.inside(name, "cat /etc/resolv.conf") != usual {
+	if k.vz("set", name, "--nameserver", "default", "--searchdomain",
+		"default"); k.inside(name, "cat /etc/resolv.conf") != usual {
 		t.Errorf("resolv.conf was not restored to %q", usual)
 	}
 	k.vz("stop", name)

@@ -20,7 +20,8 @@ func TestVolumeTakesTheCoveredDirectory(t *testing.T) {
 	k.runDebian("store", "--volume", "store:/var/lib/redis", "--volume", "lib:/var/lib") // the inner one comes first
 	const save = `redis-cli incr n; redis-cli save; stat -c '%U %a' /var/lib/redis; mountpoint /var/lib/redis
 		dpkg-query -W -f '${Package}' redis-server; ls /var/lib/misc 2>/dev/null || echo " gone"`
-	if got := k.inside("store", "rmdir /var/lib/misc; "+save); got != "1\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {
+	if got := k.inside("store",
+		"rmdir /var/lib/misc; "+save); got != "1\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {
 		t.Errorf("at the first start: %q", got)
 	}
 	k.migrate("store")
@@ -48,7 +49,8 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 	client.waitForProgress()
 
 	there := k.otherHost(c.Host)
-	k.mustFail(1, []string{"migrates with", "--pin"}, "create", "reader", "--template", "busybox", "--volume", "travels:/srv:ro")
+	k.mustFail(1, []string{"migrates with", "--pin"}, "create", "reader", "--template", "busybox", "--volume",
+		"travels:/srv:ro")
 	first := k.migrate("writer", there)
 	client.waitForProgress()
 	back := k.migrate("writer", c.Host)
@@ -57,11 +59,14 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 		t.Errorf("the first migration sent %d bytes, the return %d", first.Bytes, back.Bytes)
 	}
 	last := client.stop().Last
-	if got := k.inside("writer", "tail -n 1 /srv/counter; awk '$1 != NR' /srv/counter | wc -l; sha256sum -c /srv/sum; stat -c %u:%g /srv/big"); got != fmt.Sprintf("%d\n0\n/srv/big: OK\n7:8", last) {
+	if got := k.inside("writer",
+		"tail -n 1 /srv/counter; awk '$1 != NR' /srv/counter | wc -l; "+
+			"sha256sum -c /srv/sum; stat -c %u:%g /srv/big"); got != fmt.Sprintf("%d\n0\n/srv/big: OK\n7:8", last) {
 		t.Errorf("the client has seen %d, in the volume there is %q", last, got)
 	}
 	k.migrate("writer", there, "--mode", "near-live")
-	lines := strings.Fields(k.inside("writer", "awk '$1 != NR' /srv/log | wc -l; wc -l < /srv/log; tail -n 1 /srv/counter"))
+	lines := strings.Fields(k.inside("writer",
+		"awk '$1 != NR' /srv/log | wc -l; wc -l < /srv/log; tail -n 1 /srv/counter"))
 	if n, err := strconv.Atoi(lines[1]); err != nil || lines[0] != "0" || n < 100 || lines[2] != fmt.Sprint(last) {
 		t.Errorf("after it was started again there: %v", lines)
 	}
@@ -76,7 +81,8 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 	k.vz("volume", "rm", "-y", "travels")
 	k.waitFor("the files are deleted", 2*recoveryTimeout, func() error {
 		for _, h := range k.lab.Hosts() {
-			if _, err := os.Stat(k.hostPath(h, filepath.Join("/var/lib/vzcluster/containers/volumes", source))); !errors.Is(err, os.ErrNotExist) {
+			if _, err := os.Stat(k.hostPath(h,
+				filepath.Join("/var/lib/vzcluster/containers/volumes", source))); !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("on %s: %v", h, err)
 			}
 		}

@@ -11,9 +11,9 @@ func (k *kit) runNginx(name string, flags ...string) api.Container {
 	return c
 }
 
-// webClients starts clients that never retry against HOST:PORT of runNginx: short connections, kept connections and slow
-// downloads. They verify every body. The first failed request ends them, which waitForProgress and stop report. The
-// reports count requests.
+// webClients starts clients that never retry against HOST:PORT of runNginx: short connections, kept connections and
+// slow downloads. They verify every body. The first failed request ends them, which waitForProgress and stop report.
+// The reports count requests.
 func (k *kit) webClients(address string) *counter {
 	k.t.Helper()
 	return k.client(shared.load, "web", address)

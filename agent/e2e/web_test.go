@@ -7,7 +7,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// TestNoRequestFails migrates nginx under clients that never retry. No request may fail and no migration may be refused.
+// TestNoRequestFails migrates nginx under clients that never retry. No request may fail and no migration may be
+// refused.
 func TestNoRequestFails(t *testing.T) {
 	k := sharedLab(t)
 	migrations := sized(3, 101)
@@ -20,7 +21,8 @@ func TestNoRequestFails(t *testing.T) {
 			clients.waitForProgress()
 		}
 		slices.Sort(downtimes)
-		t.Logf("%d requests over %d migrations; median downtime %.0f ms", clients.stop().Sent, migrations, downtimes[migrations/2])
+		t.Logf("%d requests over %d migrations; median downtime %.0f ms", clients.stop().Sent, migrations,
+			downtimes[migrations/2])
 	}
 	t.Run("LAN", func(t *testing.T) {
 		k := &kit{t: t, lab: k.lab}

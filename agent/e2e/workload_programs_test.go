@@ -21,7 +21,8 @@ func startObjects(k *kit, c api.Container) check {
 		k.t.Helper()
 		out, code := k.on(lab.Outside, "timeout 30 busybox wget -q -O - http://"+address(c)+":9100/check")
 		if code != 0 || !strings.Contains(out, "OK zombie child") {
-			k.t.Fatalf("the object check returned %q; log: %s", out, k.inside(c.Name, "journalctl -u objects --no-pager | tail -20"))
+			k.t.Fatalf("the object check returned %q; log: %s", out,
+				k.inside(c.Name, "journalctl -u objects --no-pager | tail -20"))
 		}
 		for line := range strings.Lines(out) {
 			if !strings.HasPrefix(line, "OK ") {
@@ -40,7 +41,9 @@ func (k *kit) startObjectsServer(c api.Container) {
 		return
 	}
 	k.copyProgram(c, shared.objects, "/usr/local/bin/objects")
-	k.inside(c.Name, "mkdir /var/lib/objects && systemd-run --unit=objects -p WorkingDirectory=/var/lib/objects /usr/local/bin/objects serve :9100")
+	k.inside(c.Name,
+		"mkdir /var/lib/objects && systemd-run --unit=objects -p WorkingDirectory=/var/lib/objects "+
+			"/usr/local/bin/objects serve :9100")
 	k.waitForPort(c, "9100")
 }
 
@@ -72,14 +75,16 @@ func startPostgres(k *kit, c api.Container) check {
 	client := k.client(shared.load, "postgres", address(c)+":5432", "4")
 	return check{client.waitForProgress, func() {
 		k.t.Logf("PostgreSQL has committed %d transactions", client.stop().Last)
-		if log := k.inside(c.Name, "grep -hE 'PANIC|FATAL|ERROR|interrupted' /var/log/postgresql/*.log || true"); log != "" {
+		if log := k.inside(c.Name,
+			"grep -hE 'PANIC|FATAL|ERROR|interrupted' /var/log/postgresql/*.log || true"); log != "" {
 			k.t.Errorf("PostgreSQL complains: %s", log)
 		}
 	}}
 }
 
 func startNginx(k *kit, c api.Container) check {
-	k.inside(c.Name, "echo 'keepalive_requests 1000000000;' > /etc/nginx/conf.d/workload.conf && systemctl restart nginx")
+	k.inside(c.Name,
+		"echo 'keepalive_requests 1000000000;' > /etc/nginx/conf.d/workload.conf && systemctl restart nginx")
 	k.waitForPort(c, "80")
 	return k.client(shared.load, "get", "http://"+address(c)+"/").check()
 }

@@ -64,7 +64,10 @@ func TestWorkloads(t *testing.T) {
 	if testenv.Long() {
 		before := k.show(c.Name).LastMove
 		untilFreeze := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
-		<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)))
+		<-time.After(
+			time.Until(time.Now().Truncate(time.Minute).Add(time.Minute -
+				time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)),
+		)
 		migrate(there)
 	}
 	for _, w := range running {

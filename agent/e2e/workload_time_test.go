@@ -35,7 +35,9 @@ func startTimers(k *kit, c api.Container) check {
 	began := time.Now()
 	return check{func() { // a timer that is pending during the next migration
 		once++
-		k.inside(c.Name, fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> /var/log/fired-once'`, once))
+		k.inside(c.Name,
+			fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> `+
+				`/var/log/fired-once'`, once))
 	}, func() {
 		if testenv.Long() { // otherwise the test may end before a minute does
 			k.checkFiresOnce(c, "cron", time.Minute, began)
@@ -100,7 +102,8 @@ func startSSH(k *kit, c api.Container) check {
 	}
 	k.inside(c.Name, "mkdir -p -m 700 /root/.ssh")
 	k.copyProgram(c, key+".pub", "/root/.ssh/authorized_keys")
-	in, out := k.startOutside("ssh", "-i", key, "-tt", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
+	in, out := k.startOutside("ssh", "-i", key, "-tt", "-o", "StrictHostKeyChecking=no", "-o",
+		"UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
 		"root@"+address(c), "stty -echo; echo 0; n=0; while read -r line; do n=$((n+1)); echo $n; done")
 	n := 0
 	answers := func() {

@@ -2,7 +2,8 @@
 // the result, because gossip needs neither the disk, nor certificates, nor the agent's TCP port. Every host derives the
 // same faults from those reports.
 //
-// The one rule for callers: a fault is a hint like gossip itself; it never proves that a host's containers have stopped.
+// The one rule for callers: a fault is a hint like gossip itself; it never proves that a host's containers have
+// stopped.
 package health
 
 import (
@@ -49,7 +50,8 @@ func (d *diagnosis) next(o observation) gossip.Health {
 	sameLeader := o.leader != "" && o.leader == d.last.leader
 	count(&d.unreachable, sameLeader && o.pingErr != nil)
 	count(&d.silent, sameLeader && o.Contact.Equal(d.last.Contact))
-	count(&d.behind, (o.leader != "" || o.leads) && o.Applied == d.last.Applied && o.Applied < max(o.Committed, o.leaderCommitted))
+	count(&d.behind, (o.leader != "" || o.leads) && o.Applied == d.last.Applied &&
+		o.Applied < max(o.Committed, o.leaderCommitted))
 	count(&d.early, o.now.Before(o.validFrom))
 	count(&d.expired, o.now.After(o.validTo))
 	d.last = o
@@ -60,7 +62,8 @@ func (d *diagnosis) next(o observation) gossip.Health {
 	}
 	switch {
 	case d.early >= patience:
-		report.Reason = "its clock is wrong: its certificate is not valid before " + o.validFrom.UTC().Format(time.RFC3339)
+		report.Reason = "its clock is wrong: its certificate is not valid before " +
+			o.validFrom.UTC().Format(time.RFC3339)
 	case d.expired >= patience: // a host that was off for long first renews its certificate
 		report.Reason = "its clock is wrong, or its certificate expired on " + o.validTo.UTC().Format(time.RFC3339)
 	case o.Stalled:
@@ -70,16 +73,21 @@ func (d *diagnosis) next(o observation) gossip.Health {
 	case o.WriteErr != nil:
 		report.Reason = "its disk fails: it cannot write the cluster state" + errno(o.WriteErr)
 	case d.silent >= patience && o.pingErr != nil:
-		report.Reason = fmt.Sprintf("it has no connection to the leader %s%s; check the firewall for the agent's TCP port", o.leader, errno(o.pingErr))
+		report.Reason = fmt.Sprintf("it has no connection to the leader %s%s; "+
+			"check the firewall for the agent's TCP port", o.leader, errno(o.pingErr))
 	case d.silent >= patience:
-		report.Reason = fmt.Sprintf("it receives nothing from the leader %s; check the firewall for the agent's TCP port", o.leader)
+		report.Reason = fmt.Sprintf(
+			"it receives nothing from the leader %s; check the firewall for the agent's TCP port", o.leader,
+		)
 	case d.behind >= patience*3/2: // after a long absence, raft waits up to 10 s before it sends entries again
 		report.Reason = "it does not apply the changes that the cluster has committed"
 	case d.unreachable >= patience:
-		report.Reason = fmt.Sprintf("it cannot connect to the leader %s%s; check the firewall for the agent's TCP port", o.leader, errno(o.pingErr))
+		report.Reason = fmt.Sprintf("it cannot connect to the leader %s%s; check the firewall for the agent's TCP port",
+			o.leader, errno(o.pingErr))
 		report.Outbound = true
 	case o.Full:
-		report.Reason, report.Follows = "its disk is full: the space reserved for the cluster state is running out", true
+		report.Reason, report.Follows =
+			"its disk is full: the space reserved for the cluster state is running out", true
 	}
 	return report
 }
@@ -106,7 +114,9 @@ func assess(reports map[string]gossip.Health) map[string]peer.Fault {
 		excused := r.Outbound && (shunned(r.Unreachable) || leader.Reason != "" && !leader.Follows)
 		switch {
 		case shunned(host) && (r.Reason == "" || r.Follows):
-			faults[host] = peer.Fault{Reason: "most hosts cannot connect to it; check the firewall for the agent's TCP port"}
+			faults[host] = peer.Fault{
+				Reason: "most hosts cannot connect to it; check the firewall for the agent's TCP port",
+			}
 		case r.Reason != "" && !excused:
 			faults[host] = peer.Fault{Reason: r.Reason, Follows: r.Follows}
 		}

@@ -20,7 +20,8 @@ func following(tick int) observation {
 	now := start.Add(time.Duration(tick) * time.Second)
 	return observation{
 		Progress: raftstore.Progress{Committed: 7, Applied: 7, Contact: now},
-		now:      now, validFrom: start.Add(-time.Hour), validTo: start.AddDate(10, 0, 0), leader: "a", leaderCommitted: 7,
+		now:      now, validFrom: start.Add(-time.Hour), validTo: start.AddDate(10, 0, 0), leader: "a",
+		leaderCommitted: 7,
 	}
 }
 
@@ -31,19 +32,25 @@ func TestDiagnosis(t *testing.T) {
 		want   string // part of the reason; empty: never unhealthy
 		after  int    // ticks during which there must be no reason yet
 	}{
-		"idle":          {func(*observation, int) {}, "", 0},
-		"clock behind":  {func(o *observation, _ int) { o.now = time.Unix(0, 0) }, "clock is wrong", 0},
-		"clock ahead":   {func(o *observation, _ int) { o.now = o.now.AddDate(11, 0, 0) }, "clock is wrong", 0},
-		"stalled":       {func(o *observation, _ int) { o.Stalled = true; silent(o) }, "disk is stalled", 0},
-		"full":          {func(o *observation, _ int) { o.WriteErr = syscall.ENOSPC }, "disk is full", 0},
-		"reserve low":   {func(o *observation, _ int) { o.Full = true }, "disk is full", 0},
-		"read-only":     {func(o *observation, _ int) { o.WriteErr = syscall.EROFS }, "read-only file system", 0},
-		"port blocked":  {func(o *observation, _ int) { silent(o) }, "receives nothing from the leader a", patience - 1},
-		"cut off":       {func(o *observation, _ int) { silent(o); o.pingErr = syscall.ECONNREFUSED }, "no connection", patience - 1},
-		"cannot call":   {func(o *observation, _ int) { o.pingErr = context.DeadlineExceeded }, "cannot connect", patience - 1},
-		"not applying":  {func(o *observation, _ int) { o.Committed = 8 }, "does not apply", patience},
-		"no entries":    {func(o *observation, _ int) { o.leaderCommitted = 8 }, "does not apply", patience},
-		"leader hangs":  {func(o *observation, _ int) { o.leader, o.leads, o.Committed = "", true, 8 }, "does not apply", patience},
+		"idle":         {func(*observation, int) {}, "", 0},
+		"clock behind": {func(o *observation, _ int) { o.now = time.Unix(0, 0) }, "clock is wrong", 0},
+		"clock ahead":  {func(o *observation, _ int) { o.now = o.now.AddDate(11, 0, 0) }, "clock is wrong", 0},
+		"stalled":      {func(o *observation, _ int) { o.Stalled = true; silent(o) }, "disk is stalled", 0},
+		"full":         {func(o *observation, _ int) { o.WriteErr = syscall.ENOSPC }, "disk is full", 0},
+		"reserve low":  {func(o *observation, _ int) { o.Full = true }, "disk is full", 0},
+		"read-only":    {func(o *observation, _ int) { o.WriteErr = syscall.EROFS }, "read-only file system", 0},
+		"port blocked": {func(o *observation, _ int) { silent(o) }, "receives nothing from the leader a", patience - 1},
+		"cut off": {
+			func(o *observation, _ int) { silent(o); o.pingErr = syscall.ECONNREFUSED }, "no connection", patience - 1,
+		},
+		"cannot call": {
+			func(o *observation, _ int) { o.pingErr = context.DeadlineExceeded }, "cannot connect", patience - 1,
+		},
+		"not applying": {func(o *observation, _ int) { o.Committed = 8 }, "does not apply", patience},
+		"no entries":   {func(o *observation, _ int) { o.leaderCommitted = 8 }, "does not apply", patience},
+		"leader hangs": {
+			func(o *observation, _ int) { o.leader, o.leads, o.Committed = "", true, 8 }, "does not apply", patience,
+		},
 		"leader idles":  {func(o *observation, _ int) { o.leader, o.leads = "", true; silent(o) }, "", 0},
 		"no leader":     {func(o *observation, _ int) { o.leader, o.Committed = "", 8; silent(o) }, "", 0},
 		"slow, but on":  {func(o *observation, i int) { o.Applied, o.Committed = uint64(i/patience), 1000 }, "", 0},
@@ -72,19 +79,22 @@ func TestDiagnosis(t *testing.T) {
 
 func TestAssess(t *testing.T) {
 	type reports = map[string]gossip.Health
-	leader, complaint := gossip.Health{Leads: true}, gossip.Health{Unreachable: "a", Reason: "cannot connect", Outbound: true}
+	leader, complaint := gossip.Health{Leads: true},
+		gossip.Health{Unreachable: "a", Reason: "cannot connect", Outbound: true}
 	for name, c := range map[string]struct {
 		reports reports
 		want    string
 	}{
-		"all healthy":             {reports{"a": leader, "b": {}, "c": {}}, ""},
-		"one cannot connect":      {reports{"a": leader, "b": complaint, "c": {}}, "b"},
-		"an early complaint":      {reports{"a": leader, "b": {Unreachable: "a"}, "c": {}}, ""},
-		"nobody can connect":      {reports{"a": leader, "b": complaint, "c": {Unreachable: "a"}}, "a"},
-		"half cannot connect":     {reports{"a": leader, "b": complaint, "c": complaint, "d": {}, "e": {}}, "b c"},
-		"two hosts":               {reports{"a": leader, "b": complaint}, "b"},
-		"the leader has a fault":  {reports{"a": {Leads: true, Reason: "clock"}, "b": complaint}, "a"},
-		"a fault of its own, too": {reports{"a": leader, "b": complaint, "c": {Unreachable: "a", Reason: "disk"}}, "a c"},
+		"all healthy":            {reports{"a": leader, "b": {}, "c": {}}, ""},
+		"one cannot connect":     {reports{"a": leader, "b": complaint, "c": {}}, "b"},
+		"an early complaint":     {reports{"a": leader, "b": {Unreachable: "a"}, "c": {}}, ""},
+		"nobody can connect":     {reports{"a": leader, "b": complaint, "c": {Unreachable: "a"}}, "a"},
+		"half cannot connect":    {reports{"a": leader, "b": complaint, "c": complaint, "d": {}, "e": {}}, "b c"},
+		"two hosts":              {reports{"a": leader, "b": complaint}, "b"},
+		"the leader has a fault": {reports{"a": {Leads: true, Reason: "clock"}, "b": complaint}, "a"},
+		"a fault of its own, too": {
+			reports{"a": leader, "b": complaint, "c": {Unreachable: "a", Reason: "disk"}}, "a c",
+		},
 	} {
 		if got := strings.Join(slices.Sorted(maps.Keys(assess(c.reports))), " "); got != c.want {
 			t.Errorf("%s: unhealthy are %q, want %q", name, got, c.want)

@@ -42,7 +42,9 @@ type ping struct {
 
 // Handlers returns the handler that the monitors of other hosts call.
 func (m *Monitor) Handlers() rpc.Handlers {
-	return rpc.Handlers{api.RoutePeerCommitted: rpc.JSON(func(*http.Request) (any, error) { return m.Store.Progress().Committed, nil })}
+	return rpc.Handlers{
+		api.RoutePeerCommitted: rpc.JSON(func(*http.Request) (any, error) { return m.Store.Progress().Committed, nil }),
+	}
 }
 
 // Run monitors until ctx is done.
@@ -140,7 +142,8 @@ func (m *Monitor) handOver() {
 	if leader, _ := m.Store.Leader(); leader != m.Host || m.Peers.Follows(m.Host) {
 		return
 	}
-	voters := slices.DeleteFunc(m.Store.Raft.Members(), func(r raftstore.Member) bool { return !r.Voter || !m.Peers.Healthy(r.Name) })
+	voters := slices.DeleteFunc(m.Store.Raft.Members(),
+		func(r raftstore.Member) bool { return !r.Voter || !m.Peers.Healthy(r.Name) })
 	if len(voters) == 0 {
 		return
 	}

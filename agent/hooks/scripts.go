@@ -57,7 +57,8 @@ func (sc *Scripts) Run(ctx context.Context, c *cluster.Container, when, root str
 		return fmt.Errorf("failed to run the %s script: %w", when, err)
 	}
 	env := []string{
-		"VEID=" + fmt.Sprint(c.ID), "VE_NAME=" + c.Name, "VE_HOSTNAME=" + c.Hostname, "VE_ROOT=" + root, "VE_ACTION=" + when,
+		"VEID=" + fmt.Sprint(c.ID), "VE_NAME=" + c.Name, "VE_HOSTNAME=" + c.Hostname, "VE_ROOT=" + root,
+		"VE_ACTION=" + when,
 		"VE_HOST=" + sc.Hooks.Host, "VE_UID=" + fmt.Sprint(c.UIDBase), "VE_ADDRESSES=" + strings.Join(c.Addresses, " "),
 	}
 	run := func(ctx context.Context, args []string, out io.Writer) (int, error) {
@@ -84,7 +85,9 @@ func (sc *Scripts) Try(ctx context.Context, c *cluster.Container, when, root str
 }
 
 // runScript runs s with its timeout. An error includes the end of the script's output.
-func runScript(ctx context.Context, s cluster.Script, when string, run func(context.Context, []string, io.Writer) (int, error)) error {
+func runScript(
+	ctx context.Context, s cluster.Script, when string, run func(context.Context, []string, io.Writer) (int, error),
+) error {
 	limited, cancel := context.WithTimeout(ctx, s.Timeout())
 	defer cancel()
 	var output tailBuffer

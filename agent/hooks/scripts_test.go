@@ -16,8 +16,10 @@ func TestRunScript(t *testing.T) {
 	for says, s := range map[string]cluster.Script{
 		"": {Text: "[ $VEID = 101 ] && [ $0 = mount ]"},
 		"the mount script failed with exit code 3; it printed: not today": {Text: "echo not today >&2; exit 3"},
-		"the mount script was killed after 100ms; it printed: begun":      {Text: "echo begun; sleep 100 & wait", TimeMS: 100},
-		"failed to run the mount script: fork/exec /no/such/sh":           {Text: "#!/no/such/sh\n"},
+		"the mount script was killed after 100ms; it printed: begun": {
+			Text: "echo begun; sleep 100 & wait", TimeMS: 100,
+		},
+		"failed to run the mount script: fork/exec /no/such/sh": {Text: "#!/no/such/sh\n"},
 	} {
 		err := runScript(t.Context(), s, "mount", run)
 		if err == nil && says != "" || err != nil && (says == "" || !strings.HasPrefix(err.Error(), says)) {

@@ -71,7 +71,8 @@ func (l *Lab) join(ctx context.Context, first *client.Client, host string) error
 		return err
 	}
 	defer c.Close()
-	if _, err := c.Join(ctx, api.JoinRequest{Address: l.Address(l.Hosts()[0]) + ":7443", Token: token.Token}); err != nil {
+	if _, err := c.Join(ctx,
+		api.JoinRequest{Address: l.Address(l.Hosts()[0]) + ":7443", Token: token.Token}); err != nil {
 		return fmt.Errorf("failed to join %s to the cluster: %w", host, err)
 	}
 	return nil

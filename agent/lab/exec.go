@@ -18,7 +18,9 @@ import (
 
 // Exec runs a command as root on a machine and returns its exit code, or 128 plus the signal that killed it. Streams
 // that are files are passed directly, so terminals work. The command is killed when ctx is done.
-func (l *Lab) Exec(ctx context.Context, host string, args []string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
+func (l *Lab) Exec(
+	ctx context.Context, host string, args []string, stdin io.Reader, stdout, stderr io.Writer,
+) (int, error) {
 	_, m, err := l.find(host)
 	if err != nil {
 		return 0, err
@@ -96,7 +98,10 @@ func command(ctx context.Context, args []string) *exec.Cmd {
 	}
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Args, cmd.Dir = args, "/"
-	cmd.Env = []string{"PATH=" + searchPath, "HOME=/root", "USER=root", "LANG=C.UTF-8", "VZCLUSTER_HOST=unix://" + runDir + "/agent.sock"}
+	cmd.Env = []string{
+		"PATH=" + searchPath, "HOME=/root", "USER=root", "LANG=C.UTF-8",
+		"VZCLUSTER_HOST=unix://" + runDir + "/agent.sock",
+	}
 	if term := os.Getenv("TERM"); term != "" {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}

@@ -79,7 +79,8 @@ func execRole(conf []byte, ready io.Closer) error {
 	if err := isolate(c); err != nil {
 		return err
 	}
-	return syscall.Exec(binDir+"/vzcluster", append([]string{"vzcluster", "lab-init", "--", "run"}, c.Agent...), os.Environ())
+	return syscall.Exec(binDir+"/vzcluster", append([]string{"vzcluster", "lab-init", "--", "run"}, c.Agent...),
+		os.Environ())
 }
 
 // isolate gives a process in new namespaces its own /proc, /sys, /run, /tmp, cgroup root and data directory. It hides

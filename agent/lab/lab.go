@@ -244,7 +244,10 @@ func (l *Lab) Status() ([]MachineStatus, error) {
 	}
 	var all []MachineStatus
 	for _, m := range current.state.Machines {
-		st := MachineStatus{Name: m.Name, Address: m.Address, Dashboard: m.Dashboard, On: m.Proc.alive(), Partitioned: slices.Contains(current.state.Partition, m.Name)}
+		st := MachineStatus{
+			Name: m.Name, Address: m.Address, Dashboard: m.Dashboard, On: m.Proc.alive(),
+			Partitioned: slices.Contains(current.state.Partition, m.Name),
+		}
 		if st.On {
 			st.Init, st.Agent = m.Proc.PID, l.agentPID(m)
 		}

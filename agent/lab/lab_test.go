@@ -37,7 +37,9 @@ func TestMain(m *testing.M) {
 func up(t *testing.T, hosts int) *Lab {
 	t.Helper()
 	testenv.NeedRoot(t)
-	o := Options{Name: fmt.Sprintf("t%d", os.Getpid()), Dir: t.TempDir(), Hosts: hosts, Agent: []string{"/bin/sleep", "1000"}}
+	o := Options{
+		Name: fmt.Sprintf("t%d", os.Getpid()), Dir: t.TempDir(), Hosts: hosts, Agent: []string{"/bin/sleep", "1000"},
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	t.Cleanup(func() { down(t, o) })
@@ -121,7 +123,8 @@ func TestMachinesAreIsolated(t *testing.T) {
 	if got := l.sh(t, "host1", "hostname; cat /etc/hostname"); got != "host1\nhost1" {
 		t.Errorf("host name is %q", got)
 	}
-	if got := l.sh(t, "host1", "cat /proc/1/comm; echo $(ls -d /proc/[0-9]* | wc -l)"); !strings.Contains(got, "vzcluster") && !strings.Contains(got, "lab") {
+	if got := l.sh(t, "host1", "cat /proc/1/comm; echo $(ls -d /proc/[0-9]* | wc -l)"); !strings.Contains(got,
+		"vzcluster") && !strings.Contains(got, "lab") {
 		t.Errorf("PID 1 is %q", got)
 	}
 	name := "/" + rand.Text() // the machine may have a file of any fixed name
@@ -137,7 +140,9 @@ func TestMachinesAreIsolated(t *testing.T) {
 	if got := l.sh(t, "host1", "ls /sys/class/net"); got != "eth0\nlo" {
 		t.Errorf("interfaces are %q", got)
 	}
-	if got := l.sh(t, "host1", "grep '^name: host1' /etc/vzcluster/agent.yaml; ls -A "+filepath.Dir(l.dir)+" 2>&1 || true"); !strings.HasPrefix(got, "name: host1") ||
+	if got := l.sh(t, "host1",
+		"grep '^name: host1' /etc/vzcluster/agent.yaml; ls -A "+filepath.Dir(l.dir)+
+			" 2>&1 || true"); !strings.HasPrefix(got, "name: host1") ||
 		strings.Contains(got, "host2") {
 		t.Errorf("configuration and labs' directory: %q", got)
 	}
@@ -173,7 +178,8 @@ func TestCgroupsAreIsolated(t *testing.T) {
 func TestExec(t *testing.T) {
 	l := up(t, 1)
 	var out, errOut bytes.Buffer
-	code, err := l.Exec(t.Context(), Outside, []string{"sh", "-c", "cat; echo oops >&2; exit 7"}, strings.NewReader("hello"), &out, &errOut)
+	code, err := l.Exec(t.Context(), Outside, []string{"sh", "-c", "cat; echo oops >&2; exit 7"},
+		strings.NewReader("hello"), &out, &errOut)
 	if err != nil || code != 7 || out.String() != "hello" || errOut.String() != "oops\n" {
 		t.Errorf("Exec = %d, %v, %q, %q", code, err, out.String(), errOut.String())
 	}
@@ -216,7 +222,8 @@ func TestAgentRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The pid file disappears when init has reaped the agent. The sleep then outlasts restartDelay.
-	eventually(t, "the pid file stays", func() bool { _, err := os.Stat(filepath.Join(l.dir, "host1", pidFile)); return err != nil })
+	eventually(t, "the pid file stays",
+		func() bool { _, err := os.Stat(filepath.Join(l.dir, "host1", pidFile)); return err != nil })
 	l.sh(t, "host1", "sleep 0.5")
 	if p := pid(); p != 0 {
 		t.Errorf("the agent should stay down, but runs as PID %d", p)
@@ -234,7 +241,8 @@ func TestOrphansOutliveTheAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.sh(t, "host1", "kill -0 "+orphan+" && kill -9 "+orphan)
-	eventually(t, "init does not wait for orphans", func() bool { _, code := l.try(t, "host1", "test -e /proc/"+orphan); return code != 0 })
+	eventually(t, "init does not wait for orphans",
+		func() bool { _, code := l.try(t, "host1", "test -e /proc/"+orphan); return code != 0 })
 }
 
 func TestPowerOff(t *testing.T) {
@@ -245,8 +253,9 @@ func TestPowerOff(t *testing.T) {
 	if tree, _ := cgroup.OpenTree(""); !tree.V2() {
 		freezer = cgroup.DefaultRoot + "/freezer/vz/101"
 		// Wait for the exec: a shell that is frozen while it still holds our pipe would block the command forever.
-		l.sh(t, "host1", "mkdir -p "+freezer+"; sleep 1000 >/dev/null 2>&1 & p=$!; until grep -q sleep /proc/$p/comm; do :; done; "+
-			"echo $p > "+freezer+"/cgroup.procs && echo FROZEN > "+freezer+"/freezer.state")
+		l.sh(t, "host1",
+			"mkdir -p "+freezer+"; sleep 1000 >/dev/null 2>&1 & p=$!; until grep -q sleep /proc/$p/comm; do :; done; "+
+				"echo $p > "+freezer+"/cgroup.procs && echo FROZEN > "+freezer+"/freezer.state")
 	}
 	if err := l.PowerOff(t.Context(), "host1"); err != nil {
 		t.Fatal(err)
@@ -423,7 +432,8 @@ func TestBadOptions(t *testing.T) {
 
 func TestV1Options(t *testing.T) {
 	for in, want := range map[string]string{
-		"rw,cpu,cpuacct": "cpu,cpuacct", "rw,xattr,name=systemd": "none,name=systemd", "rw,release_agent=/x,memory": "memory",
+		"rw,cpu,cpuacct": "cpu,cpuacct", "rw,xattr,name=systemd": "none,name=systemd",
+		"rw,release_agent=/x,memory": "memory",
 	} {
 		if got := v1Options(in); got != want {
 			t.Errorf("v1Options(%q) = %q, want %q", in, got, want)

@@ -71,7 +71,8 @@ func (l *Lab) plug(m *machine) error {
 	mac := net.HardwareAddr{2, 0x77, 0, 0, 0, 0}
 	copy(mac[2:], net.ParseIP(m.Address).To4()) // stable across reboots
 	if err := network.InNamespace(l.state.LAN.PID, func() error {
-		if old, err := netlink.LinkByName(m.Name); err == nil { // the kernel removes a dead machine's port asynchronously
+		// The kernel removes a dead machine's port asynchronously.
+		if old, err := netlink.LinkByName(m.Name); err == nil {
 			if err := netlink.LinkDel(old); err != nil {
 				return err
 			}

@@ -83,7 +83,8 @@ func (p *pid1) exec() (int, error) {
 	}
 	defer log.Close()
 	return syscall.ForkExec(p.argv[0], p.argv, &syscall.ProcAttr{
-		Dir: "/", Env: os.Environ(), Files: []uintptr{null.Fd(), log.Fd(), log.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true},
+		Dir: "/", Env: os.Environ(), Files: []uintptr{null.Fd(), log.Fd(), log.Fd()},
+		Sys: &syscall.SysProcAttr{Setsid: true},
 	})
 }
 

@@ -86,7 +86,8 @@ func procStat(pid int) (start uint64, status string, err error) {
 
 func newState(dir string, o Options) (*state, error) {
 	s := &state{
-		Name: o.Name, Root: o.Dir, Binary: o.Binary, Agent: o.Agent, Faults: o.Faults, CPUs: o.CPUs, RAM: o.RAM, Disk: o.Disk, Reserve: o.Reserve, dir: dir,
+		Name: o.Name, Root: o.Dir, Binary: o.Binary, Agent: o.Agent, Faults: o.Faults, CPUs: o.CPUs, RAM: o.RAM,
+		Disk: o.Disk, Reserve: o.Reserve, dir: dir,
 		KeepMemory: o.KeepMemory, NAT: o.NAT,
 	}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
@@ -216,7 +217,8 @@ func removeTree(dir string) error {
 	return errors.Join(all.Wait(), os.RemoveAll(dir))
 }
 
-// removeImmutable is os.RemoveAll that also removes immutable files, with which a test can make the writes to an image fail.
+// removeImmutable is os.RemoveAll that also removes immutable files, with which a test can make the writes to an image
+// fail.
 func removeImmutable(dir string) error {
 	for last := ""; ; {
 		var failed *fs.PathError

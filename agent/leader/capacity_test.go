@@ -35,7 +35,8 @@ func TestCapacityAndLoss(t *testing.T) {
 	if _, err := h.WhatIf(t.Context(), "nobody"); api.CodeOf(err) != api.CodeNotFound {
 		t.Errorf("the loss of a host that is not there: %v", err)
 	}
-	if _, err := h.Capacity(t.Context(), api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{PIDs: 100}}}); api.CodeOf(err) != api.CodeUsage {
+	if _, err := h.Capacity(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{PIDs: 100}}}); api.CodeOf(err) != api.CodeUsage {
 		t.Errorf("a shape without memory: %v", err)
 	}
 }

@@ -15,7 +15,10 @@ func TestCreateMany(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 3)
 	ctx := t.Context()
-	made, err := hosts[1].CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("web", 30, 16<<20), agenttest.Request("db", 1, 64<<20)}})
+	made, err := hosts[1].CreateMany(ctx,
+		api.CreateManyRequest{
+			Containers: []api.CreateRequest{agenttest.Request("web", 30, 16<<20), agenttest.Request("db", 1, 64<<20)},
+		})
 	agenttest.Must(t, err)
 	on := map[string]int{}
 	for _, c := range made {
@@ -24,12 +27,17 @@ func TestCreateMany(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 	}
-	if len(made) != 31 || made[0].Name != "web-1" || made[29].Name != "web-30" || made[30].Name != "db" || len(on) != 3 {
+	if len(made) != 31 || made[0].Name != "web-1" || made[29].Name != "web-30" || made[30].Name != "db" ||
+		len(on) != 3 {
 		t.Errorf("%d were made, on %v", len(made), on)
 	}
 	for name, req := range map[string]api.CreateRequest{
-		"a name that is taken":      agenttest.Request("web", 2, 16<<20),
-		"one address for several":   {Spec: cluster.Spec{Template: "tiny", Name: "x", Addresses: []string{"10.0.0.7"}, Limits: cluster.Limits{RAM: 16 << 20}}, Count: 2},
+		"a name that is taken": agenttest.Request("web", 2, 16<<20),
+		"one address for several": {
+			Spec: cluster.Spec{
+				Template: "tiny", Name: "x", Addresses: []string{"10.0.0.7"}, Limits: cluster.Limits{RAM: 16 << 20},
+			}, Count: 2,
+		},
 		"too many":                  agenttest.Request("y", api.MaxCreate+1, 16<<20),
 		"a template that is not":    {Spec: cluster.Spec{Template: "none", Limits: cluster.Limits{RAM: 16 << 20}}},
 		"more than the capacity":    agenttest.Request("z", 500, 16<<20),
@@ -37,7 +45,9 @@ func TestCreateMany(t *testing.T) {
 	} {
 		before, err := hosts[0].Containers(ctx)
 		agenttest.Must(t, err)
-		if _, err := hosts[0].CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("good", 3, 16<<20), req}}); err == nil {
+		if _, err := hosts[0].CreateMany(ctx,
+			api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("good", 3, 16<<20), req}}); err ==
+			nil {
 			t.Errorf("%s: it was done", name)
 		}
 		after, err := hosts[0].Containers(ctx)
@@ -46,7 +56,8 @@ func TestCreateMany(t *testing.T) {
 			t.Errorf("%s: it was refused and yet %d containers came", name, len(after)-len(before))
 		}
 	}
-	_, err = hosts[0].CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("z", 500, 16<<20)}})
+	_, err = hosts[0].CreateMany(ctx,
+		api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("z", 500, 16<<20)}})
 	agenttest.WantError(t, err, api.CodeNoFit)
 	if !strings.Contains(err.Error(), "of 500 containers fit") {
 		t.Errorf("the refusal says %v", err)

@@ -54,7 +54,8 @@ func TestForcedFailover(t *testing.T) {
 	next := r.Record().HA.Standby
 	r.Owner.Stop()
 	h.Cluster.Leader()
-	if c, err = h.Failover(ctx, "web", api.FailoverRequest{}); err != nil || c.Host != next || c.State != cluster.Stopped {
+	if c, err = h.Failover(ctx, "web", api.FailoverRequest{}); err != nil || c.Host != next ||
+		c.State != cluster.Stopped {
 		t.Errorf("it is %s on %s, want stopped on %s: %v", c.State, c.Host, next, err)
 	}
 }
@@ -63,13 +64,16 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 	t.Parallel()
 	l, hosts := agenttest.NewLeaseCluster(t, 3)
 	calls, works := filepath.Join(l.HooksDir, "calls"), filepath.Join(l.HooksDir, "works")
-	agenttest.Must(t, testenv.WriteProgram(filepath.Join(l.HooksDir, "pdu"), fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\ntest -e %s\n", calls, works)))
+	agenttest.Must(t, testenv.WriteProgram(filepath.Join(l.HooksDir, "pdu"),
+		fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\ntest -e %s\n", calls, works)))
 	for _, h := range hosts {
-		_, err := l.Leader().Node().Store.Commit(t.Context(), state.SetHost{Name: h.Config.Name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
+		_, err := l.Leader().Node().Store.Commit(t.Context(),
+			state.SetHost{Name: h.Config.Name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
 		agenttest.Must(t, err)
 	}
 	r := l.Followers()[0].Replicate("web", time.Second)
-	_, err := r.Owner.Set(t.Context(), "web", api.SetRequest{"bind": []cluster.Mount{{Source: t.TempDir(), Path: "/nfs", Shared: true}}})
+	_, err := r.Owner.Set(t.Context(), "web",
+		api.SetRequest{"bind": []cluster.Mount{{Source: t.TempDir(), Path: "/nfs", Shared: true}}})
 	agenttest.Must(t, err)
 	_, err = r.Owner.Failover(t.Context(), "web", api.FailoverRequest{})
 	agenttest.WantError(t, err, api.CodeRefused)
@@ -114,7 +118,8 @@ func TestFailedDisk(t *testing.T) {
 	r.WantText(r.Images(r.Owner), "unsynced") // the disk could still be read
 	agenttest.Eventually(t, "the other container has failed", func() error {
 		c, err := r.Owner.Container(t.Context(), "plain")
-		if c.State != cluster.Failed || !strings.Contains(c.Detail, "failed on host2: the host's disk is full") || broken.Engine.Runs(plain.ID) {
+		if c.State != cluster.Failed || !strings.Contains(c.Detail, "failed on host2: the host's disk is full") ||
+			broken.Engine.Runs(plain.ID) {
 			return errors.Join(err, fmt.Errorf("it is %s: %s", c.State, c.Detail))
 		}
 		return nil

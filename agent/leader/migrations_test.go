@@ -82,7 +82,8 @@ func TestAutoModeRespectsMaxDowntime(t *testing.T) {
 	}
 	ctx := t.Context()
 	migrateWithin := func(name string, within int64) string {
-		op, err := hosts[0].Migrate(ctx, name, api.MigrateRequest{Mode: map[string]string{"web": api.ModeAuto}[name], MaxDowntimeMS: within})
+		op, err := hosts[0].Migrate(ctx, name,
+			api.MigrateRequest{Mode: map[string]string{"web": api.ModeAuto}[name], MaxDowntimeMS: within})
 		agenttest.Must(t, err)
 		return hosts[0].Finished(op.ID).Mode
 	}
@@ -101,7 +102,8 @@ func TestAutoModeRespectsMaxDowntime(t *testing.T) {
 	if got := migrated(40); got != cluster.ModePostCopy {
 		t.Errorf("needed: %s", got)
 	}
-	if got := migrateWithin("new", 1200); got != cluster.ModeLive { // the prediction is one second plus 128 ms for the 64 MiB in use
+	// The prediction is one second plus 128 ms for the 64 MiB in use.
+	if got := migrateWithin("new", 1200); got != cluster.ModeLive {
 		t.Errorf("not needed by a container that never migrated: %s", got)
 	}
 	if got := migrateWithin("newer", 1100); got != cluster.ModePostCopy {
@@ -118,7 +120,8 @@ func TestStoppedContainerMigratesOffline(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	h := hosts[0]
-	_, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
+	_, err := h.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.Must(t, err)
 	for _, mode := range []string{"", cluster.ModeLive, cluster.ModeOffline} {
 		op, err := h.Migrate(t.Context(), "web", api.MigrateRequest{Mode: mode})

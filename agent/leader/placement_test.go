@@ -22,7 +22,9 @@ func TestConcurrentPlacements(t *testing.T) {
 	for i := range 8 {
 		g.Go(func() error {
 			_, err := hosts[i%3].Create(t.Context(), api.CreateRequest{
-				Spec: cluster.Spec{Name: fmt.Sprintf("ct%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+				Spec: cluster.Spec{
+					Name: fmt.Sprintf("ct%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20},
+				},
 			})
 			return err
 		})
@@ -51,7 +53,8 @@ func TestPlacementSkipsUnreachableHost(t *testing.T) {
 		agenttest.Must(t, err)
 	}
 	rest[1].Stop()
-	c, err := leader.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
+	c, err := leader.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 	agenttest.Must(t, err)
 	if c.Host == rest[1].Config.Name || c.State != cluster.Running {
 		t.Errorf("it is %s on %s, want it to run on another host than the silent one", c.State, c.Host)
@@ -67,7 +70,9 @@ func TestNewContainersKeepTheClusterSafe(t *testing.T) {
 	h.RunOn("host1", "a", 500<<20)
 	_, err := h.UpdateSettings(ctx, api.Settings{Policy: cluster.Policy{Survive: true}})
 	agenttest.Must(t, err)
-	ask := api.CreateRequest{Spec: cluster.Spec{Name: "b", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}}, Start: true}
+	ask := api.CreateRequest{
+		Spec: cluster.Spec{Name: "b", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}}, Start: true,
+	}
 	_, err = h.Create(ctx, ask)
 	agenttest.WantError(t, err, api.CodeNoFit)
 	if !strings.Contains(err.Error(), "could not survive the loss of host") {
@@ -95,7 +100,9 @@ func TestImpossibleConstraint(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	h, ctx := hosts[0], t.Context()
-	ask := api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true}
+	ask := api.CreateRequest{
+		Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true,
+	}
 	ask.Rules.Constraints = []cluster.Constraint{{Key: "rack", Op: cluster.OpIn, Values: []string{"7"}}}
 	_, err := h.Create(ctx, ask)
 	agenttest.WantError(t, err, api.CodeNoFit)
@@ -128,10 +135,14 @@ func TestVolumeDecidesTheHost(t *testing.T) {
 	hosts[0].Run("first", 64<<20)
 	first, err := hosts[0].Container(t.Context(), "first")
 	agenttest.Must(t, err)
-	_, err = hosts[0].CreateVolume(t.Context(), api.VolumeRequest{Name: "data", Source: "/srv/data", Host: first.Host}) // that host now has less free capacity
+	// That host now has less free capacity.
+	_, err = hosts[0].CreateVolume(t.Context(), api.VolumeRequest{Name: "data", Source: "/srv/data", Host: first.Host})
 	agenttest.Must(t, err)
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{
-		Spec: cluster.Spec{Name: "db", Template: first.Template, Limits: first.Limits, Addresses: []string{"none"}, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}},
+		Spec: cluster.Spec{
+			Name: "db", Template: first.Template, Limits: first.Limits, Addresses: []string{"none"},
+			Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		},
 	})
 	agenttest.Must(t, err)
 	if c.Host != first.Host || c.Mounts[0].Source != "/srv/data" {
@@ -155,10 +166,12 @@ func TestCoresOfANewClusterAreShared(t *testing.T) {
 	if !strings.Contains(err.Error(), "cpu: needs 1, 0 free") {
 		t.Errorf("one too many: %v", err)
 	}
-	_, err = hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20, MilliCPU: 4100}}})
+	_, err = hosts[0].Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20, MilliCPU: 4100}}})
 	agenttest.WantError(t, err, api.CodeNoFit)
 	more := int64(5000)
-	if _, err = hosts[0].Set(t.Context(), "101", api.SetRequest{"cpus": cluster.Millicores(more)}); err == nil || !strings.Contains(err.Error(), "cores: needs 5, the host has 4") {
+	if _, err = hosts[0].Set(t.Context(), "101", api.SetRequest{"cpus": cluster.Millicores(more)}); err == nil ||
+		!strings.Contains(err.Error(), "cores: needs 5, the host has 4") {
 		t.Errorf("more cores than there are: %v", err)
 	}
 }

@@ -56,7 +56,8 @@ func TestEventsRefreshPreflightResults(t *testing.T) {
 	blockedBy := func(want string) func() error {
 		return func() error {
 			c := h.Node().Store.State().Find("web")
-			if c == nil || c.Preflight == nil || !strings.Contains(c.Immovable(), want) || want == "" && c.Immovable() != "" {
+			if c == nil || c.Preflight == nil || !strings.Contains(c.Immovable(), want) ||
+				want == "" && c.Immovable() != "" {
 				return fmt.Errorf("web is %+v", c)
 			}
 			return nil
@@ -98,15 +99,18 @@ func TestTargetIsChecked(t *testing.T) {
 	}
 	for limit, blockers := range map[int64]int{1: 2, 60_000: 1} {
 		v, err := h.Preflight(t.Context(), "web", api.MigrateRequest{MaxDowntimeMS: limit})
-		if err != nil || len(v.Blockers) != blockers || blockers == 2 && !strings.Contains(v.Blockers[1].What, "the limit is 1ms") {
+		if err != nil || len(v.Blockers) != blockers ||
+			blockers == 2 && !strings.Contains(v.Blockers[1].What, "the limit is 1ms") {
 			t.Errorf("with a limit of %d ms, the check says %+v, %v", limit, v, err)
 		}
 	}
-	if _, err := h.Preflight(t.Context(), "web", api.MigrateRequest{Mode: cluster.ModeOffline, MaxDowntimeMS: 1}); api.CodeOf(err) != api.CodeRefused {
+	if _, err := h.Preflight(t.Context(), "web",
+		api.MigrateRequest{Mode: cluster.ModeOffline, MaxDowntimeMS: 1}); api.CodeOf(err) != api.CodeRefused {
 		t.Errorf("the check of an offline migration with a downtime limit: %v", err)
 	}
 	_, err = h.Migrate(t.Context(), "web", api.MigrateRequest{})
-	if api.CodeOf(err) != api.CodeRefused || !strings.Contains(err.Error(), "avx2") || !strings.Contains(err.Error(), "choose another host") {
+	if api.CodeOf(err) != api.CodeRefused || !strings.Contains(err.Error(), "avx2") ||
+		!strings.Contains(err.Error(), "choose another host") {
 		t.Errorf("the migration was refused with %v", err)
 	}
 	if n := len(h.Node().Store.State().Operations()); n != 0 {

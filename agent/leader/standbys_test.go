@@ -14,7 +14,10 @@ import (
 )
 
 func haRequest(name, host string, ram int64) api.CreateRequest {
-	return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}, RPOMS: cluster.DefaultRPOMS}, Host: host, Start: true}
+	return api.CreateRequest{
+		Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}, RPOMS: cluster.DefaultRPOMS},
+		Host: host, Start: true,
+	}
 }
 
 func readyOn(host string) func(api.HA) bool {
@@ -24,7 +27,10 @@ func readyOn(host string) func(api.HA) bool {
 // fill creates a stopped container that takes capacity on a host.
 func fill(h *agenttest.Host, host string, ram int64) {
 	h.T.Helper()
-	_, err := h.Create(h.T.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "on-" + host, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host})
+	_, err := h.Create(h.T.Context(),
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "on-" + host, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host,
+		})
 	agenttest.Must(h.T, err)
 }
 
@@ -61,7 +67,8 @@ func TestHANeedsASecondHost(t *testing.T) {
 		t.Errorf("after another --ha: %+v", c.HA)
 	}
 	c, err = h.Set(ctx, "db", api.SetRequest{"ha": false})
-	if agenttest.Must(t, err); c.HA != (api.HA{}) || h.Cluster.Leader().Node().Store.State().Reserved("host2").RAM != 256<<20 {
+	if agenttest.Must(t, err); c.HA != (api.HA{}) ||
+		h.Cluster.Leader().Node().Store.State().Reserved("host2").RAM != 256<<20 {
 		t.Errorf("after --ha=false: %+v", c.HA)
 	}
 }
@@ -124,7 +131,8 @@ func TestLostStandbyIsReplaced(t *testing.T) {
 
 	hosts[1].Stop()
 	h.WaitForHA("web", "the lost standby is kept, with the reason", func(h api.HA) bool {
-		return h.Standby == "host2" && strings.Contains(h.Warning, "unprotected") && strings.Contains(h.Warning, "memory")
+		return h.Standby == "host2" && strings.Contains(h.Warning, "unprotected") &&
+			strings.Contains(h.Warning, "memory")
 	})
 	w, err := h.WhatIf(ctx, "host1")
 	if agenttest.Must(t, err); w.Quorum || w.Outcomes[0].What != api.StaysDown {
@@ -154,7 +162,8 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 	_, err = h.Action(ctx, "web", "stop", api.ActionRequest{})
 	agenttest.Must(t, err)
 	hosts[2].Stop()
-	h.WaitForHA("web", "the owner is down", func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster failover web") })
+	h.WaitForHA("web", "the owner is down",
+		func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster failover web") })
 
 	_, err = h.Set(ctx, "web", api.SetRequest{"ha": false})
 	agenttest.WantError(t, err, api.CodeConflict)
@@ -168,7 +177,8 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 	agenttest.Must(t, err)
 	h.WaitForHA("web", "the new owner gets a standby", func(h api.HA) bool { return h.Standby == "host1" })
 	events, err := h.Events(ctx, api.EventQuery{Container: "web"})
-	if agenttest.Must(t, err); !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == cluster.TypeFailoverDone }) {
+	if agenttest.Must(t, err); !slices.ContainsFunc(events,
+		func(e api.Event) bool { return e.Type == cluster.TypeFailoverDone }) {
 		t.Errorf("the events are %+v", events)
 	}
 }
@@ -193,5 +203,6 @@ func TestStandbyWhoseSyncsKeepFailingIsReplaced(t *testing.T) {
 	r.Standby.Engine.With(func(e *agenttest.Engine) { e.ImageErr = syscall.ENOSPC })
 	r.Jam()
 	r.Write("new")
-	r.WaitFor("another standby is ready", func(c *cluster.Container) bool { return c.HA.Ready && c.HA.Standby != r.Standby.Config.Name })
+	r.WaitFor("another standby is ready",
+		func(c *cluster.Container) bool { return c.HA.Ready && c.HA.Standby != r.Standby.Config.Name })
 }

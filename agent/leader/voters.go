@@ -59,7 +59,8 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 			votes[r.Name] = true
 		}
 	}
-	voters := chooseVoters(slices.DeleteFunc(slices.Clone(hosts), func(h *cluster.Host) bool { return !h.State.Awake() }), vt.Host, hostFacts{
+	voters := chooseVoters(slices.DeleteFunc(slices.Clone(hosts),
+		func(h *cluster.Host) bool { return !h.State.Awake() }), vt.Host, hostFacts{
 		votes: func(name string) bool { return votes[name] }, alive: vt.Peers.Healthy, dead: vt.Dead,
 	})
 	setVoter := func(h *cluster.Host, vote bool) error {
@@ -105,8 +106,8 @@ type hostFacts struct{ votes, alive, dead func(name string) bool }
 const zoneLabel = "zone"
 
 // chooseVoters returns the hosts that should vote. It prefers the leader, then voters that are not dead, then live
-// non-voters by join time, then dead voters. Zones without a voter come first, then witnesses. A down host is never promoted. With too
-// few candidates it returns the current voters, because two voters are worse than one.
+// non-voters by join time, then dead voters. Zones without a voter come first, then witnesses. A down host is never
+// promoted. With too few candidates it returns the current voters, because two voters are worse than one.
 func chooseVoters(hosts []*cluster.Host, leader string, f hostFacts) []string {
 	const dead, never = 3, 4
 	rank := func(h *cluster.Host) int {
@@ -155,7 +156,8 @@ func chooseVoters(hosts []*cluster.Host, leader string, f hostFacts) []string {
 	var out []string
 	for range want {
 		next := slices.MinFunc(left, func(a, b *cluster.Host) int {
-			return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), cmp.Compare(penalty(a), penalty(b)), cmp.Compare(worker(a), worker(b)),
+			return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), cmp.Compare(penalty(a), penalty(b)),
+				cmp.Compare(worker(a), worker(b)),
 				cmp.Compare(rank(a), rank(b)),
 				a.Joined.Compare(b.Joined), strings.Compare(a.Name, b.Name))
 		})

@@ -30,12 +30,14 @@ func TestChooseVoters(t *testing.T) {
 		f    hostFacts
 		want string
 	}{
-		"one":                         {1, hostFacts{is("a"), is("a"), is()}, "a"},
-		"two have one voter":          {2, hostFacts{is("a"), is("a", "b"), is()}, "a"},
-		"three":                       {3, hostFacts{is("a"), is("a", "b", "c"), is()}, "a b c"},
-		"the third is not there yet":  {3, hostFacts{is("a"), is("a", "b"), is()}, "a"},
-		"further ones do not vote":    {5, hostFacts{is("a", "d", "e"), is("a", "b", "c", "d", "e"), is()}, "a d e"},
-		"seven have five":             {7, hostFacts{is("a", "b", "c"), is("a", "b", "c", "d", "e", "f", "g"), is()}, "a b c d e"},
+		"one":                        {1, hostFacts{is("a"), is("a"), is()}, "a"},
+		"two have one voter":         {2, hostFacts{is("a"), is("a", "b"), is()}, "a"},
+		"three":                      {3, hostFacts{is("a"), is("a", "b", "c"), is()}, "a b c"},
+		"the third is not there yet": {3, hostFacts{is("a"), is("a", "b"), is()}, "a"},
+		"further ones do not vote":   {5, hostFacts{is("a", "d", "e"), is("a", "b", "c", "d", "e"), is()}, "a d e"},
+		"seven have five": {
+			7, hostFacts{is("a", "b", "c"), is("a", "b", "c", "d", "e", "f", "g"), is()}, "a b c d e",
+		},
 		"a dead voter is replaced":    {4, hostFacts{is("a", "b", "c"), is("a", "b", "d"), is("c")}, "a b d"},
 		"a short absence is not":      {4, hostFacts{is("a", "b", "c"), is("a", "b", "d"), is()}, "a b c"},
 		"nobody can replace the dead": {3, hostFacts{is("a", "b", "c"), is("a", "b"), is("c")}, "a b c"},
@@ -92,7 +94,8 @@ func TestWitnessIsPreferredAsVoter(t *testing.T) {
 	all := func(names string) func(string) bool {
 		return func(n string) bool { return strings.Contains(names, n) }
 	}
-	a, b, c, w := &cluster.Host{Name: "a"}, &cluster.Host{Name: "b"}, &cluster.Host{Name: "c"}, &cluster.Host{Name: "w", Witness: true}
+	a, b, c, w := &cluster.Host{Name: "a"}, &cluster.Host{Name: "b"}, &cluster.Host{Name: "c"},
+		&cluster.Host{Name: "w", Witness: true}
 	for want, got := range map[string][]string{
 		"a":   chooseVoters([]*cluster.Host{a, w}, "a", hostFacts{all("a"), all("aw"), all("")}),
 		"awb": chooseVoters([]*cluster.Host{a, b, c, w}, "a", hostFacts{all("abc"), all("abcw"), all("")}),

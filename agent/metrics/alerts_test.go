@@ -12,7 +12,9 @@ import (
 
 func TestAlertRules(t *testing.T) {
 	promtool := testenv.NeedTool(t, "promtool")
-	for _, args := range [][]string{{"check", "rules", "--lint-fatal", "alerts.yaml"}, {"test", "rules", "testdata/alerts_test.yaml"}} {
+	for _, args := range [][]string{
+		{"check", "rules", "--lint-fatal", "alerts.yaml"}, {"test", "rules", "testdata/alerts_test.yaml"},
+	} {
 		if out, err := exec.CommandContext(t.Context(), promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", args, err, out)
 		}

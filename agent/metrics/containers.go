@@ -53,10 +53,13 @@ func (cs containerScrape) record() {
 	if c.State == cluster.Running && cs.Worker.Fenced(c.ID) {
 		state = cluster.Fenced
 	}
-	cs.emit(metric{"container_state", containerLabels + " state desired", "The container's state and its desired state; always 1."},
+	cs.emit(metric{
+		"container_state", containerLabels + " state desired", "The container's state and its desired state; always 1.",
+	},
 		1, append(cs.labels, string(state), string(c.Desired))...)
 	if cs.replayed {
-		cs.value("container_restarts_total", "Restarts after a fault or by the restart policy, on any host.", float64(c.Restarted))
+		cs.value("container_restarts_total", "Restarts after a fault or by the restart policy, on any host.",
+			float64(c.Restarted))
 	}
 	limit := func(name, help string, value float64) {
 		if value > 0 {
@@ -71,7 +74,8 @@ func (cs containerScrape) record() {
 
 func (cs containerScrape) hits(hits map[string]monitor.Hits) {
 	// The cgroup's own counter would be lost when the OOM killer ends the whole container.
-	cs.value("container_oom_kills_total", "Processes that were killed for lack of memory.", float64(hits[runtime.BeanOOM].Failures))
+	cs.value("container_oom_kills_total", "Processes that were killed for lack of memory.",
+		float64(hits[runtime.BeanOOM].Failures))
 	for resource, h := range hits {
 		cs.emit(metric{"container_limit_events_total", containerLabels + " resource", "Events of the type limit.hit."},
 			float64(h.Events), append(cs.labels, resource)...)
@@ -88,17 +92,20 @@ func (cs containerScrape) usage(u monitor.Sample) {
 	cs.value("container_network_sent_bytes_total", "Bytes sent on all network interfaces.", float64(u.Sent))
 	if u.Disk != nil {
 		cs.value("container_disk_used_bytes", "Used space of the private layer.", float64(u.Disk.Used))
-		cs.value("container_disk_available_bytes", "Space that the container can still use in its private layer.", float64(u.Disk.Available))
+		cs.value("container_disk_available_bytes", "Space that the container can still use in its private layer.",
+			float64(u.Disk.Available))
 	}
 }
 
 func (cs containerScrape) standby() {
 	ha := cs.c.HA
 	cs.value("container_rpo_seconds", "The RPO of a highly available container.", cs.c.RPO().Seconds())
-	cs.value("container_standby_ready", "Whether a standby with a complete copy within the maximum lag is on a host that could take over.",
+	cs.value("container_standby_ready",
+		"Whether a standby with a complete copy within the maximum lag is on a host that could take over.",
 		oneIf(ha.Ready && !ha.Stale && cs.Peers.Follows(ha.Standby)))
 	if lag, known := cs.Worker.Lag(cs.c); known {
-		cs.value("container_replication_lag_seconds", "The age of the oldest write that the standby may lack.", lag.Seconds())
+		cs.value("container_replication_lag_seconds", "The age of the oldest write that the standby may lack.",
+			lag.Seconds())
 	}
 }
 
@@ -119,7 +126,9 @@ func (s *scrape) wholeCluster() {
 	if !s.leads {
 		return
 	}
-	states := map[cluster.ContainerState]float64{cluster.Running: 0, cluster.Stopped: 0, cluster.Failed: 0, cluster.Unknown: 0}
+	states := map[cluster.ContainerState]float64{
+		cluster.Running: 0, cluster.Stopped: 0, cluster.Failed: 0, cluster.Unknown: 0,
+	}
 	var waiting float64
 	for _, c := range s.state.Containers() {
 		if !c.InTrash() {
@@ -128,7 +137,9 @@ func (s *scrape) wholeCluster() {
 		}
 	}
 	for state, n := range states {
-		s.emit(metric{"cluster_containers", "state", "Containers of the whole cluster; only the leader reports it."}, n, string(state))
+		s.emit(metric{"cluster_containers", "state", "Containers of the whole cluster; only the leader reports it."}, n,
+			string(state))
 	}
-	s.emit(metric{"cluster_containers_waiting", "", "Containers that wait for capacity; only the leader reports it."}, waiting)
+	s.emit(metric{"cluster_containers_waiting", "", "Containers that wait for capacity; only the leader reports it."},
+		waiting)
 }

@@ -39,7 +39,8 @@ type Worker struct {
 	Samples func() map[int]monitor.Sample
 	Hits    func() map[int]map[string]monitor.Hits
 	Lag     func(*cluster.Container) (lag time.Duration, known bool)
-	Observe func(*cluster.Container) (cluster.ContainerState, string) // the state that it cannot report without a leader
+	// the state that it cannot report without a leader
+	Observe func(*cluster.Container) (cluster.ContainerState, string)
 	Fenced  func(id int) bool
 }
 
@@ -61,7 +62,8 @@ func (e *Exporter) Text() string {
 
 func (e *Exporter) registry(tokenExpiry time.Time) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector{e, tokenExpiry})
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+		collector{e, tokenExpiry})
 	return r
 }
 

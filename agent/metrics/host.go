@@ -27,7 +27,10 @@ func (s *scrape) host() {
 		cluster.Resources
 	}{
 		{"capacity", "that the host has for containers.", h.Capacity},
-		{"allocatable", "that containers may reserve, with overcommit and without the host's reserve.", s.state.Policy().Offer(h)},
+		{
+			"allocatable", "that containers may reserve, with overcommit and without the host's reserve.",
+			s.state.Policy().Offer(h),
+		},
 		{"reserved", "that containers, standbys and incoming migrations reserve.", s.state.Reserved(h.Name)},
 	} {
 		s.emit(metric{"host_cpu_" + amount.name + "_cores", "", "CPUs " + amount.help}, float64(amount.MilliCPU)/1000)
@@ -42,8 +45,12 @@ func (s *scrape) peers() {
 		if h.Name == s.Host {
 			continue
 		}
-		s.emit(metric{"peer_up", "peer address", "Whether this host sees another host as up."}, oneIf(s.Peers.Alive(h.Name)), h.Name, h.Address)
-		s.emit(metric{"peer_expected_up", "peer", "Whether another host should be up; 0 while it is parked, parking, waking or leaving."},
+		s.emit(metric{"peer_up", "peer address", "Whether this host sees another host as up."},
+			oneIf(s.Peers.Alive(h.Name)), h.Name, h.Address)
+		s.emit(metric{
+			"peer_expected_up", "peer",
+			"Whether another host should be up; 0 while it is parked, parking, waking or leaving.",
+		},
 			oneIf(h.State.Awake()), h.Name)
 	}
 }
@@ -60,15 +67,19 @@ func (s *scrape) raft() {
 	s.emit(metric{"raft_is_leader", "", "Whether the host is the leader."}, oneIf(s.leads))
 	s.emit(metric{"raft_is_voter", "", "Whether the host is a voter."}, votes)
 	s.emit(metric{"raft_term", "", "The host's raft term, which grows with every election."}, float64(p.Term))
-	s.emit(metric{"raft_commit_index", "", "The last log entry that the host knows to be committed."}, float64(p.Committed))
+	s.emit(metric{"raft_commit_index", "", "The last log entry that the host knows to be committed."},
+		float64(p.Committed))
 	s.emit(metric{"raft_applied_index", "", "The last log entry that the host has applied."}, float64(p.Applied))
 	s.emit(metric{"raft_voters", "", "Voters of the cluster, as this host sees them."}, voters)
 	s.emit(metric{"raft_voters_up", "", "Voters that are up and follow the log, as this host sees them."}, following)
-	s.emit(metric{"raft_quorum_size", "", "Voters that a quorum needs, as this host sees them."}, float64(int(voters)/2+1))
+	s.emit(metric{"raft_quorum_size", "", "Voters that a quorum needs, as this host sees them."},
+		float64(int(voters)/2+1))
 }
 
 func (s *scrape) expiries(token time.Time) {
-	certificate := metric{"certificate_expiry_timestamp_seconds", "certificate", "When a certificate that the host uses expires."}
+	certificate := metric{
+		"certificate_expiry_timestamp_seconds", "certificate", "When a certificate that the host uses expires.",
+	}
 	_, expires := s.Peers.Credentials.Validity()
 	s.emit(certificate, float64(expires.Unix()), "host")
 	if settings := s.state.Settings(); settings != nil {
@@ -79,7 +90,8 @@ func (s *scrape) expiries(token time.Time) {
 		}
 	}
 	if !token.IsZero() {
-		s.emit(metric{"scrape_token_expiry_timestamp_seconds", "", "When the API token of this scrape expires."}, float64(token.Unix()))
+		s.emit(metric{"scrape_token_expiry_timestamp_seconds", "", "When the API token of this scrape expires."},
+			float64(token.Unix()))
 	}
 }
 
@@ -95,7 +107,9 @@ func (s *scrape) totals() {
 	downtime := metric{"migration_downtime_seconds", "mode", "Downtime of the migrations to this host."}
 	for i, mode := range cluster.Modes() {
 		m := totals.Migrations[i]
-		for result, n := range map[string]uint64{"done": m.Done, "restarted": m.Restarted, "refused": m.Refused, "failed": m.Failed} {
+		for result, n := range map[string]uint64{
+			"done": m.Done, "restarted": m.Restarted, "refused": m.Refused, "failed": m.Failed,
+		} {
 			s.emit(finished, float64(n), mode, result)
 		}
 		count, buckets := uint64(0), map[float64]uint64{}

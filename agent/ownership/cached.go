@@ -79,7 +79,8 @@ func (g *Guard) replaceCached(by cluster.Stamp) error {
 }
 
 func (g *Guard) orphanCached(r cluster.OwnerRecord, why string) error {
-	if err := g.OrphanImage(r, "a migration left it; "+why, g.Store.cachedImage(r.Container), runtime.LayerImage); err != nil {
+	if err := g.OrphanImage(r, "a migration left it; "+why, g.Store.cachedImage(r.Container),
+		runtime.LayerImage); err != nil {
 		return err
 	}
 	return g.Store.forgetCached(r.Container)

@@ -59,12 +59,15 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 }
 
 func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, why cluster.Ruling) error {
-	o := cluster.Orphan{Record: r, Reason: why.Reason, FailedOver: why.FailedOver, Suspended: exists(g.Engine.MemoryDir(r.Container))}
+	o := cluster.Orphan{
+		Record: r, Reason: why.Reason, FailedOver: why.FailedOver, Suspended: exists(g.Engine.MemoryDir(r.Container)),
+	}
 	id, err := g.Store.addOrphan(o, func(to string) error { return g.Engine.MoveOut(ctx, r.Container, to) })
 	if err != nil {
 		return err
 	}
-	g.Log.Warn("kept the data of a container as an orphan", "container", r.Container, "orphan", id, "reason", why.Reason)
+	g.Log.Warn("kept the data of a container as an orphan", "container", r.Container, "orphan", id, "reason",
+		why.Reason)
 	g.OrphansChanged()
 	return g.Removed(r.Container)
 }
@@ -103,7 +106,8 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 
 // disposeVolume applies a ruling. It sets rest to the slow part of a deletion.
 func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest *func() error) error {
-	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation || now.Version != r.Version || !exists(g.Store.volumeDir(r.Volume)) {
+	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation ||
+		now.Version != r.Version || !exists(g.Store.volumeDir(r.Volume)) {
 		return err // an adoption or a takeover replaced it after the leader was asked
 	}
 	switch ruling.Disposition {

@@ -25,7 +25,11 @@ func takeOver(h *agenttest.Host, id int) {
 		if c := st.State().Container(id); c.HA.CopyLost { // the standby has noticed that it has no copy
 			_, _ = st.Commit(h.T.Context(), state.AssignStandby{ID: id, Serial: c.HA.Serial})
 		}
-		_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, Labels: map[string]string{"to": h.Config.Name}, Values: cluster.Values{"rpo": cluster.Millis(rpo)}})
+		_, err := st.Commit(h.T.Context(),
+			state.SetContainer{
+				ID: id, Labels: map[string]string{"to": h.Config.Name},
+				Values: cluster.Values{"rpo": cluster.Millis(rpo)},
+			})
 		for step := 0; err == nil && step < 4; step++ {
 			s := st.State()
 			c := s.Container(id)
@@ -35,18 +39,24 @@ func takeOver(h *agenttest.Host, id int) {
 				record, volume := s.ContainerRecord(&moved), s.VolumeRecord(s.Volume(c.Mounts[0].Volume))
 				volume.Generation++
 				owners := ownership.Store{Dir: h.Engine.Dir}
-				agenttest.Must(h.T, errors.Join(owners.Write(record), owners.Write(volume), h.Engine.CreateData(runtime.Spec{ID: id, Mounts: spec.Mounts(c)})))
+				agenttest.Must(h.T, errors.Join(owners.Write(record), owners.Write(volume),
+					h.Engine.CreateData(runtime.Spec{ID: id, Mounts: spec.Mounts(c)})))
 			}
 			_, err = st.Commit(h.T.Context(), []state.Command{
 				state.AssignStandby{ID: id, Host: h.Config.Name, Serial: c.HA.Serial},
-				state.ReportStandby{ID: id, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()},
+				state.ReportStandby{
+					ID: id, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(),
+				},
 				state.BeginFailover{ID: id, Host: c.Host, Generation: c.Generation, Forced: true},
 				state.CommitFailover{ID: id, Host: h.Config.Name, Attempt: c.HA.Attempts, At: time.Now()},
 			}[step])
 		}
 		return err
 	})
-	_, err := st.Commit(h.T.Context(), state.SetContainer{ID: id, Labels: map[string]string{"to": ""}, Values: cluster.Values{"rpo": cluster.Millis(off)}})
+	_, err := st.Commit(h.T.Context(),
+		state.SetContainer{
+			ID: id, Labels: map[string]string{"to": ""}, Values: cluster.Values{"rpo": cluster.Millis(off)},
+		})
 	agenttest.Must(h.T, err)
 }
 
@@ -78,12 +88,14 @@ func TestReturningHostKeepsItsOldCopy(t *testing.T) {
 		return err
 	})
 	for _, o := range kept {
-		if left := time.Until(o.Expires); !strings.Contains(o.Reason, "failed over to host1") || left < 23*time.Hour || left > 25*time.Hour {
+		if left := time.Until(o.Expires); !strings.Contains(o.Reason, "failed over to host1") || left < 23*time.Hour ||
+			left > 25*time.Hour {
 			t.Errorf("orphan %s has the reason %q and expires in %v", o.ID, o.Reason, left)
 		}
 	}
 	sweeper := returns.Node().Orphans
-	if seeds, err := sweeper.Guard.Seeds(ctx, sweeper.Store.State().Container(web.ID)); err != nil || len(seeds) != 2 || !strings.Contains(seeds[""], "/web-") {
+	if seeds, err := sweeper.Guard.Seeds(ctx, sweeper.Store.State().Container(web.ID)); err != nil || len(seeds) != 2 ||
+		!strings.Contains(seeds[""], "/web-") {
 		t.Errorf("the seeds are %v: %v", seeds, err)
 	}
 	i := slices.IndexFunc(kept, func(o api.Orphan) bool { return o.Name == "web" })

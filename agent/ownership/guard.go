@@ -87,7 +87,8 @@ type MissingError struct {
 func (e *MissingError) Error() string {
 	if e.Failover != "" {
 		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, "+
-			"or use the standby's copy with 'vzcluster failover %s' (%s)", e.What, e.Host, e.Path, e.Failover, cluster.UnsyncedLost)
+			"or use the standby's copy with 'vzcluster failover %s' (%s)", e.What, e.Host, e.Path, e.Failover,
+			cluster.UnsyncedLost)
 	}
 	return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it or restore it, "+
 		"or look for it with 'vzcluster orphan ls'", e.What, e.Host, e.Path)
@@ -126,7 +127,8 @@ func (g *Guard) check(c *cluster.Container, need Need) error {
 		}
 	}
 	for _, v := range volumesOf(s, c) {
-		if !v.HasData || need != Everything && (need != Migrating || !slices.Contains(s.MigratingVolumes(c), v.Source)) {
+		if !v.HasData || need != Everything &&
+			(need != Migrating || !slices.Contains(s.MigratingVolumes(c), v.Source)) {
 			continue
 		}
 		path, err := g.Engine.MissingVolume(v.Source)
@@ -168,7 +170,8 @@ func volumesOf(s *state.State, c *cluster.Container) (all []*cluster.Volume) {
 }
 
 // Prepare makes a container of this host ready for an operation. It moves other data under the same CTID away, returns
-// a *MissingError if needed data is absent or an *OutdatedError if it is old, and writes the records of a layer and volumes that do not exist yet.
+// a *MissingError if needed data is absent or an *OutdatedError if it is old, and writes the records of a layer and
+// volumes that do not exist yet.
 func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) error {
 	defer g.lock(c.ID)()
 	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
@@ -180,7 +183,8 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	switch {
 	case err != nil || !present || r.Same(want):
 	case r.Cluster == "" && need == Nothing:
-		err = g.orphanContainer(ctx, r, cluster.Ruling{Reason: "it has no ownership record, and its container was given a new layer"})
+		err = g.orphanContainer(ctx, r,
+			cluster.Ruling{Reason: "it has no ownership record, and its container was given a new layer"})
 	default:
 		err = g.dispose(ctx, c.ID)
 	}
@@ -324,7 +328,9 @@ func replaces(source, old cluster.Stamp) bool {
 	return old.SupersededBy(source) && (aborted || source.Covers(old))
 }
 
-var reasonMigration = cluster.Ruling{Reason: "an incoming migration needed its directory, and it is not an older copy of the migrated data"}
+var reasonMigration = cluster.Ruling{
+	Reason: "an incoming migration needed its directory, and it is not an older copy of the migrated data",
+}
 
 // PrepareTarget must be called on the target of a migration before it overwrites or deletes a container's directory or
 // cached layer. These become orphans unless the source's copy covers them. It also works while the source is down, for
@@ -337,7 +343,8 @@ func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container) error {
 	s := g.Cluster.State()
 	source := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
-	present = present && !(r.Incoming && r.SupersededBy(source)) && s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData
+	present = present && !(r.Incoming && r.SupersededBy(source)) &&
+		s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData
 	if err != nil || !present && !exists(g.Store.cachedImage(c.ID)) {
 		return err
 	}

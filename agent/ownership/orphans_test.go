@@ -30,7 +30,8 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 	status, err := comes.Join(ctx, api.JoinRequest{Address: stays.Config.Advertise, Token: stays.JoinToken(time.Hour)})
 	agenttest.Must(t, err)
 	if status.Hosts[1].Orphans != 2 || comes.Engine.Runs(old.ID) {
-		t.Errorf("after the join: %d orphans, container running: %v", status.Hosts[1].Orphans, comes.Engine.Runs(old.ID))
+		t.Errorf("after the join: %d orphans, container running: %v", status.Hosts[1].Orphans,
+			comes.Engine.Runs(old.ID))
 	}
 	orphan := stays.WantOrphans("web", "web-data")[0]
 	_, err = stays.TemplateGC(ctx, api.CollectRequest{})
@@ -114,7 +115,8 @@ func TestRemovedHostReturnsWithItsData(t *testing.T) {
 		return err
 	})
 	l.RemoveDeadHost(stays, dead)
-	_, err := stays.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: old.Limits, Mounts: old.Mounts}})
+	_, err := stays.Create(ctx,
+		api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: old.Limits, Mounts: old.Mounts}})
 	agenttest.WantError(t, err, api.CodeConflict, "the data of volume db-data was lost with host host2")
 
 	dead.Start()

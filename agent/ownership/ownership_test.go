@@ -33,7 +33,8 @@ func TestRolledBackStateDeletesNothing(t *testing.T) {
 	h.Act("asleep", "suspend", api.ActionRequest{})
 	old := h.RunWithData("web")
 	h.Stop()
-	agenttest.Must(t, errors.Join(os.RemoveAll(h.DataPath("raft")), exec.Command("cp", "-a", backup, h.DataPath("raft")).Run()))
+	agenttest.Must(t, errors.Join(os.RemoveAll(h.DataPath("raft")),
+		exec.Command("cp", "-a", backup, h.DataPath("raft")).Run()))
 	agenttest.Must(t, os.RemoveAll(filepath.Join(h.Config.RunDir, "containers"))) // the host reboots
 	h.Start()
 	h.RunRecovery() // the only voter does not lead with a log that went back
@@ -49,7 +50,8 @@ func TestRolledBackStateDeletesNothing(t *testing.T) {
 	adoption, err := h.AdoptOrphan(t.Context(), orphan.Host, orphan.ID, cluster.AdoptOptions{})
 	agenttest.Must(t, err)
 	c := adoption.Container
-	if c.ID != old.ID || c.UIDBase != old.UIDBase || !slices.Equal(c.Addresses, old.Addresses) || len(adoption.Notes) > 0 {
+	if c.ID != old.ID || c.UIDBase != old.UIDBase || !slices.Equal(c.Addresses, old.Addresses) ||
+		len(adoption.Notes) > 0 {
 		t.Errorf("adopted as %+v with the notes %q", c, adoption.Notes)
 	}
 	h.WantData(c, "web")
@@ -92,7 +94,9 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 	c := h.RunWithData("web")
 	layer, volume := h.DataDirs(&c)[0], h.DataDirs(&c)[1]
 	aside := filepath.Join(h.Engine.Dir, "aside")
-	for _, path := range []string{filepath.Dir(layer), layer, volume, filepath.Join(filepath.Dir(layer), "owner.json")} {
+	for _, path := range []string{
+		filepath.Dir(layer), layer, volume, filepath.Join(filepath.Dir(layer), "owner.json"),
+	} {
 		h.Act("web", "stop", api.ActionRequest{})
 		agenttest.Must(t, os.Rename(path, aside))
 		_, err := h.Action(ctx, "web", "start", api.ActionRequest{})
@@ -173,12 +177,16 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 		})
 	}
 	wants := api.CreateRequest{
-		Spec: cluster.Spec{Name: "db", Template: first.Template, Limits: first.Limits, Addresses: []string{"none"}, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}, Host: hosts[1].Config.Name,
+		Spec: cluster.Spec{
+			Name: "db", Template: first.Template, Limits: first.Limits, Addresses: []string{"none"},
+			Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		}, Host: hosts[1].Config.Name,
 	}
 	db, err := hosts[0].Create(ctx, wants)
 	agenttest.Must(t, err)
 	gone(hosts[0])
-	_, err = hosts[0].Action(ctx, "db", "start", api.ActionRequest{}) // creates the volume's files and their ownership record
+	// creates the volume's files and their ownership record
+	_, err = hosts[0].Action(ctx, "db", "start", api.ActionRequest{})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "the volume's files", func() error {
 		_, err := os.Stat(volumeDir(hosts[1]))
@@ -208,10 +216,12 @@ func TestRestoredOwnerFailsOverToTheNewerStandby(t *testing.T) {
 		r.Sync("new")
 		r.Owner.Act("web", "stop", api.ActionRequest{})
 		r.Owner.PowerOff()
-		agenttest.Must(t, errors.Join(os.RemoveAll(filepath.Join(dir, part)), os.CopyFS(filepath.Join(dir, part), os.DirFS(backup))))
+		agenttest.Must(t, errors.Join(os.RemoveAll(filepath.Join(dir, part)),
+			os.CopyFS(filepath.Join(dir, part), os.DirFS(backup))))
 		r.Owner.Start()
 		starts := r.Owner.Engine.StartCount()
-		r.Standby.WaitForHA("web", "the sync is refused", func(ha api.HA) bool { return strings.Contains(ha.Error, "older than its standby") })
+		r.Standby.WaitForHA("web", "the sync is refused",
+			func(ha api.HA) bool { return strings.Contains(ha.Error, "older than its standby") })
 		_, _ = r.Standby.Action(t.Context(), "web", "start", api.ActionRequest{})
 		if r = r.WaitForTakeover(); r.Standby.Engine.StartCount() != starts {
 			t.Error("it ran on the restored disks")
@@ -234,7 +244,8 @@ func TestRestoredVolumeIsNoticedWithoutTheStandby(t *testing.T) {
 	})
 	r.Owner.Act("web", "stop", api.ActionRequest{})
 	for _, h := range hosts { // so that the standby is not replaced
-		_, err := l.Leader().Node().Store.Commit(t.Context(), state.SetHostState{Name: h.Config.Name, State: cluster.HostCordoned})
+		_, err := l.Leader().Node().Store.Commit(t.Context(),
+			state.SetHostState{Name: h.Config.Name, State: cluster.HostCordoned})
 		agenttest.Must(t, err)
 	}
 	r.Standby.Stop()

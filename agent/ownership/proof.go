@@ -10,16 +10,16 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// ErrAwaitsProof means that a copy stays where it is, because its owner has not proven that it has a newer one. The caller
-// tries again later.
+// ErrAwaitsProof means that a copy stays where it is, because its owner has not proven that it has a newer one. The
+// caller tries again later.
 var ErrAwaitsProof = errors.New("its owner has not proven that it has a newer copy")
 
 // ProofRetry is the time after which a caller tries again after ErrAwaitsProof.
 const ProofRetry = 3 * time.Second
 
-// Rule decides whether copies that this host has may be deleted, and returns one ruling for each. It asks the leader who
-// owns them, and then the owner for the version that it has. Every deletion that no user has asked for follows such a
-// ruling.
+// Rule decides whether copies that this host has may be deleted, and returns one ruling for each. It asks the leader
+// who owns them, and then the owner for the version that it has. Every deletion that no user has asked for follows such
+// a ruling.
 func (g *Guard) Rule(ctx context.Context, copies ...cluster.Stamp) ([]cluster.Ruling, error) {
 	rulings, err := g.Cluster.Judge(ctx, copies)
 	if err != nil {
@@ -78,12 +78,13 @@ type OutdatedError struct {
 func (e *OutdatedError) Error() string {
 	c := e.Container
 	return fmt.Sprintf("the disks of %s on %s are older than its standby on %s, as after a restore from a backup; "+
-		"use the standby's copy with 'vzcluster failover %s', or keep these disks with 'vzcluster set %[4]s --ha=false' and 'vzcluster start %[4]s'",
+		"use the standby's copy with 'vzcluster failover %s', or keep these disks with 'vzcluster set %[4]s "+
+		"--ha=false' and 'vzcluster start %[4]s'",
 		c.Ref(), c.Host, c.HA.Standby, c.Key())
 }
 
-// open begins a branch for each disk that this agent has not used yet. It returns an *OutdatedError instead if the standby
-// has a newer copy of such a disk. If the standby does not answer, the version that it last confirmed decides.
+// open begins a branch for each disk that this agent has not used yet. It returns an *OutdatedError instead if the
+// standby has a newer copy of such a disk. If the standby does not answer, the version that it last confirmed decides.
 func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
 	var unknown []cluster.Stamp
 	for _, disk := range disksOf(g.Cluster.State(), c) {

@@ -16,7 +16,9 @@ var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}
 
 // InstallLayer renames the image of a standby copy to the layer of a container that has failed over to this host. Call
 // SetAside first. Other data under the CTID becomes an orphan, unless an interrupted migration has left it.
-func (g *Guard) InstallLayer(ctx context.Context, c *cluster.Container, version cluster.Version, from, to string) error {
+func (g *Guard) InstallLayer(
+	ctx context.Context, c *cluster.Container, version cluster.Version, from, to string,
+) error {
 	defer g.lock(c.ID)()
 	want := g.Cluster.State().ContainerRecord(c)
 	want.Version = version
@@ -55,7 +57,8 @@ func (g *Guard) InstallVolume(c *cluster.Container, source string, version clust
 	shares := func(o *cluster.Container) bool { return o.ID != c.ID && slices.Contains(o.ReplicatedVolumes(), source) }
 	switch {
 	case err != nil || !exists(to):
-	case r.Same(want.Stamp) && !r.Incoming && r.Generation+1 >= v.Generation && slices.ContainsFunc(s.On(g.Host), shares):
+	case r.Same(want.Stamp) && !r.Incoming && r.Generation+1 >= v.Generation &&
+		slices.ContainsFunc(s.On(g.Host), shares):
 		return nil
 	case r.SupersededBy(want.Stamp) && (r.Incoming || want.Covers(r.Stamp)):
 		err = os.Remove(to) // cached for a migration, or left by one
@@ -71,7 +74,8 @@ func (g *Guard) InstallVolume(c *cluster.Container, source string, version clust
 	return moveImage(from, to)
 }
 
-// OrphanImage makes an orphan of an image of a standby copy or a cached one. Name is the file name that such an image has when in use.
+// OrphanImage makes an orphan of an image of a standby copy or a cached one. Name is the file name that such an image
+// has when in use.
 func (g *Guard) OrphanImage(r cluster.OwnerRecord, reason, image, name string) error {
 	id, err := g.Store.addOrphan(cluster.Orphan{Record: r, Reason: reason}, func(to string) error {
 		return moveImage(image, filepath.Join(to, name))

@@ -113,7 +113,8 @@ func (s Store) rewrite(r cluster.OwnerRecord) error {
 // hasContainer reports whether a container's directory holds anything but a record that was never finished.
 func (s Store) hasContainer(id int) (bool, error) {
 	entries, err := readDir(s.containerDir(id))
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !atomicfile.IsTemp(e.Name(), recordFile) }), err
+	return slices.ContainsFunc(entries,
+		func(e fs.DirEntry) bool { return !atomicfile.IsTemp(e.Name(), recordFile) }), err
 }
 
 // Containers returns the CTIDs that have a directory.

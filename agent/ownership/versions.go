@@ -18,8 +18,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// versionFile lies beside the image of a layer or volume, so that a backup of the directory has both. It is one sector and
-// is overwritten in place, which also works on a full disk.
+// versionFile lies beside the image of a layer or volume, so that a backup of the directory has both. It is one sector
+// and is overwritten in place, which also works on a full disk.
 const (
 	versionFile = "version"
 	versionSize = 512
@@ -86,8 +86,8 @@ func (b *branches) isOpen(s Store, st cluster.Stamp) bool {
 	return st.Version != "" && st.Version == branch.written
 }
 
-// advance begins a branch unless the disk has an open one, or else counts one sync if count reports true. It returns the
-// version that is known to be stored. A disk without a directory has none.
+// advance begins a branch unless the disk has an open one, or else counts one sync if count reports true. It returns
+// the version that is known to be stored. A disk without a directory has none.
 func (b *branches) advance(s Store, of cluster.Stamp, count func() bool) (cluster.Version, error) {
 	branch := b.lock(s, of)
 	defer branch.Unlock()

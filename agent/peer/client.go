@@ -72,7 +72,9 @@ type Client struct {
 
 // NewClient returns a client that authenticates with creds.
 func NewClient(creds *trust.Credentials, log *slog.Logger) *Client {
-	p := &Client{RunID: rand.Text(), Credentials: creds, Links: &Links{creds: creds, open: map[*net.TCPConn]*link{}}, log: log}
+	p := &Client{
+		RunID: rand.Text(), Credentials: creds, Links: &Links{creds: creds, open: map[*net.TCPConn]*link{}}, log: log,
+	}
 	p.Transport = &http.Transport{
 		MaxIdleConnsPerHost: 32, // a handshake costs more than most requests
 		IdleConnTimeout:     time.Minute,
@@ -94,7 +96,9 @@ func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Con
 	return p.dial(ctx, name, address, proto, &p.handshakes, DialTimeout)
 }
 
-func (p *Client) dial(ctx context.Context, name, address, proto string, gate *handshakeGate, timeout time.Duration) (net.Conn, error) {
+func (p *Client) dial(
+	ctx context.Context, name, address, proto string, gate *handshakeGate, timeout time.Duration,
+) (net.Conn, error) {
 	if address == "" {
 		return nil, fmt.Errorf("host %q %w: its address is unknown", name, ErrDial)
 	}
@@ -147,7 +151,9 @@ func (p *Client) Call(ctx context.Context, host string, route api.Route, in, out
 }
 
 // Do sends a request to a host and returns its successful response. Its errors are those of Call.
-func (p *Client) Do(ctx context.Context, host string, route api.Route, header http.Header, body io.Reader) (*http.Response, error) {
+func (p *Client) Do(
+	ctx context.Context, host string, route api.Route, header http.Header, body io.Reader,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, route.Method(), "https://"+host+route.Path(), body)
 	if err != nil {
 		return nil, err

@@ -151,7 +151,8 @@ func (f *Finder) Greet(ctx context.Context, address string) (name string, err er
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	name, key, _ := Identity(conn)
 	if name == f.peers.Credentials.Name {
-		return name, api.Errorf(api.CodeUsage, "use the address of another host", "%s is an address of this host", address)
+		return name, api.Errorf(api.CodeUsage, "use the address of another host", "%s is an address of this host",
+			address)
 	}
 	reply, err := f.exchange(conn)
 	if err != nil {
@@ -169,7 +170,8 @@ func (f *Finder) greeting() greeting { return greeting{f.peers.Book.self, f.peer
 // exchange sends this host's greeting over conn and reads the response.
 func (f *Finder) exchange(conn net.Conn) (reply greeting, err error) {
 	raw, _ := json.Marshal(f.greeting()) // plain values always marshal
-	req, err := http.NewRequest(api.RoutePeerAddresses.Method(), "https://peer"+api.RoutePeerAddresses.Path(), bytes.NewReader(raw))
+	req, err := http.NewRequest(api.RoutePeerAddresses.Method(), "https://peer"+api.RoutePeerAddresses.Path(),
+		bytes.NewReader(raw))
 	if err == nil {
 		err = req.Write(conn)
 	}
@@ -203,7 +205,8 @@ func (f *Finder) receive(name, key string, g greeting) {
 	}
 	for _, c := range g.Others {
 		found := f.greeted[c.Name] && f.peers.Alive(c.Name)
-		if !found && c.Name != f.peers.Credentials.Name && c.Address != f.peers.Book.Locate(c.Name, s.Host(c.Name)).Address {
+		if !found && c.Name != f.peers.Credentials.Name &&
+			c.Address != f.peers.Book.Locate(c.Name, s.Host(c.Name)).Address {
 			f.hints[c.Address] = true
 		}
 	}
@@ -233,7 +236,8 @@ func (f *Finder) Handlers() rpc.Handlers {
 	return rpc.Handlers{api.RoutePeerAddresses: rpc.WithBody(func(r *http.Request, g greeting) (any, error) {
 		name, key, _ := Caller(r)
 		if name == f.peers.Credentials.Name || f.peers.Credentials.Judge(r.TLS.PeerCertificates) < trust.Newcomer {
-			return nil, api.Errorf(api.CodeDenied, "check with 'vzcluster host ls' there whether it was removed", "%s does not know %s as a host of its cluster", f.peers.Credentials.Name, name)
+			return nil, api.Errorf(api.CodeDenied, "check with 'vzcluster host ls' there whether it was removed",
+				"%s does not know %s as a host of its cluster", f.peers.Credentials.Name, name)
 		}
 		f.receive(name, key, g)
 		return f.greeting(), nil

@@ -34,7 +34,9 @@ func watchConn(conn net.Conn, timeout time.Duration) error {
 			time.Sleep(interval)
 			var info *unix.TCPInfo
 			var infoErr error
-			err := raw.Control(func(fd uintptr) { info, infoErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+			err := raw.Control(func(fd uintptr) {
+				info, infoErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			})
 			if err != nil || infoErr != nil {
 				return // the connection is closed
 			}
@@ -64,7 +66,8 @@ func SetUserTimeout(conn net.Conn) error {
 		return fmt.Errorf("failed to set up the migration stream: %w", err)
 	}
 	ctlErr := raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadPeerTimeout/time.Millisecond))
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT,
+			int(deadPeerTimeout/time.Millisecond))
 	})
 	if err = errors.Join(os.NewSyscallError("setsockopt", err), ctlErr); err != nil {
 		return fmt.Errorf("failed to set up the migration stream: %w", err)

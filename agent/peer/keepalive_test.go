@@ -35,7 +35,8 @@ func cutOff(t *testing.T, c *net.TCPConn) {
 	must(t, err)
 	drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
 	must(t, raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+			&unix.SockFprog{Len: 1, Filter: &drop})
 	}))
 	must(t, err)
 }

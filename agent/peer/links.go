@@ -50,7 +50,8 @@ func (l *Links) forgetClosed() {
 	l.limit = 2*len(l.open) + 16
 }
 
-// CloseRemoved closes the connections of the hosts that are no longer trusted. It discards what they have not been sent yet.
+// CloseRemoved closes the connections of the hosts that are no longer trusted. It discards what they have not been sent
+// yet.
 func (l *Links) CloseRemoved() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -91,7 +91,8 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 	if proto == "" {
 		proto = ProtoHTTP
 	}
-	if epoch, stated := trust.EpochOf(conn.ConnectionState().ServerName); stated && epoch != s.Epoch && proto != ProtoEpoch {
+	if epoch, stated := trust.EpochOf(conn.ConnectionState().ServerName); stated && epoch != s.Epoch &&
+		proto != ProtoEpoch {
 		s.log.Debug("refused a host of another cluster epoch", "from", raw.RemoteAddr())
 		conn.Close()
 		return

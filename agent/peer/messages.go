@@ -41,7 +41,8 @@ type HookRequest struct {
 	Boot string `json:"boot"` // boot ID when the host's maintenance started; another ID means the hook has run
 }
 
-// FlowCount holds the number of open TCP connections through NAT that depend on a host, and how long that host waits for them.
+// FlowCount holds the number of open TCP connections through NAT that depend on a host, and how long that host waits
+// for them.
 type FlowCount struct {
 	Open        int     `json:"open"`
 	WaitSeconds float64 `json:"wait_seconds"`

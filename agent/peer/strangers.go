@@ -15,8 +15,8 @@ import (
 const MaxHeaderBytes = 4 << 10
 
 // strangerLimits applies to connections on the agent's port until their peers authenticate. The process grows by two to
-// three times the memory in use. MaxBytes covers a handshake, the headers, and the TLS record that follows them. A joining
-// host has to wait for a commit within the lifetime.
+// three times the memory in use. MaxBytes covers a handshake, the headers, and the TLS record that follows them. A
+// joining host has to wait for a commit within the lifetime.
 func strangerLimits() connlimit.Limits {
 	// What follows an ordinary handshake may be short HTTP headers, whose map takes many times their size.
 	cost := func(received int) int { return 48<<10 + 40*min(max(0, received-2<<10), 2*MaxHeaderBytes) }

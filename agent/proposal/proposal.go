@@ -32,8 +32,8 @@ type Proposal struct {
 	runtime.Attachment
 }
 
-// Init proposes the LAN if the request or the configuration names addresses in it, and otherwise NAT on a private subnet
-// that the host does not use.
+// Init proposes the LAN if the request or the configuration names addresses in it, and otherwise NAT on a private
+// subnet that the host does not use.
 func (h Host) Init(req api.InitRequest) (Proposal, error) {
 	n := h.Config
 	if req.Pool != "" || req.NAT {
@@ -68,7 +68,8 @@ func (h Host) natPool(n config.Network) (cluster.AddressPool, error) {
 		all := privateSubnets()
 		i := slices.IndexFunc(all, func(p netip.Prefix) bool { return !h.conflict(p).IsValid() })
 		if i < 0 {
-			return cluster.AddressPool{}, api.Errorf(api.CodeConflict, "choose one with 'vzcluster init --nat --pool CIDR'",
+			return cluster.AddressPool{}, api.Errorf(api.CodeConflict,
+				"choose one with 'vzcluster init --nat --pool CIDR'",
 				"found no subnet for containers: this host has routes to all private ranges")
 		}
 		subnet = all[i]
@@ -77,7 +78,8 @@ func (h Host) natPool(n config.Network) (cluster.AddressPool, error) {
 	first := subnet.Addr().Next()
 	return cluster.AddressPool{
 		Prefix: subnet.String(), Gateway: cmp.Or(n.Gateway, first.String()),
-		First: cmp.Or(n.PoolFirst, first.Next().String()), Last: cmp.Or(n.PoolLast, config.LastAddress(subnet).String()),
+		First: cmp.Or(n.PoolFirst, first.Next().String()),
+		Last:  cmp.Or(n.PoolLast, config.LastAddress(subnet).String()),
 	}, nil
 }
 
@@ -124,7 +126,8 @@ func (h Host) lanPool(n config.Network) (cluster.AddressPool, error) {
 	if err != nil {
 		a, _ := netip.ParseAddr(cmp.Or(n.PoolFirst, n.PoolLast, n.Gateway))
 		if _, subnet = h.on(netip.PrefixFrom(a, a.BitLen())); !subnet.IsValid() {
-			return cluster.AddressPool{}, api.Errorf(api.CodeUsage, "give the subnet with --pool", "%s is in no subnet of this host", a)
+			return cluster.AddressPool{}, api.Errorf(api.CodeUsage, "give the subnet with --pool",
+				"%s is in no subnet of this host", a)
 		}
 	}
 	subnet = subnet.Masked()
@@ -165,7 +168,8 @@ func (h Host) Attach(network api.Network, uplink string) (runtime.Attachment, er
 		p, _ := netip.ParsePrefix(pool.Prefix)
 		if used := h.conflict(p); network.NAT && used.IsValid() {
 			return runtime.Attachment{}, api.Errorf(api.CodeConflict,
-				"remove that route or address, or create the cluster with 'vzcluster init --nat --pool CIDR' and another subnet",
+				"remove that route or address, or create the cluster with 'vzcluster init --nat --pool CIDR' and "+
+					"another subnet",
 				"the containers' subnet %s overlaps %s, which this host uses and could no longer reach", p, used)
 		}
 		if lan.Name == "" {
@@ -188,7 +192,8 @@ func (h Host) Attach(network api.Network, uplink string) (runtime.Attachment, er
 		return at, nil
 	case uplink == "" && lan.Name == "":
 		return at, api.Errorf(api.CodeUsage,
-			"name the interface on that LAN with --uplink, or use '--uplink none'; for a private subnet, use 'vzcluster init --nat'",
+			"name the interface on that LAN with --uplink, or use '--uplink none'; "+
+				"for a private subnet, use 'vzcluster init --nat'",
 			"this host has no address in the containers' subnet %s", subnet)
 	}
 	return h.through(cmp.Or(uplink, lan.Name))
@@ -203,9 +208,11 @@ func (h Host) through(name string) (runtime.Attachment, error) {
 		return at, api.Errorf(api.CodeUsage, "see 'ip link'", "the uplink %q is not an interface of this host", name)
 	}
 	i := h.Interfaces[index]
-	ownBridge := fmt.Sprintf("put %s into a bridge with the system's network configuration and run the command again", name)
+	ownBridge := fmt.Sprintf("put %s into a bridge with the system's network configuration and run the command again",
+		name)
 	if h.Config.Attached() {
-		ownBridge = fmt.Sprintf("put %s into a bridge with the system's network configuration, and set network.bridge instead of network.uplink", name)
+		ownBridge = fmt.Sprintf("put %s into a bridge with the system's network configuration, and set "+
+			"network.bridge instead of network.uplink", name)
 	}
 	ownBridge += "; a cluster with NAT ('vzcluster init --nat') needs no bridge"
 	switch {
@@ -218,13 +225,19 @@ func (h Host) through(name string) (runtime.Attachment, error) {
 		return at, api.Errorf(api.CodeUsage, "use "+i.Master+" instead", "the uplink %s belongs to %s", name, i.Master)
 	case i.Manager != "":
 		return at, api.Errorf(api.CodeRefused, ownBridge,
-			"cannot move %s into the bridge %s: %s manages it, so this host could lose its address", name, at.Bridge, i.Manager)
+			"cannot move %s into the bridge %s: %s manages it, so this host could lose its address", name, at.Bridge,
+			i.Manager)
 	case i.Firewall != "":
-		return at, api.Errorf(api.CodeRefused, fmt.Sprintf("add the same rules for %s next to them, also in the saved firewall configuration, and run the command again", at.Bridge),
-			"cannot move %s into the bridge %s: %s has rules for %[1]s, which would no longer match", name, at.Bridge, i.Firewall)
+		return at, api.Errorf(api.CodeRefused,
+			fmt.Sprintf("add the same rules for %s next to them, also in the saved firewall configuration, and run "+
+				"the command again", at.Bridge),
+			"cannot move %s into the bridge %s: %s has rules for %[1]s, which would no longer match", name, at.Bridge,
+			i.Firewall)
 	case i.LinkLocalPeer.IsValid():
-		return at, api.Errorf(api.CodeRefused, "close that connection, log in through another address, and run the command again",
-			"cannot move %s into the bridge %s: %s is connected to its link-local address and would be cut off", name, at.Bridge, i.LinkLocalPeer)
+		return at, api.Errorf(api.CodeRefused,
+			"close that connection, log in through another address, and run the command again",
+			"cannot move %s into the bridge %s: %s is connected to its link-local address and would be cut off", name,
+			at.Bridge, i.LinkLocalPeer)
 	}
 	return at, nil
 }

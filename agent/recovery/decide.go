@@ -70,7 +70,8 @@ func canElect(survivors []report) bool {
 	return slices.ContainsFunc(survivors, func(c report) bool {
 		votes := 0
 		for _, v := range survivors {
-			if slices.Contains(c.Log.Voters, v.Name) && v.Log.Mark.Admits(c.Log.Last) && !c.Log.Last.Before(v.Log.Last) {
+			if slices.Contains(c.Log.Voters, v.Name) && v.Log.Mark.Admits(c.Log.Last) &&
+				!c.Log.Last.Before(v.Log.Last) {
 				votes++
 			}
 		}
@@ -93,21 +94,27 @@ func newestLog(survivors []report) report {
 	return best
 }
 
-// plan decides the outcome for each host and container. The first survivor is this host, state is the result of the log of
-// source, and keep names unreachable hosts. It also returns the keys of the hosts that follow the new epoch.
-func plan(survivors []report, source report, state *state.State, keep []string) (p api.RecoverPlan, kept []string, err error) {
+// plan decides the outcome for each host and container. The first survivor is this host, state is the result of the log
+// of source, and keep names unreachable hosts. It also returns the keys of the hosts that follow the new epoch.
+func plan(
+	survivors []report, source report, state *state.State, keep []string,
+) (p api.RecoverPlan, kept []string, err error) {
 	self := survivors[0]
 	if state.Settings() == nil {
-		return p, nil, api.Errorf(api.CodeRefused, "start a host that has one, restore the raft directory from a backup, or see 'Start over without a raft log' in docs/repairs.md",
+		return p, nil, api.Errorf(api.CodeRefused,
+			"start a host that has one, restore the raft directory from a backup, or see 'Start over without a raft "+
+				"log' in docs/repairs.md",
 			"cannot recover: no reachable host has a raft log")
 	}
 	if h := state.Host(self.Name); h == nil || h.Key != self.Key {
 		return p, nil, api.Errorf(api.CodeRefused, "run 'vzcluster recover' on "+source.Name,
-			"cannot recover on %s: it is not a member according to the newest log, which %s has", self.Name, source.Name)
+			"cannot recover on %s: it is not a member according to the newest log, which %s has", self.Name,
+			source.Name)
 	}
 	for _, name := range keep {
 		if state.Host(name) == nil {
-			return p, nil, api.Errorf(api.CodeNotFound, "'vzcluster host ls' shows the hosts", "cannot keep host %q: the cluster has no such host", name)
+			return p, nil, api.Errorf(api.CodeNotFound, "'vzcluster host ls' shows the hosts",
+				"cannot keep host %q: the cluster has no such host", name)
 		}
 	}
 	p = api.RecoverPlan{
@@ -127,7 +134,8 @@ func plan(survivors []report, source report, state *state.State, keep []string) 
 	for _, h := range state.Hosts() {
 		switch _, up := reached[h.Name]; {
 		case up:
-		case slices.Contains(keep, h.Name) || h.State == cluster.HostParked: // a parked host is empty, and off on purpose
+		// A parked host is empty, and off on purpose.
+		case slices.Contains(keep, h.Name) || h.State == cluster.HostParked:
 			p.Kept = append(p.Kept, h.Name)
 		default:
 			p.Lost = append(p.Lost, h.Name)
@@ -149,7 +157,8 @@ func affected(state *state.State, p api.RecoverPlan, survivors []report) []api.A
 			case c.InTrash():
 				continue
 			case c.CheckFailover() == nil && slices.Contains(p.Survivors, c.HA.Standby):
-				outcome = "fails over to " + c.HA.Standby + ", or waits for 'vzcluster failover --force' if the last sync is older than its maximum lag"
+				outcome = "fails over to " + c.HA.Standby +
+					", or waits for 'vzcluster failover --force' if the last sync is older than its maximum lag"
 			case slices.Contains(p.Kept, host):
 				outcome = "unavailable until its host is back"
 			}
@@ -161,7 +170,10 @@ func affected(state *state.State, p api.RecoverPlan, survivors []report) []api.A
 			if st.Volume != "" || st.Incoming || !state.Predates(st) {
 				continue
 			}
-			a := api.AffectedContainer{ID: st.Container, Host: r.Name, Outcome: "newer than the log: it is killed, and its data becomes an orphan"}
+			a := api.AffectedContainer{
+				ID: st.Container, Host: r.Name,
+				Outcome: "newer than the log: it is killed, and its data becomes an orphan",
+			}
 			if c := state.Container(st.Container); c != nil && st.Same(state.ContainerStamp(c)) {
 				if a.Name = c.Name; c.Host == r.Name {
 					continue

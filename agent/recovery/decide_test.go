@@ -12,7 +12,9 @@ func at(term, index uint64) cluster.LogPosition { return cluster.LogPosition{Ter
 
 // host returns the report of a host whose log ends at last, in a cluster with the voters a, b and c.
 func host(name string, last cluster.LogPosition, mark raftstore.Mark) report {
-	return report{Name: name, Key: name, Log: raftstore.Summary{Last: last, Mark: mark, Voters: []string{"a", "b", "c"}}}
+	return report{
+		Name: name, Key: name, Log: raftstore.Summary{Last: last, Mark: mark, Voters: []string{"a", "b", "c"}},
+	}
 }
 
 func TestJudgeEpoch(t *testing.T) {
@@ -26,8 +28,12 @@ func TestJudgeEpoch(t *testing.T) {
 		"an older one":               {cluster.Epoch{}, stay},
 		"a newer one with this host": {cluster.Epoch{Number: 2, Founder: "b", Kept: []string{"a", "b"}}, follow},
 		"a newer one without it":     {cluster.Epoch{Number: 2, Founder: "b", Kept: []string{"b"}}, fence},
-		"an earlier rival":           {cluster.Epoch{Number: 1, ID: "x", Created: now.Add(-time.Hour), Founder: "b"}, fence},
-		"a later rival":              {cluster.Epoch{Number: 1, ID: "x", Created: now.Add(time.Hour), Founder: "b"}, stay},
+		"an earlier rival": {
+			cluster.Epoch{Number: 1, ID: "x", Created: now.Add(-time.Hour), Founder: "b"}, fence,
+		},
+		"a later rival": {
+			cluster.Epoch{Number: 1, ID: "x", Created: now.Add(time.Hour), Founder: "b"}, stay,
+		},
 		"of a removed host":          {cluster.Epoch{Number: 2, Founder: "gone", Base: at(2, 10)}, stay},
 		"of a host that joined late": {cluster.Epoch{Number: 2, Founder: "new", Base: at(2, 90)}, fence},
 	} {
@@ -61,7 +67,8 @@ func TestElectionAndNewestLog(t *testing.T) {
 			t.Errorf("%s: the newest log is that of %s, want %s", name, got, c.newest)
 		}
 		for _, r := range c.survivors {
-			if start := startAfter(c.survivors); !precedes(r.Log.Mark, cluster.Epoch{Start: start}) || !r.Log.Last.Before(start) {
+			if start := startAfter(c.survivors); !precedes(r.Log.Mark, cluster.Epoch{Start: start}) ||
+				!r.Log.Last.Before(start) {
 				t.Errorf("%s: the epoch starts at %v, within the log of %s", name, start, r.Name)
 			}
 		}

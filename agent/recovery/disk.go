@@ -45,10 +45,12 @@ func (p Paths) staged(e cluster.Epoch) string { return filepath.Join(p.Replaced(
 type record struct {
 	Epoch cluster.Epoch  `json:"epoch"`
 	Newer *cluster.Epoch `json:"newer,omitempty"` // an epoch that does not include this host
-	// Accepted lists the data that the host had when its state last went back on purpose. It is no evidence of a newer log.
+	// Accepted lists the data that the host had when its state last went back on purpose. It is no evidence of a newer
+	// log.
 	Accepted []cluster.Stamp `json:"accepted,omitempty"`
 	Notice   string          `json:"notice,omitempty"` // why the log was set aside; cleared when the host has a leader
-	Fork     string          `json:"fork,omitempty"`   // random; changes when the host gives up a log that contradicts the cluster's
+	// random; changes when the host gives up a log that contradicts the cluster's
+	Fork string `json:"fork,omitempty"`
 
 	Discard bool `json:"discard,omitempty"` // Open must set the log aside, and clear its mark
 	Rewind  bool `json:"rewind,omitempty"`  // Open must delete the records in Paths.Applied
@@ -113,7 +115,8 @@ func Open(p Paths, log *slog.Logger) (*Disk, error) {
 			return nil, fmt.Errorf("%w, and cannot be moved away; repair the file system: %w", damage, err)
 		}
 		d.record.Notice = fmt.Sprintf("%v and was moved to %s", damage, kept)
-		log.Error("the raft database is damaged; this host copies the log from the leader, and if there is none, run 'vzcluster recover'",
+		log.Error("the raft database is damaged; "+
+			"this host copies the log from the leader, and if there is none, run 'vzcluster recover'",
 			"file", damage.Path, "error", damage.Cause, "moved_to", kept)
 		_ = p.save(d.record) // the notice is only for display
 	}
@@ -174,7 +177,8 @@ func (d *Disk) Epoch() cluster.Epoch { return d.record.Epoch }
 // Fenced reports whether the host has met a newer epoch that does not include it.
 func (d *Disk) Fenced() bool { return d.record.Newer != nil }
 
-// Lineage changes whenever this host's state may go back on purpose. For a host that has just joined, it is the epoch's ID.
+// Lineage changes whenever this host's state may go back on purpose. For a host that has just joined, it is the epoch's
+// ID.
 func (d *Disk) Lineage() string { return d.record.Epoch.ID + d.record.Fork }
 
 // GossipKeys derives the epoch's gossip keys from the cluster's, so that hosts of other epochs appear to be down.

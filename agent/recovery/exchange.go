@@ -17,13 +17,15 @@ type question struct {
 	From   report `json:"from"`
 	Stamps bool   `json:"stamps,omitempty"` // asks for report.Stamps
 	State  bool   `json:"state,omitempty"`  // asks for answer.State
-	Back   bool   `json:"back,omitempty"`   // the question was prompted by one of the other host, which must not ask again
+	// the question was prompted by one of the other host, which must not ask again
+	Back bool `json:"back,omitempty"`
 }
 
 // answer ends an exchange.
 type answer struct {
 	From report `json:"from"`
-	// Forked is the asking host's applied entry, if the answering host has committed another one and has the longer log.
+	// Forked is the asking host's applied entry, if the answering host has committed another one and has the longer
+	// log.
 	Forked raftstore.Entry `json:"forked,omitzero"`
 	State  json.RawMessage `json:"state,omitempty"` // after all entries up to From.Log.Last
 	Error  string          `json:"error,omitempty"`
@@ -68,7 +70,8 @@ func respond(conn net.Conn, to func(question) answer) {
 	defer conn.Close()
 	name, key, ok := peer.Identity(conn)
 	var q question
-	if !ok || conn.SetDeadline(time.Now().Add(stateTimeout)) != nil || json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&q) != nil {
+	if !ok || conn.SetDeadline(time.Now().Add(stateTimeout)) != nil ||
+		json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&q) != nil {
 		return
 	}
 	q.From.Name, q.From.Key = name, key

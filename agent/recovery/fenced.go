@@ -47,7 +47,8 @@ func (h Host) fenceContainers(ctx context.Context) {
 	cutOff := h.Fencer.Lease(expired)
 	for id := range expired {
 		if err := errors.Join(cutOff, h.Fencer.Pause(ctx, id)); err != nil && ctx.Err() == nil {
-			h.Log.Error("failed to fence a container, so it is killed", "container", id, "error", errors.Join(err, h.Lifecycle.Kill(ctx, id)))
+			h.Log.Error("failed to fence a container, so it is killed", "container", id, "error",
+				errors.Join(err, h.Lifecycle.Kill(ctx, id)))
 		}
 	}
 }
@@ -66,7 +67,8 @@ func (f *Fenced) Run(ctx context.Context) error {
 		}
 		f.mu.Unlock()
 		r := f.Disk.record
-		f.askAll(ctx, addresses, question{From: report{Address: f.Self.Address, Epoch: r.Epoch, Newer: r.Newer}}, func(answer) {})
+		f.askAll(ctx, addresses, question{From: report{Address: f.Self.Address, Epoch: r.Epoch, Newer: r.Newer}},
+			func(answer) {})
 		if wait.Sleep(ctx, f.interval()) != nil {
 			return nil
 		}
@@ -75,7 +77,8 @@ func (f *Fenced) Run(ctx context.Context) error {
 
 // Problem describes the host's condition and its repair.
 func (f *Fenced) Problem() string {
-	return fmt.Sprintf("%s is fenced: the cluster was recovered without it and is now in epoch %d. Its containers are frozen and cut off; "+
+	return fmt.Sprintf("%s is fenced: "+
+		"the cluster was recovered without it and is now in epoch %d. Its containers are frozen and cut off; "+
 		"run 'vzcluster recover --rejoin' on %[1]s", f.Self.Name, f.Disk.record.Newer.Number)
 }
 

@@ -24,7 +24,8 @@ func (w *Watcher) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RouteRecover: rpc.WithBody(w.handleRecover),
 		api.RouteRejoin: rpc.JSON(func(*http.Request) (any, error) {
-			return nil, api.Errorf(api.CodeConflict, "see 'vzcluster status'", "%s need not rejoin: it has not met a newer cluster epoch", w.Self.Name)
+			return nil, api.Errorf(api.CodeConflict, "see 'vzcluster status'",
+				"%s need not rejoin: it has not met a newer cluster epoch", w.Self.Name)
 		}),
 	}
 }
@@ -49,7 +50,8 @@ func (w *Watcher) handleRecover(r *http.Request, req api.RecoverRequest) (any, e
 	}
 	if !slices.Equal(p.Lost, req.Lost) {
 		return nil, api.Errorf(api.CodeConflict, "run 'vzcluster recover' again",
-			"nothing was changed: the lost hosts are now [%s], not [%s]", strings.Join(p.Lost, " "), strings.Join(req.Lost, " "))
+			"nothing was changed: the lost hosts are now [%s], not [%s]", strings.Join(p.Lost, " "),
+			strings.Join(req.Lost, " "))
 	}
 	e := cluster.Epoch{
 		Number: p.Epoch, ID: store.NewID(), Created: time.Now().UTC(),
@@ -58,7 +60,8 @@ func (w *Watcher) handleRecover(r *http.Request, req api.RecoverRequest) (any, e
 	if err := w.found(e, state, survivors[0]); err != nil {
 		return nil, err
 	}
-	w.Log.Warn("started a new cluster epoch", "epoch", e.Number, "log_of", source.Name, "index", p.Index, "lost", p.Lost)
+	w.Log.Warn("started a new cluster epoch", "epoch", e.Number, "log_of", source.Name, "index", p.Index,
+		"lost", p.Lost)
 	return p, nil
 }
 
@@ -102,7 +105,8 @@ func (w *Watcher) stateOf(ctx context.Context, source *report) (s *state.State, 
 	return state.ReadState(bytes.NewReader(a.State))
 }
 
-// found prepares the raft directory of a new epoch, and restarts the agent in that epoch. The record commits the change.
+// found prepares the raft directory of a new epoch, and restarts the agent in that epoch. The record commits the
+// change.
 func (w *Watcher) found(e cluster.Epoch, state *state.State, self report) error {
 	dir := w.Disk.staged(e)
 	err := raftstore.Seed(dir, withSoleVoter(state.StartingAt(e.Start), self.Name), e.Start, self.Name)
@@ -113,11 +117,13 @@ func (w *Watcher) found(e cluster.Epoch, state *state.State, self report) error 
 		return fmt.Errorf("failed to write the raft log of the new cluster epoch: %w", err)
 	}
 	next := w.entering(e, self)
-	next.Discard, next.Rewind = false, next.Discard || next.Rewind // after a crash, Open would discard the new directory
+	// After a crash, Open would discard the new directory.
+	next.Discard, next.Rewind = false, next.Discard || next.Rewind
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.next != nil {
-		return api.Errorf(api.CodeConflict, "see 'vzcluster status' in a moment", "nothing was changed: %s is about to enter another cluster epoch", self.Name)
+		return api.Errorf(api.CodeConflict, "see 'vzcluster status' in a moment",
+			"nothing was changed: %s is about to enter another cluster epoch", self.Name)
 	}
 	if err := w.Disk.save(next); err != nil {
 		return err

@@ -63,7 +63,9 @@ const catchUpTime = 10 * time.Second
 
 // NewWatcher returns a Watcher for a host that is not fenced.
 func NewWatcher(h Host, s *store.Store) *Watcher {
-	return &Watcher{Host: h, Store: s, notice: h.Disk.record.Notice, heard: map[string]bool{}, wake: make(chan struct{}, 1)}
+	return &Watcher{
+		Host: h, Store: s, notice: h.Disk.record.Notice, heard: map[string]bool{}, wake: make(chan struct{}, 1),
+	}
 }
 
 // Run asks the other hosts until ctx is done, or until it restarts the agent.
@@ -91,7 +93,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 			warned, current = false, time.Now()
 		} else if !warned && time.Since(current) > catchUpTime && w.Disk.record.Notice == "" {
 			warned = true
-			w.Log.Warn("this host's raft log is behind, so it cannot become the leader; if no leader is elected, run 'vzcluster recover'")
+			w.Log.Warn("this host's raft log is behind, so it cannot become the leader; " +
+				"if no leader is elected, run 'vzcluster recover'")
 		}
 		select {
 		case <-ctx.Done():
@@ -212,7 +215,10 @@ func (h Host) askAll(ctx context.Context, addresses []string, q question, each f
 }
 
 func (w *Watcher) report() report {
-	return report{Name: w.Self.Name, Key: w.Self.Key, Address: w.Self.Address, Epoch: w.Disk.Epoch(), Log: w.Store.Guard().Summary()}
+	return report{
+		Name: w.Self.Name, Key: w.Self.Key, Address: w.Self.Address, Epoch: w.Disk.Epoch(),
+		Log: w.Store.Guard().Summary(),
+	}
 }
 
 // sameEpoch reports whether another host takes part in this host's epoch.
@@ -252,9 +258,11 @@ func (w *Watcher) entering(e cluster.Epoch, self report) record {
 // discardFork gives up a log that was continued from an old copy while another host had a longer one.
 func (w *Watcher) discardFork(other report) {
 	stamps, _ := w.Stamps()
-	notice := fmt.Sprintf("the raft log of %s contradicted the longer log of %s and was moved to %s", w.Self.Name, other.Name, w.Disk.Replaced())
+	notice := fmt.Sprintf("the raft log of %s contradicted the longer log of %s and was moved to %s", w.Self.Name,
+		other.Name, w.Disk.Replaced())
 	if w.leave(record{Epoch: w.Disk.Epoch(), Accepted: stamps, Discard: true, Notice: notice, Fork: store.NewID()}) {
-		w.Log.Error("this host's raft log went back and contradicts a longer log, so it is set aside", "other", other.Name, "moved_to", w.Disk.Replaced())
+		w.Log.Error("this host's raft log went back and contradicts a longer log, so it is set aside", "other",
+			other.Name, "moved_to", w.Disk.Replaced())
 	}
 }
 
@@ -341,7 +349,8 @@ func (w *Watcher) finalState(to report) ([]byte, cluster.LogPosition, error) {
 		return nil, last, err
 	}
 	if h := state.Host(to.Name); h == nil || h.Key != to.Key {
-		return nil, last, fmt.Errorf("%s is not a member according to that log; run 'vzcluster recover' on %s", to.Name, w.Self.Name)
+		return nil, last, fmt.Errorf("%s is not a member according to that log; run 'vzcluster recover' on %s", to.Name,
+			w.Self.Name)
 	}
 	var raw bytes.Buffer
 	err = state.Snapshot(&raw)
@@ -357,8 +366,10 @@ func (w *Watcher) Problem() string {
 	if log.Leader != "" || notice == "" && !log.Behind() {
 		return ""
 	}
-	return cmp.Or(notice, fmt.Sprintf("the raft log of %s is not the newest one: it ends at index %d, and the cluster has reached at least index %d",
-		w.Self.Name, log.Last.Index, max(log.Mark.Last.Index, log.Mark.Committed.Index))) +
+	return cmp.Or(notice,
+		fmt.Sprintf("the raft log of %s is not the newest one: "+
+			"it ends at index %d, and the cluster has reached at least index %d",
+			w.Self.Name, log.Last.Index, max(log.Mark.Last.Index, log.Mark.Committed.Index))) +
 		"; start the other hosts, and if they elect no leader, run 'vzcluster recover'"
 }
 

@@ -76,13 +76,16 @@ func ReadError(res *http.Response) error {
 
 // ErrNoQuorum returns the error for a request that no leader handled in time.
 func ErrNoQuorum() error {
-	return api.Errorf(api.CodeNoQuorum, "check with 'vzcluster status' which hosts are up, and try again; if they are lost for good, see 'vzcluster recover --help'",
+	return api.Errorf(api.CodeNoQuorum,
+		"check with 'vzcluster status' which hosts are up, and try again; "+
+			"if they are lost for good, see 'vzcluster recover --help'",
 		"no leader: most of the voting hosts are down or unreachable")
 }
 
 // ErrNoCluster returns the error for a request that needs a cluster before this host has one.
 func ErrNoCluster() error {
-	return api.Errorf(api.CodeConflict, "run 'vzcluster init' for a new cluster or 'vzcluster join' for an existing one",
+	return api.Errorf(api.CodeConflict,
+		"run 'vzcluster init' for a new cluster or 'vzcluster join' for an existing one",
 		"this host is not part of a cluster yet")
 }
 
@@ -93,12 +96,14 @@ func NotFound(what, name, list string) error {
 
 // ErrHostDown returns the error for a request that is deferred until host is up again.
 func ErrHostDown(host string) error {
-	return api.Errorf(api.CodeTimeout, "see 'vzcluster host ls'", "%s is down; the request takes effect when %s is back", host, host)
+	return api.Errorf(api.CodeTimeout, "see 'vzcluster host ls'",
+		"%s is down; the request takes effect when %s is back", host, host)
 }
 
 // ErrNotPlaced returns the error for a request that needs a host while c is waiting for capacity.
 func ErrNotPlaced(c *cluster.Container) error {
-	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Key()+"'", "%s has no host yet and is waiting for capacity: %s", c.Ref(), c.Detail)
+	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Key()+"'",
+		"%s has no host yet and is waiting for capacity: %s", c.Ref(), c.Detail)
 }
 
 // Retryable reports whether err only means that no leader handled the request, not that it was rejected.
@@ -106,7 +111,8 @@ func Retryable(err error) bool {
 	if err == nil {
 		return false
 	}
-	if errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrUnknownOutcome) || errors.Is(err, raftstore.ErrFull) {
+	if errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrUnknownOutcome) ||
+		errors.Is(err, raftstore.ErrFull) {
 		return true
 	}
 	var e *api.Error

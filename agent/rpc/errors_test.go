@@ -16,7 +16,8 @@ import (
 // Errors keep their identity when one agent encodes them and another decodes them.
 func TestErrorsSurviveTheWire(t *testing.T) {
 	for _, kind := range []error{
-		cluster.ErrNotFound, cluster.ErrConflict, cluster.ErrNoFit, cluster.ErrInvalid, cluster.ErrStale, cluster.ErrLocked,
+		cluster.ErrNotFound, cluster.ErrConflict, cluster.ErrNoFit, cluster.ErrInvalid, cluster.ErrStale,
+		cluster.ErrLocked,
 		cluster.ErrToken, raftstore.ErrNotLeader, context.DeadlineExceeded,
 	} {
 		w := httptest.NewRecorder()
@@ -28,7 +29,8 @@ func TestErrorsSurviveTheWire(t *testing.T) {
 	}
 	w := httptest.NewRecorder()
 	Respond(w, nil, api.Errorf(api.CodeRefused, "do this", "no"))
-	if got := ReadError(w.Result()); api.CodeOf(got) != api.CodeRefused || got.Error() != "no; do this" || w.Code != http.StatusUnprocessableEntity {
+	if got := ReadError(w.Result()); api.CodeOf(got) != api.CodeRefused || got.Error() != "no; do this" ||
+		w.Code != http.StatusUnprocessableEntity {
 		t.Errorf("a refusal came back as %v with status %d", got, w.Code)
 	}
 }

@@ -12,7 +12,8 @@ import (
 func (c Caller) Key(what, ref string) (string, error) {
 	project, name := cluster.SplitName(ref, c.Project)
 	if cluster.CheckName(what, name) != nil || !c.Sees(project) {
-		return "", cluster.Refuse(cluster.ErrNotFound, "%s %q not found; 'vzcluster %s ls' shows the %ss", what, ref, what, what)
+		return "", cluster.Refuse(cluster.ErrNotFound, "%s %q not found; 'vzcluster %s ls' shows the %ss", what, ref,
+			what, what)
 	}
 	return cluster.Qualify(project, name), nil
 }
@@ -26,7 +27,8 @@ func (c Caller) NewName(field, ref string) (project, name string, err error) {
 	}
 	for _, given := range []string{field, c.Project} {
 		if given != "" && given != cluster.ProjectName(project) {
-			return "", "", api.Errorf(api.CodeUsage, "name only one", "the request names the projects %s and %s", given, cluster.ProjectName(project))
+			return "", "", api.Errorf(api.CodeUsage, "name only one", "the request names the projects %s and %s", given,
+				cluster.ProjectName(project))
 		}
 	}
 	return project, name, nil

@@ -21,17 +21,21 @@ func Flag(r *http.Request, name string) bool {
 func NoRoute(mux *http.ServeMux) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var allowed []string
-		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete} {
+		for _, method := range []string{
+			http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete,
+		} {
 			if _, pattern := mux.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host}); pattern != "/" {
 				allowed = append(allowed, method)
 			}
 		}
 		if len(allowed) == 0 {
-			Respond(w, nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path))
+			Respond(w, nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version",
+				"unknown route %s %s", r.Method, r.URL.Path))
 			return
 		}
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
-		Respond(w, nil, api.Errorf(api.CodeMethod, "use "+strings.Join(allowed, ", "), "%s does not allow %s", r.URL.Path, r.Method))
+		Respond(w, nil, api.Errorf(api.CodeMethod, "use "+strings.Join(allowed, ", "), "%s does not allow %s",
+			r.URL.Path, r.Method))
 	}
 }
 

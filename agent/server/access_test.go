@@ -45,14 +45,16 @@ func TestEveryRouteAsEveryRole(t *testing.T) {
 	admitted := map[api.Access]string{
 		api.Public: users + " nobody", api.TokenHolder: users + " nobody", api.ProjectViewer: users,
 		api.ProjectOperator: "admin operator acme-admin acme-operator", api.ProjectAdmin: "admin operator acme-admin",
-		api.ClusterViewer: "admin operator viewer", api.ClusterOperator: "admin operator", api.ClusterAdmin: "admin", api.RootOnly: "admin",
+		api.ClusterViewer: "admin operator viewer", api.ClusterOperator: "admin operator", api.ClusterAdmin: "admin",
+		api.RootOnly: "admin",
 	}
 	for _, host := range []*agenttest.Host{l.Leader(), l.Followers()[0]} {
 		for name, token := range tokens {
 			u := host.As(token)
 			for _, info := range api.Routes() {
 				allowed := slices.Contains(strings.Fields(admitted[info.Access]), name)
-				if allowed && info.Route.Method() == http.MethodPost && info.Request == nil && !placeholder.MatchString(string(info.Route)) {
+				if allowed && info.Route.Method() == http.MethodPost && info.Request == nil &&
+					!placeholder.MatchString(string(info.Route)) {
 					continue // nothing in the request could make it fail
 				}
 				route := api.Route(placeholder.ReplaceAllString(string(info.Route), "no_such"))
@@ -67,12 +69,16 @@ func TestEveryRouteAsEveryRole(t *testing.T) {
 				} else if name == "nobody" {
 					want = []int{http.StatusUnauthorized}
 				}
-				refused := slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, res.StatusCode)
+				refused := slices.Contains([]int{
+					http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests,
+				}, res.StatusCode)
 				if allowed && refused || !allowed && !slices.Contains(want, res.StatusCode) {
-					t.Errorf("%s as %s on %s: status %d, want allowed = %v", info.Route, name, host.Config.Name, res.StatusCode, allowed)
+					t.Errorf("%s as %s on %s: status %d, want allowed = %v", info.Route, name, host.Config.Name,
+						res.StatusCode, allowed)
 				}
 				if (res.StatusCode == http.StatusUnauthorized) != (res.Header.Get("WWW-Authenticate") != "") {
-					t.Errorf("%s as %s: status %d with WWW-Authenticate %q", info.Route, name, res.StatusCode, res.Header.Get("WWW-Authenticate"))
+					t.Errorf("%s as %s: status %d with WWW-Authenticate %q", info.Route, name, res.StatusCode,
+						res.Header.Get("WWW-Authenticate"))
 				}
 			}
 		}
@@ -122,7 +128,8 @@ func TestTokensShowNoSecrets(t *testing.T) {
 	if strings.Contains(state.String(), token[len(token)-32:]) {
 		t.Error("the state contains the secret of an API token")
 	}
-	if id, err := h.WhoAmI(t.Context()); err != nil || id.User == "" || id.Address != "local" || id.Role != cluster.RoleAdmin {
+	if id, err := h.WhoAmI(t.Context()); err != nil || id.User == "" || id.Address != "local" ||
+		id.Role != cluster.RoleAdmin {
 		t.Errorf("whoami on the socket returned %+v, %v", id, err)
 	}
 }
@@ -165,7 +172,9 @@ func TestLosingRightsEndsSessions(t *testing.T) {
 func startCat(u *agenttest.User, id int) *websocket.Conn {
 	u.T.Helper()
 	ctx := u.T.Context()
-	options := &websocket.DialOptions{HTTPClient: u.HTTP, HTTPHeader: http.Header{"Authorization": {"Bearer " + u.Token}}}
+	options := &websocket.DialOptions{
+		HTTPClient: u.HTTP, HTTPHeader: http.Header{"Authorization": {"Bearer " + u.Token}},
+	}
 	ws, _, err := websocket.Dial(ctx, u.URL+api.RouteExec.With(id).Path(), options)
 	agenttest.Must(u.T, err)
 	u.T.Cleanup(func() { _ = ws.CloseNow() })

@@ -22,7 +22,8 @@ func TestApplicationAccess(t *testing.T) {
 	for _, project := range []string{"", "acme"} {
 		viewer := hc.leader.As(hc.leader.NewUser("viewer"+project, cluster.RoleViewer, project))
 		for _, route := range []api.Route{api.RouteContainer.With(web.ID), api.RouteContainers, api.RouteStatus} {
-			if text := viewer.Want(http.StatusOK, route, ""); strings.Contains(text, "hush") || !strings.Contains(text, "PASSWORD") {
+			if text := viewer.Want(http.StatusOK, route, ""); strings.Contains(text, "hush") ||
+				!strings.Contains(text, "PASSWORD") {
 				t.Errorf("a viewer gets from %s: %s", route, text)
 			}
 		}
@@ -30,7 +31,9 @@ func TestApplicationAccess(t *testing.T) {
 	if text := hc.operator.Want(http.StatusOK, api.RouteContainer.With(bound.ID), ""); strings.Contains(text, "hush") {
 		t.Errorf("a user who may not enter the container gets %s", text)
 	}
-	for _, setting := range []string{`"command":["sh"]`, `"entrypoint":["sh"]`, `"env":{"LD_PRELOAD":"/x"}`, `"unset_env":["PASSWORD"]`} {
+	for _, setting := range []string{
+		`"command":["sh"]`, `"entrypoint":["sh"]`, `"env":{"LD_PRELOAD":"/x"}`, `"unset_env":["PASSWORD"]`,
+	} {
 		hc.operator.Want(http.StatusForbidden, api.RouteSet.With(bound.ID), "{"+setting+"}")
 		hc.customer.Want(http.StatusOK, api.RouteSet.With(web.ID), "{"+setting+"}")
 	}

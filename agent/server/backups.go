@@ -25,7 +25,9 @@ func (ba backupAPI) handlers() rpc.Handlers {
 		api.RouteBackupTargets: rpc.JSON(func(*http.Request) (any, error) {
 			return api.ConvertAll(ba.Store.State().Backups().Targets(), api.NewBackupTarget), nil
 		}),
-		api.RouteBackupTargetAdd: rpc.WithBody(func(r *http.Request, req api.BackupTargetRequest) (any, error) { return ba.AddTarget(r.Context(), req) }),
+		api.RouteBackupTargetAdd: rpc.WithBody(func(r *http.Request, req api.BackupTargetRequest) (any, error) {
+			return ba.AddTarget(r.Context(), req)
+		}),
 		api.RouteBackupTargetDelete: rpc.JSON(func(r *http.Request) (any, error) {
 			return ba.Store.Commit(r.Context(), state.DropBackupTarget{Name: r.PathValue("name")})
 		}),
@@ -43,16 +45,20 @@ func (ba backupAPI) handlers() rpc.Handlers {
 		api.RouteBackupRestore: rpc.WithBody(func(r *http.Request, req api.BackupRestoreRequest) (any, error) {
 			return toWire(api.NewOperation)(ba.Restore(r.Context(), r.PathValue("id"), req))
 		}),
-		api.RoutePeerRepository: stream(api.MediaBinary, func(r *http.Request, w io.Writer) error { return backup.Serve(ba.Repositories, r, w) }),
-		api.RouteBackupImport:   rpc.JSON(ba.handleImport),
-		api.RouteBackupFiles:    stream(api.MediaTar, ba.writeFiles),
-		api.RouteBackupExport:   stream(api.MediaBinary, func(r *http.Request, w io.Writer) error { return ba.Export(r.Context(), r.PathValue("ct"), w) }),
+		api.RoutePeerRepository: stream(api.MediaBinary,
+			func(r *http.Request, w io.Writer) error { return backup.Serve(ba.Repositories, r, w) }),
+		api.RouteBackupImport: rpc.JSON(ba.handleImport),
+		api.RouteBackupFiles:  stream(api.MediaTar, ba.writeFiles),
+		api.RouteBackupExport: stream(api.MediaBinary,
+			func(r *http.Request, w io.Writer) error { return ba.Export(r.Context(), r.PathValue("ct"), w) }),
 	}
 }
 
 // starts returns the handler for a method that starts an operation.
 func starts[R any](start func(context.Context, R) (*cluster.Operation, error)) http.HandlerFunc {
-	return rpc.WithBody(func(r *http.Request, req R) (any, error) { return toWire(api.NewOperation)(start(r.Context(), req)) })
+	return rpc.WithBody(func(r *http.Request, req R) (any, error) {
+		return toWire(api.NewOperation)(start(r.Context(), req))
+	})
 }
 
 // handleSchedules lists the schedules that may cover the containers of the selected project.
@@ -70,10 +76,13 @@ func (ba backupAPI) handleScheduleAdd(r *http.Request, req api.BackupScheduleReq
 		return nil, err
 	}
 	p := cluster.BackupSchedule{
-		Name: req.Name, Target: req.Target, Selector: cluster.BackupSelector{Project: cmp.Or(req.Project, caller.Project), Labels: req.Labels},
-		EveryMS: cmp.Or(req.EveryMS, (24 * time.Hour).Milliseconds()), At: req.At, Keep: req.Keep, Created: time.Now().UTC(),
+		Name: req.Name, Target: req.Target,
+		Selector: cluster.BackupSelector{Project: cmp.Or(req.Project, caller.Project), Labels: req.Labels},
+		EveryMS:  cmp.Or(req.EveryMS, (24 * time.Hour).Milliseconds()), At: req.At, Keep: req.Keep,
+		Created: time.Now().UTC(),
 	}
-	return toWire(api.NewBackupSchedule)(store.CommitAs[*cluster.BackupSchedule](r.Context(), ba.Store, state.AddBackupSchedule{Schedule: p}))
+	return toWire(api.NewBackupSchedule)(store.CommitAs[*cluster.BackupSchedule](r.Context(), ba.Store,
+		state.AddBackupSchedule{Schedule: p}))
 }
 
 func (ba backupAPI) handleList(r *http.Request) (any, error) {
@@ -104,7 +113,8 @@ func (ba backupAPI) handleImport(r *http.Request) (any, error) {
 func (ba backupAPI) writeFiles(r *http.Request, w io.Writer) error {
 	name := r.URL.Query().Get("path")
 	if !path.IsAbs(name) {
-		return api.Errorf(api.CodeUsage, "use an absolute path inside the container, such as /etc/hosts", "invalid path %q", name)
+		return api.Errorf(api.CodeUsage, "use an absolute path inside the container, such as /etc/hosts",
+			"invalid path %q", name)
 	}
 	found, err := ba.Find(r.Context(), r.URL.Query().Get("target"), r.PathValue("id"))
 	if err != nil {

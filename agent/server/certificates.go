@@ -61,7 +61,8 @@ func (ca *certificateAPI) handleStatus(*http.Request) (any, error) {
 	status.Hosts = api.ConvertAll(s.Hosts(), func(h *cluster.Host) api.HostCredentials {
 		c := h.Certificate
 		return api.HostCredentials{
-			Host: h.Name, Alive: ca.peers.Alive(h.Name), Key: h.Key, CA: c.CA, Expires: c.Expires, Current: c.CA == root.Fingerprint && c.Reached(t),
+			Host: h.Name, Alive: ca.peers.Alive(h.Name), Key: h.Key, CA: c.CA, Expires: c.Expires,
+			Current: c.CA == root.Fingerprint && c.Reached(t),
 		}
 	})
 	return status, nil
@@ -69,7 +70,9 @@ func (ca *certificateAPI) handleStatus(*http.Request) (any, error) {
 
 func describeCertificate(certPEM []byte) (api.Certificate, error) {
 	d, err := trust.Describe(certPEM)
-	return api.Certificate{Fingerprint: d.Fingerprint, Names: d.Names, Issuer: d.Issuer, Expires: d.Expires, PEM: string(certPEM)}, err
+	return api.Certificate{
+		Fingerprint: d.Fingerprint, Names: d.Names, Issuer: d.Issuer, Expires: d.Expires, PEM: string(certPEM),
+	}, err
 }
 
 // handleRotate requests a rotation, which the leader's duty performs, and waits for it.
@@ -80,8 +83,10 @@ func (ca *certificateAPI) handleRotate(r *http.Request) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), rotationWait)
 	defer cancel()
-	if ca.store.WaitFor(ctx, func(s *state.State) bool { return s.Trust().Rotations > before.Rotations && !s.Trust().Rotating() }) != nil {
-		return nil, api.Errorf(api.CodeTimeout, "it continues by itself; see 'vzcluster cert status'", "the rotation has not finished within %s", rotationWait)
+	if ca.store.WaitFor(ctx,
+		func(s *state.State) bool { return s.Trust().Rotations > before.Rotations && !s.Trust().Rotating() }) != nil {
+		return nil, api.Errorf(api.CodeTimeout, "it continues by itself; see 'vzcluster cert status'",
+			"the rotation has not finished within %s", rotationWait)
 	}
 	ctx, cancel = context.WithTimeout(ctx, peer.DialTimeout)
 	defer cancel()

@@ -25,7 +25,8 @@ func hold(u *agenttest.User, route api.Route, body string) (finish func() int) {
 	req.Header.Set("Authorization", "Bearer "+u.Token)
 	req.Header.Set("Expect", "100-continue")
 	reading, status := make(chan struct{}), make(chan int, 1)
-	req = req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{Got100Continue: func() { close(reading) }}))
+	req = req.WithContext(httptrace.WithClientTrace(req.Context(),
+		&httptrace.ClientTrace{Got100Continue: func() { close(reading) }}))
 	go func() {
 		defer close(status)
 		if res, err := u.HTTP.Do(req); err == nil {
@@ -67,11 +68,13 @@ func TestReplacedTemplatesDoNotPileUp(t *testing.T) {
 	hc := newHostingCase(t)
 	customer := hc.leader.As(hc.customer.Token)
 	var first api.Template
-	agenttest.Must(t, json.Unmarshal([]byte(customer.Want(http.StatusOK, api.RouteTemplatePut.With("own"), "root 1")), &first))
+	agenttest.Must(t, json.Unmarshal([]byte(customer.Want(http.StatusOK, api.RouteTemplatePut.With("own"), "root 1")),
+		&first))
 	for _, archive := range []string{"root 2", "root 3"} {
 		customer.Want(http.StatusOK, api.RouteTemplatePut.With("own"), archive)
 	}
-	if text := hc.admin.Want(http.StatusOK, api.RouteTemplateGC, `{"dry_run":true}`); strings.Contains(text, first.Digest) {
+	if text := hc.admin.Want(http.StatusOK, api.RouteTemplateGC, `{"dry_run":true}`); strings.Contains(text,
+		first.Digest) {
 		t.Errorf("the first archive is still on a host: %s", text)
 	}
 }
@@ -83,7 +86,8 @@ func TestNoDetourToTheHost(t *testing.T) {
 	hc.admin.Want(http.StatusOK, api.RouteVolumeCreate+"?project=acme", `{"name":"hostdir","source":"/srv/x"}`)
 	hc.admin.Want(http.StatusOK, api.RouteVolumeCreate+"?project=acme", `{"name":"programs","size":134217728}`)
 	hc.admin.Want(http.StatusOK, api.RouteCreate+"?project=acme",
-		strings.Replace(small("bound", `"bind":["/srv/x:/mnt:shared"],"volume":["programs:/opt:ro"]`), "tiny", "base", 1))
+		strings.Replace(small("bound", `"bind":["/srv/x:/mnt:shared"],"volume":["programs:/opt:ro"]`), "tiny",
+			"base", 1))
 	for _, u := range []*agenttest.User{hc.leader.As(hc.customer.Token), hc.leader.As(hc.operator.Token)} {
 		u.Want(http.StatusForbidden, api.RouteTemplatePut.With("base")+"?project=acme&init=/bin/other", "a root")
 		u.Want(http.StatusForbidden, api.RouteCreate+"?project=acme", small("writer", `"volume":["programs:/opt"]`))
@@ -91,7 +95,9 @@ func TestNoDetourToTheHost(t *testing.T) {
 	}
 	hc.operator.Want(http.StatusOK, api.RouteTemplatePut.With("base"), "a newer root")
 
-	for _, network := range []string{`"name":"storage","kind":"vlan","vlan":7`, `"name":"own","project":"acme","kind":"vlan","vlan":8`} {
+	for _, network := range []string{
+		`"name":"storage","kind":"vlan","vlan":7`, `"name":"own","project":"acme","kind":"vlan","vlan":8`,
+	} {
 		hc.admin.Want(http.StatusOK, api.RouteNetworkCreate, "{"+network+"}")
 	}
 	web := createIn(hc.customer, "acme", "web", `"network":"own"`)
@@ -105,7 +111,10 @@ func TestNoDetourToTheHost(t *testing.T) {
 		ports = append(ports, fmt.Sprintf(`"%d:80"`, 2000+port))
 	}
 	hc.customer.Want(http.StatusOK, api.RouteSet.With(web.ID), `{"labels":{"a":"`+half+`"}}`)
-	for _, setting := range []string{`"labels":{"b":"` + half + `"}`, `"description":"` + half + half + `"`, `"publish":[` + strings.Join(ports, ",") + `]`} {
+	for _, setting := range []string{
+		`"labels":{"b":"` + half + `"}`, `"description":"` + half + half + `"`,
+		`"publish":[` + strings.Join(ports, ",") + `]`,
+	} {
 		hc.customer.Want(http.StatusForbidden, api.RouteSet.With(web.ID), "{"+setting+"}")
 	}
 }
@@ -119,14 +128,18 @@ func TestNothingLeaksBesideTheFilter(t *testing.T) {
 		t.Errorf("a stranger can tell which projects exist: %s and %s", real, missing)
 	}
 
-	hc.customer.Want(http.StatusOK, api.RouteCreate, strings.Replace(small("big", `"wait_for_capacity":true`), "16M", "900G", 1))
-	if text := hc.leader.As(hc.customer.Token).Want(http.StatusConflict, api.RouteLogs.With("big"), ""); !strings.Contains(text, confine.NoCapacity) {
+	hc.customer.Want(http.StatusOK, api.RouteCreate,
+		strings.Replace(small("big", `"wait_for_capacity":true`), "16M", "900G", 1))
+	if text := hc.leader.As(hc.customer.Token).Want(http.StatusConflict, api.RouteLogs.With("big"),
+		""); !strings.Contains(text, confine.NoCapacity) {
 		t.Errorf("a waiting container describes the hosts: %s", text)
 	}
 
-	hc.admin.Want(http.StatusOK, api.RouteSnapshotCreate.With(createIn(hc.admin, "rival", "db", "").ID), `{"name":"secret"}`)
+	hc.admin.Want(http.StatusOK, api.RouteSnapshotCreate.With(createIn(hc.admin, "rival", "db", "").ID),
+		`{"name":"secret"}`)
 	for project, want := range map[api.Route]bool{"acme": false, "rival": true} {
-		if text := hc.operator.Want(http.StatusOK, api.RouteOperations+"?project="+project, ""); strings.Contains(text, "secret") != want {
+		if text := hc.operator.Want(http.StatusOK, api.RouteOperations+"?project="+project,
+			""); strings.Contains(text, "secret") != want {
 			t.Errorf("operations of project %s: %s", project, text)
 		}
 	}

@@ -23,7 +23,8 @@ func newHostingCase(t *testing.T) hostingCase {
 	h, follower := l.Leader(), l.Followers()[0]
 	ports := cluster.HostPorts("2000-9000")
 	for _, name := range []string{"acme", "rival"} {
-		_, err := h.CreateProject(t.Context(), api.ProjectRequest{Name: name, QuotaRequest: api.QuotaRequest{Ports: &ports}})
+		_, err := h.CreateProject(t.Context(),
+			api.ProjectRequest{Name: name, QuotaRequest: api.QuotaRequest{Ports: &ports}})
 		agenttest.Must(t, err)
 	}
 	return hostingCase{
@@ -34,12 +35,15 @@ func newHostingCase(t *testing.T) hostingCase {
 
 // small returns the body of a request for a container, with more JSON fields.
 func small(name, more string) string {
-	return `{"name":"` + name + `","template":"tiny","ram":"16M","cpus":0.1,"disk":"128M"` + strings.TrimSuffix(","+more, ",") + `}`
+	return `{"name":"` + name + `","template":"tiny","ram":"16M","cpus":0.1,"disk":"128M"` +
+		strings.TrimSuffix(","+more, ",") + `}`
 }
 
 func createIn(u *agenttest.User, project, name, more string) (c api.Container) {
 	u.T.Helper()
-	agenttest.Must(u.T, json.Unmarshal([]byte(u.Want(http.StatusOK, api.RouteCreate+api.Route("?project="+project), small(name, more))), &c))
+	agenttest.Must(u.T,
+		json.Unmarshal([]byte(u.Want(http.StatusOK, api.RouteCreate+api.Route("?project="+project), small(name, more))),
+			&c))
 	return c
 }
 
@@ -51,16 +55,21 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 	set := api.RouteSet.With(web.ID)
 	refuse := func(u *agenttest.User, setting string) {
 		u.Want(http.StatusForbidden, api.RouteCreate+"?project=acme", small("bad", setting))
-		u.Want(http.StatusForbidden, api.RouteCreateMany+"?project=acme", `{"containers":[`+small("good", "")+","+small("bad", setting)+`]}`)
+		u.Want(http.StatusForbidden, api.RouteCreateMany+"?project=acme",
+			`{"containers":[`+small("good", "")+","+small("bad", setting)+`]}`)
 		u.Want(http.StatusForbidden, set, "{"+setting+"}")
 	}
-	for _, setting := range []string{`"bind":["/etc:/mnt:shared"]`, `"volume":["hostdir:/mnt"]`, `"feature":["/dev/sda"]`} {
+	for _, setting := range []string{
+		`"bind":["/etc:/mnt:shared"]`, `"volume":["hostdir:/mnt"]`, `"feature":["/dev/sda"]`,
+	} {
 		refuse(hc.customer, setting)
 		refuse(hc.operator, setting)
 	}
 	for _, setting := range []string{
-		`"feature":["nesting"]`, `"pin":"host1"`, `"cpu_mask":"0"`, `"numa":"0"`, `"constraint":["zone=a"]`, `"group":"db"`, `"priority":5`,
-		`"guarantee":"8M"`, `"cpus":0`, `"disk":0`, `"pids":0`, `"pids":4000000`, `"cpuunits":9000`, `"io_weight":900`, `"bootorder":9`,
+		`"feature":["nesting"]`, `"pin":"host1"`, `"cpu_mask":"0"`, `"numa":"0"`, `"constraint":["zone=a"]`,
+		`"group":"db"`, `"priority":5`,
+		`"guarantee":"8M"`, `"cpus":0`, `"disk":0`, `"pids":0`, `"pids":4000000`, `"cpuunits":9000`, `"io_weight":900`,
+		`"bootorder":9`,
 		`"ha":true`, `"publish":["443:443"]`, `"publish":["9100:1"]`,
 	} {
 		refuse(hc.customer, setting)
@@ -86,7 +95,8 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 	// The customer can read a disabled container, but not change it.
 	locked := createIn(hc.admin, "acme", "locked", `"disabled":true`)
 	for _, route := range []api.Route{
-		api.RouteSet, api.RouteDestroy, api.RouteAction, api.RouteExec, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall,
+		api.RouteSet, api.RouteDestroy, api.RouteAction, api.RouteExec, api.RouteFilesPut, api.RouteCustomize,
+		api.RouteClone, api.RouteReinstall,
 		api.RouteSnapshotCreate, api.RouteSnapshotSwitch, api.RouteSnapshotDelete,
 	} {
 		route = api.Route(placeholder.ReplaceAllString(string(route.With(locked.ID)), "start"))
@@ -104,9 +114,11 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 		u.Want(http.StatusForbidden, api.RouteVolumeCreate, `{"name":"etc","source":"/etc"}`)
 		u.Want(http.StatusForbidden, api.RouteSet.With(bound.ID), `{"unbind":["/mnt"]}`)
 		for _, route := range []api.Route{
-			api.RouteExec, api.RouteFiles, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall, api.RouteSnapshotSwitch,
+			api.RouteExec, api.RouteFiles, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall,
+			api.RouteSnapshotSwitch,
 		} {
-			u.Want(http.StatusForbidden, api.Route(placeholder.ReplaceAllString(string(route.With(bound.ID)), "x")), "{}")
+			u.Want(http.StatusForbidden,
+				api.Route(placeholder.ReplaceAllString(string(route.With(bound.ID)), "x")), "{}")
 		}
 	}
 	for _, route := range []api.Route{api.RouteContainers, api.RouteVolumes} {
@@ -146,28 +158,38 @@ func TestProjectUsersSeeNothingElse(t *testing.T) {
 	for _, info := range routes {
 		if route := info.Route; strings.Contains(string(route), "{") {
 			// Another project's object and one that does not exist must give the same response.
-			for real, missing := range map[string]string{"101": "999", "secret": "absent", "rival/secret": "nobody/absent", operation: "000000000000"} {
+			for real, missing := range map[string]string{
+				"101": "999", "secret": "absent", "rival/secret": "nobody/absent", operation: "000000000000",
+			} {
 				if route == api.RouteTemplatePut && !strings.Contains(real, "/") {
 					continue // creates the project's own template
 				}
 				try := func(ref string) (int, string) {
-					status, text := hc.customer.Call(api.Route(placeholder.ReplaceAllString(string(route.With(ref)), "stop")), "{}")
+					status, text := hc.customer.Call(
+						api.Route(placeholder.ReplaceAllString(string(route.With(ref)), "stop")), "{}",
+					)
 					project, _, _ := strings.Cut(ref, "/")
 					return status, strings.NewReplacer(ref, "REF", project, "REF").Replace(text)
 				}
 				status, text := try(real)
 				if wantStatus, wantText := try(missing); status < 400 || status != wantStatus || text != wantText {
-					t.Errorf("%s on %s: got %d %s, but %d %s for %s", route, real, status, text, wantStatus, wantText, missing)
+					t.Errorf("%s on %s: got %d %s, but %d %s for %s", route, real, status, text, wantStatus, wantText,
+						missing)
 				}
 			}
 		}
 	}
 	address, _, _ := strings.Cut(other.Addresses[0], "/")
-	for setting, status := range map[string]int{`"publish":["8080:80"]`: http.StatusConflict, `"ip":"` + address + `"`: http.StatusConflict} {
+	for setting, status := range map[string]int{
+		`"publish":["8080:80"]`: http.StatusConflict, `"ip":"` + address + `"`: http.StatusConflict,
+	} {
 		clean(setting, hc.customer.Want(status, api.RouteCreate, small("new", setting)))
 		clean(setting, hc.customer.Want(status, api.RouteSet.With("web"), "{"+setting+"}"))
 	}
-	for _, setting := range []string{`"volume":["secret:/mnt"]`, `"volume":[{"volume":"rival/secret","path":"/mnt"}]`, `"template":"secret"`, `"template":"rival/secret"`, `"project":"rival"`} {
+	for _, setting := range []string{
+		`"volume":["secret:/mnt"]`, `"volume":[{"volume":"rival/secret","path":"/mnt"}]`, `"template":"secret"`,
+		`"template":"rival/secret"`, `"project":"rival"`,
+	} {
 		hc.customer.Want(http.StatusNotFound, api.RouteCreate, small("new", setting))
 	}
 	if _, text := hc.customer.Call(api.RouteCreate, small("big", `"ram":"900G"`)); strings.Contains(text, "host") {

@@ -53,7 +53,9 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 
 // change returns the handler for a method of containers.Controller.
 func change[T any](ca *containerAPI, f func(context.Context, string, T) (*cluster.Container, error)) http.HandlerFunc {
-	return rpc.WithBody(func(r *http.Request, req T) (any, error) { return ca.reply(f(r.Context(), r.PathValue("ct"), req)) })
+	return rpc.WithBody(func(r *http.Request, req T) (any, error) {
+		return ca.reply(f(r.Context(), r.PathValue("ct"), req))
+	})
 }
 
 func (ca *containerAPI) reply(c *cluster.Container, err error) (any, error) {
@@ -79,7 +81,8 @@ func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (an
 }
 
 func (ca *containerAPI) handleDestroy(r *http.Request) (any, error) {
-	_, err := ca.Containers.Act(r.Context(), r.PathValue("ct"), "destroy", api.ActionRequest{Force: rpc.Flag(r, "force"), Now: rpc.Flag(r, "now")})
+	_, err := ca.Containers.Act(r.Context(), r.PathValue("ct"), "destroy",
+		api.ActionRequest{Force: rpc.Flag(r, "force"), Now: rpc.Flag(r, "now")})
 	return nil, err
 }
 
@@ -90,8 +93,10 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 	}
 	s := ca.Store.State()
 	v := ca.views.container(s, c)
-	if original := s.FindIn(rpc.CallerOf(r.Context()).Project, r.PathValue("ct")); original != nil && original.HighlyAvailable() {
-		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Key()))
+	if original := s.FindIn(rpc.CallerOf(r.Context()).Project,
+		r.PathValue("ct")); original != nil && original.HighlyAvailable() {
+		v.Notes = append(v.Notes,
+			fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Key()))
 	}
 	return v, nil
 }
@@ -183,7 +188,8 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 // handleImport creates a container that waits for its files.
 func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (any, error) {
 	if !cluster.IsImported(req.Template) || req.Start || req.HighlyAvailable() || req.WaitForCapacity {
-		return nil, api.Errorf(api.CodeUsage, "", "an import needs the template %s, %s or %s, and cannot start, have a standby or wait for capacity",
+		return nil, api.Errorf(api.CodeUsage, "",
+			"an import needs the template %s, %s or %s, and cannot start, have a standby or wait for capacity",
 			cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther)
 	}
 	if t := cluster.ImportedTemplate(req.Template); ca.Store.State().Template(t.Name) == nil {
@@ -196,7 +202,8 @@ func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (an
 
 func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, error) {
 	if req.Count > 1 {
-		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany), "this route creates one container, but count is %d", req.Count)
+		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany),
+			"this route creates one container, but count is %d", req.Count)
 	}
 	if err := chooseProject(r, &req); err != nil {
 		return nil, err
@@ -209,7 +216,8 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 	if req.Start && !c.Waiting() {
 		ctx, cancel := context.WithTimeout(r.Context(), rpc.DefaultWait)
 		defer cancel()
-		if now, err := ca.Containers.Wait(ctx, c.ID, containers.Reached(cluster.WantRunning)); now != nil && r.Context().Err() == nil {
+		if now, err := ca.Containers.Wait(ctx, c.ID,
+			containers.Reached(cluster.WantRunning)); now != nil && r.Context().Err() == nil {
 			c = now
 		} else if err != nil && r.Context().Err() != nil {
 			return nil, err
@@ -223,7 +231,8 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 // handleCreateMany places containers as one batch. It does not wait for them to start.
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
 	for i := range req.Containers {
-		if err := cmp.Or(containers.CheckHasFiles(req.Containers[i].Template), chooseProject(r, &req.Containers[i])); err != nil {
+		if err := cmp.Or(containers.CheckHasFiles(req.Containers[i].Template),
+			chooseProject(r, &req.Containers[i])); err != nil {
 			return nil, err
 		}
 	}
@@ -239,7 +248,10 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 }
 
 func newCreated(s *state.State, c *cluster.Container) api.Created {
-	v := api.Created{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
+	v := api.Created{
+		ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State,
+		Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail),
+	}
 	v.Notes = standbys.Notes(s, nil, c)
 	return v
 }
@@ -250,7 +262,8 @@ func (ca *containerAPI) handleScript(r *http.Request, s cluster.Script) (any, er
 	if err != nil {
 		return nil, err
 	}
-	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, state.SetContainer{ID: c.ID, Scripts: cluster.Scripts{r.PathValue("when"): s}})
+	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store,
+		state.SetContainer{ID: c.ID, Scripts: cluster.Scripts{r.PathValue("when"): s}})
 	if err != nil {
 		return nil, err
 	}
@@ -286,9 +299,12 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	switch {
 	case now.HA.Ready: // it has kept its standby
 	case now.HighlyAvailable():
-		v.Notes = append(v.Notes, "the container gets a new standby, and cannot fail over until the first sync has finished")
+		v.Notes = append(v.Notes,
+			"the container gets a new standby, and cannot fail over until the first sync has finished")
 	case c.HighlyAvailable():
-		v.Notes = append(v.Notes, fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason", now.Key()))
+		v.Notes = append(v.Notes,
+			fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason",
+				now.Key()))
 	}
 	for _, p := range containers.Difference(c.Ports, now.Ports) {
 		v.Notes = append(v.Notes, fmt.Sprintf("port %d/%s is now forwarded to another container", p.Host, p.Proto))
@@ -301,12 +317,14 @@ func (ca *containerAPI) findTrashed(r *http.Request, nameOrID string) (*cluster.
 	var found *cluster.Container
 	project, name := cluster.SplitName(nameOrID, rpc.CallerOf(r.Context()).Project)
 	for _, c := range seenContainers(r, ca.Store.State()) {
-		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Project == project && c.Name == name) && (found == nil || c.Trashed.After(found.Trashed)) {
+		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Project == project && c.Name == name) &&
+			(found == nil || c.Trashed.After(found.Trashed)) {
 			found = c
 		}
 	}
 	if found == nil {
-		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster trash ls'", "container %q not found in the trash", nameOrID)
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster trash ls'", "container %q not found in the trash",
+			nameOrID)
 	}
 	return found, nil
 }

@@ -34,7 +34,9 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, rpc.ErrNoQuorum()
 	}
 	if hash, err := trust.CAHash(settings.CACert); err != nil || hash != token.CAHash {
-		return nil, api.Errorf(api.CodeDenied, "", "the token belongs to another cluster, or to a CA that was rotated since; run 'vzcluster token create' in this cluster")
+		return nil, api.Errorf(api.CodeDenied, "",
+			"the token belongs to another cluster, or to a CA that was rotated since; "+
+				"run 'vzcluster token create' in this cluster")
 	}
 	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
 		return nil, err
@@ -52,7 +54,8 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.AddHost{
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
-			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness, CPUClass: req.CPUClass,
+			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness,
+			CPUClass: req.CPUClass,
 		},
 		TokenID: token.ID, At: now,
 	})
@@ -63,11 +66,13 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	admitted := ha.Store.State()
 	roster := trust.RosterOf(admitted, "")
 	if roster.Keys[req.Name] != key {
-		return nil, api.Errorf(api.CodeConflict, "join again with a new token", "host %q was removed while it joined", req.Name)
+		return nil, api.Errorf(api.CodeConflict, "join again with a new token", "host %q was removed while it joined",
+			req.Name)
 	}
 	reply := api.EnrollReply{
-		Cert: cert, CACert: settings.CACert, GossipKey: admitted.Settings().GossipKey, OtherGossipKey: admitted.Trust().OtherGossipKey,
-		HostKeys: roster.Keys, TrustVersion: roster.Version, Epoch: ha.Epoch,
+		Cert: cert, CACert: settings.CACert, GossipKey: admitted.Settings().GossipKey,
+		OtherGossipKey: admitted.Trust().OtherGossipKey,
+		HostKeys:       roster.Keys, TrustVersion: roster.Version, Epoch: ha.Epoch,
 	}
 	if reply.Admissions, err = ha.Peers.Credentials.Identity().Admit(cert, roster.Version); err != nil {
 		return nil, err
@@ -99,8 +104,10 @@ func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any
 	// The token names the CA, so it must not be one that is about to be replaced or that some hosts do not use yet.
 	ctx, cancel := context.WithTimeout(r.Context(), rotationWait)
 	defer cancel()
-	if ha.Store.WaitFor(ctx, func(s *state.State) bool { return !s.Trust().Due && s.Trust().Phase != cluster.RotationDistribute }) != nil {
-		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster cert status', and try again", "cannot create a join token while the CA is being rotated")
+	if ha.Store.WaitFor(ctx,
+		func(s *state.State) bool { return !s.Trust().Due && s.Trust().Phase != cluster.RotationDistribute }) != nil {
+		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster cert status', and try again",
+			"cannot create a join token while the CA is being rotated")
 	}
 	settings := ha.Store.State().Settings()
 	if settings == nil {

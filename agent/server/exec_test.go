@@ -49,13 +49,15 @@ func TestExecAndLogs(t *testing.T) {
 			t.Errorf("cat through %s: code %d, %d bytes of %d came back", h.Config.Name, code, out.Len(), len(big))
 		}
 		out.Reset()
-		code, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"nonsense"}}, client.Streams{Stdout: &out, Stderr: &errs})
+		code, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"nonsense"}},
+			client.Streams{Stdout: &out, Stderr: &errs})
 		agenttest.Must(t, err)
 		if code != 127 || errs.String() != "no such command" {
 			t.Errorf("nonsense through %s: code %d, %q", h.Config.Name, code, errs.String())
 		}
 		out.Reset()
-		_, err = h.Exec(t.Context(), "web", api.Exec{Args: []string{"tty"}, TTY: true, Rows: 24, Cols: 80}, client.Streams{Stdout: &out, Stderr: &errs})
+		_, err = h.Exec(t.Context(), "web", api.Exec{Args: []string{"tty"}, TTY: true, Rows: 24, Cols: 80},
+			client.Streams{Stdout: &out, Stderr: &errs})
 		agenttest.Must(t, err)
 		if out.String() != "a terminal of 24x80 in 101" {
 			t.Errorf("a terminal through %s said %q", h.Config.Name, out.String())
@@ -87,12 +89,17 @@ func TestExecSurvivesAgentRestart(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
 	asked := l.Followers()[0]
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: l.Followers()[1].Config.Name, Start: true})
+	c, err := hosts[0].Create(t.Context(),
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: l.Followers()[1].Config.Name, Start: true,
+		})
 	agenttest.Must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done, conn := make(chan error, 1), asked.Client
 	go func() {
-		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang"}},
+			client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	is := func(running, returned int) func() error {
@@ -122,13 +129,18 @@ func TestExecReportsLostOutput(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 3)
 	hosts[0].WaitForThreeVoters()
 	asked := l.Followers()[0]
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: l.Followers()[1].Config.Name, Start: true})
+	c, err := hosts[0].Create(t.Context(),
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: l.Followers()[1].Config.Name, Start: true,
+		})
 	agenttest.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	done, conn := make(chan error, 1), asked.Client
 	go func() {
-		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang", "a line"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang", "a line"}},
+			client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	runs := func(n int) func() error {
@@ -155,7 +167,8 @@ func TestExecExitsWithItsClient(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		_, err := hosts[0].Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := hosts[0].Exec(ctx, "web", api.Exec{Args: []string{"hang"}},
+			client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	is := func(want int) func() error {

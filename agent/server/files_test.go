@@ -27,7 +27,8 @@ func TestFiles(t *testing.T) {
 		if stopped {
 			h.Act("web", "stop", api.ActionRequest{})
 		}
-		agenttest.Must(t, errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("an archive"), true, true)))
+		agenttest.Must(t,
+			errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("an archive"), true, true)))
 		if text, err := get("/etc/a"); err != nil || text != "an archive" {
 			t.Errorf("it reads %q: %v", text, err)
 		}
@@ -41,7 +42,8 @@ func TestFiles(t *testing.T) {
 	agenttest.WantError(t, err, api.CodeFailed, "incomplete: the disk is broken")
 	h.Act("web", "start", api.ActionRequest{})
 	h.Act("web", "suspend", api.ActionRequest{})
-	agenttest.WantError(t, errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false)), api.CodeConflict, "suspended")
+	agenttest.WantError(t, errorOf(h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false)),
+		api.CodeConflict, "suspended")
 	h.Act("web", "resume", api.ActionRequest{})
 	// A file copy does not block stopping the container.
 	r, w := io.Pipe()
@@ -74,11 +76,13 @@ func TestFilesInTheMountsOfAStoppedContainer(t *testing.T) {
 		return errorOf(h.PutFiles(t.Context(), "web", path, strings.NewReader("an archive"), true, true))
 	}
 	h.Act("web", "stop", api.ActionRequest{})
-	_, err := h.Node().Store.Commit(t.Context(), state.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
+	_, err := h.Node().Store.Commit(t.Context(),
+		state.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
 	agenttest.Must(t, err)
 	for _, path := range []string{"/", "/srv", "/srv/data", "/srv/data/", "/srv/data/a"} {
 		agenttest.WantError(t, put(path), api.CodeConflict, "/srv/data is mounted only while")
-		agenttest.WantError(t, h.Files(t.Context(), "web", path, func(io.Reader) error { return nil }), api.CodeConflict, "/srv/data is mounted only while")
+		agenttest.WantError(t, h.Files(t.Context(), "web", path, func(io.Reader) error { return nil }),
+			api.CodeConflict, "/srv/data is mounted only while")
 	}
 	agenttest.Must(t, put("/srv/database"))
 	h.Act("web", "start", api.ActionRequest{})
@@ -89,7 +93,10 @@ func TestCustomize(t *testing.T) {
 	t.Parallel()
 	h, _ := agenttest.OneHost(t)
 	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ2bLQYkPMSd1TnPLEfzD9TNBEH6PK2ni4t2xZq0vBPo me"
-	agenttest.Must(t, h.Customize(t.Context(), "web", api.CustomizeRequest{Passwords: map[string]string{"root": "$6$salt$hash"}, Keys: map[string]string{"root": key}, TimeZone: "UTC"}))
+	agenttest.Must(t, h.Customize(t.Context(), "web",
+		api.CustomizeRequest{
+			Passwords: map[string]string{"root": "$6$salt$hash"}, Keys: map[string]string{"root": key}, TimeZone: "UTC",
+		}))
 	h.Engine.With(func(e *agenttest.Engine) {
 		if len(e.Edits) != 1 || e.Edits[0].Passwords["root"] != "$6$salt$hash" || e.Edits[0].TimeZone != "UTC" {
 			t.Errorf("edited %+v", e.Edits)
@@ -109,7 +116,8 @@ func TestCustomizeNewContainer(t *testing.T) {
 	l, _ := agenttest.NewCluster(t, 3)
 	leader, owner := l.Leader(), l.Followers()[0].Config.Name
 	for range 30 {
-		c, err := leader.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Host: owner})
+		c, err := leader.Create(t.Context(),
+			api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}}, Host: owner})
 		agenttest.Must(t, err)
 		agenttest.Must(t, leader.Customize(t.Context(), c.Name, api.CustomizeRequest{TimeZone: "UTC"}))
 	}

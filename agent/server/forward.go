@@ -222,7 +222,10 @@ func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.R
 func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w http.ResponseWriter, r *http.Request) {
 	if c.Waiting() {
 		if rpc.CallerOf(r.Context()).Confined { // the reason describes the hosts
-			c = &cluster.Container{ID: c.ID, Spec: cluster.Spec{Name: c.Name}, Project: c.Project, Status: cluster.Status{Detail: confine.NoCapacity}}
+			c = &cluster.Container{
+				ID: c.ID, Spec: cluster.Spec{Name: c.Name}, Project: c.Project,
+				Status: cluster.Status{Detail: confine.NoCapacity},
+			}
 		}
 		rpc.Respond(w, nil, rpc.ErrNotPlaced(c))
 		return
@@ -240,7 +243,8 @@ func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w htt
 		ErrorLog:      slog.NewLogLogger(fw.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			fw.Log.Warn("failed to forward a request to a container's host", "host", host, "error", err)
-			rpc.Respond(w, nil, api.Errorf(api.CodeFailed, "see 'vzcluster host ls'", "%s, the host of %s, does not respond", host, c.Ref()))
+			rpc.Respond(w, nil, api.Errorf(api.CodeFailed, "see 'vzcluster host ls'",
+				"%s, the host of %s, does not respond", host, c.Ref()))
 		},
 	}
 	proxy.ServeHTTP(w, r)

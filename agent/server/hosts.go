@@ -48,7 +48,8 @@ func (ha *hostAPI) handleHosts(*http.Request) (any, error) {
 }
 
 func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (any, error) {
-	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.SetHostState{Name: r.PathValue("host"), State: req.State})
+	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store,
+		state.SetHostState{Name: r.PathValue("host"), State: req.State})
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +69,8 @@ func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, 
 		}
 	}
 	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, state.SetHost{
-		Name: r.PathValue("host"), Reserve: req.Reserve, MaxContainers: req.MaxContainers, Labels: req.Labels, Power: req.Power,
+		Name: r.PathValue("host"), Reserve: req.Reserve, MaxContainers: req.MaxContainers, Labels: req.Labels,
+		Power: req.Power,
 		Watts: req.Watts,
 	})
 	if err != nil {
@@ -122,13 +124,16 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	for _, op := range ha.Store.State().Operations() {
-		if op.Kind == cluster.OpMigrate && op.Status == cluster.OpCommitted && op.From == name { // aborting now would leave the target's held copy incomplete and frozen
-			return nil, api.Errorf(api.CodeConflict, "try again when it has finished; if that host is also lost, remove it first",
+		// aborting now would leave the target's held copy incomplete and frozen
+		if op.Kind == cluster.OpMigrate && op.Status == cluster.OpCommitted && op.From == name {
+			return nil, api.Errorf(api.CodeConflict,
+				"try again when it has finished; if that host is also lost, remove it first",
 				"%s has not finished taking container %d over from %s", op.To, op.Container, name)
 		}
 	}
 	removed := lostWith(ha.Store.State(), name)
-	kept, err := store.CommitAs[[]*cluster.Volume](r.Context(), ha.Store, state.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
+	kept, err := store.CommitAs[[]*cluster.Volume](r.Context(), ha.Store,
+		state.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
 	for _, v := range kept {
 		removed.Kept = append(removed.Kept, api.NewVolume(v))
 	}
@@ -164,10 +169,12 @@ func (ha *hostAPI) handleSettingsUpdate(r *http.Request) (any, error) {
 	if err := req.Automation.Check(); err != nil {
 		return nil, err
 	}
-	if _, err := store.CommitAs[*cluster.Policy](r.Context(), ha.Store, state.SetPolicy{Policy: req.Policy}); err != nil {
+	if _, err := store.CommitAs[*cluster.Policy](r.Context(), ha.Store,
+		state.SetPolicy{Policy: req.Policy}); err != nil {
 		return nil, err
 	}
-	if _, err := store.CommitAs[*cluster.Automation](r.Context(), ha.Store, state.SetAutomation{Automation: req.Automation}); err != nil {
+	if _, err := store.CommitAs[*cluster.Automation](r.Context(), ha.Store,
+		state.SetAutomation{Automation: req.Automation}); err != nil {
 		return nil, err
 	}
 	return ha.handleSettings(r)
@@ -182,7 +189,8 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 		return nil, err
 	}
 	c := cluster.Container{Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules}}
-	capacity := scheduler.Capacity(ha.Placement.Snapshot(""), scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
+	capacity := scheduler.Capacity(ha.Placement.Snapshot(""),
+		scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HighlyAvailable()})
 	return api.CapacityReply{Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst}, nil
 }
 
@@ -193,7 +201,9 @@ func (ha *hostAPI) handleWhatIf(r *http.Request) (any, error) {
 		return nil, err
 	}
 	loss, moves := scheduler.WhatIf(ha.Placement.Snapshot(""), host)
-	reply := api.WhatIfReply{Host: host, Why: loss.String(), Protected: loss.Protects, Homes: moves, Unplaced: []api.Unplaced{}}
+	reply := api.WhatIfReply{
+		Host: host, Why: loss.String(), Protected: loss.Protects, Homes: moves, Unplaced: []api.Unplaced{},
+	}
 	reply.HostLoss = ha.Standbys.Predict(r.Context(), host)
 	for _, u := range loss.Unplaced {
 		reply.Unplaced = append(reply.Unplaced, api.Unplaced{Container: u.Container, Name: u.Name, Why: u.Why})

@@ -48,7 +48,8 @@ func (rt *retries) wrap(create http.HandlerFunc) http.HandlerFunc {
 		if receipt != nil {
 			rpc.JSON(func(r *http.Request) (any, error) {
 				if receipt.Digest != key.Digest {
-					return nil, api.Errorf(api.CodeRefused, "use a new key for each request", "this idempotency key was used for a different request")
+					return nil, api.Errorf(api.CodeRefused, "use a new key for each request",
+						"this idempotency key was used for a different request")
 				}
 				w.Header().Set(api.HeaderReplayed, "true")
 				return rt.replay(r, receipt)
@@ -61,7 +62,8 @@ func (rt *retries) wrap(create http.HandlerFunc) http.HandlerFunc {
 func readKey(r *http.Request) (cluster.IdempotencyKey, error) {
 	text := r.Header.Get(api.HeaderIdempotencyKey)
 	if len(text) > maxIdempotencyKey {
-		return cluster.IdempotencyKey{}, api.Errorf(api.CodeUsage, "", "the idempotency key exceeds %d bytes", maxIdempotencyKey)
+		return cluster.IdempotencyKey{}, api.Errorf(api.CodeUsage, "", "the idempotency key exceeds %d bytes",
+			maxIdempotencyKey)
 	}
 	body, err := rpc.ReadBody(r)
 	if err != nil {
@@ -79,7 +81,8 @@ func readKey(r *http.Request) (cluster.IdempotencyKey, error) {
 	}
 	caller := rpc.CallerOf(r.Context())
 	return cluster.IdempotencyKey{
-		User: caller.User, Key: hash(text), Digest: hash(r.URL.EscapedPath(), caller.Project, string(body)), At: time.Now().UTC(),
+		User: caller.User, Key: hash(text), Digest: hash(r.URL.EscapedPath(), caller.Project, string(body)),
+		At: time.Now().UTC(),
 	}, nil
 }
 
@@ -101,7 +104,8 @@ func (rt *retries) replay(r *http.Request, receipt *cluster.Receipt) (any, error
 	for _, id := range receipt.Containers {
 		c := s.Container(id)
 		if c == nil || !c.Created.Equal(receipt.Created) || c.InTrash() || c.Desired == cluster.WantDestroyed {
-			return nil, api.Errorf(api.CodeConflict, "use a new key to create it again", "the request with this idempotency key succeeded, but container %d has been destroyed since", id)
+			return nil, api.Errorf(api.CodeConflict, "use a new key to create it again",
+				"the request with this idempotency key succeeded, but container %d has been destroyed since", id)
 		}
 		if !batch {
 			return rt.views.container(s, c), nil
@@ -118,7 +122,8 @@ func (rt *retries) await(ctx context.Context, receipt *cluster.Receipt) error {
 	if op := rt.Store.State().Operation(receipt.Operation); op != nil {
 		return rt.Containers.AwaitTask(ctx, op)
 	}
-	if c := rt.Store.State().Container(receipt.Containers[0]); c != nil && c.Desired == cluster.WantRunning && !c.Waiting() {
+	if c := rt.Store.State().Container(receipt.Containers[0]); c != nil && c.Desired == cluster.WantRunning &&
+		!c.Waiting() {
 		_, _ = rt.Containers.Wait(ctx, c.ID, containers.Reached(cluster.WantRunning)) // the response shows the state
 	}
 	return nil

@@ -25,7 +25,8 @@ func TestRequestsRightAfterAChange(t *testing.T) {
 	leader, follower := l.Leader(), l.Followers()[0]
 	_, err := leader.CreateProject(t.Context(), api.ProjectRequest{Name: "acme"})
 	agenttest.Must(t, err)
-	admin, token := leader.As(leader.NewUser("boss", cluster.RoleAdmin, "")), leader.NewUser("ann", cluster.RoleAdmin, "acme")
+	admin, token := leader.As(leader.NewUser("boss", cluster.RoleAdmin, "")), leader.NewUser("ann",
+		cluster.RoleAdmin, "acme")
 	slow.Store(follower.Config.Name)
 	here := `"host":"` + follower.Config.Name + `"`
 
@@ -37,7 +38,8 @@ func TestRequestsRightAfterAChange(t *testing.T) {
 	// The name passes to another container, which the user may not enter.
 	admin.Want(http.StatusOK, api.RouteSet.With("web")+"?project=acme", `{"name":"old"}`)
 	bound := createIn(admin, "acme", "web", here+`,"bind":["/srv/x:/mnt:shared"]`)
-	if text := follower.As(token).Want(http.StatusForbidden, api.RouteCustomize.With("web"), "{}"); !strings.Contains(text, bound.Ref()) {
+	if text := follower.As(token).Want(http.StatusForbidden, api.RouteCustomize.With("web"),
+		"{}"); !strings.Contains(text, bound.Ref()) {
 		t.Errorf("the request did not reach the new container: %s", text)
 	}
 	follower.As(token).Want(http.StatusOK, api.RouteCustomize.With("old"), "{}")

@@ -17,7 +17,8 @@ func limitEvents(h *agenttest.Host, ct string) ([]api.Event, error) {
 	return h.Events(context.Background(), api.EventQuery{Container: ct, Types: []string{"limit"}})
 }
 
-// Hitting a limit is reported with a description and a count of its repeats, on any host and also after an agent restart.
+// Hitting a limit is reported with a description and a count of its repeats, on any host and also after an agent
+// restart.
 func TestLimitHitsAreReported(t *testing.T) {
 	t.Parallel()
 	l, hosts := agenttest.NewCluster(t, 2)
@@ -46,7 +47,8 @@ func TestLimitHitsAreReported(t *testing.T) {
 		failed++
 		e.With(bean(failed))
 		events, err := limitEvents(hosts[1], "web")
-		if err == nil && (len(events) < 2 || events[len(events)-1].Count < 3 || !strings.Contains(events[0].Message, "limit of 40 processes")) {
+		if err == nil && (len(events) < 2 || events[len(events)-1].Count < 3 ||
+			!strings.Contains(events[0].Message, "limit of 40 processes")) {
 			err = fmt.Errorf("%d failures are told as %+v", failed, events)
 		}
 		return err
@@ -91,7 +93,8 @@ func TestMemoryLimitHitAtStart(t *testing.T) {
 	c := hosts[0].Run("web", 64<<20)
 	agenttest.Eventually(t, "it is reported", func() error {
 		got, err := limitEvents(hosts[0], "web")
-		if err == nil && (len(got) != 1 || got[0].Count != 1 || !strings.Contains(got[0].Message, "a process was killed")) {
+		if err == nil && (len(got) != 1 || got[0].Count != 1 ||
+			!strings.Contains(got[0].Message, "a process was killed")) {
 			err = fmt.Errorf("%+v", got)
 		}
 		return err
@@ -113,7 +116,8 @@ func TestSoftLimits(t *testing.T) {
 	_, hosts := agenttest.NewCluster(t, 1)
 	h := hosts[0]
 	h.Run("web", 64<<20)
-	if _, err := h.Set(t.Context(), "web", api.SetRequest{"sockets_soft": 9, "open_files_soft": 30, "disk_soft": 2048}); err != nil {
+	if _, err := h.Set(t.Context(), "web",
+		api.SetRequest{"sockets_soft": 9, "open_files_soft": 30, "disk_soft": 2048}); err != nil {
 		t.Fatal(err)
 	}
 	agenttest.Eventually(t, "it is reported", func() error {
@@ -131,7 +135,8 @@ func TestSoftLimits(t *testing.T) {
 			t.Errorf("when did it fail: %+v", b)
 		}
 	}
-	if want := []string{"numfile 30 30 0", "numsock 10 9 1", "diskspace 4 2 1"}; err != nil || !slices.Equal(got, want) {
+	if want := []string{"numfile 30 30 0", "numsock 10 9 1", "diskspace 4 2 1"}; err != nil ||
+		!slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

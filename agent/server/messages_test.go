@@ -22,7 +22,8 @@ func TestHostIsDown(t *testing.T) {
 	down := l.Followers()[0]
 	for _, name := range []string{"one", "two"} {
 		_, err := hosts[0].Create(t.Context(), api.CreateRequest{
-			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: down.Config.Name, Start: true,
+			Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: down.Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -30,7 +31,8 @@ func TestHostIsDown(t *testing.T) {
 	h := l.Leader()
 	began := time.Now()
 	_, err := h.Action(t.Context(), "one", "stop", api.ActionRequest{})
-	agenttest.WantError(t, err, api.CodeTimeout, down.Config.Name+" is down; the request takes effect when "+down.Config.Name+" is back")
+	agenttest.WantError(t, err, api.CodeTimeout,
+		down.Config.Name+" is down; the request takes effect when "+down.Config.Name+" is back")
 	_, err = h.Action(t.Context(), "two", "restart", api.ActionRequest{})
 	agenttest.WantError(t, err, api.CodeTimeout, "is down; the request takes effect")
 	_, err = h.Action(t.Context(), "one", "destroy", api.ActionRequest{Force: true, Now: true})
@@ -66,8 +68,11 @@ func TestErrorMessages(t *testing.T) {
 		return err
 	}
 	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Name: "web"}}), api.CodeConflict, "web")
-	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Template: "tiny"}, ID: 101}), api.CodeConflict, "101")
-	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Addresses: []string{"192.0.2.1"}}}), api.CodeUsage, "192.0.2.1")
+	agenttest.WantError(t, place(api.CreateRequest{Spec: cluster.Spec{Template: "tiny"}, ID: 101}),
+		api.CodeConflict, "101")
+	agenttest.WantError(t, place(api.CreateRequest{
+		Spec: cluster.Spec{Template: "tiny", Addresses: []string{"192.0.2.1"}},
+	}), api.CodeUsage, "192.0.2.1")
 	agenttest.Must(t, place(api.CreateRequest{Spec: cluster.Spec{Name: "new"}}))
 
 	e.With(func(e *agenttest.Engine) { e.UpdateErr = fmt.Errorf("write /sys/fs/cgroup/x: %w", unix.EBUSY) })
@@ -101,13 +106,36 @@ func TestBadRequests(t *testing.T) {
 		req  api.CreateRequest
 		code api.Code
 	}{
-		"unknown template": {api.CreateRequest{Spec: cluster.Spec{Template: "none", Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeNotFound},
-		"unknown host":     {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "none"}, api.CodeNotFound},
-		"name taken":       {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Name: "taken", Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeConflict},
-		"ctid taken":       {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, ID: 101}, api.CodeConflict},
-		"too much memory":  {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 30}}}, api.CodeNoFit},
-		"no memory":        {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{PIDs: 100}}}, api.CodeUsage},
-		"address not ours": {api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Addresses: []string{"192.0.2.1"}, Limits: cluster.Limits{RAM: 64 << 20}}}, api.CodeUsage},
+		"unknown template": {
+			api.CreateRequest{Spec: cluster.Spec{Template: "none", Limits: cluster.Limits{RAM: 64 << 20}}},
+			api.CodeNotFound,
+		},
+		"unknown host": {
+			api.CreateRequest{
+				Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "none",
+			}, api.CodeNotFound,
+		},
+		"name taken": {
+			api.CreateRequest{
+				Spec: cluster.Spec{Template: "tiny", Name: "taken", Limits: cluster.Limits{RAM: 64 << 20}},
+			}, api.CodeConflict,
+		},
+		"ctid taken": {
+			api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, ID: 101},
+			api.CodeConflict,
+		},
+		"too much memory": {
+			api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 30}}},
+			api.CodeNoFit,
+		},
+		"no memory": {
+			api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{PIDs: 100}}}, api.CodeUsage,
+		},
+		"address not ours": {
+			api.CreateRequest{Spec: cluster.Spec{
+				Template: "tiny", Addresses: []string{"192.0.2.1"}, Limits: cluster.Limits{RAM: 64 << 20},
+			}}, api.CodeUsage,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := h.Create(ctx, c.req)

@@ -15,7 +15,8 @@ import (
 )
 
 func (ra *resourceAPI) handleNetworks(r *http.Request) (any, error) {
-	return api.ConvertAll(usable(r, ra.Store.State().Networks(), func(n *cluster.Network) string { return n.Project }), ra.network), nil
+	return api.ConvertAll(usable(r, ra.Store.State().Networks(), func(n *cluster.Network) string { return n.Project }),
+		ra.network), nil
 }
 
 func (ra *resourceAPI) network(n *cluster.Network) api.Network {
@@ -75,7 +76,8 @@ func (ra *resourceAPI) checkFloating(ctx context.Context, set state.SetFloating,
 	err = api.Errorf(api.CodeRefused, "see 'vzcluster host ls'", "no host is active and up, so none can hold %s", &f)
 	for _, h := range s.Hosts() {
 		if h.TakesFloating() && ra.Peers.Follows(h.Name) {
-			if err = ra.Peers.Call(ctx, h.Name, api.RoutePeerFloatingCheck, f, nil); err == nil || errors.Is(err, cluster.ErrConflict) {
+			if err = ra.Peers.Call(ctx, h.Name, api.RoutePeerFloatingCheck, f, nil); err == nil ||
+				errors.Is(err, cluster.ErrConflict) {
 				break
 			}
 		}
@@ -91,7 +93,8 @@ func (ra *resourceAPI) setFloating(ctx context.Context, set state.SetFloating) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait/2)
 	defer cancel()
-	if ra.Store.WaitFor(ctx, func(s *state.State) bool { f := s.Floating(n.Key()); return f == nil || f.Settled() }) != nil {
+	if ra.Store.WaitFor(ctx,
+		func(s *state.State) bool { f := s.Floating(n.Key()); return f == nil || f.Settled() }) != nil {
 		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster network show "+n.Key()+"' and the log of its host",
 			"the change of the floating address is stored, but no host has applied it yet")
 	}
@@ -128,7 +131,8 @@ func (ra *resourceAPI) handleNetworkPool(r *http.Request, pool cluster.AddressPo
 func fillPool(pool *cluster.AddressPool, n *cluster.Network) error {
 	p, err := netip.ParsePrefix(pool.Prefix)
 	if err != nil {
-		return api.Errorf(api.CodeUsage, "", "invalid address pool %q: use CIDR notation, such as 10.9.0.0/16 or fd00::/64", pool.Prefix)
+		return api.Errorf(api.CodeUsage, "",
+			"invalid address pool %q: use CIDR notation, such as 10.9.0.0/16 or fd00::/64", pool.Prefix)
 	}
 	p = p.Masked()
 	pool.Prefix = p.String()

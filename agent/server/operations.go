@@ -97,7 +97,8 @@ func (oa *operationAPI) handleOperationLog(w http.ResponseWriter, r *http.Reques
 		return
 	}
 	if op.Kind != cluster.OpMigrate {
-		rpc.Respond(w, nil, api.Errorf(api.CodeConflict, "request the log of one of its migrations", "operation %s is a %s and has no log of its own", id, op.Kind))
+		rpc.Respond(w, nil, api.Errorf(api.CodeConflict, "request the log of one of its migrations",
+			"operation %s is a %s and has no log of its own", id, op.Kind))
 		return
 	}
 	var text []byte
@@ -112,7 +113,8 @@ func (oa *operationAPI) handleOperationLog(w http.ResponseWriter, r *http.Reques
 		}
 	}
 	if len(text) == 0 {
-		rpc.Respond(w, nil, api.Errorf(api.CodeNotFound, "logs are kept only for migrations in which CRIU failed", "operation %s has no log", id))
+		rpc.Respond(w, nil, api.Errorf(api.CodeNotFound, "logs are kept only for migrations in which CRIU failed",
+			"operation %s has no log", id))
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -34,7 +34,8 @@ func (pa *projectAPI) view(p *cluster.Project) api.Project {
 }
 
 func (pa *projectAPI) list(r *http.Request) (any, error) {
-	return api.ConvertAll(seen(r, pa.Store.State().Projects(), func(p *cluster.Project) string { return p.Name }), pa.view), nil
+	return api.ConvertAll(seen(r, pa.Store.State().Projects(), func(p *cluster.Project) string { return p.Name }),
+		pa.view), nil
 }
 
 // find returns the project in the path. A project's user finds only their own.
@@ -75,7 +76,8 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if req, err = req.WithSizes(p.Quota); err != nil {
 		return nil, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store,
+		state.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {
@@ -111,7 +113,8 @@ func seen[T any](r *http.Request, items []T, project func(T) string) []T {
 	return slices.DeleteFunc(items, func(item T) bool { return !caller.Sees(project(item)) })
 }
 
-// usable removes the templates or networks that the request does not cover. Every project uses those of the default one.
+// usable removes the templates or networks that the request does not cover. Every project uses those of the default
+// one.
 func usable[T any](r *http.Request, items []T, project func(T) string) []T {
 	caller := rpc.CallerOf(r.Context())
 	return slices.DeleteFunc(items, func(item T) bool { return !caller.Uses(project(item)) })

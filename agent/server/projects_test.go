@@ -32,7 +32,10 @@ func TestSelectedProject(t *testing.T) {
 	acme, other := inProject(h, "acme", cluster.QuotaChange{}), h.Run("web", 64<<20)
 	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data"})
 	agenttest.Must(t, err)
-	web, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
+	web, err := acme.Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true,
+		})
 	agenttest.Must(t, err)
 	if got, err := h.Container(ctx, "acme/web"); err != nil || got.ID != web.ID || got.Project != "acme" {
 		t.Errorf("acme/web is %+v (%v)", got, err)
@@ -43,7 +46,9 @@ func TestSelectedProject(t *testing.T) {
 		_, err = acme.Processes(ctx, ref)
 		agenttest.WantError(t, err, api.CodeNotFound)
 	}
-	for _, err := range []error{acme.DeleteVolume(ctx, "data"), acme.DeleteVolume(ctx, "default/data"), acme.DeleteTemplate(ctx, "tiny")} {
+	for _, err := range []error{
+		acme.DeleteVolume(ctx, "data"), acme.DeleteVolume(ctx, "default/data"), acme.DeleteTemplate(ctx, "tiny"),
+	} {
 		agenttest.WantError(t, err, api.CodeNotFound)
 	}
 	count := func(what string, want, got int, err error) {
@@ -84,7 +89,9 @@ func TestConcurrentCreatesKeepTheQuota(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 24 {
 		all.Go(func() {
-			cl, req := acme, api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}}}
+			cl, req := acme, api.CreateRequest{
+				Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}},
+			}
 			if i%4 == 0 { // requests of another project share the log entries
 				cl = hosts[0].Client
 			}
@@ -105,7 +112,11 @@ func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
 	_, hosts := agenttest.NewCluster(t, 1)
 	const disk, layer = 64 << 20, 4096
 	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(disk + 1))})
-	_, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}}, Start: true})
+	_, err := acme.Create(ctx,
+		api.CreateRequest{
+			Spec:  cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}},
+			Start: true,
+		})
 	agenttest.Must(t, err)
 	_, err = acme.PutTemplate(ctx, "own", nil, strings.NewReader("another root"))
 	agenttest.WantError(t, err, api.CodeQuota)
@@ -122,7 +133,11 @@ func TestDiskLimitCannotHideData(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	ctx, acme := t.Context(), inProject(hosts[0], "acme", cluster.QuotaChange{Disk: new(int64(1 << 30))})
-	_, err := acme.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}}, Host: "host2"})
+	_, err := acme.Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}},
+			Host: "host2",
+		})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "a limit that the files fit in", func() error {
 		_, err := acme.Set(ctx, "web", api.SetRequest{"disk": 512 << 20})

@@ -49,7 +49,8 @@ func restShell(t *testing.T) func(script string) string {
 		var stderr strings.Builder
 		cmd := exec.CommandContext(t.Context(), "bash", "-ec", script)
 		cmd.Dir, cmd.Stderr = dir, &stderr
-		cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=https://"+l.Hosts[1].Config.Advertise, "VZCLUSTER_TOKEN="+token, "VZCLUSTER_CA="+file,
+		cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=https://"+l.Hosts[1].Config.Advertise, "VZCLUSTER_TOKEN="+token,
+			"VZCLUSTER_CA="+file,
 			"no_proxy=*", "GOWORK=off")
 		out, err := cmd.Output()
 		if err != nil {
@@ -90,7 +91,8 @@ func TestAccessGeneratedClient(t *testing.T) {
 		go get github.com/oapi-codegen/runtime@v1.10.0
 		go build -mod=mod -o client .
 		SSL_CERT_FILE=ca.pem ./client`)
-	if want := "201 101 running 0.5\n201 101 running 0.5\n200 67108864\n202 200 done\n200 2\n204 404 not_found\n"; got != want {
+	want := "201 101 running 0.5\n201 101 running 0.5\n200 67108864\n202 200 done\n200 2\n204 404 not_found\n"
+	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
@@ -123,7 +125,8 @@ func TestRESTConventions(t *testing.T) {
 		{"POST /v1/containers", `{"template":"busybox","ram":"64M"}`, "gone", 409, "", "destroyed since"},
 	} {
 		route := api.Route(c.request)
-		req, err := http.NewRequestWithContext(t.Context(), route.Method(), "https://"+l.Hosts[1].Config.Advertise+route.Path(), strings.NewReader(c.body))
+		req, err := http.NewRequestWithContext(t.Context(), route.Method(),
+			"https://"+l.Hosts[1].Config.Advertise+route.Path(), strings.NewReader(c.body))
 		agenttest.Must(t, err)
 		req.Header.Set("Authorization", "Bearer "+token)
 		req.Header.Set(api.HeaderIdempotencyKey, c.key)
@@ -136,7 +139,8 @@ func TestRESTConventions(t *testing.T) {
 			got = res.Header.Get(c.header)
 		}
 		if res.StatusCode != c.status || !strings.Contains(got, c.text) {
-			t.Errorf("%s: got %d %.200q with body %.200s, want %d %.200q", c.request, res.StatusCode, got, body, c.status, c.text)
+			t.Errorf("%s: got %d %.200q with body %.200s, want %d %.200q", c.request, res.StatusCode, got, body,
+				c.status, c.text)
 		}
 	}
 	// The key k belongs to ann, so the user of the socket can use it too.
@@ -169,7 +173,8 @@ func TestCreateIsRetriedSafely(t *testing.T) {
 		if c, err := h.Clone(keyed("copy"), "101", api.CloneRequest{}); err != nil || c.ID != 102 {
 			t.Fatalf("the clone is %s, %v", c.Ref(), err)
 		}
-		many, err := h.CreateMany(keyed("many"), api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("", 2, 16<<20)}})
+		many, err := h.CreateMany(keyed("many"),
+			api.CreateManyRequest{Containers: []api.CreateRequest{agenttest.Request("", 2, 16<<20)}})
 		if err != nil || len(many) != 2 || many[1].ID != 104 {
 			t.Fatalf("the batch is %+v, %v", many, err)
 		}

@@ -117,9 +117,12 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	sessions := &sessionAPI{host: svc.Host, origin: svc.DashboardURL, store: svc.Store}
 	all := maps.Clone(s.standalone)
 	for _, handlers := range append(host,
-		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
-		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
+		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(),
+		(&operationAPI{svc}).handlers(), projects.handlers(),
+		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
+		(&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

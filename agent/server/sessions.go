@@ -56,10 +56,13 @@ func (sa *sessionAPI) withOrigin(next http.HandlerFunc) http.HandlerFunc {
 
 func (sa *sessionAPI) handleLink(r *http.Request, req api.LoginLinkRequest) (any, error) {
 	user := rpc.CallerOf(r.Context()).User
-	if limiter, _ := sa.rates.LoadOrStore(user, rate.NewLimiter(linksPerSecond, linkBurst)); !limiter.(*rate.Limiter).Allow() {
-		return nil, api.Errorf(api.CodeRateLimited, "wait, and try again", "user %s has created too many login links", user)
+	if limiter, _ := sa.rates.LoadOrStore(user,
+		rate.NewLimiter(linksPerSecond, linkBurst)); !limiter.(*rate.Limiter).Allow() {
+		return nil, api.Errorf(api.CodeRateLimited, "wait, and try again",
+			"user %s has created too many login links", user)
 	}
-	code, add, err := auth.NewLoginLink(r.Context(), req.User, cmp.Or(r.Header.Get(rpc.HeaderOrigin), sa.host), time.Now().UTC())
+	code, add, err := auth.NewLoginLink(r.Context(), req.User, cmp.Or(r.Header.Get(rpc.HeaderOrigin), sa.host),
+		time.Now().UTC())
 	if err != nil {
 		return nil, err
 	}

@@ -48,14 +48,16 @@ func TestLoginLinkWorksOnce(t *testing.T) {
 		t.Error("the state contains the secret of a link")
 	}
 	h.As(api.APITokenPrefix+link.Code[4:]).Want(http.StatusUnauthorized, api.RouteWhoAmI, "")
-	h.As("").Want(http.StatusForbidden, api.RouteSessionCreate, codeRequest(link.Code[:len(link.Code)-16]+strings.Repeat("0", 16)))
+	h.As("").Want(http.StatusForbidden, api.RouteSessionCreate,
+		codeRequest(link.Code[:len(link.Code)-16]+strings.Repeat("0", 16)))
 
 	var opened atomic.Int32
 	var session api.Session
 	var all sync.WaitGroup
 	for i := range 8 {
 		all.Go(func() {
-			if status, text := hosts[i%2].As("").Call(api.RouteSessionCreate, codeRequest(link.Code)); status == http.StatusOK && opened.Add(1) == 1 {
+			if status, text := hosts[i%2].As("").Call(api.RouteSessionCreate,
+				codeRequest(link.Code)); status == http.StatusOK && opened.Add(1) == 1 {
 				_ = json.Unmarshal([]byte(text), &session)
 			}
 		})
@@ -66,7 +68,8 @@ func TestLoginLinkWorksOnce(t *testing.T) {
 	me, err := h.WhoAmI(t.Context())
 	agenttest.Must(t, err)
 	u := h.As(session.Token)
-	if id := decodeAs[api.Identity](u, api.RouteWhoAmI, ""); id.User != me.User || id.Role != cluster.RoleAdmin || id.Project != "" {
+	if id := decodeAs[api.Identity](u, api.RouteWhoAmI, ""); id.User != me.User || id.Role != cluster.RoleAdmin ||
+		id.Project != "" {
 		t.Errorf("the session is %+v", id)
 	}
 	u.Want(http.StatusForbidden, api.RouteScript.With(101, "start"), "{}")
@@ -75,7 +78,8 @@ func TestLoginLinkWorksOnce(t *testing.T) {
 	agenttest.Eventually(t, "the timeline names the user", func() error {
 		events := decodeAs[api.EventPage](u, api.RouteEvents, "").Events
 		for _, action := range []string{"create a login link", "log in with a login link", "create a project"} {
-			if !slices.ContainsFunc(events, func(e api.Event) bool { return e.User == me.User && strings.HasPrefix(e.Message, action) }) {
+			if !slices.ContainsFunc(events,
+				func(e api.Event) bool { return e.User == me.User && strings.HasPrefix(e.Message, action) }) {
 				return fmt.Errorf("no event %q in %+v", action, events)
 			}
 		}
@@ -119,7 +123,8 @@ func TestSessionFollowsItsCreator(t *testing.T) {
 		}
 		u.Want(http.StatusForbidden, api.RouteHosts, "")
 	}
-	unused, stream := decodeAs[api.LoginLink](ann, api.RouteLoginLinkCreate, "{}"), derived.Open(api.RouteEventStream, "")
+	unused, stream := decodeAs[api.LoginLink](ann, api.RouteLoginLinkCreate,
+		"{}"), derived.Open(api.RouteEventStream, "")
 	defer stream.Body.Close()
 	agenttest.Must(t, h.RevokeAPIToken(ctx, api.APITokenID(ann.Token)))
 	_, _ = io.Copy(io.Discard, stream.Body) // returns when the agent ends the stream
@@ -182,7 +187,9 @@ func TestBrowsersReachThePort(t *testing.T) {
 		} {
 			ws, res, err := websocket.Dial(ctx, u.URL+api.RouteExec.With(c.ID).Path(), &websocket.DialOptions{
 				HTTPClient: u.HTTP, HTTPHeader: http.Header{"Origin": {try.origin}},
-				Subprotocols: []string{"vzcluster", "bearer." + base64.RawURLEncoding.EncodeToString([]byte(try.token))},
+				Subprotocols: []string{
+					"vzcluster", "bearer." + base64.RawURLEncoding.EncodeToString([]byte(try.token)),
+				},
 			})
 			if res == nil || res.StatusCode != try.status || err == nil && ws.Subprotocol() != "vzcluster" {
 				t.Errorf("from %s through %s: %+v, %v", try.origin, h.Config.Name, res, err)

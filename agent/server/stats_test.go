@@ -25,7 +25,8 @@ func TestStats(t *testing.T) {
 		return all
 	}
 	all := stats(2)
-	if all[0].Host == all[1].Host || all[0].RAMLimit != 64<<20 || all[0].CPUUsec != 5000 || all[0].Traffic.LocalIn != 7 || all[0].At.IsZero() {
+	if all[0].Host == all[1].Host || all[0].RAMLimit != 64<<20 || all[0].CPUUsec != 5000 ||
+		all[0].Traffic.LocalIn != 7 || all[0].At.IsZero() {
 		t.Errorf("the containers use %+v", all)
 	}
 	_, err := hosts[0].Action(t.Context(), "a", "stop", api.ActionRequest{Force: true})

@@ -46,7 +46,8 @@ func TestCollect(t *testing.T) {
 	ctx := t.Context()
 	for i, h := range hosts {
 		_, err := h.Create(ctx, api.CreateRequest{
-			Spec: cluster.Spec{Name: fmt.Sprintf("c%d", i+1), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: h.Config.Name, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("c%d", i+1), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: h.Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -54,7 +55,8 @@ func TestCollect(t *testing.T) {
 	agenttest.Must(t, err)
 	_, err = hosts[0].Action(ctx, "c2", "destroy", api.ActionRequest{Force: true})
 	agenttest.Must(t, err)
-	if got := collected(hosts[0], tiny.Digest, api.CollectRequest{}); len(got) != 3 || !strings.Contains(got[1], "used by c2") {
+	if got := collected(hosts[0], tiny.Digest, api.CollectRequest{}); len(got) != 3 ||
+		!strings.Contains(got[1], "used by c2") {
 		t.Errorf("one is in the trash: %q", got)
 	}
 	for _, id := range []string{"102", "103"} {
@@ -70,14 +72,16 @@ func TestCollect(t *testing.T) {
 			return nil
 		})
 	}
-	if got := collected(hosts[1], tiny.Digest, old); len(got) != 3 || !strings.Contains(got[0], "used by") || !strings.Contains(got[1], "ago") || !strings.Contains(got[2], "ago") {
+	if got := collected(hosts[1], tiny.Digest, old); len(got) != 3 || !strings.Contains(got[0], "used by") ||
+		!strings.Contains(got[1], "ago") || !strings.Contains(got[2], "ago") {
 		t.Errorf("young copies: %q", got)
 	}
 	for _, h := range hosts {
 		h.Images.Age(2 * time.Hour)
 	}
 	old.DryRun = true
-	if got := collected(hosts[1], tiny.Digest, old); !strings.Contains(got[0], "used by") || !slices.Equal(got[1:], []string{"host2 gone", "host3 gone"}) {
+	if got := collected(hosts[1], tiny.Digest, old); !strings.Contains(got[0], "used by") ||
+		!slices.Equal(got[1:], []string{"host2 gone", "host3 gone"}) {
 		t.Errorf("a rehearsal: %q", got)
 	}
 	old.DryRun = false
@@ -91,17 +95,23 @@ func TestCollect(t *testing.T) {
 	upload.CloseWithError(io.ErrUnexpectedEOF)
 	busy.Wait()
 	agenttest.Must(t, err)
-	if len(res.Failed) != 1 || res.Failed[0].Host != "host3" || !hosts[2].Images.Has(tiny.Digest) || hosts[1].Images.Has(tiny.Digest) {
+	if len(res.Failed) != 1 || res.Failed[0].Host != "host3" || !hosts[2].Images.Has(tiny.Digest) ||
+		hosts[1].Images.Has(tiny.Digest) {
 		t.Errorf("while a template is fetched: %+v", res)
 	}
-	if got := collected(hosts[1], tiny.Digest, old); len(got) != 2 || got[1] != "host3 gone" || hosts[2].Images.Has(tiny.Digest) || !hosts[0].Images.Has(tiny.Digest) {
+	if got := collected(hosts[1], tiny.Digest, old); len(got) != 2 || got[1] != "host3 gone" ||
+		hosts[2].Images.Has(tiny.Digest) || !hosts[0].Images.Has(tiny.Digest) {
 		t.Errorf("all of them: %q", got)
 	}
 	if tiny, err = hosts[0].Template(ctx, "tiny"); err != nil || !slices.Equal(tiny.Hosts, []string{"host1"}) {
 		t.Errorf("the cluster believes copies on %v (%v)", tiny.Hosts, err)
 	}
 
-	_, err = hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host2", Start: true})
+	_, err = hosts[0].Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "again", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host2",
+			Start: true,
+		})
 	agenttest.Must(t, err) // it was fetched again
 	if !hosts[1].Images.Has(tiny.Digest) {
 		t.Error("a container runs without its template")
@@ -116,7 +126,8 @@ func TestCollectKeepsTheLastCopy(t *testing.T) {
 	tiny, err := h.Template(ctx, "tiny")
 	agenttest.Must(t, err)
 	for _, dry := range []bool{true, false} {
-		if got := collected(h, tiny.Digest, api.CollectRequest{DryRun: dry}); len(got) != 1 || got[0] != "host1 the last copy of tiny" {
+		if got := collected(h, tiny.Digest, api.CollectRequest{DryRun: dry}); len(got) != 1 ||
+			got[0] != "host1 the last copy of tiny" {
 			t.Errorf("dry %v: %q", dry, got)
 		}
 	}

@@ -42,8 +42,10 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 }
 
 func (ra *resourceAPI) handleTemplates(r *http.Request) (any, error) {
-	offered := slices.DeleteFunc(ra.Store.State().Templates(), func(t *cluster.Template) bool { return cluster.IsImported(t.Name) })
-	return api.ConvertAll(usable(r, offered, func(t *cluster.Template) string { return t.Project }), api.NewTemplate), nil
+	offered := slices.DeleteFunc(ra.Store.State().Templates(),
+		func(t *cluster.Template) bool { return cluster.IsImported(t.Name) })
+	return api.ConvertAll(usable(r, offered, func(t *cluster.Template) string { return t.Project }),
+		api.NewTemplate), nil
 }
 
 func (ra *resourceAPI) handleTemplate(r *http.Request) (any, error) {
@@ -64,8 +66,8 @@ func (ra *resourceAPI) handleTemplateDelete(r *http.Request) (any, error) {
 	return ra.Store.Commit(r.Context(), state.DropTemplate{Name: key})
 }
 
-// handleTemplateGC deletes unused template copies. It calls the hosts sequentially, so that the last copy of a template is
-// kept.
+// handleTemplateGC deletes unused template copies. It calls the hosts sequentially, so that the last copy of a template
+// is kept.
 func (ra *resourceAPI) handleTemplateGC(r *http.Request, req api.CollectRequest) (any, error) {
 	if req.OlderMS < 0 {
 		return nil, api.Errorf(api.CodeUsage, "", "the minimum unused time must not be negative")
@@ -96,7 +98,8 @@ func (ra *resourceAPI) keepLast(copies []api.TemplateCopy) {
 		if c.Kept != "" || t == nil {
 			continue
 		}
-		if deleted[c.Digest]++; deleted[c.Digest] >= len(slices.DeleteFunc(slices.Clone(t.Hosts), func(h string) bool { return !ra.Peers.Alive(h) })) {
+		if deleted[c.Digest]++; deleted[c.Digest] >=
+			len(slices.DeleteFunc(slices.Clone(t.Hosts), func(h string) bool { return !ra.Peers.Alive(h) })) {
 			copies[i].Kept = "the last copy of " + t.Name
 		}
 	}

@@ -19,7 +19,9 @@ type userAPI struct{ store *store.Store }
 
 func (ua *userAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RouteWhoAmI:         rpc.JSON(func(r *http.Request) (any, error) { return auth.Identity(r.Context()), nil }),
+		api.RouteWhoAmI: rpc.JSON(func(r *http.Request) (any, error) {
+			return auth.Identity(r.Context()), nil
+		}),
 		api.RouteUsers:          rpc.JSON(ua.handleUsers),
 		api.RouteUserCreate:     rpc.WithBody(ua.handleCreate),
 		api.RouteUserSet:        rpc.WithBody(ua.handleSet),
@@ -32,12 +34,16 @@ func (ua *userAPI) handlers() rpc.Handlers {
 
 func (ua *userAPI) handleUsers(r *http.Request) (any, error) {
 	selected := rpc.CallerOf(r.Context()).Project
-	users := slices.DeleteFunc(ua.store.State().Users(), func(u *cluster.User) bool { return selected != "" && u.Project != selected })
+	users := slices.DeleteFunc(ua.store.State().Users(),
+		func(u *cluster.User) bool { return selected != "" && u.Project != selected })
 	return api.ConvertAll(users, api.NewUser), nil
 }
 
 func (ua *userAPI) handleCreate(r *http.Request, req api.UserRequest) (any, error) {
-	u := cluster.User{Name: req.Name, Role: req.Role, Project: cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project), Created: time.Now().UTC()}
+	u := cluster.User{
+		Name: req.Name, Role: req.Role, Project: cmp.Or(req.Project, rpc.CallerOf(r.Context()).Project),
+		Created: time.Now().UTC(),
+	}
 	return toWire(api.NewUser)(store.CommitAs[*cluster.User](r.Context(), ua.store, state.AddUser{User: u}))
 }
 
@@ -62,7 +68,8 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 }
 
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {
-	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(), cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
+	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(),
+		cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
 	if _, err := ua.store.Commit(r.Context(), state.AddAPIToken{Token: record}); err != nil {
 		return nil, err
 	}

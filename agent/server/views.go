@@ -19,8 +19,9 @@ type views struct{ Services }
 func (vw *views) status(r *http.Request) api.Status {
 	leader, isLeader := vw.Store.Leader()
 	s := api.Status{
-		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r), Version: vw.Version,
-		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
+		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r),
+		Version: vw.Version,
+		Hosts:   vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
 	s.Epoch = vw.Epoch.Number
 	if settings := vw.Store.State().Settings(); settings != nil {
@@ -55,7 +56,8 @@ func (vw *views) hosts() []api.Host {
 func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	leader, _ := vw.Store.Leader()
 	v := api.NewHost(h)
-	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
+	v.Leader, v.Alive, v.Reserved, v.Containers =
+		h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
 	v.Healthy, v.Unhealthy = vw.Peers.Healthy(h.Name), vw.Peers.Fault(h.Name).Reason
 	offer := s.Policy().Offer(h)
 	v.OfferedCPU, v.OfferedRAM, v.OfferedDisk = offer.MilliCPU, offer.RAM, offer.Disk

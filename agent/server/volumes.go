@@ -15,13 +15,19 @@ import (
 )
 
 func (ra *resourceAPI) handleVolumes(r *http.Request) (any, error) {
-	return api.ConvertAll(seen(r, ra.Store.State().Volumes(), func(v *cluster.Volume) string { return v.Project }), api.NewVolume), nil
+	return api.ConvertAll(seen(r, ra.Store.State().Volumes(), func(v *cluster.Volume) string { return v.Project }),
+		api.NewVolume), nil
 }
 
 func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest) (any, error) {
-	v := cluster.Volume{Name: req.Name, Project: req.Project, Source: req.Source, Host: req.Host, MultiWriter: req.MultiWriter, Size: req.Size}
+	v := cluster.Volume{
+		Name: req.Name, Project: req.Project, Source: req.Source, Host: req.Host, MultiWriter: req.MultiWriter,
+		Size: req.Size,
+	}
 	if v.Source != "" && v.Managed() { // it could name the data of another volume
-		return nil, api.Errorf(api.CodeUsage, "use an absolute path such as /srv/data, or omit it to let the cluster manage the data", "invalid volume directory %q", v.Source)
+		return nil, api.Errorf(api.CodeUsage,
+			"use an absolute path such as /srv/data, or omit it to let the cluster manage the data",
+			"invalid volume directory %q", v.Source)
 	}
 	if err := placement.CheckDiskSize("a volume", v.Size); err != nil {
 		return nil, err

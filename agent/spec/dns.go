@@ -29,7 +29,8 @@ func ResolverFingerprint(c *cluster.Container) string {
 	if len(c.NameServers)+len(c.SearchDomains)+len(networks) == 0 && c.DNSSerial == 0 {
 		return ""
 	}
-	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ") + "|" + strconv.FormatUint(c.DNSSerial, 10) +
+	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ") + "|" +
+		strconv.FormatUint(c.DNSSerial, 10) +
 		strings.Join(slices.Compact(networks), "")
 }
 
@@ -86,7 +87,8 @@ func Zone(s *state.State, client netip.Addr) *runtime.Zone {
 			}
 			return ""
 		},
-		Forward: slices.ContainsFunc(asker.AllNICs(), func(n cluster.NIC) bool { return leadsOut(s.Network(n.Network)) }),
+		Forward: slices.ContainsFunc(asker.AllNICs(),
+			func(n cluster.NIC) bool { return leadsOut(s.Network(n.Network)) }),
 	}
 }
 

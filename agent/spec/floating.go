@@ -17,7 +17,8 @@ func addFloating(r *runtime.Routes, s *state.State, reserved func(runtime.Forwar
 			out.VNI = n.VNI
 		}
 		for _, a := range f.Addresses {
-			i := slices.IndexFunc(r.Exits, func(e runtime.Egress) bool { return e.VNI == out.VNI && e.Pool.Addr().Is4() == a.Is4() })
+			i := slices.IndexFunc(r.Exits,
+				func(e runtime.Egress) bool { return e.VNI == out.VNI && e.Pool.Addr().Is4() == a.Is4() })
 			if i < 0 {
 				continue
 			}
@@ -25,7 +26,10 @@ func addFloating(r *runtime.Routes, s *state.State, reserved func(runtime.Forwar
 				r.Exits[i].Exit = GatewayMAC(f.Holder)
 			}
 			pool := r.Exits[i].Pool
-			out.Exits = append(out.Exits, runtime.FloatingExit{Address: a, Pool: pool, Forwards: slices.DeleteFunc(forwardsInto(s, pool), reserved)})
+			out.Exits = append(out.Exits,
+				runtime.FloatingExit{
+					Address: a, Pool: pool, Forwards: slices.DeleteFunc(forwardsInto(s, pool), reserved),
+				})
 		}
 		r.Floating = append(r.Floating, out)
 	}

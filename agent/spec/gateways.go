@@ -29,13 +29,14 @@ func substituteAddress(host string) netip.Addr {
 
 func hasIPv6NAT(s *state.State) bool {
 	return slices.ContainsFunc(s.Networks(), func(n *cluster.Network) bool {
-		return n.NAT && slices.ContainsFunc(n.Pools, func(p cluster.AddressPool) bool { return strings.Contains(p.Prefix, ":") })
+		return n.NAT && slices.ContainsFunc(n.Pools,
+			func(p cluster.AddressPool) bool { return strings.Contains(p.Prefix, ":") })
 	})
 }
 
-// gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway must
-// identify it, so the one on which its agent listens is preferred. Of the other IP version all are listed, so that a
-// new one does not strand the flows of an earlier one.
+// gateways returns host and the other hosts as gateways, or nothing if no overlay has NAT. The address of a gateway
+// must identify it, so the one on which its agent listens is preferred. Of the other IP version all are listed, so that
+// a new one does not strand the flows of an earlier one.
 func gateways(s *state.State, host string, exits []runtime.Egress) (self runtime.Gateway, others []runtime.Gateway) {
 	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
 		return self, nil
@@ -47,14 +48,16 @@ func gateways(s *state.State, host string, exits []runtime.Egress) (self runtime
 		}
 	}
 	shared := func(a netip.Addr) bool {
-		return users[a] > 1 || slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 && e.Pool.Contains(a) })
+		return users[a] > 1 || slices.ContainsFunc(exits,
+			func(e runtime.Egress) bool { return e.VNI != 0 && e.Pool.Contains(a) })
 	}
 	for _, h := range s.Workers() {
 		g := runtime.Gateway{MAC: GatewayMAC(h.Name)}
 		g.Endpoint, _ = hostAddress(s, h.Name)
 		own := slices.DeleteFunc(parseAddrs(h.Addresses), shared)
 		if g.Endpoint.IsGlobalUnicast() {
-			own = slices.Insert(slices.DeleteFunc(own, func(a netip.Addr) bool { return a.Is4() == g.Endpoint.Is4() }), 0, g.Endpoint)
+			own = slices.Insert(slices.DeleteFunc(own, func(a netip.Addr) bool { return a.Is4() == g.Endpoint.Is4() }),
+				0, g.Endpoint)
 		}
 		if ipv6 && !slices.ContainsFunc(own, netip.Addr.Is6) {
 			own = append(own, substituteAddress(h.Name))

@@ -174,7 +174,8 @@ func clientRules(f *runtime.Firewall, p cluster.PublishedPort) (rules []runtime.
 		return nil
 	}
 	for _, r := range append(slices.Clone(f.Rules), runtime.FirewallRule{Deny: f.DenyIn}) {
-		if r.Out || r.Proto != 0 && r.Proto != hostPort(p).Proto || r.Last != 0 && (p.Container < r.First || p.Container > r.Last) {
+		if r.Out || r.Proto != 0 && r.Proto != hostPort(p).Proto ||
+			r.Last != 0 && (p.Container < r.First || p.Container > r.Last) {
 			continue
 		}
 		if rules = append(rules, runtime.FirewallRule{Peer: r.Peer, Deny: r.Deny}); !r.Peer.IsValid() {
@@ -192,7 +193,9 @@ func admitHosts(f *runtime.Firewall, ports []cluster.PublishedPort) {
 	var first []runtime.FirewallRule
 	for _, p := range ports {
 		if clientRules(f, p) != nil {
-			first = append(first, runtime.FirewallRule{Hosts: true, Proto: hostPort(p).Proto, First: p.Container, Last: p.Container})
+			first = append(first, runtime.FirewallRule{
+				Hosts: true, Proto: hostPort(p).Proto, First: p.Container, Last: p.Container,
+			})
 		}
 	}
 	if first != nil {

@@ -33,11 +33,15 @@ var (
 )
 
 func overlay(name string, n int, nat bool) state.Command {
-	pool := cluster.AddressPool{Prefix: fmt.Sprintf("10.%d.0.0/24", n), First: fmt.Sprintf("10.%d.0.2", n), Last: fmt.Sprintf("10.%d.0.99", n)}
+	pool := cluster.AddressPool{
+		Prefix: fmt.Sprintf("10.%d.0.0/24", n), First: fmt.Sprintf("10.%d.0.2", n), Last: fmt.Sprintf("10.%d.0.99", n),
+	}
 	if nat {
 		pool.Gateway = fmt.Sprintf("10.%d.0.1", n)
 	}
-	return state.AddNetwork{Network: cluster.Network{Name: name, Kind: cluster.NetworkOverlay, NAT: nat, Pools: []cluster.AddressPool{pool}}}
+	return state.AddNetwork{Network: cluster.Network{
+		Name: name, Kind: cluster.NetworkOverlay, NAT: nat, Pools: []cluster.AddressPool{pool},
+	}}
 }
 
 func project(name string) state.Command {
@@ -57,8 +61,13 @@ func container(project, name, network string) state.Command {
 func oneHost(t *testing.T) *state.State {
 	return commit(t, state.NewState(),
 		state.InitCluster{
-			Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.99", Gateway: "10.77.0.1"},
-			Host:     cluster.Host{Name: "h1", Address: "10.77.0.11:7443", Gossip: "10.77.0.11:7946", Capacity: cluster.Resources{MilliCPU: 8000, RAM: 1 << 34, Disk: 1 << 40}},
+			Settings: cluster.Settings{
+				ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.99", Gateway: "10.77.0.1",
+			},
+			Host: cluster.Host{
+				Name: "h1", Address: "10.77.0.11:7443", Gossip: "10.77.0.11:7946",
+				Capacity: cluster.Resources{MilliCPU: 8000, RAM: 1 << 34, Disk: 1 << 40},
+			},
 		},
 		state.PutTemplate{Template: cluster.Template{Name: "t", Digest: digest, Hosts: []string{"h1"}}},
 		overlay("nat", 10, true), overlay("closed", 12, false),
@@ -67,7 +76,8 @@ func oneHost(t *testing.T) *state.State {
 
 // withProjects adds web (10.77.1.2) and cart (10.77.1.3) in the project shop, and sql (10.77.1.4) in db.
 func withProjects(t *testing.T) *state.State {
-	return commit(t, oneHost(t), project("shop"), project("db"), container("shop", "web", ""), container("shop", "cart", ""), container("db", "sql", ""))
+	return commit(t, oneHost(t), project("shop"), project("db"), container("shop", "web", ""),
+		container("shop", "cart", ""), container("db", "sql", ""))
 }
 
 func TestProjectLinks(t *testing.T) {
@@ -82,7 +92,8 @@ func TestProjectLinks(t *testing.T) {
 		"*:*":             "",
 	} {
 		got := ""
-		for _, g := range Isolation(commit(t, s, state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}), h1).Groups {
+		for _, g := range Isolation(commit(t, s, state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}),
+			h1).Groups {
 			got += fmt.Sprintf("%s %d %v ", g.Name, len(g.Members), g.Peers)
 		}
 		if got != want {
@@ -90,7 +101,8 @@ func TestProjectLinks(t *testing.T) {
 		}
 	}
 	for _, links := range []cluster.ProjectLinks{"shop", "shop:", "a:b:c", "a:b,", "a: b"} {
-		if _, _, err := s.Apply(state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}); !errors.Is(err, cluster.ErrInvalid) {
+		if _, _, err := s.Apply(state.SetPolicy{Policy: cluster.Policy{ProjectLinks: links}}); !errors.Is(err,
+			cluster.ErrInvalid) {
 			t.Errorf("%q: %v", links, err)
 		}
 	}
@@ -100,16 +112,20 @@ func TestClusterPorts(t *testing.T) {
 	publish := func(port uint16, proto string) state.Command {
 		return state.SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: port, Container: 80, Proto: proto}}}
 	}
-	s := commit(t, oneHost(t), state.UpdateHost{Name: "h1", Addresses: []string{"192.0.2.1", "fd77::11", "10.77.1.1"}}, publish(8443, "tcp"))
+	s := commit(t, oneHost(t), state.UpdateHost{Name: "h1", Addresses: []string{"192.0.2.1", "fd77::11", "10.77.1.1"}},
+		publish(8443, "tcp"))
 	i := Isolation(s, h1)
-	if got := fmt.Sprint(i.ClusterPorts, i.Hosts); got != "[{17 4789} {6 7946} {17 7946} {6 7443}] [10.10.0.1 10.77.0.11 192.0.2.1 fd77::11]" {
+	if got := fmt.Sprint(i.ClusterPorts,
+		i.Hosts); got != "[{17 4789} {6 7946} {17 7946} {6 7443}] [10.10.0.1 10.77.0.11 192.0.2.1 fd77::11]" {
 		t.Errorf("closed are %s", got)
 	}
 	open := commit(t, s, state.SetPolicy{Policy: cluster.Policy{ContainerAPIAccess: true}})
 	if got := fmt.Sprint(Isolation(open, h1).ClusterPorts); got != "[{17 4789} {6 7946} {17 7946}]" {
 		t.Errorf("with access to the API, closed are %s", got)
 	}
-	for _, c := range []state.Command{publish(7443, "tcp"), publish(7946, "tcp"), publish(7946, "udp"), publish(4789, "udp")} {
+	for _, c := range []state.Command{
+		publish(7443, "tcp"), publish(7946, "tcp"), publish(7946, "udp"), publish(4789, "udp"),
+	} {
 		if _, _, err := open.Apply(c); !errors.Is(err, cluster.ErrConflict) {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -121,29 +137,44 @@ func TestClusterPorts(t *testing.T) {
 }
 
 func TestPublishedPortClients(t *testing.T) {
-	ports := []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 8443, Container: 443, Proto: "tcp"}}
-	s := commit(t, oneHost(t), state.SetContainer{ID: 101, Publish: ports, Values: cluster.Values{"firewall": &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
-		{Action: cluster.Allow, Proto: "tcp", First: 443, Last: 443},
-		{Action: cluster.Allow, Proto: "udp", Peer: "192.0.2.0/24"},
-		{Action: cluster.Deny, Out: true},
-		{Action: cluster.Deny, Peer: "203.0.113.9/32"},
-		{Action: cluster.Allow, Proto: "tcp", First: 1, Last: 1000, Peer: "203.0.113.0/24"},
-	}}}}, state.SetContainer{ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}}})
-	want := []runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("203.0.113.9/32")}, {Peer: netip.MustParsePrefix("203.0.113.0/24")}, {Deny: true}}
-	if f := Isolation(s, h1).Filters; len(f) != 1 || f[0].Number != 8080 || fmt.Sprint(f[0].To) != "[10.77.1.1:80]" || !slices.Equal(f[0].Clients, want) {
+	ports := []cluster.PublishedPort{
+		{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 8443, Container: 443, Proto: "tcp"},
+	}
+	s := commit(t, oneHost(t),
+		state.SetContainer{
+			ID: 101, Publish: ports,
+			Values: cluster.Values{"firewall": &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{
+				{Action: cluster.Allow, Proto: "tcp", First: 443, Last: 443},
+				{Action: cluster.Allow, Proto: "udp", Peer: "192.0.2.0/24"},
+				{Action: cluster.Deny, Out: true},
+				{Action: cluster.Deny, Peer: "203.0.113.9/32"},
+				{Action: cluster.Allow, Proto: "tcp", First: 1, Last: 1000, Peer: "203.0.113.0/24"},
+			}}},
+		}, state.SetContainer{
+			ID: 102, Publish: []cluster.PublishedPort{{Host: 81, Container: 80, Proto: "tcp"}},
+		})
+	want := []runtime.FirewallRule{
+		{Deny: true, Peer: netip.MustParsePrefix("203.0.113.9/32")},
+		{Peer: netip.MustParsePrefix("203.0.113.0/24")},
+		{Deny: true},
+	}
+	if f := Isolation(s, h1).Filters; len(f) != 1 || f[0].Number != 8080 || fmt.Sprint(f[0].To) != "[10.77.1.1:80]" ||
+		!slices.Equal(f[0].Clients, want) {
 		t.Errorf("the filters are %+v", f)
 	}
 	nics, err := NICs(s, s.Container(101))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rules := nics[0].Firewall.Rules; len(rules) != 6 || rules[0] != (runtime.FirewallRule{Hosts: true, Proto: unix.IPPROTO_TCP, First: 80, Last: 80}) {
+	if rules := nics[0].Firewall.Rules; len(rules) != 6 ||
+		rules[0] != (runtime.FirewallRule{Hosts: true, Proto: unix.IPPROTO_TCP, First: 80, Last: 80}) {
 		t.Errorf("the container's rules are %+v", rules)
 	}
 	if f := Routes(s, h1).Forwards; f[0].Link.IsValid() {
 		t.Errorf("a host that is not the gateway of the LAN should replace the client's address: %+v", f)
 	}
-	if f := Routes(commit(t, s, state.UpdateHost{Name: "h1", Addresses: []string{"10.77.0.1"}}), h1).Forwards; !f[0].Link.IsValid() {
+	if f := Routes(commit(t, s, state.UpdateHost{Name: "h1", Addresses: []string{"10.77.0.1"}}),
+		h1).Forwards; !f[0].Link.IsValid() {
 		t.Errorf("the gateway of the LAN should keep the client's address: %+v", f)
 	}
 }
@@ -164,7 +195,8 @@ func TestZone(t *testing.T) {
 			t.Errorf("%s resolves %s to %s, want %s", c.client, c.name, got, c.want)
 		}
 	}
-	if z := Zone(s, ip("10.77.1.3")); z.Reverse(ip("10.77.1.2")) != "web" || z.Reverse(ip("10.77.1.4")) != "" || !z.Forward {
+	if z := Zone(s, ip("10.77.1.3")); z.Reverse(ip("10.77.1.2")) != "web" || z.Reverse(ip("10.77.1.4")) != "" ||
+		!z.Forward {
 		t.Error("a container does not see exactly the reverse records of its project")
 	}
 	if Zone(s, ip("10.77.0.11")) != nil || Zone(s, ip("10.77.1.50")) != nil || Zone(s, ip("10.12.0.2")).Forward {

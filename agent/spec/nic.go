@@ -27,7 +27,13 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 		if network == nil {
 			return nil, fmt.Errorf("network %s of container %d: %w", n.Network, c.ID, cluster.ErrNotFound)
 		}
-		nic := runtime.NIC{Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall, Segment: runtime.Segment{Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI, Routed: network.Kind == cluster.NetworkRouted}}
+		nic := runtime.NIC{
+			Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall,
+			Segment: runtime.Segment{
+				Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI,
+				Routed: network.Kind == cluster.NetworkRouted,
+			},
+		}
 		nic.ServesDHCP = slices.Contains(c.Features, cluster.FeatureDHCPServer)
 		has := map[bool]bool{}
 		for _, a := range n.Addresses {
@@ -90,7 +96,9 @@ func firewallOf(f *cluster.Firewall) (*runtime.Firewall, error) {
 	for _, r := range f.Rules {
 		rule := runtime.FirewallRule{
 			Out: r.Out, Deny: r.Action == cluster.Deny, First: r.First, Last: r.Last,
-			Proto: map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP}[r.Proto],
+			Proto: map[string]byte{
+				"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP,
+			}[r.Proto],
 		}
 		if r.Peer != "" {
 			p, err := netip.ParsePrefix(r.Peer)

@@ -14,7 +14,9 @@ import (
 // Routes returns the routes, overlay peers, NAT rules and port forwards for the host with the configuration cfg.
 func Routes(s *state.State, cfg config.Config) runtime.Routes {
 	host := cfg.Name
-	r := runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s)}
+	r := runtime.Routes{
+		Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s),
+	}
 	for _, n := range s.Networks() {
 		if n.Kind == cluster.NetworkOverlay {
 			r.Overlays[n.VNI] = []runtime.RemoteNIC{}
@@ -34,7 +36,8 @@ func Routes(s *state.State, cfg config.Config) runtime.Routes {
 		}
 	}
 	for _, h := range s.Workers() {
-		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && len(r.Overlays) > 0 && !slices.Contains(r.Hosts, at) {
+		if at, ok := hostAddress(s,
+			h.Name); ok && h.Name != host && len(r.Overlays) > 0 && !slices.Contains(r.Hosts, at) {
 			r.Hosts = append(r.Hosts, at)
 		}
 	}
@@ -95,7 +98,8 @@ func forwardsTo(s *state.State, c *cluster.Container, host string) (all []runtim
 	for _, to := range firstOfEachVersion(append(direct, inOverlays...)) {
 		for _, p := range c.Ports {
 			all = append(all, runtime.Forward{
-				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container), Link: linkBehind(s, c, host, to),
+				Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Container),
+				Link: linkBehind(s, c, host, to),
 			})
 		}
 	}
@@ -112,8 +116,8 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 }
 
 // linkBehind returns the pool of an address of c on the LAN if host is the only way from c to everything else. Replies
-// then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the host after a
-// migration.
+// then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the
+// host after a migration.
 func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
 	n, h := s.Network(c.Network), s.Host(host)
 	if len(c.NICs) > 0 || n == nil || h == nil {

@@ -30,7 +30,8 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		return runtime.Spec{}, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
 	}
 	spec := runtime.Spec{
-		ID: c.ID, Generation: c.Generation, Name: c.Name, Hostname: c.Hostname, Template: c.Digest, Init: t.Init, Systemd: t.Systemd,
+		ID: c.ID, Generation: c.Generation, Name: c.Name, Hostname: c.Hostname, Template: c.Digest, Init: t.Init,
+		Systemd: t.Systemd,
 		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
@@ -38,7 +39,9 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 	app := c.Application.Over(t.Image)
 	if spec.Env = app.Environment(); len(app.Args()) > 0 {
 		spec.Systemd = false
-		spec.Application = &runtime.Application{Args: app.Args(), User: app.User, Dir: app.WorkDir, StopSignal: app.Signal()}
+		spec.Application = &runtime.Application{
+			Args: app.Args(), User: app.User, Dir: app.WorkDir, StopSignal: app.Signal(),
+		}
 	}
 	if b.Resolver {
 		spec.Search = []string{DNSDomain}
@@ -87,9 +90,12 @@ func Limits(c *cluster.Container) runtime.Limits {
 	}
 	return runtime.Limits{
 		RAM: l.RAM, Swap: l.Swap, Guarantee: c.Rules.Guarantee, SoftRAM: l.SoftRAM,
-		MilliCPU: int64(l.MilliCPU), CPUUnits: l.CPUUnits, CPUCount: l.VisibleCPUs(), CPUMask: mask, NUMANodes: l.NUMANodes,
-		PIDs: l.PIDs, IOWeight: l.IOWeight, ReadRate: l.ReadRate, WriteRate: l.WriteRate, ReadIOPS: l.ReadIOPS, WriteIOPS: l.WriteIOPS,
-		Net: runtime.Rates{In: int64(l.NetIn) / 8, Out: int64(l.NetOut) / 8}, Disk: runtime.Space{Bytes: l.Disk, Files: l.Files},
+		MilliCPU: int64(l.MilliCPU), CPUUnits: l.CPUUnits, CPUCount: l.VisibleCPUs(), CPUMask: mask,
+		NUMANodes: l.NUMANodes,
+		PIDs:      l.PIDs, IOWeight: l.IOWeight, ReadRate: l.ReadRate, WriteRate: l.WriteRate, ReadIOPS: l.ReadIOPS,
+		WriteIOPS: l.WriteIOPS,
+		Net:       runtime.Rates{In: int64(l.NetIn) / 8, Out: int64(l.NetOut) / 8},
+		Disk:      runtime.Space{Bytes: l.Disk, Files: l.Files},
 	}
 }
 

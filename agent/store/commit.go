@@ -34,8 +34,8 @@ func (s *Store) Commit(ctx context.Context, c state.Command) (any, error) {
 	return result, nil
 }
 
-// CommitThroughAny is Commit for a host command while this host's disk may not respond. Its replica then does not know the
-// leader, so the command also goes to every other voter. Only the leader accepts it.
+// CommitThroughAny is Commit for a host command while this host's disk may not respond. Its replica then does not know
+// the leader, so the command also goes to every other voter. Only the leader accepts it.
 func (s *Store) CommitThroughAny(ctx context.Context, c state.Command) error {
 	entry, err := state.Encode(c)
 	if err != nil {
@@ -104,7 +104,9 @@ func (s *Store) commitOnLeader(ctx context.Context, c state.Command, remote any)
 
 // retryOnLeader calls try with each leader until it succeeds, fails permanently, or ctx is done. The context of a
 // try on another host ends when that host no longer leads.
-func (s *Store) retryOnLeader(ctx context.Context, try func(ctx context.Context, leader string, mine bool) error) error {
+func (s *Store) retryOnLeader(
+	ctx context.Context, try func(ctx context.Context, leader string, mine bool) error,
+) error {
 	delay := wait.Backoff{First: s.timing.Retry / 4, Max: 5 * s.timing.Retry}
 	err := rpc.ErrNoQuorum()
 	for {
@@ -200,7 +202,8 @@ func awaitedByFollowers(c state.Command) bool {
 		state.SetUser, state.DropUser, state.AddAPIToken, state.RevokeAPIToken, state.AddLoginLink, state.OpenSession,
 		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
-		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover, state.ReportPowerOff,
+		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
+		state.ReportPowerOff,
 		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}

@@ -60,7 +60,8 @@ func TestHostsCannotImpersonateOthers(t *testing.T) {
 		agenttest.Must(t, store.CheckSender(m.Store.State(), "host2", c))
 	}
 	// The error keeps its identity across the wire.
-	_, err := hosts[1].Node().Store.Commit(t.Context(), state.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
+	_, err := hosts[1].Node().Store.Commit(t.Context(),
+		state.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
 	if !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("a report of an unknown container: %v, want ErrNotFound", err)
 	}

@@ -21,7 +21,8 @@ func TestFullStateDisk(t *testing.T) {
 	change := api.SetRequest{"labels": map[string]string{"a": "b"}}
 	for _, h := range hosts {
 		_, err := h.Set(t.Context(), "web", change)
-		agenttest.WantError(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space", "'destroy --now'")
+		agenttest.WantError(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space",
+			"'destroy --now'")
 		_, err = h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "new", Template: "tiny"}})
 		agenttest.WantError(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space")
 	}
@@ -55,7 +56,9 @@ func TestFullDisksOfAllVoters(t *testing.T) {
 		return err
 	})
 	_, err := hosts[1].Set(t.Context(), "web", change)
-	agenttest.WantError(t, err, api.CodeNoQuorum, "cannot change the cluster state: the disk of host1 and of host2 and of host3 is full", "free some disk space there")
+	agenttest.WantError(t, err, api.CodeNoQuorum,
+		"cannot change the cluster state: the disk of host1 and of host2 and of host3 is full",
+		"free some disk space there")
 	for _, h := range hosts {
 		h.DiskFull.Store(false)
 	}

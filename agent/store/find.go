@@ -44,7 +44,8 @@ func (s *Store) FindLatest(ctx context.Context, nameOrID string) (*cluster.Conta
 	ctx, cancel = context.WithTimeout(ctx, s.timing.Quorum)
 	defer cancel()
 	if s.WaitFor(ctx, arrived) != nil {
-		return nil, api.Errorf(api.CodeTimeout, "try again", "the host of %s has not received its record yet", latest.Ref())
+		return nil, api.Errorf(api.CodeTimeout, "try again", "the host of %s has not received its record yet",
+			latest.Ref())
 	}
 	return latest, nil
 }

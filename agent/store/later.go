@@ -33,8 +33,8 @@ func (s *Store) handleLastKnown(r *http.Request) (any, error) {
 }
 
 // Later returns this host's containers in each state that may have followed known, which is the current replica: after
-// each entry of its log that is not known to be committed, and on each reachable host that has applied more. It needs no
-// leader. It fails if known is no basis for any decision, for example because this host was removed.
+// each entry of its log that is not known to be committed, and on each reachable host that has applied more. It needs
+// no leader. It fails if known is no basis for any decision, for example because this host was removed.
 func (s *Store) Later(ctx context.Context, known *state.State) ([][]*cluster.Container, error) {
 	if !s.Guard().Trusted() {
 		return nil, errors.New("this host's raft log is outdated")

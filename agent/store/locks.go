@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Locks serializes the leader's requests that read a record and commit a value computed from it. Without that, the later
-// of two concurrent requests would undo the earlier one. The zero value is ready to use.
+// Locks serializes the leader's requests that read a record and commit a value computed from it. Without that, the
+// later of two concurrent requests would undo the earlier one. The zero value is ready to use.
 type Locks struct {
 	held sync.Map // from a key to a channel that is closed on unlock
 }

@@ -65,7 +65,8 @@ func (s *Store) ErrNoLeader() error {
 func (s *Store) ErrLeaderLost(leader string) error {
 	const check = "check with 'vzcluster status' whether the request took effect before you try again"
 	if full := s.FullVoters(); len(full) > 0 {
-		return api.Errorf(api.CodeNoQuorum, "free some disk space there, and "+check, "%v", errDiskFull(full...).Message)
+		return api.Errorf(api.CodeNoQuorum, "free some disk space there, and "+check, "%v",
+			errDiskFull(full...).Message)
 	}
 	return api.Errorf(api.CodeNoQuorum, check, "lost the leader %s during the request", leader)
 }

@@ -96,7 +96,9 @@ func (s *Store) Handlers() rpc.Handlers {
 			}
 			return s.readLocal(r.Context(), id)
 		}),
-		api.RoutePeerLeaseRead: rpc.WithBody(func(r *http.Request, ids []int) (any, error) { return s.readLeasesLocal(r.Context(), ids) }),
+		api.RoutePeerLeaseRead: rpc.WithBody(func(r *http.Request, ids []int) (any, error) {
+			return s.readLeasesLocal(r.Context(), ids)
+		}),
 		api.RoutePeerOwnership: rpc.JSON(func(r *http.Request) (any, error) {
 			var stamps []cluster.Stamp
 			if err := rpc.ReadJSON(r, &stamps); err != nil {

@@ -53,7 +53,9 @@ type Store struct {
 
 // Open starts the raft node that conf describes. It accepts raft connections from ln, and makes peers resolve host
 // names from the replica. The caller must call Run or Close.
-func Open(ctx context.Context, conf raftstore.Config, ln net.Listener, peers *peer.Client, timing config.Timing) (*Store, error) {
+func Open(
+	ctx context.Context, conf raftstore.Config, ln net.Listener, peers *peer.Client, timing config.Timing,
+) (*Store, error) {
 	s := &Store{ctx: ctx, host: conf.Name, peers: peers, timing: timing, admitted: make(chan struct{})}
 	peers.Address = s.AddressOf
 	layer := &raftLayer{Listener: ln, store: s, log: conf.Log, opened: make(chan struct{})}
@@ -139,10 +141,12 @@ func (s *Store) AddressOf(host string) string {
 // MayBeMember is like IsMember, but also accepts a raft member whose record this replica has not applied yet.
 func (s *Store) MayBeMember(name, key string) bool {
 	return s.IsMember(name, key) ||
-		s.State().Host(name) == nil && slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
+		s.State().Host(name) == nil &&
+			slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
 }
 
-// IsMember reports whether a key is pinned for the named host. It also works while the replica replays or has lost its log.
+// IsMember reports whether a key is pinned for the named host. It also works while the replica replays or has lost its
+// log.
 func (s *Store) IsMember(name, key string) bool { return s.peers.Credentials.IsMember(name, key) }
 
 // NewID returns a random ID for an operation or another record.

@@ -77,7 +77,8 @@ func (au *Auditor) pace(ctx context.Context, caller rpc.Caller) error {
 	ctx, cancel := context.WithTimeout(ctx, maxChangeDelay)
 	defer cancel()
 	if limiter.(*rate.Limiter).Wait(ctx) != nil {
-		return api.Errorf(api.CodeRateLimited, "wait, and try again", "user %s sends more than %d changes per second", caller.User, changesPerSecond)
+		return api.Errorf(api.CodeRateLimited, "wait, and try again", "user %s sends more than %d changes per second",
+			caller.User, changesPerSecond)
 	}
 	return nil
 }

@@ -24,7 +24,11 @@ type query struct {
 }
 
 func parseQuery(v url.Values, caller rpc.Caller, now time.Time) (q query, err error) {
-	q = query{caller: caller, EventQuery: api.EventQuery{Container: v.Get("ct"), User: v.Get("user"), Limit: api.MaxEventPage}}
+	q = query{
+		caller: caller, EventQuery: api.EventQuery{
+			Container: v.Get("ct"), User: v.Get("user"), Limit: api.MaxEventPage,
+		},
+	}
 	for name := range strings.FieldsFuncSeq(strings.Join(v["type"], ","), func(r rune) bool { return r == ',' }) {
 		if !slices.ContainsFunc(cluster.EventTypes(), func(t cluster.EventType) bool { return t.Is(name) }) {
 			return q, api.Errorf(api.CodeUsage, "see 'vzcluster events --help'", "invalid event type %q", name)
@@ -74,7 +78,8 @@ func (q *query) resolve(s *state.State) error {
 	return nil
 }
 
-// page returns the first selected events. Its Next is never 0, so that a client that goes on is told what it has missed.
+// page returns the first selected events. Its Next is never 0, so that a client that goes on is told what it has
+// missed.
 func (q *query) page(s *state.State) api.EventPage {
 	events, dropped := s.Timeline().After(q.After, q.caller.Project)
 	page := api.EventPage{Events: []api.Event{}, Next: max(q.After, 1), Missed: q.After != 0 && dropped > q.After}
@@ -124,8 +129,9 @@ func (q *query) matches(e api.Event) bool {
 // view returns an event as a caller may see it.
 func view(e *cluster.TimelineEvent, caller rpc.Caller) (_ api.Event, visible bool) {
 	out := api.Event{
-		ID: e.ID, Time: e.Time, Type: e.Type, Project: e.Project, Container: e.Container, Name: e.Name, Operation: e.Operation,
-		Resource: e.Resource, Message: e.Message, Count: cmp.Or(e.Count, 1), Outcome: e.Outcome,
+		ID: e.ID, Time: e.Time, Type: e.Type, Project: e.Project, Container: e.Container, Name: e.Name,
+		Operation: e.Operation,
+		Resource:  e.Resource, Message: e.Message, Count: cmp.Or(e.Count, 1), Outcome: e.Outcome,
 	}
 	if !caller.Confined || e.Confined {
 		out.User, out.Address, out.Request = e.User, e.Address, e.Request

@@ -43,11 +43,14 @@ type source struct {
 }
 
 func newQueue() *queue {
-	return &queue{counts: map[string]int{}, lost: map[string]int64{}, repeats: map[cluster.TimelineEvent]*repeat{}, rates: map[source]*rate.Limiter{}}
+	return &queue{
+		counts: map[string]int{}, lost: map[string]int64{}, repeats: map[cluster.TimelineEvent]*repeat{},
+		rates: map[source]*rate.Limiter{},
+	}
 }
 
-// add takes an event. A user's change or access is always recorded by itself. Other events cost their cause nothing, so their
-// repeats are counted, and their source may record only so many different ones.
+// add takes an event. A user's change or access is always recorded by itself. Other events cost their cause nothing, so
+// their repeats are counted, and their source may record only so many different ones.
 func (q *queue) add(e cluster.TimelineEvent, now time.Time) {
 	if e.User != "" && (e.Type == cluster.TypeRequestChange || e.Type == cluster.TypeRequestAccess) {
 		q.push(e)
@@ -86,7 +89,10 @@ func (q *queue) allow(e cluster.TimelineEvent, now time.Time) bool {
 
 // summary returns the event that counts e when its source has recorded too many.
 func summary(e cluster.TimelineEvent) cluster.TimelineEvent {
-	s := cluster.TimelineEvent{Type: e.Type, Project: e.Project, Host: e.Host, User: e.User, Confined: e.Confined, Message: "more such events, too many to record separately"}
+	s := cluster.TimelineEvent{
+		Type: e.Type, Project: e.Project, Host: e.Host, User: e.User, Confined: e.Confined,
+		Message: "more such events, too many to record separately",
+	}
 	if e.Request == "" {
 		s.Container, s.Name = e.Container, e.Name
 	} else {

@@ -96,7 +96,8 @@ func (rc *Recorder) Record(e cluster.TimelineEvent) {
 	}
 }
 
-// Flush waits until no event waits for a commit, or until ctx is done. Repeats that are still being counted do not wait.
+// Flush waits until no event waits for a commit, or until ctx is done. Repeats that are still being counted do not
+// wait.
 func (rc *Recorder) Flush(ctx context.Context) {
 	rc.mu.Lock()
 	idle := rc.idle

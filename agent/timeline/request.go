@@ -91,7 +91,8 @@ func (q *request) preview() bool {
 func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	// To a project's user, the objects of other projects do not exist.
 	hidden := q.status == http.StatusNotFound && q.caller.Confined
-	denied := hidden || slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
+	denied := hidden ||
+		slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
 	if (q.kind == "" || q.preview()) && !denied {
 		return e, false
 	}
@@ -132,7 +133,10 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 
 // secret reports whether the values of the request must not be recorded, not even as part of an error.
 func (q *request) secret() bool {
-	return slices.Contains([]api.Route{api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin, api.RouteSessionCreate}, q.route.Route)
+	return slices.Contains([]api.Route{
+		api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin,
+		api.RouteSessionCreate,
+	}, q.route.Route)
 }
 
 // action says in words what was requested, such as "stop a container: web".
@@ -159,8 +163,8 @@ func (q *request) action() string {
 	return action
 }
 
-// attribute sets the event's project and container. An attempt belongs to no project that its sender could choose freely,
-// because every project has its own budgets.
+// attribute sets the event's project and container. An attempt belongs to no project that its sender could choose
+// freely, because every project has its own budgets.
 func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, reply map[string]any) {
 	if e.Confined {
 		e.Project = q.caller.Project
@@ -172,7 +176,10 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 	if (q.route.Route == api.RouteCreate || q.route.Route == api.RouteImport) && !q.failed() {
 		if id, ok := reply["id"].(json.Number); ok && text(reply, "name") != "" { // this replica may not have it yet
 			n, _ := id.Int64()
-			c = &cluster.Container{ID: int(n), Spec: cluster.Spec{Name: text(reply, "name")}, Project: cmp.Or(text(reply, "project"), q.caller.Project)}
+			c = &cluster.Container{
+				ID: int(n), Spec: cluster.Spec{Name: text(reply, "name")},
+				Project: cmp.Or(text(reply, "project"), q.caller.Project),
+			}
 		} else if name := text(fields, "name"); name != "" {
 			c = s.FindIn(q.caller.Project, name)
 		}
@@ -192,11 +199,12 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 	if !qualified {
 		qualifier = ""
 	}
-	e.Project = cluster.ProjectName(cmp.Or(text(reply, "project"), qualifier, q.caller.Project, text(fields, "project")))
+	e.Project = cluster.ProjectName(cmp.Or(text(reply, "project"), qualifier, q.caller.Project,
+		text(fields, "project")))
 }
 
-// parameters lists the parameters of the query and the fields of the body. It gives the values of numbers and flags, and
-// of the few text fields that cannot hold a secret.
+// parameters lists the parameters of the query and the fields of the body. It gives the values of numbers and flags,
+// and of the few text fields that cannot hold a secret.
 func (q *request) parameters(fields map[string]any) string {
 	if q.kind == "" || q.caller.User == "" {
 		return ""
@@ -207,7 +215,10 @@ func (q *request) parameters(fields map[string]any) string {
 	for name := range query {
 		all[name] = query.Get(name)
 	}
-	plain := []string{"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk", "size", "force", "now", "target"}
+	plain := []string{
+		"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk",
+		"size", "force", "now", "target",
+	}
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		value := fmt.Sprint(all[name])

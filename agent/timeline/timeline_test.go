@@ -80,7 +80,9 @@ func TestFloodIsCounted(t *testing.T) {
 		defer stop()
 		const attempts = 3000
 		for i := range attempts {
-			rc.Record(cluster.TimelineEvent{Type: cluster.TypeRequestRefused, Address: fmt.Sprint("2001:db8::", i), Request: "GET /"})
+			rc.Record(cluster.TimelineEvent{
+				Type: cluster.TypeRequestRefused, Address: fmt.Sprint("2001:db8::", i), Request: "GET /",
+			})
 			time.Sleep(20 * time.Millisecond)
 		}
 		time.Sleep(3 * maxHold)
@@ -129,7 +131,9 @@ func TestAudit(t *testing.T) {
 		rc, stop := runRecorder(r, filepath.Join(t.TempDir(), "events"))
 		defer stop()
 		auditor := &Auditor{Recorder: rc, State: r.State, Forwarded: func(context.Context) bool { return false }}
-		call := func(caller rpc.Caller, route api.Route, target api.Route, body string, takes time.Duration, failure error) {
+		call := func(
+			caller rpc.Caller, route api.Route, target api.Route, body string, takes time.Duration, failure error,
+		) {
 			info := api.Routes()[slices.IndexFunc(api.Routes(), func(i api.RouteInfo) bool { return i.Route == route })]
 			var mux http.ServeMux
 			mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) {
@@ -139,23 +143,30 @@ func TestAudit(t *testing.T) {
 					rpc.Respond(w, nil, failure)
 				})
 			})
-			mux.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(rpc.WithCaller(t.Context(), caller), target.Method(), target.Path(), strings.NewReader(body)))
+			mux.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(rpc.WithCaller(t.Context(), caller),
+				target.Method(), target.Path(), strings.NewReader(body)))
 			time.Sleep(time.Second)
 		}
 		admin := rpc.Caller{User: "boss", Address: "192.0.2.1"}
 		ann := rpc.Caller{User: "ann", Address: "192.0.2.2", Project: "a", Confined: true}
 		bob := rpc.Caller{User: "bob", Address: "192.0.2.3", Project: "b", Confined: true}
 		call(ann, api.RouteContainer, api.RouteContainer.With("web"), "", 0, nil)
-		call(ann, api.RouteCustomize, api.RouteCustomize.With("web"), `{"passwords": {"root": "SECRET"}}`, 0, api.Errorf(api.CodeFailed, "", "SECRET"))
+		call(ann, api.RouteCustomize, api.RouteCustomize.With("web"), `{"passwords": {"root": "SECRET"}}`, 0,
+			api.Errorf(api.CodeFailed, "", "SECRET"))
 		call(ann, api.RouteFiles, api.RouteFiles.With("web")+"?path=/etc/a%0Ab", "", 0, nil)
 		call(ann, api.RouteContainer, api.RouteContainer.With(102), "", 0, rpc.NotFound("container", "102", "ls"))
-		call(admin, api.RouteMigrate, api.RouteMigrate.With(101), `{"to": "host1", "note": "SECRET"}`, time.Minute, api.Errorf(api.CodeNoFit, "", "host1 is full"))
+		call(admin, api.RouteMigrate, api.RouteMigrate.With(101), `{"to": "host1", "note": "SECRET"}`, time.Minute,
+			api.Errorf(api.CodeNoFit, "", "host1 is full"))
 		call(admin, api.RouteMigrate, api.RouteMigrate.With(101), `{"check_only": true}`, time.Minute, nil)
-		call(admin, api.RouteDrain, api.RouteDrain.With("host1"), `{"dry_run": true}`, 0, api.Errorf(api.CodeNoFit, "", "host2 is full"))
+		call(admin, api.RouteDrain, api.RouteDrain.With("host1"), `{"dry_run": true}`, 0,
+			api.Errorf(api.CodeNoFit, "", "host2 is full"))
 		call(admin, api.RouteTemplateGC, api.RouteTemplateGC, `{"dry_run": true}`, 0, nil)
-		call(admin, api.RouteRebalance, api.RouteRebalance, `{"dry_run": true}`, 0, api.Errorf(api.CodeDenied, "", "not allowed"))
-		call(admin, api.RouteAPITokenRevoke, api.RouteAPITokenRevoke.With(api.APITokenPrefix+"01_SECRET"), `{"dry_run": true}`, 0, nil)
-		call(rpc.Caller{Address: "192.0.2.4"}, api.RouteDestroy, api.RouteDestroy.With(101), "", time.Minute, api.Errorf(api.CodeUnauthenticated, "", "log in"))
+		call(admin, api.RouteRebalance, api.RouteRebalance, `{"dry_run": true}`, 0,
+			api.Errorf(api.CodeDenied, "", "not allowed"))
+		call(admin, api.RouteAPITokenRevoke, api.RouteAPITokenRevoke.With(api.APITokenPrefix+"01_SECRET"),
+			`{"dry_run": true}`, 0, nil)
+		call(rpc.Caller{Address: "192.0.2.4"}, api.RouteDestroy, api.RouteDestroy.With(101), "", time.Minute,
+			api.Errorf(api.CodeUnauthenticated, "", "log in"))
 
 		for _, tc := range []struct {
 			caller rpc.Caller
@@ -163,12 +174,14 @@ func TestAudit(t *testing.T) {
 			hidden []string
 		}{
 			{admin, []string{
-				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found", "request.change 101 boss accepted",
+				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found",
+				"request.change 101 boss accepted",
 				"request.refused 101 boss cannot_be_placed", "request.refused 0 boss denied",
 				"request.change 0 boss ok", "request.refused 0  unauthenticated",
 			}, []string{"SECRET", `\n`}},
 			{ann, []string{
-				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found", "request.change 101  accepted",
+				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found",
+				"request.change 101  accepted",
 			}, []string{"host1", "boss", "192.0.2.1", `"db"`}},
 			{bob, nil, nil},
 		} {
@@ -178,7 +191,8 @@ func TestAudit(t *testing.T) {
 				got = append(got, fmt.Sprintf("%s %d %s %s", e.Type, e.Container, e.User, e.Outcome))
 			}
 			text, _ := json.Marshal(events)
-			if !slices.Equal(got, tc.want) || slices.ContainsFunc(tc.hidden, func(s string) bool { return strings.Contains(string(text), s) }) {
+			if !slices.Equal(got, tc.want) ||
+				slices.ContainsFunc(tc.hidden, func(s string) bool { return strings.Contains(string(text), s) }) {
 				t.Errorf("%s sees %q, want %q without %q: %s", tc.caller.User, got, tc.want, tc.hidden, text)
 			}
 		}
@@ -188,8 +202,11 @@ func TestAudit(t *testing.T) {
 func TestStreamReportsMissedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplica(t)
-		failures := slices.Repeat([]cluster.TimelineEvent{{Type: cluster.TypeContainerFailed, Project: "a", Container: 101}}, 300)
-		if _, err := r.Commit(t.Context(), state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: failures}); err != nil {
+		failures := slices.Repeat([]cluster.TimelineEvent{
+			{Type: cluster.TypeContainerFailed, Project: "a", Container: 101},
+		}, 300)
+		if _, err := r.Commit(t.Context(),
+			state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: failures}); err != nil {
 			t.Fatal(err)
 		}
 		last := r.State().Timeline().LastID()
@@ -199,7 +216,8 @@ func TestStreamReportsMissedEvents(t *testing.T) {
 			req.Header.Set("Last-Event-ID", fmt.Sprint(last-behind))
 			stream(r, w, req)
 			cancel()
-			if text := w.Body.String(); strings.Count(text, "event: missed") != missed || strings.Count(text, "id: ") != int(min(behind, 200)) {
+			if text := w.Body.String(); strings.Count(text, "event: missed") != missed ||
+				strings.Count(text, "id: ") != int(min(behind, 200)) {
 				t.Errorf("a client that is %d events behind gets %.300s", behind, text)
 			}
 		}
@@ -209,9 +227,11 @@ func TestStreamReportsMissedEvents(t *testing.T) {
 func TestReadBackwards(t *testing.T) {
 	r := newReplica(t)
 	events := slices.Repeat([]cluster.TimelineEvent{
-		{Type: cluster.TypeContainerFailed, Project: "a", Container: 101}, {Type: cluster.TypeContainerFailed, Project: "b", Container: 102},
+		{Type: cluster.TypeContainerFailed, Project: "a", Container: 101},
+		{Type: cluster.TypeContainerFailed, Project: "b", Container: 102},
 	}, 7)
-	if _, err := r.Commit(t.Context(), state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: events}); err != nil {
+	if _, err := r.Commit(t.Context(),
+		state.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: events}); err != nil {
 		t.Fatal(err)
 	}
 	for _, caller := range []rpc.Caller{{}, {Project: "a", Confined: true}} {

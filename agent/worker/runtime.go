@@ -51,8 +51,8 @@ type SpecFunc func(*cluster.Container) (runtime.Spec, error)
 type Lifecycle interface {
 	// Start starts a container, or resumes it if it is suspended. It returns nil if the container already runs.
 	Start(ctx context.Context, spec runtime.Spec) error
-	// Stop asks init to exit, kills what remains after timeout, and frees mounts, cgroup and network interfaces. It keeps
-	// the private layer. It also cleans up after a container that no longer runs.
+	// Stop asks init to exit, kills what remains after timeout, and frees mounts, cgroup and network interfaces. It
+	// keeps the private layer. It also cleans up after a container that no longer runs.
 	Stop(ctx context.Context, id int, timeout time.Duration) error
 	// StopProcesses is the first half of Stop: all processes have exited, but the root is still mounted.
 	StopProcesses(ctx context.Context, id int, timeout time.Duration) error
@@ -97,8 +97,8 @@ type Suspender interface {
 	Suspension(id int) (runtime.Suspension, error)
 	// DropMemory deletes the saved memory of a container that does not run. It is idempotent.
 	DropMemory(ctx context.Context, id int) error
-	// RestoreHeld restores the processes saved in images, and leaves them frozen with their ports closed. After an error
-	// the caller must kill the container.
+	// RestoreHeld restores the processes saved in images, and leaves them frozen with their ports closed. After an
+	// error the caller must kill the container.
 	RestoreHeld(ctx context.Context, spec runtime.Spec, images string) error
 	// ReplaceMemory makes images the saved memory of a container, which Start resumes. If the container has processes,
 	// they must come from RestoreHeld. It is idempotent.
@@ -129,8 +129,8 @@ type Checkpointer interface {
 
 // RootFS gives access to the root file systems of containers.
 type RootFS interface {
-	// MountOnHost mounts the root of a stopped container on the host, or read-only the saved layer of a snapshot, and returns
-	// the mount point. Hide unmounts it unless it is in use. Both are idempotent.
+	// MountOnHost mounts the root of a stopped container on the host, or read-only the saved layer of a snapshot, and
+	// returns the mount point. Hide unmounts it unless it is in use. Both are idempotent.
 	MountOnHost(spec runtime.Spec, snapshot, saved string) (string, error)
 	UnmountOnHost(id int, snapshot string) error
 	// WithRootFS calls do with the root of a container. The container must not start or stop meanwhile.
@@ -141,8 +141,8 @@ type RootFS interface {
 
 // Execer runs and lists processes in containers.
 type Execer interface {
-	// Exec runs a command and returns its exit code. After runtime.ErrMoved the session continues on the container's new
-	// host, and after runtime.ErrLeft it must start there.
+	// Exec runs a command and returns its exit code. After runtime.ErrMoved the session continues on the container's
+	// new host, and after runtime.ErrLeft it must start there.
 	Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error)
 	// EndAbandoned kills the sessions whose client did not reconnect. It must be called periodically.
 	EndAbandoned(ctx context.Context, id int) error
@@ -185,18 +185,19 @@ type Volumes interface {
 // happens to the agent. Leases outlive the agent and the container's processes, but not a reboot of the host. The
 // methods may be called at any time, also during other calls for the same container.
 type Fencer interface {
-	// Lease sets the expiry of each container's lease, as a value of runtime.BootTime. The expiry is absolute, so a call
-	// that is delayed extends nothing. An expiry may move in either direction, and 0 closes the fence at once. A
-	// container need not run or exist yet: the lease covers all NICs that it has or gets. A container without a lease is
-	// not fenced, so call Lease before it starts or is restored. After an error, the other containers are still leased.
+	// Lease sets the expiry of each container's lease, as a value of runtime.BootTime. The expiry is absolute, so a
+	// call that is delayed extends nothing. An expiry may move in either direction, and 0 closes the fence at once. A
+	// container need not run or exist yet: the lease covers all NICs that it has or gets. A container without a lease
+	// is not fenced, so call Lease before it starts or is restored. After an error, the other containers are still
+	// leased.
 	Lease(expiry map[int]time.Duration) error
 	// Leases returns the expiry of every lease, including expired ones and those that an earlier agent has set.
 	Leases() (map[int]time.Duration, error)
 	// Release removes the lease, which opens the fence for good. It does not end a pause. It is idempotent.
 	Release(id int) error
-	// Pause freezes the processes until Unpause, or until they are killed. It outlives the agent, and no other thaw ends
-	// it. Meanwhile Status reports Paused, WhileFrozen works, and Freeze, Suspend and Exec return runtime.ErrFenced. It is
-	// idempotent, and does nothing if the container does not run.
+	// Pause freezes the processes until Unpause, or until they are killed. It outlives the agent, and no other thaw
+	// ends it. Meanwhile Status reports Paused, WhileFrozen works, and Freeze, Suspend and Exec return
+	// runtime.ErrFenced. It is idempotent, and does nothing if the container does not run.
 	Pause(ctx context.Context, id int) error
 	// Unpause ends a pause, but not the freeze of another operation, and announces the container's addresses. Call it
 	// whenever an expired lease was renewed, also if the container was not paused.
@@ -220,8 +221,8 @@ type Stats interface {
 
 // DiskHealth finds failing disks.
 type DiskHealth interface {
-	// Check returns the faults of those images that are mounted, by path. It must be called periodically with all images
-	// that are of interest, and not concurrently.
+	// Check returns the faults of those images that are mounted, by path. It must be called periodically with all
+	// images that are of interest, and not concurrently.
 	Check(images []string) map[string]runtime.DiskFault
 }
 

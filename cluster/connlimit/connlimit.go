@@ -163,7 +163,8 @@ func (p *Pool) victim() *Conn {
 	}
 	for e := p.conns.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*Conn)
-		if most > fairShare && c.group == heaviest || most <= fairShare && !c.group.known && c.group.silent == (2*silent > p.used) {
+		if most > fairShare && c.group == heaviest ||
+			most <= fairShare && !c.group.known && c.group.silent == (2*silent > p.used) {
 			return c
 		}
 	}
@@ -232,7 +233,8 @@ func (c *Conn) Close() error {
 // NetConn returns the connection that was passed to Add, for socket options.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
-// Release lifts all limits from a connection of a Pool, or from a TLS connection over one. It ignores other connections.
+// Release lifts all limits from a connection of a Pool, or from a TLS connection over one. It ignores other
+// connections.
 func Release(conn net.Conn) {
 	for conn != nil {
 		if c, ok := conn.(*Conn); ok {

@@ -31,7 +31,9 @@ func (f *fake) Close() error {
 }
 
 func newPool() *Pool {
-	return New(Limits{Memory: 4 << 20, Cost: func(n int) int { return 32<<10 + 8*n }, MaxBytes: 8 << 10, Lifetime: time.Minute})
+	return New(Limits{
+		Memory: 4 << 20, Cost: func(n int) int { return 32<<10 + 8*n }, MaxBytes: 8 << 10, Lifetime: time.Minute,
+	})
 }
 
 func open(p *Pool, from string, send int) (*Conn, *fake) {
@@ -69,7 +71,8 @@ func TestFloodsSpareAHandshake(t *testing.T) {
 			_, f := open(p, c.from(i), c.send)
 			flood = append(flood, f)
 		}
-		if handshake.closed.Load() || !flood[0].closed.Load() || flood[len(flood)-1].closed.Load() || p.used > p.limits.Memory {
+		if handshake.closed.Load() || !flood[0].closed.Load() || flood[len(flood)-1].closed.Load() ||
+			p.used > p.limits.Memory {
 			t.Errorf("%s: closed the handshake: %v, the oldest: %v, the newest: %v; %d bytes are used",
 				name, handshake.closed.Load(), flood[0].closed.Load(), flood[len(flood)-1].closed.Load(), p.used)
 		}
@@ -95,7 +98,8 @@ func TestLimitsEndWithRelease(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if _, err := user.Read(make([]byte, 1<<20)); err != nil || released.closed.Load() || !idle.closed.Load() {
-			t.Errorf("released: %v, closed: %v; the idle one closed: %v", err, released.closed.Load(), idle.closed.Load())
+			t.Errorf("released: %v, closed: %v; the idle one closed: %v", err, released.closed.Load(),
+				idle.closed.Load())
 		}
 	})
 }

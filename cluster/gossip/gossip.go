@@ -59,7 +59,8 @@ func (m Meta) encode() ([]byte, error) {
 		return nil, fmt.Errorf("failed to encode the gossip metadata: %w", err)
 	}
 	if len(b) > memberlist.MetaMaxSize {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip metadata has %d bytes, but the limit is %d; use shorter addresses",
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the gossip metadata has %d bytes, but the limit is %d; use shorter addresses",
 			len(b), memberlist.MetaMaxSize)
 	}
 	return b, nil
@@ -150,7 +151,8 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 		}
 	}
 	if !slices.Contains([]int{16, 24, 32}, len(g.cfg.Key)) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip key has %d bytes; it must have 16, 24 or 32", len(g.cfg.Key))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip key has %d bytes; it must have 16, 24 or 32",
+			len(g.cfg.Key))
 	}
 	if g.keyring, err = memberlist.NewKeyring(nil, g.cfg.Key); err == nil {
 		err = g.SetKeys(g.cfg.Key, g.cfg.OtherKey)

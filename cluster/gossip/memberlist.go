@@ -34,8 +34,9 @@ func (*delegate) MergeRemoteState([]byte, bool)   {}
 // logWriter converts memberlist's lines ("date time [LEVEL] memberlist: text") to log records. Unreachable hosts are
 // routine, so the highest level is a warning.
 type logWriter struct {
-	log      *slog.Logger
-	warnings *rate.Limiter // anyone can cause a warning, with any packet or connection; the excess is logged for debugging
+	log *slog.Logger
+	// anyone can cause a warning, with any packet or connection; the excess is logged for debugging
+	warnings *rate.Limiter
 }
 
 func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log, rate.NewLimiter(1, 30)} }

@@ -90,13 +90,37 @@ func TestMemberEvents(t *testing.T) {
 		want Member
 		wake bool
 	}{
-		{"joins", func() { e.NotifyJoin(node("x", 1, `{"a":"x:1"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}}, true},
-		{"says the same", func() { e.NotifyUpdate(node("x", 1, `{"a":"x:1"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}}, false},
-		{"says more", func() { e.NotifyUpdate(node("x", 1, `{"v":"2","k":"7"}`)) }, Member{"x", "127.0.0.1:1", true, Meta{Version: "2", Kernel: "7"}}, true},
+		{
+			"joins", func() { e.NotifyJoin(node("x", 1, `{"a":"x:1"}`)) },
+			Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}},
+			true,
+		},
+		{
+			"says the same", func() { e.NotifyUpdate(node("x", 1, `{"a":"x:1"}`)) },
+			Member{"x", "127.0.0.1:1", true, Meta{API: "x:1"}},
+			false,
+		},
+		{
+			"says more", func() { e.NotifyUpdate(node("x", 1, `{"v":"2","k":"7"}`)) },
+			Member{"x", "127.0.0.1:1", true, Meta{Version: "2", Kernel: "7"}},
+			true,
+		},
 		{"dies", func() { e.NotifyLeave(node("x", 1, "")) }, Member{"x", "127.0.0.1:1", false, Meta{}}, true},
-		{"comes back elsewhere", func() { e.NotifyJoin(node("x", 2, "")) }, Member{"x", "127.0.0.1:2", true, Meta{}}, true},
-		{"talks nonsense", func() { e.NotifyUpdate(node("x", 2, "[[")) }, Member{"x", "127.0.0.1:2", true, Meta{}}, false},
-		{"talks of the future", func() { e.NotifyUpdate(node("x", 2, `{"v":"3","new":1}`)) }, Member{"x", "127.0.0.1:2", true, Meta{Version: "3"}}, true},
+		{
+			"comes back elsewhere", func() { e.NotifyJoin(node("x", 2, "")) },
+			Member{"x", "127.0.0.1:2", true, Meta{}},
+			true,
+		},
+		{
+			"talks nonsense", func() { e.NotifyUpdate(node("x", 2, "[[")) },
+			Member{"x", "127.0.0.1:2", true, Meta{}},
+			false,
+		},
+		{
+			"talks of the future", func() { e.NotifyUpdate(node("x", 2, `{"v":"3","new":1}`)) },
+			Member{"x", "127.0.0.1:2", true, Meta{Version: "3"}},
+			true,
+		},
 	} {
 		changed := g.Changed()
 		step.tell()

@@ -30,7 +30,9 @@ func streamLimits() connlimit.Limits {
 
 // listen opens the ports of c and sets its transport. It replaces port 0 with the port that it got.
 func listen(c *memberlist.Config) error {
-	conf := &memberlist.NetTransportConfig{BindAddrs: []string{c.BindAddr}, BindPort: c.BindPort, Logger: log.New(c.LogOutput, "", 0)}
+	conf := &memberlist.NetTransportConfig{
+		BindAddrs: []string{c.BindAddr}, BindPort: c.BindPort, Logger: log.New(c.LogOutput, "", 0),
+	}
 	inner, err := memberlist.NewNetTransport(conf)
 	// A free TCP port may be taken for UDP, and a child of the previous agent holds its ports until the child's exec.
 	// Memberlist does not wrap that error.

@@ -24,7 +24,8 @@ func TestPlantedBugs(t *testing.T) {
 			if i >= len(patches) && !testenv.Long() {
 				return
 			}
-			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "TestSimulation$", ".", "-sim.schedules=100000").CombinedOutput()
+			out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run",
+				"TestSimulation$", ".", "-sim.schedules=100000").CombinedOutput()
 			if t.Logf("%s", out); err == nil || !strings.Contains(string(out), "replay:") {
 				t.Error("the simulation did not find the bug")
 			}

@@ -108,12 +108,14 @@ func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
 	if t := g.takeovers[v.ID]; t.Generation > v.Generation || t.Created.Equal(v.Created) && t.Attempt > attempt {
 		return false // the replica is behind
 	}
-	g.takeovers[v.ID] = Takeover{ID: v.ID, Created: v.Created, Generation: v.Generation, Serial: v.HA.Serial, Attempt: attempt}
+	g.takeovers[v.ID] = Takeover{
+		ID: v.ID, Created: v.Created, Generation: v.Generation, Serial: v.HA.Serial, Attempt: attempt,
+	}
 	return true
 }
 
-// Waited reports whether the leases no longer delay the pending failover in v, and whether the owner has sent a last sync
-// for it. Unlike Due, it commits this host to nothing.
+// Waited reports whether the leases no longer delay the pending failover in v, and whether the owner has sent a last
+// sync for it. Unlike Due, it commits this host to nothing.
 func (g *Grantor) Waited(now time.Duration, v View) (over, synced bool) {
 	g.Due(now, v, false) // begins the wait
 	w, attempt := g.waitOf(v), v.HA.Failover.Attempt

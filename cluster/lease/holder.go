@@ -25,7 +25,8 @@ type Lease struct {
 	Superseded bool `json:"superseded,omitempty"`
 	// Released means that the standby can no longer take over. The caller removes the fence and calls Forget.
 	Released bool `json:"released,omitempty"`
-	// Outdated means that the claim is from an earlier cluster epoch, so the state may be older than it. The caller sets it.
+	// Outdated means that the claim is from an earlier cluster epoch, so the state may be older than it. The caller
+	// sets it.
 	Outdated bool `json:"outdated,omitempty"`
 
 	Ended   uint64 `json:"ended,omitempty"`   // the highest failover attempt that is known to be over

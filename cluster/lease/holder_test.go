@@ -30,10 +30,14 @@ func TestALeaseOfAnEarlierEpochFollowsTheState(t *testing.T) {
 		state View
 		want  Lease
 	}{
-		"an earlier standby": {view("h1", 2, "h2", 4), Lease{Claim: Claim{ID: ctid, Generation: 2, Standby: "h2", Serial: 4}}},
-		"no standby":         {view("h1", 2, "", 3), Lease{Claim: Claim{ID: ctid, Generation: 2, Serial: 3}, Released: true}},
-		"an earlier owner":   {view("h2", 1, "h3", 1), Lease{Claim: old.Claim, Outdated: true, Superseded: true}},
-		"an empty replica":   {View{ID: ctid}, old},
+		"an earlier standby": {
+			view("h1", 2, "h2", 4), Lease{Claim: Claim{ID: ctid, Generation: 2, Standby: "h2", Serial: 4}},
+		},
+		"no standby": {
+			view("h1", 2, "", 3), Lease{Claim: Claim{ID: ctid, Generation: 2, Serial: 3}, Released: true},
+		},
+		"an earlier owner": {view("h2", 1, "h3", 1), Lease{Claim: old.Claim, Outdated: true, Superseded: true}},
+		"an empty replica": {View{ID: ctid}, old},
 	} {
 		h := NewHolder("h1", duration, []Lease{old})
 		h.FromStandby(0, 0, Request{Claim: old.Claim}, Reply{Granted: true, View: View{ID: ctid}})

@@ -56,7 +56,9 @@ func ViewOf(s *state.State, id int) View {
 
 // RecordView returns the view of a record. It has no Target.
 func RecordView(c *cluster.Container) View {
-	return View{ID: c.ID, Created: c.Created, Host: c.Host, Generation: c.Generation, Shared: c.WritesShared(), HA: c.HA}
+	return View{
+		ID: c.ID, Created: c.Created, Host: c.Host, Generation: c.Generation, Shared: c.WritesShared(), HA: c.HA,
+	}
 }
 
 // ended returns the highest attempt that the view proves to be over.
@@ -85,7 +87,8 @@ func (c Claim) describes(v View) bool {
 // heldBy reports whether v shows host as the owner in the claimed generation, or as the target of the migration that
 // would create it.
 func (c Claim) heldBy(host string, v View) bool {
-	return c.describes(v) && (v.Generation == c.Generation && v.Host == host || v.Generation+1 == c.Generation && v.Target == host)
+	return c.describes(v) &&
+		(v.Generation == c.Generation && v.Host == host || v.Generation+1 == c.Generation && v.Target == host)
 }
 
 // Request asks a standby for a grant.

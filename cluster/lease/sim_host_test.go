@@ -110,7 +110,10 @@ func (h *host) startAgent() {
 	if !h.powered || h.agent != nil {
 		return
 	}
-	a := &agent{host: h, holder: NewHolder(h.name, duration, h.leases), grantor: NewGrantor(h.name, duration, h.takeovers), replica: h.applied}
+	a := &agent{
+		host: h, holder: NewHolder(h.name, duration, h.leases), grantor: NewGrantor(h.name, duration, h.takeovers),
+		replica: h.applied,
+	}
 	if h.applied > 0 && h.w.rand.IntN(2) == 0 {
 		a.replica = h.w.rand.IntN(h.applied + 1)
 		h.staleUntil = max(h.staleUntil, h.w.now+h.w.between(0, 10*time.Second))
@@ -140,7 +143,8 @@ func (a *agent) known() *entry { return a.w.log[a.replica] }
 // follow brings the replica up to date, if the leader reaches this host.
 func (a *agent) follow() {
 	w := a.w
-	if l := w.leader; l != nil && w.now >= max(a.staleUntil, a.leaderlessUntil) && w.connected(l.host, a.host) && w.leads(l.agent) {
+	if l := w.leader; l != nil && w.now >= max(a.staleUntil, a.leaderlessUntil) && w.connected(l.host, a.host) &&
+		w.leads(l.agent) {
 		a.replica, a.applied = len(w.log)-1, len(w.log)-1
 	}
 	if !a.takingOver {
@@ -175,7 +179,9 @@ func (a *agent) watchCopy() {
 	v := e.view
 	if usable := a.hasCopy(v.HA.Serial); v.HA.Standby == a.name && usable != v.HA.Ready && a.w.rand.IntN(4) == 0 {
 		layout := e.state.Container(ctid).DiskLayout()
-		a.onLeader(state.ReportCopy{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout, Usable: usable}, nil)
+		a.onLeader(state.ReportCopy{
+			ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout, Usable: usable,
+		}, nil)
 	}
 }
 
@@ -254,7 +260,8 @@ func (a *agent) reconcile() {
 	case a.starting || a.migration != nil || e.op != nil:
 	case a.copy != nil && (v.Host != a.name || v.Generation > a.copy.generation || a.copy.frozen):
 		a.onLeader(nil, func(now *entry, _ error) {
-			if a.copy != nil && a.migration == nil && now.op == nil && (now.view.Generation > a.copy.generation || a.copy.frozen) {
+			if a.copy != nil && a.migration == nil && now.op == nil &&
+				(now.view.Generation > a.copy.generation || a.copy.frozen) {
 				a.setCopy(nil)
 			}
 		})
@@ -274,7 +281,9 @@ func (a *agent) start(v View) {
 			answered, a.starting = true, false
 		}
 	})
-	a.onLeader(state.ReportContainer{ID: ctid, Host: a.name, Generation: v.Generation, State: cluster.Starting}, func(e *entry, err error) {
+	a.onLeader(state.ReportContainer{
+		ID: ctid, Host: a.name, Generation: v.Generation, State: cluster.Starting,
+	}, func(e *entry, err error) {
 		if answered {
 			return
 		}
@@ -320,7 +329,9 @@ func (a *agent) replicate() {
 		}
 		if a.update(); a.clock() < a.expiry {
 			layout := e.state.Container(ctid).DiskLayout()
-			a.onLeader(state.ReportStandby{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout}, nil)
+			a.onLeader(state.ReportStandby{
+				ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout,
+			}, nil)
 		}
 	})
 }

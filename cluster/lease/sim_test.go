@@ -41,12 +41,14 @@ func TestSimulation(t *testing.T) {
 	for seed := range uint64(schedules) {
 		w := simulate(seed+1, false)
 		if w.violation != "" {
-			t.Fatalf("%s\n  replay: go test ./cluster/lease -run 'TestSimulation$' -v -sim.seed=%d", w.violation, seed+1)
+			t.Fatalf("%s\n  replay: go test ./cluster/lease -run 'TestSimulation$' -v -sim.seed=%d",
+				w.violation, seed+1)
 		}
 		takeovers, migrations, thaws = takeovers+w.takeovers, migrations+w.migrations, thaws+w.thaws
 		copiesBack += w.copiesBack
 	}
-	t.Logf("%d schedules with %d takeovers, %d committed migrations, %d fences that were lifted and %d lost copies that came back",
+	t.Logf("%d schedules with %d takeovers, %d committed migrations, %d fences that were lifted and %d lost copies "+
+		"that came back",
 		schedules, takeovers, migrations, thaws, copiesBack)
 	if min(takeovers, migrations, thaws, 10*copiesBack) < schedules/10 {
 		t.Error("the schedules are too harmless")
@@ -122,7 +124,8 @@ func (w *world) manyFaults() {
 		w.fault()
 		w.runFor(w.between(0, []time.Duration{time.Second, 3 * time.Second, 10 * time.Second}[w.rand.IntN(3)]))
 	}
-	w.await("the container runs with a standby after the faults have ended", 2*time.Minute, func() bool { return w.now > w.faultsEnd && w.settled() })
+	w.await("the container runs with a standby after the faults have ended", 2*time.Minute,
+		func() bool { return w.now > w.faultsEnd && w.settled() })
 }
 
 // victim prefers the hosts that the container depends on.
@@ -135,7 +138,8 @@ func (w *world) victim() *host {
 }
 
 func (w *world) fault() {
-	h, length := w.victim(), w.between(0, []time.Duration{3 * time.Second, 12 * time.Second, 25 * time.Second}[w.rand.IntN(3)])
+	h, length := w.victim(), w.between(0,
+		[]time.Duration{3 * time.Second, 12 * time.Second, 25 * time.Second}[w.rand.IntN(3)])
 	w.faultsEnd = max(w.faultsEnd, w.now+length)
 	switch w.rand.IntN(17) {
 	case 0:

@@ -48,7 +48,8 @@ func firstCommands(shared bool) (all []state.Command) {
 	for i := 1; i <= 4; i++ {
 		name := fmt.Sprint("h", i)
 		h := cluster.Host{
-			Name: name, Key: name, Address: fmt.Sprintf("10.77.0.%d:7443", 1+i), Gossip: fmt.Sprintf("10.77.0.%d:7946", 1+i),
+			Name: name, Key: name, Address: fmt.Sprintf("10.77.0.%d:7443", 1+i),
+			Gossip:   fmt.Sprintf("10.77.0.%d:7946", 1+i),
 			Capacity: cluster.Resources{MilliCPU: 4000, RAM: 4 << 30, Disk: 100 << 30},
 		}
 		if i == 1 {
@@ -57,7 +58,9 @@ func firstCommands(shared bool) (all []state.Command) {
 				Pool: "10.77.0.0/24", PoolFirst: "10.77.0.10", PoolLast: "10.77.0.20", Gateway: "10.77.0.1",
 			}})
 		} else {
-			all = append(all, state.AddToken{Token: cluster.Token{ID: name, Hash: name, Created: at, Expires: at.Add(time.Hour)}},
+			all = append(all, state.AddToken{
+				Token: cluster.Token{ID: name, Hash: name, Created: at, Expires: at.Add(time.Hour)},
+			},
 				state.AddHost{Host: h, TokenID: name, At: at})
 		}
 		all = append(all, state.SetHost{Name: name, Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "pdu"}})
@@ -71,7 +74,9 @@ func firstCommands(shared bool) (all []state.Command) {
 	if shared {
 		c.Mounts = []cluster.Mount{{Source: "/nfs", Path: "/data", Shared: true}}
 	}
-	template := cluster.Template{Name: "t", Digest: "sha256:" + strings.Repeat("a", 64), Size: 1, Init: []string{"/init"}, Hosts: []string{"h1"}}
+	template := cluster.Template{
+		Name: "t", Digest: "sha256:" + strings.Repeat("a", 64), Size: 1, Init: []string{"/init"}, Hosts: []string{"h1"},
+	}
 	return append(all, state.PutTemplate{Template: template}, state.CreateContainer{Container: c})
 }
 
@@ -125,7 +130,9 @@ func newWorld(seed uint64, verbose bool) *world {
 	w.shared = w.rand.IntN(8) == 0
 	w.log = []*entry{firstEntries()[w.shared]}
 	for i := range 4 {
-		h := &host{w: w, index: i, name: fmt.Sprint("h", i+1), rate: 1 + maxDrift*float64(w.rand.IntN(3)-1), powered: true}
+		h := &host{
+			w: w, index: i, name: fmt.Sprint("h", i+1), rate: 1 + maxDrift*float64(w.rand.IntN(3)-1), powered: true,
+		}
 		w.hosts = append(w.hosts, h)
 		h.startAgent()
 	}
@@ -289,7 +296,8 @@ func (w *world) loseQuorum(length time.Duration) {
 
 // connected reports whether two agents run and can exchange messages.
 func (w *world) connected(a, b *host) bool {
-	return a.agent != nil && b.agent != nil && w.now >= max(a.pausedUntil, b.pausedUntil, w.cutUntil[a.index][b.index], w.cutUntil[b.index][a.index])
+	return a.agent != nil && b.agent != nil &&
+		w.now >= max(a.pausedUntil, b.pausedUntil, w.cutUntil[a.index][b.index], w.cutUntil[b.index][a.index])
 }
 
 // hasQuorum reports whether a voter could lead. The first three hosts vote.
@@ -333,8 +341,11 @@ func (w *world) apply(c state.Command) error {
 	now := entryOf(s)
 	w.log = append(w.log, now)
 	v := now.view
-	w.logf(nil, "log %d: %T: owner %s in generation %d, target %q, standby %q (serial %d, ready %t), pending attempt %d (forced %t)",
-		len(w.log)-1, c, v.Host, v.Generation, v.Target, v.HA.Standby, v.HA.Serial, v.HA.Ready, v.HA.Failover.Attempt, v.HA.Failover.Forced)
+	w.logf(nil,
+		"log %d: %T: "+
+			"owner %s in generation %d, target %q, standby %q (serial %d, ready %t), pending attempt %d (forced %t)",
+		len(w.log)-1, c, v.Host, v.Generation, v.Target, v.HA.Standby, v.HA.Serial, v.HA.Ready, v.HA.Failover.Attempt,
+		v.HA.Failover.Forced)
 	for _, h := range w.hosts {
 		if a := h.agent; a != nil {
 			a.later(w.between(0, 20*time.Millisecond), a.follow)
@@ -367,7 +378,8 @@ func (w *world) force() {
 func (w *world) migrate(to *host) {
 	v := w.last().view
 	w.decide(state.BeginMigration{Operation: cluster.Operation{
-		ID: fmt.Sprint("m", len(w.log)), Container: ctid, From: v.Host, Migration: cluster.Migration{To: to.name}, Generation: v.Generation,
+		ID: fmt.Sprint("m", len(w.log)), Container: ctid, From: v.Host, Migration: cluster.Migration{To: to.name},
+		Generation: v.Generation,
 	}})
 }
 
@@ -427,7 +439,8 @@ func (l *leader) tick() {
 	}
 	if e.op != nil && e.op.ID != l.operation {
 		l.operation, l.operationAt = e.op.ID, w.now
-	} else if e.op != nil && w.now > l.operationAt+15*time.Second && w.apply(state.AbortMigration{Operation: e.op.ID}) != nil {
+	} else if e.op != nil && w.now > l.operationAt+15*time.Second &&
+		w.apply(state.AbortMigration{Operation: e.op.ID}) != nil {
 		_ = w.apply(state.FinishMigration{Operation: e.op.ID}) // it is committed
 	}
 }

@@ -17,9 +17,12 @@ type Copy struct {
 	Recovered bool
 }
 
-// Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a last
-// sync. Assess returns an upper bound for the time whose writes the copy lacks, and why it must not take over, or "".
-func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duration) (loss time.Duration, refusal string) {
+// Assess decides whether a copy is new enough to replace the owner's. Synced means that the owner has yielded after a
+// last sync. Assess returns an upper bound for the time whose writes the copy lacks, and why it must not take over, or
+// "".
+func Assess(
+	c *cluster.Container, cp Copy, synced bool, now time.Time, d Duration,
+) (loss time.Duration, refusal string) {
 	h := c.HA
 	// The container may have written until its last lease expired.
 	end := h.Failover.Started
@@ -32,10 +35,13 @@ func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duratio
 	case synced:
 		return 0, ""
 	case cp.Version.Compare(h.Synced.At(0)) == cluster.Older:
-		refusal = fmt.Sprintf("the copy on %s is older than a sync that it has confirmed, as after a restore from a backup", h.Standby)
+		refusal = fmt.Sprintf(
+			"the copy on %s is older than a sync that it has confirmed, as after a restore from a backup", h.Standby,
+		)
 	case cp.Recovered:
 		if h.Stale || loss > c.MaxLag()+d.Grant() {
-			refusal = fmt.Sprintf("the cluster was recovered, and the standby on %s may lack up to %s of writes", h.Standby, cluster.Seconds(loss))
+			refusal = fmt.Sprintf("the cluster was recovered, and the standby on %s may lack up to %s of writes",
+				h.Standby, cluster.Seconds(loss))
 		}
 	case c.DiskFault != nil:
 		if loss = min(loss, time.Duration(c.DiskFault.LagMS)*time.Millisecond); h.Stale {
@@ -58,5 +64,6 @@ func Assess(c *cluster.Container, cp Copy, synced bool, now time.Time, d Duratio
 }
 
 func tooFarBehind(c *cluster.Container, loss time.Duration) string {
-	return fmt.Sprintf("the standby on %s lacks up to %s of writes, more than the maximum lag of %s", c.HA.Standby, cluster.Seconds(loss), c.MaxLag())
+	return fmt.Sprintf("the standby on %s lacks up to %s of writes, more than the maximum lag of %s", c.HA.Standby,
+		cluster.Seconds(loss), c.MaxLag())
 }

@@ -22,12 +22,25 @@ func TestAssess(t *testing.T) {
 		"all hosts were off for an hour": {func(_ *cluster.Container, cp *Copy) {
 			cp.SyncedAt, cp.HeardAt = missed.Add(-time.Hour), missed.Add(-time.Hour)
 		}, false, 37 * s, ""},
-		"reported as stale":       {func(c *cluster.Container, _ *Copy) { c.HA.Stale = true }, false, 10 * s, "maximum lag of 30s"},
+		"reported as stale": {
+			func(c *cluster.Container, _ *Copy) { c.HA.Stale = true }, false, 10 * s, "maximum lag of 30s",
+		},
 		"stale, with a last sync": {func(c *cluster.Container, _ *Copy) { c.HA.Stale = true }, true, 0, ""},
-		"stale, and accepted":     {func(c *cluster.Container, _ *Copy) { c.HA.Stale, c.HA.Failover.AcceptLoss = true, true }, false, 10 * s, ""},
-		"stale without a quorum":  {func(_ *cluster.Container, cp *Copy) { cp.SyncedAt = missed.Add(-40 * s) }, false, 47 * s, "up to 47s"},
-		"within a larger maximum": {func(c *cluster.Container, cp *Copy) { c.MaxLagMS, cp.SyncedAt = 60_000, missed.Add(-40*s) }, false, 47 * s, ""},
-		"restored from a backup":  {func(c *cluster.Container, _ *Copy) { c.HA.Synced = cluster.Tips(version.Next()) }, false, 10 * s, "older than a sync"},
+		"stale, and accepted": {
+			func(c *cluster.Container, _ *Copy) { c.HA.Stale, c.HA.Failover.AcceptLoss = true, true }, false,
+			10 * s, "",
+		},
+		"stale without a quorum": {
+			func(_ *cluster.Container, cp *Copy) { cp.SyncedAt = missed.Add(-40 * s) }, false, 47 * s, "up to 47s",
+		},
+		"within a larger maximum": {
+			func(c *cluster.Container, cp *Copy) { c.MaxLagMS, cp.SyncedAt = 60_000, missed.Add(-40*s) }, false,
+			47 * s, "",
+		},
+		"restored from a backup": {
+			func(c *cluster.Container, _ *Copy) { c.HA.Synced = cluster.Tips(version.Next()) }, false, 10 * s,
+			"older than a sync",
+		},
 		"the reports were lost in a recovery": {func(_ *cluster.Container, cp *Copy) {
 			cp.Recovered, cp.SyncedAt, cp.HeardAt = true, missed.Add(-time.Minute), missed.Add(-time.Minute)
 		}, false, 67 * s, "was recovered"},
@@ -38,7 +51,10 @@ func TestAssess(t *testing.T) {
 			c.DiskFault, cp.SyncedAt = &cluster.DiskFault{LagMS: 2000}, missed.Add(-time.Hour)
 		}, false, 2 * s, ""},
 	} {
-		c := &cluster.Container{Status: cluster.Status{State: cluster.Running}, Spec: cluster.Spec{RPOMS: 5000}, HA: cluster.HA{Synced: cluster.Tips(version), Failover: cluster.Failover{Attempt: 1, Started: missed}}}
+		c := &cluster.Container{
+			Status: cluster.Status{State: cluster.Running}, Spec: cluster.Spec{RPOMS: 5000},
+			HA: cluster.HA{Synced: cluster.Tips(version), Failover: cluster.Failover{Attempt: 1, Started: missed}},
+		}
 		cp := Copy{SyncedAt: missed.Add(-3 * s), HeardAt: missed.Add(-2 * s), Version: version}
 		tc.change(c, &cp)
 		loss, refusal := Assess(c, cp, tc.synced, missed.Add(time.Minute), Duration(7*s))

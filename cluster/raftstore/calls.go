@@ -28,7 +28,8 @@ func (s *Store) Apply(ctx context.Context, command state.Command) (any, error) {
 		return nil, err
 	}
 	if len(entry) > maxCommand {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the request is too large: %d bytes, at most %d", len(entry), maxCommand)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the request is too large: %d bytes, at most %d", len(entry),
+			maxCommand)
 	}
 	if _, err := state.Decode(entry); err != nil { // an undecodable entry would stop every replica
 		return nil, err

@@ -109,7 +109,9 @@ type guardedTransport struct {
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (c guardedTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (c guardedTransport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	if c.store.Full() {
 		return ErrFull
 	}
@@ -130,7 +132,8 @@ func (s *Store) watchSpace() {
 	for was := false; ; {
 		full := s.Full()
 		if full && !was {
-			s.cfg.Log.Error("the disk that holds the cluster state is full; this host leads only if it is the sole voter", "dir", s.cfg.Dir)
+			s.cfg.Log.Error("the disk that holds the cluster state is full; "+
+				"this host leads only if it is the sole voter", "dir", s.cfg.Dir)
 		}
 		was = full
 		s.full.Store(full)

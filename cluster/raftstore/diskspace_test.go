@@ -36,7 +36,8 @@ func TestFullDiskOfTheOnlyVoter(t *testing.T) {
 	mustApply(t, leaderOf(t, s), initCommand())
 	disk.full.Store(true)
 	for range 2 { // the second one begins without space
-		if _, err := s.Apply(testContext(t), tokenCommand("a")); !errors.Is(err, ErrFreeFirst) || !errors.Is(err, ErrFull) || !s.Full() {
+		if _, err := s.Apply(testContext(t), tokenCommand("a")); !errors.Is(err, ErrFreeFirst) ||
+			!errors.Is(err, ErrFull) || !s.Full() {
 			t.Errorf("without space it says %v", err)
 		}
 		if _, err := s.Apply(testContext(t), state.DropTemplate{Name: "none"}); !errors.Is(err, cluster.ErrNotFound) {
@@ -67,7 +68,8 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 	for round := range 2 { // the second one was without space before, and leads again
 		disks[0].full.Store(true)
 		disks[1].full.Store(true)
-		eventually(t, "the one with space leads, though the other two cannot follow", func() bool { return stores[2].IsLeader() })
+		eventually(t, "the one with space leads, though the other two cannot follow",
+			func() bool { return stores[2].IsLeader() })
 		disks[1].full.Store(false)
 		mustApply(t, leaderOf(t, stores[2], stores[1]), tokenCommand(string("ab"[round])))
 		if stores[0].IsLeader() {

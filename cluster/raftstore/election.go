@@ -73,8 +73,10 @@ func (s *Store) watchLeader() {
 // campaignRank returns the position of a voter in the order in which the voters campaign after they lost leader. It is
 // 0 for a replica without a vote.
 func campaignRank(members []Member, name, leader string) int {
-	after := slices.IndexFunc(members, func(m Member) bool { return m.Name == leader }) + 1 // so that every voter leads in turn
-	voters := slices.DeleteFunc(slices.Concat(members[after:], members[:after]), func(m Member) bool { return !m.Voter || m.Name == leader })
+	// So that every voter leads in turn.
+	after := slices.IndexFunc(members, func(m Member) bool { return m.Name == leader }) + 1
+	voters := slices.DeleteFunc(slices.Concat(members[after:], members[:after]),
+		func(m Member) bool { return !m.Voter || m.Name == leader })
 	return max(0, slices.IndexFunc(voters, func(m Member) bool { return m.Name == name }))
 }
 

@@ -235,7 +235,9 @@ func TestOverLoopback(t *testing.T) {
 			t.Fatal(err)
 		}
 		name := fmt.Sprintf("h%d", i+1)
-		s, err := Open(Config{Dir: filepath.Join(dir, name), Name: name, Address: l.Addr().String(), Layer: tcpLayer{l}})
+		s, err := Open(Config{
+			Dir: filepath.Join(dir, name), Name: name, Address: l.Addr().String(), Layer: tcpLayer{l},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -46,11 +46,12 @@ type Entry struct {
 
 // Summary describes the log of a replica.
 type Summary struct {
-	Last    cluster.LogPosition `json:"last"`
-	Applied Entry               `json:"applied"` // the last command in the log that is known to be committed; may be zero
-	Mark    Mark                `json:"mark"`
-	Leader  string              `json:"leader,omitempty"`
-	Voters  []string            `json:"voters,omitempty"`
+	Last cluster.LogPosition `json:"last"`
+	// the last command in the log that is known to be committed; may be zero
+	Applied Entry    `json:"applied"`
+	Mark    Mark     `json:"mark"`
+	Leader  string   `json:"leader,omitempty"`
+	Voters  []string `json:"voters,omitempty"`
 }
 
 // Behind reports whether the log is known to lack entries.
@@ -299,7 +300,9 @@ type markedTransport struct {
 func (t markedTransport) Consumer() <-chan raft.RPC { return t.requests }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t markedTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t markedTransport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	if err := t.guard.admit(req.LastLogTerm, req.LastLogIndex); err != nil {
 		return err
 	}

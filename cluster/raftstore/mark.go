@@ -10,8 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Mark is the high-water mark of a replica. It is stored outside the raft directory, so that it survives the loss or the
-// restore of that directory.
+// Mark is the high-water mark of a replica. It is stored outside the raft directory, so that it survives the loss or
+// the restore of that directory.
 type Mark struct {
 	Term      uint64              `json:"term"`      // the highest term in which the replica may have voted
 	Last      cluster.LogPosition `json:"last"`      // the newest entry that the replica has stored

@@ -20,7 +20,8 @@ func (s *Store) watchReplay(log raft.LogStore, end uint64) {
 	replayed := func() bool {
 		mark := s.guard.stored()
 		end := max(end, mark.Committed.Index, s.guard.opened.Index)
-		return s.guard.allowed() && (Mark{Last: s.guard.opened, Committed: mark.Committed}).Admits(s.guard.last()) && !s.unapplied(log, end)
+		return s.guard.allowed() && (Mark{Last: s.guard.opened, Committed: mark.Committed}).Admits(s.guard.last()) &&
+			!s.unapplied(log, end)
 	}
 	for changed := s.Changed(); !replayed(); changed = s.Changed() {
 		select {

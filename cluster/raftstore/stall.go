@@ -32,7 +32,10 @@ type Progress struct {
 
 // Progress returns the replica's progress. It does not access the disk, so it never blocks.
 func (s *Store) Progress() Progress {
-	p := Progress{Committed: s.raft.CommitIndex(), Applied: s.raft.AppliedIndex(), Contact: s.raft.LastContact(), Full: s.full.Load()}
+	p := Progress{
+		Committed: s.raft.CommitIndex(), Applied: s.raft.AppliedIndex(), Contact: s.raft.LastContact(),
+		Full: s.full.Load(),
+	}
 	p.Term = s.raft.CurrentTerm()
 	if s.fsm.applying.Load() { // raft also counts the entries that are only queued
 		p.Applied = s.fsm.index.Load()
@@ -132,7 +135,9 @@ func (s *Store) checkStall() {
 }
 
 // AppendEntries implements raft.Transport.
-func (c guardedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (c guardedTransport) AppendEntries(
+	id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if c.store.muted.Load() {
 		return errStalled
 	}
@@ -159,7 +164,9 @@ type guardedPipeline struct {
 }
 
 // AppendEntries implements raft.AppendPipeline.
-func (p guardedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p guardedPipeline) AppendEntries(
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	if p.store.muted.Load() {
 		return nil, errStalled
 	}
@@ -172,7 +179,8 @@ func (s *Store) TransferTo(name string) error {
 	if !m.Voter {
 		return fmt.Errorf("failed to transfer leadership: %s is not a voter", name)
 	}
-	if err := s.raft.LeadershipTransferToServer(raft.ServerID(name), raft.ServerAddress(m.Address)).Error(); err != nil {
+	if err := s.raft.LeadershipTransferToServer(raft.ServerID(name),
+		raft.ServerAddress(m.Address)).Error(); err != nil {
 		return fmt.Errorf("failed to transfer leadership to %s: %w", name, err)
 	}
 	return nil

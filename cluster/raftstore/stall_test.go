@@ -53,7 +53,9 @@ func openOnDisk(t *testing.T, n *network, name string, d *testDisk) *Store {
 func TestStalledLeaderIsReplaced(t *testing.T) {
 	t.Parallel()
 	n, disks := newNetwork(), []*testDisk{{}, {}, {}}
-	stores := []*Store{openOnDisk(t, n, "h1", disks[0]), openOnDisk(t, n, "h2", disks[1]), openOnDisk(t, n, "h3", disks[2])}
+	stores := []*Store{
+		openOnDisk(t, n, "h1", disks[0]), openOnDisk(t, n, "h2", disks[1]), openOnDisk(t, n, "h3", disks[2]),
+	}
 	together(t, stores)
 	i := slices.Index(stores, leaderOf(t, stores...))
 	old, others := stores[i], slices.Delete(slices.Clone(stores), i, i+1)
@@ -94,7 +96,9 @@ func TestStalledSoleVoterKeepsLeading(t *testing.T) {
 // Raft's own timer would not fire within the test.
 func TestSoleVoterDoesNotWait(t *testing.T) {
 	t.Parallel()
-	s, err := Open(Config{Dir: t.TempDir(), Name: "h1", Address: "h1", Layer: newNetwork().layer("h1"), HeartbeatTimeout: time.Hour})
+	s, err := Open(Config{
+		Dir: t.TempDir(), Name: "h1", Address: "h1", Layer: newNetwork().layer("h1"), HeartbeatTimeout: time.Hour,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -60,8 +60,9 @@ type Config struct {
 	StallTimeout     time.Duration // a write that takes longer counts as a stalled disk; 5 s
 	CallTimeout      time.Duration // of calls to other replicas, and of calls to Store without a deadline; 10 s
 
-	HasSpace    func() bool              // reports whether the log can grow; nil: ask the file system
-	BeforeWrite func() error             // called before each write to the log or the probe file, so that tests can stall it; may be nil
+	HasSpace func() bool // reports whether the log can grow; nil: ask the file system
+	// called before each write to the log or the probe file, so that tests can stall it; may be nil
+	BeforeWrite func() error
 	Failpoint   func(point string) error // called around every command, so that tests can stop a replica; may be nil
 
 	SnapshotInterval  time.Duration // how often to check whether a snapshot is due; 1 min
@@ -130,7 +131,10 @@ type Store struct {
 // caller must Close it.
 func Open(cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
-	s := &Store{cfg: cfg, fsm: newFSM(cfg.Failpoint), leader: make(chan bool), stop: make(chan struct{}), replayed: make(chan struct{})}
+	s := &Store{
+		cfg: cfg, fsm: newFSM(cfg.Failpoint), leader: make(chan bool), stop: make(chan struct{}),
+		replayed: make(chan struct{}),
+	}
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()
@@ -151,8 +155,10 @@ func Open(cfg Config) (_ *Store, err error) {
 	disableCopyOnWrite(cfg.Dir)
 	path := cfg.logPath()
 	db, err := raftboltdb.New(raftboltdb.Options{
-		Path:                    path,
-		BoltOptions:             &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, Timeout: 5 * time.Second},
+		Path: path,
+		BoltOptions: &bbolt.Options{
+			NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, Timeout: 5 * time.Second,
+		},
 		MsgpackUseNewTimeFormat: true,
 	})
 	if err != nil {
@@ -177,7 +183,8 @@ func Open(cfg Config) (_ *Store, err error) {
 		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
 	}
 	votes := markedTransport{guardedTransport{transport, s}, s.guard, make(chan raft.RPC)}
-	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, markedLog{log, s.guard}, markedStable{terms, s.guard}, snapshots, votes)
+	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, markedLog{log, s.guard}, markedStable{terms, s.guard},
+		snapshots, votes)
 	if err != nil {
 		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
 	}

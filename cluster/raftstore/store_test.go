@@ -112,7 +112,8 @@ func together(t *testing.T, stores []*Store) {
 	}
 	mustApply(t, leaderOf(t, stores[0]), initCommand())
 	for _, name := range []string{"h2", "h3"} { // on a busy machine the leader may be lost in between
-		eventually(t, name+" has a vote", func() bool { return leaderOf(t, stores...).SetMember(name, name, true) == nil })
+		eventually(t, name+" has a vote",
+			func() bool { return leaderOf(t, stores...).SetMember(name, name, true) == nil })
 	}
 }
 
@@ -186,7 +187,8 @@ func TestApplyLimits(t *testing.T) {
 	}
 	cancelled, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := s.Apply(cancelled, tokenCommand("t")); !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnknownOutcome) {
+	if _, err := s.Apply(cancelled, tokenCommand("t")); !errors.Is(err, context.Canceled) ||
+		errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("with a context that has ended: %v", err)
 	}
 	if hasToken(s, "t") || hasToken(s, "big") {
@@ -216,8 +218,8 @@ func TestThreeReplicas(t *testing.T) {
 	}
 }
 
-// A host that comes back must not disturb the leader. On a busy machine a leader may lose its followers by itself, so one
-// undisturbed return in three is enough; without pre-vote there is none.
+// A host that comes back must not disturb the leader. On a busy machine a leader may lose its followers by itself, so
+// one undisturbed return in three is enough; without pre-vote there is none.
 func TestLeaderIsLost(t *testing.T) {
 	for range 3 {
 		if !leaderIsLost(t) {
@@ -437,7 +439,8 @@ func TestNewerCommandStopsTheReplica(t *testing.T) {
 
 func TestFSM(t *testing.T) {
 	f := newFSM(nil)
-	if a := f.Apply(&raft.Log{Index: 7, Data: []byte{0}}).(applied); !errors.Is(a.err, ErrStopped) || !strings.Contains(a.err.Error(), "entry 7") {
+	if a := f.Apply(&raft.Log{Index: 7, Data: []byte{0}}).(applied); !errors.Is(a.err, ErrStopped) ||
+		!strings.Contains(a.err.Error(), "entry 7") {
 		t.Errorf("a broken entry: %v", a.err)
 	}
 	good, err := state.Encode(tokenCommand("t"))
@@ -476,7 +479,10 @@ func TestLogBridge(t *testing.T) {
 	log.Named("x").With("peer", "h2").Error("no answer", "after", 3)
 	log.Log(hclog.Info, "fine")
 	log.Trace("detail")
-	for _, want := range []string{`level=WARN msg="no answer"`, "part=raft", "peer=h2", "after=3", "level=INFO msg=fine", "level=DEBUG msg=detail"} {
+	for _, want := range []string{
+		`level=WARN msg="no answer"`, "part=raft", "peer=h2", "after=3", "level=INFO msg=fine",
+		"level=DEBUG msg=detail",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the log lacks %q:\n%s", want, out.String())
 		}

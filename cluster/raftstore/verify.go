@@ -50,7 +50,8 @@ func Verify(dir string) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, bolterrors.ErrTimeout), errors.As(err, &errno) && errno != unix.EIO && errno != unix.EUCLEAN && errno != unix.EBADMSG:
+	case errors.Is(err, bolterrors.ErrTimeout),
+		errors.As(err, &errno) && errno != unix.EIO && errno != unix.EUCLEAN && errno != unix.EBADMSG:
 		return fmt.Errorf("failed to open the raft log %s (is another agent using it?): %w", path, err)
 	}
 	return &DamageError{path, err}
@@ -161,7 +162,9 @@ func verifyPages(path string) error {
 		if tx.Size() > int64(len(raw)) {
 			return fmt.Errorf("it has %d of %d bytes", len(raw), tx.Size())
 		}
-		w := pageWalk{file: raw[:tx.Size():tx.Size()], size: uint64(db.Info().PageSize), seen: map[uint64]bool{0: true, 1: true}}
+		w := pageWalk{
+			file: raw[:tx.Size():tx.Size()], size: uint64(db.Info().PageSize), seen: map[uint64]bool{0: true, 1: true},
+		}
 		return w.page(uint64(tx.Cursor().Bucket().Root()), nil, nil)
 	})
 }

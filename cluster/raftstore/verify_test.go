@@ -19,7 +19,9 @@ import (
 
 func openForWriting(t *testing.T, path string) *raftboltdb.BoltStore {
 	t.Helper()
-	db, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true, BoltOptions: &bbolt.Options{NoFreelistSync: true}})
+	db, err := raftboltdb.New(raftboltdb.Options{
+		Path: path, NoSync: true, BoltOptions: &bbolt.Options{NoFreelistSync: true},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +88,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 
 func TestVerifyFindsDamagedSnapshot(t *testing.T) {
 	dir := t.TempDir()
-	if err := errors.Join(Seed(dir, state.NewState(), cluster.LogPosition{Term: 1, Index: 9}, "host1"), Verify(dir)); err != nil {
+	if err := errors.Join(Seed(dir, state.NewState(), cluster.LogPosition{Term: 1, Index: 9}, "host1"),
+		Verify(dir)); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := filepath.Glob(filepath.Join(dir, "snapshots", "*", "state.bin"))

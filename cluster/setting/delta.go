@@ -7,8 +7,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// AddToSize sets *value to old+delta, unless delta is 0. It fails with cluster.ErrInvalid if *value is already set or if the sum
-// is negative. what names the size in errors.
+// AddToSize sets *value to old+delta, unless delta is 0. It fails with cluster.ErrInvalid if *value is already set or
+// if the sum is negative. what names the size in errors.
 func AddToSize(what string, value **int64, old, delta int64) error {
 	switch {
 	case delta == 0:
@@ -16,9 +16,11 @@ func AddToSize(what string, value **int64, old, delta int64) error {
 	case *value != nil:
 		return cluster.Refuse(cluster.ErrInvalid, "%s has both a new value and a delta; give only one of them", what)
 	case delta > math.MaxInt64-old:
-		return cluster.Refuse(cluster.ErrInvalid, "cannot add %s to %s: the result is too large", cluster.Bytes(delta), what)
+		return cluster.Refuse(cluster.ErrInvalid, "cannot add %s to %s: the result is too large",
+			cluster.Bytes(delta), what)
 	case old+delta < 0:
-		return cluster.Refuse(cluster.ErrInvalid, "cannot subtract %s from %s, which is %s", cluster.Bytes(-delta), what, cluster.Bytes(old))
+		return cluster.Refuse(cluster.ErrInvalid, "cannot subtract %s from %s, which is %s", cluster.Bytes(-delta),
+			what, cluster.Bytes(old))
 	}
 	*value = new(old + delta)
 	return nil
@@ -30,9 +32,11 @@ func AddToLimit(what string, value **int64, old, delta int64) error {
 	case delta == 0:
 		return nil
 	case old == 0:
-		return cluster.Refuse(cluster.ErrInvalid, "%s has no limit to add to or subtract from; give the size without + or -", what)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"%s has no limit to add to or subtract from; give the size without + or -", what)
 	case old+delta == 0:
-		return cluster.Refuse(cluster.ErrInvalid, "cannot subtract %s from %s: nothing would remain; subtract less", cluster.Bytes(old), what)
+		return cluster.Refuse(cluster.ErrInvalid, "cannot subtract %s from %s: nothing would remain; subtract less",
+			cluster.Bytes(old), what)
 	}
 	return AddToSize(what, value, old, delta)
 }

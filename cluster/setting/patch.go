@@ -117,17 +117,22 @@ func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
 	}
 	switch {
 	case !on && p["rpo"] != nil:
-		return cluster.Refuse(cluster.ErrInvalid, "an RPO applies only to a highly available container; use --ha together with --rpo")
+		return cluster.Refuse(cluster.ErrInvalid,
+			"an RPO applies only to a highly available container; use --ha together with --rpo")
 	case !on && p["max_lag"] != nil && lag != 0:
-		return cluster.Refuse(cluster.ErrInvalid, "a maximum lag applies only to a highly available container; use --ha together with --max-lag")
+		return cluster.Refuse(cluster.ErrInvalid,
+			"a maximum lag applies only to a highly available container; use --ha together with --max-lag")
 	case !on:
 		rpo, lag = 0, 0
 	case rpo.Duration() < cluster.MinRPO || rpo.Duration() > cluster.MaxRPO:
 		return cluster.Refuse(cluster.ErrInvalid, "invalid RPO of %d ms; use a value from 1s to 24h", rpo)
 	case lag < 0 || lag.Duration() > cluster.MaxLagLimit:
-		return cluster.Refuse(cluster.ErrInvalid, "invalid maximum lag of %d ms; use a value from the RPO to one year", lag)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"invalid maximum lag of %d ms; use a value from the RPO to one year", lag)
 	case lag != 0 && lag < rpo:
-		return cluster.Refuse(cluster.ErrInvalid, "the maximum lag of %s is below the RPO of %s; raise --max-lag, or use --max-lag 0 for six times the RPO", lag.Duration(), rpo.Duration())
+		return cluster.Refuse(cluster.ErrInvalid,
+			"the maximum lag of %s is below the RPO of %s; raise --max-lag, or use --max-lag 0 for six times the RPO",
+			lag.Duration(), rpo.Duration())
 	}
 	values["rpo"], values["max_lag"] = rpo, lag
 	return nil

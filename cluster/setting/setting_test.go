@@ -13,7 +13,8 @@ import (
 func TestTable(t *testing.T) {
 	var names []string
 	for _, s := range All() {
-		if s.Help == "" || s.Group == "" || s.Access.Scope == "" || (s.Access.Scope == ClusterScope) != (s.Access.Action != "") {
+		if s.Help == "" || s.Group == "" || s.Access.Scope == "" ||
+			(s.Access.Scope == ClusterScope) != (s.Access.Action != "") {
 			t.Errorf("%s needs a help, a group, and who may set it", s.Key)
 		}
 		if slices.Contains(names, s.Key) || slices.Contains(names, s.Flag()) {
@@ -43,7 +44,8 @@ func TestRangesAreEnforced(t *testing.T) {
 		base := Defaults()
 		base.RAM, base.Disk, base.RPOMS = 1<<30, 0, 1000
 		spec, err := Patch{key: n}.Apply(base)
-		return errors.Join(err, spec.Limits.Check(), spec.Rules.Check(), cluster.CheckBoot(&cluster.Container{Spec: spec})) == nil
+		return errors.Join(err, spec.Limits.Check(), spec.Rules.Check(),
+			cluster.CheckBoot(&cluster.Container{Spec: spec})) == nil
 	}
 	for _, s := range All() {
 		if s.Min != 0 && (!valid(s.Key, s.Min) || valid(s.Key, s.Min-1)) {
@@ -63,14 +65,16 @@ func TestApply(t *testing.T) {
 		"ram=+512M guarantee=+1M": cluster.Values{"ram": int64(1 << 30), "guarantee": int64(1 << 20)},
 		"ha=true":                 cluster.Values{"rpo": cluster.Millis(5000)},
 		"ha=false max-lag=0":      cluster.Values{},
-		"labels=a=b feature=tun":  cluster.Values{"labels": map[string]string{"a": "b"}, "feature": cluster.Features{"tun"}},
-		"ram=-512M":               "nothing would remain",
-		"ram-soft=+1M":            "no limit to add to",
-		"swap=-1M":                "cannot subtract",
-		"ram=1G ram=+1M":          "both a new value and a delta",
-		"rpo=2s":                  "use --ha",
-		"max-lag=2s":              "use --ha",
-		"ha=true max-lag=2s":      "below the RPO",
+		"labels=a=b feature=tun": cluster.Values{
+			"labels": map[string]string{"a": "b"}, "feature": cluster.Features{"tun"},
+		},
+		"ram=-512M":          "nothing would remain",
+		"ram-soft=+1M":       "no limit to add to",
+		"swap=-1M":           "cannot subtract",
+		"ram=1G ram=+1M":     "both a new value and a delta",
+		"rpo=2s":             "use --ha",
+		"max-lag=2s":         "use --ha",
+		"ha=true max-lag=2s": "below the RPO",
 	} {
 		p := Patch{}
 		for pair := range strings.FieldsSeq(text) {

@@ -133,7 +133,9 @@ func ParseFirewall(rules []string) (*cluster.Firewall, error) {
 			words = slices.Delete(words, 1, 2)
 		}
 		if len(words) < 2 || len(words) > 3 || words[0] != cluster.Allow && words[0] != cluster.Deny {
-			return nil, fmt.Errorf("invalid rule %q; use for example \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"", text)
+			return nil, fmt.Errorf(
+				"invalid rule %q; use for example \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"", text,
+			)
 		}
 		if words[1] == unmatched && len(words) == 2 {
 			policy := &f.In
@@ -272,7 +274,8 @@ func splitIP(addresses string) []string {
 }
 
 func formatNIC(n cluster.NIC) string {
-	return n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork) + ",ip=" + strings.Join(BareAddresses(n.Addresses), ",ip=")
+	return n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork) + ",ip=" +
+		strings.Join(BareAddresses(n.Addresses), ",ip=")
 }
 
 // before returns the text up to the first sep, or all of it.

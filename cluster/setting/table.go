@@ -36,7 +36,8 @@ var table = sync.OnceValue(func() []*Setting {
 		nothing = "nothing"     // replaces an empty word with one that the cluster rejects
 	)
 	operator := func(action string) Access { return Access{ClusterScope, action} }
-	project, placement, ha := Access{Scope: ProjectScope}, operator("set placement rules"), operator("change high availability")
+	project, placement, ha :=
+		Access{Scope: ProjectScope}, operator("set placement rules"), operator("change high availability")
 
 	amount, sizeLimit, diskRate := size(AddToSize, ""), size(AddToLimit, ""), size(AddToLimit, "/s")
 	count, integer, boolean := number(checkCount), number[int](nil), scalar("boolean", parseBool, strconv.FormatBool)
@@ -57,7 +58,8 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "use the template `NAME` (default: the only one, or " + DefaultTemplate + ")",
 		},
 		{
-			Key: "ram", Kind: sizeLimit, Group: Common, Access: project, Default: "512M", Min: cluster.MinRAM, Zero: "-",
+			Key: "ram", Kind: sizeLimit, Group: Common, Access: project, Default: "512M", Min: cluster.MinRAM,
+			Zero: "-",
 			Help: "limit memory to `SIZE`, such as 512M or 2G",
 		},
 		{
@@ -78,7 +80,8 @@ var table = sync.OnceValue(func() []*Setting {
 			Help:    "limit CPU time to `CORES`, such as 2 or 0.5 (0: unlimited, nothing reserved)",
 		},
 		{
-			Key: "cpuunits", Kind: number(checkWeight), Group: Compute, Access: project, Default: "1024", Min: cluster.MinCPUUnits, Max: cluster.MaxCPUUnits, Label: "cpu units",
+			Key: "cpuunits", Kind: number(checkWeight), Group: Compute, Access: project, Default: "1024",
+			Min: cluster.MinCPUUnits, Max: cluster.MaxCPUUnits, Label: "cpu units",
 			Ceiling: Ceiling{"CPU weight", 1024, false},
 			Help:    "relative CPU `WEIGHT` (1024 is normal)",
 		},
@@ -152,8 +155,10 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "network", Kind: text(cluster.DefaultNetwork, map[string]string{cluster.DefaultNetwork: cluster.DefaultNetwork}), Group: Network, Access: project, Effect: AtCreation,
-			Help: "connect eth0 to the network `NAME` instead of the default network",
+			Key: "network", Kind: text(cluster.DefaultNetwork,
+				map[string]string{cluster.DefaultNetwork: cluster.DefaultNetwork}), Group: Network, Access: project,
+			Effect: AtCreation,
+			Help:   "connect eth0 to the network `NAME` instead of the default network",
 		},
 		{
 			Key: "ip", Kind: scalar("addresses", ParseIP, formatIP), Group: Network, Access: project,
@@ -172,7 +177,8 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "remove the address `ADDR` (repeatable)",
 		},
 		{
-			Key: "nic", Kind: each("interfaces", ParseNIC, formatNIC), Group: Network, Access: project, Flags: []string{"nic-add", "nic"},
+			Key: "nic", Kind: each("interfaces", ParseNIC, formatNIC), Group: Network, Access: project,
+			Flags:  []string{"nic-add", "nic"},
 			Help:   "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)",
 			add:    adds(func(s *cluster.Spec, more []cluster.NIC) { s.NICs = slices.Concat(s.NICs, more) }),
 			Remove: func(nic string) (string, string) { return "nic_del", before(nic, ",") },
@@ -183,8 +189,10 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 		{
 			Key: "publish", Kind: ports, Group: Common, Access: project,
-			Help:   "forward a port of every host to the container, as `HOSTPORT:CTPORT[/udp]` (repeatable)",
-			add:    adds(func(s *cluster.Spec, more []cluster.PublishedPort) { s.Ports = slices.Concat(s.Ports, more) }),
+			Help: "forward a port of every host to the container, as `HOSTPORT:CTPORT[/udp]` (repeatable)",
+			add: adds(func(s *cluster.Spec, more []cluster.PublishedPort) {
+				s.Ports = slices.Concat(s.Ports, more)
+			}),
 			Remove: func(port string) (string, string) { return "unpublish", port },
 		},
 		{
@@ -216,24 +224,28 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "bind", Kind: list("bind", parseBinds, formatMounts), Group: Mounts, Access: project, Effect: AtNextStart,
-			Help: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)",
+			Key: "bind", Kind: list("bind", parseBinds, formatMounts), Group: Mounts, Access: project,
+			Effect: AtNextStart,
+			Help:   "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)",
 			NewHelp: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same " +
 				"directory (repeatable)",
 			get: mountsOf("bind"), add: addMounts, Remove: unbind,
 		},
 		{
-			Key: "volume", Kind: list("volume", ParseVolumes, formatMounts), Group: Common, Access: project, Effect: AtNextStart,
+			Key: "volume", Kind: list("volume", ParseVolumes, formatMounts), Group: Common, Access: project,
+			Effect:  AtNextStart,
 			Help:    "mount a volume at the next start, as `NAME:PATH[:ro]` (repeatable)",
 			NewHelp: "mount a volume, as `NAME:PATH[:ro]` (repeatable)",
 			get:     mountsOf("volume"), add: addMounts, Remove: unbind,
 		},
 		{
-			Key: "unbind", Kind: list("list", cleanPaths, slices.Clone), Group: Mounts, Access: project, Edit: true, Effect: AtNextStart,
-			Help: "remove the directory or volume mounted at `PATH` (repeatable)",
+			Key: "unbind", Kind: list("list", cleanPaths, slices.Clone), Group: Mounts, Access: project, Edit: true,
+			Effect: AtNextStart,
+			Help:   "remove the directory or volume mounted at `PATH` (repeatable)",
 		},
 		{
-			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts, Access: project, Effect: AtNextStart,
+			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts, Access: project,
+			Effect: AtNextStart,
 			Help: "enable `FEATURE`: nesting, tun, fuse, dhcp-server or a device such as /dev/ttyUSB0; FEATURE=off " +
 				"disables it (repeatable)",
 			get:    func(s *cluster.Spec) any { return append([]string(nil), s.Features...) },
@@ -255,8 +267,10 @@ var table = sync.OnceValue(func() []*Setting {
 			Key: "labels", Kind: pairs(false), Group: Names, Access: project, Flags: []string{"label"},
 			Help:    "set the label `KEY=VALUE`, or remove it with KEY= (repeatable)",
 			NewHelp: "set the label `KEY=VALUE` (repeatable)",
-			add:     adds(func(s *cluster.Spec, more map[string]string) { s.Labels = cluster.MergeLabels(s.Labels, more) }),
-			Remove:  func(label string) (string, string) { return "labels", before(label, "=") + "=" },
+			add: adds(func(s *cluster.Spec, more map[string]string) {
+				s.Labels = cluster.MergeLabels(s.Labels, more)
+			}),
+			Remove: func(label string) (string, string) { return "labels", before(label, "=") + "=" },
 		},
 		{
 			Key: "description", Kind: plain, Group: Names, Access: project,
@@ -264,7 +278,8 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "env", Kind: pairs(true), Group: Application, Access: project, Effect: AtNextStart, Flags: []string{"env", "e"},
+			Key: "env", Kind: pairs(true), Group: Application, Access: project, Effect: AtNextStart,
+			Flags: []string{"env", "e"},
 			Help: "set the environment variable `KEY=VALUE`; KEY alone takes the value from your environment " +
 				"(repeatable)",
 			add:    adds(func(s *cluster.Spec, more map[string]string) { s.Env = cluster.MergeEnv(s.Env, more) }),
@@ -285,8 +300,9 @@ var table = sync.OnceValue(func() []*Setting {
 				"image's (repeatable)",
 		},
 		{
-			Key: "user", Kind: plain, Group: Application, Access: project, Effect: AtNextStart, Flags: []string{"user", "u"},
-			Help: "run the command as `USER[:GROUP]`, by name or ID (default: the image's)",
+			Key: "user", Kind: plain, Group: Application, Access: project, Effect: AtNextStart,
+			Flags: []string{"user", "u"},
+			Help:  "run the command as `USER[:GROUP]`, by name or ID (default: the image's)",
 		},
 		{
 			Key: "workdir", Kind: plain, Group: Application, Access: project, Effect: AtNextStart,
@@ -298,11 +314,13 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "onboot", Kind: text("as-before", map[string]cluster.OnBoot{"auto": "", "": nothing}), Group: Starting, Access: project,
-			Help: "start the container when its host boots; `MODE` is yes, no or as-before",
+			Key: "onboot", Kind: text("as-before", map[string]cluster.OnBoot{"auto": "", "": nothing}), Group: Starting,
+			Access: project,
+			Help:   "start the container when its host boots; `MODE` is yes, no or as-before",
 		},
 		{
-			Key: "bootorder", Kind: integer, Group: Starting, Access: operator("change the boot order"), Min: -cluster.MaxBootOrder, Max: cluster.MaxBootOrder,
+			Key: "bootorder", Kind: integer, Group: Starting, Access: operator("change the boot order"),
+			Min: -cluster.MaxBootOrder, Max: cluster.MaxBootOrder,
 			Help: "boot priority `N`; higher values start earlier and stop later",
 		},
 		{
@@ -315,12 +333,14 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "constraint", Kind: each("constraints", cluster.ParseConstraint, cluster.Constraint.String), Group: Placement, Access: placement,
+			Key: "constraint", Kind: each("constraints", cluster.ParseConstraint, cluster.Constraint.String),
+			Group: Placement, Access: placement,
 			Help: "require hosts that match `EXPR`, such as zone=a,b, zone!=a, kernel>=6.8, ssd or !ssd; none " +
 				"clears the list (repeatable)",
 		},
 		{
-			Key: "affinity", Kind: each("affinities", cluster.ParseAffinity, cluster.Affinity.String), Group: Placement, Access: placement,
+			Key: "affinity", Kind: each("affinities", cluster.ParseAffinity, cluster.Affinity.String), Group: Placement,
+			Access: placement,
 			Help: "prefer or avoid hosts, as `EXPR:WEIGHT` with a weight from -100 to 100, such as group=web:-50; " +
 				"none clears the list (repeatable)",
 		},
@@ -341,7 +361,8 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "placement `POLICY`: spread, pack or balanced (default: the cluster's)",
 		},
 		{
-			Key: "priority", Kind: integer, Group: Placement, Access: placement, Min: -cluster.MaxPriority, Max: cluster.MaxPriority,
+			Key: "priority", Kind: integer, Group: Placement, Access: placement, Min: -cluster.MaxPriority,
+			Max:  cluster.MaxPriority,
 			Help: "priority `N` from -1000 to 1000; higher priorities are placed first and can displace lower ones",
 		},
 		{
@@ -362,12 +383,14 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "exclude the container from automatic plans; a drain still migrates it",
 		},
 		{
-			Key: "max_downtime", Kind: duration(parseMaxDowntime, formatMaxDowntime), Group: Migration, Access: placement,
+			Key: "max_downtime", Kind: duration(parseMaxDowntime, formatMaxDowntime), Group: Migration,
+			Access: placement,
 			Help: "let plans migrate the container only if the predicted downtime is at most `DURATION`, such as " +
 				"300ms (none: no limit)",
 		},
 		{
-			Key: "window", Kind: scalar("window", cluster.ParseWindow, cluster.Window.String), Group: Migration, Access: placement,
+			Key: "window", Kind: scalar("window", cluster.ParseWindow, cluster.Window.String), Group: Migration,
+			Access: placement,
 			Help: "let plans migrate the container only during `WINDOW` (UTC), such as \"22:00-04:00\" or " +
 				"\"sat,sun 22:00-04:00\" (always: any time)",
 		},
@@ -379,18 +402,23 @@ var table = sync.OnceValue(func() []*Setting {
 			get: func(s *cluster.Spec) any { return s.HighlyAvailable() },
 		},
 		{
-			Key: "rpo", Kind: duration(parseRPO, func(d time.Duration) string { return cmp.Or(d, cluster.DefaultRPO).String() }), Group: Migration, Access: ha, Min: cluster.MinRPO.Milliseconds(), Max: cluster.MaxRPO.Milliseconds(),
-			Help: "with --ha, keep the standby at most `DURATION` behind (default: " + cluster.DefaultRPO.String() + ")",
+			Key: "rpo", Kind: duration(parseRPO, func(d time.Duration) string {
+				return cmp.Or(d, cluster.DefaultRPO).String()
+			}), Group: Migration, Access: ha, Min: cluster.MinRPO.Milliseconds(), Max: cluster.MaxRPO.Milliseconds(),
+			Help: "with --ha, keep the standby at most `DURATION` behind (default: " +
+				cluster.DefaultRPO.String() + ")",
 		},
 		{
-			Key: "max_lag", Kind: duration(cluster.ParseDuration, time.Duration.String), Group: Migration, Access: ha, Max: cluster.MaxLagLimit.Milliseconds(),
+			Key: "max_lag", Kind: duration(cluster.ParseDuration, time.Duration.String), Group: Migration, Access: ha,
+			Max: cluster.MaxLagLimit.Milliseconds(),
 			Help: "with --ha, do not fail over by itself to a standby that is more than `DURATION` behind " +
 				"(default: 0, six times the RPO)",
 		},
 	}
 })
 
-// adds adapts a function that adds a value of a patch to a spec. The function must not change the spec's lists in place.
+// adds adapts a function that adds a value of a patch to a spec. The function must not change the spec's lists in
+// place.
 func adds[T any](add func(*cluster.Spec, T)) func(*cluster.Spec, any) {
 	return func(s *cluster.Spec, value any) { add(s, value.(T)) }
 }

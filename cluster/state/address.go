@@ -20,7 +20,8 @@ type addressPool struct {
 func parsePool(a cluster.AddressPool) (*addressPool, error) {
 	prefix, err := netip.ParsePrefix(a.Prefix)
 	if err != nil {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the address pool %q is not a network in CIDR notation, such as 10.77.0.0/16", a.Prefix)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the address pool %q is not a network in CIDR notation, such as 10.77.0.0/16", a.Prefix)
 	}
 	p := &addressPool{prefix: prefix.Masked()}
 	parts := []struct {
@@ -38,11 +39,13 @@ func parsePool(a cluster.AddressPool) (*addressPool, error) {
 		}
 		*part.to, err = netip.ParseAddr(part.text)
 		if err != nil || !p.prefix.Contains(*part.to) {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "the %s %q of the address pool is not an address in %s", part.what, part.text, p.prefix)
+			return nil, cluster.Refuse(cluster.ErrInvalid, "the %s %q of the address pool is not an address in %s",
+				part.what, part.text, p.prefix)
 		}
 	}
 	if p.last.Less(p.first) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the address pool ends at %s, before its first address %s", p.last, p.first)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the address pool ends at %s, before its first address %s",
+			p.last, p.first)
 	}
 	return p, nil
 }
@@ -111,10 +114,12 @@ func (s *State) checkHostAddress(h *cluster.Host) error {
 			continue
 		}
 		if who := s.containers.addressOwner(ap.Addr().Unmap()); who != "" {
-			return cluster.Refuse(cluster.ErrConflict, "the address %s of host %q is used by %s; give the host another address", ap.Addr(), h.Name, who)
+			return cluster.Refuse(cluster.ErrConflict,
+				"the address %s of host %q is used by %s; give the host another address", ap.Addr(), h.Name, who)
 		}
 	}
-	return s.checkNotFloating(fmt.Sprintf("the address of host %q", h.Name), func(a netip.Addr) bool { return hasAddress(h, a) })
+	return s.checkNotFloating(fmt.Sprintf("the address of host %q", h.Name),
+		func(a netip.Addr) bool { return hasAddress(h, a) })
 }
 
 // checkNewHostAddress also refuses the address of another host. A member may take such an address, because the other
@@ -125,7 +130,8 @@ func (s *State) checkNewHostAddress(h *cluster.Host) error {
 	}
 	for _, o := range s.hosts {
 		if o.Name != h.Name && o.Address == h.Address && h.Address != "" {
-			return cluster.Refuse(cluster.ErrConflict, "the address %s is already used by host %q; give host %q another address", h.Address, o.Name, h.Name)
+			return cluster.Refuse(cluster.ErrConflict,
+				"the address %s is already used by host %q; give host %q another address", h.Address, o.Name, h.Name)
 		}
 	}
 	return nil
@@ -157,7 +163,8 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 }
 
 func (s *State) freeUIDs() (uint32, error) {
-	for base := uint64(max(cluster.FirstUID, s.containers.lowUID)); base <= cluster.LastUID; base += cluster.UIDsPerRange {
+	for base := uint64(max(cluster.FirstUID,
+		s.containers.lowUID)); base <= cluster.LastUID; base += cluster.UIDsPerRange {
 		if _, used := s.containers.uids.get(uint32Key(uint32(base))); !used {
 			s.containers.lowUID = uint32(base)
 			return uint32(base), nil
@@ -197,7 +204,8 @@ func (s *State) chooseAddresses(ct *cluster.Container, network, ip string, have 
 	case ip == noAddress, ip == "" && len(pools) == 0:
 		return []string{}, nil
 	case len(pools) == 0:
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%s has no address pool; use --ip none, or give it a pool with 'vzcluster network add-pool'", n.Describe())
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"%s has no address pool; use --ip none, or give it a pool with 'vzcluster network add-pool'", n.Describe())
 	case ip == "":
 		ip = autoAddress
 	}
@@ -254,7 +262,8 @@ func (s *State) addAddresses(network string, have, words []string) ([]string, er
 	}
 	for _, word := range words {
 		if word == noAddress {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "cannot add the address none; use --ip none to remove all addresses")
+			return nil, cluster.Refuse(cluster.ErrInvalid,
+				"cannot add the address none; use --ip none to remove all addresses")
 		}
 		if err := c.choose(word); err != nil {
 			return nil, err
@@ -269,7 +278,8 @@ func dropAddresses(ct *cluster.Container, have, words []string) ([]string, error
 	for _, word := range words {
 		i := slices.IndexFunc(left, func(text string) bool { return text == word || strings.HasPrefix(text, word+"/") })
 		if i < 0 {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "%s does not have the address %s; 'vzcluster show %s' lists its addresses", ct.Ref(), word, ct.Key())
+			return nil, cluster.Refuse(cluster.ErrInvalid,
+				"%s does not have the address %s; 'vzcluster show %s' lists its addresses", ct.Ref(), word, ct.Key())
 		}
 		left = slices.Delete(left, i, i+1)
 	}
@@ -357,7 +367,8 @@ func (c *addressChooser) auto(word string) error {
 		}
 	}
 	if !found {
-		return cluster.Refuse(cluster.ErrInvalid, "the network has no address pool for %s; add one with 'vzcluster network add-pool'", word)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"the network has no address pool for %s; add one with 'vzcluster network add-pool'", word)
 	}
 	return nil
 }
@@ -365,7 +376,8 @@ func (c *addressChooser) auto(word string) error {
 // existing returns a current address of the NIC in the pool that is not chosen yet.
 func (c *addressChooser) existing(pool *addressPool) (netip.Addr, bool) {
 	for _, text := range c.keep {
-		if p, err := netip.ParsePrefix(text); err == nil && pool.prefix.Contains(p.Addr()) && !slices.Contains(c.chosen, p) {
+		if p, err := netip.ParsePrefix(text); err == nil && pool.prefix.Contains(p.Addr()) &&
+			!slices.Contains(c.chosen, p) {
 			return p.Addr(), true
 		}
 	}
@@ -379,12 +391,15 @@ func (s *State) lowestFree(p *addressPool, chosen []netip.Prefix, others []netip
 		from = low
 	}
 	for a := from; a.IsValid() && !p.last.Less(a); a = a.Next() {
-		if p.reserved(a) == "" && s.addressOwner(a) == "" && !slices.Contains(others, a) && !slices.Contains(chosen, netip.PrefixFrom(a, p.bits())) {
+		if p.reserved(a) == "" && s.addressOwner(a) == "" && !slices.Contains(others, a) &&
+			!slices.Contains(chosen, netip.PrefixFrom(a, p.bits())) {
 			s.containers.setLowestFree(p.prefix, a)
 			return a, nil
 		}
 	}
-	return netip.Addr{}, cluster.Refuse(cluster.ErrConflict, "all addresses from %s to %s are taken; destroy a container, or create this one with --ip none", p.first, p.last)
+	return netip.Addr{}, cluster.Refuse(cluster.ErrConflict,
+		"all addresses from %s to %s are taken; destroy a container, or create this one with --ip none",
+		p.first, p.last)
 }
 
 // parseAddress reads an address with or without its prefix length.
@@ -400,22 +415,29 @@ func (p *addressPool) check(text string, taken func(netip.Addr) string) (netip.A
 	if err != nil {
 		prefix, perr := netip.ParsePrefix(text)
 		if perr != nil {
-			return addr, cluster.Refuse(cluster.ErrInvalid, "invalid IP address %q; use auto, none or an address in %s", text, p.prefix)
+			return addr, cluster.Refuse(cluster.ErrInvalid, "invalid IP address %q; use auto, none or an address in %s",
+				text, p.prefix)
 		}
 		if prefix.Bits() != p.bits() {
-			return addr, cluster.Refuse(cluster.ErrInvalid, "%s has the wrong prefix length; the pool's network is %s", text, p.prefix)
+			return addr, cluster.Refuse(cluster.ErrInvalid, "%s has the wrong prefix length; the pool's network is %s",
+				text, p.prefix)
 		}
 		addr = prefix.Addr()
 	}
 	switch {
 	case !p.prefix.Contains(addr):
-		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is not in the pool's network %s; choose an address in it, or auto", addr, p.prefix)
+		return addr, cluster.Refuse(cluster.ErrInvalid,
+			"%s is not in the pool's network %s; choose an address in it, or auto", addr, p.prefix)
 	case p.reserved(addr) != "":
-		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is %s of the pool; choose another address, or auto", addr, p.reserved(addr))
+		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is %s of the pool; choose another address, or auto", addr,
+			p.reserved(addr))
 	case addr.Less(p.first) || p.last.Less(addr):
-		return addr, cluster.Refuse(cluster.ErrInvalid, "%s is outside the container address range %s to %s; choose an address in it, or auto", addr, p.first, p.last)
+		return addr, cluster.Refuse(cluster.ErrInvalid,
+			"%s is outside the container address range %s to %s; choose an address in it, or auto", addr,
+			p.first, p.last)
 	case taken(addr) != "":
-		return addr, cluster.Refuse(cluster.ErrConflict, "the address %s is taken by %s; choose another address, or auto", addr, taken(addr))
+		return addr, cluster.Refuse(cluster.ErrConflict,
+			"the address %s is taken by %s; choose another address, or auto", addr, taken(addr))
 	}
 	return addr, nil
 }

@@ -29,16 +29,22 @@ func (s *State) CheckApplication(c *cluster.Container, old cluster.Application) 
 			}
 			return is
 		}
-		a = cluster.Application{User: changed(old.User, a.User), WorkDir: changed(old.WorkDir, a.WorkDir), StopSignal: changed(old.StopSignal, a.StopSignal)}
+		a = cluster.Application{
+			User: changed(old.User, a.User), WorkDir: changed(old.WorkDir, a.WorkDir),
+			StopSignal: changed(old.StopSignal, a.StopSignal),
+		}
 	}
 	switch boots := len(s.ApplicationOf(c).Args()) == 0; {
 	case boots && slices.Equal(a.Args(), []string{""}):
-		return cluster.Refuse(cluster.ErrInvalid, "with an empty entry point the container has nothing to run; give a command after --")
+		return cluster.Refuse(cluster.ErrInvalid,
+			"with an empty entry point the container has nothing to run; give a command after --")
 	case boots && a.User+a.WorkDir+a.StopSignal != "":
-		return cluster.Refuse(cluster.ErrInvalid, "template %s boots an init system, so a user, a working directory or a stop signal has no effect; "+
-			"give a command after --, or use 'vzcluster exec'", c.Template)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"template %s boots an init system, so a user, a working directory or a stop signal has no effect; "+
+				"give a command after --, or use 'vzcluster exec'", c.Template)
 	case boots && len(a.Args()) > 1:
-		return cluster.Refuse(cluster.ErrInvalid, "the init system %s cannot get arguments here; use 'vzcluster template import --init'", a.Args()[0])
+		return cluster.Refuse(cluster.ErrInvalid,
+			"the init system %s cannot get arguments here; use 'vzcluster template import --init'", a.Args()[0])
 	}
 	return nil
 }

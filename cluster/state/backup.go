@@ -20,7 +20,8 @@ func (b Backups) Target(name string) *cluster.BackupTarget { return b.s.backupTa
 
 // Targets returns all targets, sorted by name.
 func (b Backups) Targets() []*cluster.BackupTarget {
-	return slices.SortedFunc(maps.Values(b.s.backupTargets), func(a, b *cluster.BackupTarget) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(b.s.backupTargets),
+		func(a, b *cluster.BackupTarget) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // ChooseTarget returns the named target, or the only one if the name is empty.
@@ -29,11 +30,14 @@ func (b Backups) ChooseTarget(name string) (*cluster.BackupTarget, error) {
 	case b.Target(name) != nil:
 		return b.Target(name), nil
 	case name != "":
-		return nil, cluster.Refuse(cluster.ErrNotFound, "backup target %q not found; 'vzcluster backup target ls' shows the targets", name)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"backup target %q not found; 'vzcluster backup target ls' shows the targets", name)
 	case len(all) == 0:
-		return nil, cluster.Refuse(cluster.ErrNotFound, "the cluster has no backup target; add one with 'vzcluster backup target add NAME URL'")
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"the cluster has no backup target; add one with 'vzcluster backup target add NAME URL'")
 	case len(all) > 1:
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the cluster has %d backup targets; choose one with --target", len(all))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the cluster has %d backup targets; choose one with --target",
+			len(all))
 	default:
 		return all[0], nil
 	}
@@ -55,9 +59,11 @@ func (c AddBackupTarget) apply(s *State) (any, error) {
 		case o.Name == t.Name && o.Repository == t.Repository:
 			t.Created, t.Damaged = o.Created, o.Damaged
 		case o.Name == t.Name:
-			return nil, cluster.Refuse(cluster.ErrConflict, "backup target %q already exists; choose another name", t.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"backup target %q already exists; choose another name", t.Name)
 		case o.Repository == t.Repository: // operations take turns by target
-			return nil, cluster.Refuse(cluster.ErrConflict, "that repository is already backup target %s; use that target", o.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"that repository is already backup target %s; use that target", o.Name)
 		}
 	}
 	put(s, &s.backupTargets, t.Name, &t)
@@ -77,12 +83,15 @@ func (c DropBackupTarget) apply(s *State) (any, error) {
 	}
 	for _, plan := range s.Backups().Schedules() {
 		if plan.Target == t.Name {
-			return nil, cluster.Refuse(cluster.ErrConflict, "schedule %s writes to backup target %s; remove it first with 'vzcluster backup schedule rm %[1]s'", plan.Name, t.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"schedule %s writes to backup target %s; remove it first with 'vzcluster backup schedule rm %[1]s'",
+				plan.Name, t.Name)
 		}
 	}
 	for _, op := range s.Backups().Active() {
 		if op.Backup.Target == t.Name {
-			return nil, cluster.Refuse(cluster.ErrConflict, "operation %s uses backup target %s; try again when it has finished", op.ID, t.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"operation %s uses backup target %s; try again when it has finished", op.ID, t.Name)
 		}
 	}
 	drop(s, &s.backupTargets, t.Name)
@@ -92,8 +101,9 @@ func (c DropBackupTarget) apply(s *State) (any, error) {
 // describe returns the description of a container's backup.
 func (b Backups) describe(c *cluster.Container) cluster.Backup {
 	return cluster.Backup{
-		Kind: cluster.BackupOfContainer, Cluster: b.s.settings.ID, Project: c.Project, ProjectCreated: b.s.Project(c.Project).Created,
-		Name: c.Name, Container: c.ID, Created: c.Created, Host: c.Host, Digest: c.Digest, Origin: c.Origin,
+		Kind: cluster.BackupOfContainer, Cluster: b.s.settings.ID, Project: c.Project,
+		ProjectCreated: b.s.Project(c.Project).Created,
+		Name:           c.Name, Container: c.ID, Created: c.Created, Host: c.Host, Digest: c.Digest, Origin: c.Origin,
 		RestoredFrom: c.RestoredFrom,
 	}
 }
@@ -135,15 +145,17 @@ func (b Backups) addCluster(m *cluster.Manifest) {
 	m.Backup = cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: s.settings.ID}
 	m.Projects, m.Networks, m.Volumes = values(s.Projects()), values(s.Networks()[1:]), values(s.Volumes())
 	m.Cluster = &cluster.ClusterManifest{
-		Templates: values(s.Templates()), Users: values(s.Users()), APITokens: values(slices.DeleteFunc(s.APITokens(""), (*cluster.APIToken).IsLogin)),
-		Targets: values(b.Targets()), Schedules: values(b.Schedules()), Policy: s.policy, Automation: s.Automation(),
+		Templates: values(s.Templates()), Users: values(s.Users()),
+		APITokens: values(slices.DeleteFunc(s.APITokens(""), (*cluster.APIToken).IsLogin)),
+		Targets:   values(b.Targets()), Schedules: values(b.Schedules()), Policy: s.policy, Automation: s.Automation(),
 	}
 	for i := range m.Cluster.Targets {
 		m.Cluster.Targets[i].Secrets = cluster.BackupSecrets{}
 	}
 	// A shared volume comes back with the first container that mounts it, which should be its writer.
 	reads := func(c *cluster.Container) int {
-		return len(slices.DeleteFunc(slices.Clone(c.Mounts), func(m cluster.Mount) bool { return !m.Managed() || !m.ReadOnly }))
+		return len(slices.DeleteFunc(slices.Clone(c.Mounts),
+			func(m cluster.Mount) bool { return !m.Managed() || !m.ReadOnly }))
 	}
 	containers := b.Select(cluster.BackupSelector{})
 	slices.SortStableFunc(containers, func(a, b *cluster.Container) int { return reads(a) - reads(b) })
@@ -169,6 +181,7 @@ func values[T any](list []*T) (out []T) {
 func (b Backups) Select(sel cluster.BackupSelector) []*cluster.Container {
 	return slices.DeleteFunc(b.s.Containers(), func(c *cluster.Container) bool {
 		op := b.s.operations[c.Operation]
-		return !sel.Matches(c) || c.InTrash() || c.Desired == cluster.WantDestroyed || c.Waiting() || c.AwaitsImport() || op != nil && op.Kind == cluster.OpRestore
+		return !sel.Matches(c) || c.InTrash() || c.Desired == cluster.WantDestroyed || c.Waiting() ||
+			c.AwaitsImport() || op != nil && op.Kind == cluster.OpRestore
 	})
 }

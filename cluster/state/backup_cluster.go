@@ -27,12 +27,15 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 	}
 	for _, o := range s.Backups().Active() {
 		if o.Kind == cluster.OpRestoreCluster {
-			return nil, cluster.Refuse(cluster.ErrLocked, "a restore of the cluster is in progress (operation %s); try again when it has finished", o.ID)
+			return nil, cluster.Refuse(cluster.ErrLocked,
+				"a restore of the cluster is in progress (operation %s); try again when it has finished", o.ID)
 		}
 	}
 	r := restorer{s, op}
 	op.Backup.Notes = append(op.Backup.Notes, m.Omissions()...)
-	for _, add := range []func(*cluster.Manifest) error{r.addProjects, r.addNetworks, r.addVolumes, r.addUsers, r.addSettings, r.addSchedules} {
+	for _, add := range []func(*cluster.Manifest) error{
+		r.addProjects, r.addNetworks, r.addVolumes, r.addUsers, r.addSettings, r.addSchedules,
+	} {
 		if err := add(m); err != nil {
 			return nil, err
 		}
@@ -59,7 +62,8 @@ func (r restorer) addProjects(m *cluster.Manifest) error {
 				return err
 			}
 		case !now.Created.Equal(p.Created): // its users would get the containers of other people
-			return cluster.Refuse(cluster.ErrConflict, "the cluster has another project named %s; remove it first, or restore single containers", p.Name)
+			return cluster.Refuse(cluster.ErrConflict,
+				"the cluster has another project named %s; remove it first, or restore single containers", p.Name)
 		}
 	}
 	return nil
@@ -69,7 +73,9 @@ func (r restorer) addNetworks(m *cluster.Manifest) error {
 	for _, n := range m.Networks {
 		if now := r.s.networks[n.Key()]; now == nil {
 			if err := r.addNetwork(n); err != nil {
-				return cluster.Refuse(cluster.ErrConflict, "cannot restore network %s (%v); create a network of that name that fits this cluster, and try again", n.Key(), err)
+				return cluster.Refuse(cluster.ErrConflict,
+					"cannot restore network %s (%v); "+
+						"create a network of that name that fits this cluster, and try again", n.Key(), err)
 			}
 		} else if !sameExceptVNI(now, &n) {
 			r.note("network %s exists with other settings, and keeps them", n.Key())
@@ -131,7 +137,8 @@ func (r restorer) addSchedules(m *cluster.Manifest) error {
 	for _, old := range m.Cluster.Targets {
 		i := slices.IndexFunc(b.Targets(), func(t *cluster.BackupTarget) bool { return t.Repository == old.Repository })
 		if i < 0 {
-			r.note("backup target %s (%s) and its schedules are missing, because a backup holds no passwords; add the target and restore again", old.Name, old.URL)
+			r.note("backup target %s (%s) and its schedules are missing, because a backup holds no passwords; "+
+				"add the target and restore again", old.Name, old.URL)
 			continue
 		}
 		for _, p := range m.Cluster.Schedules {
@@ -142,7 +149,8 @@ func (r restorer) addSchedules(m *cluster.Manifest) error {
 			if _, err := (AddBackupSchedule{Schedule: p}).apply(r.s); err != nil {
 				return err
 			}
-			b.changeSchedule(p.Name, func(st *cluster.ScheduleStatus) { st.Started = r.op.Started }) // nothing is new yet
+			// Nothing is new yet.
+			b.changeSchedule(p.Name, func(st *cluster.ScheduleStatus) { st.Started = r.op.Started })
 		}
 	}
 	return nil

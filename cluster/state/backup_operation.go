@@ -26,7 +26,8 @@ func (b Backups) Active() (ops []*cluster.Operation) {
 func (b Backups) HasTurn(op *cluster.Operation) bool {
 	alone := func(o *cluster.Operation) bool { return o.Kind == cluster.OpPrune || o.Kind == cluster.OpVerify }
 	return !slices.ContainsFunc(b.Active(), func(o *cluster.Operation) bool {
-		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial && o.Status == cluster.OpRunning && !o.HasItems() && (alone(o) || alone(op))
+		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial &&
+			o.Status == cluster.OpRunning && !o.HasItems() && (alone(o) || alone(op))
 	})
 }
 
@@ -71,7 +72,8 @@ func (b Backups) prepare(given *cluster.Operation, kinds ...cluster.OperationKin
 // waitingItem returns the operation of an item that has not started, or ErrStale.
 func (b Backups) waitingItem(id string, item int) (*cluster.Operation, error) {
 	op := b.s.operations[id]
-	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) || op.Backup.Items[item].Status != "" {
+	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) ||
+		op.Backup.Items[item].Status != "" {
 		return nil, cluster.Refuse(cluster.ErrStale, "item %d of operation %s is not waiting", item, id)
 	}
 	return op, nil
@@ -88,7 +90,8 @@ func (b Backups) record(op *cluster.Operation) {
 	}
 	if parent := b.s.operations[op.Parent]; parent != nil {
 		b.setItem(parent, job.Item, op.Ended, cluster.BackupItem{
-			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status, Error: op.Error, Notes: job.Notes,
+			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status,
+			Error: op.Error, Notes: job.Notes,
 		})
 		return
 	}
@@ -129,7 +132,8 @@ func (b Backups) settle(op *cluster.Operation, at time.Time) {
 	}
 	if op.Status, op.Ended = cluster.OpDone, at; len(failed) > 0 {
 		op.Status = cluster.OpFailed
-		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items), cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
+		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items),
+			cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
 	}
 	b.record(op)
 }
@@ -149,8 +153,10 @@ func (c BeginBackup) apply(s *State) (any, error) {
 	}
 	// A new backup would share the damaged data, and a retention would then delete intact backups in its favor.
 	if t := b.Target(op.Backup.Target); op.Kind == cluster.OpBackup && t != nil && !t.Damaged.IsZero() {
-		return nil, cluster.Refuse(cluster.ErrConflict, "backup target %s was found damaged at %s, so a new backup might not be restorable; "+
-			"use another target, or repair this one and run 'vzcluster backup verify'", t.Name, t.Damaged.Format(time.RFC3339))
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"backup target %s was found damaged at %s, so a new backup might not be restorable; "+
+				"use another target, or repair this one and run 'vzcluster backup verify'", t.Name,
+			t.Damaged.Format(time.RFC3339))
 	}
 	if op.Kind == cluster.OpBackup && op.Container != 0 {
 		if err := b.lock(op); err != nil {
@@ -175,7 +181,8 @@ func (b Backups) lock(op *cluster.Operation) error {
 	}
 	for _, o := range b.Active() {
 		if o.Kind == cluster.OpBackup && o.Container == old.ID {
-			return cluster.Refuse(cluster.ErrLocked, "a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
+			return cluster.Refuse(cluster.ErrLocked,
+				"a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
 		}
 	}
 	if err := b.s.checkUnlocked(old); err != nil {
@@ -188,7 +195,8 @@ func (b Backups) lock(op *cluster.Operation) error {
 	job.Project, job.Name = cluster.ProjectName(old.Project), old.Key()
 	for _, m := range old.Mounts {
 		if !m.Managed() {
-			job.Notes = append(job.Notes, fmt.Sprintf("the files in %s are not included, because it is a directory of a host", m.Path))
+			job.Notes = append(job.Notes,
+				fmt.Sprintf("the files in %s are not included, because it is a directory of a host", m.Path))
 		}
 	}
 	if len(old.Snapshots) > 0 {
@@ -213,7 +221,8 @@ type EndBackup struct {
 }
 
 func (c EndBackup) apply(s *State) (any, error) {
-	old, err := s.mustOperation(c.Operation, cluster.OpBackup, cluster.OpRestore, cluster.OpBackupMany, cluster.OpRestoreCluster, cluster.OpVerify, cluster.OpPrune)
+	old, err := s.mustOperation(c.Operation, cluster.OpBackup, cluster.OpRestore, cluster.OpBackupMany,
+		cluster.OpRestoreCluster, cluster.OpVerify, cluster.OpPrune)
 	if err != nil || old.Final() || old.Status == cluster.OpCommitted && old.Backup.Restore.Swapped {
 		return old, err
 	}
@@ -325,24 +334,32 @@ func backupEvents(op *cluster.Operation) []cluster.TimelineEvent {
 		return nil
 	}
 	job := op.Backup
-	e := cluster.TimelineEvent{Type: cluster.TypeBackupDone, Project: job.Project, Container: op.Container, Host: op.From, Operation: op.ID, Detail: op.Error}
+	e := cluster.TimelineEvent{
+		Type: cluster.TypeBackupDone, Project: job.Project, Container: op.Container, Host: op.From, Operation: op.ID,
+		Detail: op.Error,
+	}
 	_, e.Name = cluster.SplitName(job.Name, "")
 	var done, failed string
 	switch {
 	case op.Kind == cluster.OpRestore:
-		e.Type, done, failed = cluster.TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"), "was not restored from backup "+cmp.Or(job.ID, "file")
+		e.Type, done, failed = cluster.TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"),
+			"was not restored from backup "+cmp.Or(job.ID, "file")
 	case op.Kind == cluster.OpRestoreCluster:
-		e.Type, done, failed = cluster.TypeBackupRestored, "the cluster was restored from backup "+job.ID, "the cluster was not restored completely from backup "+job.ID
+		e.Type, done, failed = cluster.TypeBackupRestored, "the cluster was restored from backup "+job.ID,
+			"the cluster was not restored completely from backup "+job.ID
 	case op.Kind == cluster.OpBackup && job.Target == "":
 		done, failed = "was exported to a file", "was not exported to a file"
 	case op.Kind == cluster.OpBackup && op.Container != 0:
 		done, failed = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID), "was not backed up"
 	case op.Kind == cluster.OpBackup:
-		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target, job.ID), "the cluster's state was not backed up"
+		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target,
+			job.ID), "the cluster's state was not backed up"
 	case op.Kind == cluster.OpVerify:
-		done, failed = "backup target "+job.Target+" was verified", "the verification of backup target "+job.Target+" failed"
+		done, failed = "backup target "+job.Target+" was verified",
+			"the verification of backup target "+job.Target+" failed"
 	case op.Kind == cluster.OpPrune:
-		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target, job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
+		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target,
+			job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
 	case job.Schedule != "" && op.Status != cluster.OpDone:
 		failed = "a run of schedule " + job.Schedule + " failed"
 	default: // each item has its own event

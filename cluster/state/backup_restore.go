@@ -13,12 +13,14 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore must
-// then fail, because the settings of the backup were admitted under the former rights.
+// CheckOriginal returns ErrConflict if the original has lost or gained a right since the restore began. The restore
+// must then fail, because the settings of the backup were admitted under the former rights.
 func CheckOriginal(p *cluster.RestorePlan, s *State) error {
-	if o := s.Container(p.Original); o != nil && !p.Swapped && o.Created.Equal(p.OriginalCreated) && grantsOf(o) != p.Grants {
-		return cluster.Refuse(cluster.ErrConflict, "the settings of %s were changed during the restore, which would undo that change; "+
-			"repeat the restore if you want the settings of the backup", o.Ref())
+	if o := s.Container(p.Original); o != nil && !p.Swapped && o.Created.Equal(p.OriginalCreated) &&
+		grantsOf(o) != p.Grants {
+		return cluster.Refuse(cluster.ErrConflict,
+			"the settings of %s were changed during the restore, which would undo that change; "+
+				"repeat the restore if you want the settings of the backup", o.Ref())
 	}
 	return nil
 }
@@ -27,7 +29,11 @@ func CheckOriginal(p *cluster.RestorePlan, s *State) error {
 // cluster changes by itself, and what a restore in place takes from the original.
 func grantsOf(c *cluster.Container) string {
 	// As fields of a container, empty and nil lists have the same JSON.
-	kept := cluster.Container{Spec: cluster.Spec{Features: c.Features, Limits: c.Limits, Rules: c.Rules, Firewall: c.Firewall, BootOrder: c.BootOrder}, Scripts: c.Scripts}
+	kept := cluster.Container{
+		Spec: cluster.Spec{
+			Features: c.Features, Limits: c.Limits, Rules: c.Rules, Firewall: c.Firewall, BootOrder: c.BootOrder,
+		}, Scripts: c.Scripts,
+	}
 	kept.Rules.Pinned = ""
 	settings := []any{kept, c.RPOMS}
 	for _, m := range c.Mounts {
@@ -48,8 +54,10 @@ type BeginRestore struct {
 	Operation cluster.Operation      `json:"operation"`
 	Manifest  cluster.Manifest       `json:"manifest"`
 	Options   cluster.RestoreOptions `json:"options"`
-	Admin     bool                   `json:"admin,omitempty"` // also create what is missing: the project, networks and volumes of hosts
-	// Base is the CTID of the original whose settings the caller was allowed to keep, or 0. The restore must replace it.
+	// also create what is missing: the project, networks and volumes of hosts
+	Admin bool `json:"admin,omitempty"`
+	// Base is the CTID of the original whose settings the caller was allowed to keep, or 0. The restore must replace
+	// it.
 	Base int `json:"base,omitempty"`
 }
 
@@ -73,7 +81,8 @@ func (c *BeginRestore) Original(s *State) *cluster.Container {
 		return o
 	}
 	old := c.Manifest.Container
-	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && !o.Replaced && o.Key() == old.Key() && o.Created.Equal(old.Created) {
+	if o := s.Container(old.ID); o != nil && !c.IsCopy() && o.InTrash() && !o.Replaced && o.Key() == old.Key() &&
+		o.Created.Equal(old.Created) {
 		return o
 	}
 	return nil
@@ -133,7 +142,8 @@ func (c BeginRestore) apply(s *State) (any, error) {
 		return nil, err
 	}
 	r, original := restorer{s, op}, c.Original(s)
-	if err := cmp.Or(cluster.CheckName("container", c.Name()), c.checkOriginal(s, original), c.addProject(r)); err != nil {
+	if err := cmp.Or(cluster.CheckName("container", c.Name()), c.checkOriginal(s, original),
+		c.addProject(r)); err != nil {
 		return nil, err
 	}
 	ct := c.settings(r, original)
@@ -145,7 +155,8 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	ct.Ports = nil
 	// Capacity and quotas are checked as they will be afterwards, so that a full host or project can restore in place.
 	after := s.withTrashed(original, op.Started)
-	if err := cmp.Or(ct.Scripts.Check(), s.MountVolumes(&ct), after.checkFits(ct.Host, &ct), s.create(&ct, ip, true)); err != nil {
+	if err := cmp.Or(ct.Scripts.Check(), s.MountVolumes(&ct), after.checkFits(ct.Host, &ct),
+		s.create(&ct, ip, true)); err != nil {
 		return nil, err
 	}
 	placed := ct
@@ -185,15 +196,19 @@ func (c *BeginRestore) checkOriginal(s *State, o *cluster.Container) error {
 		if op.Kind != cluster.OpRestore {
 			continue
 		}
-		if op.Backup.Name == cluster.Qualify(c.Project(), c.Name()) || o != nil && (o.ID == op.Container || o.ID == op.Backup.Restore.Original) {
-			return cluster.Refuse(cluster.ErrLocked, "a restore of %s is in progress (operation %s); try again when it has finished", c.Name(), op.ID)
+		if op.Backup.Name == cluster.Qualify(c.Project(), c.Name()) ||
+			o != nil && (o.ID == op.Container || o.ID == op.Backup.Restore.Original) {
+			return cluster.Refuse(cluster.ErrLocked,
+				"a restore of %s is in progress (operation %s); try again when it has finished", c.Name(), op.ID)
 		}
 	}
 	if c.Base != 0 && (o == nil || o.ID != c.Base) {
 		return cluster.Refuse(cluster.ErrConflict, "container %d was renamed or replaced meanwhile; try again", c.Base)
 	}
 	if o != nil && !o.InTrash() && !c.Options.Replace {
-		return cluster.Refuse(cluster.ErrConflict, "the name %q is taken by container %d; choose another one with --name, or restore in place with --replace", o.Name, o.ID)
+		return cluster.Refuse(cluster.ErrConflict,
+			"the name %q is taken by container %d; choose another one with --name, or restore in place with --replace",
+			o.Name, o.ID)
 	}
 	return nil
 }
@@ -217,14 +232,19 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	ct := *old
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
 	ct.HA, ct.RPOMS, ct.MaxLagMS = cluster.HA{}, 0, 0
-	ct.Desired, ct.State, ct.Placement = cluster.WantStopped, cluster.Stopped, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
+	ct.Desired, ct.State, ct.Placement =
+		cluster.WantStopped, cluster.Stopped, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
 	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, cluster.Traffic{}, 0, 0
 	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass = 0, 0, ""
-	plan := &cluster.RestorePlan{Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS), Template: c.keepsTemplate()}
+	plan := &cluster.RestorePlan{
+		Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS),
+		Template: c.keepsTemplate(),
+	}
 	if ct.Hostname = cmp.Or(old.Hostname, ct.Name); old.Hostname == old.Name {
 		ct.Hostname = ct.Name
 	}
-	if c.IsCopy() || r.s.Container(old.ID) != nil || old.ID < cluster.FirstCTID || !c.Admin && r.op.Backup.Target == "" {
+	if c.IsCopy() || r.s.Container(old.ID) != nil || old.ID < cluster.FirstCTID ||
+		!c.Admin && r.op.Backup.Target == "" {
 		ct.ID = 0
 	}
 	if original != nil {
@@ -243,7 +263,8 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	}
 	if twin := c.renamed(r.s, original); twin != nil && plan.Start && o.Start == nil {
 		plan.Start = false
-		r.note("it was not started, because the container of the backup still exists as %s, with the same machine-id and SSH host keys", twin.Ref())
+		r.note("it was not started, because the container of the backup still exists as %s, with the same machine-id "+
+			"and SSH host keys", twin.Ref())
 	}
 	plan.Start = *cmp.Or(o.Start, &plan.Start) && !ct.Disabled
 	r.op.Backup.Restore = plan
@@ -290,7 +311,9 @@ func (c *BeginRestore) addNetworks(r restorer, ct *cluster.Container) error {
 		switch {
 		case r.s.NetworkFor(ct.Project, cluster.ExactNetwork(nic.Network)) != nil:
 		case !c.Admin || i < 0:
-			return cluster.Refuse(cluster.ErrNotFound, "the backup needs network %q, which does not exist; create it, or choose another one with --network", nic.Network)
+			return cluster.Refuse(cluster.ErrNotFound,
+				"the backup needs network %q, which does not exist; create it, or choose another one with --network",
+				nic.Network)
 		default:
 			if err := r.addNetwork(c.Manifest.Networks[i]); err != nil {
 				return fmt.Errorf("failed to create network %s, which the backup needs: %w", nic.Network, err)
@@ -382,7 +405,8 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 			return cluster.Refuse(cluster.ErrInvalid, "the backup has nothing mounted on %q", path)
 		}
 	}
-	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts), func(m cluster.Mount) bool { return slices.Contains(c.Options.Unbind, m.Path) })
+	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts),
+		func(m cluster.Mount) bool { return slices.Contains(c.Options.Unbind, m.Path) })
 	later := map[int]cluster.Mount{}
 	r.op.Backup.Volumes, r.op.Backup.Restore.Later = map[string]string{}, later
 	for i, m := range ct.Mounts {
@@ -404,7 +428,9 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 			if o := r.s.volumeUser(v, 0, true); o != nil && o == original {
 				later[i] = cluster.Mount{Volume: v.Name, Path: m.Path}
 			} else if o != nil {
-				err = cluster.Refuse(cluster.ErrConflict, "%s writes to volume %s, which allows only one writer and is not replaced by the restore", o.Ref(), v.Name)
+				err = cluster.Refuse(cluster.ErrConflict,
+					"%s writes to volume %s, which allows only one writer and is not replaced by the restore",
+					o.Ref(), v.Name)
 			}
 		}
 		if err != nil {
@@ -417,10 +443,13 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 	return nil
 }
 
-func (c *BeginRestore) addManagedVolume(r restorer, old cluster.Volume, original *cluster.Container) (name string, err error) {
+func (c *BeginRestore) addManagedVolume(
+	r restorer, old cluster.Volume, original *cluster.Container,
+) (name string, err error) {
 	s := r.s
 	if v := c.SharedVolume(s, old); v != nil {
-		if o := s.volumeUser(v, 0, false); o != nil && s.ActiveTask(o.ID) != nil && s.ActiveTask(o.ID).Kind == cluster.OpRestore {
+		if o := s.volumeUser(v, 0,
+			false); o != nil && s.ActiveTask(o.ID) != nil && s.ActiveTask(o.ID).Kind == cluster.OpRestore {
 			return "", cluster.Refuse(cluster.ErrLocked, "volume %s is being restored with %s", v.Name, o.Ref())
 		}
 		if r.op.Parent == "" {
@@ -428,7 +457,10 @@ func (c *BeginRestore) addManagedVolume(r restorer, old cluster.Volume, original
 		}
 		return v.Name, nil
 	}
-	v := cluster.Volume{Name: old.Name, Project: c.Project(), MultiWriter: old.MultiWriter, Size: old.Size, Created: cmp.Or(old.Created, r.op.Started)}
+	v := cluster.Volume{
+		Name: old.Name, Project: c.Project(), MultiWriter: old.MultiWriter, Size: old.Size,
+		Created: cmp.Or(old.Created, r.op.Started),
+	}
 	now := s.volumes[v.Key()]
 	switch {
 	case c.IsCopy() && original == nil && now != nil:
@@ -495,7 +527,8 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 		ct.Desired, ct.Epoch = cluster.WantDestroyed, ct.Epoch+1
 	})
 	for _, name := range slices.Sorted(maps.Values(op.Backup.Volumes)) {
-		_, _ = DropVolume{Name: cluster.Qualify(op.Backup.Project, name)}.apply(s) // it stays if another container has mounted it
+		// It stays if another container has mounted it.
+		_, _ = DropVolume{Name: cluster.Qualify(op.Backup.Project, name)}.apply(s)
 	}
 }
 
@@ -505,7 +538,8 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 type FinishRestore struct {
 	Operation string    `json:"operation"`
 	At        time.Time `json:"at"`
-	// Unreachable means that the original's host does not respond. The restore then ends, and the container stays stopped.
+	// Unreachable means that the original's host does not respond. The restore then ends, and the container stays
+	// stopped.
 	Unreachable bool `json:"unreachable,omitempty"`
 }
 
@@ -542,7 +576,9 @@ func (c FinishRestore) apply(s *State) (any, error) {
 		}
 		plan.Swapped, original = true, s.Container(plan.Original)
 	}
-	if original != nil && original.InTrash() && !slices.Contains([]cluster.ContainerState{cluster.Stopped, cluster.Pending, cluster.Suspended, cluster.Failed}, original.State) {
+	if original != nil && original.InTrash() &&
+		!slices.Contains([]cluster.ContainerState{cluster.Stopped, cluster.Pending, cluster.Suspended, cluster.Failed},
+			original.State) {
 		if !c.Unreachable {
 			if !old.Backup.Restore.Swapped {
 				s.Backups().record(op)
@@ -550,7 +586,8 @@ func (c FinishRestore) apply(s *State) (any, error) {
 			return op, nil
 		}
 		plan.Start = false
-		r.note("it was not started: %s may still run with the same addresses on %s, which does not respond", original.Ref(), original.Host)
+		r.note("it was not started: %s may still run with the same addresses on %s, which does not respond",
+			original.Ref(), original.Host)
 	}
 	s.unlock(op, func(ct *cluster.Container) { r.release(ct, plan) })
 	op.Status, op.Ended = cluster.OpDone, c.At
@@ -604,7 +641,8 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 		r.setAddresses(had.ID, func(cluster.NIC) []string { return []string{noAddress} })
 	}
 	r.setAddresses(r.op.Container, func(nic cluster.NIC) []string {
-		if i := slices.IndexFunc(had.AllNICs(), func(o cluster.NIC) bool { return o.Name == nic.Name && o.Network == nic.Network }); i >= 0 {
+		if i := slices.IndexFunc(had.AllNICs(),
+			func(o cluster.NIC) bool { return o.Name == nic.Name && o.Network == nic.Network }); i >= 0 {
 			nic = had.AllNICs()[i]
 		}
 		if len(nic.Addresses) == 0 {
@@ -615,13 +653,15 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 	// The original gets other addresses, so that it is usable if it comes back from the trash.
 	before := *s
 	r.setAddresses(had.ID, func(nic cluster.NIC) []string {
-		return s.similarAddresses(had.AllNICs()[slices.IndexFunc(had.AllNICs(), func(o cluster.NIC) bool { return o.Name == nic.Name })], false)
+		return s.similarAddresses(had.AllNICs()[slices.IndexFunc(had.AllNICs(),
+			func(o cluster.NIC) bool { return o.Name == nic.Name })], false)
 	})
 	if s.checkProjects(&before) != nil {
 		*s = before
 	}
 	for _, name := range slices.Sorted(maps.Keys(job.Volumes)) {
-		restored, old := s.volumes[cluster.Qualify(job.Project, job.Volumes[name])], s.volumes[cluster.Qualify(job.Project, name)]
+		restored, old := s.volumes[cluster.Qualify(job.Project, job.Volumes[name])],
+			s.volumes[cluster.Qualify(job.Project, name)]
 		if restored == old {
 			continue
 		}
@@ -631,7 +671,8 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 				continue
 			}
 			r.renameVolume(old, r.derive(name, "replaced"))
-			r.note("the replaced volume %s is now named %s; delete it with 'vzcluster volume rm' once the trash is empty", name, r.derive(name, "replaced"))
+			r.note("the replaced volume %s is now named %s; "+
+				"delete it with 'vzcluster volume rm' once the trash is empty", name, r.derive(name, "replaced"))
 		}
 		r.renameVolume(restored, name)
 	}

@@ -11,8 +11,11 @@ import (
 
 func TestRestoreKeepsALateDisable(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}), SetDesired{ID: 101, Desired: cluster.WantStopped}, SetContainer{ID: 101, Values: cluster.Values{"disabled": true}},
-		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h1", Replace: true}),
+		SetDesired{ID: 101, Desired: cluster.WantStopped},
+		SetContainer{ID: 101, Values: cluster.Values{"disabled": true}},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, EndTask{Operation: "r"},
+		FinishRestore{Operation: "r", At: at(12)})
 	if c := s.Find("acme/web"); c.ID == 101 || !c.Disabled || c.Desired != cluster.WantStopped {
 		t.Errorf("web is %+v", c)
 	}
@@ -37,7 +40,8 @@ func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
 	} {
 		change.ID = 101
 		s := must(t, s, change, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
-		if failed := strings.Contains(s.Operation("r").Error, "during the restore"); failed != (name != "") || failed != (s.Find("acme/web").ID == 101) {
+		if failed := strings.Contains(s.Operation("r").Error, "during the restore"); failed != (name != "") ||
+			failed != (s.Find("acme/web").ID == 101) {
 			t.Errorf("%q: the operation is %+v", name, s.Operation("r"))
 		}
 	}
@@ -45,9 +49,12 @@ func TestRestoreDoesNotUndoALateRevocation(t *testing.T) {
 
 func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
+	s = must(t, s, SetQuota{
+		Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))},
+	},
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
-	inPlace, rename := cluster.RestoreOptions{Host: "h2", Replace: true}, SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}}
+	inPlace, rename := cluster.RestoreOptions{Host: "h2", Replace: true},
+		SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}}
 	checked := beginRestore("r2", m, inPlace)
 	checked.Base = 101
 	refuses(t, must(t, s, rename), checked, cluster.ErrConflict)
@@ -56,9 +63,11 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 	}
 	s = must(t, s, beginRestore("r", m, inPlace))
 	for _, name := range []string{"web2", s.Container(102).Name} {
-		refuses(t, must(t, s, rename), beginRestore("r2", m, cluster.RestoreOptions{Host: "h3", Name: name, Replace: true}), cluster.ErrLocked)
+		refuses(t, must(t, s, rename),
+			beginRestore("r2", m, cluster.RestoreOptions{Host: "h3", Name: name, Replace: true}), cluster.ErrLocked)
 	}
-	s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}, SetContainer{ID: 102, Values: cluster.Values{"name": "web3"}})
+	s = must(t, s, EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)},
+		SetContainer{ID: 102, Values: cluster.Values{"name": "web3"}})
 	if checked.Original(s) != nil {
 		t.Error("a replaced container is the original again")
 	}
@@ -70,10 +79,14 @@ func TestAnOriginalIsReplacedOnlyOnce(t *testing.T) {
 
 func TestRestoreDoesNotStartATwin(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}}, SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}})
+	s = must(t, s, SetQuota{
+		Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))},
+	}, SetContainer{ID: 101, Values: cluster.Values{"name": "web2"}})
 	for start, want := range map[*bool]cluster.Desired{nil: cluster.WantStopped, new(true): cluster.WantRunning} {
-		s := must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Start: start}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)})
-		if notes := fmt.Sprint(s.Operation("r").Backup.Notes); s.Find("acme/web").Desired != want || strings.Contains(notes, "still exists") != (start == nil) {
+		s := must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Start: start}), EndTask{Operation: "r"},
+			FinishRestore{Operation: "r", At: at(12)})
+		if notes := fmt.Sprint(s.Operation("r").Backup.Notes); s.Find("acme/web").Desired != want ||
+			strings.Contains(notes, "still exists") != (start == nil) {
 			t.Errorf("want %s, got %s with %s", want, s.Find("acme/web").Desired, notes)
 		}
 	}
@@ -84,7 +97,8 @@ func TestRestoreKeepsTheStandbyOfADeadHost(t *testing.T) {
 		addTarget(), ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 1, Layout: digest("a")},
 	})...)
 	m := *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9))
-	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h3", Replace: true}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12), Unreachable: true})
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h3", Replace: true}), EndTask{Operation: "r"},
+		FinishRestore{Operation: "r", At: at(12), Unreachable: true})
 	if !s.Container(101).HA.Ready || !strings.Contains(s.Operation("r").Error, "vzcluster failover") {
 		t.Errorf("the operation is %+v", s.Operation("r"))
 	}
@@ -103,7 +117,8 @@ func TestRetentionTellsContainersApart(t *testing.T) {
 	}{"restored": {restored, 1}, "unrelated": {unrelated, 0}, "other project": {otherProject, 0}} {
 		old := m.Backup
 		old.ID, old.Schedule, c.newer.ID, c.newer.Schedule, c.newer.Time = "old", "s", "new", "s", at(60)
-		if got := (&cluster.BackupSchedule{Name: "s", Keep: cluster.Retention{Last: 1}}).Expired(old.Cluster, []cluster.Backup{old, c.newer}); len(got) != c.expired {
+		if got := (&cluster.BackupSchedule{Name: "s", Keep: cluster.Retention{Last: 1}}).Expired(old.Cluster,
+			[]cluster.Backup{old, c.newer}); len(got) != c.expired {
 			t.Errorf("%s: %v expire", name, got)
 		}
 	}
@@ -111,11 +126,16 @@ func TestRetentionTellsContainersApart(t *testing.T) {
 
 func TestSecondRestoreReportsAnotherAddress(t *testing.T) {
 	s, m := withWeb(t)
-	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}},
+	s = must(t, s, SetQuota{
+		Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))},
+	},
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped},
-		beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)},
-		TrashContainer{102, at(13)}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h3"}), EndTask{Operation: "r2"}, FinishRestore{Operation: "r2", At: at(14)})
-	if notes := fmt.Sprint(s.Operation("r2").Backup.Notes); !strings.Contains(notes, "its addresses are") || strings.Contains(notes, "replaced container") {
+		beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"},
+		FinishRestore{Operation: "r", At: at(12)},
+		TrashContainer{102, at(13)}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h3"}),
+		EndTask{Operation: "r2"}, FinishRestore{Operation: "r2", At: at(14)})
+	if notes := fmt.Sprint(s.Operation("r2").Backup.Notes); !strings.Contains(notes, "its addresses are") ||
+		strings.Contains(notes, "replaced container") {
 		t.Errorf("the notes are %s", notes)
 	}
 }

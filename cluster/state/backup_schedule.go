@@ -15,7 +15,8 @@ func (b Backups) Schedule(name string) *cluster.BackupSchedule { return b.s.back
 
 // Schedules returns all schedules, sorted by name.
 func (b Backups) Schedules() []*cluster.BackupSchedule {
-	return slices.SortedFunc(maps.Values(b.s.backupSchedules), func(a, b *cluster.BackupSchedule) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(b.s.backupSchedules),
+		func(a, b *cluster.BackupSchedule) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // changeSchedule changes the status of a schedule, if it exists.
@@ -42,7 +43,8 @@ func (c AddBackupSchedule) apply(s *State) (any, error) {
 	case err != nil:
 		return nil, err
 	case s.backupSchedules[p.Name] != nil:
-		return nil, cluster.Refuse(cluster.ErrConflict, "schedule %q already exists; choose another name, or remove it first", p.Name)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"schedule %q already exists; choose another name, or remove it first", p.Name)
 	case s.Project(p.Selector.Project) == nil:
 		return nil, cluster.ErrNoProject(p.Selector.Project)
 	}
@@ -58,7 +60,8 @@ type DropBackupSchedule struct {
 
 func (c DropBackupSchedule) apply(s *State) (any, error) {
 	if s.backupSchedules[c.Name] == nil {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "schedule %q not found; 'vzcluster backup schedule ls' shows the schedules", c.Name)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"schedule %q not found; 'vzcluster backup schedule ls' shows the schedules", c.Name)
 	}
 	drop(s, &s.backupSchedules, c.Name)
 	return nil, nil
@@ -78,7 +81,8 @@ func (c ReportOverdue) apply(s *State) (any, error) {
 	s.Backups().changeSchedule(p.Name, func(st *cluster.ScheduleStatus) { st.Overdue = true })
 	s.reported = append(s.reported, cluster.TimelineEvent{
 		Type: cluster.TypeBackupOverdue, Project: p.Selector.Project, Detail: p.Status.Error,
-		Message: fmt.Sprintf("schedule %s is overdue: no run has succeeded since %s", p.Name, cmp.Or(p.Status.Succeeded, p.Created).Format(time.RFC3339)),
+		Message: fmt.Sprintf("schedule %s is overdue: no run has succeeded since %s", p.Name,
+			cmp.Or(p.Status.Succeeded, p.Created).Format(time.RFC3339)),
 	})
 	return nil, nil
 }

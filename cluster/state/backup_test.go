@@ -12,7 +12,9 @@ import (
 )
 
 func addTarget() Command {
-	return AddBackupTarget{cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r1", Secrets: cluster.BackupSecrets{Password: "hunter2"}}}
+	return AddBackupTarget{cluster.BackupTarget{
+		Name: "nas", URL: "/mnt/nas", Repository: "r1", Secrets: cluster.BackupSecrets{Password: "hunter2"},
+	}}
 }
 
 func backupOp(id string, kind cluster.OperationKind, job cluster.BackupJob) cluster.Operation {
@@ -31,18 +33,25 @@ func withWeb(t *testing.T) (*State, cluster.Manifest) {
 	web := create(101, "h1")
 	c := &web.Container
 	c.Name, c.Project, c.Desired, c.Limits.RAM = "web", "acme", cluster.WantRunning, 3*gib
-	c.Mounts, c.Ports = []cluster.Mount{{Volume: "data", Path: "/srv"}}, []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}
+	c.Mounts, c.Ports = []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		[]cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}
 	c.NICs = []cluster.NIC{{Name: "eth1", Network: "inner"}}
 	s := must(t, NewState(), append(threeHosts(), addTarget(),
 		AddProject{cluster.Project{Name: "acme", Quota: cluster.Quota{Containers: 1, Addresses: 2}, Created: at(1)}},
-		AddNetwork{cluster.Network{Name: "inner", Project: "acme", Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
+		AddNetwork{cluster.Network{
+			Name: "inner", Project: "acme", Kind: cluster.NetworkOverlay,
+			Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}},
+		}},
 		AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.1", Size: gib, Created: at(2)}},
 		web, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running})...)
 	return s, *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9))
 }
 
 func beginRestore(id string, m cluster.Manifest, o cluster.RestoreOptions) BeginRestore {
-	return BeginRestore{Operation: backupOp(id, cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"}), Manifest: m, Options: o, Admin: true}
+	return BeginRestore{
+		Operation: backupOp(id, cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"}), Manifest: m,
+		Options: o, Admin: true,
+	}
 }
 
 // identityOf describes what a restore in place must hand over.
@@ -69,8 +78,10 @@ func TestBackupLocksOnlyDuringTheCapture(t *testing.T) {
 	s = must(t, s, EndTask{Operation: "b"})
 	refuses(t, s, beginBackup("b2"), cluster.ErrLocked)
 	refuses(t, s, DropBackupTarget{"nas"}, cluster.ErrConflict)
-	s = must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, EndBackup{Operation: "b", ID: "abc", At: at(11)})
-	if c := s.Container(101); c.Operation != "m" || c.Backup != (cluster.BackupStatus{ID: "abc", Target: "nas", Time: at(10)}) {
+	s = must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"},
+		EndBackup{Operation: "b", ID: "abc", At: at(11)})
+	if c := s.Container(101); c.Operation != "m" ||
+		c.Backup != (cluster.BackupStatus{ID: "abc", Target: "nas", Time: at(10)}) {
 		t.Errorf("the container is locked by %q and has %+v", c.Operation, c.Backup)
 	}
 	again, err := ReadState(bytes.NewBufferString(dump(t, s)))
@@ -87,7 +98,8 @@ func TestFailoverEndsACapture(t *testing.T) {
 		BeginFailover{ID: 101, Host: "h1", Generation: 1},
 		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(11)},
 	})...)
-	if c := s.Container(101); c.Host != "h2" || c.Operation != "" || !strings.Contains(c.Backup.Error, "failed over") || s.Operation("b").Status != cluster.OpFailed {
+	if c := s.Container(101); c.Host != "h2" || c.Operation != "" || !strings.Contains(c.Backup.Error, "failed over") ||
+		s.Operation("b").Status != cluster.OpFailed {
 		t.Errorf("the container is %+v", c)
 	}
 }
@@ -116,10 +128,12 @@ func TestRestoreInPlace(t *testing.T) {
 	s = must(t, s, beginRestore("r1", m, cluster.RestoreOptions{Host: "h1", Replace: true}))
 	refuses(t, s, beginRestore("r2", m, cluster.RestoreOptions{Host: "h2", Replace: true}), cluster.ErrLocked)
 	s = must(t, s, EndTask{Operation: "r1", Error: "damaged", At: at(11)})
-	if got := identityOf(s, 101); got != want || len(s.Volumes()) != 1 || s.Container(102).Desired != cluster.WantDestroyed {
+	if got := identityOf(s, 101); got != want || len(s.Volumes()) != 1 ||
+		s.Container(102).Desired != cluster.WantDestroyed {
 		t.Fatalf("after a failure the original is %s, with %d volumes", got, len(s.Volumes()))
 	}
-	s = must(t, s, RemoveContainer{102, "h1", 1}, beginRestore("r2", m, cluster.RestoreOptions{Host: "h1", Replace: true}), EndTask{Operation: "r2"})
+	s = must(t, s, RemoveContainer{102, "h1", 1},
+		beginRestore("r2", m, cluster.RestoreOptions{Host: "h1", Replace: true}), EndTask{Operation: "r2"})
 	if s.Container(101).InTrash() || s.ActiveTask(103) != nil {
 		t.Fatal("the original is in the trash too early, or the task would run again")
 	}
@@ -130,7 +144,8 @@ func TestRestoreInPlace(t *testing.T) {
 	if c := s.Find("acme/web"); !s.Container(101).InTrash() || c.ID != 103 || c.Desired != cluster.WantStopped {
 		t.Fatalf("while the original runs, web is %+v", c)
 	}
-	if c := must(t, s, FinishRestore{Operation: "r2", Unreachable: true}).Container(103); c.Desired != cluster.WantStopped || c.Operation != "" {
+	if c := must(t, s, FinishRestore{Operation: "r2", Unreachable: true}).Container(103); c.Desired !=
+		cluster.WantStopped || c.Operation != "" {
 		t.Errorf("with the original's host down, web is %+v", c)
 	}
 	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, finish)
@@ -138,17 +153,21 @@ func TestRestoreInPlace(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	old := s.Container(101)
-	if s.VolumeOf(old, old.Mounts[0]).Source != "data.1" || s.Volume("acme/data").Source == "data.1" || len(old.BareAddresses()) != 0 {
+	if s.VolumeOf(old, old.Mounts[0]).Source != "data.1" || s.Volume("acme/data").Source == "data.1" ||
+		len(old.BareAddresses()) != 0 {
 		t.Errorf("the original is %+v", old)
 	}
 }
 
 func TestRestoreInPlaceKeepsAVolumeOfTheHost(t *testing.T) {
 	s, _ := withWeb(t)
-	s = must(t, s, AddVolume{cluster.Volume{Name: "nfs", Project: "acme", Source: "/mnt/nfs"}}, SetContainer{ID: 101, MountAdd: []cluster.Mount{{Volume: "nfs", Path: "/nfs"}}})
-	m, want := *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, at(9)), identityOf(s, 101)
+	s = must(t, s, AddVolume{cluster.Volume{Name: "nfs", Project: "acme", Source: "/mnt/nfs"}},
+		SetContainer{ID: 101, MountAdd: []cluster.Mount{{Volume: "nfs", Path: "/nfs"}}})
+	m, want := *s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}},
+		at(9)), identityOf(s, 101)
 	finish := FinishRestore{Operation: "r", At: at(12)}
-	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}), EndTask{Operation: "r"}, finish,
+	s = must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Replace: true}),
+		EndTask{Operation: "r"}, finish,
 		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}, finish)
 	if got := identityOf(s, 102); got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -159,13 +178,17 @@ func TestRestoreBesideAndElsewhere(t *testing.T) {
 	s, m := withWeb(t)
 	want := identityOf(s, 101)
 	complete := []Command{EndTask{Operation: "r"}, FinishRestore{Operation: "r", At: at(12)}}
-	s = must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))}})
+	s = must(t, s, SetQuota{
+		Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))},
+	})
 	beside := must(t, must(t, s, beginRestore("r", m, cluster.RestoreOptions{Host: "h2", Name: "copy"})), complete...)
-	if got := identityOf(beside, 102); got != "acme/copy[10.77.0.11 10.9.0.3] []stopped copy-data:/srv" || identityOf(beside, 101) != want {
+	if got := identityOf(beside, 102); got != "acme/copy[10.77.0.11 10.9.0.3] []stopped copy-data:/srv" ||
+		identityOf(beside, 101) != want {
 		t.Errorf("the copy is %s", got)
 	}
 
-	destroyed := must(t, s, TrashContainer{101, at(9)}, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
+	destroyed := must(t, s, TrashContainer{101, at(9)},
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped})
 	destroyed = must(t, must(t, destroyed, beginRestore("r", m, cluster.RestoreOptions{Host: "h2"})), complete...)
 	if got := identityOf(destroyed, 102); got != want {
 		t.Errorf("after a destroy it is %s, want %s", got, want)
@@ -175,8 +198,10 @@ func TestRestoreBesideAndElsewhere(t *testing.T) {
 	byUser := beginRestore("r", m, cluster.RestoreOptions{Host: "h2"})
 	byUser.Admin = false
 	refuses(t, fresh, byUser, cluster.ErrNotFound)
-	fresh = must(t, must(t, fresh, beginRestore("r", m, cluster.RestoreOptions{Host: "h2"}), AddTemplateCopy{digest("a"), "h2"}), complete...)
-	if got := identityOf(fresh, 101); got != want || fresh.Template("deb") == nil || !fresh.Project("acme").Created.Equal(at(1)) {
+	fresh = must(t, must(t, fresh, beginRestore("r", m, cluster.RestoreOptions{Host: "h2"}),
+		AddTemplateCopy{digest("a"), "h2"}), complete...)
+	if got := identityOf(fresh, 101); got != want || fresh.Template("deb") == nil ||
+		!fresh.Project("acme").Created.Equal(at(1)) {
 		t.Errorf("in a new cluster it is %s, want %s", got, want)
 	}
 }
@@ -189,7 +214,9 @@ func TestRestoreRefusesBadManifests(t *testing.T) {
 		"a path as volume": func(m *cluster.Manifest) { m.Volumes[0].Name = "../x" },
 		"no volume":        func(m *cluster.Manifest) { m.Volumes = nil },
 		"a bad name":       func(m *cluster.Manifest) { m.Container.Name = "a/b" },
-		"a bad script":     func(m *cluster.Manifest) { m.Container.Scripts = cluster.Scripts{"never": {Text: "true"}} },
+		"a bad script": func(m *cluster.Manifest) {
+			m.Container.Scripts = cluster.Scripts{"never": {Text: "true"}}
+		},
 		"a negative limit": func(m *cluster.Manifest) { m.Container.Limits.Disk = -1 },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -214,10 +241,13 @@ func TestClusterRestore(t *testing.T) {
 		return BeginClusterRestore{backupOp(id, cluster.OpRestoreCluster, cluster.BackupJob{}), *m}
 	}
 	fresh := must(t, NewState(), append(threeHosts()[:5], addTarget())...)
-	refuses(t, must(t, fresh, AddProject{cluster.Project{Name: "acme", Created: at(8)}}), restore("c"), cluster.ErrConflict)
+	refuses(t, must(t, fresh, AddProject{cluster.Project{Name: "acme", Created: at(8)}}), restore("c"),
+		cluster.ErrConflict)
 	fresh = must(t, fresh, restore("c"), restore("again"))
-	if fresh.Credential("t").User.Project != "acme" || fresh.Network("acme/inner") == nil || fresh.Volume("empty") == nil || fresh.Policy() != s.Policy() ||
-		*fresh.Project("acme") != *s.Project("acme") || !fresh.Backups().Schedule("nightly").Next().After(at(10)) || !fresh.Operation("again").Final() {
+	if fresh.Credential("t").User.Project != "acme" || fresh.Network("acme/inner") == nil ||
+		fresh.Volume("empty") == nil || fresh.Policy() != s.Policy() ||
+		*fresh.Project("acme") != *s.Project("acme") || !fresh.Backups().Schedule("nightly").Next().After(at(10)) ||
+		!fresh.Operation("again").Final() {
 		t.Errorf("the restored state is %s", dump(t, fresh))
 	}
 }
@@ -225,7 +255,8 @@ func TestClusterRestore(t *testing.T) {
 func TestOperationsTakeTurnsOnATarget(t *testing.T) {
 	s, _ := withWeb(t)
 	job := cluster.BackupJob{Target: "nas"}
-	s = must(t, s, beginBackup("first"), BeginBackup{backupOp("second", cluster.OpBackup, job)}, BeginBackup{backupOp("prune", cluster.OpPrune, job)}, BeginBackup{backupOp("late", cluster.OpBackup, job)})
+	s = must(t, s, beginBackup("first"), BeginBackup{backupOp("second", cluster.OpBackup, job)},
+		BeginBackup{backupOp("prune", cluster.OpPrune, job)}, BeginBackup{backupOp("late", cluster.OpBackup, job)})
 	for _, want := range []string{"first second", "second", "prune", "late"} {
 		var got []string
 		for _, op := range s.Backups().Active() {
@@ -246,7 +277,8 @@ func TestScheduleReportsFailures(t *testing.T) {
 	unchanged(t, s, ReportOverdue{"often", at(12)})
 	run := func(id, failure string) []Command {
 		return []Command{
-			BeginBackup{backupOp(id, cluster.OpBackupMany, cluster.BackupJob{Schedule: "often", Items: []cluster.BackupItem{{Name: "acme/web", Container: 101}}})},
+			BeginBackup{backupOp(id, cluster.OpBackupMany,
+				cluster.BackupJob{Schedule: "often", Items: []cluster.BackupItem{{Name: "acme/web", Container: 101}}})},
 			SkipBackupItem{Operation: id, Error: failure, At: at(14)},
 		}
 	}
@@ -262,11 +294,13 @@ func TestScheduleReportsFailures(t *testing.T) {
 	for _, e := range events {
 		types = append(types, e.Type)
 	}
-	if st := s.Backups().Schedule("often").Status; !slices.Equal(types, []cluster.EventType{cluster.TypeBackupFailed, cluster.TypeBackupFailed, cluster.TypeBackupOverdue}) ||
+	if st := s.Backups().Schedule("often").Status; !slices.Equal(types,
+		[]cluster.EventType{cluster.TypeBackupFailed, cluster.TypeBackupFailed, cluster.TypeBackupOverdue}) ||
 		!st.Overdue || !strings.Contains(st.Error, "acme/web: full") || s.Container(101).Backup.Error != "full" {
 		t.Errorf("got the events %v and the status %+v", types, st)
 	}
-	if st := must(t, s, run("b", "")...).Backups().Schedule("often").Status; st.Overdue || st.Error != "" || !st.PruneDue {
+	if st := must(t, s, run("b", "")...).Backups().Schedule("often").Status; st.Overdue || st.Error != "" ||
+		!st.PruneDue {
 		t.Errorf("after a successful run the status is %+v", st)
 	}
 }
@@ -274,7 +308,9 @@ func TestScheduleReportsFailures(t *testing.T) {
 func TestDamagedTargetTakesNoBackups(t *testing.T) {
 	s, _ := withWeb(t)
 	verify := func(id string, readData bool, failure string) {
-		s = must(t, s, BeginBackup{backupOp(id, cluster.OpVerify, cluster.BackupJob{Target: "nas", ReadData: readData})}, EndBackup{Operation: id, Error: failure, At: at(11)})
+		s = must(t, s, BeginBackup{
+			backupOp(id, cluster.OpVerify, cluster.BackupJob{Target: "nas", ReadData: readData}),
+		}, EndBackup{Operation: id, Error: failure, At: at(11)})
 	}
 	verify("unreachable", true, "no connection")
 	must(t, s, beginBackup("b"))

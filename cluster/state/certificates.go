@@ -67,7 +67,8 @@ func (c BeginRotation) apply(s *State) (any, error) {
 	s.changeSettings(func(set *cluster.Settings) {
 		t := &set.Trust
 		set.CACert, set.CAKey, t.OtherGossipKey = c.CACert, c.CAKey, c.GossipKey
-		t.Version, t.Rotations, t.Rotated, t.Phase, t.Due = t.Version+1, t.Rotations+1, c.At, cluster.RotationDistribute, false
+		t.Version, t.Rotations, t.Rotated, t.Phase, t.Due =
+			t.Version+1, t.Rotations+1, c.At, cluster.RotationDistribute, false
 	})
 	for _, old := range s.Tokens() {
 		if old.UsedBy == "" && old.Expires.After(c.At) {
@@ -117,7 +118,8 @@ func (c ReportCertificate) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// InstallCertificate sets the certificate for users and browsers, which the caller has validated. Empty fields remove it.
+// InstallCertificate sets the certificate for users and browsers, which the caller has validated. Empty fields remove
+// it.
 type InstallCertificate struct {
 	Cert []byte `json:"cert,omitempty"`
 	Key  []byte `json:"key,omitempty"`

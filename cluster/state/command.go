@@ -38,9 +38,11 @@ type Created struct {
 // Only such commands are accepted while the only voter's disk is full.
 func FreesSpace(c Command) bool {
 	switch c := c.(type) {
-	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer, ReportPreflight, AddTemplateCopy, UpdateHost,
+	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer,
+		ReportPreflight, AddTemplateCopy, UpdateHost,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
-		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser, ReportCertificate, AdvanceRotation,
+		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
+		ReportCertificate, AdvanceRotation,
 		ClaimFloating:
 		return true
 	case SetDesired:
@@ -205,5 +207,6 @@ func Decode(entry []byte) (Command, error) {
 	case kind&Ignorable != 0:
 		return ignored{kind}, nil
 	}
-	return nil, cluster.Refuse(cluster.ErrNewer, "command %d is not known to this version; upgrade this host's agent", kind)
+	return nil, cluster.Refuse(cluster.ErrNewer,
+		"command %d is not known to this version; upgrade this host's agent", kind)
 }

@@ -17,12 +17,19 @@ import (
 // everyCommand returns non-zero examples of all commands. Their first appearances are in the order of their kinds.
 func everyCommand() []Command {
 	limits, name := cluster.Limits{RAM: gib}, "web"
-	op := cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"}, Started: at(1)}
-	published := []cluster.Container{{Spec: cluster.Spec{Template: "deb", Ports: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}}}}
+	op := cluster.Operation{
+		ID: "m", Kind: cluster.OpMigrate, Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"},
+		Started: at(1),
+	}
+	published := []cluster.Container{{
+		Spec: cluster.Spec{Template: "deb", Ports: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}},
+	}}
 	return []Command{
 		InitCluster{Settings: testSettings(), Host: testHost(1)},
 		AddHost{Host: testHost(2), TokenID: "t", At: at(1)},
-		UpdateHost{Name: "h1", Capacity: cluster.Resources{MilliCPU: 1, RAM: 2, Disk: 3}, Labels: map[string]string{"a": "b"}},
+		UpdateHost{
+			Name: "h1", Capacity: cluster.Resources{MilliCPU: 1, RAM: 2, Disk: 3}, Labels: map[string]string{"a": "b"},
+		},
 		SetHostState{Name: "h1", State: cluster.HostCordoned},
 		SetVoter{"h1", true},
 		RemoveHost{Name: "h1"},
@@ -34,37 +41,68 @@ func everyCommand() []Command {
 		create(101, "h1"),
 		SetDesired{101, cluster.WantRunning, true, 7},
 		SetContainer{ID: 101, Values: merged(cluster.ValuesOf(limits), cluster.Values{"name": name})},
-		ReportContainer{101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib, "class"},
+		ReportContainer{
+			101, "h1", math.MaxUint64, cluster.Running, "fine", true, true, true, true, "m", 2, "failed", gib, gib,
+			"class",
+		},
 		RemoveContainer{101, "h1", 1},
 		BeginMigration{op},
 		CommitMigration{"m"},
 		AbortMigration{"m", "why", at(2), true, "failed"},
-		FinishMigration{"m", cluster.MoveResult{DowntimeMS: 1.5, Phases: []cluster.Phase{{Name: "dump", MS: 2}}}, at(2)},
+		FinishMigration{
+			"m", cluster.MoveResult{DowntimeMS: 1.5, Phases: []cluster.Phase{{Name: "dump", MS: 2}}}, at(2),
+		},
 		BeginPlan{op},
 		StepPlan{Operation: "d", Step: 1, Migration: "m", Status: "done"},
 		EndPlan{"d", cluster.OpDone, "", at(2)},
-		ReportPreflight{101, "h1", 7, cluster.PreflightResult{Blockers: []cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it", Session: false, Failed: true}}, More: 2}},
+		ReportPreflight{
+			101, "h1", 7, cluster.PreflightResult{
+				Blockers: []cluster.Blocker{{
+					Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it",
+					Session: false, Failed: true,
+				}}, More: 2,
+			},
+		},
 		SetPolicy{cluster.Policy{Placement: cluster.Pack, RAMPercent: 150, Survive: true}},
-		SetHost{Name: "h1", Reserve: &cluster.Resources{RAM: gib}, Labels: map[string]string{"rack": "7"}, Power: &cluster.Power{Method: cluster.PowerWOL, MAC: "02:00:00:00:00:01"}},
-		BeginTask{Operation: cluster.Operation{ID: "t", Kind: cluster.OpSnapshot, Task: &cluster.Task{Snapshot: "a"}}, IP: "none"},
+		SetHost{
+			Name: "h1", Reserve: &cluster.Resources{RAM: gib}, Labels: map[string]string{"rack": "7"},
+			Power: &cluster.Power{Method: cluster.PowerWOL, MAC: "02:00:00:00:00:01"},
+		},
+		BeginTask{
+			Operation: cluster.Operation{ID: "t", Kind: cluster.OpSnapshot, Task: &cluster.Task{Snapshot: "a"}},
+			IP:        "none",
+		},
 		EndTask{"t", "why", 7, []string{"note"}, at(3), "failed"},
 		TrashContainer{101, at(3)},
 		RestoreContainer{ID: 101, Name: "back"},
-		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},
+		CreateContainers{
+			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}},
+			Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2),
+		},
 		PlaceContainer{ID: 101, Host: "h1", Why: "capacity", At: at(2)},
 		SetPlan{Operation: "d", Status: cluster.OpPaused},
-		ExtendPlan{Operation: "d", Known: 2, Steps: []cluster.Move{{Container: 101}}, Maintenance: &cluster.Maintenance{Hosts: []string{"h1"}, Stage: cluster.MaintenanceHook}},
+		ExtendPlan{
+			Operation: "d", Known: 2, Steps: []cluster.Move{{Container: 101}},
+			Maintenance: &cluster.Maintenance{Hosts: []string{"h1"}, Stage: cluster.MaintenanceHook},
+		},
 		SetAutomation{cluster.Automation{Rebalance: true, Imbalance: 10}},
 		AddNetwork{cluster.Network{Name: "inner", Kind: cluster.NetworkOverlay, VNI: 100}},
 		DropNetwork{"inner"},
 		AddPool{"", cluster.AddressPool{Prefix: "fd00::/64", First: "fd00::1", Last: "fd00::ff"}},
 		RemoveTemplateCopy{digest("a"), "h1"},
 		SetHostState{Name: "h1", State: cluster.HostParking, Settled: true},
-		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
+		CreateContainers{
+			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits}}},
+			Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2),
+		},
 		AddVolume{cluster.Volume{Name: "data", Source: "/srv/data", Host: "h1", MultiWriter: true}},
 		DropVolume{"data"},
 		SetContainer{ID: 101, Scripts: cluster.Scripts{cluster.ScriptStart: {Text: "true"}}},
-		CreateContainers{Specs: []cluster.Container{{Spec: cluster.Spec{Template: "deb", Limits: limits, Features: cluster.Features{cluster.FeatureTUN}}}}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2)},
+		CreateContainers{
+			Specs: []cluster.Container{
+				{Spec: cluster.Spec{Template: "deb", Limits: limits, Features: cluster.Features{cluster.FeatureTUN}}},
+			}, Items: []NewContainer{{Name: "a", Host: "h1"}}, Parts: []int{1}, At: at(2),
+		},
 		AddNetwork{cluster.Network{Name: "out", Kind: cluster.NetworkRouted}},
 		RemoveHost{Name: "h1", Force: true, At: at(2), Lost: true},
 		ReleaseVolumes{"data", "serial1"},
@@ -74,7 +112,9 @@ func everyCommand() []Command {
 		SetContainer{ID: 101, Publish: published[0].Ports},
 		CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)},
 		ReportData{ID: 101, Created: at(3), Host: "h1", Volumes: []string{"own.1"}},
-		AdoptOrphan{Orphan: cluster.Orphan{ID: "web-1", Host: "h1"}, At: at(2), AdoptOptions: cluster.AdoptOptions{Name: "web"}},
+		AdoptOrphan{
+			Orphan: cluster.Orphan{ID: "web-1", Host: "h1"}, At: at(2), AdoptOptions: cluster.AdoptOptions{Name: "web"},
+		},
 		TickTrash{},
 		ResizeVolume{"own", 1 << 30},
 		AssignStandby{ID: 101, Serial: 1, Host: "h2"},
@@ -86,11 +126,20 @@ func everyCommand() []Command {
 		ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 2, Layout: digest("a"), At: at(3)},
 		ReportLag{ID: 101, Host: "h1", Generation: 1, Serial: 2, Layout: digest("a"), Stale: true, Synced: "0 1f.2"},
 		BlockFailover{ID: 101, Host: "h2", Attempt: 1, Why: "its disk is full", At: at(3)},
-		ReportDiskFault{ID: 101, Host: "h1", Generation: 1, Fault: cluster.DiskFault{Reason: "errors", Epoch: 1, LagMS: 2500}},
+		ReportDiskFault{
+			ID: 101, Host: "h1", Generation: 1, Fault: cluster.DiskFault{Reason: "errors", Epoch: 1, LagMS: 2500},
+		},
 		RequestRotation{},
-		BeginRotation{Version: 3, CACert: []byte("cert2"), CAKey: []byte("key2"), GossipKey: []byte("fedcba9876543210"), At: at(2)},
+		BeginRotation{
+			Version: 3, CACert: []byte("cert2"), CAKey: []byte("key2"), GossipKey: []byte("fedcba9876543210"),
+			At: at(2),
+		},
 		AdvanceRotation{Version: 4},
-		ReportCertificate{Host: "h1", Certificate: cluster.HostCertificate{CA: "ab", Expires: at(9), Rotations: 1, Phase: cluster.RotationSwitch}},
+		ReportCertificate{
+			Host: "h1", Certificate: cluster.HostCertificate{
+				CA: "ab", Expires: at(9), Rotations: 1, Phase: cluster.RotationSwitch,
+			},
+		},
 		InstallCertificate{Cert: []byte("cert"), Key: []byte("key")},
 
 		AddUser{cluster.User{Name: "ann", Role: cluster.RoleViewer, Created: at(1)}},
@@ -98,18 +147,29 @@ func everyCommand() []Command {
 		DropUser{"ann"},
 		AddAPIToken{cluster.APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(2)}},
 		RevokeAPIToken{"t"},
-		AddLoginLink{cluster.APIToken{ID: "l", User: "root", Hash: "h", Created: at(1), Expires: at(2), Login: cluster.Login{Until: at(3), Host: "h1", Local: true}}},
+		AddLoginLink{cluster.APIToken{
+			ID: "l", User: "root", Hash: "h", Created: at(1), Expires: at(2),
+			Login: cluster.Login{Until: at(3), Host: "h1", Local: true},
+		}},
 		OpenSession{Link: "l", ID: "s", Hash: "h", At: at(1)},
-		CreateOnce{Key: cluster.IdempotencyKey{User: "ann", Key: "k", At: at(1)}, Volume: &AddVolume{cluster.Volume{Name: "once", Source: "once.1"}}},
+		CreateOnce{
+			Key:    cluster.IdempotencyKey{User: "ann", Key: "k", At: at(1)},
+			Volume: &AddVolume{cluster.Volume{Name: "once", Source: "once.1"}},
+		},
 
 		AddProject{cluster.Project{Name: "acme", Quota: cluster.Quota{Containers: 2}, Created: at(1)}},
 		SetQuota{Project: "acme", Change: cluster.QuotaChange{RAM: new(gib)}},
 		DropProject{"acme"},
-		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []cluster.TimelineEvent{{Time: at(3), Type: cluster.TypeLimitHit, Count: 2}}},
+		RecordEvents{
+			Host: "h1", Run: "r", Batch: 1,
+			Events: []cluster.TimelineEvent{{Time: at(3), Type: cluster.TypeLimitHit, Count: 2}},
+		},
 		ReportCondition{"h2", cluster.TypeHostDown, "why"},
 		addTarget(),
 		DropBackupTarget{"nas"},
-		AddBackupSchedule{cluster.BackupSchedule{Name: "nightly", EveryMS: 1000, Keep: cluster.Retention{Daily: 7}, Created: at(1)}},
+		AddBackupSchedule{
+			cluster.BackupSchedule{Name: "nightly", EveryMS: 1000, Keep: cluster.Retention{Daily: 7}, Created: at(1)},
+		},
 		DropBackupSchedule{"nightly"},
 		ReportOverdue{"nightly", at(9)},
 		BeginBackup{cluster.Operation{ID: "b", Kind: cluster.OpVerify, Backup: &cluster.BackupJob{ReadData: true}}},
@@ -130,7 +190,8 @@ const firstGroupedKind = 60
 func TestEncodeDecode(t *testing.T) {
 	seen := map[Kind]bool{}
 	for _, c := range everyCommand() {
-		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind < firstGroupedKind && kind&^Ignorable != want {
+		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind < firstGroupedKind &&
+			kind&^Ignorable != want {
 			t.Errorf("%T has number %d, want %d: numbers in the log must never change", c, kind, want)
 		}
 		seen[kindOf(c)] = true

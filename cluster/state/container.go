@@ -12,10 +12,13 @@ import (
 func (s *State) chooseID(ct *cluster.Container) error {
 	if ct.ID != 0 {
 		if ct.ID < cluster.FirstCTID || ct.ID > cluster.MaxCTID {
-			return cluster.Refuse(cluster.ErrInvalid, "invalid CTID %d; choose one from %d to %d, or omit it to get the next free one", ct.ID, cluster.FirstCTID, cluster.MaxCTID)
+			return cluster.Refuse(cluster.ErrInvalid,
+				"invalid CTID %d; choose one from %d to %d, or omit it to get the next free one", ct.ID,
+				cluster.FirstCTID, cluster.MaxCTID)
 		}
 		if o := s.containers.get(ct.ID); o != nil {
-			return cluster.Refuse(cluster.ErrConflict, "the CTID is taken by %s; choose another CTID, or omit it to get the next free one", describeAsOwner(o))
+			return cluster.Refuse(cluster.ErrConflict,
+				"the CTID is taken by %s; choose another CTID, or omit it to get the next free one", describeAsOwner(o))
 		}
 		return nil
 	}
@@ -25,7 +28,8 @@ func (s *State) chooseID(ct *cluster.Container) error {
 		}
 		ct.ID = s.nextID
 		s.nextID++
-		if s.containers.get(ct.ID) == nil && (ct.Name != "" || s.containers.named(ct.Project, defaultName(ct.ID)) == nil) {
+		if s.containers.get(ct.ID) == nil &&
+			(ct.Name != "" || s.containers.named(ct.Project, defaultName(ct.ID)) == nil) {
 			return nil
 		}
 	}
@@ -53,7 +57,8 @@ func (s *State) checkContainerName(ct *cluster.Container) error {
 		return err
 	}
 	if o := s.containers.named(ct.Project, ct.Name); o != nil && o.ID != ct.ID {
-		return cluster.Refuse(cluster.ErrConflict, "the name %q is taken by container %d on %s; choose another name", ct.Name, o.ID, o.Host)
+		return cluster.Refuse(cluster.ErrConflict, "the name %q is taken by container %d on %s; choose another name",
+			ct.Name, o.ID, o.Host)
 	}
 	return nil
 }
@@ -85,10 +90,14 @@ func (s *State) checkFits(host string, c *cluster.Container) error {
 		return err
 	}
 	if h.State != cluster.HostActive {
-		return cluster.Refuse(cluster.ErrNoFit, "host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host, h.State, host)
+		return cluster.Refuse(cluster.ErrNoFit,
+			"host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host,
+			h.State, host)
 	}
 	if why := cluster.Admit(s.candidate(h, c), new(c.PlacementRules()), c.Need()); why != "" {
-		return cluster.Refuse(cluster.ErrNoFit, "container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID, host, why)
+		return cluster.Refuse(cluster.ErrNoFit,
+			"container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID,
+			host, why)
 	}
 	return nil
 }
@@ -108,9 +117,11 @@ func (s *State) checkUnlocked(c *cluster.Container) error {
 		return nil
 	}
 	if op := s.operations[c.Operation]; op != nil && op.Kind.Local() {
-		return cluster.Refuse(cluster.ErrLocked, "a %s of %s is in progress (operation %s); try again when it has finished", op.Kind, c.Ref(), c.Operation)
+		return cluster.Refuse(cluster.ErrLocked,
+			"a %s of %s is in progress (operation %s); try again when it has finished", op.Kind, c.Ref(), c.Operation)
 	}
-	return cluster.Refuse(cluster.ErrLocked, "%s is being migrated (operation %s); try again when it has finished", c.Ref(), c.Operation)
+	return cluster.Refuse(cluster.ErrLocked, "%s is being migrated (operation %s); try again when it has finished",
+		c.Ref(), c.Operation)
 }
 
 // SetDesired sets a container's desired state and returns the *Container. A change or a Restart (only with WantRunning)
@@ -129,8 +140,11 @@ func (c SetDesired) apply(s *State) (any, error) {
 		return nil, err
 	}
 	switch {
-	case !slices.Contains([]cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantSuspended, cluster.WantDestroyed}, c.Desired):
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the desired state must be %s, %s, %s or %s, not %q", cluster.WantRunning, cluster.WantStopped, cluster.WantSuspended, cluster.WantDestroyed, c.Desired)
+	case !slices.Contains([]cluster.Desired{
+		cluster.WantRunning, cluster.WantStopped, cluster.WantSuspended, cluster.WantDestroyed,
+	}, c.Desired):
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the desired state must be %s, %s, %s or %s, not %q",
+			cluster.WantRunning, cluster.WantStopped, cluster.WantSuspended, cluster.WantDestroyed, c.Desired)
 	case c.Restart && c.Desired != cluster.WantRunning:
 		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot combine a restart with the desired state %s", c.Desired)
 	case c.GraceMS < 0:
@@ -169,7 +183,8 @@ func (s *State) owned(id int, host string, generation uint64) (*cluster.Containe
 		return nil, err
 	}
 	if ct.Waiting() || ct.Host != host || ct.Generation != generation {
-		return nil, cluster.Refuse(cluster.ErrStale, "container %d belongs to host %q with generation %d, not to %q with %d",
+		return nil, cluster.Refuse(cluster.ErrStale,
+			"container %d belongs to host %q with generation %d, not to %q with %d",
 			id, ct.Host, ct.Generation, host, generation)
 	}
 	return ct, nil
@@ -178,9 +193,11 @@ func (s *State) owned(id int, host string, generation uint64) (*cluster.Containe
 // desiredAfter returns the container's desired state after the report.
 func (c ReportContainer) desiredAfter(old *cluster.Container) cluster.Desired {
 	switch {
-	case c.Resumed && old.Desired == cluster.WantSuspended, c.Booted && (old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended) && !old.InTrash() && !old.Disabled:
+	case c.Resumed && old.Desired == cluster.WantSuspended, c.Booted &&
+		(old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended) && !old.InTrash() && !old.Disabled:
 		return cluster.WantRunning
-	case c.Halted && c.State == cluster.Suspended && (old.Desired == cluster.WantRunning || old.Desired == cluster.WantStopped && old.State == cluster.Stopped):
+	case c.Halted && c.State == cluster.Suspended &&
+		(old.Desired == cluster.WantRunning || old.Desired == cluster.WantStopped && old.State == cluster.Stopped):
 		return cluster.WantSuspended
 	case c.Halted && old.Desired == cluster.WantRunning:
 		return cluster.WantStopped
@@ -196,12 +213,14 @@ type ReportContainer struct {
 	Generation uint64                 `json:"generation"`
 	State      cluster.ContainerState `json:"state"`
 	Detail     string                 `json:"detail"`
-	Restarted  bool                   `json:"restarted"`         // it must be restarted from disk after a fault
-	Resumed    bool                   `json:"resumed"`           // suspending failed; the desired state returns to running
-	Halted     bool                   `json:"halted,omitempty"`  // it exited by itself or must not start at boot; the desired state becomes stopped
-	Booted     bool                   `json:"booted,omitempty"`  // its host booted and must start it
-	Operation  string                 `json:"operation"`         // the migration that hit the fault, so that the restart counts once; empty: the host failed
-	Earlier    int                    `json:"earlier,omitempty"` // with Restarted: restarts before this one that could not be reported
+	Restarted  bool                   `json:"restarted"` // it must be restarted from disk after a fault
+	Resumed    bool                   `json:"resumed"`   // suspending failed; the desired state returns to running
+	// it exited by itself or must not start at boot; the desired state becomes stopped
+	Halted bool `json:"halted,omitempty"`
+	Booted bool `json:"booted,omitempty"` // its host booted and must start it
+	// the migration that hit the fault, so that the restart counts once; empty: the host failed
+	Operation string `json:"operation"`
+	Earlier   int    `json:"earlier,omitempty"` // with Restarted: restarts before this one that could not be reported
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
 	// LayerSpace is the Limits.DiskSpace that a boot has resized the private layer to; 0: it has not, or has no limit.
@@ -217,7 +236,10 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	reportable := []cluster.ContainerState{cluster.Pending, cluster.Stopped, cluster.Starting, cluster.Running, cluster.Migrating, cluster.Stopping, cluster.Failed, cluster.Destroying, cluster.Suspended}
+	reportable := []cluster.ContainerState{
+		cluster.Pending, cluster.Stopped, cluster.Starting, cluster.Running, cluster.Migrating, cluster.Stopping,
+		cluster.Failed, cluster.Destroying, cluster.Suspended,
+	}
 	if !slices.Contains(reportable, c.State) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a host cannot report the container state %q", c.State)
 	}
@@ -235,11 +257,13 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	switch {
 	case count && c.State == cluster.Starting: // Operation is empty after a host failure; the host then starts it
 		lost = c.Operation
-	case c.Restarted && c.State == cluster.Running, c.Operation == "" && (c.State == cluster.Starting || c.State == cluster.Stopped):
+	case c.Restarted && c.State == cluster.Running,
+		c.Operation == "" && (c.State == cluster.Starting || c.State == cluster.Stopped):
 		lost = "" // other reports may describe the aftermath of the fault
 	}
 	want := c.desiredAfter(old)
-	same := old.Detail == c.Detail || c.State == cluster.Running && c.Detail == "" // keep the restart reason until the next start
+	// Keep the restart reason until the next start.
+	same := old.Detail == c.Detail || c.State == cluster.Running && c.Detail == ""
 	former, memory := c.spaceAfter(old)
 	same = same && former == old.FormerSpace && memory == old.SavedMemory && c.SavedCPUClass == old.SavedCPUClass
 	if old.State == c.State && same && old.Lost == lost && !count && want == old.Desired {
@@ -278,7 +302,8 @@ func (c RemoveContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if ct.Desired != cluster.WantDestroyed {
-		return nil, cluster.Refuse(cluster.ErrConflict, "cannot remove container %d: its desired state is %s, not destroyed", c.ID, ct.Desired)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"cannot remove container %d: its desired state is %s, not destroyed", c.ID, ct.Desired)
 	}
 	if err := s.checkUnlocked(ct); err != nil {
 		return nil, err
@@ -359,7 +384,8 @@ func withFailure(v *cluster.PreflightResult, failure string) *cluster.PreflightR
 	}
 	out := cluster.PreflightResult{Blockers: []cluster.Blocker{}}
 	if v != nil {
-		out.More, out.Blockers = v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b cluster.Blocker) bool { return b.Failed })
+		out.More, out.Blockers =
+			v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b cluster.Blocker) bool { return b.Failed })
 	}
 	if failure != "" {
 		out.Blockers = append(out.Blockers, cluster.Blocker{
@@ -392,11 +418,13 @@ func (c ReportPreflight) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if len(c.Result.Blockers) > cluster.MaxBlockers {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "a preflight result can have at most %d blockers, not %d", cluster.MaxBlockers, len(c.Result.Blockers))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a preflight result can have at most %d blockers, not %d",
+			cluster.MaxBlockers, len(c.Result.Blockers))
 	}
 	for _, b := range c.Result.Blockers {
 		if max(len(b.Process), len(b.Unit), len(b.What), len(b.Remedy)) > cluster.MaxText {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "the description of a blocker of container %d is too long", c.ID)
+			return nil, cluster.Refuse(cluster.ErrInvalid,
+				"the description of a blocker of container %d is too long", c.ID)
 		}
 	}
 	ct, v := *old, c.Result

@@ -16,14 +16,20 @@ var switchClasses = map[string]string{
 	"restored": "Template Digest Application Hostname Limits.Disk Limits.Files Limits.SoftDisk Limits.SoftFiles",
 
 	"cannot change": "ID Project MAC UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
-	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation Restarted Lost " +
-		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced FormerSpace SavedMemory SavedCPUClass",
-	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features Scripts " +
+	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
+		"Restarted Lost " +
+		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
+		"FormerSpace SavedMemory SavedCPUClass",
+	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
+		"Scripts " +
 		"Firewall Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",
-	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM Limits.Swap Limits.MilliCPU " +
-		"Limits.CPUUnits Limits.NetReserved Limits.SoftRAM Limits.CPUCount Limits.CPUMask Limits.NUMANodes Limits.PIDs " +
-		"Limits.IOWeight Limits.ReadRate Limits.WriteRate Limits.ReadIOPS Limits.WriteIOPS Limits.NetIn Limits.NetOut " +
+	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM " +
+		"Limits.Swap Limits.MilliCPU " +
+		"Limits.CPUUnits Limits.NetReserved Limits.SoftRAM Limits.CPUCount Limits.CPUMask Limits.NUMANodes " +
+		"Limits.PIDs " +
+		"Limits.IOWeight Limits.ReadRate Limits.WriteRate Limits.ReadIOPS Limits.WriteIOPS Limits.NetIn " +
+		"Limits.NetOut " +
 		"Limits.SoftOpenFiles Limits.SoftSockets",
 }
 
@@ -57,7 +63,8 @@ func TestEveryFieldIsClassifiedForSwitch(t *testing.T) {
 		}
 		restored := reflect.DeepEqual(v.Interface(), containerFields(&old)[name].Interface())
 		if len(classes) != 1 {
-			t.Errorf("the field %s is in the classes %q; decide whether a switch restores it, and add it to one", name, classes)
+			t.Errorf("the field %s is in the classes %q; decide whether a switch restores it, and add it to one", name,
+				classes)
 		} else if restored != (classes[0] == "restored") {
 			t.Errorf("the field %s is in the class %q, but a switch restores it: %v", name, classes[0], restored)
 		}
@@ -99,7 +106,8 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 	s = must(t, s, task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)})
 	then := s.Container(101)
 	s = must(t, s, PutTemplate{cluster.Template{Name: "app", Digest: digest("b"), Hosts: []string{"h1"}}},
-		task("r", cluster.OpReinstall, cluster.Task{Template: "app"}), EndTask{Operation: "r", At: at(6)}, setDisk(s, 101, gib),
+		task("r", cluster.OpReinstall, cluster.Task{Template: "app"}), EndTask{Operation: "r", At: at(6)},
+		setDisk(s, 101, gib),
 		SetContainer{ID: 101, Values: cluster.Values{"command": []string{"/serve"}, "hostname": "other"}})
 	changed := s.Container(101)
 
@@ -113,10 +121,14 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 	}
 
 	clone := task("c", cluster.OpClone, cluster.Task{Snapshot: "one"})
-	clone.Clone = cluster.Container{Spec: cluster.Spec{Name: "two", Limits: changed.Limits, Application: changed.Application}}
+	clone.Clone = cluster.Container{
+		Spec: cluster.Spec{Name: "two", Limits: changed.Limits, Application: changed.Application},
+	}
 	want := fileSettingsOf(then)
 	want.Hostname = "two"
-	if got := fileSettingsOf(must(t, s, EndTask{Operation: "w", Error: "no", At: at(7)}, clone).Find("two")); !reflect.DeepEqual(got, want) {
+	if got := fileSettingsOf(
+		must(t, s, EndTask{Operation: "w", Error: "no", At: at(7)}, clone).Find("two"),
+	); !reflect.DeepEqual(got, want) {
 		t.Errorf("the clone of the snapshot has %+v, want %+v", got, want)
 	}
 }
@@ -124,9 +136,13 @@ func TestSwitchAndCloneRestoreSettings(t *testing.T) {
 func TestSwitchToLargerDiskNeedsCapacity(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{Disk: 12 * gib}))
 	createDisk := func(project string, bytes int64) Command {
-		return CreateContainer{Container: cluster.Container{Project: project, Status: cluster.Status{Host: "h1"}, Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, Disk: bytes}}}}
+		return CreateContainer{Container: cluster.Container{
+			Project: project, Status: cluster.Status{Host: "h1"},
+			Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, Disk: bytes}},
+		}}
 	}
-	s = must(t, s, createDisk("acme", 10*gib), task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)})
+	s = must(t, s, createDisk("acme", 10*gib), task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}),
+		EndTask{Operation: "s", At: at(5)})
 	s = must(t, s, setDisk(s, 101, gib))
 	begin := task("w", cluster.OpSwitch, cluster.Task{Snapshot: "one"})
 	for want, commands := range map[error][][2]Command{

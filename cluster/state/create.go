@@ -50,7 +50,8 @@ func (c CreateContainers) apply(s *State) (any, error) {
 	out, from := make([]Created, len(c.Items)), 0
 	for part, n := range parts {
 		if n < 1 || n > len(c.Items)-from {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "the part sizes do not match the batch of %d containers", len(c.Items))
+			return nil, cluster.Refuse(cluster.ErrInvalid, "the part sizes do not match the batch of %d containers",
+				len(c.Items))
 		}
 		if err := c.createOnce(s, part, from, out[from:from+n]); err != nil {
 			return nil, err
@@ -58,7 +59,8 @@ func (c CreateContainers) apply(s *State) (any, error) {
 		from += n
 	}
 	if from < len(c.Items) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%d of the %d containers of the batch belong to no part", len(c.Items)-from, len(c.Items))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "%d of the %d containers of the batch belong to no part",
+			len(c.Items)-from, len(c.Items))
 	}
 	return out, nil
 }
@@ -73,7 +75,9 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 	for i := range out {
 		item := &c.Items[from+i]
 		if item.Spec < 0 || item.Spec >= len(c.Specs) {
-			return cluster.Refuse(cluster.ErrInvalid, "container %d of the batch refers to specification %d, but there are only %d", from+i+1, item.Spec, len(c.Specs))
+			return cluster.Refuse(cluster.ErrInvalid,
+				"container %d of the batch refers to specification %d, but there are only %d", from+i+1, item.Spec,
+				len(c.Specs))
 		}
 		ct := c.Specs[item.Spec]
 		ct.ID, ct.Name, ct.Host, ct.Placement, ct.Created = item.ID, item.Name, item.Host, item.Why, c.At
@@ -153,7 +157,8 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 		ct.Desired = cluster.WantStopped
 	case cluster.WantRunning, cluster.WantStopped:
 	default:
-		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q", cluster.WantRunning, cluster.WantStopped, ct.Desired)
+		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q",
+			cluster.WantRunning, cluster.WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, cluster.HA{}
@@ -199,7 +204,8 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if !old.Waiting() {
-		return nil, cluster.Refuse(cluster.ErrStale, "%s is no longer waiting for capacity; it is on %s", old.Ref(), old.Host)
+		return nil, cluster.Refuse(cluster.ErrStale, "%s is no longer waiting for capacity; it is on %s", old.Ref(),
+			old.Host)
 	}
 	ct := *old
 	if c.Host == "" {
@@ -221,7 +227,9 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	}
 	s.assignVolumes(&ct)
 	ct.Generation++
-	recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventPlaced, To: c.Host, Why: fmt.Sprintf("it waited: %s", old.Detail)})
+	recordEvent(&ct, cluster.Event{
+		At: c.At, What: cluster.EventPlaced, To: c.Host, Why: fmt.Sprintf("it waited: %s", old.Detail),
+	})
 	s.putContainer(&ct)
 	return &ct, nil
 }

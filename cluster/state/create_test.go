@@ -26,10 +26,12 @@ func TestBatch(t *testing.T) {
 		}
 	}
 	last := created[4].Container
-	if last.ID != 103 || last.Name != "ct103" || last.State != cluster.Stopped || last.UIDBase != cluster.FirstUID+2*cluster.UIDsPerRange {
+	if last.ID != 103 || last.Name != "ct103" || last.State != cluster.Stopped ||
+		last.UIDBase != cluster.FirstUID+2*cluster.UIDsPerRange {
 		t.Errorf("the last one is %+v; what was refused must leave no gap", last)
 	}
-	if c := s.Find("web-2"); c.Host != "h2" || c.Placement != "capacity" || !c.Created.Equal(at(3)) || c.Addresses[0] == last.Addresses[0] {
+	if c := s.Find("web-2"); c.Host != "h2" || c.Placement != "capacity" || !c.Created.Equal(at(3)) ||
+		c.Addresses[0] == last.Addresses[0] {
 		t.Errorf("web-2 is %+v", c)
 	}
 }
@@ -70,7 +72,8 @@ func TestPartsOfABatch(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	c := batch(
 		NewContainer{Name: "a1", Host: "h1"}, NewContainer{Name: "a2", Host: "h2"},
-		NewContainer{Name: "b1", Host: "h1"}, NewContainer{Name: "a1", Host: "h1"}, NewContainer{Name: "b3", Host: "h1"},
+		NewContainer{Name: "b1", Host: "h1"}, NewContainer{Name: "a1", Host: "h1"},
+		NewContainer{Name: "b3", Host: "h1"},
 		NewContainer{Name: "c1", Host: "h1"}, NewContainer{Name: "b1", Host: "h2"},
 	)
 	c.Parts = []int{2, 3, 2}
@@ -89,7 +92,8 @@ func TestPartsOfABatch(t *testing.T) {
 		}
 		return b.String()
 	}
-	if other := must(t, s, without); text(next) != text(other) || !sameTree(next.containers.byHost, other.containers.byHost) {
+	if other := must(t, s, without); text(next) != text(other) ||
+		!sameTree(next.containers.byHost, other.containers.byHost) {
 		t.Error("a part that was refused has left something")
 	}
 	if len(next.Containers()) != 4 || next.containers.len() != 4 {
@@ -115,7 +119,8 @@ func TestWaitingContainer(t *testing.T) {
 			t.Errorf("what waits reserves %+v on %s", s.Reserved(h.Name), h.Name)
 		}
 	}
-	if _, _, err := s.Apply(ReportContainer{ID: c.ID, Generation: 1, State: cluster.Running}); !errors.Is(err, cluster.ErrStale) {
+	if _, _, err := s.Apply(ReportContainer{ID: c.ID, Generation: 1, State: cluster.Running}); !errors.Is(err,
+		cluster.ErrStale) {
 		t.Errorf("nobody's container was reported running: %v", err)
 	}
 	gone := must(t, s, SetDesired{ID: c.ID, Desired: cluster.WantDestroyed})
@@ -130,8 +135,10 @@ func TestWaitingContainer(t *testing.T) {
 	if _, _, err := full.Apply(PlaceContainer{ID: c.ID, Host: "h2"}); !errors.Is(err, cluster.ErrNoFit) {
 		t.Errorf("it was placed on a cordoned host: %v", err)
 	}
-	s, placed := apply[*cluster.Container](t, s, PlaceContainer{ID: c.ID, Host: "h2", Why: "h2 has capacity", At: at(5)})
-	if placed.Host != "h2" || placed.Generation != 2 || placed.Placement != "h2 has capacity" || placed.History[0].What != cluster.EventPlaced {
+	s, placed := apply[*cluster.Container](t, s,
+		PlaceContainer{ID: c.ID, Host: "h2", Why: "h2 has capacity", At: at(5)})
+	if placed.Host != "h2" || placed.Generation != 2 || placed.Placement != "h2 has capacity" ||
+		placed.History[0].What != cluster.EventPlaced {
 		t.Errorf("it is %+v", placed)
 	}
 	if _, _, err := s.Apply(PlaceContainer{ID: c.ID, Host: "h3"}); !errors.Is(err, cluster.ErrStale) {
@@ -149,7 +156,8 @@ func TestHistoryIsBounded(t *testing.T) {
 		s = must(t, s, op, CommitMigration{op.Operation.ID}, FinishMigration{Operation: op.Operation.ID, At: at(i)})
 	}
 	h := s.Container(101).History
-	if len(h) != maxEvents || h[len(h)-1].Why != fmt.Sprint("reason ", maxEvents+2) || h[len(h)-1].What != cluster.EventMoved {
+	if len(h) != maxEvents || h[len(h)-1].Why != fmt.Sprint("reason ", maxEvents+2) ||
+		h[len(h)-1].What != cluster.EventMoved {
 		t.Errorf("it remembers %+v", h)
 	}
 }

@@ -14,11 +14,13 @@ import (
 func TestResolver(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s, ct := apply[*cluster.Container](t, s, create(101, "h1"))
-	if raw, err := json.Marshal(ct); err != nil || strings.Contains(string(raw), "nameserver") || strings.Contains(string(raw), "search") {
+	if raw, err := json.Marshal(ct); err != nil || strings.Contains(string(raw), "nameserver") ||
+		strings.Contains(string(raw), "search") {
 		t.Errorf("a container without its own resolver is kept as %s: %v", raw, err)
 	}
 	like := create(102, "h1")
-	like.Container.NameServers, like.Container.SearchDomains = []string{"10.0.0.1", "fd00::1"}, []string{cluster.DefaultDNS}
+	like.Container.NameServers, like.Container.SearchDomains =
+		[]string{"10.0.0.1", "fd00::1"}, []string{cluster.DefaultDNS}
 	s, ct = apply[*cluster.Container](t, s, like)
 	if got := fmt.Sprint(ct.NameServers, ct.SearchDomains); got != "[10.0.0.1 fd00::1] []" {
 		t.Errorf("created with %s", got)

@@ -10,12 +10,18 @@ import (
 
 func TestFirewallInState(t *testing.T) {
 	s, c := dual(t)
-	web := cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Peer: "10.0.0.0/8"}}}
+	web := cluster.Firewall{
+		In: cluster.Deny, Rules: []cluster.FirewallRule{
+			{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80},
+			{Action: cluster.Deny, Out: true, Peer: "10.0.0.0/8"},
+		},
+	}
 	s = must(t, s, SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &web}})
 	if got := s.Container(c.ID).Firewall; !reflect.DeepEqual(got, &web) {
 		t.Fatalf("the firewall is %+v", got)
 	}
-	if next, _, err := s.Apply(SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &web}}); err != nil || next != s {
+	if next, _, err := s.Apply(SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &web}}); err != nil ||
+		next != s {
 		t.Errorf("the same firewall again: %v", err)
 	}
 	for _, bad := range []cluster.Firewall{
@@ -27,7 +33,8 @@ func TestFirewallInState(t *testing.T) {
 		{Rules: []cluster.FirewallRule{{Action: cluster.Allow, Peer: "10.0.0.1"}}},
 		{Rules: make([]cluster.FirewallRule, cluster.MaxFirewallRules+1)},
 	} {
-		if next, _, err := s.Apply(SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &bad}}); !errors.Is(err, cluster.ErrInvalid) || next != s {
+		if next, _, err := s.Apply(SetContainer{ID: c.ID, Values: cluster.Values{"firewall": &bad}}); !errors.Is(err,
+			cluster.ErrInvalid) || next != s {
 			t.Errorf("%+v: %v, want it refused and nothing changed", bad, err)
 		}
 	}

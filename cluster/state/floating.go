@@ -15,7 +15,8 @@ func (s *State) Floating(network string) *cluster.Floating { return s.floating[n
 
 // FloatingAddresses returns those of all networks, sorted by network.
 func (s *State) FloatingAddresses() []*cluster.Floating {
-	return slices.SortedFunc(maps.Values(s.floating), func(a, b *cluster.Floating) int { return cmp.Compare(a.Network, b.Network) })
+	return slices.SortedFunc(maps.Values(s.floating),
+		func(a, b *cluster.Floating) int { return cmp.Compare(a.Network, b.Network) })
 }
 
 // FloatingOn returns a floating address whose holder or standby is the host, or nil. Such a host must stay on.
@@ -54,10 +55,12 @@ func (c SetFloating) apply(s *State) (any, error) {
 	for _, text := range c.Addresses {
 		a, err := netip.ParseAddr(text)
 		if a = a.Unmap(); err != nil || !a.IsGlobalUnicast() || a.Zone() != "" {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "invalid floating address %q; use a free address of the hosts' LAN, without a prefix length", text)
+			return nil, cluster.Refuse(cluster.ErrInvalid,
+				"invalid floating address %q; use a free address of the hosts' LAN, without a prefix length", text)
 		}
 		if slices.ContainsFunc(all, func(o netip.Addr) bool { return o.Is4() == a.Is4() }) {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "a network can have one floating address per address family; leave out %s", a)
+			return nil, cluster.Refuse(cluster.ErrInvalid,
+				"a network can have one floating address per address family; leave out %s", a)
 		}
 		if err := s.checkFloating(n, a); err != nil {
 			return nil, err
@@ -91,24 +94,29 @@ func (s *State) checkFloating(n *cluster.Network, a netip.Addr) error {
 	pools, _ := poolsOf(n) // they were checked when they were added
 	switch f := s.FloatingAt(a); {
 	case !n.NAT:
-		return cluster.Refuse(cluster.ErrInvalid, "network %s has no NAT, so it cannot have a floating address; use an overlay with --nat", n.Name)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"network %s has no NAT, so it cannot have a floating address; use an overlay with --nat", n.Name)
 	case !slices.ContainsFunc(pools, func(p *addressPool) bool { return p.prefix.Addr().Is4() == a.Is4() }):
-		return cluster.Refuse(cluster.ErrInvalid, "network %s has no pool in the address family of %s; add one with 'vzcluster network add-pool'", n.Name, a)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"network %s has no pool in the address family of %s; add one with 'vzcluster network add-pool'", n.Name, a)
 	case f != nil && f.Network != n.Key():
-		return cluster.Refuse(cluster.ErrConflict, "%s is the floating address of network %s; choose another address", a, f.Network)
+		return cluster.Refuse(cluster.ErrConflict, "%s is the floating address of network %s; choose another address",
+			a, f.Network)
 	case f != nil:
 		return nil
 	}
 	for _, h := range s.Hosts() {
 		if hasAddress(h, a) || slices.Contains(h.Addresses, a.String()) {
-			return cluster.Refuse(cluster.ErrConflict, "%s is an address of host %q; choose a free address of the LAN", a, h.Name)
+			return cluster.Refuse(cluster.ErrConflict, "%s is an address of host %q; choose a free address of the LAN",
+				a, h.Name)
 		}
 	}
 	for _, o := range s.Networks() {
 		pools, _ := poolsOf(o)
 		for _, p := range pools {
 			if p.excludes(o, a) {
-				return cluster.Refuse(cluster.ErrConflict, "%s belongs to the pool %s of network %s; choose a free address of the LAN", a, p.prefix, o.Key())
+				return cluster.Refuse(cluster.ErrConflict,
+					"%s belongs to the pool %s of network %s; choose a free address of the LAN", a, p.prefix, o.Key())
 			}
 		}
 	}
@@ -122,7 +130,8 @@ func hasAddress(h *cluster.Host, a netip.Addr) bool {
 // excludes reports whether the pool of network n keeps a from being a floating address. Hosts route the whole prefix of
 // a NAT or routed network to containers. Other pools share their prefix with the LAN.
 func (p *addressPool) excludes(n *cluster.Network, a netip.Addr) bool {
-	return p.prefix.Contains(a) && (n.NAT || n.Kind == cluster.NetworkRouted || p.reserved(a) != "" || !a.Less(p.first) && !p.last.Less(a))
+	return p.prefix.Contains(a) &&
+		(n.NAT || n.Kind == cluster.NetworkRouted || p.reserved(a) != "" || !a.Less(p.first) && !p.last.Less(a))
 }
 
 // checkNotFloating refuses something new that would use a floating address.
@@ -135,9 +144,9 @@ func (s *State) checkNotFloating(what string, uses func(netip.Addr) bool) error 
 	return nil
 }
 
-// ClaimFloating makes a host the holder of a floating address in the next term, and returns the *Floating. It fails with
-// ErrStale unless Term and Addresses are the current ones, so a repetition fails too. Without addresses it deletes the
-// record.
+// ClaimFloating makes a host the holder of a floating address in the next term, and returns the *Floating. It fails
+// with ErrStale unless Term and Addresses are the current ones, so a repetition fails too. Without addresses it deletes
+// the record.
 type ClaimFloating struct {
 	Network   string       `json:"network"`
 	Term      uint64       `json:"term"`
@@ -150,9 +159,11 @@ type ClaimFloating struct {
 func (c ClaimFloating) apply(s *State) (any, error) {
 	old := s.floating[c.Network]
 	if old == nil || old.Term != c.Term || !slices.Equal(old.Addresses, c.Addresses) {
-		return nil, cluster.Refuse(cluster.ErrStale, "the floating address of network %s has changed since term %d", c.Network, c.Term)
+		return nil, cluster.Refuse(cluster.ErrStale, "the floating address of network %s has changed since term %d",
+			c.Network, c.Term)
 	}
-	if h := s.hosts[c.Host]; h == nil || h.Witness || !c.Yielded && old.Holder != "" && c.Host != old.Holder && c.Host != old.Standby {
+	if h := s.hosts[c.Host]; h == nil || h.Witness ||
+		!c.Yielded && old.Holder != "" && c.Host != old.Holder && c.Host != old.Standby {
 		return nil, cluster.Refuse(cluster.ErrConflict, "host %q may not claim %s", c.Host, old)
 	}
 	if h := s.hosts[c.Standby]; c.Standby != "" && (h == nil || !h.TakesFloating() || c.Standby == c.Host) {
@@ -163,7 +174,9 @@ func (c ClaimFloating) apply(s *State) (any, error) {
 		f.Takeovers++
 	}
 	s.putFloating(f)
-	e := cluster.TimelineEvent{Type: cluster.TypeFloatingMoved, Host: c.Host, Message: fmt.Sprintf("%s is on %s", &f, c.Host)}
+	e := cluster.TimelineEvent{
+		Type: cluster.TypeFloatingMoved, Host: c.Host, Message: fmt.Sprintf("%s is on %s", &f, c.Host),
+	}
 	switch {
 	case len(f.Held) == 0 || old.Holder == c.Host && old.Settled():
 		return &f, nil

@@ -13,15 +13,26 @@ import (
 func floatingState(t *testing.T) *State {
 	t.Helper()
 	nat := func(name, net string) Command {
-		return AddNetwork{cluster.Network{Name: name, Kind: cluster.NetworkOverlay, NAT: true, Pools: []cluster.AddressPool{{Prefix: net + "0/24", First: net + "2", Last: net + "9", Gateway: net + "1"}}}}
+		return AddNetwork{cluster.Network{
+			Name: name, Kind: cluster.NetworkOverlay, NAT: true,
+			Pools: []cluster.AddressPool{{Prefix: net + "0/24", First: net + "2", Last: net + "9", Gateway: net + "1"}},
+		}}
 	}
 	s := NewState()
 	for _, name := range []string{"h1", "h2", "h3"} {
-		s.putHost(&cluster.Host{Name: name, State: cluster.HostActive, Address: "192.0.2." + name[1:] + ":7443", Addresses: []string{"198.51.100." + name[1:]}})
+		s.putHost(&cluster.Host{
+			Name: name, State: cluster.HostActive, Address: "192.0.2." + name[1:] + ":7443",
+			Addresses: []string{"198.51.100." + name[1:]},
+		})
 	}
-	s.settings = &cluster.Settings{ID: "c", Pool: "192.0.2.0/24", PoolFirst: "192.0.2.100", PoolLast: "192.0.2.199", Gateway: "192.0.2.254"}
+	s.settings = &cluster.Settings{
+		ID: "c", Pool: "192.0.2.0/24", PoolFirst: "192.0.2.100", PoolLast: "192.0.2.199", Gateway: "192.0.2.254",
+	}
 	return applyAll(t, s, nat("a", "10.1.0."), nat("b", "10.2.0."), SetFloating{"a", []string{"192.0.2.50"}},
-		AddNetwork{cluster.Network{Name: "routed", Kind: cluster.NetworkRouted, Pools: []cluster.AddressPool{{Prefix: "203.0.113.0/28", First: "203.0.113.4", Last: "203.0.113.8"}}}})
+		AddNetwork{cluster.Network{
+			Name: "routed", Kind: cluster.NetworkRouted,
+			Pools: []cluster.AddressPool{{Prefix: "203.0.113.0/28", First: "203.0.113.4", Last: "203.0.113.8"}},
+		}})
 }
 
 func applyAll(t *testing.T, s *State, all ...Command) *State {
@@ -75,8 +86,12 @@ func TestFloatingRefusals(t *testing.T) {
 		}
 	}
 	s = applyAll(t, s, set("198.51.100.50"))
-	pool := AddPool{"routed", cluster.AddressPool{Prefix: "198.51.100.48/28", First: "198.51.100.52", Last: "198.51.100.53"}}
-	if _, _, err := s.Apply(AddNetwork{cluster.Network{Name: "c", Kind: cluster.NetworkRouted, Pools: []cluster.AddressPool{pool.Pool}}}); !errors.Is(err, cluster.ErrConflict) {
+	pool := AddPool{
+		"routed", cluster.AddressPool{Prefix: "198.51.100.48/28", First: "198.51.100.52", Last: "198.51.100.53"},
+	}
+	if _, _, err := s.Apply(AddNetwork{
+		cluster.Network{Name: "c", Kind: cluster.NetworkRouted, Pools: []cluster.AddressPool{pool.Pool}},
+	}); !errors.Is(err, cluster.ErrConflict) {
 		t.Errorf("a pool around a floating address: %v", err)
 	}
 }
@@ -103,7 +118,8 @@ func TestFloatingStaysReservedUntilItsHolderGivesItUp(t *testing.T) {
 
 func TestFloatingOfRemovedHosts(t *testing.T) {
 	s := floatingState(t)
-	if _, _, err := applyAll(t, s, claimOn(s, "h1", "")).Apply(RemoveHost{Name: "h1"}); !errors.Is(err, cluster.ErrConflict) {
+	if _, _, err := applyAll(t, s, claimOn(s, "h1", "")).Apply(RemoveHost{Name: "h1"}); !errors.Is(err,
+		cluster.ErrConflict) {
 		t.Errorf("a holder with an endless lease was removed without force: %v", err)
 	}
 	s = applyAll(t, s, claimOn(s, "h1", "h2"), RemoveHost{Name: "h1", Force: true})
@@ -111,7 +127,8 @@ func TestFloatingOfRemovedHosts(t *testing.T) {
 		t.Fatalf("the standby must wait for the lease of a removed holder: %+v", f)
 	}
 	s = applyAll(t, s, RemoveHost{Name: "h2", Force: true})
-	if f := applyAll(t, s, claimOn(s, "h3", "")).Floating("a"); !slices.Equal(f.Held, []netip.Addr{netip.MustParseAddr("192.0.2.50")}) {
+	if f := applyAll(t, s, claimOn(s, "h3", "")).Floating("a"); !slices.Equal(f.Held,
+		[]netip.Addr{netip.MustParseAddr("192.0.2.50")}) {
 		t.Errorf("got %+v", f)
 	}
 }

@@ -8,7 +8,8 @@ import (
 )
 
 // ReportDiskFault makes a container failed because of its disks, and returns the *Container. The leader then begins a
-// failover if there is a standby. It is idempotent, and fails with ErrStale unless Host, Generation and Fault.Epoch are current.
+// failover if there is a standby. It is idempotent, and fails with ErrStale unless Host, Generation and Fault.Epoch are
+// current.
 type ReportDiskFault struct {
 	ID         int               `json:"id"`
 	Host       string            `json:"host"`
@@ -39,8 +40,8 @@ func (c ReportDiskFault) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
-// updateDiskFault ends the fault, and the failover that it has caused, after any change from old to c that disproves it.
-// Old is nil for a record from a snapshot of the state.
+// updateDiskFault ends the fault, and the failover that it has caused, after any change from old to c that disproves
+// it. Old is nil for a record from a snapshot of the state.
 func updateDiskFault(c *cluster.Container, old *cluster.Container) {
 	if old != nil && c.Host != old.Host || c.State == cluster.Running {
 		c.DiskFault = nil
@@ -64,8 +65,8 @@ func setStandby(h *cluster.HA, host string) {
 	h.Stale, h.Synced = false, ""
 }
 
-// updateHA keeps the standby consistent with any other change from old, which may be nil, to c. The standby of a container
-// in the trash stays until the leader has seen that the owner is up.
+// updateHA keeps the standby consistent with any other change from old, which may be nil, to c. The standby of a
+// container in the trash stays until the leader has seen that the owner is up.
 func updateHA(c *cluster.Container, old *cluster.Container) {
 	switch {
 	case old == nil || c.HA.Standby == "":
@@ -142,7 +143,9 @@ func (c ReportStandby) apply(s *State) (any, error) {
 		return old, nil
 	}
 	if c.Lagging {
-		recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventLagging, From: ct.Host, To: ct.HA.Standby, Why: c.Why})
+		recordEvent(&ct, cluster.Event{
+			At: c.At, What: cluster.EventLagging, From: ct.Host, To: ct.HA.Standby, Why: c.Why,
+		})
 	}
 	s.putContainer(&ct)
 	return &ct, nil
@@ -178,8 +181,8 @@ func (c ReportLag) apply(s *State) (any, error) {
 }
 
 // ReportCopy is the report of a standby that was ready: it has no usable copy, or it has one again. A loss clears
-// HA.Ready and ends a pending failover, and ReportStandby fails with ErrStale until the copy is back. ReportCopy returns
-// the *Container, and fails like ReportStandby.
+// HA.Ready and ends a pending failover, and ReportStandby fails with ErrStale until the copy is back. ReportCopy
+// returns the *Container, and fails like ReportStandby.
 type ReportCopy struct {
 	ID         int       `json:"id"`
 	Host       string    `json:"host"` // the standby
@@ -195,8 +198,10 @@ func (c ReportCopy) apply(s *State) (any, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case old.HA.Standby != c.Host || old.HA.Serial != c.Serial || old.Generation != c.Generation || old.DiskLayout() != c.Layout:
-		return nil, cluster.Refuse(cluster.ErrStale, "the owner, the standby or the disks of %s have changed", old.Ref())
+	case old.HA.Standby != c.Host || old.HA.Serial != c.Serial || old.Generation != c.Generation ||
+		old.DiskLayout() != c.Layout:
+		return nil, cluster.Refuse(cluster.ErrStale, "the owner, the standby or the disks of %s have changed",
+			old.Ref())
 	case !old.HA.Leased() || old.HA.Ready == c.Usable: // only the owner can make a standby ready for the first time
 		return old, nil
 	case c.Usable && s.ActiveMigration(c.ID) != nil:
@@ -236,7 +241,8 @@ func (c BeginFailover) apply(s *State) (any, error) {
 	ct := *old
 	ct.HA.Attempts++
 	ct.HA.Failover = cluster.Failover{
-		Attempt: ct.HA.Attempts, Forced: c.Forced, AcceptLoss: c.AcceptLoss, DiskFailed: old.DiskFailed(), Started: cmp.Or(old.HA.Failover.Started, c.At),
+		Attempt: ct.HA.Attempts, Forced: c.Forced, AcceptLoss: c.AcceptLoss, DiskFailed: old.DiskFailed(),
+		Started: cmp.Or(old.HA.Failover.Started, c.At),
 	}
 	s.putContainer(&ct)
 	return &ct, nil
@@ -265,7 +271,8 @@ func (c AbortFailover) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if c.Host != old.Host && c.Host != old.HA.Standby {
-		return nil, cluster.Refuse(cluster.ErrStale, "host %q is neither the owner nor the standby of %s", c.Host, old.Ref())
+		return nil, cluster.Refuse(cluster.ErrStale, "host %q is neither the owner nor the standby of %s", c.Host,
+			old.Ref())
 	}
 	ct := *old
 	ct.HA.Failover = cluster.Failover{}
@@ -352,7 +359,10 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	case cluster.WantSuspended:
 		ct.Desired = cluster.WantStopped
 	}
-	recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventFailedOver, From: old.Host, To: c.Host, Why: c.Why, DiskFailed: old.DiskFault != nil})
+	recordEvent(&ct, cluster.Event{
+		At: c.At, What: cluster.EventFailedOver, From: old.Host, To: c.Host, Why: c.Why,
+		DiskFailed: old.DiskFault != nil,
+	})
 	for _, source := range ct.ReplicatedVolumes() {
 		if v := s.VolumeBySource(source); v != nil {
 			moved := *v

@@ -51,18 +51,23 @@ func threeHosts() []Command {
 		AddHost{Host: testHost(2), TokenID: "t2", At: at(1)},
 		AddToken{token("t3")},
 		AddHost{Host: testHost(3), TokenID: "t3", At: at(2)},
-		PutTemplate{cluster.Template{Name: "deb", Digest: digest("a"), Size: 7, Init: []string{"/sbin/init"}, Hosts: []string{"h1"}}},
+		PutTemplate{cluster.Template{
+			Name: "deb", Digest: digest("a"), Size: 7, Init: []string{"/sbin/init"}, Hosts: []string{"h1"},
+		}},
 	}
 }
 
 func create(id int, host string) CreateContainer {
 	return CreateContainer{Container: cluster.Container{
-		ID: id, Status: cluster.Status{Host: host, Created: at(3)}, Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib}},
+		ID: id, Status: cluster.Status{Host: host, Created: at(3)},
+		Spec: cluster.Spec{Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib}},
 	}}
 }
 
 func begin(id string, ct int, from, to string, generation uint64) BeginMigration {
-	return BeginMigration{cluster.Operation{ID: id, Container: ct, From: from, Migration: cluster.Migration{To: to}, Generation: generation, Started: at(5)}}
+	return BeginMigration{cluster.Operation{
+		ID: id, Container: ct, From: from, Migration: cluster.Migration{To: to}, Generation: generation, Started: at(5),
+	}}
 }
 
 func must(t testing.TB, s *State, commands ...Command) *State {

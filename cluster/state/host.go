@@ -21,7 +21,8 @@ func (c InitCluster) apply(s *State) (any, error) {
 		if s.settings.ID == c.Settings.ID && s.hosts[c.Host.Name] != nil {
 			return s.hosts[c.Host.Name], nil
 		}
-		return nil, cluster.Refuse(cluster.ErrConflict, "this host already belongs to cluster %s; a new cluster needs a host without state", s.settings.ID)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"this host already belongs to cluster %s; a new cluster needs a host without state", s.settings.ID)
 	}
 	if c.Settings.ID == "" {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a cluster needs an id")
@@ -48,17 +49,20 @@ func (c AddHost) apply(s *State) (any, error) {
 	}
 	t := s.tokens[c.TokenID]
 	if t == nil {
-		return nil, cluster.Refuse(cluster.ErrToken, "the cluster does not know this token; create one with 'vzcluster token create'")
+		return nil, cluster.Refuse(cluster.ErrToken,
+			"the cluster does not know this token; create one with 'vzcluster token create'")
 	}
 	if t.UsedBy != "" {
 		h := s.hosts[c.Host.Name]
 		if t.UsedBy == c.Host.Name && h != nil && h.Key == c.Host.Key {
 			return h, nil
 		}
-		return nil, cluster.Refuse(cluster.ErrToken, "the token was already used by host %q; create another with 'vzcluster token create'", t.UsedBy)
+		return nil, cluster.Refuse(cluster.ErrToken,
+			"the token was already used by host %q; create another with 'vzcluster token create'", t.UsedBy)
 	}
 	if !c.At.Before(t.Expires) {
-		return nil, cluster.Refuse(cluster.ErrToken, "the token expired at %s; create another with 'vzcluster token create'",
+		return nil, cluster.Refuse(cluster.ErrToken,
+			"the token expired at %s; create another with 'vzcluster token create'",
 			t.Expires.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
 	host := c.Host
@@ -79,7 +83,8 @@ func (s *State) addHost(h cluster.Host) (*cluster.Host, error) {
 		return nil, err
 	}
 	if s.hosts[h.Name] != nil {
-		return nil, cluster.Refuse(cluster.ErrConflict, "host %q already exists; join under another name, or remove that host first", h.Name)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"host %q already exists; join under another name, or remove that host first", h.Name)
 	}
 	if h.State == "" {
 		h.State = cluster.HostActive
@@ -99,20 +104,27 @@ func (s *State) addHost(h cluster.Host) (*cluster.Host, error) {
 }
 
 func checkHost(h *cluster.Host) error {
-	if !slices.Contains([]cluster.HostState{cluster.HostActive, cluster.HostCordoned, cluster.HostParking, cluster.HostParked, cluster.HostWaking, cluster.HostLeaving}, h.State) {
-		return cluster.Refuse(cluster.ErrInvalid, "invalid host state %q; use %s or %s", h.State, cluster.HostActive, cluster.HostCordoned)
+	if !slices.Contains([]cluster.HostState{
+		cluster.HostActive, cluster.HostCordoned, cluster.HostParking, cluster.HostParked, cluster.HostWaking,
+		cluster.HostLeaving,
+	}, h.State) {
+		return cluster.Refuse(cluster.ErrInvalid, "invalid host state %q; use %s or %s", h.State, cluster.HostActive,
+			cluster.HostCordoned)
 	}
 	if err := h.Power.Check(); err != nil {
 		return err
 	}
 	if h.Capacity.Negative() || h.Capacity.Containers != 0 || h.Capacity.Guaranteed != 0 {
-		return cluster.Refuse(cluster.ErrInvalid, "the capacity of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"the capacity of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
 	if h.Reserve.Negative() || h.Reserve.Containers != 0 || h.Reserve.Guaranteed != 0 || h.MaxContainers < 0 {
-		return cluster.Refuse(cluster.ErrInvalid, "the reserve of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"the reserve of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
 	if h.Watts < 0 || h.Watts > cluster.MaxWatts {
-		return cluster.Refuse(cluster.ErrInvalid, "invalid power draw of %d W for host %q; use 1 to %d, or 0 to remove it", h.Watts, h.Name, cluster.MaxWatts)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"invalid power draw of %d W for host %q; use 1 to %d, or 0 to remove it", h.Watts, h.Name, cluster.MaxWatts)
 	}
 	return nil
 }
@@ -124,8 +136,9 @@ type SetHost struct {
 	Reserve       *cluster.Resources `json:"reserve"`
 	MaxContainers *int64             `json:"max_containers"`
 	Watts         *int64             `json:"watts,omitempty"`
-	Labels        map[string]string  `json:"labels,omitempty"` // merged; an empty value reverts to the label from agent.yaml
-	Power         *cluster.Power     `json:"power,omitempty"`
+	// merged; an empty value reverts to the label from agent.yaml
+	Labels map[string]string `json:"labels,omitempty"`
+	Power  *cluster.Power    `json:"power,omitempty"`
 }
 
 func (c SetHost) apply(s *State) (any, error) {
@@ -203,8 +216,10 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	if err := s.checkHostAddress(&h); err != nil {
 		return nil, err
 	}
-	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version && slices.Equal(h.Addresses, old.Addresses) &&
-		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans && maps.Equal(h.Labels, old.Labels) &&
+	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version &&
+		slices.Equal(h.Addresses, old.Addresses) &&
+		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans &&
+		maps.Equal(h.Labels, old.Labels) &&
 		h.CPUClass == old.CPUClass
 	if same {
 		return old, nil
@@ -280,16 +295,24 @@ func (c SetHostState) apply(s *State) (any, error) {
 // checkParking checks that a host is empty, and that the remaining hosts keep a quorum if one more fails.
 func (s *State) checkParking(h *cluster.Host) error {
 	if h.Witness {
-		return cluster.Refuse(cluster.ErrConflict, "host %q cannot be parked because it is a witness; remove it with 'vzcluster host leave %s'", h.Name, h.Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q cannot be parked because it is a witness; remove it with 'vzcluster host leave %s'",
+			h.Name, h.Name)
 	}
 	if standbys := s.StandbysOn(h.Name); len(standbys) > 0 {
-		return cluster.Refuse(cluster.ErrConflict, "host %q cannot be parked because it keeps the standby of %s; drain it first with 'vzcluster host drain %s'", h.Name, standbys[0].Ref(), h.Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q cannot be parked because it keeps the standby of %s; "+
+				"drain it first with 'vzcluster host drain %s'", h.Name, standbys[0].Ref(), h.Name)
 	}
 	if waiting := s.ReplacedOn(h.Name); len(waiting) > 0 {
-		return cluster.Refuse(cluster.ErrConflict, "host %q cannot be parked because it keeps the last standby copy of %s; wait until 'vzcluster show %s' shows a ready standby", h.Name, waiting[0].Ref(), waiting[0].Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q cannot be parked because it keeps the last standby copy of %s; "+
+				"wait until 'vzcluster show %s' shows a ready standby", h.Name, waiting[0].Ref(), waiting[0].Name)
 	}
 	if s.Reserved(h.Name) != (cluster.Resources{}) {
-		return cluster.Refuse(cluster.ErrConflict, "host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'",
+			h.Name, h.Name)
 	}
 	awake := 0
 	for _, o := range s.hosts {
@@ -298,7 +321,9 @@ func (s *State) checkParking(h *cluster.Host) error {
 		}
 	}
 	if least := min(cluster.VotersFor(len(s.hosts)), 3); awake < least {
-		return cluster.Refuse(cluster.ErrConflict, "host %q cannot be parked: a cluster of %d hosts needs at least %d powered on to survive the loss of one", h.Name, len(s.hosts), least)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q cannot be parked: a cluster of %d hosts needs at least %d powered on to survive the loss of one",
+			h.Name, len(s.hosts), least)
 	}
 	return nil
 }
@@ -309,7 +334,8 @@ func (s *State) checkLeaving(h *cluster.Host) error {
 		return cluster.Refuse(cluster.ErrConflict, "host %q is the last host of the cluster", h.Name)
 	}
 	if owned := s.CountOn(h.Name); owned > 0 {
-		return cluster.Refuse(cluster.ErrConflict, "host %q still has %d containers; migrate them with 'vzcluster host drain %s'", h.Name, owned, h.Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"host %q still has %d containers; migrate them with 'vzcluster host drain %s'", h.Name, owned, h.Name)
 	}
 	return s.CheckNoUnusedVolumes(h.Name)
 }
@@ -326,7 +352,8 @@ func (s *State) MigrationOf(host string) *cluster.Operation {
 }
 
 func errHostMigrating(host string, op *cluster.Operation) error {
-	return cluster.Refuse(cluster.ErrConflict, "host %q is part of the migration of container %d; wait until it has finished", host, op.Container)
+	return cluster.Refuse(cluster.ErrConflict,
+		"host %q is part of the migration of container %d; wait until it has finished", host, op.Container)
 }
 
 // SetVoter records whether a host is a raft voter, and returns the *Host.
@@ -388,7 +415,8 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	}
 	for _, f := range s.FloatingAddresses() {
 		if f.Holder == c.Name && f.Standby == "" && !c.Force { // its lease has no end
-			return nil, cluster.Refuse(cluster.ErrConflict, "host %q has %s; drain it first with 'vzcluster host drain %s'", c.Name, f, c.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"host %q has %s; drain it first with 'vzcluster host drain %s'", c.Name, f, c.Name)
 		}
 	}
 	s.dropStandbys(c.Name)
@@ -396,7 +424,8 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	s.freeFloating()
 	s.dropInvalidLogins()
 	s.hostsChanged()
-	s.changeSettings(func(set *cluster.Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true }) // the host knows the secrets
+	// The host knows the secrets.
+	s.changeSettings(func(set *cluster.Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true })
 	s.removeTemplateCopies(c.Name)
 	return kept, nil
 }
@@ -435,7 +464,8 @@ type RevokeToken struct {
 
 func (c RevokeToken) apply(s *State) (any, error) {
 	if s.tokens[c.ID] == nil {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "token %q not found; 'vzcluster token ls' shows the tokens", c.ID)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"token %q not found; 'vzcluster token ls' shows the tokens", c.ID)
 	}
 	drop(s, &s.tokens, c.ID)
 	return nil, nil

@@ -27,10 +27,12 @@ func (c BeginMigration) apply(s *State) (any, error) {
 		op.Mode = cluster.ModeLive
 	}
 	if !slices.Contains(cluster.Modes(), op.Mode) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid migration mode %q; use %s", op.Mode, strings.Join(cluster.Modes(), ", "))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid migration mode %q; use %s", op.Mode,
+			strings.Join(cluster.Modes(), ", "))
 	}
 	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !cluster.IsLiveMode(op.Mode) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "a downtime limit must be positive and requires a %s migration", cluster.ModeLive)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a downtime limit must be positive and requires a %s migration",
+			cluster.ModeLive)
 	}
 	old, err := s.owned(op.Container, op.From, op.Generation)
 	if err != nil {
@@ -92,7 +94,8 @@ func (c CommitMigration) apply(s *State) (any, error) {
 		return s.containers.get(old.Container), nil
 	case cluster.OpRunning:
 	default:
-		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s; it can no longer be committed", old.ID, old.Container, old.Status)
+		return nil, cluster.Refuse(cluster.ErrStale,
+			"the migration %s of container %d is %s; it can no longer be committed", old.ID, old.Container, old.Status)
 	}
 	was, err := s.owned(old.Container, old.From, old.Generation)
 	if err != nil {
@@ -144,14 +147,17 @@ func (c AbortMigration) apply(s *State) (any, error) {
 		return old, nil
 	case cluster.OpRunning:
 	default:
-		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s; it can no longer be aborted", old.ID, old.Container, old.Status)
+		return nil, cluster.Refuse(cluster.ErrStale,
+			"the migration %s of container %d is %s; it can no longer be aborted", old.ID, old.Container, old.Status)
 	}
 	op := *old
 	op.Status, op.Error, op.Ended, op.Refused = cluster.OpAborted, c.Reason, c.At, c.Refused
 	op.CheckpointFailed = c.CheckpointFailure != ""
 	s.unlock(&op, func(ct *cluster.Container) {
 		recordFailure(ct, c.CheckpointFailure)
-		recordEvent(ct, cluster.Event{At: c.At, What: cluster.EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID})
+		recordEvent(ct, cluster.Event{
+			At: c.At, What: cluster.EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID,
+		})
 	})
 	s.finishOperation(&op)
 	return &op, nil
@@ -174,19 +180,24 @@ func (c FinishMigration) apply(s *State) (any, error) {
 		return old, nil
 	case cluster.OpCommitted:
 	default:
-		return nil, cluster.Refuse(cluster.ErrStale, "the migration %s of container %d is %s, not committed; it cannot be finished", old.ID, old.Container, old.Status)
+		return nil, cluster.Refuse(cluster.ErrStale,
+			"the migration %s of container %d is %s, not committed; it cannot be finished", old.ID, old.Container,
+			old.Status)
 	}
 	op, result := *old, c.Result
 	result.Restarted = result.Restarted || old.Restarted
 	op.Status, op.Ended, op.Result, op.Restarted = cluster.OpDone, c.At, &result, result.Restarted
 	s.unlock(&op, func(ct *cluster.Container) {
 		ct.Lost, ct.Traffic = "", ct.Traffic.Plus(result.Traffic)
-		recordEvent(ct, cluster.Event{At: c.At, What: cluster.EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID})
+		recordEvent(ct, cluster.Event{
+			At: c.At, What: cluster.EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID,
+		})
 		if result.Restarted && !old.Restarted {
 			ct.Restarted++
 		}
 		if result.Restarted {
-			ct.Detail = fmt.Sprintf("restarted from disk after a fault during the migration from %s to %s", op.From, op.To)
+			ct.Detail = fmt.Sprintf("restarted from disk after a fault during the migration from %s to %s",
+				op.From, op.To)
 		}
 	})
 	put(s, &s.moves, op.Container, &result)

@@ -12,7 +12,8 @@ func TestMigration(t *testing.T) {
 	need := cluster.Resources{MilliCPU: 1000, RAM: gib, Disk: 10 * gib, Containers: 1}
 
 	s, op := apply[*cluster.Operation](t, s, begin("m", 101, "h1", "h2", 1))
-	if op.Status != cluster.OpRunning || op.Kind != cluster.OpMigrate || op.Mode != cluster.ModeLive || s.ActiveMigration(101) != op {
+	if op.Status != cluster.OpRunning || op.Kind != cluster.OpMigrate || op.Mode != cluster.ModeLive ||
+		s.ActiveMigration(101) != op {
 		t.Errorf("began %+v", op)
 	}
 	if ct := s.Container(101); ct.Operation != "m" || ct.Host != "h1" || ct.Generation != 1 {
@@ -38,7 +39,8 @@ func TestMigration(t *testing.T) {
 
 	fin := FinishMigration{Operation: "m", Result: cluster.MoveResult{From: "h1", To: "h2", DowntimeMS: 80}, At: at(6)}
 	s, op = apply[*cluster.Operation](t, s, fin)
-	if op.Status != cluster.OpDone || !op.Ended.Equal(at(6)) || op.Result.DowntimeMS != 80 || s.LastMove(101).To != "h2" {
+	if op.Status != cluster.OpDone || !op.Ended.Equal(at(6)) || op.Result.DowntimeMS != 80 ||
+		s.LastMove(101).To != "h2" {
 		t.Errorf("finished %+v", op)
 	}
 	if ct := s.Container(101); ct.Operation != "" || ct.Restarted != 0 || s.ActiveMigration(101) != nil {
@@ -60,7 +62,8 @@ func TestAbort(t *testing.T) {
 	if op.Status != cluster.OpAborted || op.Error != "the target went away" || !op.Ended.Equal(at(6)) {
 		t.Errorf("aborted %+v", op)
 	}
-	if ct := s.Container(101); ct.Operation != "" || ct.Host != "h1" || ct.Generation != 1 || s.Reserved("h2") != (cluster.Resources{}) {
+	if ct := s.Container(101); ct.Operation != "" || ct.Host != "h1" || ct.Generation != 1 ||
+		s.Reserved("h2") != (cluster.Resources{}) {
 		t.Errorf("after the abort the container is %+v and %+v is reserved", ct, s.Reserved("h2"))
 	}
 	unchanged(t, s, abort)
@@ -69,14 +72,18 @@ func TestAbort(t *testing.T) {
 
 // The owner reports a restart until it gets an answer, and after a commit the result reports it again.
 func TestRestartIsCountedOnce(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), begin("m", 101, "h1", "h2", 1), AbortMigration{Operation: "m"})
-	starting := ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Starting, Detail: "a fault", Restarted: true, Operation: "m"}
+	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), begin("m", 101, "h1", "h2", 1),
+		AbortMigration{Operation: "m"})
+	starting := ReportContainer{
+		ID: 101, Host: "h1", Generation: 1, State: cluster.Starting, Detail: "a fault", Restarted: true, Operation: "m",
+	}
 	s = must(t, s, starting, starting)
 	if ct := s.Container(101); ct.Restarted != 1 || !s.Operation("m").Restarted {
 		t.Errorf("after an abort it counts %d restarts", ct.Restarted)
 	}
 	starting.Host, starting.Generation, starting.Operation = "h2", 2, "n"
-	s = must(t, s, begin("n", 101, "h1", "h2", 1), CommitMigration{"n"}, starting, FinishMigration{Operation: "n", Result: cluster.MoveResult{Restarted: true}})
+	s = must(t, s, begin("n", 101, "h1", "h2", 1), CommitMigration{"n"}, starting,
+		FinishMigration{Operation: "n", Result: cluster.MoveResult{Restarted: true}})
 	if ct := s.Container(101); ct.Restarted != 2 || !s.Operation("n").Result.Restarted {
 		t.Errorf("after a commit it counts %d restarts", ct.Restarted)
 	}
@@ -88,13 +95,20 @@ func TestALossIsCountedOnce(t *testing.T) {
 		return ReportContainer{ID: 101, Host: "h1", Generation: 1, State: state, Restarted: restarted, Operation: op}
 	}
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"),
-		begin("m", 101, "h1", "h2", 1), AbortMigration{Operation: "m"}, report(cluster.Starting, true, "m"), report(cluster.Running, false, ""), report(cluster.Failed, false, ""), // it runs, broken, and ends
+		// It runs, broken, and ends.
+		begin("m", 101, "h1", "h2", 1), AbortMigration{Operation: "m"}, report(cluster.Starting, true, "m"),
+		report(cluster.Running, false, ""), report(cluster.Failed, false, ""),
 		begin("n", 101, "h1", "h2", 1), AbortMigration{Operation: "n"}, report(cluster.Starting, true, "n"))
 	if ct := s.Container(101); ct.Restarted != 1 || ct.Lost != "m" {
 		t.Errorf("before the start it counts %d restarts, the last by %q", ct.Restarted, ct.Lost)
 	}
-	again := []Command{begin("o", 101, "h1", "h2", 1), AbortMigration{Operation: "o"}, report(cluster.Starting, true, "o")}
-	for _, started := range []ReportContainer{report(cluster.Running, true, "n"), report(cluster.Starting, false, ""), report(cluster.Starting, true, ""), report(cluster.Stopped, false, "")} {
+	again := []Command{
+		begin("o", 101, "h1", "h2", 1), AbortMigration{Operation: "o"}, report(cluster.Starting, true, "o"),
+	}
+	for _, started := range []ReportContainer{
+		report(cluster.Running, true, "n"), report(cluster.Starting, false, ""), report(cluster.Starting, true, ""),
+		report(cluster.Stopped, false, ""),
+	} {
 		if ct := must(t, must(t, s, started), again...).Container(101); ct.Restarted != 2 || ct.Lost != "o" {
 			t.Errorf("after %s it counts %d restarts, the last by %q", started.State, ct.Restarted, ct.Lost)
 		}
@@ -127,13 +141,25 @@ func TestMigrationRefusals(t *testing.T) {
 		{"old generation", done, begin("n", 101, "h2", "h1", 1), cluster.ErrStale, "generation 2"},
 		{"to itself", one, with(func(o *cluster.Operation) { o.To = "h1" }), cluster.ErrInvalid, "already"},
 		{"unknown target", one, with(func(o *cluster.Operation) { o.To = "h9" }), cluster.ErrNotFound, `"h9"`},
-		{"cordoned target", append(one[:1:1], SetHostState{Name: "h2", State: cluster.HostCordoned}), with(func(*cluster.Operation) {}), cluster.ErrNoFit, "cordoned"},
+		{
+			"cordoned target", append(one[:1:1], SetHostState{Name: "h2", State: cluster.HostCordoned}),
+			with(func(*cluster.Operation) {}), cluster.ErrNoFit, "cordoned",
+		},
 		{"full target", append(one[:1:1], full), with(func(*cluster.Operation) {}), cluster.ErrNoFit, "memory"},
-		{"target full of promises", append(running[:2:2], promised), begin("n", 102, "h3", "h2", 1), cluster.ErrNoFit, "memory"},
-		{"create on a promise", running, func() Command { c := full; c.Container.ID = 0; return c }(), cluster.ErrNoFit, "memory"},
+		{
+			"target full of promises", append(running[:2:2], promised), begin("n", 102, "h3", "h2", 1),
+			cluster.ErrNoFit, "memory",
+		},
+		{
+			"create on a promise", running, func() Command { c := full; c.Container.ID = 0; return c }(),
+			cluster.ErrNoFit, "memory",
+		},
 		{"migrating already", running, begin("n", 101, "h1", "h3", 1), cluster.ErrLocked, "operation m"},
 		{"committed but not finished", committed, begin("n", 101, "h2", "h3", 2), cluster.ErrLocked, "operation m"},
-		{"destroyed", append(one[:1:1], SetDesired{ID: 101, Desired: cluster.WantDestroyed}), with(func(*cluster.Operation) {}), cluster.ErrConflict, "destroyed"},
+		{
+			"destroyed", append(one[:1:1], SetDesired{ID: 101, Desired: cluster.WantDestroyed}),
+			with(func(*cluster.Operation) {}), cluster.ErrConflict, "destroyed",
+		},
 		{"commit unknown", nil, CommitMigration{"m"}, cluster.ErrNotFound, `"m"`},
 		{"commit after abort", aborted, CommitMigration{"m"}, cluster.ErrStale, "aborted"},
 		{"commit after the end", done, CommitMigration{"m"}, cluster.ErrStale, "done"},
@@ -151,7 +177,9 @@ func TestOldOperationsAreDropped(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
 	s = must(t, s, begin("kept", 101, "h1", "h2", 1), CommitMigration{"kept"},
 		FinishMigration{Operation: "kept", Result: cluster.MoveResult{To: "h2"}, At: at(5)})
-	s = must(t, s, BeginPlan{cluster.Operation{ID: "active", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h3"}, Started: at(0)}})
+	s = must(t, s, BeginPlan{
+		cluster.Operation{ID: "active", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h3"}, Started: at(0)},
+	})
 	for i := range maxFinishedOperations {
 		id := fmt.Sprintf("m%d", i)
 		b := begin(id, 101, "h2", "h1", 2)
@@ -172,7 +200,10 @@ func TestOldOperationsAreDropped(t *testing.T) {
 func TestPlan(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	steps := []cluster.Move{{Container: 101, From: "h1", To: "h2"}, {Container: 102, From: "h1", To: "h3"}}
-	s, op := apply[*cluster.Operation](t, s, BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: steps}, Started: at(5)}})
+	s, op := apply[*cluster.Operation](t, s,
+		BeginPlan{cluster.Operation{
+			ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: steps}, Started: at(5),
+		}})
 	if op.Status != cluster.OpRunning || len(op.Steps) != 2 {
 		t.Errorf("began %+v", op)
 	}
@@ -201,21 +232,56 @@ func TestPlan(t *testing.T) {
 }
 
 func TestPlanRefusals(t *testing.T) {
-	drain := BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: []cluster.Move{{Container: 101}}}}}
+	drain := BeginPlan{cluster.Operation{
+		ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1", Steps: []cluster.Move{{Container: 101}}},
+	}}
 	running := []Command{drain}
 	ended := append(running[:1:1], EndPlan{"d", cluster.OpDone, "", at(1)})
 	testRefusals(t, []refused{
 		{"no id", nil, BeginPlan{cluster.Operation{Kind: cluster.OpConsolidate}}, cluster.ErrInvalid, "id"},
 		{"no kind", nil, BeginPlan{cluster.Operation{ID: "x"}}, cluster.ErrInvalid, "kind"},
-		{"a migration", nil, BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpMigrate}}, cluster.ErrInvalid, "migrate"},
-		{"unknown host", nil, BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h9"}}}, cluster.ErrNotFound, `"h9"`},
+		{
+			"a migration", nil,
+			BeginPlan{cluster.Operation{ID: "x", Kind: cluster.OpMigrate}},
+			cluster.ErrInvalid,
+			"migrate",
+		},
+		{
+			"unknown host", nil, BeginPlan{
+				cluster.Operation{ID: "x", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h9"}},
+			}, cluster.ErrNotFound, `"h9"`,
+		},
 		{"id taken", running, drain, cluster.ErrConflict, `"d"`},
-		{"second drain of a host", running, BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1"}}}, cluster.ErrConflict, "drain of host h1 is in progress"},
-		{"a consolidation alongside a drain", running, BeginPlan{cluster.Operation{ID: "c2", Kind: cluster.OpConsolidate}}, cluster.ErrConflict, "plan stop d"},
-		{"step of unknown", nil, StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"}, cluster.ErrNotFound, `"d"`},
-		{"step below", running, StepPlan{Operation: "d", Step: -1, Migration: "", Status: "done"}, cluster.ErrInvalid, "no step -1"},
-		{"step beyond", running, StepPlan{Operation: "d", Step: 1, Migration: "", Status: "done"}, cluster.ErrInvalid, "no step 1"},
-		{"step after the end", ended, StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"}, cluster.ErrStale, "done"},
+		{
+			"second drain of a host", running,
+			BeginPlan{cluster.Operation{ID: "d2", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h1"}}},
+			cluster.ErrConflict, "drain of host h1 is in progress",
+		},
+		{
+			"a consolidation alongside a drain", running,
+			BeginPlan{cluster.Operation{ID: "c2", Kind: cluster.OpConsolidate}},
+			cluster.ErrConflict, "plan stop d",
+		},
+		{
+			"step of unknown", nil,
+			StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"},
+			cluster.ErrNotFound, `"d"`,
+		},
+		{
+			"step below", running,
+			StepPlan{Operation: "d", Step: -1, Migration: "", Status: "done"},
+			cluster.ErrInvalid, "no step -1",
+		},
+		{
+			"step beyond", running,
+			StepPlan{Operation: "d", Step: 1, Migration: "", Status: "done"},
+			cluster.ErrInvalid, "no step 1",
+		},
+		{
+			"step after the end", ended,
+			StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"},
+			cluster.ErrStale, "done",
+		},
 		{"end unknown", nil, EndPlan{Operation: "d", Status: cluster.OpDone}, cluster.ErrNotFound, `"d"`},
 		{"end as running", running, EndPlan{Operation: "d", Status: cluster.OpRunning}, cluster.ErrInvalid, "running"},
 		{"end otherwise", ended, EndPlan{Operation: "d", Status: cluster.OpFailed}, cluster.ErrStale, "done"},

@@ -9,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// The ownership transfer is small enough to try everything: all sequences of commands about one container, three hosts and two
-// operations, each answer compared with a second, independent description of the rules.
+// The ownership transfer is small enough to try everything: all sequences of commands about one container, three hosts
+// and two operations, each answer compared with a second, independent description of the rules.
 
 // ownership is the reference model. It holds only the state that the rules need.
 type ownership struct {
@@ -168,7 +168,8 @@ func ownershipCommands(ops []string) (commands []Command) {
 func TestEveryOwnershipFollowsTheModel(t *testing.T) {
 	ops := []string{"a", "b"}
 	commands := ownershipCommands(ops)
-	start := must(t, must(t, NewState(), threeHosts()...), SetHostState{Name: "h3", State: cluster.HostCordoned}, create(101, "h1"))
+	start := must(t, must(t, NewState(), threeHosts()...), SetHostState{Name: "h3", State: cluster.HostCordoned},
+		create(101, "h1"))
 	identity := func(s *State) string { // epochs grow for ever, they do not matter here
 		h := describe(s, ops)
 		return fmt.Sprint(h, h.status, h.from, h.to)
@@ -211,7 +212,8 @@ func TestReadersNeedNoLock(t *testing.T) {
 		wg.Go(func() {
 			own := s
 			for i := range 50 {
-				if s.Reserved("h1") != (cluster.Resources{MilliCPU: 1000, RAM: gib, Disk: 10 * gib, Containers: 1}) || len(s.Containers()) != 2 || s.Find("ct102") == nil {
+				if s.Reserved("h1") != (cluster.Resources{MilliCPU: 1000, RAM: gib, Disk: 10 * gib, Containers: 1}) ||
+					len(s.Containers()) != 2 || s.Find("ct102") == nil {
 					t.Errorf("reader %d sees %+v reserved", reader, s.Reserved("h1"))
 					return
 				}
@@ -248,7 +250,8 @@ func TestPoolAgainstModel(t *testing.T) {
 		if i%3 == 2 && len(live) > 0 { // free one somewhere in the middle
 			victim := live[i%len(live)]
 			live = append(live[:i%len(live):i%len(live)], live[i%len(live)+1:]...)
-			s = must(t, s, SetDesired{ID: victim.ID, Desired: cluster.WantDestroyed}, RemoveContainer{victim.ID, "h1", victim.Generation})
+			s = must(t, s, SetDesired{ID: victim.ID, Desired: cluster.WantDestroyed},
+				RemoveContainer{victim.ID, "h1", victim.Generation})
 			free[victim.Addresses[0]] = true
 			continue
 		}
@@ -281,7 +284,10 @@ func TestRefusalsAreSentences(t *testing.T) {
 			continue
 		}
 		text := err.Error()
-		for _, kind := range []error{cluster.ErrNotFound, cluster.ErrConflict, cluster.ErrNoFit, cluster.ErrInvalid, cluster.ErrStale, cluster.ErrLocked, cluster.ErrToken} {
+		for _, kind := range []error{
+			cluster.ErrNotFound, cluster.ErrConflict, cluster.ErrNoFit, cluster.ErrInvalid, cluster.ErrStale,
+			cluster.ErrLocked, cluster.ErrToken,
+		} {
 			if errors.Is(err, kind) && len(text) < 20 {
 				t.Errorf("%T: %q is no sentence", c, text)
 			}

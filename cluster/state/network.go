@@ -95,8 +95,10 @@ func (c AddNetwork) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrConflict, "network %q already exists; choose another name", n.Name)
 	}
 	for _, o := range s.Networks() {
-		if o.Kind == n.Kind && n.Kind != cluster.NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI && o.Bridge == n.Bridge {
-			return nil, cluster.Refuse(cluster.ErrConflict, "network %s already uses %s; use that network", o.Key(), describeLink(&n))
+		if o.Kind == n.Kind && n.Kind != cluster.NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI &&
+			o.Bridge == n.Bridge {
+			return nil, cluster.Refuse(cluster.ErrConflict, "network %s already uses %s; use that network", o.Key(),
+				describeLink(&n))
 		}
 	}
 	pools := n.Pools
@@ -131,7 +133,8 @@ func sameNetworkRecord(n *cluster.Network, o *cluster.Network) bool {
 
 // sameExceptVNI compares networks without the VNI, which the state may have chosen.
 func sameExceptVNI(n *cluster.Network, o *cluster.Network) bool {
-	return n.Kind == o.Kind && n.NAT == o.NAT && n.VLAN == o.VLAN && n.Bridge == o.Bridge && slices.Equal(n.Pools, o.Pools)
+	return n.Kind == o.Kind && n.NAT == o.NAT && n.VLAN == o.VLAN && n.Bridge == o.Bridge &&
+		slices.Equal(n.Pools, o.Pools)
 }
 
 func (s *State) freeVNI() int {
@@ -161,7 +164,8 @@ func (c DropNetwork) apply(s *State) (any, error) {
 	for _, ct := range s.list() {
 		for _, nic := range ct.AllNICs() {
 			if nic.Network == c.Name {
-				return nil, cluster.Refuse(cluster.ErrConflict, "%s is in network %s; detach or destroy it first", ct.Ref(), c.Name)
+				return nil, cluster.Refuse(cluster.ErrConflict, "%s is in network %s; detach or destroy it first",
+					ct.Ref(), c.Name)
 			}
 		}
 	}
@@ -178,7 +182,8 @@ type AddPool struct {
 
 func (c AddPool) apply(s *State) (any, error) {
 	if s.settings == nil {
-		return nil, cluster.Refuse(cluster.ErrConflict, "there is no cluster yet; run 'vzcluster init' on its first host")
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"there is no cluster yet; run 'vzcluster init' on its first host")
 	}
 	n, err := s.mustNetwork(c.Network)
 	if err != nil {
@@ -199,7 +204,8 @@ func (c AddPool) apply(s *State) (any, error) {
 	}
 	settings := *s.settings
 	if pool.prefix.Addr().Is4() {
-		settings.Pool, settings.PoolFirst, settings.PoolLast, settings.Gateway = c.Pool.Prefix, c.Pool.First, c.Pool.Last, c.Pool.Gateway
+		settings.Pool, settings.PoolFirst, settings.PoolLast, settings.Gateway =
+			c.Pool.Prefix, c.Pool.First, c.Pool.Last, c.Pool.Gateway
 	} else {
 		settings.Pool6 = &c.Pool
 	}
@@ -215,25 +221,31 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 		return nil, err
 	}
 	if n.Kind == cluster.NetworkRouted && a.Gateway != "" {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "in a routed network each container's gateway is its host; leave the gateway out")
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"in a routed network each container's gateway is its host; leave the gateway out")
 	}
 	if n.NAT && a.Gateway == "" {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the pool %s needs a gateway: the hosts use that address in the overlay for NAT", a.Prefix)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the pool %s needs a gateway: the hosts use that address in the overlay for NAT", a.Prefix)
 	}
 	for a := range s.hostAddresses() {
 		if n.NAT && pool.prefix.Contains(a) {
-			return nil, cluster.Refuse(cluster.ErrConflict, "hosts have addresses in %s and could no longer reach each other; choose an unused range", pool.prefix)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"hosts have addresses in %s and could no longer reach each other; choose an unused range", pool.prefix)
 		}
 	}
 	for _, old := range n.Pools {
 		if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Addr().Is4() == pool.prefix.Addr().Is4() {
-			return nil, cluster.Refuse(cluster.ErrConflict, "network %s already has the pool %s; a network can have one pool per address family", n.Name, old.Prefix)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"network %s already has the pool %s; a network can have one pool per address family", n.Name,
+				old.Prefix)
 		}
 	}
 	for _, o := range s.Networks() {
 		for _, old := range o.Pools {
 			if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Overlaps(pool.prefix) {
-				return nil, cluster.Refuse(cluster.ErrConflict, "%s overlaps with %s of network %s; choose another range", pool.prefix, old.Prefix, o.Key())
+				return nil, cluster.Refuse(cluster.ErrConflict,
+					"%s overlaps with %s of network %s; choose another range", pool.prefix, old.Prefix, o.Key())
 			}
 		}
 	}
@@ -243,13 +255,16 @@ func (s *State) checkPool(n *cluster.Network, a cluster.AddressPool) (*addressPo
 // addNIC adds an interface to a container. n.Addresses holds requests as in SetContainer.IP.
 func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
 	if n.Name == "" || len(n.Name) > cluster.MaxLinkName || strings.ContainsAny(n.Name, "/ :.") || n.Name == "lo" {
-		return cluster.Refuse(cluster.ErrInvalid, "invalid network interface name %q; use up to %d letters and digits, such as eth1", n.Name, cluster.MaxLinkName)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"invalid network interface name %q; use up to %d letters and digits, such as eth1", n.Name,
+			cluster.MaxLinkName)
 	}
 	used := map[int]bool{}
 	for _, o := range ct.AllNICs() {
 		used[o.Index] = true
 		if o.Name == n.Name {
-			return cluster.Refuse(cluster.ErrConflict, "%s already has a network interface %s; choose another name", ct.Ref(), n.Name)
+			return cluster.Refuse(cluster.ErrConflict, "%s already has a network interface %s; choose another name",
+				ct.Ref(), n.Name)
 		}
 	}
 	if n.Index == 0 || used[n.Index] {

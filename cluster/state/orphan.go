@@ -52,7 +52,9 @@ func (c AdoptOrphan) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrConflict, "orphan %s was already adopted as %s", c.Orphan.ID, by)
 	}
 	if p := c.Orphan.Project(); s.Project(p) == nil {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "orphan %s belongs to project %s, which does not exist; run 'vzcluster project create %[2]s' first", c.Orphan.ID, p)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"orphan %s belongs to project %s, which does not exist; run 'vzcluster project create %[2]s' first",
+			c.Orphan.ID, p)
 	}
 	a := &adopter{AdoptOrphan: c, s: s}
 	var err error
@@ -88,8 +90,8 @@ func (a *adopter) volumeName(o *cluster.Orphan, former string) string {
 	return former
 }
 
-// volume registers an orphaned volume. It takes the place of the volume that was lost with its host. A duplicate becomes
-// a separate volume.
+// volume registers an orphaned volume. It takes the place of the volume that was lost with its host. A duplicate
+// becomes a separate volume.
 func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error) {
 	s, source, key := a.s, o.Record.Volume, cluster.Qualify(a.Orphan.Project(), name)
 	if err := cluster.CheckName("volume", name); err != nil {
@@ -100,7 +102,8 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 	}
 	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Key() != key) {
 		return nil, cluster.Refuse(cluster.ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
-			"mount the orphan's image to read it, or first delete the existing volume and its files with 'vzcluster volume rm %s'", o.ID, same.Key(), same.Key())
+			"mount the orphan's image to read it, or first delete the existing volume and its files with 'vzcluster "+
+			"volume rm %s'", o.ID, same.Key(), same.Key())
 	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
 		a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
 	}
@@ -109,7 +112,10 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 			"adopt this one first with 'vzcluster orphan adopt %s --name NAME'", name, o.ID)
 	}
 	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
-	v := &cluster.Volume{Name: name, Project: a.Orphan.Project(), Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID, Device: s.freeVolumeDevice()}
+	v := &cluster.Volume{
+		Name: name, Project: a.Orphan.Project(), Source: source, Host: o.Host, Created: a.At, HasData: true,
+		AdoptedFrom: o.ID, Device: s.freeVolumeDevice(),
+	}
 	if len(o.Record.Volumes) > 0 {
 		v.MultiWriter, v.Size = o.Record.Volumes[0].MultiWriter, o.Record.Volumes[0].Size
 	}
@@ -128,11 +134,16 @@ func (a *adopter) container() error {
 	s, o, old := a.s, &a.Orphan, a.Orphan.Record.Settings
 	switch {
 	case old != nil && a.Template != "":
-		return cluster.Refuse(cluster.ErrInvalid, "orphan %s needs its own template %s; omit --template", o.ID, old.Template)
+		return cluster.Refuse(cluster.ErrInvalid, "orphan %s needs its own template %s; omit --template", o.ID,
+			old.Template)
 	case old == nil && a.Template == "":
-		return cluster.Refuse(cluster.ErrInvalid, "orphan %s has no settings; name the template that it was created from with --template", o.ID)
+		return cluster.Refuse(cluster.ErrInvalid,
+			"orphan %s has no settings; name the template that it was created from with --template", o.ID)
 	case old == nil:
-		old = &cluster.Container{ID: o.Record.Container, Spec: cluster.Spec{Template: a.Template, Limits: cluster.Limits{RAM: unrecordedRAM}}}
+		old = &cluster.Container{
+			ID:   o.Record.Container,
+			Spec: cluster.Spec{Template: a.Template, Limits: cluster.Limits{RAM: unrecordedRAM}},
+		}
 		a.addNote("it had no settings and got the defaults; change them with 'vzcluster set'")
 	}
 	if o.Record.Incoming {
@@ -145,16 +156,19 @@ func (a *adopter) container() error {
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
 	}
-	if live := s.containers.get(old.ID); live != nil && (!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
+	if live := s.containers.get(old.ID); live != nil &&
+		(!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
 		ct.RPOMS, ct.MaxLagMS, ct.Rules, ct.OnBoot, ct.Labels = 0, 0, cluster.Rules{}, cluster.BootNo, nil
 		if ct.Hostname == live.Hostname {
 			ct.Hostname = ct.Name
 		}
-		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot", live.Ref())
+		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot",
+			live.Ref())
 	}
 	if other := s.containers.named(ct.Project, ct.Name); other != nil {
-		return cluster.Refuse(cluster.ErrConflict, "the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
+		return cluster.Refuse(cluster.ErrConflict,
+			"the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
 	}
 	if ct.ID = cmp.Or(a.ID, old.ID); a.ID == 0 && (s.containers.get(old.ID) != nil || old.ID < cluster.FirstCTID) {
 		ct.ID = 0
@@ -213,8 +227,10 @@ func (a *adopter) memory(old, ct *cluster.Container) error {
 	saved := a.Orphan.Suspended || slices.ContainsFunc(ct.Snapshots, func(s cluster.Snapshot) bool { return s.Memory })
 	sameMounts := slices.EqualFunc(ct.Mounts, old.Mounts, func(a, b cluster.Mount) bool { return a.Source == b.Source })
 	if saved && (ct.ID != old.ID || ct.UIDBase != old.UIDBase || !sameMounts) {
-		return cluster.Refuse(cluster.ErrConflict, "orphan %s has saved memory that needs its former CTID %d, user ids from %d and mounts, "+
-			"and these cannot all be kept; --discard-memory adopts only its files", a.Orphan.ID, old.ID, old.UIDBase)
+		return cluster.Refuse(cluster.ErrConflict,
+			"orphan %s has saved memory that needs its former CTID %d, user ids from %d and mounts, "+
+				"and these cannot all be kept; --discard-memory adopts only its files", a.Orphan.ID, old.ID,
+			old.UIDBase)
 	}
 	if a.Orphan.Suspended {
 		ct.Desired, ct.State = cluster.WantSuspended, cluster.Suspended
@@ -261,7 +277,8 @@ func (a *adopter) mounts(ct *cluster.Container) error {
 			return cluster.Refuse(cluster.ErrInvalid, "orphan %s has nothing mounted on %q", a.Orphan.ID, path)
 		}
 	}
-	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts), func(m cluster.Mount) bool { return slices.Contains(a.Unbind, m.Path) })
+	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts),
+		func(m cluster.Mount) bool { return slices.Contains(a.Unbind, m.Path) })
 	for i, m := range ct.Mounts {
 		if m.Volume == "" {
 			continue
@@ -271,7 +288,8 @@ func (a *adopter) mounts(ct *cluster.Container) error {
 			return err
 		}
 		if o := a.s.volumeUser(v, 0, true); o != nil && !m.ReadOnly && !v.MultiWriter {
-			return cluster.Refuse(cluster.ErrConflict, "%s writes to volume %s; --unbind %s adopts orphan %s without it", o.Ref(), v.Name, m.Path, a.Orphan.ID)
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s writes to volume %s; --unbind %s adopts orphan %s without it", o.Ref(), v.Name, m.Path, a.Orphan.ID)
 		}
 		ct.Mounts[i].Volume = v.Name
 	}
@@ -289,7 +307,8 @@ func (a *adopter) volumeFor(m cluster.Mount) (*cluster.Volume, error) {
 		old.Host = a.Orphan.Host
 	}
 	if o := a.orphanedVolume(m.Source); o != nil {
-		if i := slices.IndexFunc(a.result.Volumes, func(v *cluster.Volume) bool { return v.AdoptedFrom == o.ID }); i >= 0 {
+		if i := slices.IndexFunc(a.result.Volumes,
+			func(v *cluster.Volume) bool { return v.AdoptedFrom == o.ID }); i >= 0 {
 			return a.result.Volumes[i], nil // it is mounted twice
 		}
 		return a.volume(o, a.volumeName(o, m.Volume))
@@ -301,11 +320,13 @@ func (a *adopter) volumeFor(m cluster.Mount) (*cluster.Volume, error) {
 		}
 	}
 	if old.HasData {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "the data of volume %s is not on host %s; --unbind %s adopts orphan %s without it",
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"the data of volume %s is not on host %s; --unbind %s adopts orphan %s without it",
 			m.Volume, a.Orphan.Host, m.Path, a.Orphan.ID)
 	}
 	if s.volumes[old.Key()] != nil {
-		return nil, cluster.Refuse(cluster.ErrConflict, "another volume is named %q; --unbind %s adopts orphan %s without it",
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"another volume is named %q; --unbind %s adopts orphan %s without it",
 			old.Name, m.Path, a.Orphan.ID)
 	}
 	added, err := AddVolume{Volume: old}.apply(s)
@@ -324,7 +345,8 @@ func (a *adopter) orphanedVolume(source string) (newest *cluster.Orphan) {
 	}
 	for i := range a.Volumes {
 		o := &a.Volumes[i]
-		if o.Record.Volume == source && (failedOver.IsZero() || o.FailedOver.Equal(failedOver)) && (newest == nil || o.Since.After(newest.Since)) {
+		if o.Record.Volume == source && (failedOver.IsZero() || o.FailedOver.Equal(failedOver)) &&
+			(newest == nil || o.Since.After(newest.Since)) {
 			newest = o
 		}
 	}

@@ -47,7 +47,8 @@ func (s *State) abandon(c *cluster.Container, f CommitFailover) {
 func (s *State) Abandoned(host string, st cluster.Stamp) (cluster.Ruling, bool) {
 	for _, a := range s.abandoned {
 		// The host may have failed before it wrote the latest generation, or may have returned under another name.
-		if a.Stamp.Same(st) && (a.Host == host && st.Generation <= a.Stamp.Generation || !st.Incoming && st.Generation == a.Stamp.Generation) {
+		if a.Stamp.Same(st) && (a.Host == host && st.Generation <= a.Stamp.Generation ||
+			!st.Incoming && st.Generation == a.Stamp.Generation) {
 			return cluster.Ruling{Disposition: cluster.OrphanData, Reason: a.Why, FailedOver: a.At}, true
 		}
 	}
@@ -72,7 +73,10 @@ func (s *State) judgeCopy(st, owner cluster.Stamp, host string, hasData bool) cl
 	case !hasData && st.Role == cluster.StandbyCopy:
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "nothing was ever written to it"}
 	case host == "" || !st.SupersededBy(owner) && (st.Role == "" || !sameGeneration):
-		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation)}
+		return cluster.Ruling{
+			Disposition: cluster.OrphanData,
+			Reason:      fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation),
+		}
 	case st.Incoming && sameGeneration:
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "its migration was aborted"}
 	}
@@ -216,7 +220,10 @@ func (s *State) judgeVolume(host string, st cluster.Stamp) cluster.Ruling {
 	case v == nil || !st.Same(s.VolumeStamp(v)):
 		return s.judgeUnknown(st)
 	case v.LostWith != "" && !st.Incoming && st.Generation < v.Generation:
-		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "an outdated copy from before a migration; the current data was lost with host " + v.LostWith}
+		return cluster.Ruling{
+			Disposition: cluster.OrphanData,
+			Reason:      "an outdated copy from before a migration; the current data was lost with host " + v.LostWith,
+		}
 	case v.LostWith != "":
 		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "the volume was lost with host " + v.LostWith}
 	}
@@ -225,7 +232,8 @@ func (s *State) judgeVolume(host string, st cluster.Stamp) cluster.Ruling {
 
 // judgeUnknown rules on data of this cluster whose container or volume is not in the state.
 func (s *State) judgeUnknown(st cluster.Stamp) cluster.Ruling {
-	if slices.ContainsFunc(s.tombstones, func(t cluster.Stamp) bool { return t.Same(st) && t.Generation >= st.Generation }) {
+	if slices.ContainsFunc(s.tombstones,
+		func(t cluster.Stamp) bool { return t.Same(st) && t.Generation >= st.Generation }) {
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "a user deleted it"}
 	}
 	return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "the cluster does not know it"}

@@ -40,21 +40,31 @@ func TestDataOwnership(t *testing.T) {
 		change func(*cluster.Stamp) // of the stamps from before the migration
 		want   cluster.Disposition
 	}{
-		"the owner":                     {s, "h1", same, cluster.KeepData},
-		"the owner without a record":    {s, "h1", func(st *cluster.Stamp) { st.Cluster = "" }, cluster.KeepData},
-		"the target of a migration":     {migrating, "h2", func(st *cluster.Stamp) { st.Incoming = true }, cluster.KeepData},
-		"the target of an aborted one":  {aborted, "h2", func(st *cluster.Stamp) { st.Incoming = true }, cluster.DeleteData},
-		"the source of a finished one":  {migrated, "h1", same, cluster.AwaitProof},
-		"deleted by a user":             {restored, "h1", same, cluster.DeleteData},
-		"newer than what was deleted":   {remove(s), "h2", func(st *cluster.Stamp) { st.Generation++ }, cluster.OrphanData},
-		"as new as the owner's":         {s, "h2", same, cluster.OrphanData},
-		"newer than the state":          {s, "h2", func(st *cluster.Stamp) { st.Generation++ }, cluster.OrphanData},
-		"of another cluster":            {migrated, "h1", func(st *cluster.Stamp) { st.Cluster = "c2" }, cluster.OrphanData},
+		"the owner":                  {s, "h1", same, cluster.KeepData},
+		"the owner without a record": {s, "h1", func(st *cluster.Stamp) { st.Cluster = "" }, cluster.KeepData},
+		"the target of a migration": {
+			migrating, "h2", func(st *cluster.Stamp) { st.Incoming = true }, cluster.KeepData,
+		},
+		"the target of an aborted one": {
+			aborted, "h2", func(st *cluster.Stamp) { st.Incoming = true }, cluster.DeleteData,
+		},
+		"the source of a finished one": {migrated, "h1", same, cluster.AwaitProof},
+		"deleted by a user":            {restored, "h1", same, cluster.DeleteData},
+		"newer than what was deleted": {
+			remove(s), "h2", func(st *cluster.Stamp) { st.Generation++ }, cluster.OrphanData,
+		},
+		"as new as the owner's": {s, "h2", same, cluster.OrphanData},
+		"newer than the state":  {s, "h2", func(st *cluster.Stamp) { st.Generation++ }, cluster.OrphanData},
+		"of another cluster": {
+			migrated, "h1", func(st *cluster.Stamp) { st.Cluster = "c2" }, cluster.OrphanData,
+		},
 		"of another cluster, the owner": {s, "h1", func(st *cluster.Stamp) { st.Cluster = "c2" }, cluster.OrphanData},
-		"an earlier one with the id":    {migrated, "h1", func(st *cluster.Stamp) { st.Created = at(1) }, cluster.OrphanData},
-		"without a record":              {migrated, "h1", func(st *cluster.Stamp) { st.Cluster = "" }, cluster.OrphanData},
-		"dropped with its host":         {lost, "h1", same, cluster.OrphanData},
-		"dropped, then removed":         {must(t, lost, DropVolume{"own"}), "h1", same, cluster.OrphanData},
+		"an earlier one with the id": {
+			migrated, "h1", func(st *cluster.Stamp) { st.Created = at(1) }, cluster.OrphanData,
+		},
+		"without a record":      {migrated, "h1", func(st *cluster.Stamp) { st.Cluster = "" }, cluster.OrphanData},
+		"dropped with its host": {lost, "h1", same, cluster.OrphanData},
+		"dropped, then removed": {must(t, lost, DropVolume{"own"}), "h1", same, cluster.OrphanData},
 	} {
 		for _, st := range []cluster.Stamp{s.ContainerStamp(s.Container(101)), s.VolumeStamp(s.Volume("own"))} {
 			c.change(&st)
@@ -67,7 +77,8 @@ func TestDataOwnership(t *testing.T) {
 
 func TestOutdatedCopyOfLostVolumeIsNamed(t *testing.T) {
 	s := withData(t)
-	migrated := must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	migrated := must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"},
+		FinishMigration{Operation: "m", At: at(6)})
 	lost := must(t, migrated, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
 	for host, then := range map[string]*State{"h1": s, "h2": migrated} {
 		got := lost.Judge(host, then.VolumeStamp(then.Volume("own")))
@@ -82,12 +93,15 @@ func TestAdoptOrphan(t *testing.T) {
 		SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}},
 		SetDesired{ID: 101, Desired: cluster.WantRunning},
 		BeginTask{Operation: cluster.Operation{
-			ID: "s", Kind: cluster.OpSnapshot, Container: 101, From: "h1", Generation: 1, Task: &cluster.Task{Snapshot: "before", Memory: true},
+			ID: "s", Kind: cluster.OpSnapshot, Container: 101, From: "h1", Generation: 1,
+			Task: &cluster.Task{Snapshot: "before", Memory: true},
 		}},
 		EndTask{Operation: "s", At: at(4)})
 	was := old.Container(101)
 	adopt := AdoptOrphan{
-		Orphan:  cluster.Orphan{ID: "web-1", Name: "web", Host: "h2", Suspended: true, Record: old.ContainerRecord(was)},
+		Orphan: cluster.Orphan{
+			ID: "web-1", Name: "web", Host: "h2", Suspended: true, Record: old.ContainerRecord(was),
+		},
 		Volumes: []cluster.Orphan{{ID: "own-1", Name: "own", Host: "h2", Record: old.VolumeRecord(old.Volume("own"))}},
 		Present: []string{was.Digest}, At: at(9),
 	}
@@ -95,7 +109,8 @@ func TestAdoptOrphan(t *testing.T) {
 
 	s, got := apply[*cluster.Adoption](t, empty, adopt)
 	c := got.Container
-	if c.ID != was.ID || c.UIDBase != was.UIDBase || c.State != cluster.Suspended || !c.HasLayer || len(got.Notes) > 0 ||
+	if c.ID != was.ID || c.UIDBase != was.UIDBase || c.State != cluster.Suspended || !c.HasLayer ||
+		len(got.Notes) > 0 ||
 		!slices.Equal(c.Addresses, was.Addresses) || !slices.Equal(c.Ports, was.Ports) ||
 		!slices.Equal(c.Snapshots, was.Snapshots) {
 		t.Errorf("adopted as %+v with the notes %q", c, got.Notes)
@@ -126,7 +141,8 @@ func TestAdoptOrphan(t *testing.T) {
 	adopt.DiscardMemory = true
 	s, got = apply[*cluster.Adoption](t, crowded, adopt)
 	c = got.Container
-	if c.ID != 102 || c.State != cluster.Stopped || c.Snapshots[0].Memory || len(c.Addresses) != 1 || len(got.Notes) != 3 {
+	if c.ID != 102 || c.State != cluster.Stopped || c.Snapshots[0].Memory || len(c.Addresses) != 1 ||
+		len(got.Notes) != 3 {
 		t.Errorf("adopted as %+v with the notes %q", c, got.Notes)
 	}
 	checkInvariants(t, s)
@@ -136,7 +152,9 @@ func TestAdoptOrphan(t *testing.T) {
 func failOver(t *testing.T, s *State, to string, minute int) *State {
 	t.Helper()
 	rpo := int64(5000)
-	s = must(t, s, SetContainer{ID: 101, Labels: map[string]string{"to": to}, Values: cluster.Values{"rpo": cluster.Millis(rpo)}})
+	s = must(t, s, SetContainer{
+		ID: 101, Labels: map[string]string{"to": to}, Values: cluster.Values{"rpo": cluster.Millis(rpo)},
+	})
 	c := s.Container(101)
 	return must(t, s, AssignStandby{ID: 101, Host: to, Serial: c.HA.Serial},
 		ReportStandby{ID: 101, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial + 1, Layout: c.DiskLayout()},
@@ -162,12 +180,14 @@ func TestOldCopySaysWhetherWritesWereLost(t *testing.T) {
 func TestCopyLeftByFailoverIsKept(t *testing.T) {
 	s := withData(t)
 	over := failOver(t, s, "h2", 5)
-	destroyed := must(t, over, SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{101, "h2", 2}, DropVolume{"own"})
+	destroyed := must(t, over, SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{101, "h2", 2},
+		DropVolume{"own"})
 	reread, err := ReadState(strings.NewReader(dump(t, destroyed)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	migrated := must(t, over, begin("m", 101, "h2", "h3", 2), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	migrated := must(t, over, begin("m", 101, "h2", "h3", 2), CommitMigration{"m"},
+		FinishMigration{Operation: "m", At: at(6)})
 	if was, is := over.Container(101).Detail, migrated.Container(101).Detail; was != "failed over from h1" || is != "" {
 		t.Errorf("the detail is %q after the failover, and %q after the migration", was, is)
 	}
@@ -183,7 +203,8 @@ func TestCopyLeftByFailoverIsKept(t *testing.T) {
 		"after it left once more": failOver(t, failOver(t, over, "h1", 6), "h3", 7),
 	} {
 		for _, st := range stamps(s) {
-			if got := later.Judge("h1", st); got.Disposition != cluster.OrphanData || got.FailedOver.IsZero() || !strings.Contains(got.Reason, "failed over to h") {
+			if got := later.Judge("h1", st); got.Disposition != cluster.OrphanData || got.FailedOver.IsZero() ||
+				!strings.Contains(got.Reason, "failed over to h") {
 				t.Errorf("%s: %+v gets %+v", name, st, got)
 			}
 			if later.Accounts(st) == (later == lost) {
@@ -203,14 +224,19 @@ func TestCopyLeftByFailoverIsKept(t *testing.T) {
 }
 
 func TestAdoptCopyLeftByFailover(t *testing.T) {
-	old := must(t, withData(t), SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}})
+	old := must(t, withData(t),
+		SetContainer{ID: 101, Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}})
 	s := failOver(t, old, "h2", 5)
-	volume := cluster.Orphan{ID: "own-1", Name: "own", Host: "h1", FailedOver: at(5), Record: old.VolumeRecord(old.Volume("own"))}
+	volume := cluster.Orphan{
+		ID: "own-1", Name: "own", Host: "h1", FailedOver: at(5), Record: old.VolumeRecord(old.Volume("own")),
+	}
 	later := volume
 	later.ID, later.FailedOver, later.Since = "own-2", at(8), at(8)
 	adopt := AdoptOrphan{
-		Orphan: cluster.Orphan{ID: "web-1", Name: "web", Host: "h1", FailedOver: at(5), Record: old.ContainerRecord(old.Container(101))},
-		At:     at(9), AdoptOptions: cluster.AdoptOptions{Name: "web-old"},
+		Orphan: cluster.Orphan{
+			ID: "web-1", Name: "web", Host: "h1", FailedOver: at(5), Record: old.ContainerRecord(old.Container(101)),
+		},
+		At: at(9), AdoptOptions: cluster.AdoptOptions{Name: "web-old"},
 	}
 	if _, _, err := s.Apply(adopt); !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("without its own copy of the volume: %v", err)
@@ -219,14 +245,16 @@ func TestAdoptCopyLeftByFailover(t *testing.T) {
 	after, got := apply[*cluster.Adoption](t, s, adopt)
 	checkInvariants(t, after)
 	c, live := got.Container, s.Container(101)
-	if c.ID == live.ID || c.MAC == live.MAC || c.Addresses[0] == live.Addresses[0] || c.Hostname == live.Hostname || len(c.Ports) > 0 ||
+	if c.ID == live.ID || c.MAC == live.MAC || c.Addresses[0] == live.Addresses[0] || c.Hostname == live.Hostname ||
+		len(c.Ports) > 0 ||
 		c.Mounts[0].Volume != "own-1" || c.Mounts[0].Source == "own.1" || c.HighlyAvailable() {
 		t.Errorf("adopted as %+v", c)
 	}
 	if after.Container(101) != live || after.Volume("own") != s.Volume("own") {
 		t.Error("the adoption changed the live container or its volume")
 	}
-	if _, got = apply[*cluster.Adoption](t, after, AdoptOrphan{Orphan: later, At: at(10)}); got.Volumes[0].Name != "own-2" {
+	if _, got = apply[*cluster.Adoption](t, after,
+		AdoptOrphan{Orphan: later, At: at(10)}); got.Volumes[0].Name != "own-2" {
 		t.Errorf("the volume alone is adopted as %+v", got.Volumes[0])
 	}
 }

@@ -56,7 +56,8 @@ func (s *State) checkPreempt(op *cluster.Operation) error {
 	}
 	for _, step := range op.Steps {
 		if o := s.containers.get(step.Container); o != nil && o.Rules.Priority >= c.Rules.Priority {
-			return cluster.Refuse(cluster.ErrConflict, "cannot preempt %s with priority %d for %s with priority %d", o.Ref(), o.Rules.Priority, c.Ref(), c.Rules.Priority)
+			return cluster.Refuse(cluster.ErrConflict, "cannot preempt %s with priority %d for %s with priority %d",
+				o.Ref(), o.Rules.Priority, c.Ref(), c.Rules.Priority)
 		}
 	}
 	return nil
@@ -113,7 +114,9 @@ func (s *State) checkNoOtherPlan(op *cluster.Operation) error {
 		case cluster.OpPreempt:
 			what = "a preemption plan for host " + o.Host
 		}
-		return cluster.Refuse(cluster.ErrConflict, "%s is in progress (operation %s, %s); wait until it has finished, or stop it with 'vzcluster plan stop %s'", what, o.ID, o.Status, o.ID)
+		return cluster.Refuse(cluster.ErrConflict,
+			"%s is in progress (operation %s, %s); "+
+				"wait until it has finished, or stop it with 'vzcluster plan stop %s'", what, o.ID, o.Status, o.ID)
 	}
 	return nil
 }
@@ -143,7 +146,8 @@ func (c SetPlan) apply(s *State) (any, error) {
 		}
 	case c.Status == cluster.OpPaused && old.Status == cluster.OpRunning:
 	default:
-		return nil, cluster.Refuse(cluster.ErrConflict, "the %s %s is %s and cannot become %s", old.Kind, old.ID, old.Status, c.Status)
+		return nil, cluster.Refuse(cluster.ErrConflict, "the %s %s is %s and cannot become %s", old.Kind, old.ID,
+			old.Status, c.Status)
 	}
 	put(s, &s.operations, op.ID, &op)
 	return &op, nil
@@ -156,7 +160,8 @@ func (s *State) activePlan(id string) (*cluster.Operation, error) {
 		return nil, err
 	}
 	if !op.Active() {
-		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s is %s; its steps cannot change now", op.Kind, op.ID, op.Status)
+		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s is %s; its steps cannot change now", op.Kind, op.ID,
+			op.Status)
 	}
 	return op, nil
 }
@@ -176,7 +181,8 @@ func (c StepPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if c.Step < 0 || c.Step >= len(old.Steps) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the %s %s has %d steps; there is no step %d", old.Kind, old.ID, len(old.Steps), c.Step)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the %s %s has %d steps; there is no step %d", old.Kind, old.ID,
+			len(old.Steps), c.Step)
 	}
 	op := *old
 	op.Steps = slices.Clone(old.Steps)
@@ -206,7 +212,8 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if c.Known != len(old.Steps) {
-		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s has %d steps, not %d", old.Kind, old.ID, len(old.Steps), c.Known)
+		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s has %d steps, not %d", old.Kind, old.ID, len(old.Steps),
+			c.Known)
 	}
 	op := *old
 	op.Steps = append(slices.Clone(old.Steps), c.Steps...)
@@ -263,13 +270,15 @@ func (c EndPlan) apply(s *State) (any, error) {
 	op := *old
 	op.Status, op.Error, op.Ended = c.Status, c.Error, c.At
 	if !op.Final() {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "a plan cannot end as %q; use %s, %s or %s", c.Status, cluster.OpDone, cluster.OpFailed, cluster.OpAborted)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a plan cannot end as %q; use %s, %s or %s", c.Status,
+			cluster.OpDone, cluster.OpFailed, cluster.OpAborted)
 	}
 	if old.Final() {
 		if old.Status == c.Status {
 			return old, nil
 		}
-		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s has already finished as %s", old.Kind, old.ID, old.Status)
+		return nil, cluster.Refuse(cluster.ErrStale, "the %s %s has already finished as %s", old.Kind, old.ID,
+			old.Status)
 	}
 	op.Steps = slices.Clone(old.Steps)
 	for i := range op.Steps {

@@ -27,27 +27,37 @@ func TestReportPreflight(t *testing.T) {
 	if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h2", Generation: 1}); err == nil {
 		t.Error("another host could judge it")
 	}
-	for _, bad := range []cluster.PreflightResult{{Blockers: make([]cluster.Blocker, cluster.MaxBlockers+1)}, {Blockers: []cluster.Blocker{blocker("", strings.Repeat("x", 10_000))}}} {
+	for _, bad := range []cluster.PreflightResult{
+		{Blockers: make([]cluster.Blocker, cluster.MaxBlockers+1)},
+		{Blockers: []cluster.Blocker{blocker("", strings.Repeat("x", 10_000))}},
+	} {
 		if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: bad}); err == nil {
 			t.Error("a verdict without bounds was kept")
 		}
 	}
-	if _, ct := apply[*cluster.Container](t, s, ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: cluster.NewPreflightResult(nil)}); ct.Preflight == nil || ct.Immovable() != "" {
+	if _, ct := apply[*cluster.Container](t, s,
+		ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: cluster.NewPreflightResult(nil)}); ct.Preflight ==
+		nil || ct.Immovable() != "" {
 		t.Errorf("after all blockers were fixed: %+v", ct.Preflight)
 	}
-	if _, ct := apply[*cluster.Container](t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}); ct.Preflight != nil {
+	if _, ct := apply[*cluster.Container](t, s,
+		ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Stopped}); ct.Preflight != nil {
 		t.Error("a stopped container keeps its verdict")
 	}
 }
 
 func TestFailedDumpOutlastsLaterPreflights(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	migration := cluster.Operation{ID: "m", Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"}, Generation: 1}
-	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running}, BeginMigration{Operation: migration},
+	migration := cluster.Operation{
+		ID: "m", Container: 101, From: "h1", Migration: cluster.Migration{To: "h2"}, Generation: 1,
+	}
+	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: cluster.Running},
+		BeginMigration{Operation: migration},
 		AbortMigration{Operation: "m", Reason: "why", CheckpointFailure: "the dump failed: why"})
 	clean := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: cluster.NewPreflightResult(nil)}
 	unchanged(t, s, clean)
-	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") || !ct.Preflight.Same(clean.Result) {
+	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") ||
+		!ct.Preflight.Same(clean.Result) {
 		t.Errorf("after the failure the verdict is %+v", ct.Preflight)
 	}
 	migration.ID = "again"

@@ -66,10 +66,12 @@ func (c AddProject) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if strings.Contains(p.Name, ".") { // it is one label of DNS names
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%q is not a valid project name; use lower-case letters, digits and '-'", p.Name)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"%q is not a valid project name; use lower-case letters, digits and '-'", p.Name)
 	}
 	if p.Name == "pod" || p.Name == "pods" {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the project name %q is reserved, because %s/NAME means a container; choose another name", p.Name, p.Name)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the project name %q is reserved, because %s/NAME means a container; choose another name", p.Name, p.Name)
 	}
 	if s.Project(p.Name) != nil {
 		return nil, cluster.Refuse(cluster.ErrConflict, "project %q already exists; choose another name", p.Name)
@@ -120,7 +122,8 @@ func (c DropProject) apply(s *State) (any, error) {
 		if len(left) > listed {
 			left = append(left[:listed], strconv.Itoa(len(left)-listed)+" more")
 		}
-		return nil, cluster.Refuse(cluster.ErrConflict, "project %s still has %s; remove them first", c.Name, strings.Join(left, ", "))
+		return nil, cluster.Refuse(cluster.ErrConflict, "project %s still has %s; remove them first", c.Name,
+			strings.Join(left, ", "))
 	}
 	drop(s, &s.projects, c.Name)
 	return nil, nil

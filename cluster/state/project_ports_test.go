@@ -11,7 +11,15 @@ func TestHostPorts(t *testing.T) {
 		ports cluster.HostPorts
 		port  int
 		want  bool
-	}{{"", 80, false}, {"443", 443, true}, {"443", 444, false}, {"10-20", 9, false}, {"10-20", 10, true}, {"10-20", 20, true}, {"10-20", 21, false}} {
+	}{
+		{"", 80, false},
+		{"443", 443, true},
+		{"443", 444, false},
+		{"10-20", 9, false},
+		{"10-20", 10, true},
+		{"10-20", 20, true},
+		{"10-20", 21, false},
+	} {
 		if got := c.ports.Contains(c.port); got != c.want || c.ports.Check() != nil {
 			t.Errorf("%q contains %d: %v, %v", c.ports, c.port, got, c.ports.Check())
 		}

@@ -21,8 +21,15 @@ func drawInProjects(t *rapid.T, s *State, step int, projects bool) Command {
 		quota := func(name string, unit int64) *int64 {
 			return new(rapid.SampledFrom([]int64{0, 0, 1, 2, 3}).Draw(t, name) * unit)
 		}
-		set := SetQuota{Project: project, Change: cluster.QuotaChange{Containers: quota("containers", 1), MilliCPU: quota("cpu", 1000), RAM: quota("ram", gib), Disk: quota("disk", 20*gib), Addresses: quota("addresses", 1)}}
-		return rapid.SampledFrom([]Command{set, set, set, DropProject{"acme"}, AddProject{cluster.Project{Name: "acme"}}}).Draw(t, "project command")
+		set := SetQuota{
+			Project: project, Change: cluster.QuotaChange{
+				Containers: quota("containers", 1), MilliCPU: quota("cpu", 1000), RAM: quota("ram", gib),
+				Disk: quota("disk", 20*gib), Addresses: quota("addresses", 1),
+			},
+		}
+		return rapid.SampledFrom([]Command{
+			set, set, set, DropProject{"acme"}, AddProject{cluster.Project{Name: "acme"}},
+		}).Draw(t, "project command")
 	}
 	switch c := drawCommand(t, s, step).(type) {
 	case CreateContainer:
@@ -132,20 +139,27 @@ func countedUsage(s *State, project string) (n [7]int64) {
 	return n
 }
 
-// checkQuotas checks that no command but the end of a snapshot or a suspend lets usage grow beyond a quota, and that no report of a
-// host is refused because of a quota.
+// checkQuotas checks that no command but the end of a snapshot or a suspend lets usage grow beyond a quota, and that no
+// report of a host is refused because of a quota.
 func checkQuotas(t *rapid.T, c Command, err error, old, s *State) {
 	_, ended := c.(EndTask)
 	if report, ok := c.(ReportContainer); ok {
 		ended = report.State == cluster.Suspended
 	}
 	name := fmt.Sprintf("%T", c)
-	if errors.Is(err, cluster.ErrQuota) && (ended || strings.Contains(name, "Report") || strings.Contains(name, "Migration") || strings.Contains(name, "Failover")) {
+	if errors.Is(err, cluster.ErrQuota) &&
+		(ended || strings.Contains(name, "Report") || strings.Contains(name, "Migration") ||
+			strings.Contains(name, "Failover")) {
 		t.Errorf("%T was refused: %v", c, err)
 	}
 	for _, p := range s.Projects() {
 		was, now := countedUsage(old, cluster.StoredProject(p.Name)), countedUsage(s, cluster.StoredProject(p.Name))
-		if u := s.Usage(p.Name); u != (cluster.Usage{Quota: cluster.Quota{Containers: now[0], MilliCPU: now[1], RAM: now[2], Disk: now[3], Addresses: now[4]}, NoCPULimit: now[5], NoDiskLimit: now[6]}) {
+		if u := s.Usage(p.Name); u != (cluster.Usage{
+			Quota: cluster.Quota{
+				Containers: now[0], MilliCPU: now[1], RAM: now[2], Disk: now[3], Addresses: now[4],
+			},
+			NoCPULimit: now[5], NoDiskLimit: now[6],
+		}) {
 			t.Errorf("project %s has the usage %+v, counted %v", p.Name, u, now)
 		}
 		q := p.Quota

@@ -24,16 +24,21 @@ func createIn(project string, id int, name string, changes ...func(*cluster.Cont
 }
 
 func taskOn(id int, kind cluster.OperationKind, task cluster.Task) BeginTask {
-	return BeginTask{Operation: cluster.Operation{ID: "task", Kind: kind, Container: id, From: "h1", Generation: 1, Task: &task}}
+	return BeginTask{
+		Operation: cluster.Operation{ID: "task", Kind: kind, Container: id, From: "h1", Generation: 1, Task: &task},
+	}
 }
 
 func overlayIn(project, name, prefix string) AddNetwork {
 	pool := cluster.AddressPool{Prefix: prefix + ".0/24", First: prefix + ".2", Last: prefix + ".9"}
-	return AddNetwork{cluster.Network{Name: name, Project: project, Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{pool}}}
+	return AddNetwork{
+		cluster.Network{Name: name, Project: project, Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{pool}},
+	}
 }
 
 func TestNamesPerProject(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), addProject("beta", cluster.Quota{}),
+	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}),
+		addProject("beta", cluster.Quota{}),
 		createIn("", 101, "web"), createIn("acme", 102, "web"))
 	for _, tc := range []struct {
 		selected, ref string
@@ -74,7 +79,10 @@ func TestProjectRefusals(t *testing.T) {
 	mount := func(name string) func(*cluster.Container) {
 		return func(c *cluster.Container) { c.Mounts = []cluster.Mount{{Volume: name, Path: "/data"}} }
 	}
-	all := []Command{acme, addProject("beta", cluster.Quota{}), volume, template, network, AddVolume{cluster.Volume{Name: "common", Source: "common.1"}}}
+	all := []Command{
+		acme, addProject("beta", cluster.Quota{}), volume, template, network,
+		AddVolume{cluster.Volume{Name: "common", Source: "common.1"}},
+	}
 	cases := []refused{
 		{"twice", []Command{acme}, acme, cluster.ErrConflict, "already exists"},
 		{"default", nil, addProject("default", cluster.Quota{}), cluster.ErrConflict, "already exists"},
@@ -82,15 +90,25 @@ func TestProjectRefusals(t *testing.T) {
 		{"negative quota", nil, addProject("a", cluster.Quota{RAM: -1}), cluster.ErrInvalid, "memory quota"},
 		{"remove default", nil, DropProject{"default"}, cluster.ErrConflict, "cannot be removed"},
 		{"same name", []Command{acme, web}, createIn("acme", 102, "web"), cluster.ErrConflict, "is taken"},
-		{"remove with trash", []Command{acme, web, TrashContainer{101, at(4)}}, DropProject{"acme"}, cluster.ErrConflict, "web (101) in the trash"},
+		{
+			"remove with trash",
+			[]Command{acme, web, TrashContainer{101, at(4)}},
+			DropProject{"acme"},
+			cluster.ErrConflict, "web (101) in the trash",
+		},
 		{"volume of default", all, createIn("acme", 0, "", mount("common")), cluster.ErrNotFound, "volume"},
-		{"qualified volume of default", all, createIn("acme", 0, "", mount("default/common")), cluster.ErrNotFound, "volume"},
+		{
+			"qualified volume of default", all, createIn("acme", 0, "", mount("default/common")), cluster.ErrNotFound,
+			"volume",
+		},
 	}
 	for name, object := range map[string]Command{
 		"container web": web, "volume data": volume, "template own": template, "network inner": network,
 		"user ann": AddUser{cluster.User{Name: "ann", Role: cluster.RoleViewer, Project: "acme"}},
 	} {
-		cases = append(cases, refused{name + " without its project", nil, object, cluster.ErrNotFound, `project "acme"`},
+		cases = append(cases, refused{
+			name + " without its project", nil, object, cluster.ErrNotFound, `project "acme"`,
+		},
 			refused{"remove with " + name, []Command{acme, object}, DropProject{"acme"}, cluster.ErrConflict, name})
 	}
 	for _, from := range []string{"", "beta"} {
@@ -100,9 +118,14 @@ func TestProjectRefusals(t *testing.T) {
 				"template": func(c *cluster.Container) { c.Template = prefix + "own" },
 				"digest":   func(c *cluster.Container) { c.Digest = digest("b") },
 				"network":  func(c *cluster.Container) { c.Network = prefix + "inner" },
-				"NIC":      func(c *cluster.Container) { c.NICs = []cluster.NIC{{Name: "eth1", Network: prefix + "inner"}} },
+				"NIC": func(c *cluster.Container) {
+					c.NICs = []cluster.NIC{{Name: "eth1", Network: prefix + "inner"}}
+				},
 			} {
-				cases = append(cases, refused{from + " uses " + what + " " + prefix, all, createIn(from, 0, "", use), cluster.ErrNotFound, "not found"})
+				cases = append(cases, refused{
+					from + " uses " + what + " " + prefix, all, createIn(from, 0, "", use), cluster.ErrNotFound,
+					"not found",
+				})
 			}
 		}
 	}
@@ -128,44 +151,95 @@ func TestQuotaRefusals(t *testing.T) {
 	clone.Clone.Limits = web.Container.Limits
 	snapshot := taskOn(101, cluster.OpSnapshot, cluster.Task{Snapshot: "a", Bytes: 3 * gib})
 	testRefusals(t, []refused{
-		{"containers", with(one), second, cluster.ErrQuota, "the container quota of project acme is 1: 1 in use, 1 more requested"},
-		{"cpu", with(cluster.Quota{MilliCPU: 1500}), second, cluster.ErrQuota, "CPU quota of project acme is 1.5: 1 in use, 1 more"},
-		{"memory", with(cluster.Quota{RAM: gib}), second, cluster.ErrQuota, "memory quota of project acme is 1G: 1G in use, 1G more"},
-		{"swap", with(cluster.Quota{RAM: gib}), limits(func(l *cluster.Limits) { l.Swap = math.MaxInt64 }), cluster.ErrQuota, "memory quota"},
+		{
+			"containers", with(one), second, cluster.ErrQuota,
+			"the container quota of project acme is 1: 1 in use, 1 more requested",
+		},
+		{
+			"cpu", with(cluster.Quota{MilliCPU: 1500}), second, cluster.ErrQuota,
+			"CPU quota of project acme is 1.5: 1 in use, 1 more",
+		},
+		{
+			"memory", with(cluster.Quota{RAM: gib}), second, cluster.ErrQuota,
+			"memory quota of project acme is 1G: 1G in use, 1G more",
+		},
+		{
+			"swap", with(cluster.Quota{RAM: gib}), limits(func(l *cluster.Limits) { l.Swap = math.MaxInt64 }),
+			cluster.ErrQuota, "memory quota",
+		},
 		{"disk", with(disk), second, cluster.ErrQuota, "disk quota"},
-		{"raised limit", with(disk), limits(func(l *cluster.Limits) { l.Disk = 16 * gib }), cluster.ErrQuota, "10G in use, 6G more"},
-		{"no cpu limit", with(cluster.Quota{MilliCPU: 4000}), limits(func(l *cluster.Limits) { l.MilliCPU = 0 }), cluster.ErrQuota, "--cpus"},
+		{
+			"raised limit", with(disk), limits(func(l *cluster.Limits) { l.Disk = 16 * gib }), cluster.ErrQuota,
+			"10G in use, 6G more",
+		},
+		{
+			"no cpu limit", with(cluster.Quota{MilliCPU: 4000}), limits(func(l *cluster.Limits) { l.MilliCPU = 0 }),
+			cluster.ErrQuota, "--cpus",
+		},
 		{"no disk limit", with(disk), limits(func(l *cluster.Limits) { l.Disk = 0 }), cluster.ErrQuota, "--disk"},
-		{"address", with(cluster.Quota{Addresses: 1}), SetContainer{ID: 101, IPAdd: []string{"auto"}}, cluster.ErrQuota, "address quota"},
-		{"NIC", with(cluster.Quota{Addresses: 1}), SetContainer{ID: 101, NICAdd: []cluster.NIC{{Name: "eth1"}}}, cluster.ErrQuota, "address quota"},
+		{
+			"address", with(cluster.Quota{Addresses: 1}),
+			SetContainer{ID: 101, IPAdd: []string{"auto"}},
+			cluster.ErrQuota, "address quota",
+		},
+		{
+			"NIC", with(cluster.Quota{Addresses: 1}),
+			SetContainer{ID: 101, NICAdd: []cluster.NIC{{Name: "eth1"}}},
+			cluster.ErrQuota, "address quota",
+		},
 		{"clone", with(one), clone, cluster.ErrQuota, "container quota"},
 		{"volume", with(disk), volume(6 * gib), cluster.ErrQuota, "disk quota"},
 		{"huge volume", with(disk), volume(math.MaxInt64), cluster.ErrQuota, "disk quota"},
 		{"volume without a size", with(disk), volume(0), cluster.ErrQuota, "--size"},
-		{"resize", with(disk, volume(gib)), ResizeVolume{"acme/data", 6 * gib}, cluster.ErrQuota, "11G in use, 5G more"},
-		{"shrink", with(disk, volume(gib), SetContainer{ID: 101, MountAdd: []cluster.Mount{{Volume: "data", Path: "/data"}}}), ResizeVolume{"acme/data", mib}, cluster.ErrQuota, "cannot shrink"},
-		{"template", with(disk), PutTemplate{cluster.Template{Name: "own", Project: "acme", Digest: digest("b"), Size: 6 * gib}}, cluster.ErrQuota, "disk quota"},
+		{
+			"resize", with(disk, volume(gib)),
+			ResizeVolume{"acme/data", 6 * gib},
+			cluster.ErrQuota,
+			"11G in use, 5G more",
+		},
+		{
+			"shrink", with(disk, volume(gib),
+				SetContainer{ID: 101, MountAdd: []cluster.Mount{{Volume: "data", Path: "/data"}}}),
+			ResizeVolume{"acme/data", mib},
+			cluster.ErrQuota, "cannot shrink",
+		},
+		{
+			"template", with(disk),
+			PutTemplate{cluster.Template{Name: "own", Project: "acme", Digest: digest("b"), Size: 6 * gib}},
+			cluster.ErrQuota, "disk quota",
+		},
 		{"snapshot", with(disk, volume(3*gib)), snapshot, cluster.ErrQuota, "13G in use, 3G more"},
 		{"during a snapshot", with(disk, snapshot), volume(3 * gib), cluster.ErrQuota, "13G in use"},
-		{"after a large snapshot", with(disk, snapshot, EndTask{Operation: "task", Bytes: 9 * gib}), volume(mib), cluster.ErrQuota, "19G in use"},
+		{
+			"after a large snapshot", with(disk, snapshot, EndTask{Operation: "task", Bytes: 9 * gib}), volume(mib),
+			cluster.ErrQuota, "19G in use",
+		},
 		{"disk in the trash", with(disk, trash), second, cluster.ErrQuota, "trash empty"},
 		{"restore", with(one, trash, second), RestoreContainer{ID: 101}, cluster.ErrQuota, "container quota"},
-		{"adoption", with(one), AdoptOrphan{Orphan: cluster.Orphan{ID: "o", Name: "db", Host: "h1", Record: cluster.OwnerRecord{Settings: &second.Container}}}, cluster.ErrQuota, "container quota"},
+		{
+			"adoption", with(one), AdoptOrphan{Orphan: cluster.Orphan{
+				ID: "o", Name: "db", Host: "h1", Record: cluster.OwnerRecord{Settings: &second.Container},
+			}}, cluster.ErrQuota, "container quota",
+		},
 	})
 
-	s := must(t, must(t, NewState(), threeHosts()...), with(cluster.Quota{}, second, SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(1)), RAM: new(mib)}})...)
+	s := must(t, must(t, NewState(), threeHosts()...), with(cluster.Quota{}, second,
+		SetQuota{Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(1)), RAM: new(mib)}})...)
 	rollback := limits(func(*cluster.Limits) {})
 	rollback.Rollback = true
-	must(t, s, limits(func(l *cluster.Limits) { l.RAM, l.Disk = gib/2, 20*gib }), rollback, SetDesired{ID: 101, Desired: cluster.WantRunning}, trash)
+	must(t, s, limits(func(l *cluster.Limits) { l.RAM, l.Disk = gib/2, 20*gib }), rollback,
+		SetDesired{ID: 101, Desired: cluster.WantRunning}, trash)
 }
 
 // A part of a batch that exceeds a quota fails alone. Waiting containers count, however large their limits are.
 func TestQuotaInBatch(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{Containers: 3}), addProject("beta", cluster.Quota{RAM: gib}))
+	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{Containers: 3}),
+		addProject("beta", cluster.Quota{RAM: gib}))
 	huge := createIn("beta", 0, "", func(c *cluster.Container) { c.Limits.RAM = 1 << 62 }).Container
 	s, created := apply[[]Created](t, s, CreateContainers{
 		Specs: []cluster.Container{createIn("acme", 0, "").Container, huge},
-		Items: append(slices.Repeat([]NewContainer{{Waits: true}}, 5), slices.Repeat([]NewContainer{{Spec: 1, Waits: true}}, 4)...),
+		Items: append(slices.Repeat([]NewContainer{{Waits: true}}, 5),
+			slices.Repeat([]NewContainer{{Spec: 1, Waits: true}}, 4)...),
 		Parts: []int{2, 2, 1, 4},
 	})
 	for i, c := range created {
@@ -182,12 +256,19 @@ func TestQuotaInBatch(t *testing.T) {
 // A project's template or network hides that of the default project, but existing containers keep theirs.
 func TestOwnTemplateAndNetworkWin(t *testing.T) {
 	inner := func(c *cluster.Container) { c.Network = "inner" }
-	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}), overlayIn("", "inner", "10.8.0"), createIn("acme", 101, "old", inner),
-		overlayIn("acme", "inner", "10.9.0"), PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}}, createIn("acme", 102, "new", inner))
+	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}),
+		overlayIn("", "inner", "10.8.0"), createIn("acme", 101, "old", inner),
+		overlayIn("acme", "inner", "10.9.0"),
+		PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}},
+		createIn("acme", 102, "new", inner))
 	clone := taskOn(101, cluster.OpClone, cluster.Task{})
-	clone.Clone = cluster.Container{ID: 103, Spec: cluster.Spec{Limits: cluster.Limits{RAM: gib}, Network: s.Container(101).Network}}
+	clone.Clone = cluster.Container{
+		ID: 103, Spec: cluster.Spec{Limits: cluster.Limits{RAM: gib}, Network: s.Container(101).Network},
+	}
 	s = must(t, s, clone)
-	for id, want := range map[int][2]string{101: {"inner", digest("a")}, 102: {"acme/inner", digest("b")}, 103: {"inner", digest("a")}} {
+	for id, want := range map[int][2]string{
+		101: {"inner", digest("a")}, 102: {"acme/inner", digest("b")}, 103: {"inner", digest("a")},
+	} {
 		if c := s.Container(id); c.Project != "acme" || [2]string{c.Network, c.Digest} != want {
 			t.Errorf("container %s has network %s and template %s, want %v", c.Key(), c.Network, c.Digest, want)
 		}
@@ -205,7 +286,8 @@ func TestSameArchiveInTwoProjects(t *testing.T) {
 	if got := s.TemplateOf(s.Container(101), digest("a")); got == nil || got.Init[0] != "/sbin/init" {
 		t.Errorf("the container has the template %+v", got)
 	}
-	s = must(t, s, DropTemplate{"acme/aaa"}, SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{101, "h1", 1})
+	s = must(t, s, DropTemplate{"acme/aaa"}, SetDesired{ID: 101, Desired: cluster.WantDestroyed},
+		RemoveContainer{101, "h1", 1})
 	if got := s.TemplateByDigest(digest("a")); got != nil {
 		t.Errorf("the unused template %+v was kept", got)
 	}
@@ -216,7 +298,8 @@ func TestGroupsAndVolumesPerProject(t *testing.T) {
 		c.Rules, c.Mounts = cluster.Rules{Group: "db", MaxPerHost: 1}, []cluster.Mount{{Volume: "data", Path: "/data"}}
 	}
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}),
-		AddVolume{cluster.Volume{Name: "data", Source: "data.1"}}, AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.2"}},
+		AddVolume{cluster.Volume{Name: "data", Source: "data.1"}},
+		AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.2"}},
 		createIn("", 101, "db", alike), createIn("acme", 102, "db", alike))
 	if got := s.Container(102).Mounts[0].Source; got != "data.2" {
 		t.Errorf("the container mounts %s", got)
@@ -226,17 +309,21 @@ func TestGroupsAndVolumesPerProject(t *testing.T) {
 
 func TestAdoptionKeepsTheProject(t *testing.T) {
 	empty := must(t, NewState(), threeHosts()...)
-	s := must(t, empty, addProject("acme", cluster.Quota{}), PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}},
+	s := must(t, empty, addProject("acme", cluster.Quota{}),
+		PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}},
 		AddVolume{cluster.Volume{Name: "data", Project: "acme", Source: "data.1"}},
-		createIn("acme", 101, "web", func(c *cluster.Container) { c.Mounts = []cluster.Mount{{Volume: "data", Path: "/data"}} }))
+		createIn("acme", 101, "web",
+			func(c *cluster.Container) { c.Mounts = []cluster.Mount{{Volume: "data", Path: "/data"}} }))
 	adopt := AdoptOrphan{
 		Orphan:  cluster.Orphan{ID: "o", Name: "web", Host: "h1", Record: s.ContainerRecord(s.Container(101))},
-		Volumes: []cluster.Orphan{{ID: "v", Name: "data", Host: "h1", Record: s.VolumeRecord(s.Volume("acme/data"))}}, Present: []string{digest("b")},
+		Volumes: []cluster.Orphan{{ID: "v", Name: "data", Host: "h1", Record: s.VolumeRecord(s.Volume("acme/data"))}},
+		Present: []string{digest("b")},
 	}
 	if _, _, err := empty.Apply(adopt); !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("without the project: %v", err)
 	}
-	s = must(t, empty, addProject("acme", cluster.Quota{}), createIn("", 102, "web"), AddVolume{cluster.Volume{Name: "data", Source: "data.2"}}, adopt)
+	s = must(t, empty, addProject("acme", cluster.Quota{}), createIn("", 102, "web"),
+		AddVolume{cluster.Volume{Name: "data", Source: "data.2"}}, adopt)
 	if s.Find("acme/web") == nil || s.Volume("acme/data") == nil || s.Template("acme/deb") == nil {
 		t.Errorf("something is not in the project: %s", dump(t, s))
 	}
@@ -247,8 +334,12 @@ func TestAdoptionKeepsTheProject(t *testing.T) {
 func BenchmarkCreateWithQuota(b *testing.B) {
 	for name, n := range map[string]int{"100": 100, "10000": 10000} {
 		b.Run(name, func(b *testing.B) {
-			batch := CreateContainers{Specs: []cluster.Container{createIn("acme", 0, "").Container}, Items: []NewContainer{{Waits: true, IP: "none"}}}
-			s := must(b, must(b, NewState(), threeHosts()...), addProject("acme", cluster.Quota{Containers: 20000, Disk: cluster.MaxCharge - 1}))
+			batch := CreateContainers{
+				Specs: []cluster.Container{createIn("acme", 0, "").Container},
+				Items: []NewContainer{{Waits: true, IP: "none"}},
+			}
+			s := must(b, must(b, NewState(), threeHosts()...),
+				addProject("acme", cluster.Quota{Containers: 20000, Disk: cluster.MaxCharge - 1}))
 			for range n {
 				s = must(b, s, batch)
 			}

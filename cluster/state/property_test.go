@@ -57,7 +57,8 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		checkStandby(t, s, c, reserved)
 	}
 	for _, o := range s.operations {
-		if c := s.Container(o.Container); o.Kind == cluster.OpMigrate && !o.Final() && (c == nil || c.Operation != o.ID) {
+		if c := s.Container(o.Container); o.Kind == cluster.OpMigrate && !o.Final() &&
+			(c == nil || c.Operation != o.ID) {
 			t.Errorf("migration %s is %s but does not hold container %d", o.ID, o.Status, o.Container)
 		}
 	}
@@ -94,12 +95,14 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 	}
 	for _, c := range s.Containers() {
 		if r := c.Rules; !c.InTrash() && r.MaxPerHost > 0 && on[c.Host][c.Group()] > r.MaxPerHost {
-			t.Errorf("host %s has %d of group %s, container %d allows %d", c.Host, on[c.Host][c.Group()], r.Group, c.ID, r.MaxPerHost)
+			t.Errorf("host %s has %d of group %s, container %d allows %d", c.Host, on[c.Host][c.Group()], r.Group, c.ID,
+				r.MaxPerHost)
 		}
 	}
 }
 
-// checkVolumes checks that one container at a time may write to a volume, and that each has the directory that is the volume.
+// checkVolumes checks that one container at a time may write to a volume, and that each has the directory that is the
+// volume.
 func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 	writers := map[string]int{}
 	for _, c := range s.Containers() {
@@ -114,8 +117,10 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 			}
 			other := s.volumeUser(v, c.ID, false)
 			stays := v.Managed() && other != nil && !other.InTrash() || !v.Managed() && v.Host != ""
-			if m.Shared != (!v.Managed() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned, "none") || v.Managed() && c.Host != "" && c.Host != v.Host {
-				t.Errorf("container %d on %s is pinned to %q and has %+v of the volume %+v", c.ID, c.Host, c.Rules.Pinned, m, v)
+			if m.Shared != (!v.Managed() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned,
+				"none") || v.Managed() && c.Host != "" && c.Host != v.Host {
+				t.Errorf("container %d on %s is pinned to %q and has %+v of the volume %+v", c.ID, c.Host,
+					c.Rules.Pinned, m, v)
 			}
 			if m.ReadOnly {
 				continue
@@ -140,7 +145,8 @@ func rebuilt(s *State) table {
 
 func sameTable(a, b table) bool {
 	return sameTree(a.byName, b.byName) && sameTree(a.byHost, b.byHost) && sameTree(a.use, b.use) &&
-		sameTree(a.addresses, b.addresses) && sameTree(a.uids, b.uids) && sameTree(a.digests, b.digests) && sameTree(a.groups, b.groups) &&
+		sameTree(a.addresses, b.addresses) && sameTree(a.uids, b.uids) && sameTree(a.digests, b.digests) &&
+		sameTree(a.groups, b.groups) &&
 		sameTree(a.ha, b.ha) && sameTree(a.projects, b.projects)
 }
 
@@ -155,7 +161,9 @@ func sameTree[T any](a, b tree[T]) bool {
 }
 
 // checkLock checks a container against its migration, and counts what that reserves on the target.
-func checkLock(t interface{ Errorf(string, ...any) }, s *State, c *cluster.Container, reserved map[string]cluster.Resources) {
+func checkLock(
+	t interface{ Errorf(string, ...any) }, s *State, c *cluster.Container, reserved map[string]cluster.Resources,
+) {
 	if c.Operation == "" {
 		return
 	}
@@ -217,24 +225,41 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	if c.Container.Rules.Group != "" {
 		c.Container.Rules.MaxPerHost = rapid.IntRange(0, 2).Draw(t, "max per host")
 	}
-	volumes := []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "site", Path: "/site", ReadOnly: step%3 == 0}, {Volume: "own", Path: "/own", ReadOnly: step%7 == 0}}
+	volumes := []cluster.Mount{
+		{Volume: "data", Path: "/data"},
+		{Volume: "site", Path: "/site", ReadOnly: step%3 == 0},
+		{Volume: "own", Path: "/own", ReadOnly: step%7 == 0},
+	}
 	if step%4 == 0 {
 		c.Container.Mounts = volumes[step/4%3:][:1]
 	}
 	c.Container.RPOMS = rapid.SampledFrom([]cluster.Millis{0, 0, 5000}).Draw(t, "rpo")
 	capacity := int64(rapid.IntRange(0, 4).Draw(t, "max containers"))
 	c.IP = rapid.SampledFrom([]string{"", "none", "10.77.0.12", "10.77.0.1"}).Draw(t, "ip")
-	desired := rapid.SampledFrom([]cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed}).Draw(t, "desired")
+	desired := rapid.SampledFrom([]cluster.Desired{
+		cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed,
+	}).Draw(t, "desired")
 	tok, plan := fmt.Sprintf("x%d", step%5), fmt.Sprintf("d%d", step/20)
 	return rapid.SampledFrom([]Command{
 		c, c, c,
 		CreateContainers{
-			Specs: []cluster.Container{c.Container, {Spec: cluster.Spec{Template: "deb", Limits: limits}, Status: cluster.Status{Desired: cluster.WantRunning}}},
-			Items: []NewContainer{{Spec: step % 3, Host: host, IP: c.IP}, {Name: name, Spec: step % 2, Waits: true}, {Host: host, Standby: []string{"", "h2"}[step/2%2]}},
+			Specs: []cluster.Container{
+				c.Container, {
+					Spec:   cluster.Spec{Template: "deb", Limits: limits},
+					Status: cluster.Status{Desired: cluster.WantRunning},
+				},
+			},
+			Items: []NewContainer{
+				{Spec: step % 3, Host: host, IP: c.IP},
+				{Name: name, Spec: step % 2, Waits: true},
+				{Host: host, Standby: []string{"", "h2"}[step/2%2]},
+			},
 		},
 		CreateContainers{
 			Specs: []cluster.Container{c.Container},
-			Items: []NewContainer{{Host: host, IP: c.IP}, {Host: host}, {Name: name, Host: host}, {Host: host}, {Host: host}},
+			Items: []NewContainer{
+				{Host: host, IP: c.IP}, {Host: host}, {Name: name, Host: host}, {Host: host}, {Host: host},
+			},
 			Parts: [][]int{{3, 2}, {1, 4}, {5}, {3, 1}}[step%4],
 		},
 		PlaceContainer{ID: id, Host: host, At: at(step)},
@@ -244,34 +269,70 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetHost{Name: host, Power: &[]cluster.Power{{}, {Method: cluster.PowerCommand, Hook: "pdu"}}[min(step%3, 1)]},
 		SetContainer{ID: id, Values: cluster.ValuesOf(c.Container.Rules)},
 		SetHost{Name: host, MaxContainers: &capacity, Reserve: &cluster.Resources{RAM: capacity * 100 * mib}},
-		AddNetwork{cluster.Network{Name: "inner", Kind: cluster.NetworkOverlay, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
+		AddNetwork{cluster.Network{
+			Name: "inner", Kind: cluster.NetworkOverlay,
+			Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}},
+		}},
 		DropNetwork{"inner"},
 		[]Command{
-			AddNetwork{cluster.Network{Name: "inner", Kind: cluster.NetworkOverlay, NAT: true, Pools: []cluster.AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9", Gateway: "10.9.0.1"}}}},
+			AddNetwork{cluster.Network{
+				Name: "inner", Kind: cluster.NetworkOverlay, NAT: true,
+				Pools: []cluster.AddressPool{
+					{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9", Gateway: "10.9.0.1"},
+				},
+			}},
 			SetFloating{"inner", []string{"192.0.2.9"}[step/3%2:]},
-			ClaimFloating{Network: "inner", Term: uint64(1 + step/3%2), Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}, Host: host},
+			ClaimFloating{
+				Network: "inner", Term: uint64(1 + step/3%2), Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")},
+				Host: host,
+			},
 		}[step%3],
-		AddVolume{[]cluster.Volume{{Name: "data", Source: "/srv/data", Host: host}, {Name: "site", Source: "/mnt/site"}, {Name: "own", Source: "own.1", Size: 100 * mib}}[step%3]},
+		AddVolume{
+			[]cluster.Volume{
+				{Name: "data", Source: "/srv/data", Host: host},
+				{Name: "site", Source: "/mnt/site"},
+				{Name: "own", Source: "own.1", Size: 100 * mib},
+			}[step%3],
+		},
 		DropVolume{[]string{"data", "own"}[step%2]},
 		ResizeVolume{"own", int64(step%3) << 28},
 		[]Command{
-			SetContainer{ID: id, MountAdd: volumes[step/2%3:][:1]}, SetContainer{ID: id, MountDel: []string{volumes[step/2%3].Path}},
+			SetContainer{ID: id, MountAdd: volumes[step/2%3:][:1]},
+			SetContainer{ID: id, MountDel: []string{volumes[step/2%3].Path}},
 		}[step%2],
-		SetContainer{ID: id, Features: map[string]bool{cluster.FeatureNesting: step%3 > 0, cluster.FeatureTUN: step%2 > 0}, Scripts: cluster.Scripts{cluster.ScriptStart: {Text: name}}},
+		SetContainer{
+			ID: id, Features: map[string]bool{cluster.FeatureNesting: step%3 > 0, cluster.FeatureTUN: step%2 > 0},
+			Scripts: cluster.Scripts{cluster.ScriptStart: {Text: name}},
+		},
 		AddPool{"", cluster.AddressPool{Prefix: "fd00::/64", First: "fd00::1", Last: "fd00::4"}},
 		SetContainer{ID: id, IP: &c.IP},
-		SetContainer{ID: id, IPAdd: []string{rapid.SampledFrom([]string{autoAddress, autoAddress6, "10.77.0.13", "fd00::2"}).Draw(t, "ip-add")}},
+		SetContainer{
+			ID: id, IPAdd: []string{
+				rapid.SampledFrom([]string{autoAddress, autoAddress6, "10.77.0.13", "fd00::2"}).Draw(t, "ip-add"),
+			},
+		},
 		SetContainer{ID: id, IPDel: []string{"10.77.0.13"}},
 		SetPolicy{cluster.Policy{Placement: cluster.Pack, RAMPercent: 100 + capacity*20}},
 		ReportContainer{ID: id, Host: owner, Generation: generation, State: cluster.Running, Restarted: step%4 == 0},
-		ReportPreflight{ID: id, Host: owner, Generation: generation, Result: cluster.NewPreflightResult(make([]cluster.Blocker, step%11))},
+		ReportPreflight{
+			ID: id, Host: owner, Generation: generation,
+			Result: cluster.NewPreflightResult(make([]cluster.Blocker, step%11)),
+		},
 		RemoveContainer{id, owner, generation},
 		begin(op, id, owner, host, generation), begin(op, id, owner, host, generation),
 		CommitMigration{op},
 		CommitMigration{op},
 		AbortMigration{Operation: op, At: at(step)},
-		FinishMigration{Operation: op, Result: cluster.MoveResult{Restarted: step%2 == 0, Traffic: cluster.Traffic{LocalIn: 1}}, At: at(step)},
-		SetHostState{Name: host, Settled: step%2 == 0, State: rapid.SampledFrom([]cluster.HostState{cluster.HostActive, cluster.HostActive, cluster.HostActive, cluster.HostCordoned, cluster.HostParking}).Draw(t, "state")},
+		FinishMigration{
+			Operation: op, Result: cluster.MoveResult{Restarted: step%2 == 0, Traffic: cluster.Traffic{LocalIn: 1}},
+			At: at(step),
+		},
+		SetHostState{
+			Name: host, Settled: step%2 == 0,
+			State: rapid.SampledFrom([]cluster.HostState{
+				cluster.HostActive, cluster.HostActive, cluster.HostActive, cluster.HostCordoned, cluster.HostParking,
+			}).Draw(t, "state"),
+		},
 		RemoveHost{Name: host},
 		AddToken{cluster.Token{ID: tok, Hash: "h", Created: at(step), Expires: at(step + 13)}},
 		AddHost{Host: testHost(1 + step%4), TokenID: tok, At: at(step)},
@@ -279,31 +340,43 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		AddTemplateCopy{digest("a"), host},
 		RemoveTemplateCopy{digest("a"), host},
 		DropTemplate{"deb"},
-		BeginPlan{cluster.Operation{ID: plan, Kind: cluster.OpDrain, Plan: cluster.Plan{Host: host, Steps: make([]cluster.Move, 2)}}},
+		BeginPlan{cluster.Operation{
+			ID: plan, Kind: cluster.OpDrain, Plan: cluster.Plan{Host: host, Steps: make([]cluster.Move, 2)},
+		}},
 		StepPlan{Operation: plan, Step: step % 3, Migration: op, Status: "done"},
-		SetPlan{Operation: plan, Status: rapid.SampledFrom([]cluster.OperationStatus{cluster.OpRunning, cluster.OpPaused, cluster.OpDone}).Draw(t, "plan")},
+		SetPlan{
+			Operation: plan,
+			Status: rapid.SampledFrom([]cluster.OperationStatus{
+				cluster.OpRunning, cluster.OpPaused, cluster.OpDone,
+			}).Draw(t, "plan"),
+		},
 		ExtendPlan{Operation: plan, Known: 2, Steps: make([]cluster.Move, step%2)},
 		EndPlan{plan, cluster.OpDone, "", at(step)},
 		drawTask(t, cluster.Operation{ID: op, Container: id, From: owner, Generation: generation}, c.Container),
 		EndTask{Operation: op, Error: name, At: at(step)},
 		TrashContainer{id, at(step + 1)},
 		RestoreContainer{ID: id, Name: name},
-		[]Command{TickTrash{}, ReportData{ID: id, Created: at(3), Host: owner, Volumes: []string{"own.1"}}}[min(step%4, 1)],
+		[]Command{TickTrash{}, ReportData{ID: id, Created: at(3), Host: owner, Volumes: []string{"own.1"}}}[min(step%4,
+			1)],
 		AdoptOrphan{At: at(step), AdoptOptions: cluster.AdoptOptions{Name: name}, Orphan: cluster.Orphan{
-			ID: op, Name: "found", Host: host, Record: cluster.OwnerRecord{Settings: cmp.Or(s.Container(id), &c.Container)},
+			ID: op, Name: "found", Host: host,
+			Record: cluster.OwnerRecord{Settings: cmp.Or(s.Container(id), &c.Container)},
 		}},
 	}).Draw(t, "command")
 }
 
 // checkStandby checks that a standby could take its container over, and counts what it reserves.
-func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *cluster.Container, reserved map[string]cluster.Resources) {
+func checkStandby(
+	t interface{ Errorf(string, ...any) }, s *State, c *cluster.Container, reserved map[string]cluster.Resources,
+) {
 	if c.NeedsStandby() && s.HABlocker(c) != "" {
 		t.Errorf("container %d is highly available, although %s", c.ID, s.HABlocker(c))
 	}
 	if h := c.HA; h.Ready && h.CopyLost || h.Failover.Pending() && !h.Ready {
 		t.Errorf("container %d could fail over without a copy: %+v", c.ID, h)
 	}
-	if h := s.hosts[c.HA.Replaced]; c.HA.Replaced != "" && (h == nil || h.State == cluster.HostParking || !c.AwaitsStandby()) {
+	if h := s.hosts[c.HA.Replaced]; c.HA.Replaced != "" &&
+		(h == nil || h.State == cluster.HostParking || !c.AwaitsStandby()) {
 		t.Errorf("container %+v has its replaced copy on %+v", c, h)
 	}
 	host := c.HA.Standby
@@ -313,7 +386,8 @@ func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *cluster.Co
 		}
 		return
 	}
-	if h := s.hosts[host]; h == nil || !h.State.Awake() || host == c.Host || !c.NeedsStandby() && !c.InTrash() || c.NeedsPowerMethod() && !cluster.PowerConstraint().Holds(h) {
+	if h := s.hosts[host]; h == nil || !h.State.Awake() || host == c.Host || !c.NeedsStandby() && !c.InTrash() ||
+		c.NeedsPowerMethod() && !cluster.PowerConstraint().Holds(h) {
 		t.Errorf("container %+v has its standby on %+v", c, h)
 	}
 	if o := s.ActiveMigration(c.ID); o == nil || o.To != host {
@@ -324,19 +398,31 @@ func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *cluster.Co
 // drawHACommand draws a command about the standby of c, most often the next one on the way to a failover.
 func drawHACommand(t *rapid.T, c *cluster.Container, host string, step int) Command {
 	h := c.HA
-	report := ReportCopy{ID: c.ID, Host: h.Standby, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Usable: step%3 == 0}
+	report := ReportCopy{
+		ID: c.ID, Host: h.Standby, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(),
+		Usable: step%3 == 0,
+	}
 	all := []Command{
 		SetContainer{ID: c.ID, Values: cluster.Values{"rpo": cluster.Millis(5000)}},
 		AssignStandby{ID: c.ID, Serial: h.Serial, Host: host},
-		ReportStandby{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Lagging: step%2 == 0},
+		ReportStandby{
+			ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(),
+			Lagging: step%2 == 0,
+		},
 		BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation},
 		CommitFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt},
 		AbortFailover{ID: c.ID, Host: c.Host, Attempt: h.Failover.Attempt},
 		SetContainer{ID: c.ID, Standby: &host, Values: cluster.Values{"rpo": cluster.Millis(step % 2)}},
 		report, report,
-		ReportLag{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Stale: step%2 == 0},
+		ReportLag{
+			ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(),
+			Stale: step%2 == 0,
+		},
 		BlockFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt, Why: "full"},
-		ReportDiskFault{ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: cluster.DiskFault{Reason: "errors", Epoch: c.Epoch}},
+		ReportDiskFault{
+			ID: c.ID, Host: c.Host, Generation: c.Generation,
+			Fault: cluster.DiskFault{Reason: "errors", Epoch: c.Epoch},
+		},
 	}
 	next := all[slices.Index([]bool{c.HighlyAvailable(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
 	return rapid.SampledFrom(append(slices.Repeat([]Command{next}, len(all)), all...)).Draw(t, "ha command")
@@ -345,7 +431,9 @@ func drawHACommand(t *rapid.T, c *cluster.Container, host string, step int) Comm
 // drawTask draws a command that starts a local operation.
 func drawTask(t *rapid.T, op cluster.Operation, clone cluster.Container) Command {
 	op.Kind = rapid.SampledFrom(cluster.TaskKinds()).Draw(t, "kind")
-	op.Task = &cluster.Task{Snapshot: rapid.SampledFrom([]string{"", "one"}).Draw(t, "snapshot"), Memory: rapid.Bool().Draw(t, "memory")}
+	op.Task = &cluster.Task{
+		Snapshot: rapid.SampledFrom([]string{"", "one"}).Draw(t, "snapshot"), Memory: rapid.Bool().Draw(t, "memory"),
+	}
 	if op.Kind == cluster.OpReinstall && rapid.Bool().Draw(t, "other template") {
 		op.Task.Template = "deb"
 	}
@@ -439,7 +527,8 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 			t.Errorf("%T migrated container %d from %s to %s", c, now.ID, was.Host, now.Host)
 		}
 		if (handed && now.Generation != was.Generation+1) || (!handed && now.Generation != was.Generation) {
-			t.Errorf("%T changed the generation of container %d from %d to %d", c, now.ID, was.Generation, now.Generation)
+			t.Errorf("%T changed the generation of container %d from %d to %d", c, now.ID, was.Generation,
+				now.Generation)
 		}
 		if now.Epoch < was.Epoch || (was.Desired == cluster.WantDestroyed && now.Desired != cluster.WantDestroyed) {
 			t.Errorf("%T took back what was wanted of container %d", c, now.ID)
@@ -455,7 +544,8 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {
 			switch c.(type) {
-			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff: // not drawn
+			// Not drawn.
+			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff:
 				continue
 			}
 			if name := fmt.Sprintf("%T", c); !reached[name] && kindOf(c) < firstGroupedKind {

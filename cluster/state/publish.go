@@ -15,7 +15,9 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	}
 	reachable := func(n cluster.NIC) bool { return len(n.Addresses) > 0 && s.Network(n.Network).AllowsPublishedPorts() }
 	if !slices.ContainsFunc(ct.AllNICs(), reachable) {
-		return cluster.Refuse(cluster.ErrInvalid, "%s has no address to forward a port to; give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
+		return cluster.Refuse(cluster.ErrInvalid,
+			"%s has no address to forward a port to; "+
+				"give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
 	}
 	own := map[uint16]string{22: "SSH", 53: "DNS"}
 	if p.Proto == "udp" {
@@ -23,7 +25,8 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	}
 	for _, h := range s.hosts {
 		for _, text := range []string{h.Address, h.Gossip} {
-			if port, err := strconv.ParseUint(text[strings.LastIndex(text, ":")+1:], 10, 16); err == nil { // the host may be a name
+			// The host may be a name.
+			if port, err := strconv.ParseUint(text[strings.LastIndex(text, ":")+1:], 10, 16); err == nil {
 				own[uint16(port)] = "the cluster"
 			}
 		}
@@ -32,7 +35,9 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 		return cluster.Refuse(cluster.ErrConflict, "the hosts use port %d for %s; publish another port", p.Host, why)
 	}
 	if o := s.portOwner(p, ct); o != nil {
-		return cluster.Refuse(cluster.ErrConflict, "port %d/%s is already published for %s; choose another port, or unpublish it first", p.Host, p.Proto, o.Ref())
+		return cluster.Refuse(cluster.ErrConflict,
+			"port %d/%s is already published for %s; choose another port, or unpublish it first", p.Host, p.Proto,
+			o.Ref())
 	}
 	return nil
 }
@@ -44,7 +49,8 @@ func (s *State) portOwner(p cluster.PublishedPort, ct *cluster.Container) *clust
 		if o.ID == ct.ID && o != ct || o.InTrash() {
 			continue
 		}
-		if slices.ContainsFunc(o.Ports, func(taken cluster.PublishedPort) bool { return taken.Host == p.Host && taken.Proto == p.Proto }) {
+		if slices.ContainsFunc(o.Ports,
+			func(taken cluster.PublishedPort) bool { return taken.Host == p.Host && taken.Proto == p.Proto }) {
 			return o
 		}
 	}

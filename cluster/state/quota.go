@@ -95,8 +95,8 @@ func (s *State) checkProjects(before *State) error {
 	return nil
 }
 
-// setLimits changes the limits, and remembers the size of a layer that has yet to shrink. A rollback returns to the size
-// that the layer still has.
+// setLimits changes the limits, and remembers the size of a layer that has yet to shrink. A rollback returns to the
+// size that the layer still has.
 func setLimits(c *cluster.Container, l cluster.Limits, rollback bool) {
 	switch was := c.Limits.DiskSpace(); {
 	case l.Disk == 0: // it reserves nothing, and no disk quota admits it
@@ -113,7 +113,8 @@ func (s *State) MaxSavedMemory(c *cluster.Container) int64 {
 	if !s.HasDiskQuota(c.Project) {
 		return 0
 	}
-	return cluster.Charge(c.Limits.RAM) + cluster.Charge(c.Limits.Swap) + max(0, s.Project(c.Project).Quota.Disk-s.Usage(c.Project).Disk)
+	return cluster.Charge(c.Limits.RAM) + cluster.Charge(c.Limits.Swap) + max(0,
+		s.Project(c.Project).Quota.Disk-s.Usage(c.Project).Disk)
 }
 
 // spaceAfter returns the FormerSpace and the SavedMemory that a container has after the report.
@@ -122,14 +123,15 @@ func (c ReportContainer) spaceAfter(old *cluster.Container) (former, memory int6
 	if c.LayerSpace > 0 && c.LayerSpace <= old.Limits.DiskSpace() { // otherwise the limit was lowered during the boot
 		former = 0
 	}
-	if c.SavedMemory > 0 || c.State == cluster.Running || c.State == cluster.Stopped { // a failed resume keeps the memory
+	// A failed resume keeps the memory.
+	if c.SavedMemory > 0 || c.State == cluster.Running || c.State == cluster.Stopped {
 		memory = c.SavedMemory
 	}
 	return former, memory
 }
 
-// admitCopy keeps the temporary copies of a project's running backups within the size of its disk quota. A copy outlives
-// its container, so destroying containers would otherwise allow any number of them.
+// admitCopy keeps the temporary copies of a project's running backups within the size of its disk quota. A copy
+// outlives its container, so destroying containers would otherwise allow any number of them.
 func (b Backups) admitCopy(op *cluster.Operation, c *cluster.Container) error {
 	if !b.s.HasDiskQuota(c.Project) {
 		return nil
@@ -141,8 +143,10 @@ func (b Backups) admitCopy(op *cluster.Operation, c *cluster.Container) error {
 		}
 	}
 	if op.Task.Bytes = c.BackupSpace(); others > 0 && others+op.Task.Bytes > b.s.Project(c.Project).Quota.Disk {
-		return cluster.Refuse(cluster.ErrLocked, "the running backups of project %s already hold copies of %s of disks, and its disk quota "+
-			"allows no more; try again when they have finished", cluster.ProjectName(c.Project), cluster.Bytes(others))
+		return cluster.Refuse(cluster.ErrLocked,
+			"the running backups of project %s already hold copies of %s of disks, and its disk quota "+
+				"allows no more; try again when they have finished", cluster.ProjectName(c.Project),
+			cluster.Bytes(others))
 	}
 	return nil
 }

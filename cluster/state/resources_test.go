@@ -16,7 +16,8 @@ func TestCoresOfOneContainer(t *testing.T) {
 	wide.Container.Limits.MilliCPU = 8000
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, SetPolicy{cluster.NewPolicy()}, cores(8), wide)
-	if need := s.NeedElsewhere(s.Container(101)); need.Cores != 8000 || s.Policy().Offer(s.Host("h2")).Lacks(need) != "cores: needs 8, the host has 4" {
+	if need := s.NeedElsewhere(s.Container(101)); need.Cores != 8000 ||
+		s.Policy().Offer(s.Host("h2")).Lacks(need) != "cores: needs 8, the host has 4" {
 		t.Errorf("of a host like its own it needs %+v", need)
 	}
 	s = must(t, s, cores(2))

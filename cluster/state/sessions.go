@@ -66,7 +66,8 @@ func (s *State) putLogin(t cluster.APIToken, most int) (any, error) {
 	}
 	drop(s, &s.apiTokens, slices.Concat(gone, siblings[:max(0, len(siblings)+1-most)])...)
 	if s.credential(&t).Token.ID == "" {
-		return nil, cluster.Refuse(cluster.ErrToken, "the creator of the login link is no longer logged in, or may not act for user %s", t.User)
+		return nil, cluster.Refuse(cluster.ErrToken,
+			"the creator of the login link is no longer logged in, or may not act for user %s", t.User)
 	}
 	put(s, &s.apiTokens, t.ID, &t)
 	return &t, nil

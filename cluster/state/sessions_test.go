@@ -22,7 +22,8 @@ func TestLoginsExpireAndAreBounded(t *testing.T) {
 	}
 	link := func(id, parent string, now int) AddLoginLink {
 		return AddLoginLink{cluster.APIToken{
-			ID: id, User: "ann", Hash: "h", Created: at(now), Expires: at(now + 10), Login: cluster.Login{Until: at(now + 100), Parent: parent},
+			ID: id, User: "ann", Hash: "h", Created: at(now), Expires: at(now + 10),
+			Login: cluster.Login{Until: at(now + 100), Parent: parent},
 		}}
 	}
 	do(AddUser{cluster.User{Name: "ann", Role: cluster.RoleViewer}})
@@ -51,7 +52,8 @@ func TestLoginsExpireAndAreBounded(t *testing.T) {
 		do(link(fmt.Sprint("used", i), "token", 200+i/10))
 		do(OpenSession{Link: fmt.Sprint("used", i), ID: fmt.Sprint("s", i), Hash: "h", At: at(200 + i/10)})
 	}
-	if n := len(s.APITokens("")); n > 1+cluster.MaxLoginLinks+cluster.MaxSessions || s.Credential("s0").Token.ID != "" || s.Credential("s39").Token.ID == "" {
+	if n := len(s.APITokens("")); n > 1+cluster.MaxLoginLinks+cluster.MaxSessions ||
+		s.Credential("s0").Token.ID != "" || s.Credential("s39").Token.ID == "" {
 		t.Errorf("%d records are left, or the wrong ones", n)
 	}
 	do(link("last", "token", 995))
@@ -67,7 +69,10 @@ func TestAnEndedSessionStaysEnded(t *testing.T) {
 		AddUser{cluster.User{Name: "ann", Role: cluster.RoleViewer}},
 		AddUser{cluster.User{Name: "boss", Role: cluster.RoleAdmin}},
 		AddAPIToken{cluster.APIToken{ID: "token", User: "boss", Hash: "h", Created: at(0), Expires: at(1000)}},
-		AddLoginLink{cluster.APIToken{ID: "link", User: "ann", Hash: "h", Created: at(0), Expires: at(10), Login: cluster.Login{Until: at(100), Parent: "token"}}},
+		AddLoginLink{cluster.APIToken{
+			ID: "link", User: "ann", Hash: "h", Created: at(0), Expires: at(10),
+			Login: cluster.Login{Until: at(100), Parent: "token"},
+		}},
 		OpenSession{Link: "link", ID: "session", Hash: "h", At: at(1)},
 		SetUser{Name: "boss", Role: &viewer},
 		SetUser{Name: "boss", Role: &admin},

@@ -8,8 +8,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// SetContainer atomically changes a container's spec and returns the *Container. It fails with ErrNoFit if the new limits
-// or rules do not allow the container on its host.
+// SetContainer atomically changes a container's spec and returns the *Container. It fails with ErrNoFit if the new
+// limits or rules do not allow the container on its host.
 type SetContainer struct {
 	ID int `json:"id"`
 	// Values replaces fields of the spec, except the template, the network and those that the fields below change.
@@ -20,12 +20,14 @@ type SetContainer struct {
 	Env    map[string]string `json:"env,omitempty"`       // merged
 	EnvDel []string          `json:"unset_env,omitempty"` // names; applied before Env
 
-	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
+	// replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
+	IP    *string  `json:"ip,omitempty"`
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
 	IPDel []string `json:"ip_del,omitempty"` // applied before IPAdd
 
-	NICDel    []string                `json:"nic_del,omitempty"` // names; applied before NICAdd
-	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // Addresses holds values as in IP; index 0 selects a free one
+	NICDel []string `json:"nic_del,omitempty"` // names; applied before NICAdd
+	// Addresses holds values as in IP; index 0 selects a free one
+	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"`
 	Unpublish []cluster.PublishedPort `json:"unpublish,omitempty"`
 	Publish   []cluster.PublishedPort `json:"publish,omitempty"`
 
@@ -110,7 +112,9 @@ func (c SetContainer) setValues(s *State, old, ct *cluster.Container) error {
 		return err
 	}
 	if ct.Disabled && !old.Disabled && old.Desired != cluster.WantStopped {
-		return cluster.Refuse(cluster.ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Key())
+		return cluster.Refuse(cluster.ErrConflict,
+			"cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(),
+			old.Desired, old.Key())
 	}
 	if ct.Name != old.Name {
 		if err := s.checkContainerName(ct); err != nil {
@@ -140,14 +144,17 @@ func (s *State) checkChange(old, ct *cluster.Container) error {
 		return err
 	}
 	if ct.Rules.Pinned != pinned {
-		return cluster.Refuse(cluster.ErrConflict, "%s must stay on %s, because it shares a volume with other containers; unbind the volume first", ct.Ref(), ct.Rules.Pinned)
+		return cluster.Refuse(cluster.ErrConflict,
+			"%s must stay on %s, because it shares a volume with other containers; unbind the volume first", ct.Ref(),
+			ct.Rules.Pinned)
 	}
 	if old.Waiting() {
 		return nil // capacity is checked when it is placed
 	}
 	more := ct.Need().Sub(old.Need()).Positive()
 	if free := s.Free(ct.Host).Positive(); !free.Fits(more) {
-		return cluster.Refuse(cluster.ErrNoFit, "host %q lacks capacity to raise the limits of %s: %s; choose lower limits or migrate it first",
+		return cluster.Refuse(cluster.ErrNoFit,
+			"host %q lacks capacity to raise the limits of %s: %s; choose lower limits or migrate it first",
 			ct.Host, ct.Ref(), free.Lacks(more))
 	}
 	h := s.hosts[ct.Host]
@@ -159,7 +166,9 @@ func (s *State) checkChange(old, ct *cluster.Container) error {
 		why = ct.Rules.GroupViolation(s.groupTallies(ct, h))
 	}
 	if why != "" {
-		return cluster.Refuse(cluster.ErrNoFit, "%s is on host %q, which its new rules do not allow: %s; migrate it first or choose other rules", ct.Ref(), ct.Host, why)
+		return cluster.Refuse(cluster.ErrNoFit,
+			"%s is on host %q, which its new rules do not allow: %s; migrate it first or choose other rules", ct.Ref(),
+			ct.Host, why)
 	}
 	return nil
 }
@@ -182,7 +191,8 @@ func ownDNS(words []string) []string {
 func (c SetContainer) setFeatures(ct *cluster.Container) error {
 	old := ct.Features
 	ct.Features = old.With(c.Features)
-	if slices.Contains(old, cluster.FeatureNesting) != slices.Contains(ct.Features, cluster.FeatureNesting) { // only nesting affects saved memory
+	// Only nesting affects saved memory.
+	if slices.Contains(old, cluster.FeatureNesting) != slices.Contains(ct.Features, cluster.FeatureNesting) {
 		if err := checkNoSavedMemory(ct, "features"); err != nil {
 			return err
 		}
@@ -202,10 +212,14 @@ func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 	for _, path := range c.MountDel {
 		i := slices.IndexFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Path == path })
 		if i < 0 {
-			return cluster.Refuse(cluster.ErrInvalid, "%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
+			return cluster.Refuse(cluster.ErrInvalid,
+				"%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
 		}
-		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !isQuiescent(ct) { // it can write until it stops, so no other writer may be added
-			return cluster.Refuse(cluster.ErrConflict, "%s may write to volume %s until it is stopped; stop it before you unbind the volume", ct.Ref(), m.Volume)
+		// It can write until it stops, so no other writer may be added.
+		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !isQuiescent(ct) {
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s may write to volume %s until it is stopped; stop it before you unbind the volume", ct.Ref(),
+				m.Volume)
 		}
 		ct.Mounts = slices.Delete(ct.Mounts, i, i+1)
 	}
@@ -226,10 +240,14 @@ func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 // checkNoSavedMemory fails if the container has saved memory, which depends on the settings named by what.
 func checkNoSavedMemory(c *cluster.Container, what string) error {
 	if c.State == cluster.Suspended || c.Desired == cluster.WantSuspended {
-		return cluster.Refuse(cluster.ErrConflict, "the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first", what, c.Ref())
+		return cluster.Refuse(cluster.ErrConflict,
+			"the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first",
+			what, c.Ref())
 	}
 	if i := slices.IndexFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Memory }); i >= 0 {
-		return cluster.Refuse(cluster.ErrConflict, "the %s of %s cannot be changed: the memory in its snapshot %q depends on them; delete the snapshot first", what, c.Ref(), c.Snapshots[i].Name)
+		return cluster.Refuse(cluster.ErrConflict,
+			"the %s of %s cannot be changed: the memory in its snapshot %q depends on them; delete the snapshot first",
+			what, c.Ref(), c.Snapshots[i].Name)
 	}
 	return nil
 }
@@ -245,7 +263,8 @@ func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
 		ct.Firewall = nil
 	}
 	if c.IP != nil {
-		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{Spec: cluster.Spec{NICs: ct.NICs}}, ct.Network, *c.IP, ct.Addresses); err != nil {
+		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{Spec: cluster.Spec{NICs: ct.NICs}}, ct.Network,
+			*c.IP, ct.Addresses); err != nil {
 			return err
 		}
 	}
@@ -271,7 +290,9 @@ func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {
 	for _, name := range c.NICDel {
 		i := slices.IndexFunc(ct.NICs, func(n cluster.NIC) bool { return n.Name == name })
 		if i < 0 {
-			return cluster.Refuse(cluster.ErrInvalid, "%s has no additional network interface %q, and eth0 cannot be removed; 'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Key())
+			return cluster.Refuse(cluster.ErrInvalid,
+				"%s has no additional network interface %q, and eth0 cannot be removed; "+
+					"'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Key())
 		}
 		ct.NICs = slices.Delete(ct.NICs, i, i+1)
 	}
@@ -287,7 +308,8 @@ func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {
 func (c SetContainer) setPorts(s *State, ct *cluster.Container) error {
 	ct.Ports = slices.Clone(ct.Ports)
 	for _, p := range c.Unpublish {
-		i := slices.IndexFunc(ct.Ports, func(o cluster.PublishedPort) bool { return o.Host == p.Host && o.Proto == p.Proto })
+		i := slices.IndexFunc(ct.Ports,
+			func(o cluster.PublishedPort) bool { return o.Host == p.Host && o.Proto == p.Proto })
 		if i < 0 {
 			return cluster.Refuse(cluster.ErrInvalid, "port %d/%s is not published for %s", p.Host, p.Proto, ct.Ref())
 		}
@@ -312,7 +334,9 @@ func (c SetContainer) setHA(s *State, old, ct *cluster.Container) error {
 	}
 	for _, m := range old.Mounts {
 		if ct.HighlyAvailable() && m.SharedWritable() && !slices.Contains(ct.Mounts, m) && !isQuiescent(ct) {
-			return cluster.Refuse(cluster.ErrConflict, "%s may write to the shared mount %s until it is stopped, and a failover must know that; stop it before you unbind the mount", ct.Ref(), m.Path)
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s may write to the shared mount %s until it is stopped, and a failover must know that; "+
+					"stop it before you unbind the mount", ct.Ref(), m.Path)
 		}
 	}
 	if c.Standby != nil {

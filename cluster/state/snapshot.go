@@ -100,7 +100,8 @@ func ReadState(r io.Reader) (*State, error) {
 	}
 	switch {
 	case snap.Version > snapshotVersion:
-		return nil, cluster.Refuse(cluster.ErrNewer, "the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
+		return nil, cluster.Refuse(cluster.ErrNewer,
+			"the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
 			snap.Version, snapshotVersion)
 	case snap.Version < 1:
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
@@ -133,7 +134,8 @@ func ReadState(r io.Reader) (*State, error) {
 	s.hostsChanged()
 	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, cluster.FirstCTID), snap.HighID, snap.Generation
-	s.tombstones, s.abandoned, s.trashClock, s.floatingTerm = snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
+	s.tombstones, s.abandoned, s.trashClock, s.floatingTerm =
+		snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })
 	return s, nil
 }

@@ -14,10 +14,15 @@ func fullState(t testing.TB) *State {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, create(0, "h1"), create(200, "h2"), create(0, "h3"))
 	s = must(t, s, PutTemplate{cluster.Template{Name: "deb", Digest: digest("b")}}) // the old one stays by digest
-	s = must(t, s, begin("m1", 101, "h1", "h2", 1), CommitMigration{"m1"}, FinishMigration{Operation: "m1", Result: cluster.MoveResult{To: "h2"}})
+	s = must(t, s, begin("m1", 101, "h1", "h2", 1), CommitMigration{"m1"},
+		FinishMigration{Operation: "m1", Result: cluster.MoveResult{To: "h2"}})
 	s = must(t, s, begin("m2", 102, "h3", "h1", 1))
-	s = must(t, s, BeginPlan{cluster.Operation{ID: "d", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "h3", Steps: []cluster.Move{{Container: 102, Operation: "m2"}}}}})
-	s = must(t, s, SetPolicy{cluster.Policy{Placement: cluster.Pack, CPUPercent: 200}}, SetHost{Name: "h3", Reserve: &cluster.Resources{RAM: gib}})
+	s = must(t, s, BeginPlan{cluster.Operation{
+		ID: "d", Kind: cluster.OpDrain,
+		Plan: cluster.Plan{Host: "h3", Steps: []cluster.Move{{Container: 102, Operation: "m2"}}},
+	}})
+	s = must(t, s, SetPolicy{cluster.Policy{Placement: cluster.Pack, CPUPercent: 200}},
+		SetHost{Name: "h3", Reserve: &cluster.Resources{RAM: gib}})
 	return must(t, s, SetDesired{ID: 200, Desired: cluster.WantDestroyed}, RemoveContainer{200, "h2", 1})
 }
 

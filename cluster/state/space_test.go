@@ -18,7 +18,11 @@ func reportOf(state cluster.ContainerState) ReportContainer {
 }
 
 func diskLimits(disk, files int64) SetContainer {
-	return SetContainer{ID: 101, Values: cluster.ValuesOf(cluster.Limits{RAM: gib, MilliCPU: 1000, CPUUnits: 1024, Disk: disk, Files: files})}
+	return SetContainer{
+		ID: 101, Values: cluster.ValuesOf(cluster.Limits{
+			RAM: gib, MilliCPU: 1000, CPUUnits: 1024, Disk: disk, Files: files,
+		}),
+	}
 }
 
 func wantDisk(t *testing.T, what string, s *State, quota, host int64) {
@@ -44,12 +48,16 @@ func TestLayerCountsUntilItHasShrunk(t *testing.T) {
 	wantDisk(t, "before the restart", s, 10*gib, 10*gib)
 	refuses(t, s, createIn("acme", 102, "db"), cluster.ErrQuota)
 	clone := taskOn(101, cluster.OpClone, cluster.Task{})
-	clone.Clone = cluster.Container{Spec: cluster.Spec{Name: "copy", Limits: s.Container(101).Limits}, Status: cluster.Status{Desired: cluster.WantStopped, Created: at(4)}}
+	clone.Clone = cluster.Container{
+		Spec:   cluster.Spec{Name: "copy", Limits: s.Container(101).Limits},
+		Status: cluster.Status{Desired: cluster.WantStopped, Created: at(4)},
+	}
 	refuses(t, s, clone, cluster.ErrQuota)
 	wantDisk(t, "after a boot that could not shrink it", must(t, s, booted(0)), 10*gib, 10*gib)
 	wantDisk(t, "after a boot that began earlier", must(t, s, booted(10*gib)), 10*gib, 10*gib)
 	wantDisk(t, "after the restart", must(t, s, booted(gib)), gib, gib)
-	s = must(t, s, taskOn(101, cluster.OpSnapshot, cluster.Task{Snapshot: "large"}), EndTask{Operation: "task", Bytes: 5, At: at(5)}, booted(gib))
+	s = must(t, s, taskOn(101, cluster.OpSnapshot, cluster.Task{Snapshot: "large"}),
+		EndTask{Operation: "task", Bytes: 5, At: at(5)}, booted(gib))
 	wantDisk(t, "with a snapshot of the large layer", s, 10*gib+5, 10*gib)
 }
 
@@ -64,7 +72,8 @@ func TestSuspendedMemoryCounts(t *testing.T) {
 	saved.SavedMemory = 3 * gib
 	s = must(t, s, saved)
 	wantDisk(t, "in the trash", must(t, s, TrashContainer{ID: 101, At: at(5)}), 13*gib, 10*gib)
-	s = must(t, s, SetDesired{ID: 101, Desired: cluster.WantRunning}, reportOf(cluster.Starting), reportOf(cluster.Failed))
+	s = must(t, s, SetDesired{ID: 101, Desired: cluster.WantRunning}, reportOf(cluster.Starting),
+		reportOf(cluster.Failed))
 	wantDisk(t, "after a failed resume", s, 13*gib, 10*gib)
 	wantDisk(t, "after a resume", must(t, s, reportOf(cluster.Running)), 10*gib, 10*gib)
 	saved.Halted = true // its host shuts down
@@ -73,7 +82,8 @@ func TestSuspendedMemoryCounts(t *testing.T) {
 
 func TestCopiesOfBackupsStayWithinTheQuota(t *testing.T) {
 	s := must(t, withQuota(t, 15*gib), beginBackup("first"), EndTask{Operation: "first", At: at(11)},
-		SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{ID: 101, Host: "h1", Generation: 1}, createIn("acme", 102, "db"))
+		SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{ID: 101, Host: "h1", Generation: 1},
+		createIn("acme", 102, "db"))
 	second := beginBackup("second").(BeginBackup)
 	second.Operation.Container, second.Operation.Generation = 102, s.Container(102).Generation
 	refuses(t, s, second, cluster.ErrLocked)

@@ -30,23 +30,28 @@ func (s *State) HABlocker(c *cluster.Container) string {
 			continue
 		}
 		if o := s.volumeUser(v, c.ID, false); o != nil && !o.InTrash() {
-			return fmt.Sprintf("%s also mounts volume %s, so the volume cannot fail over; unbind it from one of them", o.Ref(), m.Volume)
+			return fmt.Sprintf("%s also mounts volume %s, so the volume cannot fail over; unbind it from one of them",
+				o.Ref(), m.Volume)
 		}
 	}
 	device := slices.IndexFunc(c.Features, func(f string) bool { return strings.HasPrefix(f, "/") })
 	switch m := c.LocalMount(); {
 	case m != nil:
-		return fmt.Sprintf("the directory %s exists on one host only and is not replicated; use a managed volume ('vzcluster volume create') instead", m.Source)
+		return fmt.Sprintf("the directory %s exists on one host only and is not replicated; "+
+			"use a managed volume ('vzcluster volume create') instead", m.Source)
 	case c.Rules.Pinned != "":
 		return fmt.Sprintf("it is pinned to %s; use --pin none", c.Rules.Pinned)
 	case device >= 0:
 		return fmt.Sprintf("the device %[1]s belongs to one host; use --feature %[1]s=off", c.Features[device])
-	case c.Limits.CPUMask != "" && c.Limits.CPUMask != cluster.AllCPUs, c.Limits.NUMANodes != "" && c.Limits.NUMANodes != cluster.AllCPUs:
+	case c.Limits.CPUMask != "" && c.Limits.CPUMask != cluster.AllCPUs,
+		c.Limits.NUMANodes != "" && c.Limits.NUMANodes != cluster.AllCPUs:
 		return "another host may lack the CPUs or NUMA nodes that it names; use --cpu-mask none and --numa none"
 	}
 	if h := s.hosts[c.Host]; h != nil && c.NeedsPowerMethod() && !cluster.PowerConstraint().Holds(h) {
-		return fmt.Sprintf("it writes to the shared mount %s, and %s cannot be switched off before a failover; mount it read-only, or run 'vzcluster host set %[2]s --power' with %s or %s",
-			c.Mounts[slices.IndexFunc(c.Mounts, cluster.Mount.SharedWritable)].Path, h.Name, cluster.PowerCommand, cluster.PowerIPMI)
+		return fmt.Sprintf("it writes to the shared mount %s, and %s cannot be switched off before a failover; "+
+			"mount it read-only, or run 'vzcluster host set %[2]s --power' with %s or %s",
+			c.Mounts[slices.IndexFunc(c.Mounts, cluster.Mount.SharedWritable)].Path, h.Name, cluster.PowerCommand,
+			cluster.PowerIPMI)
 	}
 	return ""
 }
@@ -64,7 +69,9 @@ func (s *State) CheckHA(c *cluster.Container) error {
 		return nil
 	}
 	if old := s.containers.get(c.ID); old != nil && old.HighlyAvailable() {
-		return cluster.Refuse(cluster.ErrConflict, "with this change %s could not fail over: %s, or switch high availability off with --ha=false", old.Ref(), why)
+		return cluster.Refuse(cluster.ErrConflict,
+			"with this change %s could not fail over: %s, or switch high availability off with --ha=false",
+			old.Ref(), why)
 	}
 	return cluster.Refuse(cluster.ErrConflict, "the container cannot be highly available: %s", why)
 }
@@ -75,7 +82,8 @@ func (s *State) assignStandby(ct *cluster.Container, host string) error {
 		return nil
 	}
 	if ct.HA.Failover.Pending() {
-		return cluster.Refuse(cluster.ErrConflict, "%s is failing over to %s; wait for the outcome", ct.Ref(), ct.HA.Standby)
+		return cluster.Refuse(cluster.ErrConflict, "%s is failing over to %s; wait for the outcome", ct.Ref(),
+			ct.HA.Standby)
 	}
 	if host != "" {
 		if !ct.NeedsStandby() || ct.Host == host {
@@ -101,7 +109,8 @@ func (s *State) checkStandbyChange(old, ct *cluster.Container) error {
 		why = s.Forbids(ct, host)
 	}
 	if why != "" {
-		return cluster.Refuse(cluster.ErrStandbyNoFit, "with this change the standby of %s would not fit on host %q: %s", ct.Ref(), host, why)
+		return cluster.Refuse(cluster.ErrStandbyNoFit,
+			"with this change the standby of %s would not fit on host %q: %s", ct.Ref(), host, why)
 	}
 	return nil
 }
@@ -113,7 +122,9 @@ func (s *State) checkPowerMethod(old, h *cluster.Host) error {
 	}
 	for _, c := range s.HighlyAvailable() {
 		if c.NeedsPowerMethod() && (c.Host == h.Name || s.claim(c).holds(h.Name)) {
-			return cluster.Refuse(cluster.ErrConflict, "host %q needs the power method %s or %s, because %s is highly available and writes to a shared mount; drain the host first, or run 'vzcluster set %s --ha=false'",
+			return cluster.Refuse(cluster.ErrConflict,
+				"host %q needs the power method %s or %s, because %s is highly available and writes to a shared "+
+					"mount; drain the host first, or run 'vzcluster set %s --ha=false'",
 				h.Name, cluster.PowerCommand, cluster.PowerIPMI, c.Ref(), c.Name)
 		}
 	}
@@ -125,10 +136,14 @@ func (s *State) CheckNoneCanFailOver(host string) error {
 	var errs []error
 	for _, c := range s.HighlyAvailable() {
 		if c.Host == host && c.HA.Ready && c.InTrash() {
-			errs = append(errs, cluster.Refuse(cluster.ErrConflict, "%s is in the trash, and has a standby on %s; restore it with 'vzcluster trash restore %d' and fail it over, "+
-				"or delete it with 'vzcluster trash empty %[3]d'", c.Ref(), c.HA.Standby, c.ID))
+			errs = append(errs, cluster.Refuse(cluster.ErrConflict,
+				"%s is in the trash, and has a standby on %s; "+
+					"restore it with 'vzcluster trash restore %d' and fail it over, "+
+					"or delete it with 'vzcluster trash empty %[3]d'", c.Ref(), c.HA.Standby, c.ID))
 		} else if c.Host == host && c.HA.Ready {
-			errs = append(errs, cluster.Refuse(cluster.ErrConflict, "%s has a standby on %s and would be lost with host %s; run 'vzcluster failover %s' first, or remove %[2]s first if it is also lost",
+			errs = append(errs, cluster.Refuse(cluster.ErrConflict,
+				"%s has a standby on %s and would be lost with host %s; "+
+					"run 'vzcluster failover %s' first, or remove %[2]s first if it is also lost",
 				c.Ref(), c.HA.Standby, host, c.Name))
 		}
 	}

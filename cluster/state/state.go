@@ -228,7 +228,8 @@ func (s *State) ActiveMigration(ct int) *cluster.Operation {
 // ActiveTask returns the task to run on the container, or nil. A new clone is locked by the task of its source, and has
 // none itself.
 func (s *State) ActiveTask(ct int) *cluster.Operation {
-	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct && op.Status == cluster.OpRunning {
+	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct &&
+		op.Status == cluster.OpRunning {
 		return op
 	}
 	return nil

@@ -31,7 +31,8 @@ func adjust(counts []limitCount, limit, by int) []limitCount {
 		return counts
 	}
 	out := slices.Clone(counts)
-	i, found := slices.BinarySearchFunc(out, limit, func(l limitCount, limit int) int { return cmp.Compare(l.limit, limit) })
+	i, found := slices.BinarySearchFunc(out, limit,
+		func(l limitCount, limit int) int { return cmp.Compare(l.limit, limit) })
 	if !found {
 		out = slices.Insert(out, i, limitCount{limit: limit})
 	}
@@ -161,8 +162,9 @@ type hostUse struct {
 
 func newTable() table {
 	return table{
-		byID: newTree[*cluster.Container](), byName: newTree[*cluster.Container](), byHost: newTree[*cluster.Container](),
-		use: newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
+		byID: newTree[*cluster.Container](), byName: newTree[*cluster.Container](),
+		byHost: newTree[*cluster.Container](),
+		use:    newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
 		groups: newTree[groupCount](), ha: newTree[*cluster.Container](), projects: newTree[cluster.Usage](),
 	}
 }

@@ -15,7 +15,8 @@ func bigHosts(tb testing.TB, hosts int) *State {
 	s := NewState()
 	for i, c := range threeHosts() {
 		if h, ok := c.(InitCluster); ok && i == 0 {
-			h.Settings.Pool, h.Settings.PoolFirst, h.Settings.PoolLast, h.Settings.Gateway = "10.0.0.0/8", "10.1.0.0", "10.255.0.0", ""
+			h.Settings.Pool, h.Settings.PoolFirst, h.Settings.PoolLast, h.Settings.Gateway =
+				"10.0.0.0/8", "10.1.0.0", "10.255.0.0", ""
 			c = h
 		}
 		s, _, _ = s.Apply(c)
@@ -85,7 +86,8 @@ func TestReleasedNumbersAreReused(t *testing.T) {
 	s = filled(t, s, 1, 3)
 	next := s.Container(111)
 	if next.UIDBase != second.UIDBase || next.Addresses[0] != second.Addresses[0] {
-		t.Errorf("the next container has %d and %v, not what was given back: %d and %v", next.UIDBase, next.Addresses, second.UIDBase, second.Addresses)
+		t.Errorf("the next container has %d and %v, not what was given back: %d and %v", next.UIDBase, next.Addresses,
+			second.UIDBase, second.Addresses)
 	}
 }
 

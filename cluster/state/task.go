@@ -64,10 +64,12 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 			return err
 		}
 		if ct.Snapshot(t.Snapshot) != nil {
-			return cluster.Refuse(cluster.ErrConflict, "%s already has a snapshot %q; choose another name", ct.Ref(), t.Snapshot)
+			return cluster.Refuse(cluster.ErrConflict, "%s already has a snapshot %q; choose another name", ct.Ref(),
+				t.Snapshot)
 		}
 		if len(ct.Snapshots) >= cluster.MaxSnapshots {
-			return cluster.Refuse(cluster.ErrConflict, "%s has the maximum of %d snapshots; delete one first", ct.Ref(), cluster.MaxSnapshots)
+			return cluster.Refuse(cluster.ErrConflict, "%s has the maximum of %d snapshots; delete one first", ct.Ref(),
+				cluster.MaxSnapshots)
 		}
 		if t.Memory && ct.Desired == cluster.WantStopped {
 			return cluster.Refuse(cluster.ErrConflict, "cannot save the memory of %s: it is not running", ct.Ref())
@@ -78,9 +80,11 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		}
 		snap := ct.Snapshot(t.Snapshot)
 		if snap == nil {
-			return cluster.Refuse(cluster.ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
+			return cluster.Refuse(cluster.ErrNotFound,
+				"%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
 		}
-		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
+		// restoring the memory would run it
+		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled {
 			return errDisabled(ct)
 		}
 		if kind == cluster.OpSwitch {
@@ -89,10 +93,13 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 	case cluster.OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
-				return cluster.Refuse(cluster.ErrInvalid, "cannot keep %q; use an absolute path inside the container, such as /var/www", p)
+				return cluster.Refuse(cluster.ErrInvalid,
+					"cannot keep %q; use an absolute path inside the container, such as /var/www", p)
 			}
 		}
-		from := cluster.Container{Project: ct.Project, Spec: cluster.Spec{Template: t.Template}, Status: cluster.Status{Digest: t.Digest}}
+		from := cluster.Container{
+			Project: ct.Project, Spec: cluster.Spec{Template: t.Template}, Status: cluster.Status{Digest: t.Digest},
+		}
 		if t.Template == "" {
 			from.Template, from.Digest = ct.Template, ct.Digest
 			if newer := s.NewerTemplate(ct); newer != nil {
@@ -169,7 +176,8 @@ func (c EndTask) apply(s *State) (any, error) {
 		}
 		applyTask(ct, &op, c)
 	})
-	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil && created.Operation == op.ID {
+	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil &&
+		created.Operation == op.ID {
 		ct := *created
 		ct.Operation = ""
 		if c.Error != "" {
@@ -196,7 +204,8 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 			FormerSpace: c.FormerSpace,
 		})
 	case cluster.OpDropSnapshot:
-		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(s cluster.Snapshot) bool { return s.Name == t.Snapshot })
+		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots),
+			func(s cluster.Snapshot) bool { return s.Name == t.Snapshot })
 	case cluster.OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
 		*c = *c.AtSnapshot(snap)
@@ -222,7 +231,8 @@ func resetAfterLayerChange(c *cluster.Container, memory bool) {
 }
 
 func errDisabled(c *cluster.Container) error {
-	return cluster.Refuse(cluster.ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'", c.Ref(), c.Key())
+	return cluster.Refuse(cluster.ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'",
+		c.Ref(), c.Key())
 }
 
 func fileSettingsOf(c *cluster.Container) *cluster.FileSettings {
@@ -238,8 +248,9 @@ func (s *State) checkSwitch(old *cluster.Container, snap *cluster.Snapshot) (gro
 	ct := old.AtSnapshot(snap)
 	more := ct.Need().Sub(old.Need()).Positive()
 	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
-		return 0, cluster.Refuse(cluster.ErrNoFit, "snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
-			"migrate the container first", snap.Name, ct.Ref(), cluster.Bytes(ct.Limits.Disk), ct.Host, why)
+		return 0, cluster.Refuse(cluster.ErrNoFit,
+			"snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
+				"migrate the container first", snap.Name, ct.Ref(), cluster.Bytes(ct.Limits.Disk), ct.Host, why)
 	}
 	if err := s.checkStandbyChange(old, ct); err != nil {
 		return 0, err

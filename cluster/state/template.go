@@ -120,7 +120,8 @@ type AddTemplateCopy struct {
 func (c AddTemplateCopy) apply(s *State) (any, error) {
 	t := s.TemplateByDigest(c.Digest)
 	if t == nil {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "template with digest %q not found; 'vzcluster template ls' shows the templates", c.Digest)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"template with digest %q not found; 'vzcluster template ls' shows the templates", c.Digest)
 	}
 	if _, err := s.mustHost(c.Host); err != nil {
 		return nil, err
@@ -166,14 +167,16 @@ func (s *State) MayRemoveCopy(digest, host string) error {
 			continue
 		}
 		ct := s.containers.get(op.Container)
-		if op.Kind == cluster.OpMigrate && (op.To == host || op.From == host) && ct != nil && slices.Contains(ct.Digests(), digest) {
+		if op.Kind == cluster.OpMigrate && (op.To == host || op.From == host) && ct != nil &&
+			slices.Contains(ct.Digests(), digest) {
 			return cluster.Refuse(cluster.ErrConflict, "%s is migrating from %s to %s", ct.Ref(), op.From, op.To)
 		}
 		if op.Task != nil && op.Task.Digest == digest && op.From == host {
 			return cluster.Refuse(cluster.ErrConflict, "needed by operation %s", op.ID)
 		}
 	}
-	if t := s.TemplateByDigest(digest); t != nil && !slices.ContainsFunc(t.Hosts, func(h string) bool { return h != host }) {
+	if t := s.TemplateByDigest(digest); t != nil &&
+		!slices.ContainsFunc(t.Hosts, func(h string) bool { return h != host }) {
 		return cluster.Refuse(cluster.ErrConflict, "the last copy of %s", t.Name)
 	}
 	return nil
@@ -187,11 +190,13 @@ type DropTemplate struct {
 func (c DropTemplate) apply(s *State) (any, error) {
 	t := s.templates[c.Name]
 	if t == nil {
-		return nil, cluster.Refuse(cluster.ErrNotFound, "template %q not found; 'vzcluster template ls' shows the templates", c.Name)
+		return nil, cluster.Refuse(cluster.ErrNotFound,
+			"template %q not found; 'vzcluster template ls' shows the templates", c.Name)
 	}
 	drop(s, &s.templates, c.Name)
 	if n := s.withoutTemplate(t.Digest); n > 0 {
-		return nil, cluster.Refuse(cluster.ErrConflict, "template %q is used by %d containers, including snapshots and the trash; destroy them first", c.Name, n)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"template %q is used by %d containers, including snapshots and the trash; destroy them first", c.Name, n)
 	}
 	return nil, nil
 }

@@ -19,7 +19,8 @@ func TestPutTemplate(t *testing.T) {
 	if s.Template("busybox") != tm || s.TemplateByDigest(digest("b")) != tm || len(s.Templates()) != 2 {
 		t.Error("the template is not found by name, digest and list")
 	}
-	s, tm = apply[*cluster.Template](t, s, PutTemplate{cluster.Template{Name: "busybox", Digest: digest("b"), Hosts: []string{"h2"}}})
+	s, tm = apply[*cluster.Template](t, s,
+		PutTemplate{cluster.Template{Name: "busybox", Digest: digest("b"), Hosts: []string{"h2"}}})
 	if !slices.Equal(tm.Hosts, []string{"h1", "h2", "h3"}) {
 		t.Errorf("the same digest again lost who has it: %v", tm.Hosts)
 	}
@@ -42,7 +43,8 @@ func TestTemplateOn(t *testing.T) {
 
 func TestReplacedTemplateIsKeptWhileUsed(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s = must(t, s, create(101, "h1"), PutTemplate{cluster.Template{Name: "deb", Digest: digest("b"), Hosts: []string{"h2"}}})
+	s = must(t, s, create(101, "h1"),
+		PutTemplate{cluster.Template{Name: "deb", Digest: digest("b"), Hosts: []string{"h2"}}})
 	if s.Template("deb").Digest != digest("b") || len(s.Templates()) != 1 {
 		t.Error("the name does not mean the new digest")
 	}
@@ -73,18 +75,24 @@ func TestTemplateOff(t *testing.T) {
 	base := must(t, NewState(), threeHosts()...)
 	base = must(t, base, AddTemplateCopy{digest("a"), "h2"}, create(101, "h1"))
 	s := must(t, base, RemoveTemplateCopy{digest("a"), "h2"})
-	if tm := s.TemplateByDigest(digest("a")); !slices.Equal(tm.Hosts, []string{"h1"}) || len(base.TemplateByDigest(digest("a")).Hosts) != 2 {
+	if tm := s.TemplateByDigest(digest("a")); !slices.Equal(tm.Hosts, []string{"h1"}) ||
+		len(base.TemplateByDigest(digest("a")).Hosts) != 2 {
 		t.Errorf("copies are on %v", tm.Hosts)
 	}
 	unchanged(t, s, RemoveTemplateCopy{digest("a"), "h2"})
 	unchanged(t, s, RemoveTemplateCopy{digest("e"), "h2"}) // not known
-	migration := BeginMigration{cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Container: 101, Generation: 1, From: "h1", Migration: cluster.Migration{To: "h2", Mode: cluster.ModeOffline}, Started: at(1)}}
+	migration := BeginMigration{cluster.Operation{
+		ID: "m", Kind: cluster.OpMigrate, Container: 101, Generation: 1, From: "h1",
+		Migration: cluster.Migration{To: "h2", Mode: cluster.ModeOffline}, Started: at(1),
+	}}
 	deb2 := PutTemplate{cluster.Template{Name: "deb2", Digest: digest("b"), Hosts: []string{"h1", "h2"}}}
 	reinstall := BeginTask{Operation: cluster.Operation{
-		ID: "r", Kind: cluster.OpReinstall, Container: 101, Generation: 1, From: "h1", Task: &cluster.Task{Template: "deb2"}, Started: at(1),
+		ID: "r", Kind: cluster.OpReinstall, Container: 101, Generation: 1, From: "h1",
+		Task: &cluster.Task{Template: "deb2"}, Started: at(1),
 	}}
 	snapshot := BeginTask{Operation: cluster.Operation{
-		ID: "s", Kind: cluster.OpSnapshot, Container: 101, Generation: 1, From: "h1", Task: &cluster.Task{Snapshot: "one"}, Started: at(1),
+		ID: "s", Kind: cluster.OpSnapshot, Container: 101, Generation: 1, From: "h1",
+		Task: &cluster.Task{Snapshot: "one"}, Started: at(1),
 	}}
 	afterwards := reinstall
 	afterwards.Operation.ID, afterwards.Operation.Started = "r2", at(3)
@@ -98,18 +106,25 @@ func TestTemplateOff(t *testing.T) {
 		"on the way": {[]Command{migration}, RemoveTemplateCopy{digest("a"), "h2"}, "is migrating from h1 to h2"},
 		"reinstall":  {[]Command{deb2, reinstall}, RemoveTemplateCopy{digest("b"), "h1"}, "needed by operation r"},
 		"snapshot": {
-			[]Command{deb2, snapshot, EndTask{Operation: "s", At: at(2)}, afterwards, EndTask{Operation: "r2", At: at(4)}},
+			[]Command{
+				deb2, snapshot, EndTask{Operation: "s", At: at(2)}, afterwards, EndTask{Operation: "r2", At: at(4)},
+			},
 			RemoveTemplateCopy{digest("a"), "h1"},
 			"used by",
 		},
 		"last": {
-			[]Command{SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{101, "h1", 1}, RemoveTemplateCopy{digest("a"), "h1"}},
+			[]Command{
+				SetDesired{ID: 101, Desired: cluster.WantDestroyed},
+				RemoveContainer{101, "h1", 1},
+				RemoveTemplateCopy{digest("a"), "h1"},
+			},
 			RemoveTemplateCopy{digest("a"), "h2"},
 			"the last copy of deb",
 		},
 	} {
 		s := must(t, base, c.before...)
-		if now, _, err := s.Apply(c.off); !errors.Is(err, cluster.ErrConflict) || !strings.Contains(err.Error(), c.why) || now != s {
+		if now, _, err := s.Apply(c.off); !errors.Is(err, cluster.ErrConflict) ||
+			!strings.Contains(err.Error(), c.why) || now != s {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -124,9 +139,18 @@ func TestTemplateRefusals(t *testing.T) {
 	testRefusals(t, []refused{
 		{"name", nil, put(func(t *cluster.Template) { t.Name = "a/b" }), cluster.ErrInvalid, "not a valid"},
 		{"no digest", nil, put(func(t *cluster.Template) { t.Digest = "" }), cluster.ErrInvalid, "digest"},
-		{"short digest", nil, put(func(t *cluster.Template) { t.Digest = "sha256:abcd" }), cluster.ErrInvalid, "digest"},
-		{"upper-case digest", nil, put(func(t *cluster.Template) { t.Digest = digest("A") }), cluster.ErrInvalid, "digest"},
-		{"hostile digest", nil, put(func(t *cluster.Template) { t.Digest = "sha256:../../etc" }), cluster.ErrInvalid, "digest"},
+		{
+			"short digest", nil, put(func(t *cluster.Template) { t.Digest = "sha256:abcd" }), cluster.ErrInvalid,
+			"digest",
+		},
+		{
+			"upper-case digest", nil, put(func(t *cluster.Template) { t.Digest = digest("A") }), cluster.ErrInvalid,
+			"digest",
+		},
+		{
+			"hostile digest", nil, put(func(t *cluster.Template) { t.Digest = "sha256:../../etc" }), cluster.ErrInvalid,
+			"digest",
+		},
 		{"size", nil, put(func(t *cluster.Template) { t.Size = -1 }), cluster.ErrInvalid, "size"},
 		{"unknown host", nil, put(func(t *cluster.Template) { t.Hosts = []string{"h9"} }), cluster.ErrNotFound, `"h9"`},
 		{"on: unknown digest", nil, AddTemplateCopy{digest("c"), "h1"}, cluster.ErrNotFound, "template"},

@@ -67,7 +67,8 @@ func (t *Timeline) After(id uint64, project string) (events []*cluster.TimelineE
 	return events, dropped
 }
 
-// retiredPrefix starts the budgets of a deleted project whose name is in use again. Only a reader of all projects sees them.
+// retiredPrefix starts the budgets of a deleted project whose name is in use again. Only a reader of all projects sees
+// them.
 const retiredPrefix = "~"
 
 // retire sets aside the events of any former project with this name.
@@ -103,7 +104,8 @@ func (s *State) addEvents(at time.Time, events []cluster.TimelineEvent) {
 		t.lastID = max(t.lastID+1, uint64(max(0, at.UnixMicro())))
 		e.ID = t.lastID
 		name := e.Budget()
-		if p := s.projects[e.Project]; p != nil && !event.Time.Equal(at) && event.Time.Before(p.Created) { // it was delayed on its host
+		// It was delayed on its host.
+		if p := s.projects[e.Project]; p != nil && !event.Time.Equal(at) && event.Time.Before(p.Created) {
 			name = retiredPrefix + name
 		}
 		t.units += writable(name, e.Project).add(e)
@@ -120,7 +122,8 @@ func (s *State) addEvents(at time.Time, events []cluster.TimelineEvent) {
 // budgetToShrink returns a budget of a deleted project or, without one, the largest.
 func (s *State) budgetToShrink() (chosen *budget) {
 	s.timeline.budgets.root().Walk(func(_ []byte, b *budget) bool {
-		deleted := strings.HasPrefix(b.Name, retiredPrefix) || b.Project != "" && b.Project != cluster.DefaultProject && s.projects[b.Project] == nil
+		deleted := strings.HasPrefix(b.Name, retiredPrefix) ||
+			b.Project != "" && b.Project != cluster.DefaultProject && s.projects[b.Project] == nil
 		if chosen == nil || b.Units > chosen.Units || deleted {
 			chosen = b
 		}
@@ -216,7 +219,8 @@ func (c RecordEvents) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if len(c.Events) > MaxEventBatch {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "a batch has at most %d events, not %d", MaxEventBatch, len(c.Events))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "a batch has at most %d events, not %d", MaxEventBatch,
+			len(c.Events))
 	}
 	log := s.timeline.hosts[c.Host]
 	if log.Run == c.Run && c.Batch <= log.Batch {
@@ -240,7 +244,9 @@ func (c ReportCondition) apply(s *State) (any, error) {
 	if _, err := s.mustHost(c.Host); err != nil {
 		return nil, err
 	}
-	word := map[cluster.EventType]string{cluster.TypeHostDown: "down", cluster.TypeHostUnhealthy: "unhealthy", cluster.TypeHostUp: "up"}[c.Condition]
+	word := map[cluster.EventType]string{
+		cluster.TypeHostDown: "down", cluster.TypeHostUnhealthy: "unhealthy", cluster.TypeHostUp: "up",
+	}[c.Condition]
 	if word == "" {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid host condition %q", c.Condition)
 	}
@@ -250,6 +256,7 @@ func (c ReportCondition) apply(s *State) (any, error) {
 	log := s.timeline.hosts[c.Host]
 	log.Condition = c.Condition
 	s.timeline.setHost(c.Host, log)
-	s.reported, s.changed = []cluster.TimelineEvent{{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why}}, true
+	s.reported, s.changed =
+		[]cluster.TimelineEvent{{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why}}, true
 	return nil, nil
 }

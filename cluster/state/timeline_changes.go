@@ -80,7 +80,9 @@ func containerEvents(old, c *cluster.Container) (events []cluster.TimelineEvent)
 	case old == c:
 		return nil
 	case c == nil:
-		return []cluster.TimelineEvent{old.NewEvent(cluster.TypeContainerDestroyed, "was destroyed and its data deleted", "")}
+		return []cluster.TimelineEvent{
+			old.NewEvent(cluster.TypeContainerDestroyed, "was destroyed and its data deleted", ""),
+		}
 	case old == nil:
 		where := "on " + c.Host
 		if c.Waiting() {
@@ -97,27 +99,38 @@ func containerEvents(old, c *cluster.Container) (events []cluster.TimelineEvent)
 	when(old.InTrash() && !c.InTrash(), cluster.TypeContainerRestored, "was restored from the trash", "")
 	when(c.Name != old.Name, cluster.TypeContainerRenamed, "was renamed from "+old.Name, "")
 	failedOver := c.HA.TakenOver != old.HA.TakenOver
-	when(c.HA.Attempts != old.HA.Attempts, cluster.TypeFailoverStarted, "began to fail over", fmt.Sprintf("from %s to %s", c.Host, c.HA.Standby))
-	when(old.HA.Failover.Pending() && !c.HA.Failover.Pending() && !failedOver, cluster.TypeFailoverAborted, "did not fail over", "it stays on "+c.Host)
+	when(c.HA.Attempts != old.HA.Attempts, cluster.TypeFailoverStarted, "began to fail over",
+		fmt.Sprintf("from %s to %s", c.Host, c.HA.Standby))
+	when(old.HA.Failover.Pending() && !c.HA.Failover.Pending() && !failedOver, cluster.TypeFailoverAborted,
+		"did not fail over", "it stays on "+c.Host)
 	for _, h := range c.History {
 		if !slices.Contains(old.History, h) {
-			when(h.What == cluster.EventPlaced, cluster.TypeContainerPlaced, "got a host", joinDetail("on "+h.To, h.Why))
-			when(h.What == cluster.EventFailedOver, cluster.TypeFailoverDone, "failed over", joinDetail("from "+h.From+" to "+h.To, h.Why))
-			when(h.What == cluster.EventBlocked, cluster.TypeFailoverBlocked, "cannot fail over, and waits for its host", h.Why)
-			when(h.What == cluster.EventLagging, cluster.TypeStandbyLagging, "its standby lags behind the RPO", joinDetail("standby on "+h.To, h.Why))
-			when(h.What == cluster.EventCopyLost, cluster.TypeStandbyCopyLost, "its standby has no usable copy", "standby on "+h.To)
+			when(h.What == cluster.EventPlaced, cluster.TypeContainerPlaced, "got a host",
+				joinDetail("on "+h.To, h.Why))
+			when(h.What == cluster.EventFailedOver, cluster.TypeFailoverDone, "failed over",
+				joinDetail("from "+h.From+" to "+h.To, h.Why))
+			when(h.What == cluster.EventBlocked, cluster.TypeFailoverBlocked,
+				"cannot fail over, and waits for its host", h.Why)
+			when(h.What == cluster.EventLagging, cluster.TypeStandbyLagging, "its standby lags behind the RPO",
+				joinDetail("standby on "+h.To, h.Why))
+			when(h.What == cluster.EventCopyLost, cluster.TypeStandbyCopyLost, "its standby has no usable copy",
+				"standby on "+h.To)
 		}
 	}
 	current := func(h cluster.HA) bool { return h.Ready && !h.Lagging }
-	when(current(c.HA) && !current(old.HA), cluster.TypeStandbyReady, "its standby is up to date", "standby on "+c.HA.Standby)
-	when(c.Restarted > old.Restarted && !failedOver, cluster.TypeContainerRestarted, "was restarted without a request", c.Detail)
+	when(current(c.HA) && !current(old.HA), cluster.TypeStandbyReady, "its standby is up to date",
+		"standby on "+c.HA.Standby)
+	when(c.Restarted > old.Restarted && !failedOver, cluster.TypeContainerRestarted, "was restarted without a request",
+		c.Detail)
 	if c.NetworkFault != old.NetworkFault && c.State == cluster.Running {
 		when(c.NetworkFault != "", cluster.TypeNetworkLost, "lost part of its network configuration", c.NetworkFault)
 		when(c.NetworkFault == "", cluster.TypeNetworkRestored, "has its network configuration again", "")
 	}
 	if c.State != old.State {
-		when(c.State == cluster.Running && old.State != cluster.Migrating, cluster.TypeContainerStarted, "started", c.StartWarning())
-		when(c.State == cluster.Stopped && old.State != cluster.Pending, cluster.TypeContainerStopped, "stopped", c.Detail)
+		when(c.State == cluster.Running && old.State != cluster.Migrating, cluster.TypeContainerStarted, "started",
+			c.StartWarning())
+		when(c.State == cluster.Stopped && old.State != cluster.Pending, cluster.TypeContainerStopped, "stopped",
+			c.Detail)
 		when(c.State == cluster.Suspended, cluster.TypeContainerSuspended, "was suspended", "")
 		when(c.State == cluster.Failed, cluster.TypeContainerFailed, "failed", c.Detail)
 	}
@@ -173,11 +186,15 @@ func migrationEvent(op *cluster.Operation, ct *cluster.Container) cluster.Timeli
 	case op.Result == nil:
 		return ct.NewEvent(cluster.TypeMigrationDone, "was migrated", route)
 	}
-	return ct.NewEvent(cluster.TypeMigrationDone, fmt.Sprintf("was migrated (%s) with %.0f ms of downtime", op.Mode, op.Result.DowntimeMS), route)
+	return ct.NewEvent(cluster.TypeMigrationDone,
+		fmt.Sprintf("was migrated (%s) with %.0f ms of downtime", op.Mode, op.Result.DowntimeMS), route)
 }
 
 func planEvent(op *cluster.Operation) cluster.TimelineEvent {
-	t := map[cluster.OperationStatus]cluster.EventType{cluster.OpProposed: cluster.TypePlanProposed, cluster.OpRunning: cluster.TypePlanStarted, cluster.OpPaused: cluster.TypePlanPaused, cluster.OpDone: cluster.TypePlanDone}[op.Status]
+	t := map[cluster.OperationStatus]cluster.EventType{
+		cluster.OpProposed: cluster.TypePlanProposed, cluster.OpRunning: cluster.TypePlanStarted,
+		cluster.OpPaused: cluster.TypePlanPaused, cluster.OpDone: cluster.TypePlanDone,
+	}[op.Status]
 	name := string(op.Kind)
 	if op.Host != "" {
 		name += " " + op.Host
@@ -192,15 +209,24 @@ func planEvent(op *cluster.Operation) cluster.TimelineEvent {
 func hostEvents(old, h *cluster.Host) (events []cluster.TimelineEvent) {
 	switch {
 	case h == nil:
-		return []cluster.TimelineEvent{{Type: cluster.TypeHostRemoved, Host: old.Name, Message: old.Name + " was removed from the cluster"}}
+		return []cluster.TimelineEvent{
+			{Type: cluster.TypeHostRemoved, Host: old.Name, Message: old.Name + " was removed from the cluster"},
+		}
 	case old == nil:
-		return []cluster.TimelineEvent{{Type: cluster.TypeHostJoined, Host: h.Name, Message: h.Name + " joined the cluster"}}
+		return []cluster.TimelineEvent{
+			{Type: cluster.TypeHostJoined, Host: h.Name, Message: h.Name + " joined the cluster"},
+		}
 	}
 	if old.Boot != "" && h.Boot != old.Boot {
-		events = append(events, cluster.TimelineEvent{Type: cluster.TypeHostBooted, Host: h.Name, Message: h.Name + " booted"})
+		events = append(events,
+			cluster.TimelineEvent{Type: cluster.TypeHostBooted, Host: h.Name, Message: h.Name + " booted"})
 	}
 	if h.State != old.State {
-		events = append(events, cluster.TimelineEvent{Type: cluster.TypeHostChanged, Host: h.Name, Message: fmt.Sprintf("%s is %s", h.Name, h.State), Detail: h.Detail})
+		events = append(events,
+			cluster.TimelineEvent{
+				Type: cluster.TypeHostChanged, Host: h.Name, Message: fmt.Sprintf("%s is %s", h.Name, h.State),
+				Detail: h.Detail,
+			})
 	}
 	return events
 }

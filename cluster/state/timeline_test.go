@@ -41,13 +41,17 @@ func TestTimelineFollowsTheState(t *testing.T) {
 	start := logged(t, NewState(), threeHosts()...)
 	s := logged(t, start, create(101, "h1"))
 	generation := s.Container(101).Generation
-	down, batch := ReportCondition{Host: "h3", Condition: cluster.TypeHostDown}, RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []cluster.TimelineEvent{{Type: cluster.TypeLimitHit}}}
+	down, batch := ReportCondition{Host: "h3", Condition: cluster.TypeHostDown},
+		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []cluster.TimelineEvent{{Type: cluster.TypeLimitHit}}}
 	s = logged(t, s,
 		ReportContainer{ID: 101, Host: "h1", Generation: generation, State: cluster.Running},
 		begin("m", 101, "h1", "h2", generation), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(2)},
 		down, down, batch, batch,
 		SetDesired{ID: 101, Desired: cluster.WantDestroyed}, RemoveContainer{101, "h2", generation + 1})
-	want := []cluster.EventType{cluster.TypeContainerCreated, cluster.TypeContainerStarted, cluster.TypeMigrationStarted, cluster.TypeMigrationDone, cluster.TypeHostDown, cluster.TypeLimitHit, cluster.TypeContainerDestroyed}
+	want := []cluster.EventType{
+		cluster.TypeContainerCreated, cluster.TypeContainerStarted, cluster.TypeMigrationStarted,
+		cluster.TypeMigrationDone, cluster.TypeHostDown, cluster.TypeLimitHit, cluster.TypeContainerDestroyed,
+	}
 	if got := typesAfter(s, start.Timeline().LastID(), ""); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -79,13 +83,18 @@ func TestTimelineBudgets(t *testing.T) {
 	}
 	before := s.Timeline().LastID()
 	s = recorded(t, s, 4100, cluster.TimelineEvent{Type: cluster.TypeContainerFailed, Project: "a", Container: 101})
-	s = recorded(t, s, 1100, cluster.TimelineEvent{Type: cluster.TypeRequestRefused, Project: "a", User: "ann", Confined: true, Request: "POST /"})
-	s = recorded(t, s, 1100, cluster.TimelineEvent{Type: cluster.TypeRequestRefused, Request: "GET /", Message: strings.Repeat("x", 1000)})
+	s = recorded(t, s, 1100,
+		cluster.TimelineEvent{
+			Type: cluster.TypeRequestRefused, Project: "a", User: "ann", Confined: true, Request: "POST /",
+		})
+	s = recorded(t, s, 1100,
+		cluster.TimelineEvent{Type: cluster.TypeRequestRefused, Request: "GET /", Message: strings.Repeat("x", 1000)})
 	events, dropped := s.Timeline().After(0, "")
 	if flood := len(typesAfter(s, before, "")); flood != 200+500+250 || dropped <= before {
 		t.Errorf("%d events of the floods are kept, and the last dropped one is %d", flood, dropped)
 	}
-	if kept := slices.DeleteFunc(events, func(e *cluster.TimelineEvent) bool { return e.Message != "keep" }); len(kept) != len(others) {
+	if kept := slices.DeleteFunc(events,
+		func(e *cluster.TimelineEvent) bool { return e.Message != "keep" }); len(kept) != len(others) {
 		t.Errorf("%d of %d other events are kept", len(kept), len(others))
 	}
 	if _, dropped := s.Timeline().After(0, "b"); dropped != 0 {
@@ -95,19 +104,23 @@ func TestTimelineBudgets(t *testing.T) {
 	long := strings.Repeat("x", cluster.MaxEventText)
 	for i := range 130 {
 		name := fmt.Sprint("p", i)
-		s = recorded(t, logged(t, s, AddProject{cluster.Project{Name: name}}), 100, cluster.TimelineEvent{Type: cluster.TypeTaskDone, Project: name, Message: long, Detail: long})
+		s = recorded(t, logged(t, s, AddProject{cluster.Project{Name: name}}), 100,
+			cluster.TimelineEvent{Type: cluster.TypeTaskDone, Project: name, Message: long, Detail: long})
 	}
 	if s.timeline.units > maxTimelineUnits || len(typesAfter(s, 0, "p0")) < 90 || typesAfter(s, 0, "a") != nil {
-		t.Errorf("a full timeline has %d units, and %d events of p0; those of projects that do not exist must go first", s.timeline.units, len(typesAfter(s, 0, "p0")))
+		t.Errorf("a full timeline has %d units, and %d events of p0; those of projects that do not exist must go first",
+			s.timeline.units, len(typesAfter(s, 0, "p0")))
 	}
 }
 
 func TestNewProjectInheritsNoEvents(t *testing.T) {
 	old := cluster.TimelineEvent{Time: at(2), Type: cluster.TypeLimitHit, Project: "acme"}
 	s := logged(t, NewState(), append(threeHosts(), AddProject{cluster.Project{Name: "acme", Created: at(1)}})...)
-	s = logged(t, recorded(t, s, 1, old), DropProject{"acme"}, AddProject{cluster.Project{Name: "acme", Created: at(3)}})
+	s = logged(t, recorded(t, s, 1, old), DropProject{"acme"},
+		AddProject{cluster.Project{Name: "acme", Created: at(3)}})
 	s = recorded(t, s, 1, old) // it was delayed on its host
-	if own, all := typesAfter(s, 0, "acme"), typesAfter(s, 0, ""); own != nil || !slices.Equal(all[len(all)-2:], []cluster.EventType{cluster.TypeLimitHit, cluster.TypeLimitHit}) {
+	if own, all := typesAfter(s, 0, "acme"), typesAfter(s, 0, ""); own != nil ||
+		!slices.Equal(all[len(all)-2:], []cluster.EventType{cluster.TypeLimitHit, cluster.TypeLimitHit}) {
 		t.Errorf("the project has %v, and the cluster %v", own, all)
 	}
 }

@@ -23,7 +23,8 @@ func (s *State) TrashExpired(c *cluster.Container, retention time.Duration) bool
 }
 
 func errInTrash(c *cluster.Container) error {
-	return cluster.Refuse(cluster.ErrConflict, "%s is in the trash; restore it with 'vzcluster trash restore %d'", c.Ref(), c.ID)
+	return cluster.Refuse(cluster.ErrConflict, "%s is in the trash; restore it with 'vzcluster trash restore %d'",
+		c.Ref(), c.ID)
 }
 
 // TrashContainer stops and hides a container, frees its name, and returns the *Container. It is idempotent.
@@ -95,13 +96,16 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
 		ct.RPOMS, ct.MaxLagMS = 0, 0
 	}
-	if why := cluster.Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
-		return nil, cluster.Refuse(cluster.ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
+	if why := cluster.Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules,
+		ct.Need().Sub(old.Need()).Positive()); why != "" {
+		return nil, cluster.Refuse(cluster.ErrNoFit,
+			"host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
 	}
 	if err := s.checkStandbyChange(old, &ct); err != nil { // it was kept, because the owner is down
 		return nil, err
 	}
-	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports), func(p cluster.PublishedPort) bool { return s.portOwner(p, old) != nil })
+	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports),
+		func(p cluster.PublishedPort) bool { return s.portOwner(p, old) != nil })
 	s.assignVolumes(&ct)
 	s.putContainer(&ct)
 	return &ct, nil

@@ -62,7 +62,8 @@ func (c AddUser) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if s.users[c.User.Name] != nil {
-		return nil, cluster.Refuse(cluster.ErrConflict, "user %q already exists; change it with 'vzcluster user set'", c.User.Name)
+		return nil, cluster.Refuse(cluster.ErrConflict, "user %q already exists; change it with 'vzcluster user set'",
+			c.User.Name)
 	}
 	return s.putUser(c.User)
 }
@@ -131,7 +132,9 @@ func (c AddAPIToken) apply(s *State) (any, error) {
 	case s.apiTokens[t.ID] != nil:
 		return nil, cluster.Refuse(cluster.ErrConflict, "API token %q already exists; create another", t.ID)
 	case len(tokens)-len(expired) >= cluster.MaxAPITokens:
-		return nil, cluster.Refuse(cluster.ErrConflict, "user %q already has %d API tokens; revoke one with 'vzcluster user token revoke'", t.User, cluster.MaxAPITokens)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"user %q already has %d API tokens; revoke one with 'vzcluster user token revoke'", t.User,
+			cluster.MaxAPITokens)
 	}
 	drop(s, &s.apiTokens, expired...)
 	put(s, &s.apiTokens, t.ID, &t)

@@ -32,12 +32,14 @@ func TestUsersAndAPITokens(t *testing.T) {
 			t.Errorf("%+v: got %v, want %v", c, err, want)
 		}
 	}
-	s = must(t, s, add("new", 5, 9), AddProject{cluster.Project{Name: "acme"}}, SetUser{Name: "ann", Project: new("acme")})
+	s = must(t, s, add("new", 5, 9), AddProject{cluster.Project{Name: "acme"}},
+		SetUser{Name: "ann", Project: new("acme")})
 	s, err := ReadState(strings.NewReader(dump(t, s)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, c := len(s.APITokens("ann")), s.Credential("new"); n != 1 || c.User.Project != "acme" || c.User.Role != cluster.RoleViewer {
+	if n, c := len(s.APITokens("ann")), s.Credential("new"); n != 1 || c.User.Project != "acme" ||
+		c.User.Role != cluster.RoleViewer {
 		t.Errorf("after the others expired, there are %d tokens, and the new one is %+v", n, c)
 	}
 	if _, _, err := s.Apply(DropProject{"acme"}); !errors.Is(err, cluster.ErrConflict) {

@@ -16,7 +16,9 @@ func TestCopyIsDeletedOnlyWithAProof(t *testing.T) {
 	}
 	old := cluster.Version("").Branch(1)
 	own := with(old.Next(), cluster.StandbyCopy)
-	faulty := must(t, s, ReportDiskFault{ID: 101, Host: "h1", Generation: 1, Fault: cluster.DiskFault{Reason: "errors", Epoch: 1}})
+	faulty := must(t, s, ReportDiskFault{
+		ID: 101, Host: "h1", Generation: 1, Fault: cluster.DiskFault{Reason: "errors", Epoch: 1},
+	})
 	for name, c := range map[string]struct {
 		held cluster.Stamp
 		want cluster.Disposition

@@ -44,7 +44,10 @@ func (s *State) VolumeBySource(source string) *cluster.Volume {
 
 // volumeSettings returns the volume without the fields that the state maintains.
 func volumeSettings(v *cluster.Volume) cluster.Volume {
-	return cluster.Volume{Name: v.Name, Project: v.Project, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, Created: v.Created}
+	return cluster.Volume{
+		Name: v.Name, Project: v.Project, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size,
+		Created: v.Created,
+	}
 }
 
 // AddVolume registers a volume and returns the *Volume. It is idempotent.
@@ -58,13 +61,17 @@ func (c AddVolume) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if v.Managed() && (!strings.HasPrefix(v.Source, v.Name+".") || strings.Contains(v.Source, "/")) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid volume directory %q; use an absolute path such as /srv/data, or omit it to let the cluster manage the data", v.Source)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"invalid volume directory %q; "+
+				"use an absolute path such as /srv/data, or omit it to let the cluster manage the data", v.Source)
 	}
 	if err := (cluster.Mount{Volume: v.Name, Source: v.Source, Path: "/mnt"}).Check(); err != nil {
 		return nil, err
 	}
 	if v.Size < 0 || v.Size > 0 && !v.Managed() {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot set a size for %s: the size must be positive, and only a volume without a directory has one", v.Source)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"cannot set a size for %s: the size must be positive, and only a volume without a directory has one",
+			v.Source)
 	}
 	if v.Host != "" {
 		if _, err := s.mustHost(v.Host); err != nil {
@@ -81,7 +88,8 @@ func (c AddVolume) apply(s *State) (any, error) {
 		case o.Key() == v.Key():
 			return nil, cluster.Refuse(cluster.ErrConflict, "volume %q already exists; choose another name", v.Name)
 		case o.Source == v.Source && (o.Host == v.Host || o.Host == "" || v.Host == ""):
-			return nil, cluster.Refuse(cluster.ErrConflict, "%s is already volume %s; use that volume", v.Source, o.Key())
+			return nil, cluster.Refuse(cluster.ErrConflict, "%s is already volume %s; use that volume", v.Source,
+				o.Key())
 		}
 	}
 	if v.Managed() {
@@ -116,10 +124,13 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 	}
 	v := *s.volumes[c.Name]
 	if c.Size > 0 && c.Size < v.Size && v.Host != "" && s.HasDiskQuota(v.Project) { // its data may keep the old size
-		return nil, cluster.Refuse(cluster.ErrQuota, "cannot shrink volume %s, because its project has a disk quota; copy its files to a smaller volume instead", v.Name)
+		return nil, cluster.Refuse(cluster.ErrQuota,
+			"cannot shrink volume %s, because its project has a disk quota; copy its files to a smaller volume instead",
+			v.Name)
 	}
 	if v.Size = c.Size; !v.Managed() || v.Size < 0 {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
 	}
 	s.putVolume(&v)
 	for _, old := range s.list() {
@@ -152,7 +163,8 @@ func (c DropVolume) apply(s *State) (any, error) {
 	}
 	for _, ct := range s.list() {
 		if ct.MountsVolume(v, false) {
-			return nil, cluster.Refuse(cluster.ErrConflict, "%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
+			return nil, cluster.Refuse(cluster.ErrConflict,
+				"%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
 		}
 	}
 	if v.Managed() && v.LostWith == "" { // lost data that turns up again becomes an orphan
@@ -192,7 +204,8 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
-		if v.StaleWriter != (cluster.StaleWriter{}) && (v.Key() == c.Name || c.Key != "" && v.StaleWriter.Key == c.Key) {
+		if v.StaleWriter != (cluster.StaleWriter{}) &&
+			(v.Key() == c.Name || c.Key != "" && v.StaleWriter.Key == c.Key) {
 			now := *v
 			now.StaleWriter = cluster.StaleWriter{}
 			s.putVolume(&now)
@@ -206,7 +219,9 @@ func checkNoStaleWriter(v *cluster.Volume) error {
 	if v.StaleWriter == (cluster.StaleWriter{}) {
 		return nil
 	}
-	return cluster.Refuse(cluster.ErrConflict, "%s may still write to volume %s on host %s, which was removed; make sure that the host is off, then run 'vzcluster volume release %s'",
+	return cluster.Refuse(cluster.ErrConflict,
+		"%s may still write to volume %s on host %s, which was removed; "+
+			"make sure that the host is off, then run 'vzcluster volume release %s'",
 		v.StaleWriter.Container, v.Name, v.StaleWriter.Host, v.Key())
 }
 
@@ -218,8 +233,10 @@ func errNoVolume(name string) error {
 func (s *State) LostVolume(ct *cluster.Container) error {
 	for _, m := range ct.Mounts {
 		if v := s.VolumeOf(ct, m); v != nil && v.LostWith != "" {
-			return cluster.Refuse(cluster.ErrConflict, "the data of volume %s was lost with host %s; if that host joins again, "+
-				"'vzcluster orphan adopt %s' recovers it; to start with an empty volume, remove this one and create it again",
+			return cluster.Refuse(cluster.ErrConflict,
+				"the data of volume %s was lost with host %s; if that host joins again, "+
+					"'vzcluster orphan adopt %s' recovers it; "+
+					"to start with an empty volume, remove this one and create it again",
 				v.Name, v.LostWith, v.Name)
 		}
 	}
@@ -241,7 +258,8 @@ func (s *State) MountVolumes(ct *cluster.Container) error {
 		v := s.VolumeOf(ct, *m)
 		if v == nil {
 			_, name := cluster.SplitName(m.Volume, ct.Project)
-			return cluster.Refuse(cluster.ErrNotFound, "volume %q not found; create it with 'vzcluster volume create %s', or see 'vzcluster volume ls'",
+			return cluster.Refuse(cluster.ErrNotFound,
+				"volume %q not found; create it with 'vzcluster volume create %s', or see 'vzcluster volume ls'",
 				m.Volume, cluster.Qualify(ct.Project, name))
 		}
 		m.Volume = v.Name
@@ -256,9 +274,13 @@ func (s *State) MountVolumes(ct *cluster.Container) error {
 			return err
 		}
 		if o := s.volumeUser(v, ct.ID, true); o != nil && o.InTrash() {
-			return cluster.Refuse(cluster.ErrConflict, "%s is in the trash, but has not stopped yet and may write to volume %s; try again when it has stopped", o.Ref(), v.Name)
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s is in the trash, but has not stopped yet and may write to volume %s; try again when it has stopped",
+				o.Ref(), v.Name)
 		} else if o != nil {
-			return cluster.Refuse(cluster.ErrConflict, "%s writes to volume %s, which allows only one writer; destroy it, or mount the volume read-only (:ro)", o.Ref(), v.Name)
+			return cluster.Refuse(cluster.ErrConflict,
+				"%s writes to volume %s, which allows only one writer; destroy it, or mount the volume read-only (:ro)",
+				o.Ref(), v.Name)
 		}
 	}
 	return nil
@@ -276,9 +298,13 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 		case o == nil:
 			stays = ""
 		case o.HighlyAvailable() && !o.InTrash():
-			return cluster.Refuse(cluster.ErrConflict, "volume %s fails over with %s, so no other container can mount it; use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Key())
+			return cluster.Refuse(cluster.ErrConflict,
+				"volume %s fails over with %s, so no other container can mount it; "+
+					"use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Key())
 		case o.Rules.Pinned == "":
-			return cluster.Refuse(cluster.ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Key(), cmp.Or(o.Host, "HOST"))
+			return cluster.Refuse(cluster.ErrConflict,
+				"volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'",
+				v.Name, o.Ref(), o.Key(), cmp.Or(o.Host, "HOST"))
 		default:
 			stays = o.Rules.Pinned
 		}
@@ -288,7 +314,8 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 	}
 	at := cmp.Or(ct.Host, ct.Rules.Pinned)
 	if is := cmp.Or(v.Host, stays); is != "" && at != "" && at != is {
-		return cluster.Refuse(cluster.ErrConflict, "volume %s is on host %s, but the container is assigned to %s", v.Name, is, at)
+		return cluster.Refuse(cluster.ErrConflict, "volume %s is on host %s, but the container is assigned to %s",
+			v.Name, is, at)
 	}
 	return nil
 }
@@ -381,7 +408,9 @@ func (s *State) CheckNoUnusedVolumes(host string) error {
 	for _, v := range s.Volumes() {
 		mounts := func(ct *cluster.Container) bool { return ct.MountsVolume(v, false) }
 		if v.Managed() && v.Host == host && !slices.ContainsFunc(s.On(host), mounts) {
-			return cluster.Refuse(cluster.ErrConflict, "host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm %s', or mount it in a container and migrate that", host, v.Key(), v.Key())
+			return cluster.Refuse(cluster.ErrConflict,
+				"host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm "+
+					"%s', or mount it in a container and migrate that", host, v.Key(), v.Key())
 		}
 	}
 	return nil

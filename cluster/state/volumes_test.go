@@ -17,8 +17,10 @@ func withVolume(volume, host string, ro bool) CreateContainer {
 
 func TestVolumes(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	data, site := AddVolume{cluster.Volume{Name: "data", Source: "/srv/data", Host: "h1"}}, AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}
-	s = must(t, s, data, site, data, withVolume("data", "h1", false), withVolume("site", "h2", false), withVolume("site", "h3", true))
+	data, site := AddVolume{cluster.Volume{Name: "data", Source: "/srv/data", Host: "h1"}},
+		AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}
+	s = must(t, s, data, site, data, withVolume("data", "h1", false), withVolume("site", "h2", false),
+		withVolume("site", "h3", true))
 	first := s.Containers()[0]
 	if m := first.Mounts[0]; m.Source != "/srv/data" || m.Shared || first.Rules.Pinned != "h1" {
 		t.Errorf("the first container has %+v and is pinned to %q", m, first.Rules.Pinned)
@@ -34,7 +36,8 @@ func TestVolumes(t *testing.T) {
 		{DropVolume{"data"}, cluster.ErrConflict},
 		{DropVolume{"none"}, cluster.ErrNotFound},
 		{AddVolume{cluster.Volume{Name: "data", Source: "/srv/other", Host: "h1"}}, cluster.ErrConflict},
-		{AddVolume{cluster.Volume{Name: "same", Source: "/srv/data", Host: "h1"}}, cluster.ErrConflict}, // under another name two could write
+		// under another name two could write
+		{AddVolume{cluster.Volume{Name: "same", Source: "/srv/data", Host: "h1"}}, cluster.ErrConflict},
 		{AddVolume{cluster.Volume{Name: "bad", Source: "relative"}}, cluster.ErrInvalid},
 		{AddVolume{cluster.Volume{Name: "bad", Source: "bad./../x"}}, cluster.ErrInvalid},
 		{AddVolume{cluster.Volume{Name: "bad", Source: "/srv/x", Host: "h9"}}, cluster.ErrNotFound},
@@ -44,8 +47,12 @@ func TestVolumes(t *testing.T) {
 		}
 	}
 	// Two containers of one batch may not both write either.
-	twice := CreateContainers{Specs: []cluster.Container{withVolume("free", "h1", false).Container}, Items: []NewContainer{{Host: "h1"}, {Host: "h1"}}, Parts: []int{2}}
-	if _, out, err := must(t, s, AddVolume{cluster.Volume{Name: "free", Source: "/srv/free"}}).Apply(twice); err != nil || !errors.Is(out.([]Created)[0].Err, cluster.ErrConflict) {
+	twice := CreateContainers{
+		Specs: []cluster.Container{withVolume("free", "h1", false).Container},
+		Items: []NewContainer{{Host: "h1"}, {Host: "h1"}}, Parts: []int{2},
+	}
+	if _, out, err := must(t, s, AddVolume{cluster.Volume{Name: "free", Source: "/srv/free"}}).Apply(twice); err !=
+		nil || !errors.Is(out.([]Created)[0].Err, cluster.ErrConflict) {
 		t.Errorf("two containers that write to one volume: %+v, %v", out, err)
 	}
 	// A trashed container is not a writer, and cannot be restored while there is another writer.
@@ -59,17 +66,23 @@ func TestVolumes(t *testing.T) {
 func TestVolumeReservesDiskSpace(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	free := s.Free("h1").Disk
-	s = must(t, s, AddVolume{cluster.Volume{Name: "big", Source: "big.1", Size: free}}, AddVolume{cluster.Volume{Name: "small", Source: "small.1", Size: gib}}, withVolume("small", "h1", false))
+	s = must(t, s, AddVolume{cluster.Volume{Name: "big", Source: "big.1", Size: free}},
+		AddVolume{cluster.Volume{Name: "small", Source: "small.1", Size: gib}}, withVolume("small", "h1", false))
 	ct := s.Containers()[0]
 	if took := free - s.Free("h1").Disk; took != ct.Limits.Disk+gib {
 		t.Errorf("it takes %d bytes of disk", took)
 	}
-	for _, c := range []Command{withVolume("big", "h1", false), SetContainer{ID: ct.ID, MountAdd: []cluster.Mount{{Volume: "big", Path: "/big"}}}} {
+	for _, c := range []Command{
+		withVolume("big", "h1", false),
+		SetContainer{ID: ct.ID, MountAdd: []cluster.Mount{{Volume: "big", Path: "/big"}}},
+	} {
 		if next, _, err := s.Apply(c); !errors.Is(err, cluster.ErrNoFit) || next != s {
 			t.Errorf("%T takes a volume that has no capacity: %v", c, err)
 		}
 	}
-	if _, _, err := s.Apply(AddVolume{cluster.Volume{Name: "directory", Source: "/srv", Host: "h1", Size: 1}}); !errors.Is(err, cluster.ErrInvalid) {
+	if _, _, err := s.Apply(AddVolume{
+		cluster.Volume{Name: "directory", Source: "/srv", Host: "h1", Size: 1},
+	}); !errors.Is(err, cluster.ErrInvalid) {
 		t.Errorf("capacity is reserved for a directory: %v", err)
 	}
 }
@@ -77,7 +90,8 @@ func TestVolumeReservesDiskSpace(t *testing.T) {
 // No other container may write until the previous writer has certainly exited.
 func TestVolumeIsKeptUntilItsWriterExits(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s = must(t, s, AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}, withVolume("site", "h1", false), create(0, "h2"))
+	s = must(t, s, AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}, withVolume("site", "h1", false),
+		create(0, "h2"))
 	first, second := s.Containers()[0], s.Containers()[1]
 	report := func(state cluster.ContainerState) ReportContainer {
 		return ReportContainer{ID: first.ID, Host: "h1", Generation: first.Generation, State: state}
@@ -93,7 +107,8 @@ func TestVolumeIsKeptUntilItsWriterExits(t *testing.T) {
 	s = must(t, s, report(cluster.Running))
 	refused("it is taken from one that runs", SetContainer{ID: first.ID, MountDel: []string{"/srv"}})
 	trashed := must(t, s, TrashContainer{first.ID, at(5)})
-	for _, state := range []cluster.ContainerState{cluster.Running, cluster.Stopping, cluster.Suspended} { // its host may be away, and it runs there
+	// Its host may be away, and it runs there.
+	for _, state := range []cluster.ContainerState{cluster.Running, cluster.Stopping, cluster.Suspended} {
 		s = must(t, trashed, report(state))
 		refused("in the trash, "+string(state), take)
 	}
@@ -106,21 +121,26 @@ func TestVolumeIsKeptUntilItsWriterExits(t *testing.T) {
 // A container may still run on a removed host. Its volume stays blocked until the container is known to have stopped.
 func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s = must(t, s, AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}, AddVolume{cluster.Volume{Name: "free", Source: "/mnt/free"}}, AddVolume{cluster.Volume{Name: "own", Source: "/srv", Host: "h2"}})
+	s = must(t, s, AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}},
+		AddVolume{cluster.Volume{Name: "free", Source: "/mnt/free"}},
+		AddVolume{cluster.Volume{Name: "own", Source: "/srv", Host: "h2"}})
 	on, own := withVolume("site", "h2", false), withVolume("own", "h2", false)
 	on.Container.Desired, own.Container.Desired = cluster.WantRunning, cluster.WantRunning
 	s = must(t, s, on, own, withVolume("free", "h2", false))
 	s, kept := apply[[]*cluster.Volume](t, s, RemoveHost{Name: "h2", Force: true, At: at(5), Lost: true})
-	if len(kept) != 1 || kept[0].Name != "site" || kept[0].StaleWriter != (cluster.StaleWriter{Container: "ct101 (101)", Host: "h2", Key: "serial2"}) {
+	if len(kept) != 1 || kept[0].Name != "site" ||
+		kept[0].StaleWriter != (cluster.StaleWriter{Container: "ct101 (101)", Host: "h2", Key: "serial2"}) {
 		t.Fatalf("kept are %+v", kept)
 	}
 	write := withVolume("site", "h1", false)
 	for _, c := range []Command{write, DropVolume{"site"}} {
-		if next, _, err := s.Apply(c); !errors.Is(err, cluster.ErrConflict) || !strings.Contains(err.Error(), "ct101 (101) may still write") || next != s {
+		if next, _, err := s.Apply(c); !errors.Is(err, cluster.ErrConflict) ||
+			!strings.Contains(err.Error(), "ct101 (101) may still write") || next != s {
 			t.Errorf("%T: %v", c, err)
 		}
 	}
-	s = must(t, s, withVolume("free", "h1", false), withVolume("site", "h1", true), AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}, ReleaseVolumes{Key: "serial3"})
+	s = must(t, s, withVolume("free", "h1", false), withVolume("site", "h1", true),
+		AddVolume{cluster.Volume{Name: "site", Source: "/mnt/site"}}, ReleaseVolumes{Key: "serial3"})
 	if _, _, err := s.Apply(write); err == nil {
 		t.Error("another host's end has released it")
 	}
@@ -133,9 +153,13 @@ func TestVolumeConstrainsWaitingContainer(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{cluster.Volume{Name: "data", Source: "/srv/data", Host: "h1"}})
 	ct := withVolume("data", "", false).Container
-	s = must(t, s, CreateContainers{Specs: []cluster.Container{ct}, Items: []NewContainer{{Name: "db", Waits: true, Why: "no capacity"}}, At: at(3)})
+	s = must(t, s, CreateContainers{
+		Specs: []cluster.Container{ct}, Items: []NewContainer{{Name: "db", Waits: true, Why: "no capacity"}}, At: at(3),
+	})
 	db := s.Containers()[0]
-	if _, _, err := s.Apply(SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{Pinned: "h2"})}); !errors.Is(err, cluster.ErrConflict) {
+	if _, _, err := s.Apply(SetContainer{
+		ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{Pinned: "h2"}),
+	}); !errors.Is(err, cluster.ErrConflict) {
 		t.Errorf("it is pinned to another host than its volume: %v", err)
 	}
 }
@@ -195,8 +219,10 @@ func TestVolumeMigrates(t *testing.T) {
 	}
 	db = s.Container(db.ID)
 	refused("it migrates away from a reader", begin("m2", db.ID, "h2", "h1", db.Generation), cluster.ErrNoFit)
-	refused("it is let go from who reads", SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})}, cluster.ErrConflict)
-	s = must(t, s, SetContainer{ID: reader.ID, MountDel: []string{"/srv"}}, SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})})
+	refused("it is let go from who reads", SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})},
+		cluster.ErrConflict)
+	s = must(t, s, SetContainer{ID: reader.ID, MountDel: []string{"/srv"}},
+		SetContainer{ID: db.ID, Values: cluster.ValuesOf(cluster.Rules{})})
 
 	// A trashed container migrates with its volume, and no other container gets the volume meanwhile.
 	s = must(t, s, TrashContainer{db.ID, at(5)}, begin("m3", db.ID, "h2", "h3", db.Generation))
@@ -215,9 +241,12 @@ func TestVolumeMigratesDespiteTrashedUsers(t *testing.T) {
 	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false))
 	db := s.Containers()[1]
 	for name, c := range map[string][]Command{
-		"migrating":    {begin("old", old.ID, "h1", "h3", old.Generation)},
-		"migrated":     {begin("old", old.ID, "h1", "h3", old.Generation), CommitMigration{"old"}},
-		"is destroyed": {SetDesired{ID: old.ID, Desired: cluster.WantDestroyed}, ReportContainer{ID: old.ID, Host: "h1", Generation: old.Generation, State: cluster.Destroying}},
+		"migrating": {begin("old", old.ID, "h1", "h3", old.Generation)},
+		"migrated":  {begin("old", old.ID, "h1", "h3", old.Generation), CommitMigration{"old"}},
+		"is destroyed": {
+			SetDesired{ID: old.ID, Desired: cluster.WantDestroyed},
+			ReportContainer{ID: old.ID, Host: "h1", Generation: old.Generation, State: cluster.Destroying},
+		},
 	} {
 		s := must(t, must(t, s, c...), begin("m", db.ID, "h1", "h2", db.Generation), CommitMigration{"m"})
 		if v := s.Volume("data"); v.Host != "h2" {
@@ -231,8 +260,10 @@ func TestLostVolumeStartsEmpty(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{cluster.Volume{Name: "data", Source: "data.1"}}, withVolume("data", "h1", false))
 	old := s.Containers()[0]
-	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false), begin("m", old.ID, "h1", "h2", old.Generation), CommitMigration{"m"})
-	s = must(t, s, FinishMigration{Operation: "m", At: at(6)}, RemoveHost{Name: "h1", Force: true, At: at(7), Lost: true})
+	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false),
+		begin("m", old.ID, "h1", "h2", old.Generation), CommitMigration{"m"})
+	s = must(t, s, FinishMigration{Operation: "m", At: at(6)},
+		RemoveHost{Name: "h1", Force: true, At: at(7), Lost: true})
 	if v := s.Volume("data"); v.Host != "" || v.Source == "data.1" {
 		t.Errorf("after the loss of its host it is %+v", v)
 	}
@@ -244,7 +275,9 @@ func TestLostVolumeStartsEmpty(t *testing.T) {
 }
 
 func TestResizeVolume(t *testing.T) {
-	s := must(t, must(t, NewState(), threeHosts()...), AddVolume{cluster.Volume{Name: "own", Source: "own.1", Size: 1 << 30}}, AddVolume{cluster.Volume{Name: "other", Source: "other.1"}})
+	s := must(t, must(t, NewState(), threeHosts()...),
+		AddVolume{cluster.Volume{Name: "own", Source: "own.1", Size: 1 << 30}},
+		AddVolume{cluster.Volume{Name: "other", Source: "other.1"}})
 	create := withVolume("db", "h1", false)
 	create.Container.Mounts[0].Volume = "own"
 	s = must(t, s, create)

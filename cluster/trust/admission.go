@@ -40,9 +40,9 @@ const (
 	Member            // the roster pins its key
 )
 
-// An admission is a statement, signed with a host's own key, that a key belonged to a host at some version of the roster.
-// It has the form of a certificate, so that TLS can carry it. A host presents its own admission, then that of the host
-// that signed it, and so on up to the cluster's first host, which signed its own.
+// An admission is a statement, signed with a host's own key, that a key belonged to a host at some version of the
+// roster. It has the form of a certificate, so that TLS can carry it. A host presents its own admission, then that of
+// the host that signed it, and so on up to the cluster's first host, which signed its own.
 
 // Admit returns the admissions of the host that has the certificate certPEM and is a member at the given version. An
 // identity without admissions admits itself.
@@ -59,7 +59,8 @@ func (id *Identity) Admit(certPEM []byte, version uint64) ([][]byte, error) {
 		SerialNumber: new(big.Int).SetUint64(version), Subject: cert.Subject, URIs: cert.URIs,
 		NotBefore: time.Unix(0, 0), NotAfter: time.Unix(0, 0), // no other software may take it for a valid certificate
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: pkix.Name{CommonName: id.Name}}, cert.PublicKey, key)
+	der, err := x509.CreateCertificate(rand.Reader, template,
+		&x509.Certificate{Subject: pkix.Name{CommonName: id.Name}}, cert.PublicKey, key)
 	if err != nil {
 		return nil, fmt.Errorf("failed to sign the admission of host %q: %w", cert.Subject.CommonName, err)
 	}
@@ -72,8 +73,8 @@ func (r Roster) pins(cert *x509.Certificate) bool {
 	return ok && r.Keys[name] == keyOf(cert)
 }
 
-// judge returns the standing of the peer that has presented certs: its own, the CA's, and its admissions. Founder is the
-// key of the cluster's first host.
+// judge returns the standing of the peer that has presented certs: its own, the CA's, and its admissions. Founder is
+// the key of the cluster's first host.
 func (r Roster) judge(certs []*x509.Certificate, founder string) Standing {
 	if len(certs) > 0 && r.pins(certs[0]) {
 		return Member

@@ -43,10 +43,12 @@ func TestStanding(t *testing.T) {
 		"admitted by a removed host":            {roster(5, h1, h2, h3), admit(h4, "h5", 99), Former},
 		"named like a member by a removed host": {roster(5, h1, h2, h3), admit(h4, "h1", 99), Former},
 		"only a certificate from the CA":        {roster(1, h1), ca.identity(t, "h2"), Stranger},
-		"admitted with the CA's key":            {roster(1, h1), admit(&Identity{KeyPEM: ca.key, Admissions: h1.Admissions}, "h5", 99), Stranger},
-		"the admissions of another key":         {roster(1, h1), copied, Stranger},
-		"the admissions of another name":        {roster(1, h1), &renamed, Stranger},
-		"another founder":                       {roster(1, h1), ca.admitted(t, "h1", "h2")[1], Stranger},
+		"admitted with the CA's key": {
+			roster(1, h1), admit(&Identity{KeyPEM: ca.key, Admissions: h1.Admissions}, "h5", 99), Stranger,
+		},
+		"the admissions of another key":  {roster(1, h1), copied, Stranger},
+		"the admissions of another name": {roster(1, h1), &renamed, Stranger},
+		"another founder":                {roster(1, h1), ca.admitted(t, "h1", "h2")[1], Stranger},
 	} {
 		var certs []*x509.Certificate
 		for _, der := range credentials(t, c.peer).hostChain().Certificate {

@@ -1,8 +1,9 @@
 // Package trust is the cluster's public key infrastructure: the certificate authority, host certificates, join tokens,
 // the identity file and TLS configurations.
 //
-// It owns no connections and does not decide membership. Hosts trust each other by pinned keys; the CA serves only users
-// and joining hosts. The one rule for callers: a handshake also succeeds for a removed host, so check the peer's Standing.
+// It owns no connections and does not decide membership. Hosts trust each other by pinned keys; the CA serves only
+// users and joining hosts. The one rule for callers: a handshake also succeeds for a removed host, so check the peer's
+// Standing.
 package trust
 
 import (
@@ -37,20 +38,22 @@ const scheme = "vzcluster" // of the URI names in certificates
 // NewCA creates a cluster's certificate authority (ECDSA P-256) and returns its certificate and key as PEM.
 func NewCA(clusterID string) (certPEM, keyPEM []byte, err error) {
 	if clusterID == "" || strings.Trim(clusterID, "0123456789abcdefghijklmnopqrstuvwxyz-") != "" {
-		return nil, nil, cluster.Refuse(cluster.ErrInvalid, "invalid cluster ID %q; use lower-case letters, digits and '-'", clusterID)
+		return nil, nil, cluster.Refuse(cluster.ErrInvalid,
+			"invalid cluster ID %q; use lower-case letters, digits and '-'", clusterID)
 	}
 	now := time.Now()
 	return newCA(clusterID, now.Add(-clockSkew), now.Add(caLife))
 }
 
-// NextCA creates the successor of a CA, which has a new key and is not signed by the old one. It is valid whenever the old
-// one is, whatever this host's clock says.
+// NextCA creates the successor of a CA, which has a new key and is not signed by the old one. It is valid whenever the
+// old one is, whatever this host's clock says.
 func NextCA(oldPEM []byte) (certPEM, keyPEM []byte, err error) {
 	old, err := parseCert(oldPEM)
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to read the CA certificate: %w", err)
 	}
-	return newCA(clusterOf(old), old.NotBefore, slices.MaxFunc([]time.Time{old.NotAfter, time.Now().Add(caLife)}, time.Time.Compare))
+	return newCA(clusterOf(old), old.NotBefore,
+		slices.MaxFunc([]time.Time{old.NotAfter, time.Now().Add(caLife)}, time.Time.Compare))
 }
 
 // NewGossipKey returns a random key for gossip.
@@ -66,8 +69,9 @@ func newCA(clusterID string, from, to time.Time) (certPEM, keyPEM []byte, err er
 		return nil, nil, err
 	}
 	template := &x509.Certificate{
-		SerialNumber:          newSerial(),
-		Subject:               pkix.Name{CommonName: "vzcluster " + clusterID + " " + randomText(8)}, // a browser may know several of a cluster's CAs
+		SerialNumber: newSerial(),
+		// A browser may know several of a cluster's CAs.
+		Subject:               pkix.Name{CommonName: "vzcluster " + clusterID + " " + randomText(8)},
 		URIs:                  []*url.URL{{Scheme: scheme, Host: clusterID}},
 		NotBefore:             from,
 		NotAfter:              to,
@@ -100,9 +104,9 @@ func NewKeyAndCSR(name string) (keyPEM, csrPEM []byte, err error) {
 	return keyPEM, encode(blockCSR, der), nil
 }
 
-// Issue signs a host's certificate request and returns the certificate and the fingerprint of its key. It takes only the
-// public key from the request; the names come from the caller, which has checked the token. addrs are IPs or DNS names, with
-// optional ports.
+// Issue signs a host's certificate request and returns the certificate and the fingerprint of its key. It takes only
+// the public key from the request; the names come from the caller, which has checked the token. addrs are IPs or DNS
+// names, with optional ports.
 func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (certPEM []byte, key string, err error) {
 	if err := cluster.CheckName("host", name); err != nil {
 		return nil, "", err
@@ -117,7 +121,9 @@ func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (cer
 	return certPEM, hashCert(csr.RawSubjectPublicKeyInfo), nil
 }
 
-func issue(caCertPEM, caKeyPEM []byte, key crypto.PublicKey, name string, addrs []string, now time.Time) ([]byte, error) {
+func issue(
+	caCertPEM, caKeyPEM []byte, key crypto.PublicKey, name string, addrs []string, now time.Time,
+) ([]byte, error) {
 	ca, err := parseCert(caCertPEM)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the CA certificate: %w", err)
@@ -171,10 +177,12 @@ func parseCSR(csrPEM []byte, name string) (*x509.CertificateRequest, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request of host %q is invalid: %v", name, err)
 	}
 	if csr.Subject.CommonName != name {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request is for %q, not for host %q", csr.Subject.CommonName, name)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request is for %q, not for host %q",
+			csr.Subject.CommonName, name)
 	}
 	if _, ok := csr.PublicKey.(*ecdsa.PublicKey); !ok {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request of host %q has a key that is not ECDSA", name)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the certificate request of host %q has a key that is not ECDSA", name)
 	}
 	return csr, nil
 }

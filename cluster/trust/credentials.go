@@ -113,5 +113,7 @@ func (id *Identity) keys() (k *keyring, err error) {
 
 // chain returns the host's certificate, the CA's, by which clients recognize the cluster, and then more.
 func (k *keyring) chain(more ...[]byte) *tls.Certificate {
-	return &tls.Certificate{Certificate: append([][]byte{k.cert.Raw, k.ca.Raw}, more...), PrivateKey: k.key, Leaf: k.cert}
+	return &tls.Certificate{
+		Certificate: append([][]byte{k.cert.Raw, k.ca.Raw}, more...), PrivateKey: k.key, Leaf: k.cert,
+	}
 }

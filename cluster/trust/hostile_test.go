@@ -54,7 +54,8 @@ func mustURL(t *testing.T, s string) *url.URL {
 	return u
 }
 
-// For a joining host, a good signature is not enough: the certificate must be valid now, for this use, and name one host of this cluster.
+// For a joining host, a good signature is not enough: the certificate must be valid now, for this use, and name one
+// host of this cluster.
 func TestSignedButNotAHost(t *testing.T) {
 	ca := newTestCA(t, "c1")
 	hash, _ := CAHash(ca.cert)
@@ -70,17 +71,19 @@ func TestSignedButNotAHost(t *testing.T) {
 		change func(*x509.Certificate)
 		good   bool
 	}{
-		"as issued":           {func(*x509.Certificate) {}, true},
-		"no name":             {uris(), false},
-		"another cluster":     {uris("vzcluster://c2/host/h1"), false},
-		"two names":           {uris("vzcluster://c1/host/h1", "vzcluster://c1/host/h3"), false},
-		"another scheme":      {uris("https://c1/host/h1"), false},
-		"not a host":          {uris("vzcluster://c1/user/h1"), false},
-		"an empty name":       {uris("vzcluster://c1/host/"), false},
-		"the common name":     {func(c *x509.Certificate) { c.URIs = nil; c.DNSNames = []string{"h1"} }, false},
-		"expired":             {func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, false},
-		"not yet":             {func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) }, false},
-		"for something other": {func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }, false},
+		"as issued":       {func(*x509.Certificate) {}, true},
+		"no name":         {uris(), false},
+		"another cluster": {uris("vzcluster://c2/host/h1"), false},
+		"two names":       {uris("vzcluster://c1/host/h1", "vzcluster://c1/host/h3"), false},
+		"another scheme":  {uris("https://c1/host/h1"), false},
+		"not a host":      {uris("vzcluster://c1/user/h1"), false},
+		"an empty name":   {uris("vzcluster://c1/host/"), false},
+		"the common name": {func(c *x509.Certificate) { c.URIs = nil; c.DNSNames = []string{"h1"} }, false},
+		"expired":         {func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, false},
+		"not yet":         {func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) }, false},
+		"for something other": {
+			func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }, false,
+		},
 	} {
 		if _, _, err := talk(t, presenting(ca.forge(t, tc.change)), PinnedTLS(hash, "api")); (err == nil) != tc.good {
 			t.Errorf("%s: %v", name, err)

@@ -42,7 +42,9 @@ func SaveIdentity(dir string, id *Identity) error {
 		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
 	roster, _ := json.Marshal(id.Roster) // plain values always marshal
-	parts := [][]byte{id.CertPEM, id.KeyPEM, id.CACertPEM, encode(blockGossipKey, id.GossipKey), encode(blockRoster, roster)}
+	parts := [][]byte{
+		id.CertPEM, id.KeyPEM, id.CACertPEM, encode(blockGossipKey, id.GossipKey), encode(blockRoster, roster),
+	}
 	if len(id.OtherGossipKey) > 0 {
 		parts = append(parts, encode(blockOtherKey, id.OtherGossipKey))
 	}

@@ -27,7 +27,10 @@ func Describe(certPEM []byte) (Description, error) {
 	if err != nil {
 		return Description{}, fmt.Errorf("failed to read a certificate: %w", err)
 	}
-	d := Description{Fingerprint: hashCert(cert.Raw), Names: slices.Clone(cert.DNSNames), Issuer: cert.Issuer.String(), Expires: cert.NotAfter}
+	d := Description{
+		Fingerprint: hashCert(cert.Raw), Names: slices.Clone(cert.DNSNames), Issuer: cert.Issuer.String(),
+		Expires: cert.NotAfter,
+	}
 	for _, ip := range cert.IPAddresses {
 		d.Names = append(d.Names, ip.String())
 	}
@@ -54,18 +57,24 @@ func CheckInstallable(certPEM, keyPEM []byte, now time.Time) (chainPEM []byte, e
 		case err != nil:
 			return refuse("certificate %d of the chain is invalid: %v", i+1, err)
 		case now.Before(cert.NotBefore):
-			return refuse("certificate %d of the chain is not valid before %s", i+1, cert.NotBefore.Format(time.RFC3339))
+			return refuse("certificate %d of the chain is not valid before %s", i+1,
+				cert.NotBefore.Format(time.RFC3339))
 		case now.After(cert.NotAfter):
 			return refuse("certificate %d of the chain expired on %s", i+1, cert.NotAfter.Format(time.RFC3339))
 		case previous != nil && previous.CheckSignatureFrom(cert) != nil:
-			return refuse("certificate %d of the chain did not sign certificate %d; put each certificate before its issuer", i+1, i)
+			return refuse("certificate %d of the chain did not sign certificate %d; "+
+				"put each certificate before its issuer", i+1, i)
 		}
 		previous, chainPEM = cert, append(chainPEM, encode(blockCert, der)...)
 	}
 	leaf := pair.Leaf
-	hello := &tls.ClientHelloInfo{SupportedVersions: []uint16{tls.VersionTLS13}, SignatureSchemes: []tls.SignatureScheme{
-		tls.PSSWithSHA256, tls.ECDSAWithP256AndSHA256, tls.ECDSAWithP384AndSHA384, tls.ECDSAWithP521AndSHA512, tls.Ed25519,
-	}}
+	hello := &tls.ClientHelloInfo{
+		SupportedVersions: []uint16{tls.VersionTLS13},
+		SignatureSchemes: []tls.SignatureScheme{
+			tls.PSSWithSHA256, tls.ECDSAWithP256AndSHA256, tls.ECDSAWithP384AndSHA384, tls.ECDSAWithP521AndSHA512,
+			tls.Ed25519,
+		},
+	}
 	forServers := func(u x509.ExtKeyUsage) bool { return u == x509.ExtKeyUsageServerAuth || u == x509.ExtKeyUsageAny }
 	switch {
 	case len(leaf.DNSNames)+len(leaf.IPAddresses) == 0:

@@ -15,9 +15,9 @@ import (
 // renewBefore is how long before its end a host's certificate is renewed.
 const renewBefore = 30 * 24 * time.Hour
 
-// Updated returns the identity with the roster and the secrets of s, and with a new certificate if the present one is from
-// another CA, lacks one of addrs, or is near the end of its life. It returns id itself if nothing changes, or if s is older
-// than the identity.
+// Updated returns the identity with the roster and the secrets of s, and with a new certificate if the present one is
+// from another CA, lacks one of addrs, or is near the end of its life. It returns id itself if nothing changes, or if s
+// is older than the identity.
 func (id *Identity) Updated(s *state.State, addrs []string, now time.Time) (*Identity, error) {
 	set := s.Settings()
 	if set == nil || set.Trust.Version < id.Roster.Version {
@@ -51,11 +51,12 @@ func (k *keyring) outdated(addrs []string, now time.Time) bool {
 	want := &x509.Certificate{Subject: k.cert.Subject, DNSNames: []string{k.id.Name}}
 	addNames(want, addrs)
 	return now.Before(k.cert.NotBefore) || k.cert.NotAfter.Sub(now) < renewBefore ||
-		!slices.Equal(want.DNSNames, k.cert.DNSNames) || !slices.EqualFunc(want.IPAddresses, k.cert.IPAddresses, net.IP.Equal)
+		!slices.Equal(want.DNSNames, k.cert.DNSNames) ||
+		!slices.EqualFunc(want.IPAddresses, k.cert.IPAddresses, net.IP.Equal)
 }
 
-// InLineage returns the identity for a host whose log continues another history than that of its roster, after a recovery
-// or a fork. Every state of that history, which begins at the version start, then replaces the roster.
+// InLineage returns the identity for a host whose log continues another history than that of its roster, after a
+// recovery or a fork. Every state of that history, which begins at the version start, then replaces the roster.
 func (id *Identity) InLineage(lineage string, start uint64) *Identity {
 	if id.Roster.Lineage == lineage {
 		return id

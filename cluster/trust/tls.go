@@ -56,7 +56,8 @@ func (c *Credentials) publicChain(hello *tls.ClientHelloInfo) (*tls.Certificate,
 	if name == "" && hello.Conn != nil {
 		name, _, _ = net.SplitHostPort(hello.Conn.LocalAddr().String())
 	}
-	if cert := c.installed.Load(); cert != nil && name != cluster.PinnedServerName && cert.Leaf.VerifyHostname(name) == nil {
+	if cert := c.installed.Load(); cert != nil && name != cluster.PinnedServerName &&
+		cert.Leaf.VerifyHostname(name) == nil {
 		return cert, nil
 	}
 	return c.keys.Load().chain(), nil
@@ -87,7 +88,8 @@ func PinnedTLS(caHash, alpn string) *tls.Config {
 				return verify(certs[0], c)
 			}
 		}
-		return errors.New("the remote host does not belong to the cluster that issued the token, or the cluster has rotated its CA since; " +
+		return errors.New("the remote host does not belong to the cluster that issued the token, or the cluster has " +
+			"rotated its CA since; " +
 			"check the address, and create another token with 'vzcluster token create'")
 	})
 }
@@ -115,7 +117,9 @@ func clientConfig(serverName, alpn string, verify func([]*x509.Certificate) erro
 func verify(cert, ca *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
-	if _, err := cert.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}); err != nil {
+	if _, err := cert.Verify(x509.VerifyOptions{
+		Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}); err != nil {
 		return fmt.Errorf("the remote host is not a member of this cluster: %w", err)
 	}
 	if clusterID, _, ok := hostOf(cert); !ok || clusterID != clusterOf(ca) {
@@ -124,8 +128,8 @@ func verify(cert, ca *x509.Certificate) error {
 	return nil
 }
 
-// PeerOf returns the name and the key's fingerprint of the peer on a connection that uses this package's configurations.
-// ok is false for a client without a certificate.
+// PeerOf returns the name and the key's fingerprint of the peer on a connection that uses this package's
+// configurations. ok is false for a client without a certificate.
 func PeerOf(cs tls.ConnectionState) (name, key string, ok bool) {
 	if !cs.HandshakeComplete || len(cs.PeerCertificates) == 0 {
 		return "", "", false

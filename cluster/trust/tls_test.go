@@ -99,7 +99,8 @@ func TestTLSRefuses(t *testing.T) {
 	ids := ca.admitted(t, "h1", "h2")
 	h1, h2 := ids[0], ids[1]
 	foreign := newTestCA(t, "c1").identity(t, "h2") // the same names, another authority
-	forged := ca.identity(t, "h2")                  // with the CA's key, and with the public admissions of the real host
+	// With the CA's key, and with the public admissions of the real host.
+	forged := ca.identity(t, "h2")
 	forged.Admissions, forged.Roster = h2.Admissions, h2.Roster
 	foreign.Roster = h2.Roster
 	old := clientOf(t, h2, "h1", "raft")
@@ -118,7 +119,9 @@ func TestTLSRefuses(t *testing.T) {
 		server, client *tls.Config
 		says           string
 	}{
-		"another host answers":           {serverOf(t, h2), clientOf(t, h2, "h1", "raft"), `host "h2" answered where host "h1"`},
+		"another host answers": {
+			serverOf(t, h2), clientOf(t, h2, "h1", "raft"), `host "h2" answered where host "h1"`,
+		},
 		"server of another CA":           {serverOf(t, foreign), clientOf(t, h1, "h2", "raft"), "not a member"},
 		"server of another CA, any name": {serverOf(t, foreign), clientOf(t, h1, "", "raft"), "not a member"},
 		"client of another CA":           {serverOf(t, h1), insecure(clientOf(t, foreign, "h1", "raft")), ""},
@@ -126,8 +129,10 @@ func TestTLSRefuses(t *testing.T) {
 		"forged server":                  {serverOf(t, forged), clientOf(t, h1, "h2", "raft"), "not a member"},
 		"forged client":                  {serverOf(t, h1), clientOf(t, forged, "h1", "raft"), "does not belong"},
 		"protocol not served":            {serverOf(t, h1), clientOf(t, h2, "h1", "ssh"), ""},
-		"server without protocols":       {credentials(t, h1).ServerTLS(), clientOf(t, h2, "h1", "raft"), `does not support protocol "raft"`},
-		"TLS 1.2":                        {serverOf(t, h1), old, ""},
+		"server without protocols": {
+			credentials(t, h1).ServerTLS(), clientOf(t, h2, "h1", "raft"), `does not support protocol "raft"`,
+		},
+		"TLS 1.2": {serverOf(t, h1), old, ""},
 	} {
 		_, _, err := talk(t, tc.server, tc.client)
 		if err == nil || !strings.Contains(err.Error(), tc.says) {

@@ -55,7 +55,8 @@ func CAHash(caCertPEM []byte) (string, error) {
 // ParseToken parses a join token. Errors match cluster.ErrToken.
 func ParseToken(text string) (Token, error) {
 	parts := strings.Split(strings.TrimSpace(text), ".")
-	bad := cluster.Refuse(cluster.ErrToken, "invalid join token; copy the whole token that 'vzcluster token create' printed")
+	bad := cluster.Refuse(cluster.ErrToken,
+		"invalid join token; copy the whole token that 'vzcluster token create' printed")
 	if len(parts) != 4 || parts[0] != tokenPrefix {
 		return Token{}, bad
 	}
@@ -79,7 +80,8 @@ func Check(rec *cluster.Token, secret string, now time.Time) error {
 	case rec.UsedBy != "":
 		return cluster.Refuse(cluster.ErrToken, "the token was already used by host %q; %s", rec.UsedBy, again)
 	case !now.Before(rec.Expires):
-		return cluster.Refuse(cluster.ErrToken, "the token expired at %s; %s", rec.Expires.UTC().Format("2006-01-02 15:04:05 UTC"), again)
+		return cluster.Refuse(cluster.ErrToken, "the token expired at %s; %s",
+			rec.Expires.UTC().Format("2006-01-02 15:04:05 UTC"), again)
 	}
 	return nil
 }

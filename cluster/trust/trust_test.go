@@ -109,15 +109,21 @@ func TestIssueRefuses(t *testing.T) {
 	broken[len(broken)/2] ^= 1
 	for name, call := range map[string]func() error{
 		"another host's request": func() error { _, _, err := Issue(ca.cert, ca.key, csr, "h2", nil); return err },
-		"a bad name":             func() error { _, _, err := Issue(ca.cert, ca.key, csr, "h1/../h2", nil); return err },
-		"no request":             func() error { _, _, err := Issue(ca.cert, ca.key, []byte("x"), "h1", nil); return err },
-		"a certificate":          func() error { _, _, err := Issue(ca.cert, ca.key, ca.cert, "h1", nil); return err },
-		"a changed request":      func() error { _, _, err := Issue(ca.cert, ca.key, broken, "h1", nil); return err },
-		"no CA":                  func() error { _, _, err := Issue(nil, ca.key, csr, "h1", nil); return err },
-		"no CA key":              func() error { _, _, err := Issue(ca.cert, ca.cert, csr, "h1", nil); return err },
-		"a bad cluster id":       func() error { _, _, err := NewCA("C 1"); return err },
-		"no cluster id":          func() error { _, _, err := NewCA(""); return err },
-		"a bad host name":        func() error { _, _, err := NewKeyAndCSR("a b"); return err },
+		"a bad name": func() error {
+			_, _, err := Issue(ca.cert, ca.key, csr, "h1/../h2", nil)
+			return err
+		},
+		"no request": func() error {
+			_, _, err := Issue(ca.cert, ca.key, []byte("x"), "h1", nil)
+			return err
+		},
+		"a certificate":     func() error { _, _, err := Issue(ca.cert, ca.key, ca.cert, "h1", nil); return err },
+		"a changed request": func() error { _, _, err := Issue(ca.cert, ca.key, broken, "h1", nil); return err },
+		"no CA":             func() error { _, _, err := Issue(nil, ca.key, csr, "h1", nil); return err },
+		"no CA key":         func() error { _, _, err := Issue(ca.cert, ca.cert, csr, "h1", nil); return err },
+		"a bad cluster id":  func() error { _, _, err := NewCA("C 1"); return err },
+		"no cluster id":     func() error { _, _, err := NewCA(""); return err },
+		"a bad host name":   func() error { _, _, err := NewKeyAndCSR("a b"); return err },
 	} {
 		if call() == nil {
 			t.Errorf("%s was accepted", name)

@@ -162,7 +162,8 @@ func resticTwice(ctx context.Context, files, dir string) (took [2]float64, err e
 			return 0, err
 		}
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+dir+"/repository", "RESTIC_CACHE_DIR="+dir+"/cache", "RESTIC_PASSWORD=bench")
+		cmd.Env = append(os.Environ(), "RESTIC_REPOSITORY="+dir+"/repository", "RESTIC_CACHE_DIR="+dir+"/cache",
+			"RESTIC_PASSWORD=bench")
 		begin := time.Now()
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return 0, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)

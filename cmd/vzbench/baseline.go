@@ -87,7 +87,8 @@ func (f *baseline) stop(ctx context.Context) error {
 // run runs a command in the container and returns its standard output.
 func (f *baseline) run(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
-	command := append([]string{"runc", "--root", filepath.Join(baselineState, f.step.Slot), "exec", baselineName}, args...)
+	command := append([]string{"runc", "--root", filepath.Join(baselineState, f.step.Slot), "exec", baselineName},
+		args...)
 	code, err := f.b.lab.Exec(ctx, f.host, command, stdin, &out, &errs)
 	return out.Bytes(), commandError(args, code, err, errs.String())
 }

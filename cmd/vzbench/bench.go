@@ -59,7 +59,8 @@ type preparedTemplate struct {
 
 func newBench(o options, dir string) *bench {
 	return &bench{
-		options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000,
+		options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{},
+		nextID:     5000,
 		migrations: map[int][]*cluster.MoveResult{},
 	}
 }
@@ -122,7 +123,8 @@ func (b *bench) upWith(ctx context.Context, o lab.Options) error {
 	if others := slices.DeleteFunc(l.Hosts(), func(h string) bool { return h == st.Leader }); len(others) > 0 {
 		b.roles.owner, b.roles.endpoint = others[0], others[len(others)-1]
 	}
-	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader, b.roles.owner, b.roles.endpoint)
+	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader,
+		b.roles.owner, b.roles.endpoint)
 	return nil
 }
 

@@ -31,7 +31,8 @@ func (v *build) labName() string { return labName + "-" + v.name }
 
 func (v *build) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, v.binary, args...)
-	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=unix://"+filepath.Join(lab.DefaultDir, v.labName(), "host1", "agent.sock"))
+	cmd.Env = append(os.Environ(),
+		"VZCLUSTER_HOST=unix://"+filepath.Join(lab.DefaultDir, v.labName(), "host1", "agent.sock"))
 	return cmd
 }
 
@@ -42,7 +43,8 @@ func (v *build) run(ctx context.Context, stdin io.Reader, args ...string) ([]byt
 	cmd.Stdin, cmd.Stderr = stdin, &errs
 	out, err := cmd.Output()
 	if err != nil {
-		return out, fmt.Errorf("%s: vzcluster %s: %w: %s", v.name, strings.Join(args, " "), err, bytes.TrimSpace(errs.Bytes()))
+		return out, fmt.Errorf("%s: vzcluster %s: %w: %s", v.name, strings.Join(args, " "), err,
+			bytes.TrimSpace(errs.Bytes()))
 	}
 	return out, nil
 }
@@ -85,7 +87,9 @@ func (v *build) install(ctx context.Context, program, path string, where ...stri
 // up creates the lab, after removing one that a killed run left behind.
 func (v *build) up(ctx context.Context, hosts int) error {
 	_ = v.down() // fails if there is none
-	args := []string{"lab", "up", "--name", v.labName(), "--hosts", strconv.Itoa(hosts), "--host-ram", "16G", "--host-disk", "100G"}
+	args := []string{
+		"lab", "up", "--name", v.labName(), "--hosts", strconv.Itoa(hosts), "--host-ram", "16G", "--host-disk", "100G",
+	}
 	if v.criu == "" {
 		_, err := v.run(ctx, nil, args...)
 		return err
@@ -130,7 +134,8 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 // builds returns our build and the baseline, each with a new lab of that many hosts.
 func (b *bench) builds(ctx context.Context, hosts int) ([]*build, error) {
 	if b.options.baseline == "" {
-		return nil, fmt.Errorf("the %s cases need another vzcluster binary to compare with; name it with -baseline", downtimeSet)
+		return nil, fmt.Errorf("the %s cases need another vzcluster binary to compare with; name it with -baseline",
+			downtimeSet)
 	}
 	baseline, err := filepath.Abs(b.options.baseline)
 	if err != nil {

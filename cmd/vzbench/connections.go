@@ -36,7 +36,8 @@ func (b *bench) openConnections(ctx context.Context, address string, n int) (*co
 	go func() {
 		defer inR.Close()
 		defer outW.Close()
-		_, _ = b.lab.Exec(ctx, lab.Outside, []string{outsideLoad, "hold", address, strconv.Itoa(n)}, inR, outW, os.Stderr)
+		_, _ = b.lab.Exec(ctx, lab.Outside, []string{outsideLoad, "hold", address, strconv.Itoa(n)}, inR, outW,
+			os.Stderr)
 	}()
 	h := &connectionSet{inW, bufio.NewReader(outR)}
 	alive, err := h.alive()

@@ -32,7 +32,10 @@ func (b *bench) newID() int {
 }
 
 func (b *bench) request(host, template string) api.CreateRequest {
-	return api.CreateRequest{ID: b.newID(), Spec: cluster.Spec{Template: template, Limits: cluster.Limits{RAM: templateRAM[template]}}, Host: host}
+	return api.CreateRequest{
+		ID: b.newID(), Spec: cluster.Spec{Template: template, Limits: cluster.Limits{RAM: templateRAM[template]}},
+		Host: host,
+	}
 }
 
 // create creates and starts a container on a host, and waits until it is running.
@@ -59,7 +62,8 @@ func (b *bench) destroy(ctx context.Context, c api.Container) error {
 // runIn runs a command in a vzcluster container and returns its standard output.
 func (b *bench) runIn(ctx context.Context, id int, stdin io.Reader, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
-	code, err := b.client().Exec(ctx, strconv.Itoa(id), api.Exec{Args: args}, client.Streams{Stdin: stdin, Stdout: &out, Stderr: &errs})
+	code, err := b.client().Exec(ctx, strconv.Itoa(id), api.Exec{Args: args},
+		client.Streams{Stdin: stdin, Stdout: &out, Stderr: &errs})
 	return out.Bytes(), commandError(args, code, err, errs.String())
 }
 

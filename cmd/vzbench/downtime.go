@@ -139,19 +139,22 @@ func (b *bench) observe(ctx context.Context, m subject, key []byte, address, por
 	if err != nil {
 		return nil, err
 	}
-	_, err = m.run(ctx, strings.NewReader(string(key)), "sh", "-c", "umask 077; mkdir -p /root/.ssh && cat >/root/.ssh/authorized_keys")
+	_, err = m.run(ctx, strings.NewReader(string(key)), "sh", "-c",
+		"umask 077; mkdir -p /root/.ssh && cat >/root/.ssh/authorized_keys")
 	if err != nil {
 		return nil, err
 	}
 	// Start it as a systemd service, because a process started through exec does not survive a migration.
-	_, err = m.run(ctx, nil, "systemd-run", "--quiet", "--unit=vzbench-stamp", stampPath, "send", b.lab.Address(lab.Outside)+":"+port)
+	_, err = m.run(ctx, nil, "systemd-run", "--quiet", "--unit=vzbench-stamp", stampPath, "send",
+		b.lab.Address(lab.Outside)+":"+port)
 	if err != nil {
 		return nil, err
 	}
 	m.openEcho = func() *series { return b.ssh(ctx, address) }
 	m.echo = m.openEcho()
 	now := time.Now().UnixNano()
-	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now), m.echo.waitFor(ctx, "the ssh session to "+m.name, now))
+	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now),
+		m.echo.waitFor(ctx, "the ssh session to "+m.name, now))
 }
 
 // measure migrates the container once and records its downtime. If the echo connection of the baseline breaks, measure

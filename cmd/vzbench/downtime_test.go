@@ -66,7 +66,8 @@ func freePort(t *testing.T) int {
 
 // sendStamps sends from a loopback address until the test ends, except while frozen is locked.
 func sendStamps(t *testing.T, from string, port int, frozen *sync.Mutex) {
-	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.ParseIP(from)}, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.ParseIP(from)},
+		&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
 	if err != nil {
 		t.Fatal(err)
 	}

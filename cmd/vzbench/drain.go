@@ -41,7 +41,8 @@ func drain(ctx context.Context, b *bench, runs int) ([]result, error) {
 		}
 		all = append(all, c)
 	}
-	raw, err := b.rawBaseline(ctx, b.roles.leader, []string{hostLoad, "serve", "71%d", strconv.Itoa(smallMiB)}, len(all), api.DefaultParallel)
+	raw, err := b.rawBaseline(ctx, b.roles.leader, []string{hostLoad, "serve", "71%d", strconv.Itoa(smallMiB)},
+		len(all), api.DefaultParallel)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +64,10 @@ func drain(ctx context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 	}
-	return []result{compare("drain", totals, baseline, new(goalDrain)), compare("drain-last-over-first", lasts, firsts, new(goalLast))}, nil
+	return []result{
+		compare("drain", totals, baseline, new(goalDrain)),
+		compare("drain-last-over-first", lasts, firsts, new(goalLast)),
+	}, nil
 }
 
 // drainOnce drains a host. It returns the total time, and the downtimes in the order in which the migrations finished.

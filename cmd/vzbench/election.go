@@ -50,7 +50,10 @@ func leaderLoss(ctx context.Context, b *bench, runs int) ([]result, error) {
 		creations = append(creations, took)
 		b.logf("leader-loss: change %.2f s, create %.2f s", last(changes), last(creations))
 	}
-	return []result{absolute("leader-loss", "s", changes, goalLeaderLoss), absolute("leader-loss-create", "s", creations, goalLeaderLoss)}, nil
+	return []result{
+		absolute("leader-loss", "s", changes, goalLeaderLoss),
+		absolute("leader-loss-create", "s", creations, goalLeaderLoss),
+	}, nil
 }
 
 // loseLeader powers the leader off, repeats change on a survivor until it succeeds, and powers the host on again. It
@@ -82,11 +85,13 @@ func (b *bench) loseLeader(ctx context.Context, run int, change func(*client.Cli
 
 // waitHealthy waits until every host reports a leader and sees all hosts up, and returns the leader.
 func (b *bench) waitHealthy(ctx context.Context) (leader string, err error) {
-	for end := time.Now().Add(waitTimeout); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end) &&
+		ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		err = nil
 		for _, host := range b.lab.Hosts() {
 			st, statusErr := b.clients[host].Status(ctx)
-			if statusErr == nil && (st.Leader == "" || slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive })) {
+			if statusErr == nil && (st.Leader == "" ||
+				slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive })) {
 				statusErr = fmt.Errorf("%s has no leader, or sees a host as down", host)
 			}
 			leader, err = st.Leader, errors.Join(err, statusErr)

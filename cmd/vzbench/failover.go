@@ -47,13 +47,15 @@ func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
 				return nil, err
 			}
 		}
-		phase := cluster.DefaultRPO * time.Duration(run) / time.Duration(runs) // the power fails at any time between two syncs
+		// The power fails at any time between two syncs.
+		phase := cluster.DefaultRPO * time.Duration(run) / time.Duration(runs)
 		d, l, err := b.failOver(ctx, &c, phase)
 		if err != nil {
 			return nil, err
 		}
 		down, lost = append(down, d.Seconds()), append(lost, l.Seconds())
-		b.logf("failover to %s (the leader was %s): serves after %.1f s, lost %.1f s of writes", c.Host, leader, last(down), last(lost))
+		b.logf("failover to %s (the leader was %s): serves after %.1f s, lost %.1f s of writes", c.Host, leader,
+			last(down), last(lost))
 	}
 	clear(b.migrations)
 	return []result{
@@ -82,7 +84,9 @@ func quantile(name, unit string, ours []float64, p, goal float64) result {
 }
 
 // failOver powers the owner off and on again, and updates c.
-func (b *bench) failOver(ctx context.Context, c *api.Container, phase time.Duration) (down, lost time.Duration, err error) {
+func (b *bench) failOver(
+	ctx context.Context, c *api.Container, phase time.Duration,
+) (down, lost time.Duration, err error) {
 	clients, stop := context.WithCancel(ctx)
 	defer stop()
 	pages := b.records(clients, outsideLoad, "get", "http://"+addressOf(*c)+":80/")
@@ -138,7 +142,9 @@ func addressOf(c api.Container) string {
 }
 
 // waitForContainer waits until a container meets a condition, and returns it.
-func (b *bench) waitForContainer(ctx context.Context, id int, what string, met func(api.Container) bool) (c api.Container, err error) {
+func (b *bench) waitForContainer(
+	ctx context.Context, id int, what string, met func(api.Container) bool,
+) (c api.Container, err error) {
 	var last error
 	err = waitWithin(ctx, copyTimeout, what, 100*time.Millisecond, func() (bool, error) {
 		c, last = b.client().Container(ctx, strconv.Itoa(id))
@@ -151,13 +157,15 @@ func (b *bench) waitForContainer(ctx context.Context, id int, what string, met f
 }
 
 func (b *bench) waitRunningOn(ctx context.Context, id int, host string) (api.Container, error) {
-	return b.waitForContainer(ctx, id, "the container to run on "+host, func(c api.Container) bool { return c.Host == host && c.State == cluster.Running })
+	return b.waitForContainer(ctx, id, "the container to run on "+host,
+		func(c api.Container) bool { return c.Host == host && c.State == cluster.Running })
 }
 
 // waitSynced waits until the standby has all that a container wrote before the call.
 func (b *bench) waitSynced(ctx context.Context, id int) (api.Container, error) {
 	began := time.Now()
-	return b.waitForContainer(ctx, id, "a sync", func(c api.Container) bool { return c.HA.Ready && c.HA.SyncedAt.After(began) })
+	return b.waitForContainer(ctx, id, "a sync",
+		func(c api.Container) bool { return c.HA.Ready && c.HA.SyncedAt.After(began) })
 }
 
 // createService creates a Debian container in which systemd runs the load program, and prepares the outside machine.
@@ -181,7 +189,8 @@ func (b *bench) createService(ctx context.Context, template string, ha bool) (c 
 		return c, err
 	}
 	defer f.Close()
-	if err := errors.Join(b.copyProgram(ctx, lab.Outside, program, outsideLoad), waitForSystemd(ctx, b.runner(c.ID))); err != nil {
+	if err := errors.Join(b.copyProgram(ctx, lab.Outside, program, outsideLoad),
+		waitForSystemd(ctx, b.runner(c.ID))); err != nil {
 		return c, err
 	}
 	const install = `cat >` + loadPath + ` && chmod 755 ` + loadPath + `

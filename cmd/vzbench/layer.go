@@ -39,12 +39,14 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	large, many := filepath.Join(dir, "large"), filepath.Join(dir, "many")
 	for _, at := range []string{large, many} {
 		limit := runtime.Space{Bytes: 4 << 30}
-		if err := errors.Join(os.Mkdir(at, 0o700), thin.Create(at+".img", limit), thin.Mount(at+".img", at, 0, limit)); err != nil {
+		if err := errors.Join(os.Mkdir(at, 0o700), thin.Create(at+".img", limit),
+			thin.Mount(at+".img", at, 0, limit)); err != nil {
 			return nil, err
 		}
 		defer thin.Unmount(at)
 	}
-	if err := errors.Join(createLayer(large, b.sized(layerFiles), layerFile), createLayer(many, b.sized(manyFiles), 0)); err != nil {
+	if err := errors.Join(createLayer(large, b.sized(layerFiles), layerFile),
+		createLayer(many, b.sized(manyFiles), 0)); err != nil {
 		return nil, err
 	}
 	var ours, baseline, second, frozen, more []float64
@@ -64,7 +66,8 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		}
 		ours, baseline = append(ours, p.first), append(baseline, took)
 		second, frozen, more = append(second, p.second), append(frozen, p.last), append(more, s.last)
-		b.logf("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, with ten times the files %.0f ms", p.first, took, p.second, p.last, s.last)
+		b.logf("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, with ten times the "+
+			"files %.0f ms", p.first, took, p.second, p.last, s.last)
 	}
 	return []result{
 		compare("layer", ours, baseline, new(goalLayer)),

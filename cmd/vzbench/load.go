@@ -85,7 +85,9 @@ func withProgram(w io.Writer, archive, program string) error {
 			return err
 		}
 	}
-	if err := out.WriteHeader(&tar.Header{Name: strings.TrimPrefix(loadPath, "/"), Mode: 0o755, Size: int64(len(content))}); err != nil {
+	if err := out.WriteHeader(&tar.Header{
+		Name: strings.TrimPrefix(loadPath, "/"), Mode: 0o755, Size: int64(len(content)),
+	}); err != nil {
 		return err
 	}
 	if _, err := out.Write(content); err != nil {
@@ -134,7 +136,9 @@ func (b *bench) createLoad(ctx context.Context, mib int) (*loadContainer, error)
 		return nil, err
 	}
 	address, _, _ := strings.Cut(c.Addresses[0], "/")
-	l := &loadContainer{Container: c, address: address, source: b.roles.owner, target: b.roles.endpoint, mode: cluster.ModeLive}
+	l := &loadContainer{
+		Container: c, address: address, source: b.roles.owner, target: b.roles.endpoint, mode: cluster.ModeLive,
+	}
 	return l, b.waitForLoad(ctx, address+":"+loadPort)
 }
 
@@ -146,7 +150,8 @@ func (l *loadContainer) migrate(ctx context.Context, b *bench) (*cluster.MoveRes
 	}
 	l.source, l.target = l.target, l.source
 	l.results = append(l.results, r)
-	b.logf("the agent reports: downtime %.0f ms, total %.0f ms, %.1f MiB;%s", r.DowntimeMS, r.TotalMS, float64(r.Bytes)/(1<<20), formatPhases(r.Phases))
+	b.logf("the agent reports: downtime %.0f ms, total %.0f ms, %.1f MiB;%s", r.DowntimeMS, r.TotalMS,
+		float64(r.Bytes)/(1<<20), formatPhases(r.Phases))
 	return r, nil
 }
 
@@ -175,7 +180,8 @@ func (b *bench) observeLoad(ctx context.Context, m subject, address, port string
 	m.openEcho = func() *series { return b.records(ctx, outsideLoad, "echo", address+":"+loadPort) }
 	m.echo = m.openEcho()
 	now := time.Now().UnixNano()
-	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now), m.echo.waitFor(ctx, "the echo of "+m.name, now))
+	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now),
+		m.echo.waitFor(ctx, "the echo of "+m.name, now))
 }
 
 // observedBaseline starts the load program with plain runc on the leader's host, and observes it.
@@ -199,5 +205,6 @@ func (b *bench) observedBaseline(ctx context.Context, what string, mib int, copi
 		_, err := f.do(ctx, "restore-in-place")
 		return nil, err
 	}
-	return b.observeLoad(ctx, subject{caseName: what, name: "baseline", migrate: migrate}, baselineAddress, baselinePort)
+	return b.observeLoad(ctx, subject{caseName: what, name: "baseline", migrate: migrate}, baselineAddress,
+		baselinePort)
 }

@@ -1,5 +1,5 @@
-// Command vzbench measures vzcluster against baselines: the same task done with plain runc or CRIU in the same lab, or with
-// another vzcluster binary. It creates its own labs, always removes them, and leaves only its results.
+// Command vzbench measures vzcluster against baselines: the same task done with plain runc or CRIU in the same lab, or
+// with another vzcluster binary. It creates its own labs, always removes them, and leaves only its results.
 //
 // The one rule for new cases: vzcluster and the baseline run alternately with the same spec, and the timed part of each
 // does the same work. Each case gets new labs, so it need not remove its containers.
@@ -94,14 +94,18 @@ func main() {
 	var o options
 	flag.IntVar(&o.runs, "n", 0, "number of runs, or pairs of runs, per case (0: the default of the case)")
 	flag.StringVar(&o.cases, "case", "", "run only these comma-separated cases: "+strings.Join(names(), ", "))
-	flag.StringVar(&o.set, "set", generalSet, "run this set of cases, or all, unless -case is given: "+strings.Join(sets(), ", "))
+	flag.StringVar(&o.set, "set", generalSet,
+		"run this set of cases, or all, unless -case is given: "+strings.Join(sets(), ", "))
 	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "time limit for all cases together")
 	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
-	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
+	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"),
+		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime set compares with")
-	flag.StringVar(&o.baselineCRIU, "baseline-criu", "", "CRIU that the -baseline binary runs with (default: the installed one)")
-	flag.IntVar(&o.shrink, "shrink", 1, "divide the sizes of the cases by this number, to check that they run; no goal applies then")
+	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
+		"CRIU that the -baseline binary runs with (default: the installed one)")
+	flag.IntVar(&o.shrink, "shrink", 1,
+		"divide the sizes of the cases by this number, to check that they run; no goal applies then")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
@@ -193,7 +197,8 @@ func run(o options) (err error) {
 		}
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("%d of %d cases failed: %w", len(failed), len(chosen), errors.Join(append(failed, ctx.Err())...))
+		return fmt.Errorf("%d of %d cases failed: %w", len(failed), len(chosen),
+			errors.Join(append(failed, ctx.Err())...))
 	}
 	return context.Cause(ctx)
 }

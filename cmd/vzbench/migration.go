@@ -113,12 +113,14 @@ func gigabyte(ctx context.Context, b *bench, runs int) ([]result, error) {
 	return []result{
 		compare("gigabyte-over-16MiB", ours.gaps, sm.gaps, new(goalGigabyte)),
 		compare("gigabyte-over-sequence", ours.gaps, base.gaps, new(goalSequence)),
-		compare("gigabyte-wire", large.sentMiB()[:1], []float64{float64(b.sized(largeMiB))}, new(goalWire)).withUnit("MiB"), // the later migrations return to a previous host
+		// The later migrations return to a previous host.
+		compare("gigabyte-wire", large.sentMiB()[:1], []float64{float64(b.sized(largeMiB))},
+			new(goalWire)).withUnit("MiB"),
 	}, nil
 }
 
-// postCopy migrates 16 MiB in post-copy mode. It then migrates 1 GiB alternately in that mode and live, first while 1% of
-// it is written per second, and then half of it. Every host needs `vzcluster setup --post-copy`.
+// postCopy migrates 16 MiB in post-copy mode. It then migrates 1 GiB alternately in that mode and live, first while 1%
+// of it is written per second, and then half of it. Every host needs `vzcluster setup --post-copy`.
 func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
@@ -153,7 +155,8 @@ func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
 				gaps[large.mode] = append(gaps[large.mode], last(big.gaps))
 			}
 		}
-		results = append(results, compare("post-copy-over-live-"+c.name, gaps[cluster.ModePostCopy], gaps[cluster.ModeLive], nil))
+		results = append(results,
+			compare("post-copy-over-live-"+c.name, gaps[cluster.ModePostCopy], gaps[cluster.ModeLive], nil))
 	}
 	return results, nil
 }
@@ -169,7 +172,8 @@ func quickReturn(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := b.command(ctx, l.address, "write", strconv.Itoa(returnFiles), strconv.Itoa(returnFileKiB)); err != nil {
+		if err := b.command(ctx, l.address, "write", strconv.Itoa(returnFiles),
+			strconv.Itoa(returnFileKiB)); err != nil {
 			return nil, err
 		}
 		if _, err := l.migrate(ctx, b); err != nil {

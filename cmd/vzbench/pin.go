@@ -11,7 +11,9 @@ import (
 )
 
 // pinned wraps a case so that it runs on one core, with GOMAXPROCS 1. It restores both settings afterwards.
-func pinned(run func(context.Context, *bench, int) ([]result, error)) func(context.Context, *bench, int) ([]result, error) {
+func pinned(
+	run func(context.Context, *bench, int) ([]result, error),
+) func(context.Context, *bench, int) ([]result, error) {
 	return func(ctx context.Context, b *bench, runs int) ([]result, error) {
 		var before, one unix.CPUSet
 		if err := unix.SchedGetaffinity(0, &before); err != nil {

@@ -26,6 +26,7 @@ func TestPinnedUsesOneCoreAndRestores(t *testing.T) {
 		return nil, nil
 	})(context.Background(), nil, 1)
 	if err != nil || cores() != before || runtime.GOMAXPROCS(0) != procs {
-		t.Errorf("afterwards %d cores of %d, GOMAXPROCS %d of %d: %v", cores(), before, runtime.GOMAXPROCS(0), procs, err)
+		t.Errorf("afterwards %d cores of %d, GOMAXPROCS %d of %d: %v", cores(), before, runtime.GOMAXPROCS(0),
+			procs, err)
 	}
 }

@@ -59,9 +59,12 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 			if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 				return err
 			}
-			dump := []string{"dump", "-t", string(pid), "-D", dir, "-o", "dump.log", "--tcp-established", "--network-lock", "skip"}
+			dump := []string{
+				"dump", "-t", string(pid), "-D", dir, "-o", "dump.log", "--tcp-established", "--network-lock", "skip",
+			}
 			if out, err := exec.CommandContext(ctx, "criu", dump...).CombinedOutput(); err != nil {
-				return criuError(fmt.Errorf("failed to dump a bare process: %w: %s", err, out), filepath.Join(dir, "dump.log"))
+				return criuError(fmt.Errorf("failed to dump a bare process: %w: %s", err, out),
+					filepath.Join(dir, "dump.log"))
 			}
 			return restoreRaw(ctx, dir, string(pid))
 		})
@@ -81,7 +84,8 @@ func restoreRaw(ctx context.Context, dir, pid string) error {
 		if err == nil {
 			return nil
 		}
-		err = criuError(fmt.Errorf("failed to restore a bare process: %w: %s", err, out), filepath.Join(dir, "restore.log"))
+		err = criuError(fmt.Errorf("failed to restore a bare process: %w: %s", err, out),
+			filepath.Join(dir, "restore.log"))
 		if attempts++; attempts == 10 || !strings.Contains(err.Error(), "Can't fork for "+pid) {
 			return err
 		}
@@ -113,7 +117,8 @@ func (b *bench) rawBaseline(ctx context.Context, host string, args []string, cou
 		return r, err
 	}
 	for i := range count {
-		if err := b.waitForLoad(ctx, b.lab.Address(host)+":"+strings.ReplaceAll(args[2], "%d", strconv.Itoa(i))); err != nil {
+		if err := b.waitForLoad(ctx,
+			b.lab.Address(host)+":"+strings.ReplaceAll(args[2], "%d", strconv.Itoa(i))); err != nil {
 			return r, err
 		}
 	}

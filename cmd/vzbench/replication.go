@@ -61,12 +61,14 @@ func haPgbench(ctx context.Context, b *bench, runs int) ([]result, error) {
 				return nil, err
 			}
 		}
-		b.logf("pgbench: %.0f transactions per second with a standby, %.0f without", 1000/last(ours.transactions), 1000/last(baseline.transactions))
+		b.logf("pgbench: %.0f transactions per second with a standby, %.0f without", 1000/last(ours.transactions),
+			1000/last(baseline.transactions))
 	}
 	return []result{
 		compare("pgbench-transaction", ours.transactions, baseline.transactions, new(goalTransaction)),
 		quantile("pgbench-lag-p99", "s", ours.lags, 99, goalLag),
-		quantile("sync-pause-p99", "ms", ours.pauses, 99, goalSyncPause).withBaseline([]float64{percentile(baseline.pauses, 99)}),
+		quantile("sync-pause-p99", "ms", ours.pauses, 99,
+			goalSyncPause).withBaseline([]float64{percentile(baseline.pauses, 99)}),
 	}, nil
 }
 
@@ -96,7 +98,8 @@ func (d *database) measure(ctx context.Context, b *bench) error {
 	var g errgroup.Group
 	began := time.Now()
 	g.Go(func() (err error) {
-		out, err = b.runIn(ctx, d.ID, nil, "su", "-", "postgres", "-c", fmt.Sprintf("pgbench -n -c 4 -T %.0f", pgbenchTime.Seconds()))
+		out, err = b.runIn(ctx, d.ID, nil, "su", "-", "postgres", "-c",
+			fmt.Sprintf("pgbench -n -c 4 -T %.0f", pgbenchTime.Seconds()))
 		return err
 	})
 	g.Go(func() error {
@@ -149,7 +152,8 @@ func haIdle(ctx context.Context, b *bench, runs int) ([]result, error) {
 		all = append(all, c)
 	}
 	for _, c := range all {
-		if _, err := b.waitForContainer(ctx, c.ID, "the first sync", func(c api.Container) bool { return c.HA.Ready }); err != nil {
+		if _, err := b.waitForContainer(ctx, c.ID, "the first sync",
+			func(c api.Container) bool { return c.HA.Ready }); err != nil {
 			return nil, err
 		}
 	}

@@ -46,7 +46,9 @@ func (r result) withUnit(unit string) result {
 
 // absolute reports samples that have no baseline. The goal applies to the median.
 func absolute(name, unit string, ours []float64, goal float64) result {
-	return result{Case: name, Unit: unit, Ours: median(ours), OursP99: percentile(ours, 99), Goal: &goal, Runs: len(ours)}.checkGoal()
+	return result{
+		Case: name, Unit: unit, Ours: median(ours), OursP99: percentile(ours, 99), Goal: &goal, Runs: len(ours),
+	}.checkGoal()
 }
 
 // withBaseline adds a baseline for information. The goal still applies to Ours.
@@ -86,7 +88,8 @@ func writeTable(w io.Writer, rs []result) error {
 			met = map[bool]string{true: "yes", false: "NO"}[*r.Met]
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n", r.Case, r.Unit,
-			formatNumber(&r.Ours), formatNumber(&r.OursP99), formatNumber(r.Baseline), formatNumber(r.BaselineP99), formatNumber(r.Ratio), goal, met, r.Runs)
+			formatNumber(&r.Ours), formatNumber(&r.OursP99), formatNumber(r.Baseline), formatNumber(r.BaselineP99),
+			formatNumber(r.Ratio), goal, met, r.Runs)
 	}
 	return t.Flush()
 }

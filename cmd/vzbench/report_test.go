@@ -55,9 +55,18 @@ func TestSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []map[string]any{
-		{"case": "boot", "unit": "ms", "ours": 140.0, "ours_p99": 150.0, "baseline": 100.0, "baseline_p99": 300.0, "ratio": 1.4, "goal": 1.3, "met": false, "runs": 3.0},
-		{"case": "echo", "unit": "ms", "ours": 5.0, "ours_p99": 5.0, "baseline": 4.0, "baseline_p99": 4.0, "ratio": 1.25, "goal": nil, "met": nil, "runs": 1.0},
-		{"case": "memory", "unit": "MiB", "ours": 30.0, "ours_p99": 30.0, "baseline": nil, "baseline_p99": nil, "ratio": nil, "goal": 64.0, "met": true, "runs": 1.0},
+		{
+			"case": "boot", "unit": "ms", "ours": 140.0, "ours_p99": 150.0, "baseline": 100.0, "baseline_p99": 300.0,
+			"ratio": 1.4, "goal": 1.3, "met": false, "runs": 3.0,
+		},
+		{
+			"case": "echo", "unit": "ms", "ours": 5.0, "ours_p99": 5.0, "baseline": 4.0, "baseline_p99": 4.0,
+			"ratio": 1.25, "goal": nil, "met": nil, "runs": 1.0,
+		},
+		{
+			"case": "memory", "unit": "MiB", "ours": 30.0, "ours_p99": 30.0, "baseline": nil, "baseline_p99": nil,
+			"ratio": nil, "goal": 64.0, "met": true, "runs": 1.0,
+		},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
@@ -73,7 +82,8 @@ func TestPhases(t *testing.T) {
 	if err := writePhases(&b, []phaseSummary{summarizePhases("web", migrations)}); err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff("web, 2 migrations  MS\ndowntime           250\n  freeze           2.00\n  dump             110\n", b.String()); d != "" {
+	if d := cmp.Diff("web, 2 migrations  MS\ndowntime           250\n  freeze           2.00\n  dump             110\n",
+		b.String()); d != "" {
 		t.Error(d)
 	}
 }
@@ -120,7 +130,8 @@ func TestChoose(t *testing.T) {
 	if l := chosen(options{set: migrateSet, cases: "idle, create-start"}); strings.Join(l, " ") != "create-start idle" {
 		t.Error("wrong cases for -case:", l)
 	}
-	if _, err := choose(options{set: generalSet, cases: "lab-down"}); err == nil || !strings.Contains(err.Error(), "create-start") {
+	if _, err := choose(options{set: generalSet, cases: "lab-down"}); err == nil ||
+		!strings.Contains(err.Error(), "create-start") {
 		t.Error("an unknown case:", err)
 	}
 	if cs, _ := choose(options{set: generalSet, runs: 2}); cs[1].runs != 2 {

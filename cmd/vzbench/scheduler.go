@@ -34,12 +34,15 @@ const gib = 1 << 30
 // zonedHosts returns n hosts of three sizes in ten zones.
 func zonedHosts(n int) []*cluster.Host {
 	sizes := []cluster.Resources{
-		{MilliCPU: 32_000, RAM: 128 * gib, Disk: 2000 * gib}, {MilliCPU: 64_000, RAM: 256 * gib, Disk: 4000 * gib}, {MilliCPU: 96_000, RAM: 384 * gib, Disk: 4000 * gib},
+		{MilliCPU: 32_000, RAM: 128 * gib, Disk: 2000 * gib},
+		{MilliCPU: 64_000, RAM: 256 * gib, Disk: 4000 * gib},
+		{MilliCPU: 96_000, RAM: 384 * gib, Disk: 4000 * gib},
 	}
 	hosts := make([]*cluster.Host, n)
 	for i := range hosts {
 		hosts[i] = &cluster.Host{
-			Name: fmt.Sprintf("host%d", i), State: cluster.HostActive, Capacity: sizes[i%len(sizes)], Labels: map[string]string{cluster.ZoneLabel: fmt.Sprintf("z%d", i%10)},
+			Name: fmt.Sprintf("host%d", i), State: cluster.HostActive, Capacity: sizes[i%len(sizes)],
+			Labels: map[string]string{cluster.ZoneLabel: fmt.Sprintf("z%d", i%10)},
 		}
 	}
 	return hosts
@@ -49,10 +52,14 @@ func zonedHosts(n int) []*cluster.Host {
 // group per host.
 func randomItem(r *rand.Rand, i int) scheduler.Item {
 	cores := []int64{1, 1, 2, 2, 4, 4, 8}[r.IntN(7)]
-	it := scheduler.Item{Need: cluster.Resources{MilliCPU: cores * 1000, RAM: cores * int64(2+r.IntN(3)) * gib, Disk: 10 * gib, Containers: 1}}
+	it := scheduler.Item{Need: cluster.Resources{
+		MilliCPU: cores * 1000, RAM: cores * int64(2+r.IntN(3)) * gib, Disk: 10 * gib, Containers: 1,
+	}}
 	switch i % 6 {
 	case 0:
-		it.Rules = &cluster.Rules{Constraints: []cluster.Constraint{{Key: cluster.ZoneLabel, Op: cluster.OpIn, Values: []string{fmt.Sprintf("z%d", r.IntN(10))}}}}
+		it.Rules = &cluster.Rules{Constraints: []cluster.Constraint{
+			{Key: cluster.ZoneLabel, Op: cluster.OpIn, Values: []string{fmt.Sprintf("z%d", r.IntN(10))}},
+		}}
 	case 1:
 		it.Rules = &cluster.Rules{Group: fmt.Sprintf("g%d", i/600), MaxPerHost: 1}
 	}
@@ -89,7 +96,10 @@ func placements(_ context.Context, b *bench, runs int) ([]result, error) {
 		each, flat = append(each, mean(tenths)), append(flat, tenths[9]/tenths[0])
 		b.logf("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
 	}
-	return []result{absolute("placement, 5,000 hosts", "us", each, goalPlace), absolute("last tenth over first", "x", flat, goalEven)}, nil
+	return []result{
+		absolute("placement, 5,000 hosts", "us", each, goalPlace),
+		absolute("last tenth over first", "x", flat, goalEven),
+	}, nil
 }
 
 // compact consolidates 1,000 hosts that are 40% full of random containers.
@@ -100,23 +110,33 @@ func compact(_ context.Context, b *bench, runs int) ([]result, error) {
 		hosts := make([]*cluster.Host, 1000)
 		var all []simulate.Container
 		for i := range hosts {
-			hosts[i] = &cluster.Host{Name: fmt.Sprintf("host%d", i), State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 64_000, RAM: 256 * gib, Disk: 1000 * gib}}
+			hosts[i] = &cluster.Host{
+				Name: fmt.Sprintf("host%d", i), State: cluster.HostActive,
+				Capacity: cluster.Resources{MilliCPU: 64_000, RAM: 256 * gib, Disk: 1000 * gib},
+			}
 			for cpu := int64(0); cpu < 25_600; {
 				cores := int64(1 + r.IntN(8))
 				cpu += cores * 1000
 				need := cluster.Resources{MilliCPU: cores * 1000, RAM: cores * int64(2+r.IntN(3)) * gib, Containers: 1}
-				all = append(all, simulate.Container{Name: fmt.Sprintf("ct%d", len(all)), Need: need, Host: hosts[i].Name})
+				all = append(all, simulate.Container{
+					Name: fmt.Sprintf("ct%d", len(all)), Need: need, Host: hosts[i].Name,
+				})
 			}
 		}
-		res, err := simulateAndVerify(hosts, all, simulate.Options{Plan: simulate.Consolidate, Policy: cluster.Pack, Seed: uint64(run)})
+		res, err := simulateAndVerify(hosts, all,
+			simulate.Options{Plan: simulate.Consolidate, Policy: cluster.Pack, Seed: uint64(run)})
 		if err != nil {
 			return nil, err
 		}
 		moved = append(moved, migrationRatio(all, res))
 		over, took = append(over, float64(res.HostsUsed)/float64(res.LowerBound)), append(took, res.Seconds)
-		b.logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves, res.Seconds)
+		b.logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves,
+			res.Seconds)
 	}
-	return []result{absolute("hosts over the bound", "x", over, goalCompact), absolute("planning time", "s", took, 10), absolute("migrations per container on freed hosts", "x", moved, goalMoves)}, nil
+	return []result{
+		absolute("hosts over the bound", "x", over, goalCompact), absolute("planning time", "s", took, 10),
+		absolute("migrations per container on freed hosts", "x", moved, goalMoves),
+	}, nil
 }
 
 // simulateAndVerify runs a simulation and verifies every step of its result.
@@ -144,9 +164,12 @@ func migrationRatio(all []simulate.Container, res *simulate.Result) float64 {
 
 // simulateTrace runs simulations on a public trace, each starting from the placement of the previous one. It also
 // returns the migrationRatio of the last one.
-func (b *bench) simulateTrace(name string, o simulate.Options, then ...simulate.Options) (rs []*simulate.Result, over float64, err error) {
+func (b *bench) simulateTrace(
+	name string, o simulate.Options, then ...simulate.Options,
+) (rs []*simulate.Result, over float64, err error) {
 	if b.options.traces == "" {
-		return nil, 0, errors.New("this case needs -traces: a directory with openb-hosts.csv, openb-containers.csv, dlrm-hosts.csv and dlrm-containers.csv")
+		return nil, 0, errors.New("this case needs -traces: " +
+			"a directory with openb-hosts.csv, openb-containers.csv, dlrm-hosts.csv and dlrm-containers.csv")
 	}
 	hostsFile, err := os.Open(filepath.Join(b.options.traces, name+"-hosts.csv"))
 	if err != nil {
@@ -191,11 +214,14 @@ func openb(_ context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		res, after := rs[0], rs[1]
-		placed, fewer, moved = append(placed, float64(res.HostsUsed+res.Unplaced)), append(fewer, float64(after.HostsUsed)), append(moved, over)
-		b.logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed, after.HostsUsed, after.Moves, res.LowerBound)
+		placed, fewer, moved = append(placed, float64(res.HostsUsed+res.Unplaced)), append(fewer,
+			float64(after.HostsUsed)), append(moved, over)
+		b.logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed,
+			after.HostsUsed, after.Moves, res.LowerBound)
 	}
 	return []result{
-		absolute("openb, placed", "hosts", placed, goalOpenb), absolute("openb, consolidated", "hosts", fewer, goalFewer),
+		absolute("openb, placed", "hosts", placed, goalOpenb),
+		absolute("openb, consolidated", "hosts", fewer, goalFewer),
 		absolute("migrations per container on freed hosts", "x", moved, goalMoves),
 	}, nil
 }
@@ -208,7 +234,10 @@ func dlrm(_ context.Context, b *bench, runs int) ([]result, error) {
 			moves float64
 			to    *[]float64
 		}{{0, &without}, {1.0 / 3, &with}} {
-			rs, _, err := b.simulateTrace("dlrm", simulate.Options{Plan: simulate.Replay, Policy: cluster.Pack, Seed: uint64(seed), MovesPerArrival: c.moves})
+			rs, _, err := b.simulateTrace("dlrm",
+				simulate.Options{
+					Plan: simulate.Replay, Policy: cluster.Pack, Seed: uint64(seed), MovesPerArrival: c.moves,
+				})
 			if err != nil {
 				return nil, err
 			}
@@ -216,7 +245,10 @@ func dlrm(_ context.Context, b *bench, runs int) ([]result, error) {
 			b.logf("dlrm, seed %d, %.2f migrations per arrival: %.4f", seed, c.moves, (*c.to)[seed])
 		}
 	}
-	return []result{absolute("dlrm, without migrations", "x", without, goalReplay), absolute("dlrm, a migration per three arrivals", "x", with, goalMigrated)}, nil
+	return []result{
+		absolute("dlrm, without migrations", "x", without, goalReplay),
+		absolute("dlrm, a migration per three arrivals", "x", with, goalMigrated),
+	}, nil
 }
 
 // durable commits stopped containers through three voters with fsync, in batches and one at a time.
@@ -228,7 +260,10 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 		return nil, err
 	}
 	ask := func(name string) api.CreateRequest {
-		return api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "busybox", Addresses: []string{"none"}, Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024}}}
+		return api.CreateRequest{Spec: cluster.Spec{
+			Name: name, Template: "busybox", Addresses: []string{"none"},
+			Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024},
+		}}
 	}
 	const batch, batchBytes = 1000, 180 // bytes per container in the raft log
 	var each, single []float64
@@ -249,7 +284,8 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 			}
 			single = append(single, ms(time.Since(begin)))
 		}
-		b.logf("durable: %.0f us each in a batch of %d, %.1f ms for a single one (p99 %.1f)", each[run], batch, median(single), percentile(single, 99))
+		b.logf("durable: %.0f us each in a batch of %d, %.1f ms for a single one (p99 %.1f)", each[run], batch,
+			median(single), percentile(single, 99))
 	}
 	baseline, err := bareVoters(b.dir, batch*batchBytes, 20)
 	if err != nil {
@@ -262,10 +298,12 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 	for i := range baseline {
 		baseline[i] *= 1000.0 / batch
 	}
-	b.logf("durable: three bare voters take %.0f us each in a batch of %d, %.1f ms for a single one", median(baseline), batch, median(one))
+	b.logf("durable: three bare voters take %.0f us each in a batch of %d, %.1f ms for a single one", median(baseline),
+		batch, median(one))
 	return []result{
 		absolute("durable placement, batches of 1,000", "us", each, goalDurable).withBaseline(baseline),
-		absolute("single placement, p99", "ms", []float64{percentile(single, 99)}, goalSingle).withBaseline([]float64{percentile(one, 99)}),
+		absolute("single placement, p99", "ms", []float64{percentile(single, 99)},
+			goalSingle).withBaseline([]float64{percentile(one, 99)}),
 	}, nil
 }
 

@@ -64,7 +64,10 @@ func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, e
 	case plainStyle:
 		s.Mounts = plainMounts()
 	}
-	env := []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "PORT=" + n.Port, "BRIDGE=" + n.Bridge, "MAC=" + n.MAC, "ADDRESS=" + n.Address}
+	env := []string{
+		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "PORT=" + n.Port, "BRIDGE=" + n.Bridge, "MAC=" + n.MAC,
+		"ADDRESS=" + n.Address,
+	}
 	s.Hooks = &specs.Hooks{CreateRuntime: []specs.Hook{{Path: at.hook, Env: env}}}
 	s.Annotations = nil
 	if at.criu != "" {
@@ -94,7 +97,10 @@ func systemdMounts() []specs.Mount {
 	with := func(more ...string) []string { return append(append([]string{}, safe...), more...) }
 	return []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc"},
-		{Destination: "/dev", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"}},
+		{
+			Destination: "/dev", Type: "tmpfs", Source: "tmpfs",
+			Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"},
+		},
 		terminals(),
 		{Destination: "/dev/shm", Type: "tmpfs", Source: "shm", Options: with("mode=1777", "size=65536k")},
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
@@ -107,5 +113,8 @@ func systemdMounts() []specs.Mount {
 
 // terminals returns runc's own mount of /dev/pts.
 func terminals() specs.Mount {
-	return specs.Mount{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}}
+	return specs.Mount{
+		Destination: "/dev/pts", Type: "devpts", Source: "devpts",
+		Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"},
+	}
 }

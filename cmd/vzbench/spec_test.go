@@ -35,7 +35,8 @@ func agentSpec(t *testing.T) []byte {
 func adapted(t *testing.T, mounts mountStyle) (ours, baseline specs.Spec) {
 	t.Helper()
 	raw := agentSpec(t)
-	b, err := adaptSpec(raw, bundlePaths{root: "/baseline/root", cgroup: "/bench/1", hook: "/baseline/hook.sh", criu: "/baseline/criu.conf"},
+	b, err := adaptSpec(raw,
+		bundlePaths{root: "/baseline/root", cgroup: "/bench/1", hook: "/baseline/hook.sh", criu: "/baseline/criu.conf"},
 		nic{Port: "p0", Bridge: "br0", MAC: "02:00:00:00:00:01", Address: "10.0.0.2/16"}, mounts)
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +56,8 @@ func TestAdaptKeepsPerformanceSettings(t *testing.T) {
 		t.Error(d)
 	}
 	for what, pair := range map[string][2]any{
-		"seccomp": {ours.Linux.Seccomp, baseline.Linux.Seccomp}, "ids": {ours.Linux.UIDMappings, baseline.Linux.UIDMappings},
+		"seccomp":    {ours.Linux.Seccomp, baseline.Linux.Seccomp},
+		"ids":        {ours.Linux.UIDMappings, baseline.Linux.UIDMappings},
 		"namespaces": {ours.Linux.Namespaces, baseline.Linux.Namespaces},
 	} {
 		if d := cmp.Diff(pair[0], pair[1]); d != "" {

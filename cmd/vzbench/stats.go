@@ -119,7 +119,9 @@ func waitUntil(ctx context.Context, what string, every time.Duration, ask func()
 // copyTimeout limits waits that include the copy of a template or a disk.
 const copyTimeout = 5 * time.Minute
 
-func waitWithin(ctx context.Context, limit time.Duration, what string, every time.Duration, ask func() (bool, error)) error {
+func waitWithin(
+	ctx context.Context, limit time.Duration, what string, every time.Duration, ask func() (bool, error),
+) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tick := time.NewTicker(every)

@@ -73,7 +73,8 @@ func serveStep(ctx context.Context, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("failed to decode the step: %w", err)
 	}
 	verbs := map[string]func(context.Context, step) error{
-		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline, "restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
+		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline,
+		"restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
 		"raw-start": startRaw, "raw": dumpRestoreRaw,
 	}
 	do, ok := verbs[o.Verb]
@@ -191,7 +192,8 @@ func resetVolatile(path string, owner int) error {
 	}
 	defer root.Close()
 	for _, d := range runc.New(runc.Config{}).Volatile() {
-		err := errors.Join(root.RemoveAll(d.Path), root.Mkdir(d.Path, 0o700), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
+		err := errors.Join(root.RemoveAll(d.Path), root.Mkdir(d.Path, 0o700), root.Chmod(d.Path, d.Mode),
+			root.Lchown(d.Path, owner, owner))
 		if err != nil {
 			return err
 		}
@@ -239,7 +241,8 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(to.Remove(baselineID), to.Prepare(specOf(o)), os.Mkdir(baselineImage(dst), 0o700)); err != nil {
+	if err := errors.Join(to.Remove(baselineID), to.Prepare(specOf(o)),
+		os.Mkdir(baselineImage(dst), 0o700)); err != nil {
 		return err
 	}
 	fromLayer, fromErr := rootfs.NewLayers(from, nil).Layer(baselineID)
@@ -247,8 +250,12 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if err := errors.Join(fromErr, err); err != nil {
 		return err
 	}
-	flags := []string{"--file-locks", "--tcp-established", "--ext-unix-sk", "--manage-cgroups-mode", "full", "--image-path", baselineImages}
-	err = plainRunc(ctx, src, append(append([]string{"checkpoint"}, flags...), "--work-path", bundleOf(src), baselineName)...)
+	flags := []string{
+		"--file-locks", "--tcp-established", "--ext-unix-sk", "--manage-cgroups-mode", "full", "--image-path",
+		baselineImages,
+	}
+	err = plainRunc(ctx, src,
+		append(append([]string{"checkpoint"}, flags...), "--work-path", bundleOf(src), baselineName)...)
 	if err != nil {
 		return criuError(err, filepath.Join(bundleOf(src), "dump.log"))
 	}
@@ -260,7 +267,8 @@ func migrateBaseline(ctx context.Context, o step) error {
 	if _, err := to.Mount(ctx, specOf(o), o.Tree); err != nil {
 		return err
 	}
-	restore := append(append([]string{"restore", "-d"}, flags...), "--bundle", bundleOf(dst), "--work-path", bundleOf(dst), baselineName)
+	restore := append(append([]string{"restore", "-d"}, flags...), "--bundle", bundleOf(dst), "--work-path",
+		bundleOf(dst), baselineName)
 	if err := plainRunc(ctx, dst, restore...); err != nil {
 		return criuError(err, filepath.Join(bundleOf(dst), "restore.log"))
 	}
@@ -276,7 +284,8 @@ func restoreInPlace(ctx context.Context, o step) error {
 		return err
 	}
 	at := bundleOf(o.Slot)
-	err := plainRunc(ctx, o.Slot, "checkpoint", "--tcp-established", "--image-path", images, "--work-path", at, baselineName)
+	err := plainRunc(ctx, o.Slot, "checkpoint", "--tcp-established", "--image-path", images, "--work-path", at,
+		baselineName)
 	if err != nil {
 		return criuError(err, filepath.Join(at, "dump.log"))
 	}
@@ -286,7 +295,8 @@ func restoreInPlace(ctx context.Context, o step) error {
 			return fmt.Errorf("failed to copy the images: %w: %s", err, text)
 		}
 	}
-	err = plainRunc(ctx, o.Slot, "restore", "-d", "--tcp-established", "--image-path", use, "--work-path", at, "--bundle", at, baselineName)
+	err = plainRunc(ctx, o.Slot, "restore", "-d", "--tcp-established", "--image-path", use, "--work-path", at,
+		"--bundle", at, baselineName)
 	if err != nil {
 		return criuError(err, filepath.Join(at, "restore.log"))
 	}

@@ -35,7 +35,8 @@ func bareVoters(dir string, size, entries int) (took []float64, err error) {
 		name := fmt.Sprintf("voter%d", i)
 		_, network := raft.NewInmemTransport(raft.ServerAddress(name))
 		log, err := raftboltdb.New(raftboltdb.Options{
-			Path: filepath.Join(dir, name), BoltOptions: &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
+			Path:        filepath.Join(dir, name),
+			BoltOptions: &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 		})
 		if err != nil {
 			return nil, fmt.Errorf("failed to create the log of a bare voter: %w", err)

@@ -56,9 +56,18 @@ func workloadCases() (cases []benchmark) {
 		{name: "16mib", template: "busybox", mib: 16, downtime: new(1.0)},
 		{name: "systemd", template: "postgres", setup: setUpSystemd, downtime: new(0.7)},
 		{name: "1gib", template: "busybox", mib: 1024, server: "memory", port: loadPort, downtime: new(0.25)},
-		{name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort, downtime: new(0.15), total: new(0.5)},
-		{name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis, downtime: new(0.4)},
-		{name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres, downtime: new(0.4)},
+		{
+			name: "4gib", template: "busybox", mib: 4096, server: "memory", port: loadPort, downtime: new(0.15),
+			total: new(0.5),
+		},
+		{
+			name: "redis", template: "postgres", mib: 1024, server: "redis", port: "6379", setup: setUpRedis,
+			downtime: new(0.4),
+		},
+		{
+			name: "postgres", template: "postgres", mib: 1024, server: "postgres", port: "5432", setup: setUpPostgres,
+			downtime: new(0.4),
+		},
 		{name: "processes", template: "busybox", setup: setUpProcesses, downtime: new(0.55)},
 		{name: "threads", template: "busybox", threads: 2000, downtime: new(0.65)},
 	} {
@@ -105,7 +114,8 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 		absolute(w.name+"-prediction-error", "x", []float64{max(predicted/actual, actual/predicted)}, goalPrediction),
 	}
 	if w.server != "" {
-		results = append(results, absolute(w.name+"-lost-throughput", "%", ours.lost, goalLostThroughput).withBaseline(base.lost))
+		results = append(results,
+			absolute(w.name+"-lost-throughput", "%", ours.lost, goalLostThroughput).withBaseline(base.lost))
 	}
 	return results, nil
 }
@@ -148,7 +158,8 @@ func (t *trial) start(ctx context.Context, b *bench) error {
 		ID        int
 		Addresses []string
 	}
-	err := t.build.decode(ctx, &c, "run", "--template", t.template, "--host", t.host, "--wait", "--cpus", "0", "--pids", "0",
+	err := t.build.decode(ctx, &c, "run", "--template", t.template, "--host", t.host, "--wait", "--cpus", "0",
+		"--pids", "0",
 		"--ram", fmt.Sprint(2*t.mib+spareMiB, "M"), "--disk", "4G")
 	if err != nil {
 		return err
@@ -236,14 +247,17 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	kept, throughput := inSecond(progress.times(), resumed)/max(1, inSecond(progress.times(), from-int64(time.Second))), ""
+	kept, throughput := inSecond(progress.times(), resumed)/max(1, inSecond(progress.times(), from-int64(time.Second))),
+		""
 	if t.server != "" {
 		throughput = fmt.Sprintf(", throughput %.2fx", kept)
 	}
 	t.moves, t.gaps, t.totals = append(t.moves, &move), append(t.gaps, ms(gap)), append(t.totals, move.TotalMS)
 	t.memory, t.lost = append(t.memory, after/before), append(t.lost, 100*(1-kept))
-	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> %.0f MiB%s;%s",
-		t.name, t.build.name, ms(gap), move.DowntimeMS, move.PredictedMS, move.TotalMS, move.Bytes>>20, before/(1<<20), after/(1<<20),
+	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> "+
+		"%.0f MiB%s;%s",
+		t.name, t.build.name, ms(gap), move.DowntimeMS, move.PredictedMS, move.TotalMS, move.Bytes>>20, before/(1<<20),
+		after/(1<<20),
 		throughput, formatPhases(move.Phases))
 	return t.ask(ctx, "dirty", "0")
 }

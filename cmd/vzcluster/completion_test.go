@@ -22,8 +22,9 @@ func completionAgent(t *testing.T) *clitest.Agent {
 	web.Snapshots, hostile.Name = []api.Snapshot{{Name: "clean"}}, "d;id"
 	return newAgent(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web, clitest.DB(), hostile}, api.RouteContainer: web,
-		api.RouteTemplates: []api.Template{{Name: "busybox"}}, api.RouteHosts: []api.Host{{Name: "host1"}, {Name: "host2"}},
-		api.RouteNetworks: []api.Network{{Name: "lan"}}, api.RouteVolumes: []api.Volume{{Name: "data"}},
+		api.RouteTemplates: []api.Template{{Name: "busybox"}},
+		api.RouteHosts:     []api.Host{{Name: "host1"}, {Name: "host2"}},
+		api.RouteNetworks:  []api.Network{{Name: "lan"}}, api.RouteVolumes: []api.Volume{{Name: "data"}},
 		api.RouteProjects: []api.Project{{Name: "acme"}}, api.RouteUsers: []api.User{{Name: "ops"}},
 	})
 }
@@ -96,7 +97,9 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestCompletionWithoutAgent(t *testing.T) {
-	hung := newAgent(t, map[api.Route]any{api.RouteHosts: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })})
+	hung := newAgent(t, map[api.Route]any{
+		api.RouteHosts: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
+	})
 	f, absent := completionAgent(t), "unix://"+filepath.Join(t.TempDir(), "none.sock")
 	for line, want := range map[string]string{
 		"-H " + absent + " show ":                   "",
@@ -126,9 +129,20 @@ func TestCompletionInShells(t *testing.T) {
 	const record = `echo "$*" >> lines`
 	for _, shell := range []struct{ name, command, setup string }{
 		{"bash", "bash --norc -i", `eval "$(vzcluster completion bash)"; record() { ` + record + `; }`},
-		{"zsh", "zsh -f -i", `bindkey -e; autoload compinit; compinit -u -D; eval "$(vzcluster completion zsh)"; record() { ` + record + `; }`},
-		{"zsh from fpath", "zsh -f -i", `bindkey -e; vzcluster completion zsh > _vzcluster; fpath+=($PWD); autoload compinit; compinit -u -D; record() { ` + record + `; }`},
-		{"fish", "fish --no-config -i", `vzcluster completion fish | source; function record; echo "$argv" >> lines; end`},
+		{
+			"zsh", "zsh -f -i",
+			`bindkey -e; autoload compinit; compinit -u -D; eval "$(vzcluster completion zsh)"; record() { ` +
+				record + `; }`,
+		},
+		{
+			"zsh from fpath", "zsh -f -i",
+			`bindkey -e; vzcluster completion zsh > _vzcluster; fpath+=($PWD); autoload compinit; compinit -u -D; ` +
+				`record() { ` + record + `; }`,
+		},
+		{
+			"fish", "fish --no-config -i",
+			`vzcluster completion fish | source; function record; echo "$argv" >> lines; end`,
+		},
 	} {
 		t.Run(shell.name, func(t *testing.T) {
 			testenv.NeedPrograms(t, "script", strings.Fields(shell.command)[0])
@@ -147,7 +161,8 @@ func TestCompletionInShells(t *testing.T) {
 			}
 			dir := t.TempDir()
 			screen := typeInto(t, shell.command, dir, agent, typed+"exit\n")
-			if got, _ := os.ReadFile(filepath.Join(dir, "lines")); string(got) != want || strings.Contains(screen, "no agent") {
+			if got, _ := os.ReadFile(filepath.Join(dir, "lines")); string(got) != want ||
+				strings.Contains(screen, "no agent") {
 				t.Errorf("got:\n%swant:\n%sscreen: %q", got, want, screen)
 			}
 		})
@@ -170,7 +185,9 @@ func typeInto(t *testing.T, shell, dir, agent, keys string) string {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "script", "-qec", shell, "/dev/null")
 	cmd.Dir = dir
-	cmd.Env = []string{"HOME=" + dir, "TERM=xterm", "LANG=C.UTF-8", "VZCLUSTER_HOST=" + agent, "PATH=" + dir + ":" + os.Getenv("PATH")}
+	cmd.Env = []string{
+		"HOME=" + dir, "TERM=xterm", "LANG=C.UTF-8", "VZCLUSTER_HOST=" + agent, "PATH=" + dir + ":" + os.Getenv("PATH"),
+	}
 	stdin, err := cmd.StdinPipe() // stays open, because script would send its end to the shell
 	if err != nil {
 		t.Fatal(err)

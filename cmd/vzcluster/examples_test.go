@@ -17,7 +17,9 @@ import (
 
 var (
 	// invocation matches the program where a shell expects a command.
-	invocation = regexp.MustCompile(`(?:^|[|;&(]|\bdo |\bthen |\bssh \S+ )\s*(?:\$ |sudo |\w+=\S* )*(?:\S*bin/)?vzcluster `)
+	invocation = regexp.MustCompile(
+		`(?:^|[|;&(]|\bdo |\bthen |\bssh \S+ )\s*(?:\$ |sudo |\w+=\S* )*(?:\S*bin/)?vzcluster `,
+	)
 	// shellWord matches the next word of a command. It does not match an operator, a redirection or a comment.
 	shellWord = regexp.MustCompile(`^\s*((?:'[^']*'|"[^"]*"|\$\([^)]*\)|\\.|[^\s'"|;&()<>#\\])+)`)
 	// redirectedStream matches the number in 2>&1.
@@ -132,7 +134,8 @@ func TestCommandCheckCanFail(t *testing.T) {
 		found := invocations(script)
 		if len(found) != 1 {
 			t.Errorf("%q: found %q", script, found)
-		} else if err := parseOnly(t, found[0]); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		} else if err := parseOnly(t, found[0]); (err == nil) != (want == "") ||
+			err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", script, err, want)
 		}
 	}

@@ -89,7 +89,8 @@ func glossaryProblems(root fs.FS) ([]string, error) {
 			for _, match := range anyTerm.FindAllStringSubmatch(line, -1) {
 				for i, term := range terms {
 					if match[anyTerm.SubexpIndex(fmt.Sprint("term", i))] != "" {
-						problems = append(problems, fmt.Sprintf("%s:%d: replace %q with %s", name, n+1, match[0], term.replacement))
+						problems = append(problems,
+							fmt.Sprintf("%s:%d: replace %q with %s", name, n+1, match[0], term.replacement))
 					}
 				}
 			}

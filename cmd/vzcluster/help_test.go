@@ -127,7 +127,8 @@ func TestFlagGroups(t *testing.T) {
 		for _, s := range help.FlagGroups(strings.Join(words, " ")) {
 			for _, name := range s.Names {
 				key := s.Title + ": --" + name
-				used[key] = used[key] || slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == name })
+				used[key] = used[key] ||
+					slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == name })
 			}
 		}
 	})
@@ -139,7 +140,8 @@ func TestFlagGroups(t *testing.T) {
 	for _, c := range model().All() {
 		for _, g := range c.Groups {
 			if len(g.Flags) > longestList {
-				t.Errorf("%s lists %d flags under %q; group them in internal/help/guide.go", c.Path, len(g.Flags), g.Title)
+				t.Errorf("%s lists %d flags under %q; group them in internal/help/guide.go", c.Path, len(g.Flags),
+					g.Title)
 			}
 		}
 	}
@@ -170,7 +172,8 @@ func writeManPages(t *testing.T, epoch string) (string, clitest.Result) {
 
 func TestManPagesHaveTheSourceDate(t *testing.T) {
 	dir, r := writeManPages(t, "1700000000")
-	if page, err := os.ReadFile(filepath.Join(dir, "vzcluster-host-drain.1")); err != nil || !strings.Contains(string(page), " 2023-11-14 ") {
+	if page, err := os.ReadFile(filepath.Join(dir, "vzcluster-host-drain.1")); err != nil ||
+		!strings.Contains(string(page), " 2023-11-14 ") {
 		t.Errorf("%+v, %v: %s", r, err, page)
 	}
 	if _, r := writeManPages(t, "yesterday"); r.Code != 1 || !strings.Contains(r.Stderr, "SOURCE_DATE_EPOCH") {

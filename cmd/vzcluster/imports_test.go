@@ -78,7 +78,8 @@ func readGo(fset *token.FileSet, f *ast.File, dir, file string) goFile {
 				s.inits = append(s.inits, fset.Position(n.Pos()))
 			}
 		case *ast.SelectorExpr:
-			if x, ok := n.X.(*ast.Ident); ok && (x.Name == "os" && n.Sel.Name == "Exit" || x.Name == "log" && strings.HasPrefix(n.Sel.Name, "Fatal")) {
+			if x, ok := n.X.(*ast.Ident); ok &&
+				(x.Name == "os" && n.Sel.Name == "Exit" || x.Name == "log" && strings.HasPrefix(n.Sel.Name, "Fatal")) {
 				s.exits = append(s.exits, fset.Position(n.Pos()))
 			}
 		}
@@ -99,7 +100,10 @@ type rule struct {
 func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const cliDir = "cmd/vzcluster/internal"
-	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state", "cluster/lease", "scheduler", "runtime"}
+	shared := []string{
+		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
+		"cluster/lease", "scheduler", "runtime",
+	}
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
@@ -107,7 +111,11 @@ func rules() []rule {
 		{"cluster/state", []string{"cluster"}, "replaying the log depends on nothing but the records", nil},
 		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state", nil},
 		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
-		{"cluster/...", []string{"cluster", "cluster/state", "cluster/connlimit"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
+		{
+			"cluster/...",
+			[]string{"cluster", "cluster/state", "cluster/connlimit"},
+			"an adapter knows its contract and no other adapter: each can be exchanged", nil,
+		},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
 		{"runtime/disk/loop", []string{"runtime"}, library, nil},
@@ -124,65 +132,189 @@ func rules() []rule {
 		{"runtime/guest", []string{"runtime"}, library, nil},
 		{"runtime/fstree", []string{"runtime", "runtime/tarfile"}, "it is a library for hosts and for the client", nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
-		{"runtime/criu", []string{"runtime", "runtime/criu/..."}, "the packages below runtime/criu are parts of that adapter", nil},
+		{
+			"runtime/criu",
+			[]string{"runtime", "runtime/criu/..."},
+			"the packages below runtime/criu are parts of that adapter", nil,
+		},
 		{"runtime/criu/proc", []string{"runtime"}, library, nil},
 		{"runtime/criu/imagefile", nil, library, nil},
-		{"runtime/criu/tracer", []string{"runtime", "runtime/criu/proc", "runtime/criu/imagefile"}, "its helper process needs nothing of a dump", nil},
-		{"runtime/criu/repair", []string{"runtime", "runtime/criu/proc", "runtime/criu/imagefile", "runtime/criu/scan"}, "only runtime/criu talks to CRIU", nil},
-		{"runtime/criu/...", []string{"runtime", "runtime/criu/proc", "runtime/criu/procstate", "runtime/criu/taskinfo", "runtime/criu/inflight", "runtime/criu/inject", "runtime/packet"}, "they work on processes, and neither talk to CRIU nor edit its images", nil},
-		{"runtime/network", []string{"runtime", "runtime/network/...", "runtime/packet"}, "the packages below runtime/network are parts of that adapter", nil},
-		{"runtime/network/...", []string{"runtime", "runtime/network/naming", "runtime/network/flows", "runtime/packet"}, "only runtime/network combines links, rules and a container's own state", nil},
-		{"runtime/engine/...", []string{"runtime", "runtime/engine/...", "runtime/openfiles", "runtime/rootdir", "runtime/atomicfile"}, "the engine knows adapters only through interfaces", nil},
-		{"runtime/...", []string{"runtime", "runtime/guest", "runtime/fstree", "runtime/tarfile", "runtime/idmap", "runtime/disk/loop", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/openfiles", "runtime/rootdir"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
+		{
+			"runtime/criu/tracer",
+			[]string{"runtime", "runtime/criu/proc", "runtime/criu/imagefile"},
+			"its helper process needs nothing of a dump", nil,
+		},
+		{
+			"runtime/criu/repair", []string{
+				"runtime", "runtime/criu/proc", "runtime/criu/imagefile", "runtime/criu/scan",
+			}, "only runtime/criu talks to CRIU", nil,
+		},
+		{
+			"runtime/criu/...", []string{
+				"runtime", "runtime/criu/proc", "runtime/criu/procstate", "runtime/criu/taskinfo",
+				"runtime/criu/inflight", "runtime/criu/inject", "runtime/packet",
+			}, "they work on processes, and neither talk to CRIU nor edit its images", nil,
+		},
+		{
+			"runtime/network",
+			[]string{"runtime", "runtime/network/...", "runtime/packet"},
+			"the packages below runtime/network are parts of that adapter", nil,
+		},
+		{
+			"runtime/network/...", []string{
+				"runtime", "runtime/network/naming", "runtime/network/flows", "runtime/packet",
+			}, "only runtime/network combines links, rules and a container's own state", nil,
+		},
+		{
+			"runtime/engine/...", []string{
+				"runtime", "runtime/engine/...", "runtime/openfiles", "runtime/rootdir", "runtime/atomicfile",
+			}, "the engine knows adapters only through interfaces", nil,
+		},
+		{
+			"runtime/...", []string{
+				"runtime", "runtime/guest", "runtime/fstree", "runtime/tarfile", "runtime/idmap", "runtime/disk/loop",
+				"runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/openfiles",
+				"runtime/rootdir",
+			}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil,
+		},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
-		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},
-		{"migrate", []string{"cluster", "cluster/state", "runtime", "runtime/disk/blockcopy", "migrate/..."}, "migrations see kernel and cluster only through contracts", nil},
+		{
+			"scheduler/...",
+			[]string{"cluster"},
+			"a decision depends on a snapshot of the state and on nothing else", nil,
+		},
+		{
+			"migrate",
+			[]string{"cluster", "cluster/state", "runtime", "runtime/disk/blockcopy", "migrate/..."},
+			"migrations see kernel and cluster only through contracts", nil,
+		},
 		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan", nil},
 		{"migrate/wire", nil, "framing does not depend on the messages", nil},
 		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
 		{"agent/api", []string{"cluster", "cluster/setting"}, "the wire format depends on no host adapter", nil},
 		{"agent/api/openapi", []string{"agent/api", "cluster", "cluster/setting"}, "it describes the wire format", nil},
 		{"docs", nil, "it only embeds files", nil},
-		{"agent/client", []string{"agent/api", "cluster"}, "the client stays small and depends on no host adapter", nil},
-		{"agent/ownership", []string{"cluster", "cluster/state", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
+		{
+			"agent/client",
+			[]string{"agent/api", "cluster"},
+			"the client stays small and depends on no host adapter", nil,
+		},
+		{
+			"agent/ownership",
+			[]string{"cluster", "cluster/state", "runtime"},
+			"it sees the host and the cluster only through its own interfaces", nil,
+		},
 		{"agent/agenttest", []string{"..."}, "it wires whole agents to fakes", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
-		{"agent/config", []string{"cluster", "runtime/disk/anondev"}, "the configuration depends on nothing that it configures", nil},
-		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
-		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/state", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
-		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/state", "cluster/lease", "cluster/raftstore", "cluster/trust"}, "both the leader and the workers depend on it", nil},
-		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
-		{"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"), "it only reads what other parts know", nil},
+		{
+			"agent/config",
+			[]string{"cluster", "runtime/disk/anondev"},
+			"the configuration depends on nothing that it configures", nil,
+		},
+		{
+			"agent/rpc",
+			[]string{"agent/api", "cluster", "cluster/raftstore", "runtime"},
+			"it maps errors to codes and calls nothing", nil,
+		},
+		{
+			"agent/peer", []string{
+				"agent/api", "agent/rpc", "cluster", "cluster/state", "cluster/connlimit", "cluster/gossip",
+				"cluster/trust", "scheduler",
+			}, "the transport knows nothing of the replicated state", nil,
+		},
+		{
+			"agent/store", []string{
+				"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/state", "cluster/lease",
+				"cluster/raftstore", "cluster/trust",
+			}, "both the leader and the workers depend on it", nil,
+		},
+		{
+			"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"),
+			"it only observes, and publishes through the peer client", nil,
+		},
+		{
+			"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"),
+			"it only reads what other parts know", nil,
+		},
 		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
-		{"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"), "it keeps credentials and knows nothing of containers", nil},
-		{"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
-		{"agent/spec", []string{"agent/config", "cluster", "cluster/state", "runtime"}, "it is a pure translation", nil},
+		{
+			"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"),
+			"it keeps credentials and knows nothing of containers", nil,
+		},
+		{
+			"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"),
+			"it runs before and without the leader and the workers", nil,
+		},
+		{
+			"agent/spec",
+			[]string{"agent/config", "cluster", "cluster/state", "runtime"},
+			"it is a pure translation", nil,
+		},
 		{"agent/proposal", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
-		{"agent/leader/...", append(shared, "agent/leader/...", "cluster/setting", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
-		{"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy", "runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile"), "it reaches the leader only through the store, and copies files between layers itself", nil},
-		{"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...", "runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile"), "it reaches the leader only through the store, and works on files itself", nil},
-		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/rootdir", "runtime/disk/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
-		{"agent/server/...", append(shared, "docs", "cluster/setting", "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
-		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
+		{
+			"agent/leader/...", append(shared, "agent/leader/...", "cluster/setting", "agent/hooks", "agent/spec",
+				"migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil,
+		},
+		{
+			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
+				"runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile"),
+			"it reaches the leader only through the store, and copies files between layers itself", nil,
+		},
+		{
+			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...",
+				"runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile"),
+			"it reaches the leader only through the store, and works on files itself", nil,
+		},
+		{
+			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
+				"scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/rootdir",
+				"runtime/disk/standby"),
+			"a worker reaches the leader only through the store and peers, and its host only through interfaces", nil,
+		},
+		{
+			"agent/server/...", append(shared, "docs", "cluster/setting", "agent/server/...", "agent/leader/...",
+				"cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil,
+		},
+		{
+			"agent",
+			[]string{"agent/...", "cluster/...", "runtime"},
+			"the agent gets its host as interfaces, so that tests can give it another", nil,
+		},
 		{"cmd/vzcluster/packaging", nil, "it only embeds files", nil},
 		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects", nil},
 		{cliDir + "/contexts", client, "it only stores logins and chooses one", nil},
-		{cliDir + "/help", []string{"cluster/setting"}, "it only describes and groups the commands and flags that it is given", nil},
-		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/help", cliDir+"/contexts", cliDir+"/view"), "the framework knows no command", nil},
+		{
+			cliDir + "/help",
+			[]string{"cluster/setting"},
+			"it only describes and groups the commands and flags that it is given", nil,
+		},
+		{
+			cliDir + "/command", append(client, "cluster/trust", cliDir+"/help", cliDir+"/contexts", cliDir+"/view"),
+			"the framework knows no command", nil,
+		},
 		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
 		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters", nil},
 		{cliDir + "/lab", append(commands, "agent/lab/..."), "labs run on the local machine", nil},
-		{cliDir + "/demo", append(commands, "agent/config", "agent/lab", "runtime/image"), "the demo builds a template and runs a lab", nil},
+		{
+			cliDir + "/demo", append(commands, "agent/config", "agent/lab", "runtime/image"),
+			"the demo builds a template and runs a lab", nil,
+		},
 		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent", nil},
 		{cliDir + "/backup", append(commands, "runtime/atomicfile"), "an export replaces a local file", nil},
 		{cliDir + "/simplestreams", nil, "it only reads an image server", nil},
-		{cliDir + "/importer", append(commands, "runtime/image", "runtime/tarfile", "cmd/vzcluster/vzctl"), "dumps are read locally", nil},
+		{
+			cliDir + "/importer", append(commands, "runtime/image", "runtime/tarfile", "cmd/vzcluster/vzctl"),
+			"dumps are read locally", nil,
+		},
 		{cliDir + "/storage", append(commands, "runtime/image"), "templates are built and verified locally", nil},
-		{cliDir + "/...", append(commands, "runtime/fstree", "runtime/tarfile"), "client commands use only the API", nil},
+		{
+			cliDir + "/...", append(commands, "runtime/fstree", "runtime/tarfile"),
+			"client commands use only the API", nil,
+		},
 		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands", nil},
 		{"runtime/testenv", nil, "the tests of every package may import it, so it imports nothing of ours", nil},
 		{"runtime/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
@@ -209,15 +341,19 @@ func importFaults(all []goFile) []string {
 			continue
 		}
 		r := rules()[i]
-		if slices.ContainsFunc(r.skip, func(pattern string) bool { ok, _ := filepath.Match(pattern, s.file); return ok }) {
+		if slices.ContainsFunc(r.skip,
+			func(pattern string) bool { ok, _ := filepath.Match(pattern, s.file); return ok }) {
 			continue
 		}
 		for _, p := range s.imports {
 			ours, is := strings.CutPrefix(p, module+"/")
 			if ours == "agent/agenttest" {
-				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
-			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
-				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
+				faults = append(faults,
+					fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
+			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" &&
+				!slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
+				faults = append(faults,
+					fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
 			}
 		}
 	}
@@ -227,10 +363,11 @@ func importFaults(all []goFile) []string {
 // confined lists third-party packages and their permitted importers, so that each can be replaced in one place.
 func confined() map[string][]string {
 	return map[string][]string{
-		"github.com/google/renameio":       {"runtime/atomicfile"},
-		"github.com/danielgtaylor/huma":    {"agent/api/openapi"},
-		"github.com/urfave/cli":            {"cmd/..."},
-		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent/store"}, // agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
+		"github.com/google/renameio":    {"runtime/atomicfile"},
+		"github.com/danielgtaylor/huma": {"agent/api/openapi"},
+		"github.com/urfave/cli":         {"cmd/..."},
+		// agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
+		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent/store"},
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},
 		"github.com/hashicorp/go-hclog":    {"cluster/raftstore"},
 		"github.com/hashicorp/memberlist":  {"cluster/gossip"},
@@ -245,11 +382,17 @@ func confinementFaults(all []goFile) []string {
 	for _, s := range all {
 		for _, p := range s.imports {
 			for lib, where := range confined() {
-				if (p == lib || strings.HasPrefix(p, lib+"/")) && !slices.ContainsFunc(where, func(w string) bool { return within(s.dir, w) }) {
-					faults = append(faults, fmt.Sprintf("%s/%s imports %s, which only %s may: it must be exchangeable in one place", s.dir, s.file, p, strings.Join(where, " and ")))
+				if (p == lib || strings.HasPrefix(p, lib+"/")) &&
+					!slices.ContainsFunc(where, func(w string) bool { return within(s.dir, w) }) {
+					faults = append(faults,
+						fmt.Sprintf("%s/%s imports %s, which only %s may: it must be exchangeable in one place", s.dir,
+							s.file, p, strings.Join(where, " and ")))
 				}
-				if lib == "github.com/hashicorp/raft" && p == lib && s.dir == "agent/store" && s.file != "raftlayer.go" {
-					faults = append(faults, fmt.Sprintf("agent/store/%s imports %s, which only raftlayer.go may, for its StreamLayer", s.file, p))
+				if lib == "github.com/hashicorp/raft" && p == lib && s.dir == "agent/store" &&
+					s.file != "raftlayer.go" {
+					faults = append(faults,
+						fmt.Sprintf("agent/store/%s imports %s, which only raftlayer.go may, for its StreamLayer",
+							s.file, p))
 				}
 			}
 		}
@@ -268,9 +411,12 @@ func docFaults(all []goFile) []string {
 		text := strings.Join(strings.Fields(doc), " ")
 		switch {
 		case text == "":
-			faults = append(faults, dir+" has no package comment: it must say what the package owns and the one rule for callers")
+			faults = append(faults,
+				dir+" has no package comment: it must say what the package owns and the one rule for callers")
 		case strings.Count(text+" ", ". ") < 2:
-			faults = append(faults, dir+" has a package comment of less than two sentences: it must say what the package owns and the one rule for callers")
+			faults = append(faults,
+				dir+" has a package comment of less than two sentences: "+
+					"it must say what the package owns and the one rule for callers")
 		case !strings.Contains(text, "rule") && !strings.HasPrefix(dir, "cmd/"): // programs have no callers
 			faults = append(faults, dir+`: the package comment names no rule; write "The one rule for callers: ..."`)
 		}
@@ -284,13 +430,16 @@ func behaviourFaults(all []goFile) []string {
 	var faults []string
 	for _, s := range all {
 		for _, at := range s.inits {
-			faults = append(faults, fmt.Sprintf("%s: init runs in every program and test that imports the package; call something instead", at))
+			faults = append(faults,
+				fmt.Sprintf("%s: init runs in every program and test that imports the package; call something instead",
+					at))
 		}
 		if within(s.dir, "cmd/...") {
 			continue
 		}
 		for _, at := range s.exits {
-			faults = append(faults, fmt.Sprintf("%s: only a program ends itself; return an error, or deferred clean-up is skipped", at))
+			faults = append(faults,
+				fmt.Sprintf("%s: only a program ends itself; return an error, or deferred clean-up is skipped", at))
 		}
 	}
 	return faults
@@ -306,12 +455,15 @@ func directoryFaults(root string) ([]string, error) {
 	}
 	var faults, have []string
 	for _, e := range entries {
-		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "dist" || e.Name() == "out" || e.Name() == "findings" {
+		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "dist" ||
+			e.Name() == "out" || e.Name() == "findings" {
 			continue
 		}
 		have = append(have, e.Name())
 		if !slices.Contains(want, e.Name()) {
-			faults = append(faults, "the top-level directory "+e.Name()+" is not in docs/internals/architecture.md: a reader finds things by these names")
+			faults = append(faults,
+				"the top-level directory "+e.Name()+
+					" is not in docs/internals/architecture.md: a reader finds things by these names")
 		}
 	}
 	for _, w := range want {
@@ -361,38 +513,65 @@ func TestArchitectureCanFail(t *testing.T) {
 	const fine = "// Package x owns x. It owns nothing else.\n//\n// The one rule for callers: none.\npackage x\n"
 	ours := func(p string) string { return fmt.Sprintf("\nimport _ %q\n", module+"/"+p) }
 	for what, c := range map[string]struct{ file, text, want string }{
-		"nothing":                         {"cluster/x.go", fine, ""},
-		"adapter on its contract":         {"cluster/gossip/x.go", fine + ours("cluster"), ""},
-		"cluster knows a host":            {"cluster/x.go", fine + ours("runtime"), "cluster/x.go imports runtime"},
-		"runtime knows the cluster":       {"runtime/x.go", fine + ours("cluster"), "runtime/x.go imports cluster"},
-		"adapters know each other":        {"runtime/runc/x.go", fine + ours("runtime/criu"), "imports runtime/criu"},
-		"cluster's adapters do":           {"cluster/gossip/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
-		"engine knows an adapter":         {"runtime/engine/x.go", fine + ours("runtime/network"), "imports runtime/network"},
-		"scheduler knows the agent":       {"scheduler/x.go", fine + ours("agent"), "scheduler/x.go imports agent"},
-		"migrate knows an adapter":        {"migrate/x.go", fine + ours("runtime/engine"), "imports runtime/engine"},
-		"agent knows an adapter":          {"agent/x.go", fine + ours("runtime/runc"), "imports runtime/runc"},
-		"leader knows a worker":           {"agent/leader/plans/x.go", fine + ours("agent/worker/reconcile"), "imports agent/worker/reconcile"},
-		"worker knows the leader":         {"agent/worker/tasks/x.go", fine + ours("agent/leader"), "imports agent/leader"},
-		"worker knows the server":         {"agent/worker/x.go", fine + ours("agent/server"), "imports agent/server"},
-		"api knows trust":                 {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
-		"a client command wires":          {"cmd/vzcluster/internal/container/list.go", fine + ours("agent"), "cmd/vzcluster/internal/container/list.go imports agent"},
-		"the agent command wires":         {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent"), ""},
-		"the agent command links fakes":   {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent/agenttest"), "which only tests may"},
-		"a package without a rule":        {"extra/x.go", fine, "extra has no rule"},
-		"cli outside of cmd":              {"agent/x.go", fine + "\nimport _ \"github.com/urfave/cli/v2\"\n", "only cmd/... may"},
-		"raft in the scheduler":           {"scheduler/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only cluster/raftstore"},
-		"raft elsewhere in the agent":     {"agent/store/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only raftlayer.go"},
-		"raft's layer in the agent":       {"agent/store/raftlayer.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", ""},
-		"memberlist in trust":             {"cluster/trust/x.go", fine + "\nimport _ \"github.com/hashicorp/memberlist\"\n", "only cluster/gossip"},
-		"a package without a comment":     {"cluster/x.go", "package x\n", "no package comment"},
-		"a comment of one sentence":       {"cluster/x.go", "// Package x is the rule for callers.\npackage x\n", "less than two sentences"},
-		"a comment without a rule":        {"cluster/x.go", "// Package x owns x. It owns nothing else.\npackage x\n", "names no rule"},
-		"a program without a rule":        {"cmd/x/x.go", "// Command x does x. It takes no arguments.\npackage main\n", ""},
-		"init":                            {"cluster/x.go", fine + "\nfunc init() {}\n", "init runs in every program"},
-		"a method init":                   {"cluster/x.go", fine + "\ntype T struct{}\n\nfunc (T) init() {}\n", ""},
-		"exit in a package":               {"agent/x.go", fine + "\nimport \"os\"\n\nfunc F() { os.Exit(1) }\n", "only a program ends itself"},
-		"fatal in a package":              {"agent/x.go", fine + "\nimport \"log\"\n\nfunc F() { log.Fatalf(\"\") }\n", "only a program ends itself"},
-		"exit in a program":               {"cmd/vzcluster/main.go", fine + "\nimport \"os\"\n\nfunc F() { os.Exit(1) }\n", ""},
+		"nothing":                   {"cluster/x.go", fine, ""},
+		"adapter on its contract":   {"cluster/gossip/x.go", fine + ours("cluster"), ""},
+		"cluster knows a host":      {"cluster/x.go", fine + ours("runtime"), "cluster/x.go imports runtime"},
+		"runtime knows the cluster": {"runtime/x.go", fine + ours("cluster"), "runtime/x.go imports cluster"},
+		"adapters know each other":  {"runtime/runc/x.go", fine + ours("runtime/criu"), "imports runtime/criu"},
+		"cluster's adapters do":     {"cluster/gossip/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
+		"engine knows an adapter":   {"runtime/engine/x.go", fine + ours("runtime/network"), "imports runtime/network"},
+		"scheduler knows the agent": {"scheduler/x.go", fine + ours("agent"), "scheduler/x.go imports agent"},
+		"migrate knows an adapter":  {"migrate/x.go", fine + ours("runtime/engine"), "imports runtime/engine"},
+		"agent knows an adapter":    {"agent/x.go", fine + ours("runtime/runc"), "imports runtime/runc"},
+		"leader knows a worker": {
+			"agent/leader/plans/x.go", fine + ours("agent/worker/reconcile"), "imports agent/worker/reconcile",
+		},
+		"worker knows the leader": {"agent/worker/tasks/x.go", fine + ours("agent/leader"), "imports agent/leader"},
+		"worker knows the server": {"agent/worker/x.go", fine + ours("agent/server"), "imports agent/server"},
+		"api knows trust":         {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
+		"a client command wires": {
+			"cmd/vzcluster/internal/container/list.go", fine + ours("agent"),
+			"cmd/vzcluster/internal/container/list.go imports agent",
+		},
+		"the agent command wires": {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent"), ""},
+		"the agent command links fakes": {
+			"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent/agenttest"), "which only tests may",
+		},
+		"a package without a rule": {"extra/x.go", fine, "extra has no rule"},
+		"cli outside of cmd": {
+			"agent/x.go", fine + "\nimport _ \"github.com/urfave/cli/v2\"\n", "only cmd/... may",
+		},
+		"raft in the scheduler": {
+			"scheduler/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only cluster/raftstore",
+		},
+		"raft elsewhere in the agent": {
+			"agent/store/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only raftlayer.go",
+		},
+		"raft's layer in the agent": {
+			"agent/store/raftlayer.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "",
+		},
+		"memberlist in trust": {
+			"cluster/trust/x.go", fine + "\nimport _ \"github.com/hashicorp/memberlist\"\n", "only cluster/gossip",
+		},
+		"a package without a comment": {"cluster/x.go", "package x\n", "no package comment"},
+		"a comment of one sentence": {
+			"cluster/x.go", "// Package x is the rule for callers.\npackage x\n", "less than two sentences",
+		},
+		"a comment without a rule": {
+			"cluster/x.go", "// Package x owns x. It owns nothing else.\npackage x\n", "names no rule",
+		},
+		"a program without a rule": {"cmd/x/x.go", "// Command x does x. It takes no arguments.\npackage main\n", ""},
+		"init":                     {"cluster/x.go", fine + "\nfunc init() {}\n", "init runs in every program"},
+		"a method init":            {"cluster/x.go", fine + "\ntype T struct{}\n\nfunc (T) init() {}\n", ""},
+		"exit in a package": {
+			"agent/x.go", fine + "\nimport \"os\"\n\nfunc F() { os.Exit(1) }\n", "only a program ends itself",
+		},
+		"fatal in a package": {
+			"agent/x.go", fine + "\nimport \"log\"\n\nfunc F() { log.Fatalf(\"\") }\n", "only a program ends itself",
+		},
+		"exit in a program": {
+			"cmd/vzcluster/main.go", fine + "\nimport \"os\"\n\nfunc F() { os.Exit(1) }\n", "",
+		},
 		"tests may import what they like": {"scheduler/x_test.go", fine + ours("agent"), ""},
 	} {
 		root := t.TempDir()
@@ -426,12 +605,14 @@ func TestArchitectureReferences(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range regexp.MustCompile("`([a-z0-9_/]+\\.go)(?::([A-Za-z]+))?`").FindAllStringSubmatch(string(text), -1) {
+		for _, m := range regexp.MustCompile("`([a-z0-9_/]+\\.go)(?::([A-Za-z]+))?`").
+			FindAllStringSubmatch(string(text), -1) {
 			seen++
 			code, err := os.ReadFile(filepath.Join(repository, m[1]))
 			if err != nil {
 				t.Errorf("%s: %s does not exist", filepath.Base(d), m[1])
-			} else if m[2] != "" && !regexp.MustCompile(`(?m)^(func (\([^)]*\) )?|func \([^)]*\b|type )`+m[2]+`\b`).Match(code) {
+			} else if m[2] != "" &&
+				!regexp.MustCompile(`(?m)^(func (\([^)]*\) )?|func \([^)]*\b|type )`+m[2]+`\b`).Match(code) {
 				t.Errorf("%s: there is no %s in %s", filepath.Base(d), m[2], m[1])
 			}
 		}
@@ -459,7 +640,8 @@ func TestArchitectureDirectoriesCanFail(t *testing.T) {
 		}
 	}
 	faults, err := directoryFaults(root)
-	if err != nil || len(faults) != 2 || !strings.Contains(faults[0], "util is not in") || !strings.Contains(faults[1], "scheduler is missing") {
+	if err != nil || len(faults) != 2 || !strings.Contains(faults[0], "util is not in") ||
+		!strings.Contains(faults[1], "scheduler is missing") {
 		t.Errorf("%v, %q", err, faults)
 	}
 }

@@ -20,8 +20,9 @@ func newAgent(t *testing.T, answers map[api.Route]any) *clitest.Agent {
 
 func TestExitCodes(t *testing.T) {
 	for code, want := range map[api.Code]int{
-		api.CodeFailed: 1, api.CodeUsage: 2, api.CodeNotFound: 3, api.CodeConflict: 1, api.CodeNoFit: 4, api.CodeNoQuorum: 5,
-		api.CodeTimeout: 6, api.CodeRefused: 7, api.CodeDenied: 1,
+		api.CodeFailed: 1, api.CodeUsage: 2, api.CodeNotFound: 3, api.CodeConflict: 1, api.CodeNoFit: 4,
+		api.CodeNoQuorum: 5,
+		api.CodeTimeout:  6, api.CodeRefused: 7, api.CodeDenied: 1,
 	} {
 		f := newAgent(t, map[api.Route]any{api.RouteContainers: api.Errorf(code, "do that", "this happened")})
 		if r := f.Run("ls"); r.Code != want || r.Stderr != "vzcluster: this happened; do that\n" || r.Stdout != "" {
@@ -83,7 +84,8 @@ func TestUsageErrors(t *testing.T) {
 		"consolidate --parallel 0":           "--parallel must be between 1 and 16",
 		"host drain a --parallel 17":         "--parallel must be between 1 and 16",
 		"host drain a --parallel x":          `--parallel: invalid number "x"`,
-		"migrate web --mode warm":            `--mode: invalid mode "warm"; use one of: live, post-copy, near-live, offline, auto`,
+		"migrate web --mode warm": `--mode: invalid mode "warm"; use one of: ` +
+			`live, post-copy, near-live, offline, auto`,
 		"migrate web --mode=":                `--mode: invalid mode ""`,
 		"migrate web --offline --mode live":  "--offline cannot be used with --mode live",
 		"migrate web --max-downtime 300":     `--max-downtime: invalid downtime "300"; use at least 1ms`,
@@ -117,14 +119,16 @@ func TestNoAgentAnswers(t *testing.T) {
 	f := newAgent(t, nil)
 	socket := "unix://" + filepath.Join(t.TempDir(), "none.sock")
 	r := f.Run("ls", "-H", socket)
-	if want := "vzcluster: no agent answers at " + socket + "; start it with `vzcluster agent` or set VZCLUSTER_HOST\n"; r.Code != 1 || r.Stderr != want {
+	if want := "vzcluster: no agent answers at " + socket +
+		"; start it with `vzcluster agent` or set VZCLUSTER_HOST\n"; r.Code != 1 || r.Stderr != want {
 		t.Errorf("got %+v, want %q", r, want)
 	}
 	aLab := func(e *command.Env) {
 		e.Hint = func(err error) error { return lab.AddHint(err, func() []string { return []string{"lab"} }) }
 	}
 	r = f.RunWith(aLab, "", "ls", "-H", socket)
-	if want := "; start it with `vzcluster agent` or set VZCLUSTER_HOST; to use the running lab: eval \"$(vzcluster lab env)\"\n"; r.Code != 1 || !strings.HasSuffix(r.Stderr, want) {
+	if want := "; start it with `vzcluster agent` or set VZCLUSTER_HOST; to use the running lab: " +
+		"eval \"$(vzcluster lab env)\"\n"; r.Code != 1 || !strings.HasSuffix(r.Stderr, want) {
 		t.Errorf("with a lab: %+v, want %q", r, want)
 	}
 	r = f.Run("ls", "-H", "https://127.0.0.1:1")
@@ -154,10 +158,12 @@ func TestVersionFlag(t *testing.T) {
 
 func TestAbsentLab(t *testing.T) {
 	f := newAgent(t, nil)
-	if r := f.Run("lab", "down", "--name", "no-such-lab-here"); r.Code != 3 || !strings.Contains(r.Stderr, "lab no-such-lab-here not found; ") {
+	if r := f.Run("lab", "down", "--name", "no-such-lab-here"); r.Code != 3 ||
+		!strings.Contains(r.Stderr, "lab no-such-lab-here not found; ") {
 		t.Errorf("down: %+v", r)
 	}
-	if r := f.Run("lab", "status", "--name", "no-such-lab-here"); r.Code != 3 || r.Stderr != "vzcluster: no-such-lab-here: lab is not running; start it with `vzcluster lab up --name no-such-lab-here`\n" {
+	if r := f.Run("lab", "status", "--name", "no-such-lab-here"); r.Code != 3 || r.Stderr !=
+		"vzcluster: no-such-lab-here: lab is not running; start it with `vzcluster lab up --name no-such-lab-here`\n" {
 		t.Errorf("status: %+v", r)
 	}
 }
@@ -165,8 +171,10 @@ func TestAbsentLab(t *testing.T) {
 // TestJSONFields checks the names that scripts rely on.
 func TestJSONFields(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
-		api.RouteContainers: []api.Container{clitest.Web()}, api.RouteContainer: clitest.Web(), api.RouteHosts: clitest.Hosts(), api.RouteStatus: api.Status{Host: "host1", Joined: true},
-		api.RouteTokens: []api.Token{{ID: "x"}}, api.RouteTemplates: []api.Template{{Name: "x"}}, api.RouteOperations: []api.Operation{{Operation: cluster.Operation{ID: "x"}}},
+		api.RouteContainers: []api.Container{clitest.Web()}, api.RouteContainer: clitest.Web(),
+		api.RouteHosts: clitest.Hosts(), api.RouteStatus: api.Status{Host: "host1", Joined: true},
+		api.RouteTokens: []api.Token{{ID: "x"}}, api.RouteTemplates: []api.Template{{Name: "x"}},
+		api.RouteOperations: []api.Operation{{Operation: cluster.Operation{ID: "x"}}},
 	})
 	for args, want := range map[string]string{
 		"ls":             "id name host state addresses generation",

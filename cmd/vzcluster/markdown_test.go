@@ -51,7 +51,8 @@ func markdownProblems(root fs.FS) ([]string, error) {
 		}
 		if name == "README.md" || path.Dir(name) == "docs" {
 			for _, found := range goFileOrTest.FindAllString(text, -1) {
-				problems = append(problems, fmt.Sprintf("%s names a Go file or test (%s); move that to docs/internals", name, found))
+				problems = append(problems,
+					fmt.Sprintf("%s names a Go file or test (%s); move that to docs/internals", name, found))
 			}
 		}
 		return nil
@@ -97,7 +98,9 @@ func TestArchitectureMarkdown(t *testing.T) {
 
 func TestArchitectureMarkdownCanFail(t *testing.T) {
 	for name, c := range map[string]struct{ file, text, want string }{
-		"valid links":       {"README.md", "# A\n[a](#a) [b](docs/guide.md#run-setup-now) [c](docs) [d](https://example.org)", ""},
+		"valid links": {
+			"README.md", "# A\n[a](#a) [b](docs/guide.md#run-setup-now) [c](docs) [d](https://example.org)", "",
+		},
 		"missing file":      {"docs/internals/x.md", "[a](guide.md)", "link to guide.md"},
 		"missing heading":   {"docs/x.md", "[a](guide.md#other)", "link to guide.md#other"},
 		"heading in code":   {"docs/x.md", "[a](guide.md#comment)", "link to guide.md#comment"},

@@ -39,7 +39,8 @@ func TestPermute(t *testing.T) {
 		"host help drain":                      "host drain --help",
 		"host -h":                              "host --help",
 	} {
-		got, err := command.Permute(clitest.NewEnv(nil, nil).App(commands()), append([]string{"vzcluster"}, strings.Fields(in)...))
+		got, err := command.Permute(clitest.NewEnv(nil, nil).App(commands()),
+			append([]string{"vzcluster"}, strings.Fields(in)...))
 		if err != nil || strings.Join(got[1:], " ") != want {
 			t.Errorf("permute(%s)\n  %v %v, want\n  %s", in, got, err, want)
 		}
@@ -48,10 +49,11 @@ func TestPermute(t *testing.T) {
 
 func TestPermuteRefuses(t *testing.T) {
 	for in, want := range map[string]string{
-		"lss":               `unknown command "lss" (did you mean "ls"?); see 'vzcluster --help'`,
-		"wake host1":        `unknown command "wake" (did you mean "host wake"?); see 'vzcluster --help'`,
-		"frobnicate":        `unknown command "frobnicate"; see 'vzcluster --help'`,
-		"host":              `missing subcommand; use one of: list, show, cordon, activate, drain, reconnect, set, park, wake, leave; see 'vzcluster host --help'`,
+		"lss":        `unknown command "lss" (did you mean "ls"?); see 'vzcluster --help'`,
+		"wake host1": `unknown command "wake" (did you mean "host wake"?); see 'vzcluster --help'`,
+		"frobnicate": `unknown command "frobnicate"; see 'vzcluster --help'`,
+		"host": `missing subcommand; use one of: ` +
+			`list, show, cordon, activate, drain, reconnect, set, park, wake, leave; see 'vzcluster host --help'`,
 		"host dran x":       `unknown command "dran" (did you mean "drain"?); see 'vzcluster host --help'`,
 		"create --rma 1G":   `unknown flag --rma (did you mean --ram?); see 'vzcluster create --help'`,
 		"create -ab":        `unknown flag -ab; see 'vzcluster create --help'`,
@@ -61,7 +63,8 @@ func TestPermuteRefuses(t *testing.T) {
 		"ls --ram 1G":       `unknown flag --ram; see 'vzcluster ls --help'`,
 		"destroy web --yse": `unknown flag --yse (did you mean --yes?); see 'vzcluster destroy --help'`,
 	} {
-		_, err := command.Permute(clitest.NewEnv(nil, nil).App(commands()), append([]string{"vzcluster"}, strings.Fields(in)...))
+		_, err := command.Permute(clitest.NewEnv(nil, nil).App(commands()),
+			append([]string{"vzcluster"}, strings.Fields(in)...))
 		if err == nil || err.Error() != want {
 			t.Errorf("permute(%s)\n  %v, want\n  %s", in, err, want)
 		}

@@ -12,7 +12,9 @@ import (
 func TestContainersOfTheSameName(t *testing.T) {
 	own, other := clitest.Web(), clitest.Web()
 	own.Project, other.Project, other.ID = "default", "acme", 102
-	answers := map[api.Route]any{api.RouteContainers: []api.Container{own, other}, api.RouteContainer: other, api.RouteAction: other}
+	answers := map[api.Route]any{
+		api.RouteContainers: []api.Container{own, other}, api.RouteContainer: other, api.RouteAction: other,
+	}
 	for args, want := range map[string]string{
 		"stop --all":                "/v1/containers/acme%2Fweb/stop",
 		"stop --all --project acme": "/v1/containers/web/stop?project=acme",

@@ -29,8 +29,11 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 	return vzctl.Env{
 		Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Version: command.Version().Version,
 		Hash: flags.HashPassword,
-		Import: func(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error) {
-			return importer.Import(ctx, cl, importer.Options{Source: source, Config: config, Change: change, ExactAddresses: true})
+		Import: func(
+			ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error,
+		) (api.Container, error) {
+			return importer.Import(ctx, cl,
+				importer.Options{Source: source, Config: config, Change: change, ExactAddresses: true})
 		},
 		Connect: func() (*client.Client, error) {
 			cl, err := e.Contexts().Choose("", e.Getenv("VZCLUSTER_HOST"))
@@ -45,6 +48,8 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 		WaitBooted: func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error {
 			return container.WaitBooted(ctx, e, cl, ct, wait)
 		},
-		Console: func(ctx context.Context, cl *client.Client, ct string) error { return session.Console(ctx, e, cl, ct) },
+		Console: func(ctx context.Context, cl *client.Client, ct string) error {
+			return session.Console(ctx, e, cl, ct)
+		},
 	}
 }

@@ -37,7 +37,8 @@ type Container struct {
 // Fixed returns the part of the downtime that does not depend on the memory.
 func (c Container) Fixed() time.Duration {
 	n := time.Duration(c.Processes)
-	return c.scale(base + n*perProcess + n*n*perPair + time.Duration(c.Threads)*perThread + time.Duration(c.Files)*perFile)
+	return c.scale(base + n*perProcess + n*n*perPair + time.Duration(c.Threads)*perThread +
+		time.Duration(c.Files)*perFile)
 }
 
 func (c Container) scale(d time.Duration) time.Duration {

@@ -49,7 +49,8 @@ func TestMemoryTime(t *testing.T) {
 			3*time.Second + 50*perMiB,
 		},
 		"a return, whose first round does not measure the link": {
-			Memory{Round{gib, 5 * mib, time.Second}, Round{gib, 50 * mib, time.Second}, gib}, time.Second + 1024*perStaged,
+			Memory{Round{gib, 5 * mib, time.Second}, Round{gib, 50 * mib, time.Second}, gib},
+			time.Second + 1024*perStaged,
 		},
 	} {
 		if got := (Container{Slowness: 1}).MemoryTime(c.Memory); got != c.want {

@@ -139,7 +139,8 @@ func (s *Sender) LoadHashes(r io.Reader) error {
 			return nil
 		}
 		space := Space(head.Space)
-		if total += int(head.N); err == nil && (!space.valid() || head.N > maxRun || head.First > maxPage || total > maxCachedPages) {
+		if total += int(head.N); err == nil &&
+			(!space.valid() || head.N > maxRun || head.First > maxPage || total > maxCachedPages) {
 			err = ErrProtocol
 		}
 		hashes := make([]struct{ Hi, Lo uint64 }, min(head.N, maxRun))

@@ -63,7 +63,8 @@ func TestCacheSendsOnlyChanges(t *testing.T) {
 
 func (c content) visit(visit Visit) error {
 	for space, pages := range c {
-		if err := ascending(pages, func(first uint64, data []byte) error { return visit(space, first, data) }); err != nil {
+		if err := ascending(pages,
+			func(first uint64, data []byte) error { return visit(space, first, data) }); err != nil {
 			return err
 		}
 	}
@@ -82,10 +83,11 @@ func TestCacheLimit(t *testing.T) {
 
 func TestInvalidHashes(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"cut off in the seed":  {1, 2, 3},
-		"cut off in a head":    make([]byte, 8+5),
-		"no such space":        append(make([]byte, 8), append([]byte{3}, make([]byte, 19)...)...),
-		"cut off in the pages": append(make([]byte, 8), append([]byte{1, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0}, make([]byte, 17)...)...),
+		"cut off in the seed": {1, 2, 3},
+		"cut off in a head":   make([]byte, 8+5),
+		"no such space":       append(make([]byte, 8), append([]byte{3}, make([]byte, 19)...)...),
+		"cut off in the pages": append(make([]byte, 8),
+			append([]byte{1, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0}, make([]byte, 17)...)...),
 	} {
 		if err := NewSender().LoadHashes(bytes.NewReader(b)); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -22,7 +22,8 @@ func (s extents) cut(e extent, f func(part extent, inside bool)) {
 	if e.first >= e.end {
 		return
 	}
-	for i := sort.Search(len(s), func(i int) bool { return s[i].end > e.first }); i < len(s) && s[i].first < e.end; i++ {
+	for i := sort.Search(len(s),
+		func(i int) bool { return s[i].end > e.first }); i < len(s) && s[i].first < e.end; i++ {
 		if e.first < s[i].first {
 			f(extent{e.first, s[i].first}, false)
 		}

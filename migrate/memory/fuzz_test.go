@@ -62,7 +62,11 @@ func FuzzPass(f *testing.F) {
 // FuzzReply delivers arbitrary replies to a Lazy.
 func FuzzReply(f *testing.F) {
 	ask := PageRequest{ProcessSpace(1), 16, 2}
-	for _, r := range []record{{kind: recZero, n: 2, space: ask.Space, page: 16}, {kind: recHave, n: 2, space: ask.Space, page: 16}, {kind: recData, n: 2, space: ask.Space, page: 16}} {
+	for _, r := range []record{
+		{kind: recZero, n: 2, space: ask.Space, page: 16},
+		{kind: recHave, n: 2, space: ask.Space, page: 16},
+		{kind: recData, n: 2, space: ask.Space, page: 16},
+	} {
 		head := r.encode()
 		f.Add(append(ask.Encode(), head[:]...))
 		f.Add(append(append(ask.Encode(), head[:]...), make([]byte, 2*PageSize)...))
@@ -71,7 +75,10 @@ func FuzzReply(f *testing.F) {
 		s, err := Open(t.TempDir(), free)
 		must(t, err)
 		defer s.Close()
-		l := &Lazy{LazyConfig: LazyConfig{Store: s, Timeout: time.Hour}, data: make([]byte, maxRequestPages*PageSize), timeout: time.NewTimer(time.Hour)}
+		l := &Lazy{
+			LazyConfig: LazyConfig{Store: s, Timeout: time.Hour}, data: make([]byte, maxRequestPages*PageSize),
+			timeout: time.NewTimer(time.Hour),
+		}
 		l.change = sync.NewCond(&l.mu)
 		if l.Deliver(reply) == nil {
 			t.Error("a reply without a request was accepted")
@@ -93,10 +100,13 @@ func FuzzCheckpoint(f *testing.F) {
 	}
 	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, pePresent, 5, 50)))
 	f.Add(image(message(1, 1, 2, 0, 5, 1)), image(message(1, 1), message(1, 100*PageSize, 4, peLazy, 5, 50)))
-	f.Add(image(message(1, 1, 2, 1, 5, 1)), image(message(1, 1), message(1, math.MaxUint64, 4, peLazy, 5, math.MaxUint32)))
+	f.Add(image(message(1, 1, 2, 1, 5, 1)),
+		image(message(1, 1), message(1, math.MaxUint64, 4, peLazy, 5, math.MaxUint32)))
 	f.Fuzz(func(t *testing.T, tree, pagemap []byte) {
 		dir := t.TempDir()
-		for name, b := range map[string][]byte{"pstree.img": tree, "pagemap-1.img": pagemap, "pages-1.img": make([]byte, 50*PageSize)} {
+		for name, b := range map[string][]byte{
+			"pstree.img": tree, "pagemap-1.img": pagemap, "pages-1.img": make([]byte, 50*PageSize),
+		} {
 			must(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 		}
 		root, err := os.OpenRoot(dir)

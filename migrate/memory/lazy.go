@@ -84,9 +84,13 @@ const (
 
 // StartLazy starts to listen for a restore from the images directory.
 func StartLazy(images string, cfg LazyConfig) (l *Lazy, err error) {
-	l = &Lazy{LazyConfig: cfg, missing: map[Space]missing{}, requested: map[PageRequest]bool{}, limit: 64, data: make([]byte, maxRequestPages*PageSize)}
+	l = &Lazy{
+		LazyConfig: cfg, missing: map[Space]missing{}, requested: map[PageRequest]bool{}, limit: 64,
+		data: make([]byte, maxRequestPages*PageSize),
+	}
 	l.change = sync.NewCond(&l.mu)
-	l.timeout = time.AfterFunc(l.Timeout, func() { l.Abort(fmt.Errorf("the source has sent no pages for %s", l.Timeout)) })
+	l.timeout = time.AfterFunc(l.Timeout,
+		func() { l.Abort(fmt.Errorf("the source has sent no pages for %s", l.Timeout)) })
 	l.timeout.Stop()
 	if l.images, err = os.OpenRoot(images); err != nil {
 		return nil, fmt.Errorf("failed to start post-copy: %w", err)
@@ -142,7 +146,8 @@ func (l *Lazy) accept() {
 func (l *Lazy) add(p *lazyProcess) {
 	l.procs = append(l.procs, p)
 	go func() {
-		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock }, func(e event) error { return l.handleEvent(p, e) })
+		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock },
+			func(e event) error { return l.handleEvent(p, e) })
 		if err != nil {
 			l.Abort(fmt.Errorf("failed to handle userfaultfd events: %w", err))
 		}

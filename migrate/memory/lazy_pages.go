@@ -219,7 +219,8 @@ func listenLazy(dir *os.Root) (*lazySocket, error) {
 	}
 	defer at.Close()
 	_ = dir.Remove(lazySocketName)
-	s, err := net.ListenUnix("unix", &net.UnixAddr{Name: fmt.Sprintf("/proc/self/fd/%d/%s", at.Fd(), lazySocketName), Net: "unix"})
+	s, err := net.ListenUnix("unix",
+		&net.UnixAddr{Name: fmt.Sprintf("/proc/self/fd/%d/%s", at.Fd(), lazySocketName), Net: "unix"})
 	if err != nil {
 		return nil, err
 	}

@@ -77,7 +77,8 @@ func TestHelperProcess(t *testing.T) {
 	if dir == "" {
 		return
 	}
-	region, err := unix.Mmap(-1, 0, missingPages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	region, err := unix.Mmap(-1, 0, missingPages*PageSize, unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_PRIVATE|unix.MAP_ANON)
 	must(t, err)
 	at := uint64(uintptr(unsafe.Pointer(&region[0])))
 	fd, _, e := unix.Syscall(unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK, 0, 0)
@@ -86,8 +87,10 @@ func TestHelperProcess(t *testing.T) {
 	}
 	const api, register = 0xc018aa3f, 0xc020aa00
 	const forks, remaps, removes, unmaps = 1 << 1, 1 << 2, 1 << 3, 1 << 6
-	if _, _, e = unix.Syscall(unix.SYS_IOCTL, fd, api, uintptr(unsafe.Pointer(&[3]uint64{0xaa, forks | remaps | removes | unmaps}))); e == 0 {
-		_, _, e = unix.Syscall(unix.SYS_IOCTL, fd, register, uintptr(unsafe.Pointer(&[4]uint64{at, uint64(len(region)), 1})))
+	if _, _, e = unix.Syscall(unix.SYS_IOCTL, fd, api,
+		uintptr(unsafe.Pointer(&[3]uint64{0xaa, forks | remaps | removes | unmaps}))); e == 0 {
+		_, _, e = unix.Syscall(unix.SYS_IOCTL, fd, register,
+			uintptr(unsafe.Pointer(&[4]uint64{at, uint64(len(region)), 1})))
 	}
 	if e != 0 {
 		t.Fatal(e)

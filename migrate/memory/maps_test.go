@@ -19,7 +19,8 @@ func TestMappingsThatMergeAreReadOnce(t *testing.T) {
 // Regions must also ascend in the kernel's list for a process that keeps splitting and merging its mappings.
 func TestRegionsAscendWhileMappingsMerge(t *testing.T) {
 	const pages = 256 // more mappings than the kernel lists at once
-	area, err := unix.Mmap(-1, 0, pages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
+	area, err := unix.Mmap(-1, 0, pages*PageSize, unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
 	must(t, err)
 	var merger sync.WaitGroup
 	t.Cleanup(merger.Wait)
@@ -37,7 +38,8 @@ func TestRegionsAscendWhileMappingsMerge(t *testing.T) {
 		must(t, err)
 		for i, r := range regions[1:] {
 			if r.start < regions[i].end {
-				t.Fatalf("list %d: a region begins at %#x, the one before it ends at %#x", round, r.start, regions[i].end)
+				t.Fatalf("list %d: a region begins at %#x, the one before it ends at %#x", round, r.start,
+					regions[i].end)
 			}
 		}
 	}

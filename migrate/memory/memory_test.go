@@ -364,23 +364,33 @@ func TestInvalidStream(t *testing.T) {
 		last bool
 		rows []record
 	}{
-		"unknown kind":          {false, []record{{kind: 9, n: 1, space: one, page: 1}}},
-		"no such space":         {false, []record{{kind: recZero, n: 1, space: 3, page: 1}}},
-		"pid out of range":      {false, []record{{kind: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
-		"address out of range":  {false, []record{{kind: recZero, n: 2, space: one, page: maxPage - 1}}},
-		"too many pages":        {false, []record{{kind: recZero, n: maxRun + 1, space: one, page: 1}}},
-		"parent flag":           {true, []record{{kind: recZero, n: 1, flags: peParent, space: one, page: 1}}},
-		"back in the space":     {false, []record{data, data}},
-		"back to the space":     {false, []record{data, {kind: recZero, n: 1, space: two, page: 1}, {kind: recZero, n: 1, space: one, page: 9}}},
-		"opened in a round":     {false, []record{{kind: recOpen, space: one}}},
-		"opened twice":          {true, []record{{kind: recOpen, space: one}, {kind: recOpen, space: two}, {kind: recOpen, space: one}}},
+		"unknown kind":         {false, []record{{kind: 9, n: 1, space: one, page: 1}}},
+		"no such space":        {false, []record{{kind: recZero, n: 1, space: 3, page: 1}}},
+		"pid out of range":     {false, []record{{kind: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
+		"address out of range": {false, []record{{kind: recZero, n: 2, space: one, page: maxPage - 1}}},
+		"too many pages":       {false, []record{{kind: recZero, n: maxRun + 1, space: one, page: 1}}},
+		"parent flag":          {true, []record{{kind: recZero, n: 1, flags: peParent, space: one, page: 1}}},
+		"back in the space":    {false, []record{data, data}},
+		"back to the space": {
+			false, []record{
+				data, {kind: recZero, n: 1, space: two, page: 1}, {kind: recZero, n: 1, space: one, page: 9},
+			},
+		},
+		"opened in a round": {false, []record{{kind: recOpen, space: one}}},
+		"opened twice": {
+			true, []record{{kind: recOpen, space: one}, {kind: recOpen, space: two}, {kind: recOpen, space: one}},
+		},
 		"had, but never sent":   {true, []record{{kind: recHave, n: 1, space: one, page: 5}}},
 		"copied from itself":    {false, []record{data, {kind: recCopy, n: 1, space: one, page: 6, from: one}}},
 		"copied from nowhere":   {false, []record{data, {kind: recCopy, n: 2, space: two, page: 5, from: one}}},
 		"parts of nothing":      {false, []record{{kind: recPart, n: 1, parts: 1, space: one, page: 5}}},
 		"no parts":              {false, []record{data, {kind: recPart, n: 1, space: one, page: 6}}},
 		"parts of a whole page": {false, []record{{kind: recData, n: 1, parts: 1, space: one, page: 5}}},
-		"more than the budget":  {false, []record{data, {kind: recZero, n: 256, space: one, page: 512}, {kind: recZero, n: 256, space: one, page: 1024}}},
+		"more than the budget": {
+			false, []record{
+				data, {kind: recZero, n: 256, space: one, page: 512}, {kind: recZero, n: 256, space: one, page: 1024},
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			left := int64(1 << 20)

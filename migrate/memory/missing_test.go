@@ -62,7 +62,8 @@ func compare(t *testing.T, seed uint64, m missing, want map[uint64]uint64, space
 			}
 		}
 		if found != 0 {
-			t.Fatalf("seed %d: page %d of the source is found %d times too often in %v, want %v", seed, page, found, m, want)
+			t.Fatalf("seed %d: page %d of the source is found %d times too often in %v, want %v", seed, page, found,
+				m, want)
 		}
 	}
 }

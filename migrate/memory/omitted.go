@@ -72,7 +72,8 @@ func (o *omitted) openProcess(p *running) bool {
 	if o.pagemap, regions, err = p.open(); err == nil {
 		o.mem, err = openMemory(p.pid)
 	}
-	return err == nil && len(regions) > 0 && p.tracker.prepare(o.pagemap, regions, true) == nil // a zombie has no regions
+	// A zombie has no regions.
+	return err == nil && len(regions) > 0 && p.tracker.prepare(o.pagemap, regions, true) == nil
 }
 
 // pages handles an omitted range of the current space.

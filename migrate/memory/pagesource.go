@@ -65,7 +65,8 @@ func (a *PageSource) Reply(request []byte) ([]byte, error) {
 	}
 	pid := a.pids[w.Space]
 	if pid == 0 {
-		return nil, fmt.Errorf("%w: request for pages of space %#x, which is not a process", ErrProtocol, uint64(w.Space))
+		return nil, fmt.Errorf("%w: request for pages of space %#x, which is not a process", ErrProtocol,
+			uint64(w.Space))
 	}
 	out := bytes.NewBuffer(w.Encode())
 	err = readAll(pid, w.Page, uint64(w.N), a.buf, func(first uint64, data []byte) error {

@@ -94,7 +94,8 @@ func (p *pass) patch(r record, data []byte) error {
 	for i := range uint64(r.n) {
 		at, page := p.file.slots.get(r.page+i), data[i*PageSize:(i+1)*PageSize]
 		if at == 0 {
-			return fmt.Errorf("%w: parts of page %#x of space %#x, which was never sent", ErrProtocol, r.page+i, uint64(r.space))
+			return fmt.Errorf("%w: parts of page %#x of space %#x, which was never sent", ErrProtocol, r.page+i,
+				uint64(r.space))
 		}
 		if err := readPages(p.file.file, at-1, page); err != nil {
 			return err

@@ -92,8 +92,10 @@ func newProtector(pid int, uffd *os.File) tracker {
 		return nil
 	}
 	defer pagemap.Close()
-	// A mapping that is already registered belongs to the process's own userfaultfd, or to that of an earlier migration.
-	if slices.ContainsFunc(regions, func(r region) bool { return registered(pagemap, r) }) || enableProtection(uffd) != nil {
+	// A mapping that is already registered belongs to the process's own userfaultfd, or to that of an earlier
+	// migration.
+	if slices.ContainsFunc(regions, func(r region) bool { return registered(pagemap, r) }) ||
+		enableProtection(uffd) != nil {
 		uffd.Close()
 		return nil
 	}
@@ -114,8 +116,8 @@ func (p protector) prepare(pagemap *os.File, regions []region, last bool) error 
 		if i == first {
 			continue
 		}
-		// The range includes the gaps around the mappings. A range that ended inside a mapping which has just grown would
-		// split it, and the process could no longer mremap it as a whole.
+		// The range includes the gaps around the mappings. A range that ended inside a mapping which has just grown
+		// would split it, and the process could no longer mremap it as a whole.
 		e := extent{regions[first].pages().first, regions[i-1].pages().end}
 		if first > 0 {
 			e.first = regions[first-1].pages().end
@@ -140,7 +142,8 @@ func (p protector) prepare(pagemap *os.File, regions []region, last bool) error 
 }
 
 func (p protector) register(e extent) error {
-	_, err := ioctl(p.uffd, uffdRegister, unsafe.Pointer(&[4]uint64{e.first * PageSize, (e.end - e.first) * PageSize, uffdModeProtect}))
+	_, err := ioctl(p.uffd, uffdRegister,
+		unsafe.Pointer(&[4]uint64{e.first * PageSize, (e.end - e.first) * PageSize, uffdModeProtect}))
 	return err
 }
 
@@ -150,7 +153,8 @@ func (p protector) unprotect(pagemap *os.File, e extent) error {
 	var failed error
 	request := scanRequest{inverted: pageWritten, all: pageRegistered | pageWritten, any: pagePresent | pageSwapped}
 	err := request.each(pagemap, e, func(e extent, _ uint64) {
-		if _, err := ioctl(p.uffd, uffdProtect, unsafe.Pointer(&[3]uint64{e.first * PageSize, (e.end - e.first) * PageSize})); err != nil {
+		if _, err := ioctl(p.uffd, uffdProtect,
+			unsafe.Pointer(&[3]uint64{e.first * PageSize, (e.end - e.first) * PageSize})); err != nil {
 			failed = err
 		}
 	})
@@ -159,7 +163,9 @@ func (p protector) unprotect(pagemap *os.File, e extent) error {
 
 func (protector) scan(pagemap *os.File, e extent, last bool, f func(e extent, changed bool)) error {
 	empty := emptyCategories()
-	request := scanRequest{inverted: empty, all: empty, any: pagePresent | pageSwapped, returned: pageRegistered | pageWritten}
+	request := scanRequest{
+		inverted: empty, all: empty, any: pagePresent | pageSwapped, returned: pageRegistered | pageWritten,
+	}
 	if !last {
 		request.flags = scanProtect // this skips mappings that are not registered
 	}

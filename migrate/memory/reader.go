@@ -247,7 +247,8 @@ func (p *running) read(ctx context.Context, settled bool, buf []byte, visit Visi
 		}
 		for i := 0; i < len(wanted) && err == nil; i++ {
 			err = from.read(wanted[i], buf, func(first uint64, data []byte) error {
-				if e := (extent{first, first + uint64(len(data)/PageSize)}); tracked && p.tracker.confirm(pagemap, e) == nil {
+				if e := (extent{first, first + uint64(len(data)/PageSize)}); tracked &&
+					p.tracker.confirm(pagemap, e) == nil {
 					done.add(e)
 				}
 				return errors.Join(ctx.Err(), visit(p.space, first, data))

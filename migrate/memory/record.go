@@ -54,7 +54,8 @@ func readRecord(in io.Reader) (record, error) {
 	}
 	r := record{
 		kind: recordKind(b[0]), flags: b[1], parts: b[2], n: binary.BigEndian.Uint32(b[4:]),
-		space: Space(binary.BigEndian.Uint64(b[8:])), page: binary.BigEndian.Uint64(b[16:]), from: Space(binary.BigEndian.Uint64(b[24:])),
+		space: Space(binary.BigEndian.Uint64(b[8:])), page: binary.BigEndian.Uint64(b[16:]),
+		from: Space(binary.BigEndian.Uint64(b[24:])),
 	}
 	return r, r.check()
 }

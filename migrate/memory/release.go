@@ -13,8 +13,8 @@ const (
 	releasePause = 5        // times the duration of a step
 )
 
-// RemoveGradually calls remove, which deletes an images directory. Large pages files lose their names at once, but their
-// space is freed in the background, at a low rate. The kernel frees the rest if the process exits.
+// RemoveGradually calls remove, which deletes an images directory. Large pages files lose their names at once, but
+// their space is freed in the background, at a low rate. The kernel frees the rest if the process exits.
 func RemoveGradually(images string, remove func() error) error {
 	names, _ := filepath.Glob(filepath.Join(images, "pages-*.img")) // without a match, remove frees everything
 	var held []*os.File

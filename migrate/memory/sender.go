@@ -97,7 +97,10 @@ func (s *Sender) Reply(w io.Writer, space Space, first uint64, data []byte) erro
 }
 
 // runs sends consecutive pages in as few records as possible. It calls note with the hash of each page.
-func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first uint64, data []byte, flags byte, note func(uint64, xxh3.Uint128)) error {
+func (s *Sender) runs(
+	t *table[xxh3.Uint128], parts *parts, space Space, first uint64, data []byte, flags byte,
+	note func(uint64, xxh3.Uint128),
+) error {
 	n := len(data) / PageSize
 	s.stats.Pages += n
 	var run record // consecutive pages that share one record

@@ -84,7 +84,8 @@ func (s *segment) remap() {
 		return
 	}
 	if s.unmap(); used >= minTracked && length/maxSparseness <= used && s.birth != 0 {
-		s.mapped, _ = unix.Mmap(int(s.file.Fd()), 0, int(length), unix.PROT_READ, unix.MAP_SHARED) // nil leaves it to CRIU
+		// nil leaves it to CRIU
+		s.mapped, _ = unix.Mmap(int(s.file.Fd()), 0, int(length), unix.PROT_READ, unix.MAP_SHARED)
 	}
 }
 
@@ -135,7 +136,8 @@ func (s *segment) populate(e extent) {
 	}
 	var resident [maxRun]byte
 	pages := s.mapped[e.first*PageSize : e.end*PageSize]
-	_, _, _ = unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&pages[0])), uintptr(len(pages)), uintptr(unsafe.Pointer(&resident)))
+	_, _, _ = unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&pages[0])), uintptr(len(pages)),
+		uintptr(unsafe.Pointer(&resident)))
 	for _, state := range resident[:e.end-e.first] {
 		if state&1 == 0 {
 			return

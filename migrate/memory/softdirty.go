@@ -156,7 +156,8 @@ func clearsItself(pid int) bool {
 		return false
 	}
 	for _, f := range files {
-		if to, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && strings.HasPrefix(to, "/proc/") && strings.HasSuffix(to, "/clear_refs") {
+		if to, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && strings.HasPrefix(to, "/proc/") &&
+			strings.HasSuffix(to, "/clear_refs") {
 			return true
 		}
 	}

@@ -49,7 +49,8 @@ func anonymous(at uintptr, pages int) uintptr {
 	if at != 0 {
 		flags |= unix.MAP_FIXED
 	}
-	at, _, errno := unix.Syscall6(unix.SYS_MMAP, at, uintptr(pages*PageSize), unix.PROT_READ|unix.PROT_WRITE, flags, ^uintptr(0), 0)
+	at, _, errno := unix.Syscall6(unix.SYS_MMAP, at, uintptr(pages*PageSize), unix.PROT_READ|unix.PROT_WRITE, flags,
+		^uintptr(0), 0)
 	if errno != 0 {
 		panic(errno)
 	}
@@ -96,7 +97,9 @@ const mutatorSeed = "VZCLUSTER_TEST_RESTLESS"
 
 func startMutator(t *testing.T, seed uint64) *mutator {
 	t.Helper()
-	r := &mutator{cmd: exec.Command(os.Args[0], "-test.run=^TestMutatorProcess$"), file: filepath.Join(t.TempDir(), "count")}
+	r := &mutator{
+		cmd: exec.Command(os.Args[0], "-test.run=^TestMutatorProcess$"), file: filepath.Join(t.TempDir(), "count"),
+	}
 	must(t, os.WriteFile(r.file, make([]byte, PageSize), 0o600))
 	r.cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s", mutatorSeed, seed, r.file), "GODEBUG=asyncpreemptoff=1")
 	r.cmd.Stderr = os.Stderr
@@ -213,12 +216,14 @@ func TestMutatorProcess(t *testing.T) {
 			anonymous(at(area), pages)
 		case 1:
 			if area != other { // whole page tables
-				_, _, _ = unix.Syscall6(unix.SYS_MREMAP, at(area), pages*PageSize, pages*PageSize, unix.MREMAP_MAYMOVE|unix.MREMAP_FIXED, at(other), 0)
+				_, _, _ = unix.Syscall6(unix.SYS_MREMAP, at(area), pages*PageSize, pages*PageSize,
+					unix.MREMAP_MAYMOVE|unix.MREMAP_FIXED, at(other), 0)
 				anonymous(at(area), pages)
 				poke(at(area), from, byte(n)|1)
 			}
 		case 2:
-			_, _, _ = unix.Syscall(unix.SYS_MADVISE, at(area)+uintptr(from*PageSize), min(length, uintptr(pages-from))*PageSize, unix.MADV_DONTNEED)
+			_, _, _ = unix.Syscall(unix.SYS_MADVISE, at(area)+uintptr(from*PageSize),
+				min(length, uintptr(pages-from))*PageSize, unix.MADV_DONTNEED)
 		case 3:
 			_, _, _ = unix.Syscall(unix.SYS_MPROTECT, at(area)+uintptr(from*PageSize), PageSize, unix.PROT_READ)
 			_, _, _ = unix.Syscall(unix.SYS_MPROTECT, at(area), pages*PageSize, unix.PROT_READ|unix.PROT_WRITE)

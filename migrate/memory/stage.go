@@ -43,7 +43,8 @@ type stagedSpace struct {
 const (
 	regionSize = regionPages * PageSize
 	// A region is staged if it has minStaged pages. It stays one huge page if it has minWhole pages in the end, which
-	// adds at most 3% to the memory in use. Otherwise the kernel splits it, unless that needs more than maxPieces moves.
+	// adds at most 3% to the memory in use. Otherwise the kernel splits it, unless that needs more than maxPieces
+	// moves.
 	minStaged = regionPages / 2
 	minWhole  = regionPages - regionPages/32
 	maxPieces = 64
@@ -220,7 +221,8 @@ func gaps(listed []piece) (missing []piece) {
 func appendRun(runs []runtime.StagedRun, r runtime.StagedRun) []runtime.StagedRun {
 	if len(runs) > 0 {
 		last := &runs[len(runs)-1]
-		if last.Area == r.Area && last.Owner == r.Owner && last.Address+last.Length == r.Address && last.Offset+last.Length == r.Offset {
+		if last.Area == r.Area && last.Owner == r.Owner && last.Address+last.Length == r.Address &&
+			last.Offset+last.Length == r.Offset {
 			last.Length += r.Length
 			return runs
 		}

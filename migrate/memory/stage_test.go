@@ -179,8 +179,10 @@ func TestStageStaysWithinItsSize(t *testing.T) {
 		delete(c[ProcessSpace(1)], 5)
 		stage := newFakeStage(t, int64(tc.regions)*regionSize)
 		migrateStaged(t, c, stage, 1, func() {})
-		if used, padding := stage.check(c); used != tc.used || padding != tc.padding || len(stage.pages[0]) > min(tc.regions, 4)*regionPages {
-			t.Errorf("%+v: %d pages are staged, and %d are offered with %d of padding", tc, len(stage.pages[0]), used, padding)
+		if used, padding := stage.check(c); used != tc.used || padding != tc.padding ||
+			len(stage.pages[0]) > min(tc.regions, 4)*regionPages {
+			t.Errorf("%+v: %d pages are staged, and %d are offered with %d of padding", tc, len(stage.pages[0]), used,
+				padding)
 		}
 	}
 }

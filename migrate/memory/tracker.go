@@ -105,7 +105,8 @@ func (p *running) arm() error {
 		if r.file || r.skip {
 			continue
 		}
-		p.unread.cut(extent{next, r.pages().first}, keep) // an inaccessible mapping keeps its pages and their protection
+		// An inaccessible mapping keeps its pages and their protection.
+		p.unread.cut(extent{next, r.pages().first}, keep)
 		if err := p.scan(pagemap, r.pages(), false, keep); err != nil {
 			return err
 		}

@@ -34,7 +34,10 @@ func TestTracerHelper(t *testing.T) {
 }
 
 func newTracer(t *testing.T) tracer.Tracer {
-	return tracer.Tracer{Helper: []string{os.Args[0], "-test.run=^TestTracerHelper$"}, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	return tracer.Tracer{
+		Helper: []string{os.Args[0], "-test.run=^TestTracerHelper$"},
+		Log:    slog.New(slog.NewTextHandler(t.Output(), nil)),
+	}
 }
 
 // transfer copies memory as a migration does. It plays CRIU and the target.
@@ -126,7 +129,8 @@ func (m *transfer) finish(pids ...int) {
 	for space, pages := range want {
 		for at, data := range pages {
 			if !bytes.Equal(got[space][at], data) && (m.ignored == nil || !m.ignored(at)) {
-				m.Fatalf("page %#x of space %#x is wrong on the target; it has %d bytes", at, space, len(got[space][at]))
+				m.Fatalf("page %#x of space %#x is wrong on the target; it has %d bytes", at, space,
+					len(got[space][at]))
 			}
 		}
 		if len(got[space]) != len(pages) {
@@ -457,9 +461,10 @@ func BenchmarkFirstRound(b *testing.B) {
 		send := NewSender()
 		send.SendParts()
 		send.Begin(io.Discard, false)
-		err := NewReader(nil).Round(b.Context(), []int{os.Getpid()}, func(space Space, first uint64, data []byte) error {
-			return send.Pages(space, first, data, 0)
-		})
+		err := NewReader(nil).Round(b.Context(), []int{os.Getpid()},
+			func(space Space, first uint64, data []byte) error {
+				return send.Pages(space, first, data, 0)
+			})
 		if err != nil {
 			b.Fatal(err)
 		}

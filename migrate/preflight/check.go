@@ -25,7 +25,8 @@ const orOffline = "stop it, or migrate the container with --offline"
 
 // dumpable lists the descriptors that CRIU can dump, as prefixes of their link targets in /proc/PID/fd.
 var dumpable = []string{
-	"socket:", "pipe:", "/", "anon_inode:[eventfd]", "anon_inode:[eventpoll]", "anon_inode:inotify", "anon_inode:[fanotify]",
+	"socket:", "pipe:", "/", "anon_inode:[eventfd]", "anon_inode:[eventpoll]", "anon_inode:inotify",
+	"anon_inode:[fanotify]",
 	"anon_inode:[signalfd]", "anon_inode:[timerfd]", "anon_inode:[pidfd]", "pidfd:",
 	"ipc:[", "net:[", "pid:[", "time:[", "user:[", "uts:[", "mnt:[", "cgroup:[",
 }
@@ -47,7 +48,8 @@ var undumpable = map[string]string{
 
 // protocols lists the socket protocols that CRIU can dump, by their kernel names.
 var protocols = []string{
-	"TCP", "TCPv6", "UDP", "UDPv6", "UDP-Lite", "UDPLITEv6", "RAW", "RAWv6", "PING", "PINGv6", "UNIX", "UNIX-STREAM", "NETLINK", "PACKET", "",
+	"TCP", "TCPv6", "UDP", "UDPv6", "UDP-Lite", "UDPLITEv6", "RAW", "RAWv6", "PING", "PINGv6", "UNIX", "UNIX-STREAM",
+	"NETLINK", "PACKET", "",
 }
 
 // Check returns everything in scan that would make a live migration fail. A refusal shows only the first blocker, so
@@ -58,8 +60,9 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	for _, f := range dirs {
 		if !f.Shared && !f.IsLocalVolume() {
 			out = append(out, cluster.Blocker{
-				What:   fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
-				Remedy: "put it on storage that all hosts share and create the container with --bind " + f.Source + ":" + f.Path + ":shared",
+				What: fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
+				Remedy: "put it on storage that all hosts share and create the container with --bind " + f.Source +
+					":" + f.Path + ":shared",
 			})
 		}
 	}
@@ -87,7 +90,10 @@ func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	}
 	out = append(out, CheckMemory(scan.Memory, false)...)
 	for _, what := range scan.Network {
-		out = append(out, cluster.Blocker{What: "its network has " + what + ", which would be lost", Remedy: "remove it before the migration, or migrate the container with --offline"})
+		out = append(out, cluster.Blocker{
+			What:   "its network has " + what + ", which would be lost",
+			Remedy: "remove it before the migration, or migrate the container with --offline",
+		})
 	}
 	for _, name := range scan.Queues {
 		out = append(out, cluster.Blocker{
@@ -156,7 +162,8 @@ func CheckMemory(f runtime.Footprint, postCopy bool) []cluster.Blocker {
 func ForeignProcess(p runtime.Process) cluster.Blocker {
 	return cluster.Blocker{
 		Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, Session: true,
-		What: "it was started from outside, not by vzcluster, and would be lost", Remedy: "end it first, or migrate with --force, which ends it",
+		What:   "it was started from outside, not by vzcluster, and would be lost",
+		Remedy: "end it first, or migrate with --force, which ends it",
 	}
 }
 
@@ -164,7 +171,8 @@ func ForeignProcess(p runtime.Process) cluster.Blocker {
 func processBlockers(p runtime.Process, own map[string]string) func(yield func(what, remedy string) bool) {
 	return func(yield func(what, remedy string) bool) {
 		for _, kind := range slices.Sorted(maps.Keys(sandboxSettings)) {
-			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] && !yield("it has a "+kind+" namespace of its own", namespaceRemedy(p, kind)) {
+			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] &&
+				!yield("it has a "+kind+" namespace of its own", namespaceRemedy(p, kind)) {
 				return
 			}
 		}
@@ -184,7 +192,8 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 		}
 		for _, from := range p.Mapped {
 			name, _ := strings.CutPrefix(from, "anon_inode:")
-			if what := "it has memory of " + name + " mapped"; undumpable[from] == "" && !yield(what, orOffline) { // otherwise its descriptor is reported
+			// Otherwise its descriptor is reported.
+			if what := "it has memory of " + name + " mapped"; undumpable[from] == "" && !yield(what, orOffline) {
 				return
 			}
 		}
@@ -193,10 +202,19 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			what, remedy string
 		}{
 			{p.Traced, "a debugger is attached to it", "detach the debugger (gdb, strace)"},
-			{p.Stopped, "some of its threads are stopped and others are not", "resume it (kill -CONT), or stop all of its threads"},
+			{
+				p.Stopped, "some of its threads are stopped and others are not",
+				"resume it (kill -CONT), or stop all of its threads",
+			},
 			{p.Headless, "its main thread has exited while other threads still run", orOffline},
-			{p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline"},
-			{p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates", "try again, or raise its limit with prlimit --nofile"},
+			{
+				p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT",
+				"set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline",
+			},
+			{
+				p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates",
+				"try again, or raise its limit with prlimit --nofile",
+			},
 			{p.Stuck, "it is in an uninterruptible wait in the kernel", "try again when its I/O has finished"},
 		} {
 			if s.is && !yield(s.what, s.remedy) {
@@ -221,7 +239,8 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	case !slices.Contains(protocols, f.Protocol):
 		return protocolBlocker(f.Protocol)
 	case f.Unread && f.Protocol != "NETLINK":
-		return "it has unread messages on a unix socket", "restart it (systemctl restart), or migrate the container with --offline"
+		return "it has unread messages on a unix socket",
+			"restart it (systemctl restart), or migrate the container with --offline"
 	case f.Unread:
 		return "it has unread messages on a netlink socket", "restart it, or migrate the container with --offline"
 	case f.Events:
@@ -236,7 +255,8 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	case f.Outside:
 		return "it has a pidfd for a single thread or for a process outside the container", orOffline
 	case f.Detached:
-		return "it has " + f.Target + " open, whose file system is not mounted in the container", "make it close that file, or stop it"
+		return "it has " + f.Target +
+			" open, whose file system is not mounted in the container", "make it close that file, or stop it"
 	}
 	if slices.ContainsFunc(dumpable, func(prefix string) bool { return strings.HasPrefix(f.Target, prefix) }) {
 		return "", ""
@@ -276,7 +296,8 @@ var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9
 
 // isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
 func isProcFS(m runtime.Mount) bool {
-	return m.Type == runtime.ProcFSType && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
+	return m.Type == runtime.ProcFSType &&
+		(strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
 }
 
 func mountBlockers(mounts []runtime.Mount) []cluster.Blocker {

@@ -9,7 +9,9 @@ import (
 
 func TestPendingChanges(t *testing.T) {
 	dir := runtime.DirMount{Source: "/srv/a", Path: "/mnt/a"}
-	now := []runtime.Mount{{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.ProcFSType}}
+	now := []runtime.Mount{
+		{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.ProcFSType},
+	}
 	for says, want := range map[string]runtime.Spec{
 		"":                      {Mounts: []runtime.DirMount{dir}},
 		"until the next start":  {},

@@ -26,13 +26,19 @@ func TestRunRescansNewBlockers(t *testing.T) {
 		says          string
 		takes         time.Duration
 	}{
-		"nothing":                       {scanOf(started), scanOf(started), "", 0},
-		"a service that starts":         {scanOf(starting), scanOf(started), "", 300 * time.Millisecond},
-		"its credentials":               {scanOf(started, ramfs), scanOf(started), "", 300 * time.Millisecond},
-		"one that stays as it is":       {scanOf(starting), scanOf(starting), "user namespace", rescanTimeout},
-		"one that has long been so":     {scanOf(runtime.Process{PID: 7, Namespaces: other}), scanOf(started), "user namespace", 0},
-		"a mount of the container":      {scanOf(starting, runtime.Mount{Path: "/mnt", Type: "nfs"}), scanOf(started), "user namespace", 0},
-		"a service that has just ended": {scanOf(starting), runtime.Scan{Init: 1, Processes: []runtime.Process{initial}}, "", 300 * time.Millisecond},
+		"nothing":                 {scanOf(started), scanOf(started), "", 0},
+		"a service that starts":   {scanOf(starting), scanOf(started), "", 300 * time.Millisecond},
+		"its credentials":         {scanOf(started, ramfs), scanOf(started), "", 300 * time.Millisecond},
+		"one that stays as it is": {scanOf(starting), scanOf(starting), "user namespace", rescanTimeout},
+		"one that has long been so": {
+			scanOf(runtime.Process{PID: 7, Namespaces: other}), scanOf(started), "user namespace", 0,
+		},
+		"a mount of the container": {
+			scanOf(starting, runtime.Mount{Path: "/mnt", Type: "nfs"}), scanOf(started), "user namespace", 0,
+		},
+		"a service that has just ended": {
+			scanOf(starting), runtime.Scan{Init: 1, Processes: []runtime.Process{initial}}, "", 300 * time.Millisecond,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -43,7 +49,8 @@ func TestRunRescansNewBlockers(t *testing.T) {
 					}
 					return tt.after, nil
 				}, runtime.Spec{}, nil)
-				if err != nil || (len(found) == 0) != (tt.says == "") || len(found) > 0 && !strings.Contains(found[0].String(), tt.says) {
+				if err != nil || (len(found) == 0) != (tt.says == "") ||
+					len(found) > 0 && !strings.Contains(found[0].String(), tt.says) {
 					t.Errorf("found %v, %v, want %q", found, err, tt.says)
 				}
 				if took := time.Since(start); took != tt.takes {
@@ -52,13 +59,16 @@ func TestRunRescansNewBlockers(t *testing.T) {
 			})
 		})
 	}
-	if _, err := Run(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, err := Run(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning },
+		runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
 		t.Errorf("a container that does not run: %v", err)
 	}
 }
 
 func TestOnlyDatabasesThatLoseTheirIdentityBlock(t *testing.T) {
-	want := runtime.Spec{Mounts: []runtime.DirMount{{Source: "v1", Path: "/data"}, {Source: "/nfs", Path: "/mnt", Shared: true}}}
+	want := runtime.Spec{
+		Mounts: []runtime.DirMount{{Source: "v1", Path: "/data"}, {Source: "/nfs", Path: "/mnt", Shared: true}},
+	}
 	scan := func() (runtime.Scan, error) {
 		mounts := []runtime.Mount{{Path: "/data"}, {Path: "/mnt"}}
 		return runtime.Scan{Mounts: mounts, Processes: []runtime.Process{{PID: 7, Databases: []runtime.Database{
@@ -69,7 +79,8 @@ func TestOnlyDatabasesThatLoseTheirIdentityBlock(t *testing.T) {
 		}}}}, nil
 	}
 	for lost, path := range map[runtime.Location]string{
-		runtime.InRoot: "/srv/a", runtime.InVolume: "/data/a", runtime.InBindMount: "/mnt/a", runtime.InOtherMount: "/dev/shm/a",
+		runtime.InRoot: "/srv/a", runtime.InVolume: "/data/a", runtime.InBindMount: "/mnt/a",
+		runtime.InOtherMount: "/dev/shm/a",
 	} {
 		found, err := Run(t.Context(), scan, want, func(l runtime.Location) bool { return l != lost })
 		if err != nil || len(found) != 1 || !strings.Contains(found[0].What, path) {

@@ -50,7 +50,10 @@ const bufferSize = 32 << 10
 
 // New returns a Stream that uses c.
 func New(c io.ReadWriter) *Stream {
-	return &Stream{r: bufio.NewReaderSize(c, bufferSize), w: bufio.NewWriterSize(c, bufferSize), CopyBuffer: make([]byte, bufferSize)}
+	return &Stream{
+		r: bufio.NewReaderSize(c, bufferSize), w: bufio.NewWriterSize(c, bufferSize),
+		CopyBuffer: make([]byte, bufferSize),
+	}
 }
 
 // WriteFrame writes a frame without flushing the stream.

@@ -43,7 +43,8 @@ func TestReplacesContentAndMode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			path := filepath.Join(dir, "file")
-			if err := errors.Join(os.WriteFile(path, []byte("old"), 0o644), write(path, []byte("new"), 0o600)); err != nil {
+			if err := errors.Join(os.WriteFile(path, []byte("old"), 0o644),
+				write(path, []byte("new"), 0o600)); err != nil {
 				t.Fatal(err)
 			}
 			checkOnlyFile(t, dir, "new", 0o600)

@@ -66,7 +66,8 @@ func (r Repository) explain(err error) error {
 		return fmt.Errorf("restic failed: %s", detail)
 	case remedy == "":
 		return fmt.Errorf("%w (%s)", f.cause, detail)
-	case f.cause == ErrPassword, f.cause == ErrNoRepository, f.cause == ErrFull: // "no space left" would suggest the host
+	// "no space left" would suggest the host
+	case f.cause == ErrPassword, f.cause == ErrNoRepository, f.cause == ErrFull:
 		return fmt.Errorf("%w; %s", f.cause, remedy)
 	default:
 		return fmt.Errorf("%w (%s); %s", f.cause, detail, remedy)
@@ -81,9 +82,11 @@ var (
 	denied       = regexp.MustCompile(`(?i)access.?denied|permission denied|read-only file system|access key id|` +
 		`signature we calculated|host key verification failed|no credentials found`)
 	unreachable = regexp.MustCompile(`(?i)connection (refused|reset|lost|closed|timed out)|no route to host|` +
-		`network is unreachable|no such host|could not resolve|i/o timeout|request timeout|timeout awaiting|broken pipe|` +
+		`network is unreachable|no such host|could not resolve|i/o timeout|request timeout|timeout awaiting|broken ` +
+		`pipe|` +
 		`ssh command exited|server unexpectedly closed|not responding|stale (nfs )?file handle|not connected`)
-	damaged = regexp.MustCompile(`(?i)repository contains errors|ciphertext verification failed|invalid data returned|` +
+	damaged = regexp.MustCompile(`(?i)repository contains errors|ciphertext verification failed|invalid data ` +
+		`returned|` +
 		`not found in (index|repository)|unknown blob|Load\(<\w+/.*(does not exist|no such file|too short)`)
 	retrying   = regexp.MustCompile(`^(.*?) returned error, retrying after \S+ (.*)`)
 	lockHolder = regexp.MustCompile(`PID \d+ on \S+`)
@@ -147,7 +150,8 @@ func (w *watcher) observe(line []byte) {
 	w.holder = cmp.Or(lockHolder.FindString(message), w.holder)
 	switch retry, success := retrying.FindStringSubmatch(message), recovered.FindStringSubmatch(message); {
 	case message == "":
-	case structured.Type == "error" && w.command == "backup" && cause != ErrFull && cause != ErrUnreachable && cause != ErrDamaged,
+	case structured.Type == "error" && w.command == "backup" && cause != ErrFull && cause != ErrUnreachable &&
+		cause != ErrDamaged,
 		strings.HasPrefix(message, "can not obtain extended attribute"): // only a warning for restic
 		w.abort(&failure{ErrIncomplete, message})
 	case retry != nil:
@@ -163,7 +167,8 @@ func (w *watcher) observe(line []byte) {
 		if w.known == nil && cause != nil {
 			w.known = &failure{cause, message}
 		}
-		if structured.Type != "exit_error" || !strings.HasPrefix(message, "There were") { // only counts earlier messages
+		// Only counts earlier messages.
+		if structured.Type != "exit_error" || !strings.HasPrefix(message, "There were") {
 			w.last = message
 		}
 	}

@@ -134,8 +134,8 @@ type Source struct {
 	Emptied []string // directories, relative to Dir, that are stored without their contents
 	Omitted []string // files, relative to Dir, that are not stored
 	Files   int64    // the number of names of regular files that are to be stored
-	// Parent is the ID of a snapshot, or empty. A file is not read if it has the same name, inode number, size, mtime and
-	// ctime there.
+	// Parent is the ID of a snapshot, or empty. A file is not read if it has the same name, inode number, size, mtime
+	// and ctime there.
 	Parent string
 	Time   time.Time // of the snapshot; it is rounded down to seconds
 	Host   string
@@ -233,7 +233,8 @@ func (s Selection) patterns() (args []string) {
 // snapshot lacks. Owners are restored by number. It returns unix.ENOSPC if dir is full.
 func (r Repository) Restore(ctx context.Context, id, dir string, s Selection, progress Progress) error {
 	return r.reading(ctx, call{
-		args: slices.Concat([]string{"restore", "--json", "--sparse", "--target=" + dir}, s.patterns(), []string{"--", id}),
+		args: slices.Concat([]string{"restore", "--json", "--sparse", "--target=" + dir}, s.patterns(),
+			[]string{"--", id}),
 		line: func(line []byte) { reportStatus(line, progress) },
 	})
 }

@@ -30,7 +30,8 @@ const agentVariable = "VZCLUSTER_TEST_AGENT"
 
 func TestMain(m *testing.M) {
 	if dir, url, ok := strings.Cut(os.Getenv(agentVariable), ":"); ok {
-		_, err := repository(url, filepath.Join(dir, "cache")).Backup(context.Background(), Source{Dir: dir, Paths: []string{"files"}}, nil)
+		_, err := repository(url, filepath.Join(dir, "cache")).Backup(context.Background(),
+			Source{Dir: dir, Paths: []string{"files"}}, nil)
 		panic(err) // the test kills it first
 	}
 	os.Exit(mounttest.Run(m.Run))
@@ -63,10 +64,13 @@ func (r Repository) mustInit(t *testing.T) Repository {
 
 // source returns a directory with one file of random bytes.
 func source(t *testing.T, size int) Source {
-	s := Source{Dir: t.TempDir(), Paths: []string{"files"}, Files: 1, Time: time.Now(), Host: "host1", Tags: []string{"test"}}
+	s := Source{
+		Dir: t.TempDir(), Paths: []string{"files"}, Files: 1, Time: time.Now(), Host: "host1", Tags: []string{"test"},
+	}
 	data := make([]byte, size)
 	rand.Read(data)
-	must(t, errors.Join(os.Mkdir(filepath.Join(s.Dir, "files"), 0o755), os.WriteFile(filepath.Join(s.Dir, "files/data"), data, 0o644)))
+	must(t, errors.Join(os.Mkdir(filepath.Join(s.Dir, "files"), 0o755),
+		os.WriteFile(filepath.Join(s.Dir, "files/data"), data, 0o644)))
 	return s
 }
 
@@ -95,15 +99,18 @@ func (r Repository) expect(t *testing.T, err, cause error) {
 		t.Fatalf("got %v, want %v", err, cause)
 	}
 	text := err.Error()
-	if t.Log(text); strings.Contains(text, "\n") || strings.Contains(text, r.Password) || !strings.HasSuffix(text, remedies[cause]) {
+	if t.Log(text); strings.Contains(text, "\n") || strings.Contains(text, r.Password) ||
+		!strings.HasSuffix(text, remedies[cause]) {
 		t.Errorf("the error is %q", text)
 	}
 }
 
 func TestLocation(t *testing.T) {
 	for url, valid := range map[string]bool{
-		"/mnt/nas": true, "file:///mnt/nas": true, "sftp:me@nas:/backups": true, "sftp://me@nas:22//backups": true, "s3:https://s3.test/bucket": true,
-		"relative": false, "rclone:remote:": false, "sftp:-x:/dir": false, "sftp:me@-x:/dir": false, "sftp://me:secret@nas/dir": false,
+		"/mnt/nas": true, "file:///mnt/nas": true, "sftp:me@nas:/backups": true, "sftp://me@nas:22//backups": true,
+		"s3:https://s3.test/bucket": true,
+		"relative":                  false, "rclone:remote:": false, "sftp:-x:/dir": false, "sftp:me@-x:/dir": false,
+		"sftp://me:secret@nas/dir": false,
 	} {
 		if _, err := Location(url); (err == nil) != valid {
 			t.Errorf("%s: %v", url, err)
@@ -174,11 +181,15 @@ func TestVerifyNamesTheAffectedSnapshots(t *testing.T) {
 		damage  func(name string) error
 		traced  bool
 	}{
-		"changed contents":    {isData, flip, true},
-		"missing contents":    {isData, os.Remove, true},
-		"truncated contents":  {isData, func(name string) error { return os.Truncate(name, 1000) }, false},
-		"changed directories": {func(name string, size int64) bool { return strings.Contains(name, "/data/") && size < 1<<19 }, flip, true},
-		"missing index":       {func(name string, _ int64) bool { return strings.Contains(name, "/index/") }, os.Remove, true},
+		"changed contents":   {isData, flip, true},
+		"missing contents":   {isData, os.Remove, true},
+		"truncated contents": {isData, func(name string) error { return os.Truncate(name, 1000) }, false},
+		"changed directories": {
+			func(name string, size int64) bool { return strings.Contains(name, "/data/") && size < 1<<19 }, flip, true,
+		},
+		"missing index": {
+			func(name string, _ int64) bool { return strings.Contains(name, "/index/") }, os.Remove, true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRepository(t, t.TempDir()).mustInit(t)
@@ -191,7 +202,8 @@ func TestVerifyNamesTheAffectedSnapshots(t *testing.T) {
 			intact := files()
 			want := []string{r.mustBackUp(t, source(t, 1<<20)).ID[:8]}
 			for _, file := range files() {
-				if info, err := os.Stat(file); err == nil && !slices.Contains(intact, file) && c.selects(file, info.Size()) {
+				if info, err := os.Stat(file); err == nil && !slices.Contains(intact, file) &&
+					c.selects(file, info.Size()) {
 					must(t, c.damage(file))
 				}
 			}
@@ -247,7 +259,8 @@ func TestKilledAgent(t *testing.T) {
 	eventually(t, "restic has a lock", func() bool {
 		var id bytes.Buffer
 		must(t, r.run(t.Context(), call{args: []string{"list", "locks", "--no-lock"}, out: &id}))
-		return id.Len() > 0 && r.decode(t.Context(), &lock, "cat", "lock", "--no-lock", strings.TrimSpace(id.String())) == nil
+		return id.Len() > 0 && r.decode(t.Context(), &lock, "cat", "lock", "--no-lock",
+			strings.TrimSpace(id.String())) == nil
 	})
 	r.LockWait = time.Millisecond
 	r.expect(t, r.Prune(t.Context()), ErrLocked)
@@ -413,7 +426,8 @@ func TestSFTP(t *testing.T) {
 		mount -t tmpfs -o mode=755 tmpfs /run; mkdir /run/sshd; exec "$@"`
 	sshd := exec.Command("unshare", "-m", "sh", "-ec", prepare, "sh", testenv.NeedTool(t, "sshd"),
 		"-De", "-f", "/dev/null", "-h", filepath.Join(dir, "host"), fmt.Sprint("-oListenAddress=127.0.0.1:", port),
-		"-oAuthorizedKeysFile="+filepath.Join(dir, "user.pub"), "-oStrictModes=no", "-oPidFile=none", "-oSubsystem=sftp internal-sftp")
+		"-oAuthorizedKeysFile="+filepath.Join(dir, "user.pub"), "-oStrictModes=no", "-oPidFile=none",
+		"-oSubsystem=sftp internal-sftp")
 	// Newer versions have these helpers, and older ones would reject the options.
 	for option, name := range map[string]string{"SshdSessionPath": "sshd-session", "SshdAuthPath": "sshd-auth"} {
 		if path, err := exec.LookPath(testenv.Path("out/tools/" + name)); err == nil {

@@ -71,7 +71,8 @@ func (r Repository) run(ctx context.Context, c call) error {
 		log, _ := os.ReadFile(sshLog) // without it, the error has only the words of restic
 		return r.explain(w.failure(exit, string(log)))
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%s is not installed on this host; install the vzcluster package, which contains restic", r.Program)
+		return fmt.Errorf("%s is not installed on this host; install the vzcluster package, which contains restic",
+			r.Program)
 	}
 	return fmt.Errorf("failed to run restic %s: %w", c.args[0], err)
 }
@@ -94,13 +95,15 @@ func (r Repository) command(ctx context.Context, c call, secrets *memoryFiles, s
 			c = c.with("--cacert=" + secrets.add(r.CACert))
 		}
 	case "sftp":
-		options := fmt.Sprintf("-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d", max(1, int(patience.Seconds())/3))
+		options := fmt.Sprintf("-oBatchMode=yes -oConnectTimeout=%d -oServerAliveInterval=%[1]d",
+			max(1, int(patience.Seconds())/3))
 		options += " -E " + sshLog
 		if r.SSHKey != "" {
 			options += " -oIdentitiesOnly=yes -oIdentityFile=" + secrets.add(r.SSHKey)
 		}
 		if r.KnownHosts != "" {
-			options += " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oUserKnownHostsFile=" + secrets.add(r.KnownHosts)
+			options += " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oUserKnownHostsFile=" +
+				secrets.add(r.KnownHosts)
 		}
 		c = c.with("--option=sftp.args=" + options)
 	}

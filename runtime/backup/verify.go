@@ -21,7 +21,8 @@ func (e *DamageError) Unwrap() error { return e.error }
 
 var (
 	// damagedObject matches what restic check says about a file of data, a part of a file's contents, or a directory.
-	damagedObject = regexp.MustCompile(`^(pack) ([0-9a-f]{64})(?: contains|:)|(blob) ([0-9a-f]{64}) not found in index$|^error for (tree) ([0-9a-f]{8}):`)
+	damagedObject = regexp.MustCompile(`^(pack) ([0-9a-f]{64})(?: ` +
+		`contains|:)|(blob) ([0-9a-f]{64}) not found in index$|^error for (tree) ([0-9a-f]{8}):`)
 	foundSnapshot = regexp.MustCompile(`^\.\.\. (?:in|which belongs to) snapshot ([0-9a-f]{8})`)
 )
 
@@ -29,14 +30,15 @@ var (
 // a *DamageError if data is missing or wrong.
 func (r Repository) Verify(ctx context.Context, readData bool) error {
 	objects := map[string]map[string]bool{"pack": {}, "blob": {}, "tree": {}}
-	err := r.reading(ctx, call{args: []string{"check", "--read-data=" + strconv.FormatBool(readData)}, message: func(line []byte) {
-		match := damagedObject.FindStringSubmatch(string(line))
-		for i := 1; i < len(match); i += 2 {
-			if match[i] != "" {
-				objects[match[i]][match[i+1]] = true
+	err := r.reading(ctx,
+		call{args: []string{"check", "--read-data=" + strconv.FormatBool(readData)}, message: func(line []byte) {
+			match := damagedObject.FindStringSubmatch(string(line))
+			for i := 1; i < len(match); i += 2 {
+				if match[i] != "" {
+					objects[match[i]][match[i+1]] = true
+				}
 			}
-		}
-	}})
+		}})
 	if !errors.Is(err, ErrDamaged) {
 		return err
 	}
@@ -44,11 +46,12 @@ func (r Repository) Verify(ctx context.Context, readData bool) error {
 	found, partial := map[string]bool{}, false
 	for kind, ids := range objects {
 		for some := range slices.Chunk(slices.Sorted(maps.Keys(ids)), most) {
-			failed := r.run(ctx, call{args: append([]string{"find", "--no-lock", "--" + kind}, some...), line: func(line []byte) {
-				if match := foundSnapshot.FindSubmatch(line); match != nil {
-					found[string(match[1])] = true
-				}
-			}})
+			failed := r.run(ctx,
+				call{args: append([]string{"find", "--no-lock", "--" + kind}, some...), line: func(line []byte) {
+					if match := foundSnapshot.FindSubmatch(line); match != nil {
+						found[string(match[1])] = true
+					}
+				}})
 			partial = partial || failed != nil
 		}
 	}

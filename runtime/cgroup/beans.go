@@ -48,7 +48,10 @@ func keyOrZero(dir, file, key string) int64 {
 
 // bean builds a beancounter from the named cgroup files. The barrier equals the limit.
 func bean(name, dir, held, most, limit string, unit, failures int64) runtime.Bean {
-	b := runtime.Bean{Name: name, Held: readCounter(dir, held, unit, -1), Limit: readCounter(dir, limit, unit, -1), Failures: failures}
+	b := runtime.Bean{
+		Name: name, Held: readCounter(dir, held, unit, -1), Limit: readCounter(dir, limit, unit, -1),
+		Failures: failures,
+	}
 	b.MaxHeld, b.Barrier = max(readCounter(dir, most, unit, b.Held), b.Held), b.Limit
 	return b
 }
@@ -60,7 +63,10 @@ func processes(dir string) runtime.Bean {
 // throttled counts the periods in which the cgroup was runnable and, as failures, those in which it hit its CPU limit.
 func throttled(dir string) runtime.Bean {
 	n := keyOrZero(dir, "cpu.stat", "nr_periods")
-	return runtime.Bean{Name: runtime.BeanCPU, Held: n, MaxHeld: n, Barrier: -1, Limit: -1, Failures: keyOrZero(dir, "cpu.stat", "nr_throttled")}
+	return runtime.Bean{
+		Name: runtime.BeanCPU, Held: n, MaxHeld: n, Barrier: -1, Limit: -1,
+		Failures: keyOrZero(dir, "cpu.stat", "nr_throttled"),
+	}
 }
 
 // guaranteed returns the memory counter with the guarantee as its barrier and OOM kills as its failures.
@@ -72,12 +78,16 @@ func guaranteed(memory runtime.Bean, barrier, kills int64) runtime.Bean {
 func (c v1) beans(path string) []runtime.Bean {
 	mem := filepath.Join(c.root, "memory", path)
 	count := func(file string) int64 { return readCounter(mem, file, 1, 0) }
-	phys := bean("physpages", mem, "memory.usage_in_bytes", "memory.max_usage_in_bytes", "memory.limit_in_bytes", pageSize, count("memory.failcnt"))
+	phys := bean("physpages", mem, "memory.usage_in_bytes", "memory.max_usage_in_bytes", "memory.limit_in_bytes",
+		pageSize, count("memory.failcnt"))
 	return []runtime.Bean{
-		bean("kmemsize", mem, "memory.kmem.usage_in_bytes", "memory.kmem.max_usage_in_bytes", "memory.kmem.limit_in_bytes", 1, count("memory.kmem.failcnt")),
-		bean("privvmpages", mem, "memory.memsw.usage_in_bytes", "memory.memsw.max_usage_in_bytes", "memory.memsw.limit_in_bytes", pageSize, count("memory.memsw.failcnt")),
+		bean("kmemsize", mem, "memory.kmem.usage_in_bytes", "memory.kmem.max_usage_in_bytes",
+			"memory.kmem.limit_in_bytes", 1, count("memory.kmem.failcnt")),
+		bean("privvmpages", mem, "memory.memsw.usage_in_bytes", "memory.memsw.max_usage_in_bytes",
+			"memory.memsw.limit_in_bytes", pageSize, count("memory.memsw.failcnt")),
 		phys,
-		guaranteed(phys, readCounter(mem, "memory.soft_limit_in_bytes", pageSize, -1), keyOrZero(mem, "memory.oom_control", "oom_kill")),
+		guaranteed(phys, readCounter(mem, "memory.soft_limit_in_bytes", pageSize, -1),
+			keyOrZero(mem, "memory.oom_control", "oom_kill")),
 		processes(filepath.Join(c.root, "pids", path)),
 		throttled(filepath.Join(c.root, "cpu", path)),
 	}
@@ -85,16 +95,19 @@ func (c v1) beans(path string) []runtime.Bean {
 
 func (c v2) beans(path string) []runtime.Bean {
 	dir := filepath.Join(c.root, path)
-	phys := bean("physpages", dir, "memory.current", "memory.peak", "memory.max", pageSize, keyOrZero(dir, "memory.events", "max"))
+	phys := bean("physpages", dir, "memory.current", "memory.peak", "memory.max", pageSize,
+		keyOrZero(dir, "memory.events", "max"))
 	kernel := keyOrZero(dir, "memory.stat", "kernel")
-	soft := bean(runtime.BeanSoft, dir, "memory.current", "memory.peak", "memory.high", pageSize, keyOrZero(dir, "memory.events", "high"))
+	soft := bean(runtime.BeanSoft, dir, "memory.current", "memory.peak", "memory.high", pageSize,
+		keyOrZero(dir, "memory.events", "high"))
 	if soft.Limit < 0 {
 		soft.Held = -1 // no soft limit is set
 	}
 	return []runtime.Bean{
 		soft,
 		{Name: "kmemsize", Held: kernel, MaxHeld: kernel, Barrier: -1, Limit: -1},
-		bean("swappages", dir, "memory.swap.current", "memory.swap.peak", "memory.swap.max", pageSize, keyOrZero(dir, "memory.swap.events", "fail")),
+		bean("swappages", dir, "memory.swap.current", "memory.swap.peak", "memory.swap.max", pageSize,
+			keyOrZero(dir, "memory.swap.events", "fail")),
 		phys,
 		guaranteed(phys, readCounter(dir, "memory.min", pageSize, -1), keyOrZero(dir, "memory.events", "oom_kill")),
 		processes(dir),

@@ -181,7 +181,8 @@ func (m *Manager) Delegate(id int, uid uint32) error {
 			return fmt.Errorf("cannot delegate cgroup %s: %w", top, err)
 		}
 		for _, f := range delegated() {
-			if err := os.Chown(filepath.Join(top, f), int(uid), int(uid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Chown(filepath.Join(top, f), int(uid),
+				int(uid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("cannot delegate cgroup %s: %w", top, err)
 			}
 		}

@@ -128,7 +128,8 @@ func TestFreezeCoversSubCgroups(t *testing.T) {
 			if err := os.Mkdir(sub, 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(filepath.Join(sub, "cgroup.procs"), fmt.Append(nil, inner.cmd.Process.Pid), 0); err != nil {
+			if err := os.WriteFile(filepath.Join(sub, "cgroup.procs"), fmt.Append(nil, inner.cmd.Process.Pid),
+				0); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -415,8 +416,10 @@ func fakeV2(t *testing.T) *Manager {
 	t.Helper()
 	root := t.TempDir()
 	for name, content := range map[string]string{
-		"cgroup.controllers": "cpuset cpu io memory pids", "cgroup.subtree_control": "", "vz/cgroup.subtree_control": "",
-		"vz/101/memory.swap.max": "max", "vz/101/memory.max": "max", "vz/101/cpu.weight": "100", "vz/101/cpu.max": "max 100000",
+		"cgroup.controllers": "cpuset cpu io memory pids", "cgroup.subtree_control": "",
+		"vz/cgroup.subtree_control": "",
+		"vz/101/memory.swap.max":    "max", "vz/101/memory.max": "max", "vz/101/cpu.weight": "100",
+		"vz/101/cpu.max": "max 100000",
 	} {
 		name = filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
@@ -441,7 +444,9 @@ func TestLimitsV2(t *testing.T) {
 	if err := m.Update(ct, runtime.Limits{RAM: 64 << 20, Swap: 32 << 20, MilliCPU: 1500}); err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]string{"memory.max": "67108864", "memory.swap.max": "33554432", "cpu.weight": "100", "cpu.max": "150000 100000"}
+	want := map[string]string{
+		"memory.max": "67108864", "memory.swap.max": "33554432", "cpu.weight": "100", "cpu.max": "150000 100000",
+	}
 	wantLimits(t, m, want)
 	for _, at := range []string{"", "vz"} {
 		b, err := os.ReadFile(filepath.Join(m.tree.root, at, "cgroup.subtree_control"))
@@ -466,7 +471,10 @@ func TestLimitsNeedControllers(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(root, "vz/101"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := &Manager{tree: Tree{root: root, v2: true, dirs: []string{root}}, parent: "vz", disk: t.TempDir(), control: v2{root: root}}
+	m := &Manager{
+		tree: Tree{root: root, v2: true, dirs: []string{root}}, parent: "vz", disk: t.TempDir(),
+		control: v2{root: root},
+	}
 	for what, l := range map[string]runtime.Limits{
 		"memory": {RAM: 1 << 20}, "CPU time": {MilliCPU: 100}, "the number of processes": {PIDs: 10},
 		"set of CPUs": {CPUMask: "0"}, "guaranteed": {Guarantee: 1 << 20}, "weight": {IOWeight: 10},
@@ -544,7 +552,8 @@ func TestKillAllThawsRefrozenCgroup(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		m.control = &frozenAgain{control: m.control}
-		if err := errors.Join(m.Create(ct, runtime.Limits{}, 0), m.Add(ct, startCat(t).cmd.Process.Pid), m.KillAll(ctx, ct)); err != nil {
+		if err := errors.Join(m.Create(ct, runtime.Limits{}, 0), m.Add(ct, startCat(t).cmd.Process.Pid),
+			m.KillAll(ctx, ct)); err != nil {
 			t.Fatal(errors.Join(err, m.Thaw(t.Context(), ct)))
 		}
 	})

@@ -29,7 +29,8 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 	return nil
 }
 
-// firstAttempt is how long the first attempt of a freeze on cgroup v1 may take. Each further one may take a quarter longer.
+// firstAttempt is how long the first attempt of a freeze on cgroup v1 may take. Each further one may take a quarter
+// longer.
 const firstAttempt = 100 * time.Millisecond
 
 // freeze thaws and retries if a freeze on cgroup v1 does not complete. The v1 freezer can stay in FREEZING until it is

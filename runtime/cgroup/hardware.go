@@ -91,14 +91,17 @@ func (m *Manager) place(id int, l runtime.Limits) (on hardware, err error) {
 	on.explicit = l.CPUMask != "" || l.NUMANodes != ""
 	if l.NUMANodes != "" {
 		if on.nodes = l.NUMANodes; !within(l.NUMANodes, nodes) {
-			return on, runtime.UnsupportedError(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes), l.NUMANodes))
+			return on, runtime.UnsupportedError(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes),
+				l.NUMANodes))
 		}
-		cpus = slices.DeleteFunc(slices.Clone(all), func(c int) bool { return !slices.Contains(cpusOf(l.NUMANodes), c) })
+		cpus = slices.DeleteFunc(slices.Clone(all),
+			func(c int) bool { return !slices.Contains(cpusOf(l.NUMANodes), c) })
 	}
 	switch {
 	case l.CPUMask != "":
 		if on.cpus = l.CPUMask; !within(l.CPUMask, all) {
-			return on, runtime.UnsupportedError(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all), l.CPUMask))
+			return on, runtime.UnsupportedError(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all),
+				l.CPUMask))
 		}
 	case l.CPUCount > 0 && int(l.CPUCount) < len(cpus):
 		on.cpus = formatList(chooseCPUs(id, int(l.CPUCount), cpus))
@@ -146,8 +149,10 @@ func (m *Manager) available() (cpus, nodes []int) {
 		}
 		return nil
 	}
-	cpus = read(filepath.Join(top, "cpuset.cpus.effective"), filepath.Join(top, "cpuset.cpus"), "/sys/devices/system/cpu/online")
-	return cpus, read(filepath.Join(top, "cpuset.mems.effective"), filepath.Join(top, "cpuset.mems"), "/sys/devices/system/node/online")
+	cpus = read(filepath.Join(top, "cpuset.cpus.effective"), filepath.Join(top, "cpuset.cpus"),
+		"/sys/devices/system/cpu/online")
+	return cpus, read(filepath.Join(top, "cpuset.mems.effective"), filepath.Join(top, "cpuset.mems"),
+		"/sys/devices/system/node/online")
 }
 
 // parentCpuset returns the CPUs and memory nodes of the parent cgroup. Cgroup v1 needs them written explicitly.

@@ -33,12 +33,16 @@ func fakeHybrid(t *testing.T, hybrid bool) *Manager {
 	t.Helper()
 	root := t.TempDir()
 	files := map[string]string{
-		"memory/vz/101/memory.limit_in_bytes": "9223372036854771712", "memory/vz/101/memory.memsw.limit_in_bytes": "9223372036854771712",
-		"memory/memory.memsw.limit_in_bytes": "9223372036854771712", "memory/vz/101/memory.soft_limit_in_bytes": "9223372036854771712",
-		"cpu/vz/101/cpu.shares": "1024", "cpu/vz/101/cpu.cfs_period_us": "100000", "cpu/vz/101/cpu.cfs_quota_us": "-1",
-		"pids/vz/101/pids.max": "max", "cpuset/vz/cpuset.cpus": "0-7", "cpuset/vz/cpuset.mems": "0-1",
-		"cpuset/vz/101/cpuset.cpus": "0-7", "cpuset/vz/101/cpuset.mems": "0-1", "cpuset/vz/101/cpuset.memory_migrate": "0",
-		"blkio/vz/101/blkio.bfq.weight": "100", "freezer/vz/101/freezer.state": "THAWED",
+		"memory/vz/101/memory.limit_in_bytes":       "9223372036854771712",
+		"memory/vz/101/memory.memsw.limit_in_bytes": "9223372036854771712",
+		"memory/memory.memsw.limit_in_bytes":        "9223372036854771712",
+		"memory/vz/101/memory.soft_limit_in_bytes":  "9223372036854771712",
+		"cpu/vz/101/cpu.shares":                     "1024", "cpu/vz/101/cpu.cfs_period_us": "100000",
+		"cpu/vz/101/cpu.cfs_quota_us": "-1",
+		"pids/vz/101/pids.max":        "max", "cpuset/vz/cpuset.cpus": "0-7", "cpuset/vz/cpuset.mems": "0-1",
+		"cpuset/vz/101/cpuset.cpus": "0-7", "cpuset/vz/101/cpuset.mems": "0-1",
+		"cpuset/vz/101/cpuset.memory_migrate": "0",
+		"blkio/vz/101/blkio.bfq.weight":       "100", "freezer/vz/101/freezer.state": "THAWED",
 	}
 	for _, f := range []string{"read_bps", "write_bps", "read_iops", "write_iops"} {
 		files["blkio/vz/101/blkio.throttle."+f+"_device"] = ""
@@ -62,7 +66,8 @@ func fullV2(t *testing.T) *Manager {
 	m := fakeV2(t)
 	writeFiles(t, m.tree.root, map[string]string{
 		"vz/memory.min": "0", "vz/101/memory.min": "0", "vz/102/memory.min": "1000", "vz/101/memory.high": "max",
-		"vz/101/pids.max": "max", "vz/101/io.weight": "default 100", "vz/101/io.max": "", "vz/101/cpuset.cpus": "\n", "vz/101/cpuset.mems": "\n",
+		"vz/101/pids.max": "max", "vz/101/io.weight": "default 100", "vz/101/io.max": "", "vz/101/cpuset.cpus": "\n",
+		"vz/101/cpuset.mems":       "\n",
 		"vz/cpuset.cpus.effective": "0-7", "vz/cpuset.mems.effective": "0-1",
 	})
 	m.disk = t.TempDir()
@@ -72,7 +77,8 @@ func fullV2(t *testing.T) *Manager {
 // everything is a container with every limit.
 func everything() runtime.Limits {
 	return runtime.Limits{
-		RAM: 64 << 20, Swap: 32 << 20, Guarantee: 16 << 20, SoftRAM: 48 << 20, MilliCPU: 1500, CPUUnits: 2048, CPUMask: "1,4-5", NUMANodes: "1",
+		RAM: 64 << 20, Swap: 32 << 20, Guarantee: 16 << 20, SoftRAM: 48 << 20, MilliCPU: 1500, CPUUnits: 2048,
+		CPUMask: "1,4-5", NUMANodes: "1",
 		PIDs: 77, IOWeight: 300, ReadRate: 1 << 20, WriteRate: 2 << 20, ReadIOPS: 100, WriteIOPS: 200,
 	}
 }
@@ -84,8 +90,10 @@ func TestEveryLimit(t *testing.T) {
 		t.Skip(err)
 	}
 	one := map[string]string{
-		"memory.limit_in_bytes": "67108864", "memory.memsw.limit_in_bytes": "100663296", "memory.soft_limit_in_bytes": "16777216",
-		"cpu.shares": "2048", "cpu.cfs_period_us": "100000", "cpu.cfs_quota_us": "150000", "pids.max": "77",
+		"memory.limit_in_bytes": "67108864", "memory.memsw.limit_in_bytes": "100663296",
+		"memory.soft_limit_in_bytes": "16777216",
+		"cpu.shares":                 "2048", "cpu.cfs_period_us": "100000", "cpu.cfs_quota_us": "150000",
+		"pids.max":    "77",
 		"cpuset.cpus": "1,4-5", "cpuset.mems": "1", "cpuset.memory_migrate": "1", "blkio.bfq.weight": "300",
 		"blkio.throttle.read_bps_device": disk + " 1048576", "blkio.throttle.write_bps_device": disk + " 2097152",
 		"blkio.throttle.read_iops_device": disk + " 100", "blkio.throttle.write_iops_device": disk + " 200",
@@ -169,9 +177,14 @@ func TestLimitsAreClamped(t *testing.T) {
 		want map[string]string
 	}{
 		"v1": {fakeHybrid(t, false), map[string]string{
-			"pids.max": "4194304", "blkio.throttle.read_iops_device": " 4294967295", "blkio.throttle.write_iops_device": " 4294967295",
+			"pids.max": "4194304", "blkio.throttle.read_iops_device": " 4294967295",
+			"blkio.throttle.write_iops_device": " 4294967295",
 		}},
-		"v2": {fullV2(t), map[string]string{"pids.max": "4194304", "io.max": " rbps=max wbps=max riops=4294967295 wiops=4294967295"}},
+		"v2": {
+			fullV2(t), map[string]string{
+				"pids.max": "4194304", "io.max": " rbps=max wbps=max riops=4294967295 wiops=4294967295",
+			},
+		},
 	} {
 		if err := c.m.Update(ct, l); err != nil {
 			t.Fatal(err)
@@ -309,15 +322,18 @@ func TestEveryLimitOnThisMachine(t *testing.T) {
 func TestBeans(t *testing.T) {
 	one := fakeHybrid(t, true)
 	writeFiles(t, one.tree.root, map[string]string{
-		"memory/vz/101/memory.usage_in_bytes": "40960", "memory/vz/101/memory.max_usage_in_bytes": "81920", "memory/vz/101/memory.failcnt": "3",
-		"memory/vz/101/memory.limit_in_bytes": "409600", "memory/vz/101/memory.oom_control": "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n",
-		"pids/vz/101/pids.current": "5", "pids/vz/101/pids.max": "40", "pids/vz/101/pids.events": "max 7\n",
+		"memory/vz/101/memory.usage_in_bytes": "40960", "memory/vz/101/memory.max_usage_in_bytes": "81920",
+		"memory/vz/101/memory.failcnt":        "3",
+		"memory/vz/101/memory.limit_in_bytes": "409600",
+		"memory/vz/101/memory.oom_control":    "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n",
+		"pids/vz/101/pids.current":            "5", "pids/vz/101/pids.max": "40", "pids/vz/101/pids.events": "max 7\n",
 		"cpu/vz/101/cpu.stat": "nr_periods 100\nnr_throttled 60\n",
 	})
 	two := fullV2(t)
 	writeFiles(t, two.tree.root, map[string]string{
 		"vz/101/memory.current": "40960", "vz/101/memory.peak": "81920", "vz/101/memory.max": "409600",
-		"vz/101/memory.high": "204800", "vz/101/memory.events": "low 0\nhigh 9\nmax 3\noom 2\noom_kill 2\n", "vz/101/pids.current": "5", "vz/101/pids.max": "40",
+		"vz/101/memory.high": "204800", "vz/101/memory.events": "low 0\nhigh 9\nmax 3\noom 2\noom_kill 2\n",
+		"vz/101/pids.current": "5", "vz/101/pids.max": "40",
 		"vz/101/pids.events": "max 7\n", "vz/101/cpu.stat": "nr_periods 100\nnr_throttled 60\n",
 	})
 	want := map[string]runtime.Bean{
@@ -331,7 +347,8 @@ func TestBeans(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		soft := slices.Contains(beans, runtime.Bean{Name: runtime.BeanSoft, Held: 10, MaxHeld: 20, Barrier: 50, Limit: 50, Failures: 9})
+		soft := slices.Contains(beans,
+			runtime.Bean{Name: runtime.BeanSoft, Held: 10, MaxHeld: 20, Barrier: 50, Limit: 50, Failures: 9})
 		if soft != (name == "v2") {
 			t.Errorf("%s: memory above the soft limit is counted: %v, in %+v", name, soft, beans)
 		}

@@ -68,7 +68,8 @@ func allowedCPUs(file string) (list string, cpus []int) {
 func meminfoFields(file, prefix string, names map[string]string) map[string]int64 {
 	all := map[string]int64{}
 	for _, f := range fieldsOf(file) {
-		if name, known := names[strings.TrimPrefix(f[0], prefix)]; known && len(f) == 2 && strings.HasPrefix(f[0], prefix) {
+		if name, known := names[strings.TrimPrefix(f[0], prefix)]; known && len(f) == 2 &&
+			strings.HasPrefix(f[0], prefix) {
 			all[name], _ = strconv.ParseInt(f[1], 10, 64)
 		}
 	}
@@ -83,10 +84,12 @@ func memoryOf(dir, size, used string) runtime.Memory {
 // v1Memory and v2Memory map memory.stat keys to /proc/meminfo fields.
 var (
 	v1Memory = withCommon(map[string]string{
-		"cache": "Cached", "rss": "AnonPages", "rss_huge": "AnonHugePages", "mapped_file": "Mapped", "dirty": "Dirty", "writeback": "Writeback",
+		"cache": "Cached", "rss": "AnonPages", "rss_huge": "AnonHugePages", "mapped_file": "Mapped", "dirty": "Dirty",
+		"writeback": "Writeback",
 	})
 	v2Memory = withCommon(map[string]string{
-		"file": "Cached", "anon": "AnonPages", "anon_thp": "AnonHugePages", "file_mapped": "Mapped", "file_dirty": "Dirty", "file_writeback": "Writeback",
+		"file": "Cached", "anon": "AnonPages", "anon_thp": "AnonHugePages", "file_mapped": "Mapped",
+		"file_dirty": "Dirty", "file_writeback": "Writeback",
 		"swapcached": "SwapCached", "kernel_stack": "KernelStack", "pagetables": "PageTables", "percpu": "Percpu",
 		"slab": "Slab", "slab_reclaimable": "SReclaimable", "slab_unreclaimable": "SUnreclaim",
 	})
@@ -94,8 +97,9 @@ var (
 
 func withCommon(names map[string]string) map[string]string {
 	for key, name := range map[string]string{
-		"active_anon": "Active(anon)", "inactive_anon": "Inactive(anon)", "active_file": "Active(file)", "inactive_file": "Inactive(file)",
-		"unevictable": "Unevictable", "shmem": "Shmem",
+		"active_anon": "Active(anon)", "inactive_anon": "Inactive(anon)", "active_file": "Active(file)",
+		"inactive_file": "Inactive(file)",
+		"unevictable":   "Unevictable", "shmem": "Shmem",
 	} {
 		names[key] = name
 	}
@@ -113,7 +117,8 @@ func (c v1) procStats(path string) (f runtime.ProcStats) {
 	var cpus []int
 	f.CPUs, cpus = allowedCPUs(filepath.Join(c.root, "cpuset", path, "cpuset.effective_cpus"))
 	used := map[string][]string{}
-	for _, line := range fieldsOf(filepath.Join(c.root, "cpuacct", path, "cpuacct.usage_all")) { // cpu user system, nanoseconds
+	// cpu user system, nanoseconds
+	for _, line := range fieldsOf(filepath.Join(c.root, "cpuacct", path, "cpuacct.usage_all")) {
 		used[line[0]] = line[1:]
 	}
 	for _, cpu := range cpus {
@@ -131,13 +136,18 @@ func (c v1) procStats(path string) (f runtime.ProcStats) {
 
 func (c v2) procStats(path string) (f runtime.ProcStats) {
 	dir := filepath.Join(c.root, path)
-	f.RAM, f.Swap = memoryOf(dir, "memory.max", "memory.current"), memoryOf(dir, "memory.swap.max", "memory.swap.current")
+	f.RAM, f.Swap = memoryOf(dir, "memory.max", "memory.current"), memoryOf(dir, "memory.swap.max",
+		"memory.swap.current")
 	f.Parts = meminfoFields(filepath.Join(dir, "memory.stat"), "", v2Memory)
 	var cpus []int
 	f.CPUs, cpus = allowedCPUs(filepath.Join(dir, "cpuset.cpus.effective"))
 	n := int64(max(len(cpus), 1)) // v2 has no per-CPU times, so spread the total evenly
 	for _, cpu := range cpus {
-		f.CPUTimes = append(f.CPUTimes, runtime.CPUTime{CPU: cpu, User: keyOrZero(dir, "cpu.stat", "user_usec") / n, System: keyOrZero(dir, "cpu.stat", "system_usec") / n})
+		f.CPUTimes = append(f.CPUTimes,
+			runtime.CPUTime{
+				CPU: cpu, User: keyOrZero(dir, "cpu.stat", "user_usec") / n,
+				System: keyOrZero(dir, "cpu.stat", "system_usec") / n,
+			})
 	}
 	f.Disks = c.disks(path)
 	return f

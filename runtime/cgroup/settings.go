@@ -74,7 +74,8 @@ func applySettings(ss []setting) error {
 
 func (s setting) wrapError(err error) error {
 	if errors.Is(err, fs.ErrNotExist) && s.resource != "" {
-		return runtime.UnsupportedError(fmt.Sprintf("cannot limit %s on this host: its kernel has no %s", s.resource, s.file))
+		return runtime.UnsupportedError(fmt.Sprintf("cannot limit %s on this host: its kernel has no %s", s.resource,
+			s.file))
 	}
 	return err
 }

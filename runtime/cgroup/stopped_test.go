@@ -26,7 +26,8 @@ func attach(pid int, attached func(), thaw func() error) (stops []unix.Signal, e
 		func() error { return unix.PtraceSeize(pid) },
 		func() error { attached(); return unix.PtraceInterrupt(pid) },
 		thaw, wait,
-		func() error { return unix.PtraceCont(pid, 0) }, // the signal that stops it is next; with a real stop, the interruption
+		// The signal that stops it is next; with a real stop, the interruption.
+		func() error { return unix.PtraceCont(pid, 0) },
 		wait,
 		func() error { return unix.Kill(pid, unix.SIGSTOP) },
 		func() error { return unix.PtraceDetach(pid) },

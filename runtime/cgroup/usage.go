@@ -68,8 +68,8 @@ func memoryInUse(dir, all, unused string, own ...string) (ram, held int64) {
 	return max(readCounter(dir, all, 1, 0)-value(unused), 0), held
 }
 
-// addDiskIO sets the I/O counters of u. The kernel can charge a request on a loop device to the cgroup a second time, on
-// the disk that holds the image. Each counter is therefore the sum over the loop devices or over the other disks,
+// addDiskIO sets the I/O counters of u. The kernel can charge a request on a loop device to the cgroup a second time,
+// on the disk that holds the image. Each counter is therefore the sum over the loop devices or over the other disks,
 // whichever is larger.
 func addDiskIO(u *runtime.Usage, disks []runtime.DiskIO) {
 	var loops, others runtime.DiskIO
@@ -78,7 +78,8 @@ func addDiskIO(u *runtime.Usage, disks []runtime.DiskIO) {
 		if strings.HasPrefix(d.Device, "7:") {
 			sum = &loops
 		}
-		sum.Read, sum.Written, sum.Reads, sum.Writes = sum.Read+d.Read, sum.Written+d.Written, sum.Reads+d.Reads, sum.Writes+d.Writes
+		sum.Read, sum.Written, sum.Reads, sum.Writes =
+			sum.Read+d.Read, sum.Written+d.Written, sum.Reads+d.Reads, sum.Writes+d.Writes
 	}
 	u.Read, u.Written = max(loops.Read, others.Read), max(loops.Written, others.Written)
 	u.Reads, u.Writes = max(loops.Reads, others.Reads), max(loops.Writes, others.Writes)

@@ -29,7 +29,9 @@ type v1 struct {
 func newV1(root string) (v1, error) {
 	for _, need := range []string{"freezer", "memory", "cpu", "cpuacct", "pids"} {
 		if !exists(filepath.Join(root, need, "cgroup.procs")) {
-			return v1{}, fmt.Errorf("the cgroup controller %s is not mounted below %s; mount it, or boot with cgroup v2", need, root)
+			return v1{}, fmt.Errorf(
+				"the cgroup controller %s is not mounted below %s; mount it, or boot with cgroup v2", need, root,
+			)
 		}
 	}
 	return v1{root, exists(filepath.Join(root, "memory", "memory.memsw.limit_in_bytes"))}, nil
@@ -100,7 +102,10 @@ func (c v1) memory(path string, l runtime.Limits) []setting {
 	if now, err := readNumber(ss[0].file); err == nil && ram > now {
 		slices.Reverse(ss)
 	}
-	return append(ss, setting{file: at("memory.soft_limit_in_bytes"), value: number(soft), none: number(unlimited), resource: "guaranteed memory"})
+	return append(ss, setting{
+		file: at("memory.soft_limit_in_bytes"), value: number(soft), none: number(unlimited),
+		resource: "guaranteed memory",
+	})
 }
 
 // io returns the I/O settings. On v1, writeback from the page cache is not charged to any cgroup.
@@ -116,7 +121,8 @@ func (c v1) io(path string, l runtime.Limits, on hardware) []setting {
 	}{{"read_bps", l.ReadRate}, {"write_bps", l.WriteRate}, {"read_iops", l.ReadIOPS}, {"write_iops", l.WriteIOPS}} {
 		for _, disk := range on.disks {
 			ss = append(ss, setting{
-				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0", resource: "I/O",
+				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0",
+				resource: "I/O",
 			})
 		}
 	}

@@ -75,7 +75,9 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 		{file: at("cpuset.mems"), value: on.nodes, none: "", resource: "the set of memory nodes"},
 		{file: at("pids.max"), value: orMax(l.PIDs), none: "max", resource: "the number of processes"},
 	}
-	weight := setting{file: at("io.weight"), key: "default", value: number(ioWeight(l)), none: "100", resource: "the I/O weight"}
+	weight := setting{
+		file: at("io.weight"), key: "default", value: number(ioWeight(l)), none: "100", resource: "the I/O weight",
+	}
 	if bfq := at("io.bfq.weight"); exists(bfq) && !exists(weight.file) {
 		weight.file = bfq
 	}
@@ -83,7 +85,8 @@ func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 	for _, disk := range on.disks {
 		ss = append(ss, setting{
 			file: at("io.max"), key: disk, none: "rbps=max wbps=max riops=max wiops=max", resource: "I/O",
-			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(l.ReadRate), orMax(l.WriteRate), orMax(l.ReadIOPS), orMax(l.WriteIOPS)),
+			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(l.ReadRate), orMax(l.WriteRate),
+				orMax(l.ReadIOPS), orMax(l.WriteIOPS)),
 		})
 	}
 	return ss, nil

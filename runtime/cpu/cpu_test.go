@@ -55,11 +55,17 @@ func TestX86(t *testing.T) {
 		{"a hypervisor, and another model", func(f *fakeX86) { f.set(1, ecx, 1<<31); f.set(1, eax, 0x40000) }, ""},
 		{"features of the kernel, and hints", func(f *fakeX86) { f.set(7, ebx, 1<<20); f.set(7, edx, 1<<4) }, ""},
 		{"AVX-512 that the kernel has not enabled", func(f *fakeX86) { f.set(7, ebx, avx512) }, ""},
-		{"AVX-512", func(f *fakeX86) { f.set(7, ebx, avx512); f.xcr0 = 0xe7 }, "v4, not intel-x86-64-v3; it adds avx512bw"},
+		{
+			"AVX-512", func(f *fakeX86) { f.set(7, ebx, avx512); f.xcr0 = 0xe7 },
+			"v4, not intel-x86-64-v3; it adds avx512bw",
+		},
 		{"another instruction", func(f *fakeX86) { f.set(7, ebx, 1<<19) }, "it adds adx"},
 		{"another XSAVE size", func(f *fakeX86) { f.set(0xd, ebx, 2048) }, "2880 bytes"},
 		{"no FSGSBASE in the kernel", func(f *fakeX86) { f.hwcap2 = 0 }, "it lacks fsgsbase"},
-		{"no XSAVE in the kernel", func(f *fakeX86) { f.leaves[[2]uint32{1, 0}][ecx] &^= 1 << 27 }, "0 bytes with mask 0x0"},
+		{
+			"no XSAVE in the kernel", func(f *fakeX86) { f.leaves[[2]uint32{1, 0}][ecx] &^= 1 << 27 },
+			"0 bytes with mask 0x0",
+		},
 		{"a leaf above the highest", func(f *fakeX86) { f.leaves[[2]uint32{0, 0}][eax] = 6 }, "it lacks avx2, bmi1"},
 	} {
 		f := haswell()
@@ -107,7 +113,8 @@ func TestClassAgreesWithTheKernel(t *testing.T) {
 		}
 	}
 	for flag := range strings.FieldsSeq(string(regexp.MustCompile(`(?m)^(flags|Features).*`).Find(info))) {
-		if slices.Contains(known, flag) && !slices.Contains(class.Features, flag) && flag != "pku" { // ours is its ospke
+		// ours is its ospke
+		if slices.Contains(known, flag) && !slices.Contains(class.Features, flag) && flag != "pku" {
 			t.Errorf("%s is missing in %v", flag, class.Features)
 		}
 	}

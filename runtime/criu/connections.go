@@ -49,7 +49,8 @@ func (c *connections) close() { c.saved.Close() }
 // dropConntrackImages removes CRIU's copy of the conntrack entries, which it would restore without their NAT. The
 // container's firewall has its own.
 func dropConntrackImages(images string) error {
-	found, err := fs.Glob(os.DirFS(images), "netns-[ce][tx]*.img") // netns-ct and netns-exp, which holds the same entries
+	// netns-ct and netns-exp, which holds the same entries
+	found, err := fs.Glob(os.DirFS(images), "netns-[ce][tx]*.img")
 	for _, name := range found {
 		err = errors.Join(err, os.Remove(filepath.Join(images, name)))
 	}

@@ -52,7 +52,8 @@ func (c *Criu) failpoint(name string) error {
 	return c.At(name)
 }
 
-// markFailure wraps err in runtime.ErrDumpFailed or runtime.ErrRestoreFailed, unless its cause is known to be temporary.
+// markFailure wraps err in runtime.ErrDumpFailed or runtime.ErrRestoreFailed, unless its cause is known to be
+// temporary.
 func markFailure(mark, err error) error {
 	if err == nil || runtime.IsDiskFull(err) || errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken) {
 		return err

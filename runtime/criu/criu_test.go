@@ -18,8 +18,16 @@ import (
 
 func TestWithLogCause(t *testing.T) {
 	for _, tt := range []struct{ name, log, want string }{
-		{"the first error is the cause", "(00.01) Error (criu/sk-inet.c:191): inet: unsupported proto 262\n(00.02) Error (criu/cr-dump.c:1975): Dumping FAILED.\n", "criu: inet: unsupported proto 262 (refused)"},
-		{"a limit is no cause", "Error (criu/util.c:1534): rlimit: Can't setup RLIMIT_NOFILE for self: Operation not permitted\nError (criu/x.c:1): real\n", "criu: real (refused)"},
+		{
+			"the first error is the cause",
+			"(00.01) Error (criu/sk-inet.c:191): inet: unsupported proto 262\n(00.02) Error (criu/cr-dump.c:1975): " +
+				"Dumping FAILED.\n", "criu: inet: unsupported proto 262 (refused)",
+		},
+		{
+			"a limit is no cause",
+			"Error (criu/util.c:1534): rlimit: Can't setup RLIMIT_NOFILE for self: " +
+				"Operation not permitted\nError (criu/x.c:1): real\n", "criu: real (refused)",
+		},
 		{"a file of that name is no error", "Dumping path [/usr/lib/libgpg-error.so.0]\n", "refused"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -126,7 +134,8 @@ func TestCheckNoSymlinks(t *testing.T) {
 	must(os.MkdirAll(filepath.Join(root, "run", "lock"), 0o755))
 	must(os.Symlink("/var", filepath.Join(root, "dev")))
 	for path, ok := range map[string]bool{
-		root + "/run/lock": true, "/sys/fs/cgroup": true, root + "/dev": false, root + "/dev/lock": false, root + "/absent": false,
+		root + "/run/lock": true, "/sys/fs/cgroup": true, root + "/dev": false, root + "/dev/lock": false,
+		root + "/absent": false,
 	} {
 		if err := checkNoSymlinks(root, path); (err == nil) != ok {
 			t.Errorf("%s: %v", path, err)

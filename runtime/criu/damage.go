@@ -63,7 +63,8 @@ func repairSocket(pid, n int) {
 		return // it has been closed
 	}
 	defer unix.Close(fd)
-	if proto, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err != nil || proto != unix.IPPROTO_TCP {
+	if proto, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err != nil ||
+		proto != unix.IPPROTO_TCP {
 		return
 	}
 	if on, err := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR); err == nil && on != 0 {

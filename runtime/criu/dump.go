@@ -89,7 +89,8 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 		_, err = s.follow(rpc.CriuReqType_DUMP, s.pending.first, answer)
 	}
 	if err != nil {
-		damaged := c.damaged(before, ct.PIDs) // check immediately: code that CRIU left in a process can kill it at any moment
+		// Check immediately: code that CRIU left in a process can kill it at any moment.
+		damaged := c.damaged(before, ct.PIDs)
 		err = withLogCause(err, filepath.Join(images, "dump.log"))
 		_ = inspected() // close releases the pins that it makes
 		if s.close(); s.killed() && (damaged || c.damagedSoon(before, ct.PIDs)) {

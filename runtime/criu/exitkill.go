@@ -37,7 +37,8 @@ func openExitKill() (*os.File, error) {
 func (s *session) checkExitKill() error {
 	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", s.cmd.Process.Pid))
 	if err == nil && !bytes.Contains(maps, []byte(exitKillName)) {
-		err = errors.New("criu did not load the exitkill library, which a safe restore needs; install a criu that is linked dynamically")
+		err = errors.New("criu did not load the exitkill library, which a safe restore needs; " +
+			"install a criu that is linked dynamically")
 	}
 	return err
 }

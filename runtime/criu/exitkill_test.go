@@ -16,10 +16,12 @@ func TestCRIUWithoutExitKillIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	noPreload := filepath.Join(t.TempDir(), "criu") // ignores LD_PRELOAD, like a static binary
-	if err := testenv.WriteProgram(noPreload, []byte("#!/bin/sh\nunset LD_PRELOAD\nexec "+installed+` "$@"`)); err != nil {
+	if err := testenv.WriteProgram(noPreload,
+		[]byte("#!/bin/sh\nunset LD_PRELOAD\nexec "+installed+` "$@"`)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&Criu{Binary: noPreload}).queryVersion(); err == nil || !strings.Contains(err.Error(), "linked dynamically") {
+	if _, err := (&Criu{Binary: noPreload}).queryVersion(); err == nil ||
+		!strings.Contains(err.Error(), "linked dynamically") {
 		t.Errorf("got %v", err)
 	}
 }

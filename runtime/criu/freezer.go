@@ -78,7 +78,8 @@ func stripFreezerOwner(message imagefile.Message) imagefile.Message {
 
 // withFreezer adds the fake freezer for v2. Appending a field to a protobuf message extends it.
 func withFreezer(message imagefile.Message) imagefile.Message {
-	// cgroup_entry{controllers: {cnames: "freezer", dirs: {dir_name: "hold", properties: {name: "freezer.state", value: "1"}}}}
+	// cgroup_entry{controllers: {cnames: "freezer", dirs: {dir_name: "hold", properties: {name: "freezer.state", value:
+	// "1"}}}}
 	property := append(imagefile.BytesField(1, freezerFile), imagefile.BytesField(2, "1")...)
 	group := append(imagefile.BytesField(1, freezerGroup), imagefile.BytesField(3, property)...)
 	controller := append(imagefile.BytesField(1, freezerName), imagefile.BytesField(2, group)...)

@@ -19,7 +19,9 @@ import (
 func image(t *testing.T) []byte {
 	t.Helper()
 	body, err := proto.Marshal(&cgroup.CgroupEntry{
-		Sets:        []*cgroup.CgSetEntry{{Id: proto.Uint32(1), Ctls: []*cgroup.CgMemberEntry{{Name: proto.String(""), Path: proto.String("/vz/101")}}}},
+		Sets: []*cgroup.CgSetEntry{{
+			Id: proto.Uint32(1), Ctls: []*cgroup.CgMemberEntry{{Name: proto.String(""), Path: proto.String("/vz/101")}},
+		}},
 		Controllers: []*cgroup.CgControllerEntry{{Cnames: []string{""}}},
 	})
 	if err != nil {
@@ -31,12 +33,15 @@ func image(t *testing.T) []byte {
 func TestCriuIsGivenAFreezer(t *testing.T) {
 	top, images := t.TempDir(), filepath.Join(t.TempDir(), "images")
 	ct := runtime.Checkpoint{Cgroup: "/vz/101", Freezer: filepath.Join(top, "vz/101")}
-	if err := errors.Join(os.MkdirAll(ct.Freezer, 0o755), os.WriteFile(filepath.Join(top, "cgroup.controllers"), nil, 0o644)); err != nil {
+	if err := errors.Join(os.MkdirAll(ct.Freezer, 0o755),
+		os.WriteFile(filepath.Join(top, "cgroup.controllers"), nil, 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	freeze := filepath.Join(ct.Freezer, "cgroup.freeze")
 	file := filepath.Join(images, cgroupImage)
-	for _, err := range []error{os.Mkdir(images, 0o755), os.WriteFile(file, image(t), 0o644), os.WriteFile(freeze, []byte("0"), 0o644)} {
+	for _, err := range []error{
+		os.Mkdir(images, 0o755), os.WriteFile(file, image(t), 0o644), os.WriteFile(freeze, []byte("0"), 0o644),
+	} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +90,12 @@ func TestFreezerOwnerIsStripped(t *testing.T) {
 		freezer := &cgroup.CgroupPropEntry{Name: new(freezerFile), Value: &state, Perms: its}
 		b, err := proto.Marshal(&cgroup.CgroupEntry{Controllers: []*cgroup.CgControllerEntry{{
 			Cnames: []string{freezerName},
-			Dirs:   []*cgroup.CgroupDirEntry{{DirName: new("vz/101"), Properties: []*cgroup.CgroupPropEntry{{Name: new("tasks"), Value: new(""), Perms: perms}, freezer, freezer}}},
+			Dirs: []*cgroup.CgroupDirEntry{{
+				DirName: new("vz/101"),
+				Properties: []*cgroup.CgroupPropEntry{
+					{Name: new("tasks"), Value: new(""), Perms: perms}, freezer, freezer,
+				},
+			}},
 		}}})
 		if err != nil {
 			t.Fatal(err)
@@ -94,7 +104,8 @@ func TestFreezerOwnerIsStripped(t *testing.T) {
 	}
 	images := t.TempDir()
 	file := filepath.Join(images, cgroupImage)
-	if err := errors.Join(os.WriteFile(file, entry("THAWED", perms), 0o600), freezeAfterRestore(runtime.Checkpoint{Freezer: t.TempDir()}, images)); err != nil {
+	if err := errors.Join(os.WriteFile(file, entry("THAWED", perms), 0o600),
+		freezeAfterRestore(runtime.Checkpoint{Freezer: t.TempDir()}, images)); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := os.ReadFile(file); !bytes.Equal(got, entry("FROZEN", nil)) {

@@ -77,15 +77,18 @@ func readNames() ([]byte, error) {
 	if err := unix.Uname(&u); err != nil {
 		return nil, err
 	}
-	return append(imagefile.BytesField(1, unix.ByteSliceToString(u.Nodename[:])), imagefile.BytesField(2, unix.ByteSliceToString(u.Domainname[:]))...), nil
+	return append(imagefile.BytesField(1, unix.ByteSliceToString(u.Nodename[:])),
+		imagefile.BytesField(2, unix.ByteSliceToString(u.Domainname[:]))...), nil
 }
 
 // ipcSettings returns the files below /proc/sys in the order of the fields of CRIU's ipc_var_entry, starting at field
 // 1.
 func ipcSettings() []string {
 	return []string{
-		"kernel/sem", "kernel/msgmax", "kernel/msgmnb", "kernel/msgmni", "kernel/auto_msgmni", "kernel/shmmax", "kernel/shmall", "kernel/shmmni",
-		"kernel/shm_rmid_forced", "fs/mqueue/queues_max", "fs/mqueue/msg_max", "fs/mqueue/msgsize_max", "fs/mqueue/msg_default", "fs/mqueue/msgsize_default",
+		"kernel/sem", "kernel/msgmax", "kernel/msgmnb", "kernel/msgmni", "kernel/auto_msgmni", "kernel/shmmax",
+		"kernel/shmall", "kernel/shmmni",
+		"kernel/shm_rmid_forced", "fs/mqueue/queues_max", "fs/mqueue/msg_max", "fs/mqueue/msgsize_max",
+		"fs/mqueue/msg_default", "fs/mqueue/msgsize_default",
 	}
 }
 

@@ -28,7 +28,8 @@ func checkOwner(pid int, uid uint32) error {
 		return fmt.Errorf("failed to read the owner of the restored user namespace: %w", err)
 	}
 	if owner != uid {
-		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; use the criu of the vzcluster package", owner, uid)
+		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; "+
+			"use the criu of the vzcluster package", owner, uid)
 	}
 	return nil
 }

@@ -31,7 +31,8 @@ func newPageSocket() (*pageSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the page socket: %w", err)
 	}
-	_ = unix.SetsockoptInt(int(theirs.Fd()), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pageSocketBuffer) // a failure only slows the dump
+	// A failure only slows the dump.
+	_ = unix.SetsockoptInt(int(theirs.Fd()), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pageSocketBuffer)
 	return &pageSocket{ours: conn, theirs: theirs}, nil
 }
 
@@ -49,9 +50,9 @@ func (p *pageSocket) option() *rpc.CriuPageServerInfo {
 	return &rpc.CriuPageServerInfo{Fd: new(int32(pagesFD))}
 }
 
-// configure passes the options of a dump that a request cannot express in a file. One is the size limit for deleted files,
-// which has only 32 bits in a request. A lazy dump leaves out private memory, and CRIU then waits to be asked for it on its
-// end of the page socket.
+// configure passes the options of a dump that a request cannot express in a file. One is the size limit for deleted
+// files, which has only 32 bits in a request. A lazy dump leaves out private memory, and CRIU then waits to be asked
+// for it on its end of the page socket.
 func configure(o *rpc.CriuOpts, images string, lazy bool) error {
 	file, text := filepath.Join(images, "dump.conf"), "ghost-limit 1048576G\n"
 	if lazy {

@@ -63,7 +63,8 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return 0, err
 	}
 	limitsMemory, limit, err := repair.RestoreCgroups(ct, images)
-	if err := errors.Join(err, freezeAfterRestore(ct, images), repair.FixTimers(images), s.setOwner(ct.UID), s.useStaged(limitsMemory)); err != nil {
+	if err := errors.Join(err, freezeAfterRestore(ct, images), repair.FixTimers(images), s.setOwner(ct.UID),
+		s.useStaged(limitsMemory)); err != nil {
 		return 0, err
 	}
 	deletedFiles, err := repair.CreateDeleted(ct, images)
@@ -94,7 +95,9 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 				return err
 			}
 			counted := runtime.Async(func() error { return repair.RestoreLastPID(pids) })
-			apply := func() error { return saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}) }
+			apply := func() error {
+				return saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs})
+			}
 			if err := tcp.finish(apply, func() error { return h.Firewall(int(s.init.Load())) }); err != nil {
 				return errors.Join(err, counted())
 			}

@@ -62,8 +62,8 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	// Options in the files of another CRIU installation, such as auto-dedup, would change what the images mean.
 	cmd := exec.Command(c.Binary, "swrk", "3", "--no-default-config")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that is
-	// built with gnutls, each fork would also tear that down.
+	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that
+	// is built with gnutls, each fork would also tear that down.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
 	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
 	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")
@@ -92,8 +92,11 @@ func (c *Criu) start(j job) (_ *session, err error) {
 		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
 	defer theirs.Close()
-	if raw, err := conn.SyscallConn(); err == nil { // the list of deleted files is one message, and may exceed the default buffer
-		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20) })
+	// The list of deleted files is one message, and may exceed the default buffer.
+	if raw, err := conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20)
+		})
 	}
 	pages, err := newPageSocket()
 	if err != nil {
@@ -116,7 +119,9 @@ func (c *Criu) start(j job) (_ *session, err error) {
 	}
 	// The container is frozen while CRIU works. Restored processes get their own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
-	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, owner: owner, exited: make(chan struct{})}
+	s := &session{
+		criu: c, cmd: cmd, entered: j.in != 0, conn: conn, pages: pages, owner: owner, exited: make(chan struct{}),
+	}
 	go s.watch()
 	return s, nil
 }

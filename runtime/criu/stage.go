@@ -76,7 +76,8 @@ func (s *session) checkReadable(images string) error {
 	if s.extended {
 		return nil
 	}
-	if _, err := os.Stat(filepath.Join(images, scatteredFile)); errors.Is(err, os.ErrNotExist) || s.criu.HasExtension(stageExtension) {
+	if _, err := os.Stat(filepath.Join(images, scatteredFile)); errors.Is(err, os.ErrNotExist) ||
+		s.criu.HasExtension(stageExtension) {
 		return nil
 	}
 	return fmt.Errorf("%s cannot read the received memory; use the CRIU of the vzcluster package", s.criu.Binary)
@@ -118,7 +119,9 @@ func (s *session) whileUnreaped(f func(pid int) error) error {
 }
 
 // transfer reads or writes CRIU's memory.
-func (s *session) transfer(call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), address uint64, data []byte) error {
+func (s *session) transfer(
+	call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), address uint64, data []byte,
+) error {
 	local := []unix.Iovec{{Base: &data[0]}}
 	local[0].SetLen(len(data))
 	return s.whileUnreaped(func(pid int) error {
@@ -238,7 +241,8 @@ func (s *session) useStaged(innerMemoryLimit bool) error {
 	if s.staged == 0 || innerMemoryLimit {
 		return nil
 	}
-	if err := s.transfer(unix.ProcessVMWritev, countAddress, binary.NativeEndian.AppendUint64(nil, uint64(s.staged))); err != nil {
+	if err := s.transfer(unix.ProcessVMWritev, countAddress,
+		binary.NativeEndian.AppendUint64(nil, uint64(s.staged))); err != nil {
 		return fmt.Errorf("failed to offer staged memory: %w", err)
 	}
 	return nil

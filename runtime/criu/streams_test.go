@@ -15,7 +15,8 @@ func TestSplitStreams(t *testing.T) {
 		}
 		return images, splitStreams(images)
 	}
-	images, err := split(append(record("\x01\x00\x00\x00\x01\x00\x00\x00x"), record("\xab\x01\x00\x00\x02\x00\x00\x00yz")...))
+	images, err := split(append(record("\x01\x00\x00\x00\x01\x00\x00\x00x"),
+		record("\xab\x01\x00\x00\x02\x00\x00\x00yz")...))
 	got, _ := os.ReadFile(filepath.Join(images, "tcp-stream-1ab.img"))
 	if want := "\x19\x43\x56\x54\x06\x55\x46\x51\x02\x00\x00\x00yz"; err != nil || string(got) != want {
 		t.Errorf("the second image is %q: %v", got, err)

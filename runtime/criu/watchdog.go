@@ -44,7 +44,8 @@ func (s *stallDetector) hangs(timeout time.Duration) bool {
 	if idle <= min(stallPollInterval, timeout) {
 		return false
 	}
-	return idle > timeout || slices.ContainsFunc(children(s.pid), killedInit) || s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
+	return idle > timeout || slices.ContainsFunc(children(s.pid), killedInit) ||
+		s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
 }
 
 func killedInit(pid int) bool {

@@ -74,7 +74,8 @@ func TestStalledCRIUIsKilled(t *testing.T) {
 			_, err = s.do(rpc.CriuReqType_DUMP, &rpc.CriuOpts{ImagesDirFd: new(int32(0))}, nil)
 			s.close()
 			exited := s.killed()
-			if err == nil || strings.Contains(err.Error(), "got nothing done") != (name == "stuck") || exited != (name == "stuck") {
+			if err == nil || strings.Contains(err.Error(), "got nothing done") != (name == "stuck") ||
+				exited != (name == "stuck") {
 				t.Errorf("after %s: killed %v, %v", time.Since(began), exited, err)
 			}
 		})

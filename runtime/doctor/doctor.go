@@ -138,14 +138,17 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, memoryTracking(c, f), criu(f), criuCheckFinding(f), runc(f), restic(f))
 	all = append(all, criuExtensions(f)...)
 	all = append(all, programs(f)...)
-	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
+	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f),
+		inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)
 	return append(all, network(c, f)...)
 }
 
 // EvaluateWitness is Evaluate for a host that runs no containers.
 func EvaluateWitness(c Config, f Facts) []Finding {
-	return []Finding{good("role", "witness; the requirements of containers do not apply"), privileges(f)[0], group(c, f)}
+	return []Finding{
+		good("role", "witness; the requirements of containers do not apply"), privileges(f)[0], group(c, f),
+	}
 }
 
 // good, bad and warn construct findings.

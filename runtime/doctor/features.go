@@ -238,8 +238,12 @@ func tryTrafficFilter() error {
 		return fmt.Errorf("cannot load a BPF program: %w", err)
 	}
 	defer program.Close()
-	filter := netlink.FilterAttrs{LinkIndex: index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Priority: 1, Protocol: unix.ETH_P_ALL}
-	if err := netlink.FilterAdd(&netlink.BpfFilter{FilterAttrs: filter, Fd: program.FD(), Name: "vzdoctor", DirectAction: true}); err != nil {
+	filter := netlink.FilterAttrs{
+		LinkIndex: index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Priority: 1, Protocol: unix.ETH_P_ALL,
+	}
+	if err := netlink.FilterAdd(&netlink.BpfFilter{
+		FilterAttrs: filter, Fd: program.FD(), Name: "vzdoctor", DirectAction: true,
+	}); err != nil {
 		return fmt.Errorf("cannot add a BPF filter, which needs cls_bpf: %w", err)
 	}
 	return nil
@@ -252,13 +256,16 @@ func tryGuard() error {
 		return err
 	}
 	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyBridge, Name: "vzdoctor"})
-	ports := &nftables.Set{Table: t, Name: "ports", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
+	ports := &nftables.Set{
+		Table: t, Name: "ports", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict,
+	}
 	if err := c.AddSet(ports, nil); err != nil {
 		return err
 	}
 	first := nftables.ChainPriority(-300)
 	ch := c.AddChain(&nftables.Chain{
-		Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: &first,
+		Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting,
+		Priority: &first,
 	})
 	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},

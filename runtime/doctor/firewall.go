@@ -32,7 +32,8 @@ func firewalls(c Config, f Facts) []Finding {
 			}
 		}
 		all = append(all, warn("firewall", fmt.Sprintf("chain %q drops forwarded traffic", chain),
-			"outbound traffic of containers behind NAT, published ports and routed addresses", strings.Join(remedy, " && ")))
+			"outbound traffic of containers behind NAT, published ports and routed addresses",
+			strings.Join(remedy, " && ")))
 	}
 	return all
 }
@@ -48,15 +49,19 @@ func droppingChains(bridge string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to list firewall chains: %w", err)
 	}
-	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
+	families := map[nftables.TableFamily]string{
+		nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet",
+	}
 	var found []string
 	for _, ch := range chains {
 		family := families[ch.Table.Family]
-		if family == "" || ch.Hooknum == nil || *ch.Hooknum != *nftables.ChainHookForward || ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop {
+		if family == "" || ch.Hooknum == nil || *ch.Hooknum != *nftables.ChainHookForward || ch.Policy == nil ||
+			*ch.Policy != nftables.ChainPolicyDrop {
 			continue
 		}
 		known := slices.ContainsFunc(chains, func(other *nftables.Chain) bool {
-			return other.Table.Name == ch.Table.Name && other.Table.Family == ch.Table.Family && mentionsBridge(c, other, bridge)
+			return other.Table.Name == ch.Table.Name && other.Table.Family == ch.Table.Family &&
+				mentionsBridge(c, other, bridge)
 		})
 		if !known {
 			found = append(found, strings.Join([]string{family, ch.Table.Name, ch.Name}, " "))
@@ -74,7 +79,8 @@ func mentionsBridge(c *nftables.Conn, ch *nftables.Chain, bridge string) bool {
 	return slices.ContainsFunc(rules, func(r *nftables.Rule) bool {
 		return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 			cmp, ok := e.(*expr.Cmp)
-			return ok && (bytes.HasPrefix(cmp.Data, []byte(bridgePrefix)) || string(bytes.TrimRight(cmp.Data, "\x00")) == bridge)
+			return ok && (bytes.HasPrefix(cmp.Data, []byte(bridgePrefix)) ||
+				string(bytes.TrimRight(cmp.Data, "\x00")) == bridge)
 		})
 	})
 }

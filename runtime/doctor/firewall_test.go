@@ -42,7 +42,8 @@ func TestDroppingFirewall(t *testing.T) {
 	}
 	find("br0")
 	out, err := exec.CommandContext(t.Context(), "nft", "list", "table", "ip", "filter").Output()
-	if err != nil || strings.Count(string(out), `"br0" accept`) != 2 || strings.Count(string(out), `"vz*" accept`) != 2 {
+	if err != nil || strings.Count(string(out), `"br0" accept`) != 2 ||
+		strings.Count(string(out), `"vz*" accept`) != 2 {
 		t.Errorf("%v, %s", err, out)
 	}
 }

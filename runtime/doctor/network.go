@@ -7,14 +7,16 @@ func dataDir(c Config, f Facts) Finding {
 		return good("data_dir", c.DataDir)
 	}
 	return bad("data_dir", fmt.Sprintf("%s: other users have no search permission on %s", c.DataDir, f.UnsearchableDir),
-		"containers: their root user is unprivileged on the host and cannot reach its own files", "chmod o+x "+f.UnsearchableDir)
+		"containers: their root user is unprivileged on the host and cannot reach its own files",
+		"chmod o+x "+f.UnsearchableDir)
 }
 
 func group(c Config, f Facts) Finding {
 	if f.Group {
 		return good("group", c.Group)
 	}
-	return warn("group", fmt.Sprintf("group %q does not exist", c.Group), "access to the agent's socket for users other than root", "groupadd --system "+c.Group)
+	return warn("group", fmt.Sprintf("group %q does not exist", c.Group),
+		"access to the agent's socket for users other than root", "groupadd --system "+c.Group)
 }
 
 // network checks the bridge and the uplink against the configuration. A missing bridge is fine: the agent creates it.
@@ -43,7 +45,8 @@ func bridge(c Config, f Facts) Finding {
 	case "":
 		return good(name, c.Bridge+", which the agent creates on a host of a cluster")
 	}
-	return bad(name, fmt.Sprintf("%s exists but is a %s, not a bridge", c.Bridge, f.Bridge.Kind), "container networking",
+	return bad(name, fmt.Sprintf("%s exists but is a %s, not a bridge", c.Bridge, f.Bridge.Kind),
+		"container networking",
 		"set network.bridge in "+c.File+" to an unused name")
 }
 
@@ -60,7 +63,8 @@ func uplink(c Config, f Facts) (Finding, bool) {
 	case c.Uplink == "" && c.NoLAN:
 		return good(name, "none; NAT needs none"), true
 	case c.Uplink == "":
-		return warn(name, "none", "connections from containers to other hosts and their containers, including after a migration",
+		return warn(name, "none",
+			"connections from containers to other hosts and their containers, including after a migration",
 			fmt.Sprintf("set network.uplink in %s to %s (its addresses move to the bridge)", c.File, lan)), true
 	case f.Uplink.Kind == "":
 		return bad(name, fmt.Sprintf("interface %s does not exist", c.Uplink), "the agent: it does not start",

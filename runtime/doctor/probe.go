@@ -26,7 +26,8 @@ func Probe(ctx context.Context, c Config) Facts {
 		CRIU: probeProgram(ctx, c.CRIU, "--version"), Runc: probeProgram(ctx, c.Runc, "--version"),
 		Restic: probeProgram(ctx, c.Restic, "version"),
 		Cgroup: cgroupMode("/sys/fs/cgroup"), RunFS: fileSystem("/run"), Sysctls: map[string]int64{},
-		UnsearchableDir: unsearchableDir(filepath.Join(c.DataDir, "containers")), Bridge: link(c.Bridge), Uplink: link(c.Uplink), LAN: defaultRoute(),
+		UnsearchableDir: unsearchableDir(filepath.Join(c.DataDir, "containers")), Bridge: link(c.Bridge),
+		Uplink: link(c.Uplink), LAN: defaultRoute(),
 	}
 	if f.Root && f.CRIU.Path != "" && f.CRIU.Error == "" {
 		f.Check = criuCheck(ctx, f.CRIU.Path)
@@ -266,7 +267,8 @@ func reason(err error) string {
 	switch {
 	case err == nil:
 		return ""
-	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENODEV), errors.Is(err, unix.EAFNOSUPPORT):
+	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENODEV),
+		errors.Is(err, unix.EAFNOSUPPORT):
 		return "not supported by this kernel (" + err.Error() + ")"
 	}
 	return err.Error()

@@ -58,7 +58,8 @@ func TestProbeProgram(t *testing.T) {
 func TestCriuCheck(t *testing.T) {
 	for script, want := range map[string]string{
 		"echo Looks good.": "",
-		"echo 'Warn  (criu/x.c:1): slow'; echo 'Error (criu/cr-check.c:5): Dirty tracking is OFF'; exit 1": "Dirty tracking is OFF",
+		"echo 'Warn  (criu/x.c:1): slow'; " +
+			"echo 'Error (criu/cr-check.c:5): Dirty tracking is OFF'; exit 1": "Dirty tracking is OFF",
 		"exit 1": "exit status 1",
 	} {
 		if got := criuCheck(t.Context(), program(t, script)); got != want {
@@ -123,7 +124,11 @@ func TestUnsearchableDir(t *testing.T) {
 // TestProbeLeavesNothing runs the real probes that the user is allowed to run and checks for leftovers.
 func TestProbeLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	f := Probe(t.Context(), Config{DataDir: filepath.Join(dir, "data"), Runc: "/does/not/exist", CRIU: "/does/not/exist", Bridge: "vzprobe", NAT: true})
+	f := Probe(t.Context(),
+		Config{
+			DataDir: filepath.Join(dir, "data"), Runc: "/does/not/exist", CRIU: "/does/not/exist", Bridge: "vzprobe",
+			NAT: true,
+		})
 	if f.Release == "" || f.Cgroup.Mode == "" || f.RunFS == "" || len(f.Sysctls) == 0 {
 		t.Errorf("%+v", f)
 	}

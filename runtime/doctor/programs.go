@@ -64,9 +64,11 @@ func criuCheckFinding(f Facts) Finding {
 	const name = "criu check"
 	switch {
 	case f.CRIU.Path == "" || f.CRIU.Error != "" || !f.Root:
-		return warn(name, "skipped", "it is unknown whether this kernel supports live migration", "fix the problems above, then run: vzcluster doctor")
+		return warn(name, "skipped", "it is unknown whether this kernel supports live migration",
+			"fix the problems above, then run: vzcluster doctor")
 	case f.Check != "":
-		return bad(name, f.Check, "live migration", f.CRIU.Path+" check --all, then boot a kernel with the features that it lists")
+		return bad(name, f.Check, "live migration",
+			f.CRIU.Path+" check --all, then boot a kernel with the features that it lists")
 	}
 	return good(name, "good")
 }
@@ -85,7 +87,8 @@ func runc(f Facts) Finding {
 		return bad(name, found+" lacks the fixes for CVE-2025-31133, CVE-2025-52565 and CVE-2025-52881",
 			"isolation: a hostile template can write to the host's /proc", reinstall)
 	case v.less(version{1, 4, 0, release}):
-		return warn(name, found+", only 1.4 and newer are tested", "an older runc may not recognize a migrated container", reinstall)
+		return warn(name, found+", only 1.4 and newer are tested",
+			"an older runc may not recognize a migrated container", reinstall)
 	}
 	return good(name, found)
 }
@@ -100,7 +103,8 @@ func hasEscapeFixes(v version) bool {
 	return !v.less(version{1, 4, 0, 3})
 }
 
-// restic checks the version of restic. Versions before 0.19 are untested, and have other exit codes. Only backups need it.
+// restic checks the version of restic. Versions before 0.19 are untested, and have other exit codes. Only backups need
+// it.
 func restic(f Facts) Finding {
 	const name, impact = "restic", "backups"
 	if b, is := broken(name, f.Restic, impact); is {

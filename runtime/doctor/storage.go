@@ -33,7 +33,8 @@ func (s Storage) probe(f *Facts) {
 
 func storage(c Config, f Facts) Finding {
 	const name = "storage"
-	missing := slices.DeleteFunc(slices.Clone(c.Storage.Programs), func(p string) bool { return !slices.Contains(f.Missing, p) })
+	missing := slices.DeleteFunc(slices.Clone(c.Storage.Programs),
+		func(p string) bool { return !slices.Contains(f.Missing, p) })
 	unreserved := func(bytes int64, why, remedy string) Finding {
 		return warn(name, fmt.Sprintf("%d MiB that containers may write are not reserved for them%s", bytes>>20, why),
 			"their writes fail if the host's disk fills up", remedy)
@@ -42,12 +43,14 @@ func storage(c Config, f Facts) Finding {
 	case len(missing) > 0:
 		return bad(name, strings.Join(missing, ", ")+" is not installed", "containers and templates", setup)
 	case f.NoLoop:
-		return bad(name, "/dev/loop-control is missing", "containers and templates: they are disk images", "modprobe loop")
+		return bad(name, "/dev/loop-control is missing", "containers and templates: they are disk images",
+			"modprobe loop")
 	case f.Shortfall.CopyOnWrite > 0:
 		return unreserved(f.Shortfall.CopyOnWrite, ", because btrfs copies their disk images on write",
 			"restart the containers that were here before data_dir was moved; a start rewrites their images")
 	case f.Shortfall.Missing > 0:
-		return unreserved(f.Shortfall.Missing, "", "free that much disk space; the agent reserves it within ten minutes")
+		return unreserved(f.Shortfall.Missing, "",
+			"free that much disk space; the agent reserves it within ten minutes")
 	case f.Shortfall.Shared > 0:
 		return unreserved(f.Shortfall.Shared, ", because their disk images share blocks with a copy or a snapshot",
 			"keep that much disk space free, and take no snapshots or reflinked copies of data_dir")
@@ -74,7 +77,8 @@ func fileIdentity(c Config) Finding {
 func writeTracing(f Facts) Finding {
 	const name = "write tracing"
 	if f.TraceError != "" {
-		return warn(name, f.TraceError, "short downtime: migrations and snapshots read the whole disk while the container is frozen",
+		return warn(name, f.TraceError,
+			"short downtime: migrations and snapshots read the whole disk while the container is frozen",
 			"use a kernel with CONFIG_EVENT_TRACING and CONFIG_PERF_EVENTS, and without lockdown=confidentiality")
 	}
 	return good(name, "migrations and snapshots read only the blocks that were written")

@@ -51,8 +51,9 @@ func memoryTracking(c Config, f Facts) Finding {
 	case why == "":
 		return good(name, "userfaultfd write protection")
 	case f.Features[SoftDirty] == "":
-		return warn(name, "soft-dirty bits only", "the shortest downtime for large containers that migrate from this host: "+
-			"each page written since the migration began is read again while they are frozen", newer)
+		return warn(name, "soft-dirty bits only",
+			"the shortest downtime for large containers that migrate from this host: "+
+				"each page written since the migration began is read again while they are frozen", newer)
 	}
 	return warn(name, why, all, newer+", or a kernel with CONFIG_MEM_SOFT_DIRTY=y")
 }
@@ -68,5 +69,6 @@ func criuExtensions(f Facts) []Finding {
 		return nil
 	}
 	return []Finding{warn("criu extensions", f.CRIU.Path+" lacks "+strings.Join(f.MissingExtensions, ", "),
-		"short downtime, memory that forked processes share, and migration of terminals, TUN devices and mount namespaces", reinstall)}
+		"short downtime, memory that forked processes share, and migration of terminals, TUN devices and mount "+
+			"namespaces", reinstall)}
 }

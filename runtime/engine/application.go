@@ -54,12 +54,15 @@ func awaitApplication(ctx context.Context, oci runtime.OCI, disks Disks, s runti
 		return nil // the application runs and has removed it
 	}
 	defer f.Close()
-	for end := time.Now().Add(executeTimeout); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(executeTimeout); time.Now().Before(end) &&
+		ctx.Err() == nil; time.Sleep(2 * time.Millisecond) {
 		st, err := oci.Status(s.ID) // first, so that a last report is not missed
 		switch report := supervisor.ReadStatus(f); {
 		case report.Failure != 0:
 			_, why := session.ExecFailure(s.Application.Args[0], report.Failure)
-			return runtime.StartError(fmt.Sprintf("%s; change it with 'vzcluster set %s [--entrypoint PROGRAM] -- COMMAND'", why, s.Name))
+			return runtime.StartError(
+				fmt.Sprintf("%s; change it with 'vzcluster set %s [--entrypoint PROGRAM] -- COMMAND'", why, s.Name),
+			)
 		case report.Started || err != nil || !st.Running:
 			return err
 		}

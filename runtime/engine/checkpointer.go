@@ -44,7 +44,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return err
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("process %d %s was started by exec and would be lost; stop it first", found[0].PID, found[0].Name)
+		return fmt.Errorf("process %d %s was started by exec and would be lost; stop it first", found[0].PID,
+			found[0].Name)
 	}
 	if found, err = c.scanner.Databases(s.ID); err != nil {
 		return err
@@ -59,8 +60,10 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 		return err
 	}
 	if size := footprint.Restored(true); s.MaxSavedMemory > 0 && size > s.MaxSavedMemory {
-		return runtime.UnsupportedError(fmt.Sprintf("its memory needs %d MiB on disk, because pages that processes share are saved "+
-			"for each of them, and the disk quota leaves %d MiB; free some of the quota", size>>20, s.MaxSavedMemory>>20))
+		return runtime.UnsupportedError(fmt.Sprintf("its memory needs %d MiB on disk, because pages that processes "+
+			"share are saved "+
+			"for each of them, and the disk quota leaves %d MiB; free some of the quota", size>>20,
+			s.MaxSavedMemory>>20))
 	}
 	root, err := c.rootFS.mount(ctx, s)
 	if err != nil {
@@ -115,9 +118,9 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 	return nil
 }
 
-// CRIU cannot dump a unix connection that is not accepted yet, a line that the journal has not read, or an unread inotify
-// event. Busy servers are often in such a state for a moment, and for longer while the journal restarts. Freeze then
-// thaws the container briefly and tries again.
+// CRIU cannot dump a unix connection that is not accepted yet, a line that the journal has not read, or an unread
+// inotify event. Busy servers are often in such a state for a moment, and for longer while the journal restarts. Freeze
+// then thaws the container briefly and tries again.
 const (
 	freezeTries = 60                   // 3.5 s
 	retryDelay  = 2 * time.Millisecond // multiplied by the number of the attempt
@@ -250,7 +253,9 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.
-func (c *Checkpointer) describeRunning(s runtime.Spec, root string, pages *runtime.Pages, lazy bool) (ct runtime.Checkpoint, pid int, err error) {
+func (c *Checkpointer) describeRunning(
+	s runtime.Spec, root string, pages *runtime.Pages, lazy bool,
+) (ct runtime.Checkpoint, pid int, err error) {
 	st, err := c.oci.Status(s.ID)
 	if err == nil && !st.Running {
 		err = fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)

@@ -12,7 +12,8 @@ func TestSuspendRefusesAnOpenDatabase(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(`mkdir /tmpfs; mount -t tmpfs none /tmpfs; printf 'SQLite format 3\0' > /tmpfs/db; truncate -s 4096 /tmpfs/db
 		exec 3</tmpfs/db; setsid sleep 600 </dev/null >/dev/null 2>&1 &`)
-	if err := h.Suspender.Suspend(t.Context(), s); err == nil || !strings.Contains(err.Error(), "SQLite database /tmpfs/db") {
+	if err := h.Suspender.Suspend(t.Context(), s); err == nil ||
+		!strings.Contains(err.Error(), "SQLite database /tmpfs/db") {
 		t.Fatalf("Suspend returned %v", err)
 	}
 	if h.run("echo running") != "running" || h.suspension() != "" {

@@ -123,7 +123,9 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	info, err := images.Import(t.Context(), f, image.ImportOptions{})
 	must(t, err)
 	containers := filepath.Join(dir, "containers")
-	roots, err := rootfs.New(rootfs.Config{Dir: containers, Storage: storage.Images{Thin: true}, Log: slog.New(slog.DiscardHandler)})
+	roots, err := rootfs.New(rootfs.Config{
+		Dir: containers, Storage: storage.Images{Thin: true}, Log: slog.New(slog.DiscardHandler),
+	})
 	must(t, err)
 	nics, err := network.New(network.Config{Bridge: "vzbr0", Address: "10.99.0.1/24"})
 	must(t, err)
@@ -147,8 +149,10 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 		must(t, images.Close())
 	})
 	return h, runtime.Spec{
-		ID: 101, Name: "ct", Hostname: "ct", Template: info.Digest, Init: info.Init, Systemd: info.Systemd, UIDBase: 1 << 20,
-		Limits: runtime.Limits{RAM: 64 << 20, MilliCPU: 1000, Disk: runtime.Space{Bytes: 2 << 30}}, NICs: []runtime.NIC{{Name: "eth0", MAC: "02:76:7a:00:00:65"}},
+		ID: 101, Name: "ct", Hostname: "ct", Template: info.Digest, Init: info.Init, Systemd: info.Systemd,
+		UIDBase: 1 << 20,
+		Limits:  runtime.Limits{RAM: 64 << 20, MilliCPU: 1000, Disk: runtime.Space{Bytes: 2 << 30}},
+		NICs:    []runtime.NIC{{Name: "eth0", MAC: "02:76:7a:00:00:65"}},
 	}
 }
 
@@ -163,7 +167,8 @@ func must(t *testing.T, err error) {
 func (h *host) run(line string) string {
 	h.Helper()
 	var out bytes.Buffer
-	code, err := h.Execer.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
+	code, err := h.Execer.Exec(h.Context(), 101,
+		runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
 	if err != nil || code != 0 {
 		h.Fatalf("%s: exit code %d, %v: %s", line, code, err, out.String())
 	}
@@ -183,7 +188,10 @@ func (h *host) eventually(what string, is func() bool) {
 func (h *host) leftovers() []string {
 	h.Helper()
 	var left []string
-	for _, pattern := range []string{"/sys/fs/cgroup/*" + h.cfg.Cgroups.Path(101), "/sys/fs/cgroup" + h.cfg.Cgroups.Path(101), "/sys/class/net/vz101", h.cfg.Dir + "/101", "/run/vzengine/101"} {
+	for _, pattern := range []string{
+		"/sys/fs/cgroup/*" + h.cfg.Cgroups.Path(101), "/sys/fs/cgroup" + h.cfg.Cgroups.Path(101),
+		"/sys/class/net/vz101", h.cfg.Dir + "/101", "/run/vzengine/101",
+	} {
 		found, err := filepath.Glob(pattern)
 		must(h.T, err)
 		left = append(left, found...)
@@ -205,7 +213,8 @@ func TestLifecycle(t *testing.T) {
 	if got := h.run("hostname; id -u; cat /proc/1/comm"); got != "ct\n0\ninit" {
 		t.Errorf("inside it says %q", got)
 	}
-	if uid, err := os.ReadFile("/proc/" + strconv.Itoa(h.pid()) + "/uid_map"); err != nil || !strings.Contains(string(uid), "1048576") {
+	if uid, err := os.ReadFile("/proc/" + strconv.Itoa(h.pid()) + "/uid_map"); err != nil ||
+		!strings.Contains(string(uid), "1048576") {
 		t.Errorf("its ids are mapped as %q, %v", uid, err)
 	}
 	code, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"sh", "-c", "exit 7"}})
@@ -217,7 +226,8 @@ func TestLifecycle(t *testing.T) {
 	if st, err := h.Inspector.Status(101); err != nil || st.Running {
 		t.Errorf("after the stop: %+v, %v", st, err)
 	}
-	if _, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err,
+		runtime.ErrNotRunning) {
 		t.Errorf("a command in a stopped container: %v", err)
 	}
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -245,7 +255,8 @@ func TestCheckpoint(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
-	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
+	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; " +
+		"done' </dev/null >/dev/null 2>&1 &")
 	count := func() int {
 		b, err := os.ReadFile(filepath.Join(h.layer(), "root/n"))
 		if err != nil {
@@ -504,7 +515,8 @@ func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	stat := ""
 	for _, hierarchy := range []string{"cpu", ""} {
-		if b, err := os.ReadFile(filepath.Join("/sys/fs/cgroup", hierarchy, h.cfg.Cgroups.Path(101), "cpu.stat")); err == nil && stat == "" {
+		if b, err := os.ReadFile(filepath.Join("/sys/fs/cgroup", hierarchy, h.cfg.Cgroups.Path(101),
+			"cpu.stat")); err == nil && stat == "" {
 			stat = string(b)
 		}
 	}

@@ -17,7 +17,8 @@ import (
 func (h *host) tries(line string) string {
 	h.Helper()
 	var out bytes.Buffer
-	_, err := h.Execer.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
+	_, err := h.Execer.Exec(h.Context(), 101,
+		runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
 	if err != nil {
 		h.Fatalf("%s: %v", line, err)
 	}
@@ -53,13 +54,15 @@ func TestEscapes(t *testing.T) {
 			dir := fmt.Sprintf("/proc/self/fd/%d", fd)
 			var out bytes.Buffer
 			code, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{
-				Args: []string{"sh", "-c", "ls ../../../../../../.." + h.dir + " 2>/dev/null && echo escaped"}, Dir: dir, Stdout: &out, Stderr: &out,
+				Args: []string{"sh", "-c", "ls ../../../../../../.." + h.dir + " 2>/dev/null && echo escaped"},
+				Dir:  dir, Stdout: &out, Stderr: &out,
 			})
 			if err == nil && code == 0 || strings.Contains(out.String(), "escaped") {
 				t.Errorf("with %s as working directory: %s", dir, out.String())
 			}
 		}
-		if said := h.tries(`for f in /proc/1/fd/* /proc/self/fd/*; do ls $f/../../../` + h.dir + ` 2>/dev/null && echo escaped $f; done; true`); strings.Contains(said, "escaped") {
+		if said := h.tries(`for f in /proc/1/fd/* /proc/self/fd/*; do ls $f/../../../` + h.dir +
+			` 2>/dev/null && echo escaped $f; done; true`); strings.Contains(said, "escaped") {
 			t.Errorf("a descriptor leads to the host: %s", said)
 		}
 	})
@@ -75,7 +78,8 @@ func TestEscapes(t *testing.T) {
 		pattern, err := os.ReadFile("/proc/sys/kernel/core_pattern")
 		must(t, err)
 		if err := h.Lifecycle.Start(ctx, s); err == nil {
-			if said := h.tries("(echo '|/owned' > /proc/kcore) 2>&1; (echo '|/owned' > /dev/null) 2>&1; cat /proc/sys/kernel/core_pattern"); strings.Contains(said, "owned") {
+			if said := h.tries("(echo '|/owned' > /proc/kcore) 2>&1; (echo '|/owned' > /dev/null) 2>&1; " +
+				"cat /proc/sys/kernel/core_pattern"); strings.Contains(said, "owned") {
 				t.Errorf("inside: %s", said)
 			}
 		}
@@ -113,16 +117,22 @@ func TestEscapes(t *testing.T) {
 	})
 
 	t.Run("CVE-2025-52881: what the runtime writes to /proc lands elsewhere", func(t *testing.T) {
-		names := []string{"/proc/sys/kernel/panic", "/proc/sys/kernel/core_pattern", "/proc/sys/vm/drop_caches", "/proc/sys/kernel/hostname"}
+		names := []string{
+			"/proc/sys/kernel/panic", "/proc/sys/kernel/core_pattern", "/proc/sys/vm/drop_caches",
+			"/proc/sys/kernel/hostname",
+		}
 		before := read(t, names...)
 		// A /proc file mounted over another one would receive what the runtime writes for a label or a sysctl.
-		h.run("touch /root/f; mount --bind /root/f /proc/self/attr/current 2>/dev/null; mount -t tmpfs tmpfs /proc/self 2>/dev/null; true")
+		h.run("touch /root/f; mount --bind /root/f /proc/self/attr/current 2>/dev/null; " +
+			"mount -t tmpfs tmpfs /proc/self 2>/dev/null; true")
 		for _, name := range names[:3] {
-			if said := h.tries("(echo 7 > " + name + ") 2>/dev/null && echo written"); strings.Contains(said, "written") {
+			if said := h.tries("(echo 7 > " + name + ") 2>/dev/null && echo written"); strings.Contains(said,
+				"written") {
 				t.Errorf("%s can be written inside", name)
 			}
 		}
-		if said := h.tries("(echo c > /proc/sysrq-trigger) 2>/dev/null && echo written"); strings.Contains(said, "written") {
+		if said := h.tries("(echo c > /proc/sysrq-trigger) 2>/dev/null && echo written"); strings.Contains(said,
+			"written") {
 			t.Error("/proc/sysrq-trigger can be written inside")
 		}
 		if after := read(t, names...); after != before {
@@ -131,13 +141,15 @@ func TestEscapes(t *testing.T) {
 	})
 
 	t.Run("CVE-2022-29162: programs inherit capabilities that nobody gave them", func(t *testing.T) {
-		if said := h.tries("grep CapInh /proc/self/status /proc/1/status"); strings.Count(said, "0000000000000000") != 2 {
+		if said := h.tries("grep CapInh /proc/self/status /proc/1/status"); strings.Count(said,
+			"0000000000000000") != 2 {
 			t.Errorf("inside: %s", said)
 		}
 	})
 
 	t.Run("CVE-2023-25809: the cgroups above can be written", func(t *testing.T) {
-		said := h.tries("for f in $(find /sys/fs/cgroup -name release_agent -o -name notify_on_release -o -name 'cpu*' -o -name 'memory*' | head -n 50); do (echo 1 > $f) 2>/dev/null && echo $f; done; true")
+		said := h.tries("for f in $(find /sys/fs/cgroup -name release_agent -o -name notify_on_release -o -name " +
+			"'cpu*' -o -name 'memory*' | head -n 50); do (echo 1 > $f) 2>/dev/null && echo $f; done; true")
 		if said != "" {
 			t.Errorf("inside these could be written: %s", said)
 		}
@@ -145,11 +157,14 @@ func TestEscapes(t *testing.T) {
 
 	t.Run("the host's keys, devices and modules", func(t *testing.T) {
 		for _, line := range []string{
-			"mknod /root/disk b 254 0 && dd if=/root/disk of=/root/b bs=512 count=1", "mknod /root/mem c 1 1 && dd if=/root/mem of=/root/b bs=512 count=1",
-			"cat /proc/kcore | head -c 1 | grep -q .", "(echo 1 > /sys/kernel/uevent_helper)", "(echo '|/x' > /proc/sys/kernel/core_pattern)",
+			"mknod /root/disk b 254 0 && dd if=/root/disk of=/root/b bs=512 count=1",
+			"mknod /root/mem c 1 1 && dd if=/root/mem of=/root/b bs=512 count=1",
+			"cat /proc/kcore | head -c 1 | grep -q .", "(echo 1 > /sys/kernel/uevent_helper)",
+			"(echo '|/x' > /proc/sys/kernel/core_pattern)",
 			"mount -t cgroup -o release_agent=/x cgroup /mnt", "swapoff -a && false", "insmod /root/x.ko",
 		} {
-			if said := h.tries("(" + line + ") >/dev/null 2>&1 && echo done || echo refused"); strings.TrimSpace(said) != "refused" {
+			if said := h.tries("(" + line +
+				") >/dev/null 2>&1 && echo done || echo refused"); strings.TrimSpace(said) != "refused" {
 				t.Errorf("%s: %s", line, said)
 			}
 		}

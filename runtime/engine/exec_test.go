@@ -31,7 +31,8 @@ func TestExecOfUnusableProgram(t *testing.T) {
 		"/etc":       {126, "/etc cannot be run: it is not an executable file\n"},
 	} {
 		var out bytes.Buffer
-		code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{program}, Stdout: &out, Stderr: &out})
+		code, err := h.Execer.Exec(t.Context(), 101,
+			runtime.ExecOptions{Args: []string{program}, Stdout: &out, Stderr: &out})
 		if code != want.code || err != nil || out.String() != want.says {
 			t.Errorf("%s: exit code %d, %v, %q", program, code, err, out.String())
 		}
@@ -52,7 +53,10 @@ func TestExecLeavesAService(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	for _, tty := range []bool{false, true} {
 		var said bytes.Buffer
-		code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", "trap '' HUP; sleep 1000 & echo begun; exit 3"}, TTY: tty, Stdout: &said})
+		code, err := h.Execer.Exec(t.Context(), 101,
+			runtime.ExecOptions{
+				Args: []string{"sh", "-c", "trap '' HUP; sleep 1000 & echo begun; exit 3"}, TTY: tty, Stdout: &said,
+			})
 		if err != nil || code != 3 || strings.TrimSpace(said.String()) != "begun" {
 			t.Errorf("exit code %d, %v, %q; tty: %v", code, err, said.String(), tty)
 		}
@@ -66,8 +70,11 @@ func TestSessions(t *testing.T) {
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	for _, tty := range []bool{false, true} {
 		o := runtime.ExecOptions{
-			Args: []string{"sh", "-c", `stty size 2>/dev/null; while read n; do echo "got $n"; [ "$n" = last ] && exit 5; done; exit 6`},
-			TTY:  tty, Size: runtime.Size{Rows: 33, Cols: 99}, Session: "one" + strconv.FormatBool(tty),
+			Args: []string{
+				"sh", "-c",
+				`stty size 2>/dev/null; while read n; do echo "got $n"; [ "$n" = last ] && exit 5; done; exit 6`,
+			},
+			TTY: tty, Size: runtime.Size{Rows: 33, Cols: 99}, Session: "one" + strconv.FormatBool(tty),
 		}
 		in, typed := io.Pipe()
 		out, said := io.Pipe()
@@ -104,13 +111,15 @@ func TestSessions(t *testing.T) {
 			t.Errorf("it ended with %v, tty: %v", err, tty)
 		}
 	}
-	h.eventually("all that held sessions has ended but what runs this", func() bool { return h.run("ps | grep -c '/[.]vz-session'") == "2" })
+	h.eventually("all that held sessions has ended but what runs this",
+		func() bool { return h.run("ps | grep -c '/[.]vz-session'") == "2" })
 }
 
 // TestProgramMatchesItsSource rebuilds the C program with the compiler that originally built it.
 func TestProgramMatchesItsSource(t *testing.T) {
 	compiler := map[string]string{"amd64": "x86_64-linux-gnu-gcc", "arm64": "aarch64-linux-gnu-gcc"}[goruntime.GOARCH]
-	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil || strings.TrimSpace(string(v)) != "12.2.0" {
+	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil ||
+		strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)
 	}
 	for _, source := range []string{"session/helper", "supervisor/init", "../criu/exitkill"} {

@@ -64,9 +64,11 @@ func (e *Execer) TrimLog(id int) error {
 	if first, err := f.Seek(0, unix.SEEK_DATA); err != nil || first >= old {
 		return nil // already free
 	}
-	w, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0) // a lease must not block it
+	// A lease must not block it.
+	w, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0)
 	if err == nil {
-		err = errors.Join(unix.Fallocate(int(w.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, old), w.Close())
+		err = errors.Join(unix.Fallocate(int(w.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, old),
+			w.Close())
 	}
 	if err != nil {
 		return fmt.Errorf("failed to trim the boot log of container %d: %w", id, err)

@@ -16,7 +16,8 @@ func TestExitReason(t *testing.T) {
 	must(t, reaper.Adopt())
 	t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) })
 	for command, want := range map[string]struct{ end, words runtime.ExitReason }{
-		"reboot": {runtime.Rebooted, runtime.Rebooted}, "poweroff": {runtime.Halted, runtime.Halted}, "halt": {runtime.Halted, runtime.Halted},
+		"reboot": {runtime.Rebooted, runtime.Rebooted}, "poweroff": {runtime.Halted, runtime.Halted},
+		"halt":      {runtime.Halted, runtime.Halted},
 		"reboot -f": {runtime.Rebooted, ""}, "poweroff -f": {runtime.Halted, ""}, "": {},
 	} {
 		must(t, h.Lifecycle.Start(t.Context(), s))
@@ -31,7 +32,8 @@ func TestExitReason(t *testing.T) {
 		}()
 		if command == "" {
 			must(t, h.Lifecycle.Kill(t.Context(), 101))
-		} else if code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: strings.Fields(command)}); err != nil || code != 0 && code != 137 {
+		} else if code, err := h.Execer.Exec(t.Context(), 101,
+			runtime.ExecOptions{Args: strings.Fields(command)}); err != nil || code != 0 && code != 137 {
 			t.Fatalf("%s: exit code %d, %v", command, code, err) // 137: it ended together with the container
 		}
 		if got := <-end; got != want.end {

@@ -137,7 +137,8 @@ func (f *sharedFreezer) pause(ctx context.Context, id int) error {
 			return err
 		}
 	}
-	if h.operation.Load() { // CRIU may have thawed the cgroup for the processes that it traces, and must not be disturbed
+	// CRIU may have thawed the cgroup for the processes that it traces, and must not be disturbed.
+	if h.operation.Load() {
 		return nil
 	}
 	return f.freeze(ctx, id, h)

@@ -7,7 +7,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// expect fails unless Status reports the holders of the freezer, and the kernel has frozen the container if there is one.
+// expect fails unless Status reports the holders of the freezer, and the kernel has frozen the container if there is
+// one.
 func (h *host) expect(when string, paused, frozen bool) {
 	h.Helper()
 	st, err := h.Inspector.Status(101)
@@ -48,7 +49,8 @@ func TestPauseSharesTheFreezer(t *testing.T) {
 
 	must(t, h.Checkpointer.WhileFrozen(ctx, 101, steps['p']))
 	h.expect("paused during a sync", true, false)
-	if _, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err, runtime.ErrFenced) {
+	if _, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err,
+		runtime.ErrFenced) {
 		t.Errorf("exec in a paused container: %v", err)
 	}
 	if err := h.Suspender.Suspend(ctx, s); !errors.Is(err, runtime.ErrFenced) {

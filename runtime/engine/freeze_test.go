@@ -76,7 +76,9 @@ func TestFreezeWaitsForPendingConnections(t *testing.T) {
 		{left: 1000}:         append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 	} {
 		var did notes
-		e := New(Config{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{}}).Checkpointer
+		e := New(Config{
+			Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{},
+		}).Checkpointer
 		e.watched.Store(101, e.criu.Watching(nil))
 		synctest.Test(t, func(t *testing.T) { // time passes at once
 			if err := e.Freeze(t.Context(), 101); err != nil || !slices.Equal(did, want) {

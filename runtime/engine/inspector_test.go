@@ -16,11 +16,14 @@ func TestLastRunlevel(t *testing.T) {
 		return r
 	}
 	const process = 8
-	up, down := slices.Concat(record(wtmpBoot, 0), record(wtmpRunlevel, '2')), slices.Concat(record(wtmpRunlevel, '6'), record(process, 9))
+	up, down := slices.Concat(record(wtmpBoot, 0), record(wtmpRunlevel, '2')), slices.Concat(record(wtmpRunlevel, '6'),
+		record(process, 9))
 	for want, wtmp := range map[runtime.ExitReason][][]byte{
 		runtime.Rebooted: {slices.Concat(up, down), slices.Concat(up, down)[100:]},
 		runtime.Halted:   {slices.Concat(up, down, up, record(wtmpRunlevel, '0'))},
-		"":               {nil, make([]byte, 5), up, slices.Concat(up, down, up), slices.Concat(up, down, record(wtmpBoot, 0))},
+		"": {
+			nil, make([]byte, 5), up, slices.Concat(up, down, up), slices.Concat(up, down, record(wtmpBoot, 0)),
+		},
 	} {
 		for i, b := range wtmp {
 			if got := lastRunlevel(b); got != want {

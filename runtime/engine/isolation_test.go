@@ -72,7 +72,8 @@ func TestInheritedFilterIsolatesAsRuncDoes(t *testing.T) {
 			return inherited()
 		})
 		denied := strings.Contains(compiled, "Operation not permitted")
-		if denied == (s.Nesting && user == "") || !strings.Contains(compiled, "Seccomp_filters:\t1\n") || strings.Contains(compiled, "outside") {
+		if denied == (s.Nesting && user == "") || !strings.Contains(compiled, "Seccomp_filters:\t1\n") ||
+			strings.Contains(compiled, "outside") {
 			t.Fatalf("%s a command has:\n%s", when, compiled)
 		}
 		return compiled

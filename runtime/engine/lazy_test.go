@@ -83,7 +83,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, err)
 	var wire bytes.Buffer
 	send.Begin(&wire, false)
-	must(t, read.Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error { return send.Pages(space, page, data, 0) }))
+	must(t, read.Round(ctx, pids,
+		func(space memory.Space, page uint64, data []byte) error { return send.Pages(space, page, data, 0) }))
 	must(t, store.Receive(&wire, false))
 
 	root, err := h.Lifecycle.Root(ctx, s)
@@ -91,7 +92,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	began := time.Now()
-	must(t, h.Migration.CheckpointLazily(s, root, images, func() { t.Logf("images complete after %v", time.Since(began)) }))
+	must(t, h.Migration.CheckpointLazily(s, root, images,
+		func() { t.Logf("images complete after %v", time.Since(began)) }))
 	t.Logf("dumped in %v", time.Since(began))
 	src := &source{send: send, pages: map[memory.Space]map[uint64][]byte{}}
 	if pids, err = h.Migration.PIDs(101); err != nil {

@@ -59,7 +59,8 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.ClassifyDiskFull(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
+			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.ClassifyDiskFull(s.ID, err)),
+				l.resources.release(context.WithoutCancel(ctx), s.ID))
 		}
 	}()
 	if suspension == runtime.Suspended {
@@ -158,7 +159,8 @@ func (l *Lifecycle) resetVolatile(s runtime.Spec, path string) error {
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range l.oci.Volatile() {
-		if st, err := root.Lstat(d.Path); err == nil && st.IsDir() && s.Application != nil && strings.HasPrefix(d.Path, "run") {
+		if st, err := root.Lstat(d.Path); err == nil && st.IsDir() && s.Application != nil &&
+			strings.HasPrefix(d.Path, "run") {
 			continue // an application expects the directories that its image has there, since no init creates them
 		}
 		err := errors.Join(l.emptyDir(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))

@@ -27,7 +27,8 @@ func TestMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
-	// The big variable never changes, the small one does, in a loop and in a child with pages of its own and common ones.
+	// The big variable never changes, the small one does, in a loop and in a child with pages of its own and common
+	// ones.
 	h.run(`cat > /root/hold <<'END'
 x=$(head -c 6000000 /dev/urandom | base64)
 echo "$x" | md5sum > /root/before.$1
@@ -136,7 +137,8 @@ func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, 
 	images, err := os.MkdirTemp(h.dir, "images")
 	must(t, err)
 	must(t, os.Chmod(images, 0o755))
-	send, read := memory.NewSender(), memory.NewReader(tracer.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
+	send, read := memory.NewSender(),
+		memory.NewReader(tracer.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
 	defer read.Close()
 	var passes [3]bytes.Buffer // this host can be the target only once the source is gone
 	var first int64
@@ -157,7 +159,8 @@ func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, 
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	send.Begin(&passes[2], true)
-	err = h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: func(conn io.ReadWriter) error { return read.Serve(conn, send) }}, func() {})
+	err = h.Migration.Checkpoint(s, root, images,
+		&runtime.Pages{Serve: func(conn io.ReadWriter) error { return read.Serve(conn, send) }}, func() {})
 	must(t, err)
 	if purge := send.Stats().Bytes; first < 16e6 || purge > first/8 {
 		t.Errorf("%d bytes in the first round, %d in the dump", first, purge)

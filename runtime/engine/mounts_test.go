@@ -19,10 +19,12 @@ func TestHostDirectories(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	data, fixed := filepath.Join(h.dir, "data"), filepath.Join(h.dir, "fixed")
-	must(t, errors.Join(os.Mkdir(data, 0o755), os.Mkdir(fixed, 0o755), os.WriteFile(filepath.Join(fixed, "f"), []byte("fixed\n"), 0o644)))
+	must(t, errors.Join(os.Mkdir(data, 0o755), os.Mkdir(fixed, 0o755),
+		os.WriteFile(filepath.Join(fixed, "f"), []byte("fixed\n"), 0o644)))
 	s.Mounts = []runtime.DirMount{{Source: data, Path: "/srv/data"}, {Source: fixed, Path: "/fixed", ReadOnly: true}}
 	must(t, h.Lifecycle.Start(ctx, s))
-	if got := h.run("echo inside > /srv/data/f; chown 7:8 /srv/data/f; cat /fixed/f; (echo x > /fixed/g) 2>/dev/null || echo refused; touch /fixed/f 2>/dev/null || echo refused"); got != "fixed\nrefused\nrefused" {
+	if got := h.run("echo inside > /srv/data/f; chown 7:8 /srv/data/f; cat /fixed/f; (echo x > /fixed/g) 2>/dev/null " +
+		"|| echo refused; touch /fixed/f 2>/dev/null || echo refused"); got != "fixed\nrefused\nrefused" {
 		t.Errorf("inside: %q", got)
 	}
 	var st unix.Stat_t
@@ -33,7 +35,8 @@ func TestHostDirectories(t *testing.T) {
 	must(t, h.Suspender.Suspend(ctx, s))
 	must(t, os.WriteFile(filepath.Join(data, "while"), []byte("suspended\n"), 0o644))
 	must(t, h.Lifecycle.Start(ctx, s))
-	if got := h.run("cat /srv/data/f /srv/data/while; touch /fixed/f 2>/dev/null || echo refused"); got != "inside\nsuspended\nrefused" {
+	if got := h.run("cat /srv/data/f /srv/data/while; touch /fixed/f 2>/dev/null || echo refused"); got !=
+		"inside\nsuspended\nrefused" {
 		t.Errorf("after it was resumed: %q", got)
 	}
 	must(t, h.Directories.Destroy(ctx, 101))

@@ -53,7 +53,8 @@ func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole 
 	}
 	var own runtime.NetworkState
 	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout} {
-		if *to, err = readImageFile(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
+		// missing means unknown
+		if *to, err = readImageFile(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

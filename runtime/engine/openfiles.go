@@ -38,8 +38,8 @@ func (c *Checkpointer) writeOpenFiles(s runtime.Spec, root, images string) error
 	return os.WriteFile(filepath.Join(images, openFilesImage), b, 0o600)
 }
 
-// CheckOpenFiles returns a runtime.ChangedFilesError if the processes of a checkpoint have files open in volumes or host
-// directories that have changed since. The result holds only while no process writes to them.
+// CheckOpenFiles returns a runtime.ChangedFilesError if the processes of a checkpoint have files open in volumes or
+// host directories that have changed since. The result holds only while no process writes to them.
 func (c *Checkpointer) CheckOpenFiles(ctx context.Context, s runtime.Spec, images string) error {
 	var versions map[string]openfiles.Version
 	b, err := os.ReadFile(filepath.Join(images, openFilesImage))

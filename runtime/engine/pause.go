@@ -9,7 +9,8 @@ import (
 	"sync"
 )
 
-// pauseMarker is a file in a container's directory. It tells the next agent that WhileFrozen did not thaw the container.
+// pauseMarker is a file in a container's directory. It tells the next agent that WhileFrozen did not thaw the
+// container.
 const pauseMarker = "paused"
 
 // pauses has one mutex for each container, which keeps WhileFrozen and Freeze apart.

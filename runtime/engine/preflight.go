@@ -38,7 +38,8 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	devices, systems := drivers("/proc", modulesDir())
 	uses := func(path, device string) {
 		d := runtime.Device{Path: path, Are: driversOf(devices, device)}
-		if len(d.Are) > 0 && !slices.ContainsFunc(n.Devices, func(o runtime.Device) bool { return slices.Equal(o.Are, d.Are) }) {
+		if len(d.Are) > 0 && !slices.ContainsFunc(n.Devices,
+			func(o runtime.Device) bool { return slices.Equal(o.Are, d.Are) }) {
 			n.Devices = append(n.Devices, d)
 		}
 	}
@@ -113,7 +114,8 @@ func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
 	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
 	return filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
 		var st unix.Stat_t
-		if err == nil && d.Type()&fs.ModeDevice != 0 && unix.Lstat(path, &st) == nil && st.Rdev != 0 { // 0 is a whiteout
+		// 0 is a whiteout
+		if err == nil && d.Type()&fs.ModeDevice != 0 && unix.Lstat(path, &st) == nil && st.Rdev != 0 {
 			visit(strings.TrimPrefix(path, layer), deviceName(st.Mode&unix.S_IFMT == unix.S_IFBLK, st.Rdev))
 		}
 		if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile

@@ -23,7 +23,8 @@ func TestPreparedAsRuncDoes(t *testing.T) {
 		must(t, err)
 		must(t, json.Unmarshal(b, &l.Record))
 		// On cgroup v2 they are programs, which are not compared.
-		if b, err = os.ReadFile(filepath.Join("/sys/fs/cgroup/devices", h.cfg.Cgroups.Path(101), "devices.list")); err == nil {
+		if b, err = os.ReadFile(filepath.Join("/sys/fs/cgroup/devices", h.cfg.Cgroups.Path(101),
+			"devices.list")); err == nil {
 			l.Rules = string(b)
 		}
 		return l
@@ -38,7 +39,9 @@ func TestPreparedAsRuncDoes(t *testing.T) {
 	must(t, h.Migration.WaitForCRIU(t.Context(), images))
 
 	// Process fields are written once the process exists.
-	for _, name := range []string{"init_process_pid", "init_process_start", "created", "namespace_paths", "external_descriptors"} {
+	for _, name := range []string{
+		"init_process_pid", "init_process_start", "created", "namespace_paths", "external_descriptors",
+	} {
 		delete(created.Record, name)
 		delete(prepared.Record, name)
 	}

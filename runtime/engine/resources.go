@@ -24,7 +24,8 @@ func (r *resources) describe(s runtime.Spec, root string) runtime.Checkpoint {
 	id := s.ID
 	binds, masked := r.oci.Checkpoint(s, root, r.cgroups.Path(id))
 	return runtime.Checkpoint{
-		Root: root, Binds: binds, Masked: masked, Cgroup: r.cgroups.Path(id), Freezer: r.cgroups.Freezer(id), UID: s.UIDBase,
+		Root: root, Binds: binds, Masked: masked, Cgroup: r.cgroups.Path(id), Freezer: r.cgroups.Freezer(id),
+		UID:  s.UIDBase,
 		PIDs: func() ([]int, error) { return r.cgroups.PIDs(id) },
 		CPUs: func() ([]int, error) { return r.cgroups.CPUs(id) },
 	}

@@ -45,7 +45,8 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 	ct := r.resources.describe(s, root)
 	ct.Lazy = opts.lazy
 	ct.CPUs = func() ([]int, error) {
-		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their affinity.
+		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their
+		// affinity.
 		limits := s.Limits
 		limits.MilliCPU = 0
 		if err := r.cgroups.Update(s.ID, limits); err != nil {
@@ -70,7 +71,8 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		return err
 	}
 	if !frozen {
-		return errors.Join(fmt.Errorf("the restored copy of container %d was not frozen: %w", s.ID, runtime.ErrCopyRan), r.cgroups.KillAll(ctx, s.ID))
+		return errors.Join(fmt.Errorf("the restored copy of container %d was not frozen: %w", s.ID, runtime.ErrCopyRan),
+			r.cgroups.KillAll(ctx, s.ID))
 	}
 	if err := r.cgroups.Delegate(s.ID, s.UIDBase); err != nil {
 		return err

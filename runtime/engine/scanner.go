@@ -29,7 +29,9 @@ func (s *scanner) Scan(id int) (runtime.Scan, error) {
 }
 
 // processes reads the processes of a running container. It also returns the pid of its init.
-func (s *scanner) processes(id int, read func(int, []int) (runtime.Scan, error)) (scan runtime.Scan, init int, err error) {
+func (s *scanner) processes(
+	id int, read func(int, []int) (runtime.Scan, error),
+) (scan runtime.Scan, init int, err error) {
 	st, err := s.oci.Status(id)
 	if err != nil {
 		return scan, 0, err

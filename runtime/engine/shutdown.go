@@ -51,7 +51,8 @@ func (l *Lifecycle) shutDown(ctx context.Context, id int, timeout time.Duration)
 	if r.command == nil {
 		err = procwait.Signal(asked, st.PID, r.signal)
 	} else {
-		if code, failed := l.sessions.Exec(asked, id, runtime.ExecOptions{Args: r.command}); failed != nil || code != 0 {
+		if code, failed := l.sessions.Exec(asked, id, runtime.ExecOptions{Args: r.command}); failed != nil ||
+			code != 0 {
 			l.terminateAll(id, st.PID)
 		}
 		err = procwait.Wait(asked, st.PID)

@@ -22,14 +22,21 @@ func TestStopRequestReachesPID1(t *testing.T) {
 		name, want string
 	}{
 		{[]string{"/opt/init"}, "init", "0"},
-		{[]string{"/bin/sh", "-c", "trap 'echo TERM > /root/asked; exit' TERM; echo app > /proc/1/comm; while :; do sleep 3600 & wait $!; done"}, "app", "TERM"},
+		{
+			[]string{
+				"/bin/sh", "-c",
+				"trap 'echo TERM > /root/asked; exit' TERM; echo app > /proc/1/comm; while :; " +
+					"do sleep 3600 & wait $!; done",
+			}, "app", "TERM",
+		},
 	} {
 		s.Init = c.init
 		must(t, h.Lifecycle.Start(t.Context(), s))
 		h.eventually("PID 1 being "+c.name, func() bool { return h.run("cat /proc/1/comm") == c.name })
 		began := time.Now()
 		must(t, h.Lifecycle.Stop(t.Context(), 101, time.Minute))
-		if asked, err := os.ReadFile(filepath.Join(h.layer(), "root/asked")); err != nil || strings.TrimSpace(string(asked)) != c.want {
+		if asked, err := os.ReadFile(filepath.Join(h.layer(), "root/asked")); err != nil ||
+			strings.TrimSpace(string(asked)) != c.want {
 			t.Errorf("%q was asked with %q, %v", c.init, asked, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {

@@ -104,7 +104,8 @@ func TestStartsWithTheLowestLimits(t *testing.T) {
 	for range 3 {
 		must(t, h.Lifecycle.Start(t.Context(), s))
 		beans, err := h.Stats.Beans(101)
-		if i := slices.IndexFunc(beans, func(b runtime.Bean) bool { return b.Name == "physpages" }); i < 0 || beans[i].Limit != 1024 {
+		if i := slices.IndexFunc(beans, func(b runtime.Bean) bool { return b.Name == "physpages" }); i < 0 ||
+			beans[i].Limit != 1024 {
 			t.Errorf("its limits are %+v: %v", beans, err)
 		}
 		must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
@@ -163,7 +164,8 @@ func TestNestingDoesNotRequireTUN(t *testing.T) {
 		s.Devices = devices
 		need, err := h.Preflight.Requirements(s)
 		must(t, err)
-		if slices.ContainsFunc(need.Devices, func(d runtime.Device) bool { return d.Path == runtime.TUNDevice }) != (devices != nil) {
+		if slices.ContainsFunc(need.Devices,
+			func(d runtime.Device) bool { return d.Path == runtime.TUNDevice }) != (devices != nil) {
 			t.Errorf("with the devices %q it needs %+v", devices, need.Devices)
 		}
 	}

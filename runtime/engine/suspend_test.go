@@ -15,7 +15,8 @@ import (
 // counting starts a counter in a file of the container and returns a function that reads it.
 func (h *host) counting() func() int {
 	h.Helper()
-	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
+	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; " +
+		"done' </dev/null >/dev/null 2>&1 &")
 	count := func() int {
 		b, _ := os.ReadFile(filepath.Join(h.layer(), "root/n"))
 		n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
@@ -46,7 +47,8 @@ func TestSuspendAndResume(t *testing.T) {
 	count := h.counting()
 	h.run("echo kept > /run/here")
 	// A service with a mount namespace of its own has copies of /dev, which the root's nodev must not reach.
-	h.run("setsid unshare -m sh -c 'while sleep 0.1; do head -c1 /dev/zero >/run/read; done' </dev/null >/dev/null 2>&1 &")
+	h.run("setsid unshare -m sh -c 'while sleep 0.1; do head -c1 /dev/zero >/run/read; " +
+		"done' </dev/null >/dev/null 2>&1 &")
 	readsDevice := func() {
 		h.run("rm -f /run/read")
 		h.eventually("a device is read", func() bool { return h.run("test -s /run/read && echo yes || :") == "yes" })
@@ -187,7 +189,8 @@ func TestResumeNoticesChangedFiles(t *testing.T) {
 	s.Mounts = []runtime.DirMount{{Source: data, Path: "/data"}}
 	must(t, h.Lifecycle.Start(ctx, s))
 	h.run("echo one | tee /data/db /data/log /data/closed; setsid sleep 999 <>/data/db >>/data/log 2>&1 &")
-	h.eventually("opening the files", func() bool { return h.run("ls -l /proc/*/fd 2>&1 | grep -c /data/ || true") == "3" })
+	h.eventually("opening the files",
+		func() bool { return h.run("ls -l /proc/*/fd 2>&1 | grep -c /data/ || true") == "3" })
 	change := func(name string) { must(t, os.WriteFile(filepath.Join(data, name), []byte("two\n"), 0o644)) }
 
 	must(t, h.Suspender.Suspend(ctx, s))
@@ -216,7 +219,9 @@ func TestResumeOnAnotherCPU(t *testing.T) {
 
 	h.cfg.CPU.XSaveSize++
 	h.rewire()
-	for _, err := range []error{h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID))} {
+	for _, err := range []error{
+		h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, h.Checkpointer.MemoryDir(s.ID)),
+	} {
 		if !errors.As(err, new(runtime.CPUClassError)) || h.running() || h.suspension() != runtime.Suspended {
 			t.Errorf("the restore returns %v; it runs: %v, is kept: %q", err, h.running(), h.suspension())
 		}
@@ -266,7 +271,8 @@ func TestRestoreOnNextLayer(t *testing.T) {
 
 	restore()
 	held := h.pid()
-	must(t, errors.Join(h.layers.ExchangeLayer(next), h.Suspender.ReplaceMemory(ctx, 101, images), h.Lifecycle.Start(ctx, s)))
+	must(t, errors.Join(h.layers.ExchangeLayer(next), h.Suspender.ReplaceMemory(ctx, 101, images),
+		h.Lifecycle.Start(ctx, s)))
 	if want("old"); h.pid() != held || h.suspension() != "" {
 		t.Errorf("it was restored again, or has the saved memory %q", h.suspension())
 	}

@@ -107,8 +107,8 @@ func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images str
 	return errors.Join(err, su.criu.WaitForCRIU(ctx, images))
 }
 
-// ReplaceMemory makes a checkpoint the saved memory of a container (idempotent). If RestoreHeld has restored it, the next
-// Start only thaws the processes.
+// ReplaceMemory makes a checkpoint the saved memory of a container (idempotent). If RestoreHeld has restored it, the
+// next Start only thaws the processes.
 func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) error {
 	if _, err := os.Lstat(images); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -136,7 +136,8 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	}
 	root, err := su.rootFS.mount(ctx, s)
 	// The kernel frees the number of an unmounted file system in the background. Each mount waits a little for it.
-	for end := time.Now().Add(devicePatience); errors.Is(err, runtime.ErrDeviceTaken) && ctx.Err() == nil && time.Now().Before(end); {
+	for end := time.Now().Add(devicePatience); errors.Is(err, runtime.ErrDeviceTaken) && ctx.Err() == nil &&
+		time.Now().Before(end); {
 		time.Sleep(100 * time.Millisecond)
 		root, err = su.rootFS.mount(ctx, s)
 	}
@@ -157,7 +158,8 @@ func (su *Suspender) finishResume(ctx context.Context, s runtime.Spec) error {
 	if err := su.restorer.Resume(ctx, s, func() {}); err != nil {
 		return err
 	}
-	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies it.
+	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies
+	// it.
 	_ = su.disks.SetLimit(s.ID, s.Limits.Disk)
 	return su.checkpointer.ClearImages(ctx, filepath.Join(su.dir.saved(s.ID), memoryOld))
 }

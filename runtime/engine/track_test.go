@@ -51,8 +51,8 @@ func TestOmittedMemory(t *testing.T) {
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
 	must(t, testenv.WriteProgram(filepath.Join(root, "bin/shadow"), program))
-	// In an rseq area, the kernel would record the CPU on which each dump runs its code. The processes that already have
-	// one stay on one CPU, and the workload gets none.
+	// In an rseq area, the kernel would record the CPU on which each dump runs its code. The processes that already
+	// have one stay on one CPU, and the workload gets none.
 	pids, err := h.Migration.PIDs(s.ID)
 	must(t, err)
 	for _, pid := range pids {

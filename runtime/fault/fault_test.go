@@ -208,11 +208,13 @@ func TestCopiesAreMarked(t *testing.T) {
 		return string(b)
 	}
 	owner := uint32(os.Geteuid())
-	if _, err := o.Create(t.Context(), runtime.Spec{ID: 101, Generation: 3, UIDBase: owner}, root, ""); err != nil || marked() != "host1 3\n" {
+	if _, err := o.Create(t.Context(), runtime.Spec{ID: 101, Generation: 3, UIDBase: owner}, root, ""); err != nil ||
+		marked() != "host1 3\n" {
 		t.Errorf("it is marked %q: %v", marked(), err)
 	}
 	// A symlink that the container created is not followed.
-	if err := errors.Join(os.RemoveAll(filepath.Join(root, "run")), os.Symlink(outside, filepath.Join(root, "run"))); err != nil {
+	if err := errors.Join(os.RemoveAll(filepath.Join(root, "run")),
+		os.Symlink(outside, filepath.Join(root, "run"))); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := o.Create(t.Context(), runtime.Spec{ID: 101, Generation: 4, UIDBase: owner}, root, ""); err == nil {

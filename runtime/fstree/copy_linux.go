@@ -10,7 +10,8 @@ import (
 )
 
 // Copy gives the empty directory to the metadata and the contents of from, which a container may control. It keeps
-// ACLs, the attributes that are Copyable, hard links and holes. It omits sockets, devices and the contents of other mounts.
+// ACLs, the attributes that are Copyable, hard links and holes. It omits sockets, devices and the contents of other
+// mounts.
 func Copy(ctx context.Context, from, to *os.File) error {
 	top, err := OpenAt(from, ".")
 	if err != nil {

@@ -191,7 +191,8 @@ func (e *Entry) apply(h *tar.Header, stale func(string) bool, extra uint32) erro
 		return err
 	}
 	mode := uint32(h.Mode & 0o7777)
-	if x[tarfile.AccessACLXattr] != "" { // it has set the permissions; bsdtar's mode has the group's instead of the mask
+	// It has set the permissions; bsdtar's mode has the group's instead of the mask.
+	if x[tarfile.AccessACLXattr] != "" {
 		var st unix.Stat_t
 		if err := unix.Fstat(fd(e.file), &st); err != nil {
 			return os.NewSyscallError("fstat", err)
@@ -230,10 +231,11 @@ func (e *Entry) RemoveXattrs(among func(xattr string) bool, unwanted func(xattr,
 	return err
 }
 
-// SetXattrs adds attributes and ACLs to the file. It returns tarfile.ErrXattr for attributes that the file system cannot
-// hold, and ENOSPC only if that is full. A symbolic link gets no ACL.
+// SetXattrs adds attributes and ACLs to the file. It returns tarfile.ErrXattr for attributes that the file system
+// cannot hold, and ENOSPC only if that is full. A symbolic link gets no ACL.
 func (e *Entry) SetXattrs(x tarfile.Xattrs) error {
-	// What fits can depend on the order. This is the one in which ext4 lists attributes, and so the one of a later copy.
+	// What fits can depend on the order. This is the one in which ext4 lists attributes, and so the one of a later
+	// copy.
 	byLength := func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) }
 	for _, name := range slices.SortedFunc(maps.Keys(x), byLength) {
 		value, isACL := x[name], tarfile.IsACL(name)
@@ -241,7 +243,8 @@ func (e *Entry) SetXattrs(x tarfile.Xattrs) error {
 			continue
 		}
 		if len(value) > tarfile.MaxXattr || len(name) > tarfile.MaxName {
-			return fmt.Errorf("%w: %.100q has a name of %d bytes and a value of %d, and Linux allows %d and %d; remove it",
+			return fmt.Errorf("%w: %.100q has a name of %d bytes and a value of %d, and Linux allows %d and %d; "+
+				"remove it",
 				tarfile.ErrXattr, name, len(name), len(value), tarfile.MaxName, tarfile.MaxXattr)
 		}
 		switch err := e.setxattr(name, []byte(value)); {

@@ -42,7 +42,8 @@ func describe(t *testing.T, dir string) (facts []string) {
 		var st unix.Stat_t
 		must(t, err, unix.Lstat(file, &st))
 		target, _ := os.Readlink(file)
-		fact := fmt.Sprintf("%s %o %d:%d links %d %v %q", file[len(dir):], st.Mode, st.Uid, st.Gid, st.Nlink, st.Mtim, target)
+		fact := fmt.Sprintf("%s %o %d:%d links %d %v %q", file[len(dir):], st.Mode, st.Uid, st.Gid, st.Nlink,
+			st.Mtim, target)
 		for _, name := range []string{"user.note", "user.empty", tarfile.CapabilityXattr, tarfile.DefaultACLXattr} {
 			value := make([]byte, 100)
 			if n, err := unix.Lgetxattr(file, name, value); err == nil {
@@ -62,7 +63,8 @@ func TestEveryWayKeepsAllMetadata(t *testing.T) {
 		mkfifo pipe; ln pipe pipe2; setfacl -m u:4242:w pipe; mkdir -m 1777 sticky; chown -h 33:34 . program link shared
 		chmod 6751 program; chmod g+s shared; touch -h -d '1960-01-01 00:00:00.5' link; touch -d 2300-01-01 shared/sub .`)
 	for name, value := range map[string]string{
-		"user.note": "\x00\xff", "user.empty": "", tarfile.CapabilityXattr: "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14),
+		"user.note": "\x00\xff", "user.empty": "",
+		tarfile.CapabilityXattr: "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14),
 	} {
 		must(t, unix.Setxattr(filepath.Join(source, "program"), name, []byte(value), 0))
 	}
@@ -74,7 +76,8 @@ func TestEveryWayKeepsAllMetadata(t *testing.T) {
 			must(t, err)
 			defer top.Close()
 			r, out := Reader{Xattr: Copyable, LinkBytes: 1 << 20}, tarfile.NewWriter(&archive)
-			must(t, r.Read(t.Context(), top, func(e *Entry, h *tar.Header) error { return e.Pack(out, h) }), out.Close())
+			must(t, r.Read(t.Context(), top, func(e *Entry, h *tar.Header) error { return e.Pack(out, h) }),
+				out.Close())
 			w, in := Writer{Root: Confined{to, resolve}, Mode: mode}, tarfile.NewReader(&archive)
 			for h, err := in.Next(); err != io.EOF; h, err = in.Next() {
 				must(t, err)

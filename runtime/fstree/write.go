@@ -28,8 +28,8 @@ type Mode int
 const (
 	// Fresh writes a tree from a Reader. A name that exists is an error, and so is a missing parent.
 	Fresh Mode = iota
-	// Overwrite writes any archive into a tree that nobody uses yet. A later entry replaces an earlier one, unless that is
-	// a directory. Entries may have any order, so the Writer keeps the name of every directory until Finish.
+	// Overwrite writes any archive into a tree that nobody uses yet. A later entry replaces an earlier one, unless that
+	// is a directory. Entries may have any order, so the Writer keeps the name of every directory until Finish.
 	Overwrite
 	// Merge writes into a tree that is in use. Each file is replaced atomically. A directory of the archive accepts a
 	// symbolic link to a directory in its place, and keeps the extended attributes that it has.
@@ -128,7 +128,8 @@ func (w *Writer) OpenDir(name string) (*os.File, error) {
 }
 
 func openNewDir(parent *os.File, name string) (*os.File, error) {
-	return openFile(parent, path.Base(name), path.Join(parent.Name(), path.Base(name)), unix.O_DIRECTORY|unix.O_NOFOLLOW)
+	return openFile(parent, path.Base(name), path.Join(parent.Name(), path.Base(name)),
+		unix.O_DIRECTORY|unix.O_NOFOLLOW)
 }
 
 func (w *Writer) directory(parent *os.File, name string, h *tar.Header) error {

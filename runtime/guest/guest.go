@@ -16,8 +16,8 @@ import (
 type File struct {
 	Name    string // relative to the root
 	Content string
-	// Mode is that of a file that the container's root owns. 0 stands for a change to an existing file of the container,
-	// which keeps its owner and mode.
+	// Mode is that of a file that the container's root owns. 0 stands for a change to an existing file of the
+	// container, which keeps its owner and mode.
 	Mode fs.FileMode
 }
 

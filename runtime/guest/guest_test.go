@@ -29,21 +29,26 @@ func contents(files []File) map[string]string {
 }
 
 func TestFilesOfTheContainerAreChangedOnce(t *testing.T) {
-	const main, redHat, added = "etc/network/interfaces", "etc/sysconfig/network-scripts/ifcfg-", "# Added by vzcluster.\n"
+	const main, redHat, added = "etc/network/interfaces", "etc/sysconfig/network-scripts/ifcfg-",
+		"# Added by vzcluster.\n"
 	const lo = "auto lo\niface lo inet loopback\n"
 	spec := runtime.Spec{NICs: []runtime.NIC{{Name: "eth0"}, {Name: "back"}}}
 	for name, c := range map[string]struct{ before, changed map[string]string }{
 		"several interfaces in one line": {
 			map[string]string{main: "auto lo eth0 \\\n  vmbr0 back:1\nallow-hotplug ens18=office\nauto wg0 vxlan1\n"},
-			map[string]string{main: disabled + "auto lo eth0 vmbr0 back:1\nauto lo vmbr0\n" + disabled + "allow-hotplug ens18=office\nauto wg0 vxlan1\n"},
+			map[string]string{main: disabled + "auto lo eth0 vmbr0 back:1\nauto lo vmbr0\n" + disabled +
+				"allow-hotplug ens18=office\nauto wg0 vxlan1\n"},
 		},
 		"included files": {
 			map[string]string{
-				main: lo + "source ../net/*.cfg\nsource-directory /srv/if\nsource interfaces\n", "etc/net/a.cfg": "auto venet0:0\n",
-				"srv/if/b": "iface eth0\n  auto\n", main + ".d/c": "auto /eth*=eth\n", main + ".d/own": "auto tun0\n",
+				main:            lo + "source ../net/*.cfg\nsource-directory /srv/if\nsource interfaces\n",
+				"etc/net/a.cfg": "auto venet0:0\n",
+				"srv/if/b":      "iface eth0\n  auto\n", main + ".d/c": "auto /eth*=eth\n",
+				main + ".d/own": "auto tun0\n",
 			},
 			map[string]string{
-				"etc/net/a.cfg": disabled + "auto venet0:0\n", "srv/if/b": "iface eth0\n" + disabled + "auto\n", main + ".d/c": disabled + "auto /eth*=eth\n",
+				"etc/net/a.cfg": disabled + "auto venet0:0\n", "srv/if/b": "iface eth0\n" + disabled + "auto\n",
+				main + ".d/c": disabled + "auto /eth*=eth\n",
 			},
 		},
 		"no loopback": {
@@ -52,15 +57,19 @@ func TestFilesOfTheContainerAreChangedOnce(t *testing.T) {
 		},
 		"BusyBox": {
 			map[string]string{main: lo + "auto eth0\n", "bin/busybox": ""},
-			map[string]string{main: "auto lo\n" + disabled + "iface lo inet loopback\niface lo inet manual\n" + disabled + "auto eth0\n"},
+			map[string]string{main: "auto lo\n" + disabled + "iface lo inet loopback\niface lo inet manual\n" +
+				disabled + "auto eth0\n"},
 		},
 		"Red Hat and SUSE": {
 			map[string]string{
-				redHat + "eth0": "ONBOOT=yes", redHat + "Wired": "DEVICE=\"back\"\n", redHat + "eth1": "ONBOOT='no' # off\n",
-				redHat + "lo": "DEVICE=lo\n", redHat + "vlan7": "ONBOOT=yes\n", "etc/sysconfig/network/ifcfg-eth0": "STARTMODE='auto'\n",
+				redHat + "eth0": "ONBOOT=yes", redHat + "Wired": "DEVICE=\"back\"\n",
+				redHat + "eth1": "ONBOOT='no' # off\n",
+				redHat + "lo":   "DEVICE=lo\n", redHat + "vlan7": "ONBOOT=yes\n",
+				"etc/sysconfig/network/ifcfg-eth0": "STARTMODE='auto'\n",
 			},
 			map[string]string{
-				redHat + "eth0": "ONBOOT=yes\n" + added + "ONBOOT=no\n", redHat + "Wired": "DEVICE=\"back\"\n" + added + "ONBOOT=no\n",
+				redHat + "eth0":                    "ONBOOT=yes\n" + added + "ONBOOT=no\n",
+				redHat + "Wired":                   "DEVICE=\"back\"\n" + added + "ONBOOT=no\n",
 				"etc/sysconfig/network/ifcfg-eth0": "STARTMODE='auto'\n" + added + "STARTMODE=off\n",
 			},
 		},
@@ -93,7 +102,8 @@ func TestOnlySmallRegularFilesAreChanged(t *testing.T) {
 func TestInstanceID(t *testing.T) {
 	spec := runtime.Spec{ID: 102, Hostname: "web", UserData: "#!/bin/sh\n"}
 	for recorded, want := range map[string]string{
-		"": "vzcluster-102", "vzcluster-101\n": "vzcluster-101", "iid-datasource-none\n": "vzcluster-102", "vzcluster-1\nx: y": "vzcluster-102",
+		"": "vzcluster-102", "vzcluster-101\n": "vzcluster-101", "iid-datasource-none\n": "vzcluster-102",
+		"vzcluster-1\nx: y": "vzcluster-102",
 	} {
 		root := tree(map[string]string{"etc/cloud/cloud.cfg": "", "var/lib/cloud/data/instance-id": recorded})
 		got := contents(CloudInitFiles(root, spec))["var/lib/cloud/seed/nocloud/meta-data"]
@@ -108,7 +118,9 @@ func TestGlobIsBounded(t *testing.T) {
 	for i := range maxEntries + 1 {
 		root["big/"+strconv.Itoa(i)] = &fstest.MapFile{}
 	}
-	for pattern, want := range map[string][]string{"a/b/*o*": {"a/b/one", "a/b/two"}, "a/*/one*": nil, "*/b/*": nil, "file/*": nil} {
+	for pattern, want := range map[string][]string{
+		"a/b/*o*": {"a/b/one", "a/b/two"}, "a/*/one*": nil, "*/b/*": nil, "file/*": nil,
+	} {
 		if got := glob(root, pattern); !slices.Equal(got, want) {
 			t.Errorf("%s matches %q", pattern, got)
 		}

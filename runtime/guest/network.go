@@ -73,12 +73,24 @@ func systemd(nics interfaces, nameServers []string) []File {
 	files := []File{
 		// The first file that matches applies, and "0-" sorts before "00-". The second file covers an interface of any
 		// name that is added later. It leaves out the ports of systemd-nspawn.
-		{"run/systemd/network/0-vzcluster.network", header + "[Match]\nName=" + strings.Join(nics.patterns(), " ") + "\n" + unmanaged, 0o644},
-		{"run/systemd/network/0-vzcluster-veth.network", header + "[Match]\nDriver=veth\nName=!ve-* vb-*\n" + unmanaged, 0o644},
+		{
+			"run/systemd/network/0-vzcluster.network",
+			header + "[Match]\nName=" + strings.Join(nics.patterns(), " ") + "\n" + unmanaged, 0o644,
+		},
+		{
+			"run/systemd/network/0-vzcluster-veth.network",
+			header + "[Match]\nDriver=veth\nName=!ve-* vb-*\n" + unmanaged, 0o644,
+		},
 		// Routed interfaces have routing rules, which belong to no link.
-		{"run/systemd/networkd.conf.d/zz-vzcluster.conf", header + "[Network]\nManageForeignRoutingPolicyRules=no\n", 0o644},
+		{
+			"run/systemd/networkd.conf.d/zz-vzcluster.conf",
+			header + "[Network]\nManageForeignRoutingPolicyRules=no\n", 0o644,
+		},
 		// Installing systemd-resolved replaces /etc/resolv.conf, from which it would otherwise read the name servers.
-		{"run/systemd/resolved.conf.d/zz-vzcluster.conf", header + "[Resolve]\nFallbackDNS=\nFallbackDNS=" + strings.Join(nameServers, " ") + "\n", 0o644},
+		{
+			"run/systemd/resolved.conf.d/zz-vzcluster.conf",
+			header + "[Resolve]\nFallbackDNS=\nFallbackDNS=" + strings.Join(nameServers, " ") + "\n", 0o644,
+		},
 		dropIn("networking", "[Service]\nEnvironment=\"EXCLUDE_INTERFACES="+strings.Join(excluded, " ")+"\"\n"),
 	}
 	// The network is up before init starts. These units would wait two minutes for a managed interface.
@@ -98,7 +110,8 @@ func networkManager(nics interfaces) File {
 	// type:veth would not match: an interface whose peer is in another namespace has the type ethernet.
 	devices := "driver:veth;interface-name:" + strings.Join(nics.patterns(), ";interface-name:")
 	return File{"run/NetworkManager/conf.d/zz-vzcluster.conf", header + "[main]\ndns=none\nrc-manager=unmanaged\n\n" +
-		"[keyfile]\nunmanaged-devices+=" + devices + "\n\n[device-vzcluster]\nmatch-device=" + devices + "\nmanaged=0\n", 0o644}
+		"[keyfile]\nunmanaged-devices+=" + devices + "\n\n[device-vzcluster]\nmatch-device=" + devices +
+		"\nmanaged=0\n", 0o644}
 }
 
 // disabled marks a line that was commented out.
@@ -126,7 +139,8 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 		if f.text != old {
 			files = append(files, File{Name: names[i], Content: f.text})
 		}
-		all.startsLoopback, all.definesLoopback = all.startsLoopback || f.startsLoopback, all.definesLoopback || f.definesLoopback
+		all.startsLoopback, all.definesLoopback =
+			all.startsLoopback || f.startsLoopback, all.definesLoopback || f.definesLoopback
 		for _, pattern := range f.includes[:min(len(f.includes), maxFiles-patterns)] {
 			patterns++
 			if !path.IsAbs(pattern) {
@@ -166,7 +180,8 @@ func editInterfaces(text string, nics interfaces, loopback string) (f interfaces
 	for line := range strings.Lines(text) {
 		end += len(line)
 		entry := text[start:end]
-		if strings.HasSuffix(line, "\\\n") && (len(entry) > len(line) || !strings.HasPrefix(strings.TrimSpace(line), "#")) {
+		if strings.HasSuffix(line, "\\\n") &&
+			(len(entry) > len(line) || !strings.HasPrefix(strings.TrimSpace(line), "#")) {
 			continue
 		}
 		words := append(strings.Fields(strings.ReplaceAll(entry, "\\\n", " ")), "")
@@ -220,7 +235,8 @@ func ifcfg(root fs.FS, nics interfaces) (files []File) {
 			device := cmp.Or(shellValue(old, "DEVICE"), strings.TrimPrefix(name, kind.prefix))
 			if ok && nics.covers(device) && shellValue(old, kind.variable) != kind.off {
 				// Unquoted, because old scripts search for this text.
-				text := strings.TrimSuffix(old, "\n") + "\n# Added by vzcluster.\n" + kind.variable + "=" + kind.off + "\n"
+				text := strings.TrimSuffix(old, "\n") + "\n# Added by vzcluster.\n" + kind.variable + "=" +
+					kind.off + "\n"
 				files = append(files, File{Name: name, Content: text})
 			}
 		}
@@ -246,7 +262,8 @@ func dhcpcd(root fs.FS, nics interfaces) []File {
 	if !ok {
 		return nil
 	}
-	rest := regexp.MustCompile(regexp.QuoteMeta(mark)+`(denyinterfaces .*\n)?(nohook resolv\.conf\n)?`).ReplaceAllString(old, "")
+	rest := regexp.MustCompile(regexp.QuoteMeta(mark)+`(denyinterfaces .*\n)?(nohook resolv\.conf\n)?`).
+		ReplaceAllString(old, "")
 	text := mark + "denyinterfaces " + strings.Join(nics.patterns(), " ") + "\nnohook resolv.conf\n" + rest
 	if text == old {
 		return nil

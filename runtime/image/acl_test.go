@@ -118,7 +118,8 @@ func TestACLsThatCannotBeKeptAreRefused(t *testing.T) {
 		"ID 65536":                              withACL(file, "access", "group:65536:r--"),
 		"NFSv4":                                 withACL(file, "ace", ""),
 		"damaged": {Header: tar.Header{
-			Typeflag: tar.TypeReg, Name: "./a", PAXRecords: map[string]string{"SCHILY.xattr.system.posix_acl_access": "x"},
+			Typeflag: tar.TypeReg, Name: "./a",
+			PAXRecords: map[string]string{"SCHILY.xattr.system.posix_acl_access": "x"},
 		}},
 	} {
 		if _, err := unpacked(t, imagetest.Tiny(entry)); err == nil || !strings.Contains(err.Error(), want) {
@@ -131,11 +132,13 @@ func TestLayersReplaceACLs(t *testing.T) {
 	needRoot(t)
 	tree := importImage(t,
 		imagetest.Tiny(
-			withACL(imagetest.File("./replaced", ""), "access", "user:5:r--"), imagetest.Hardlink("./link", "./replaced"),
+			withACL(imagetest.File("./replaced", ""), "access", "user:5:r--"),
+			imagetest.Hardlink("./link", "./replaced"),
 			withACL(imagetest.Dir("./removed/"), "default", "user:6:r--"),
 			withACL(imagetest.Dir("./kept/"), "default", "user:7:r--"),
 		),
-		imagetest.Tar(imagetest.File("./replaced", ""), imagetest.File("./.wh.removed", ""), imagetest.File("./kept/new", "")),
+		imagetest.Tar(imagetest.File("./replaced", ""), imagetest.File("./.wh.removed", ""),
+			imagetest.File("./kept/new", "")),
 		imagetest.Tar(imagetest.File("./removed/new", "")),
 	)
 	for name, want := range map[string]string{
@@ -163,7 +166,8 @@ func TestKeptPathsHaveABudget(t *testing.T) {
 		must(t, w.WriteHeader(&tar.Header{Name: "a", PAXRecords: acl}))
 		must(t, w.WriteHeader(&c.last))
 		must(t, w.Close())
-		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
+		l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"),
+			ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 		must(t, err)
 		l.paths = maxPathBytes - pathOverhead - len("a")
 		for in, i := newReader(&archive), 0; i < 2; i++ {

@@ -20,14 +20,17 @@ type hostApt struct {
 // apt options into the template, where every user could read a password in them.
 func readHostApt(ctx context.Context) (h hostApt) {
 	mirror := func(label string) string {
-		out, _ := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", "Label: "+label).Output()
+		out, _ := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian",
+			"Label: "+label).Output()
 		return usableMirror(string(out))
 	}
 	h.mirror, h.security = mirror("Debian"), mirror("Debian-Security")
 	for _, scheme := range []string{"http", "https"} {
-		out, _ := exec.CommandContext(ctx, "apt-config", "dump", "--format", "%f %v%n", "Acquire::"+scheme+"::Proxy").Output()
+		out, _ := exec.CommandContext(ctx, "apt-config", "dump", "--format", "%f %v%n",
+			"Acquire::"+scheme+"::Proxy").Output()
 		for line := range strings.Lines(string(out)) {
-			if f := strings.Fields(line); len(f) == 2 && strings.Count(f[0], "::") == 2 && strings.Contains(f[1], "://") {
+			if f := strings.Fields(line); len(f) == 2 && strings.Count(f[0], "::") == 2 &&
+				strings.Contains(f[1], "://") {
 				h.env = append(h.env, scheme+"_proxy="+f[1])
 			}
 		}

@@ -26,9 +26,12 @@ func TestUsableMirror(t *testing.T) {
 		}
 	}
 	want := []string{
-		"deb http://m.example/d trixie main", "deb http://m.example/d trixie-updates main", "deb http://m.example/s trixie-security main",
+		"deb http://m.example/d trixie main", "deb http://m.example/d trixie-updates main",
+		"deb http://m.example/s trixie-security main",
 	}
-	if got := (hostApt{mirror: "http://m.example/d", security: "http://m.example/s"}).sources("trixie"); !slices.Equal(got, want) {
+	if got := (hostApt{
+		mirror: "http://m.example/d", security: "http://m.example/s",
+	}).sources("trixie"); !slices.Equal(got, want) {
 		t.Errorf("sources: %q", got)
 	}
 }

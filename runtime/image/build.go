@@ -54,13 +54,17 @@ var ubuntuKeys []byte
 func distributions() map[string]distribution {
 	ubuntu := func(version, suite string) distribution {
 		d := distribution{title: "Ubuntu " + version, suite: suite, keys: ubuntuKeys}
-		for _, at := range []string{"archive.ubuntu.com/ubuntu " + suite, "archive.ubuntu.com/ubuntu " + suite + "-updates", "security.ubuntu.com/ubuntu " + suite + "-security"} {
+		for _, at := range []string{
+			"archive.ubuntu.com/ubuntu " + suite, "archive.ubuntu.com/ubuntu " + suite + "-updates",
+			"security.ubuntu.com/ubuntu " + suite + "-security",
+		} {
 			d.sources = append(d.sources, "deb http://"+at+" main universe")
 		}
 		return d
 	}
 	all := map[string]distribution{
-		"debian-12": {title: "Debian bookworm", suite: "bookworm"}, "debian-13": {title: "Debian trixie", suite: "trixie"},
+		"debian-12":    {title: "Debian bookworm", suite: "bookworm"},
+		"debian-13":    {title: "Debian trixie", suite: "trixie"},
 		"ubuntu-22.04": ubuntu("22.04", "jammy"), "ubuntu-24.04": ubuntu("24.04", "noble"),
 	}
 	for name, d := range maps.Clone(all) {
@@ -97,7 +101,9 @@ func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 		return "", err
 	}
 	if runtime.GOOS != "linux" {
-		return "", errors.New("building a template needs Linux; build it there, or import an archive with 'vzcluster template import'")
+		return "", errors.New(
+			"building a template needs Linux; build it there, or import an archive with 'vzcluster template import'",
+		)
 	}
 	if err := os.MkdirAll(o.CacheDir, 0o755); err != nil {
 		return "", fmt.Errorf("failed to build %s: %w", name, err)
@@ -121,7 +127,8 @@ func CheckBuild(name string, include []string) error {
 	switch {
 	case known:
 	case name != "busybox":
-		return fmt.Errorf("unknown recipe %q: build one of %s, or import a file or an OCI image", name, strings.Join(Recipes(), ", "))
+		return fmt.Errorf("unknown recipe %q: build one of %s, or import a file or an OCI image", name,
+			strings.Join(Recipes(), ", "))
 	case len(include) > 0:
 		return errors.New("cannot include packages in the busybox template")
 	}
@@ -145,7 +152,8 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 	}
 	defer unlock()
 	if info, err := os.Stat(path); err == nil && !o.Fresh {
-		fmt.Fprintf(o.Log, "%s: using %s, built %s ago (--fresh rebuilds it)\n", name, path, age(time.Since(info.ModTime())))
+		fmt.Fprintf(o.Log, "%s: using %s, built %s ago (--fresh rebuilds it)\n", name, path,
+			age(time.Since(info.ModTime())))
 		return path, nil
 	}
 	if _, err := exec.LookPath("mmdebstrap"); err != nil {
@@ -173,7 +181,8 @@ func install(ctx context.Context, name, path string, d distribution, packages, e
 		}
 		defer os.Remove(keyring.Name())
 		_, err = keyring.Write(d.keys)
-		if err := errors.Join(err, keyring.Chmod(0o644), keyring.Close()); err != nil { // apt reads it as an unprivileged user
+		// apt reads it as an unprivileged user
+		if err := errors.Join(err, keyring.Chmod(0o644), keyring.Close()); err != nil {
 			return err
 		}
 		args = append([]string{"--keyring=" + keyring.Name()}, args...)
@@ -237,7 +246,8 @@ func mmdebstrap(d distribution, packages []string) []string {
 // dpkgFilters makes dpkg skip documentation and translations, also later inside the container. Licences are kept. So
 // are the directories for manual pages, because installing Java fails if it cannot create links there.
 var dpkgFilters = []string{
-	"path-exclude=/usr/share/man/*.gz", "path-exclude=/usr/share/info/*", "path-exclude=/usr/share/locale/*", "path-exclude=/usr/share/doc/*",
+	"path-exclude=/usr/share/man/*.gz", "path-exclude=/usr/share/info/*", "path-exclude=/usr/share/locale/*",
+	"path-exclude=/usr/share/doc/*",
 	"path-include=/usr/share/doc/*/copyright", "path-include=/usr/share/locale/locale.alias",
 }
 
@@ -266,7 +276,9 @@ func reportProgress(w io.Writer, every time.Duration) (stop func()) {
 // unknownPackages returns the packages that apt could not find, according to its output.
 func unknownPackages(output string) []string {
 	var names []string
-	for _, found := range regexp.MustCompile(`(?m)^E: (?:Unable to locate package (\S+)|Package '([^']+)' has no installation candidate)`).FindAllStringSubmatch(output, -1) {
+	for _, found := range regexp.MustCompile(
+		`(?m)^E: (?:Unable to locate package (\S+)|Package '([^']+)' has no installation candidate)`,
+	).FindAllStringSubmatch(output, -1) {
 		if name := found[1] + found[2]; !slices.Contains(names, name) {
 			names = append(names, name)
 		}
@@ -279,10 +291,12 @@ func unknownPackages(output string) []string {
 func failureCause(output string) string {
 	if _, unmet, found := strings.Cut(output, "have unmet dependencies:\n"); found {
 		unmet, _, _ = strings.Cut(unmet, "\nE: ")
-		return "these packages cannot be installed together: " + strings.Join(strings.Fields(strings.ReplaceAll(unmet, "\n", ";")), " ")
+		return "these packages cannot be installed together: " +
+			strings.Join(strings.Fields(strings.ReplaceAll(unmet, "\n", ";")), " ")
 	}
 	var lines []string
-	for _, found := range regexp.MustCompile(`(?m)^dpkg: error processing (?:package|archive) (\S+).*\n\s*(.+)$`).FindAllStringSubmatch(output, 3) {
+	for _, found := range regexp.MustCompile(`(?m)^dpkg: error processing (?:package|archive) (\S+).*\n\s*(.+)$`).
+		FindAllStringSubmatch(output, 3) {
 		lines = append(lines, found[1]+": "+found[2])
 	}
 	if len(lines) > 0 {

@@ -77,7 +77,10 @@ func packBusybox(w io.Writer, binary []byte, applets []string) error {
 		_, err := out.Write(content)
 		return err
 	}
-	for _, d := range []string{"", "bin", "sbin", "dev", "etc", "proc", "root", "run", "sys", "tmp", "usr", "usr/bin", "usr/sbin", "var", "var/log"} {
+	for _, d := range []string{
+		"", "bin", "sbin", "dev", "etc", "proc", "root", "run", "sys", "tmp", "usr", "usr/bin", "usr/sbin", "var",
+		"var/log",
+	} {
 		mode := int64(0o755)
 		switch d {
 		case "tmp":
@@ -97,12 +100,14 @@ func packBusybox(w io.Writer, binary []byte, applets []string) error {
 		if a = path.Clean("/" + a)[1:]; a == "bin/busybox" || a == "linuxrc" {
 			continue
 		}
-		if err := put(tar.Header{Typeflag: tar.TypeSymlink, Name: "./" + a, Linkname: "/bin/busybox", Mode: 0o777}, nil); err != nil {
+		if err := put(tar.Header{Typeflag: tar.TypeSymlink, Name: "./" + a, Linkname: "/bin/busybox", Mode: 0o777},
+			nil); err != nil {
 			return err
 		}
 	}
 	for _, f := range busyboxFiles {
-		if err := put(tar.Header{Typeflag: tar.TypeReg, Name: "./" + f.name, Mode: f.mode}, []byte(f.content)); err != nil {
+		if err := put(tar.Header{Typeflag: tar.TypeReg, Name: "./" + f.name, Mode: f.mode},
+			[]byte(f.content)); err != nil {
 			return err
 		}
 	}

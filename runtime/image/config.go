@@ -35,7 +35,10 @@ func writeConfig(img v1.Image, tree string) error {
 		return err
 	}
 	from := file.Config
-	c := Config{Entrypoint: from.Entrypoint, Command: from.Cmd, Env: map[string]string{}, User: from.User, StopSignal: from.StopSignal}
+	c := Config{
+		Entrypoint: from.Entrypoint, Command: from.Cmd, Env: map[string]string{}, User: from.User,
+		StopSignal: from.StopSignal,
+	}
 	if from.WorkingDir != "" {
 		c.WorkDir = path.Join("/", from.WorkingDir)
 	}

@@ -62,7 +62,8 @@ func Walk(ctx context.Context, source string, visit Visit) error {
 		defer archive.Close()
 		err = walk(bufio.NewReaderSize(contextReader{ctx, archive}, 256<<10), visit)
 	}
-	if now, gone := os.Stat(source); gone == nil && !st.IsDir() && (now.Size() != st.Size() || !now.ModTime().Equal(st.ModTime())) {
+	if now, gone := os.Stat(source); gone == nil && !st.IsDir() &&
+		(now.Size() != st.Size() || !now.ModTime().Equal(st.ModTime())) {
 		return errChanged(source)
 	}
 	switch {
@@ -248,7 +249,8 @@ func (o OpenOptions) noteMetadata(name string, _ *tar.Header, in *tarfile.Reader
 		o.Notef("%s", warning)
 	}
 	for _, t := range meta.Templates {
-		if file := fmt.Sprint(t.Key); file != "/etc/hostname" && file != "/etc/hosts" && !strings.HasPrefix(file, "/var/lib/cloud/") {
+		if file := fmt.Sprint(t.Key); file != "/etc/hostname" && file != "/etc/hosts" &&
+			!strings.HasPrefix(file, "/var/lib/cloud/") {
 			o.Notef("the image has an Incus template for %s, which is not applied", file)
 		}
 	}
@@ -317,7 +319,8 @@ func (c *converted) Read(p []byte) (n int, err error) {
 		return 0, c.end
 	}
 	if n, c.end = c.out.Read(p); errors.Is(c.end, io.EOF) && c.cmd.Wait() != nil {
-		c.end = fmt.Errorf("the file is truncated or damaged; download or copy it again (%s)", strings.Join(strings.Fields(c.stderr.String()), " "))
+		c.end = fmt.Errorf("the file is truncated or damaged; download or copy it again (%s)",
+			strings.Join(strings.Fields(c.stderr.String()), " "))
 	}
 	return n, c.end
 }

@@ -121,7 +121,8 @@ func TestStoreRefusesDumps(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, archive := range [][]byte{
-		export, imagetest.Tiny(imagetest.File(ProxmoxConfig, "memory: 64\n")), imagetest.Tiny(imagetest.File(OpenVZConfig, "")),
+		export, imagetest.Tiny(imagetest.File(ProxmoxConfig, "memory: 64\n")),
+		imagetest.Tiny(imagetest.File(OpenVZConfig, "")),
 	} {
 		if _, err := open(t).Import(t.Context(), bytes.NewReader(archive), ImportOptions{}); !errors.Is(err, errDump) {
 			t.Errorf("got %v", err)
@@ -140,7 +141,8 @@ func TestUnpackRoot(t *testing.T) {
 		}
 		checkForeignTree(t, tree, true)
 		for name, want := range map[string]string{
-			"srv/version": "new\n", "etc/machine-id": "0123456789abcdef0123456789abcdef\n", "etc/ssh/ssh_host_ed25519_key": "key\n",
+			"srv/version": "new\n", "etc/machine-id": "0123456789abcdef0123456789abcdef\n",
+			"etc/ssh/ssh_host_ed25519_key":    "key\n",
 			originalsDir + "/etc/resolv.conf": "",
 		} {
 			if got, err := os.ReadFile(filepath.Join(tree, name)); err != nil || string(got) != want {
@@ -154,7 +156,8 @@ func TestUnpackRoot(t *testing.T) {
 func TestWalkFindsEveryTruncation(t *testing.T) {
 	whole := imagetest.Tiny(imagetest.File("zeros", string(make([]byte, 2048))), imagetest.File("last", "x"))
 	for size := 256; size <= len(whole)-1024; size += 256 {
-		if err := walk(bytes.NewReader(whole[:size]), func(string, *tar.Header, *tarfile.Reader) error { return nil }); err == nil {
+		if err := walk(bytes.NewReader(whole[:size]),
+			func(string, *tar.Header, *tarfile.Reader) error { return nil }); err == nil {
 			t.Errorf("the first %d of %d bytes were accepted", size, len(whole))
 		}
 	}

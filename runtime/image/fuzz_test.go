@@ -89,7 +89,8 @@ func openHostile(t *testing.T, archive []byte) {
 
 // configOf is the configuration of an image with one layer.
 func configOf(layer string) string {
-	return `{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:` + digestOf(layer) + `"]}}`
+	return `{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:` +
+		digestOf(layer) + `"]}}`
 }
 
 // FuzzDockerSave opens what docker save could have written.
@@ -97,28 +98,34 @@ func FuzzDockerSave(f *testing.F) {
 	tiny := string(imagetest.Tiny())
 	good := `[{"Config":"c.json","RepoTags":["a:1"],"Layers":["l.tar"]}]`
 	for _, manifest := range []string{
-		good, `[]`, `[{}]`, `[null]`, `[{"Config":"c.json","Layers":["l.tar","l.tar"]}]`, `[{"Config":"../c.json","Layers":["/etc/passwd"]}]`,
-		`[{"Config":"manifest.json","Layers":["manifest.json"]}]`, `[{"Config":"c.json","Layers":["l.tar"],"LayerSources":{"sha256:00":{"size":-1}}}]`,
+		good, `[]`, `[{}]`, `[null]`, `[{"Config":"c.json","Layers":["l.tar","l.tar"]}]`,
+		`[{"Config":"../c.json","Layers":["/etc/passwd"]}]`,
+		`[{"Config":"manifest.json","Layers":["manifest.json"]}]`,
+		`[{"Config":"c.json","Layers":["l.tar"],"LayerSources":{"sha256:00":{"size":-1}}}]`,
 	} {
 		f.Add(manifest, configOf(tiny), tiny)
 	}
-	for _, config := range []string{``, `{}`, `null`, `{"rootfs":{"diff_ids":[""]}}`, `{"rootfs":{"diff_ids":["sha256:..","md5:00"]}}`} {
+	for _, config := range []string{
+		``, `{}`, `null`, `{"rootfs":{"diff_ids":[""]}}`, `{"rootfs":{"diff_ids":["sha256:..","md5:00"]}}`,
+	} {
 		f.Add(good, config, tiny)
 	}
 	f.Fuzz(func(t *testing.T, manifest, config, layer string) {
 		name := strings.Repeat("0", 64)
-		openHostile(t, imagetest.Tar(imagetest.File("manifest.json", manifest), imagetest.File(name+".json", config), imagetest.File(name+".tar", layer),
+		openHostile(t, imagetest.Tar(imagetest.File("manifest.json", manifest), imagetest.File(name+".json", config),
+			imagetest.File(name+".tar", layer),
 			imagetest.Symlink(name, "manifest.json"), imagetest.File("c.json", config), imagetest.File("l.tar", layer)))
 	})
 }
 
-// FuzzLayout opens what could be an archive of an OCI layout. The names of its parts stand for their digests, so that changed ones
-// are still found.
+// FuzzLayout opens what could be an archive of an OCI layout. The names of its parts stand for their digests, so that
+// changed ones are still found.
 func FuzzLayout(f *testing.F) {
 	tiny := string(imagetest.Tiny())
 	const (
 		image    = `"mediaType":"application/vnd.oci.image.manifest.v1+json"`
-		manifest = `{"schemaVersion":2,` + image + `,"config":{"mediaType":"application/vnd.oci.image.config.v1+json","size":1,"digest":"sha256:CONFIG"},` +
+		manifest = `{"schemaVersion":2,` + image +
+			`,"config":{"mediaType":"application/vnd.oci.image.config.v1+json","size":1,"digest":"sha256:CONFIG"},` +
 			`"layers":[{"mediaType":"application/vnd.oci.image.layer.v1.tar","size":1,"digest":"sha256:LAYER"}]}`
 		good = `{"schemaVersion":2,"manifests":[{` + image + `,"size":1,"digest":"sha256:MANIFEST"}]}`
 	)
@@ -134,7 +141,9 @@ func FuzzLayout(f *testing.F) {
 	f.Fuzz(func(t *testing.T, index, manifest, config, layer string) {
 		manifest = strings.NewReplacer("CONFIG", digestOf(config), "LAYER", digestOf(layer)).Replace(manifest)
 		index = strings.ReplaceAll(index, "MANIFEST", digestOf(manifest))
-		parts := []imagetest.Entry{imagetest.File("oci-layout", `{"imageLayoutVersion":"1.0.0"}`), imagetest.File("index.json", index)}
+		parts := []imagetest.Entry{
+			imagetest.File("oci-layout", `{"imageLayoutVersion":"1.0.0"}`), imagetest.File("index.json", index),
+		}
 		for _, blob := range []string{manifest, config, layer} {
 			parts = append(parts, imagetest.File("blobs/sha256/"+digestOf(blob), blob))
 		}
@@ -145,8 +154,11 @@ func FuzzLayout(f *testing.F) {
 // FuzzSource opens any archive.
 func FuzzSource(f *testing.F) {
 	tiny := string(imagetest.Tiny())
-	f.Add(imagetest.Tar(imagetest.File("manifest.json", `[{"Config":"c.json","Layers":["l.tar"]}]`), imagetest.File("c.json", configOf(tiny)), imagetest.File("l.tar", tiny)))
-	f.Add(imagetest.Tar(imagetest.File("oci-layout", "{}"), imagetest.Symlink("index.json", "/etc/passwd"), imagetest.Symlink("blobs", "/etc")))
-	f.Add(imagetest.Tar(imagetest.File("oci-layout", "{}"), imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeFifo, Name: "index.json", Mode: 0o600}}))
+	f.Add(imagetest.Tar(imagetest.File("manifest.json", `[{"Config":"c.json","Layers":["l.tar"]}]`),
+		imagetest.File("c.json", configOf(tiny)), imagetest.File("l.tar", tiny)))
+	f.Add(imagetest.Tar(imagetest.File("oci-layout", "{}"), imagetest.Symlink("index.json", "/etc/passwd"),
+		imagetest.Symlink("blobs", "/etc")))
+	f.Add(imagetest.Tar(imagetest.File("oci-layout", "{}"),
+		imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeFifo, Name: "index.json", Mode: 0o600}}))
 	f.Fuzz(openHostile)
 }

@@ -79,17 +79,25 @@ func TestImportPreservesMetadata(t *testing.T) {
 	caps := "\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 	s := open(t)
 	info, tree := mustImport(t, s, imagetest.Tiny(
-		imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeReg, Name: "./bin/su", Mode: 0o4755, Uid: 0, Gid: 42, ModTime: when, Format: tar.FormatPAX, PAXRecords: map[string]string{
-			"SCHILY.xattr.security.capability": caps, "SCHILY.xattr.user.note": "x", "SCHILY.xattr.trusted.overlay.opaque": "y",
-		}}, Content: "binary"},
+		imagetest.Entry{Header: tar.Header{
+			Typeflag: tar.TypeReg, Name: "./bin/su", Mode: 0o4755, Uid: 0, Gid: 42,
+			ModTime: when, Format: tar.FormatPAX, PAXRecords: map[string]string{
+				"SCHILY.xattr.security.capability": caps, "SCHILY.xattr.user.note": "x",
+				"SCHILY.xattr.trusted.overlay.opaque": "y",
+			},
+		}, Content: "binary"},
 		imagetest.Hardlink("./etc/su2", "./bin/su"),
 		imagetest.Symlink("./etc/out", "../../../outside"),
 		imagetest.Symlink("./etc/absolute", "/etc/shadow"),
-		imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeDir, Name: "./deep/er/", Mode: 0o1777, Uid: 7, Gid: 8, ModTime: when, Format: tar.FormatPAX}},
+		imagetest.Entry{Header: tar.Header{
+			Typeflag: tar.TypeDir, Name: "./deep/er/", Mode: 0o1777, Uid: 7, Gid: 8, ModTime: when,
+			Format: tar.FormatPAX,
+		}},
 		imagetest.File("./deep/er/implicit/parents/file", "first"),
 		imagetest.File("./deep/er/implicit/parents/file", "the last one wins"),
 		imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeFifo, Name: "./etc/pipe", Mode: 0o620}},
-		imagetest.Dir("./dev/"), imagetest.Device("./dev/console", tar.TypeChar, 5, 1), imagetest.File("./dev/junk", "x"),
+		imagetest.Dir("./dev/"), imagetest.Device("./dev/console", tar.TypeChar, 5, 1),
+		imagetest.File("./dev/junk", "x"),
 	))
 	if want := []string{"/bin/sh", "-c", idle}; !slices.Equal(info.Init, want) || info.Systemd {
 		t.Errorf("init %q, systemd %v", info.Init, info.Systemd)
@@ -107,7 +115,8 @@ func TestImportPreservesMetadata(t *testing.T) {
 	if to, _ := os.Readlink(filepath.Join(tree, "etc/out")); to != "../../../outside" {
 		t.Errorf("etc/out points to %q", to)
 	}
-	if d := stat(t, filepath.Join(tree, "deep/er")); d.Mode != unix.S_IFDIR|0o1777 || d.Uid != 7 || d.Mtim.Nano() != when.UnixNano() {
+	if d := stat(t, filepath.Join(tree, "deep/er")); d.Mode != unix.S_IFDIR|0o1777 || d.Uid != 7 ||
+		d.Mtim.Nano() != when.UnixNano() {
 		t.Errorf("deep/er: %o %d %v", d.Mode, d.Uid, d.Mtim)
 	}
 	if b, _ := os.ReadFile(filepath.Join(tree, "deep/er/implicit/parents/file")); string(b) != "the last one wins" {
@@ -123,11 +132,17 @@ func TestDev(t *testing.T) {
 	old := unix.Umask(0o077) // nothing may depend on it
 	defer unix.Umask(old)
 	_, tree := mustImport(t, open(t), imagetest.Tiny(imagetest.Dir("./dev/"), imagetest.File("./dev/junk", "x")))
-	want := []string{"fd", "full", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty", "urandom", "zero"}
+	want := []string{
+		"fd", "full", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty",
+		"urandom", "zero",
+	}
 	if got := entries(t, filepath.Join(tree, "dev")); !slices.Equal(got, want) {
 		t.Errorf("/dev holds %v", got)
 	}
-	for name, mode := range map[string]uint32{".": unix.S_IFDIR | 0o755, "dev": unix.S_IFDIR | 0o755, "dev/null": unix.S_IFCHR | 0o666, "dev/shm": unix.S_IFDIR | 0o1777, "tmp": unix.S_IFDIR | 0o1777, "proc": unix.S_IFDIR | 0o555} {
+	for name, mode := range map[string]uint32{
+		".": unix.S_IFDIR | 0o755, "dev": unix.S_IFDIR | 0o755, "dev/null": unix.S_IFCHR | 0o666,
+		"dev/shm": unix.S_IFDIR | 0o1777, "tmp": unix.S_IFDIR | 0o1777, "proc": unix.S_IFDIR | 0o555,
+	} {
 		if st := stat(t, filepath.Join(tree, name)); st.Mode != mode {
 			t.Errorf("%s has mode %o, want %o", name, st.Mode, mode)
 		}
@@ -141,15 +156,18 @@ func TestDev(t *testing.T) {
 func TestDevicesAreSkipped(t *testing.T) {
 	needRoot(t)
 	_, tree := mustImport(t, open(t), imagetest.Tiny(
-		imagetest.Dir("./dev/"), imagetest.Device("./dev/ttyp0", tar.TypeChar, 3, 0), imagetest.Device("./dev/null", tar.TypeBlock, 8, 0),
-		imagetest.Dir("./etc/udev/"), imagetest.Device("./etc/udev/null", tar.TypeChar, 1, 3), imagetest.Device("./disk", tar.TypeBlock, 8, 0),
+		imagetest.Dir("./dev/"), imagetest.Device("./dev/ttyp0", tar.TypeChar, 3, 0),
+		imagetest.Device("./dev/null", tar.TypeBlock, 8, 0),
+		imagetest.Dir("./etc/udev/"), imagetest.Device("./etc/udev/null", tar.TypeChar, 1, 3),
+		imagetest.Device("./disk", tar.TypeBlock, 8, 0),
 	))
 	for _, name := range []string{"dev/ttyp0", "etc/udev/null", "disk"} {
 		if _, err := os.Lstat(filepath.Join(tree, name)); err == nil {
 			t.Errorf("/%s was made", name)
 		}
 	}
-	if st := stat(t, filepath.Join(tree, "dev/null")); st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(1, 3) {
+	if st := stat(t, filepath.Join(tree, "dev/null")); st.Mode&unix.S_IFMT != unix.S_IFCHR ||
+		st.Rdev != unix.Mkdev(1, 3) {
 		t.Errorf("/dev/null is device %x with mode %o", st.Rdev, st.Mode)
 	}
 }
@@ -203,7 +221,8 @@ func TestBounds(t *testing.T) {
 			t.Errorf("%s: an archive beyond the bound was taken", name)
 		}
 	}
-	if _, err := s.Import(context.Background(), bytes.NewReader(archive), ImportOptions{MaxBytes: 2 << 20, MaxEntries: 5}); err != nil {
+	if _, err := s.Import(context.Background(), bytes.NewReader(archive),
+		ImportOptions{MaxBytes: 2 << 20, MaxEntries: 5}); err != nil {
 		t.Error(err)
 	}
 }
@@ -286,7 +305,9 @@ func TestStoreLifecycle(t *testing.T) {
 	if _, err := os.Lstat(tree); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("the tree is still there")
 	}
-	for _, bad := range []string{info.Digest, "", "sha256:../../etc", "sha256:" + strings.Repeat("A", 64), strings.Repeat("a", 64)} {
+	for _, bad := range []string{
+		info.Digest, "", "sha256:../../etc", "sha256:" + strings.Repeat("A", 64), strings.Repeat("a", 64),
+	} {
 		if _, err := s.Path(bad); !errors.Is(err, runtime.ErrNoTemplate) {
 			t.Errorf("Path(%q): %v", bad, err)
 		}
@@ -301,7 +322,8 @@ func TestCancelledImportLeavesNothing(t *testing.T) {
 	s := open(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	archive := imagetest.Tiny(imagetest.File("./large", strings.Repeat("x", 4<<20)))
-	r := io.MultiReader(bytes.NewReader(archive[:2<<20]), readerFunc(func([]byte) (int, error) { cancel(); return 0, nil }), bytes.NewReader(archive[2<<20:]))
+	r := io.MultiReader(bytes.NewReader(archive[:2<<20]),
+		readerFunc(func([]byte) (int, error) { cancel(); return 0, nil }), bytes.NewReader(archive[2<<20:]))
 	if _, err := s.Import(ctx, r, ImportOptions{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled import: %v", err)
 	}
@@ -332,16 +354,21 @@ func TestCheckBuild(t *testing.T) {
 }
 
 func TestUnknownPackages(t *testing.T) {
-	output := "I: installing\nE: Unable to locate package nosuchpkg\nE: Unable to locate package nosuchpkg\nE: Package 'gone' has no installation candidate\nE: setup failed\n"
+	output := "I: installing\nE: Unable to locate package nosuchpkg\nE: Unable to locate package nosuchpkg\nE: " +
+		"Package 'gone' has no installation candidate\nE: setup failed\n"
 	if got := strings.Join(unknownPackages(output), " "); got != "nosuchpkg gone" {
 		t.Errorf("found %q", got)
 	}
-	dpkg := "dpkg: error processing package dovecot-core (--configure):\n installed dovecot-core package post-installation script subprocess returned error exit status 1\n"
-	if got := failureCause(dpkg + "E: Sub-process returned an error code"); got != "dovecot-core: installed dovecot-core package post-installation script subprocess returned error exit status 1" {
+	dpkg := "dpkg: error processing package dovecot-core (--configure):\n installed dovecot-core package " +
+		"post-installation script subprocess returned error exit status 1\n"
+	if got := failureCause(dpkg + "E: Sub-process returned an error code"); got != "dovecot-core: "+
+		"installed dovecot-core package post-installation script subprocess returned error exit status 1" {
 		t.Error(got)
 	}
-	const apt = "The following packages have unmet dependencies:\n proftpd-core : Conflicts: ftp-server\n vsftpd : Conflicts: ftp-server\nE: Unable to correct problems\n"
-	if got := failureCause(apt); got != "these packages cannot be installed together: proftpd-core : Conflicts: ftp-server; vsftpd : Conflicts: ftp-server" {
+	const apt = "The following packages have unmet dependencies:\n proftpd-core : Conflicts: ftp-server\n vsftpd : " +
+		"Conflicts: ftp-server\nE: Unable to correct problems\n"
+	if got := failureCause(apt); got != "these packages cannot be installed together: proftpd-core : Conflicts: "+
+		"ftp-server; vsftpd : Conflicts: ftp-server" {
 		t.Error(got)
 	}
 	if got := failureCause("E: a\nE: b\nx\nE: c\nE: d\n"); got != "b; c; d" {

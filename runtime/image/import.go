@@ -101,7 +101,9 @@ func refuseForeign(tree string) error {
 	case has(ProxmoxConfig), has(OpenVZConfig), has(IncusIndex) && !has("etc"):
 		return errDump
 	case has(imageMetadata) && !has("etc"):
-		return errors.New("it is an image of Incus or LXD, which only 'vzcluster template import NAME FILE' can convert")
+		return errors.New(
+			"it is an image of Incus or LXD, which only 'vzcluster template import NAME FILE' can convert",
+		)
 	}
 	return nil
 }

@@ -168,7 +168,9 @@ func (l *layerUnpacker) remove(name string) error {
 }
 
 // unpackLayers merges the layers of an image in a new directory, and returns notes on what it has dropped.
-func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportOptions, large *spool) ([]string, error) {
+func unpackLayers(
+	ctx context.Context, img v1.Image, tree string, limits ImportOptions, large *spool,
+) ([]string, error) {
 	layers, err := img.Layers()
 	if err != nil {
 		return nil, err

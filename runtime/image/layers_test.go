@@ -11,7 +11,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 )
 
-// layerOf makes a layer of words: "dir/", "link->target", "name=>hard link target", "device!", "file=content" or "file".
+// layerOf makes a layer of words: "dir/", "link->target", "name=>hard link target", "device!", "file=content" or
+// "file".
 func layerOf(words string) []byte {
 	var all []imagetest.Entry
 	for word := range strings.FieldsSeq(words) {

@@ -119,7 +119,9 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 	case machineImage:
 		return nil, ErrMachine
 	case metadataOnly:
-		return nil, errors.New("it is only the metadata of a split image; name the root file system after it, such as rootfs.squashfs")
+		return nil, errors.New(
+			"it is only the metadata of a split image; name the root file system after it, such as rootfs.squashfs",
+		)
 	}
 	switch {
 	case o.FilesOnly:
@@ -152,7 +154,9 @@ func kindOf(file string) (archiveKind, error) {
 		return rootFS, nil //nolint:nilerr // Import says what is wrong with it
 	}
 	defer f.Close()
-	layoutOnly := regexp.MustCompile(`^(blobs(/.*)?|index\.json|oci-layout|manifest\.json|repositories|(sha256:)?[0-9a-f]{64}(/.*|\.json|\.tar(\.gz)?)?)$`)
+	layoutOnly := regexp.MustCompile(
+		`^(blobs(/.*)?|index\.json|oci-layout|manifest\.json|repositories|(sha256:)?[0-9a-f]{64}(/.*|\.json|\.tar(\.gz)?)?)$`,
+	)
 	// Only manifest.json fixes the names in the format of docker save, and other programs choose other ones.
 	imagePart := regexp.MustCompile(`^([^/]+/){0,2}(VERSION|json|[^/]+\.(json|tar|tgz|tar\.gz|tar\.zst))$`)
 	foreignDir := regexp.MustCompile(`^(backup|rootfs|templates)(/|$)`)
@@ -248,7 +252,8 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 		case err != nil || info.IsDir():
 			return err
 		case !info.Mode().IsRegular():
-			return fmt.Errorf("the OCI layout contains %q, which is not a regular file", strings.TrimPrefix(name, dir+"/"))
+			return fmt.Errorf("the OCI layout contains %q, which is not a regular file",
+				strings.TrimPrefix(name, dir+"/"))
 		case info.Size() > left:
 			return fmt.Errorf("the OCI layout is larger than %d bytes", limits.MaxBytes)
 		}
@@ -288,7 +293,8 @@ func selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 			if img, err := selectImage(inner, depth+1); err == nil {
 				return img, nil
 			}
-		case d.MediaType.IsImage() && (d.Platform == nil || d.Platform.OS == "linux" && d.Platform.Architecture == goruntime.GOARCH):
+		case d.MediaType.IsImage() &&
+			(d.Platform == nil || d.Platform.OS == "linux" && d.Platform.Architecture == goruntime.GOARCH):
 			return index.Image(d.Digest)
 		}
 	}
@@ -315,7 +321,9 @@ func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 // flatten merges the layers of an image and returns the tree as an archive.
 func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, error) {
 	if os.Geteuid() != 0 || goruntime.GOOS != "linux" {
-		return nil, errors.New("only root on Linux can merge the layers of an image, because file owners must be preserved")
+		return nil, errors.New(
+			"only root on Linux can merge the layers of an image, because file owners must be preserved",
+		)
 	}
 	dir, err := os.MkdirTemp(o.TempDir, "vzcluster-image-")
 	if err != nil {

@@ -30,7 +30,9 @@ func layersOf(t *testing.T, archives ...[]byte) v1.Image {
 	t.Helper()
 	img := empty.Image
 	for _, a := range archives {
-		l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(a)), nil })
+		l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
+			return io.NopCloser(bytes.NewReader(a)), nil
+		})
 		must(t, err)
 		img, err = mutate.AppendLayers(img, l)
 		must(t, err)
@@ -42,10 +44,14 @@ func layersOf(t *testing.T, archives ...[]byte) v1.Image {
 func threeLayers(t *testing.T) v1.Image {
 	t.Helper()
 	return layersOf(t,
-		imagetest.Tiny(imagetest.File("./etc/gone", "x"), imagetest.File("./etc/changed", "old"), imagetest.Dir("./opt/"), imagetest.File("./opt/old", "x"),
-			imagetest.Dir("./becomes-file/"), imagetest.File("./becomes-file/x", "x"), imagetest.File("./becomes-dir", "x"), imagetest.Symlink("./link", "etc")),
-		imagetest.Tar(imagetest.File("./etc/.wh.gone", ""), imagetest.File("./etc/changed", "new"), imagetest.File("./opt/new", "kept"),
-			imagetest.File("./opt/.wh..wh..opq", ""), imagetest.File("./becomes-file", "file"), imagetest.Dir("./becomes-dir/"), imagetest.File("./becomes-dir/y", "y"),
+		imagetest.Tiny(imagetest.File("./etc/gone", "x"), imagetest.File("./etc/changed", "old"),
+			imagetest.Dir("./opt/"), imagetest.File("./opt/old", "x"),
+			imagetest.Dir("./becomes-file/"), imagetest.File("./becomes-file/x", "x"),
+			imagetest.File("./becomes-dir", "x"), imagetest.Symlink("./link", "etc")),
+		imagetest.Tar(imagetest.File("./etc/.wh.gone", ""), imagetest.File("./etc/changed", "new"),
+			imagetest.File("./opt/new", "kept"),
+			imagetest.File("./opt/.wh..wh..opq", ""), imagetest.File("./becomes-file", "file"),
+			imagetest.Dir("./becomes-dir/"), imagetest.File("./becomes-dir/y", "y"),
 			imagetest.File("./.wh.link", ""), imagetest.Hardlink("./bin/ash", "bin/sh")),
 		imagetest.Tar(imagetest.Dir("./link/"), imagetest.File("./link/file", "no link any more")),
 	)
@@ -91,12 +97,15 @@ func TestOpenImages(t *testing.T) {
 	remoteTag, err := name.NewTag(ref)
 	must(t, err)
 	must(t, remote.Write(remoteTag, img))
-	for what, source := range map[string]string{"docker save": saved, "layout": onDisk, "layout archive": packed, "registry": registryPrefix + ref} {
+	for what, source := range map[string]string{
+		"docker save": saved, "layout": onDisk, "layout archive": packed, "registry": registryPrefix + ref,
+	} {
 		t.Run(what, func(t *testing.T) {
 			tree, err := imported(t, source, OpenOptions{})
 			must(t, err)
 			for file, want := range map[string]string{
-				"etc/changed": "new", "opt/new": "kept", "becomes-file": "file", "becomes-dir/y": "y", "link/file": "no link any more", "bin/ash": "no real shell",
+				"etc/changed": "new", "opt/new": "kept", "becomes-file": "file", "becomes-dir/y": "y",
+				"link/file": "no link any more", "bin/ash": "no real shell",
 			} {
 				if got, err := os.ReadFile(filepath.Join(tree, file)); err != nil || string(got) != want {
 					t.Errorf("%s holds %q: %v", file, got, err)
@@ -105,12 +114,14 @@ func TestOpenImages(t *testing.T) {
 			if got := entries(t, filepath.Join(tree, "opt")); !slices.Equal(got, []string{"new"}) {
 				t.Errorf("/opt holds %v", got)
 			}
-			if got := entries(t, filepath.Join(tree, "etc")); slices.Contains(got, "gone") || slices.ContainsFunc(got, func(n string) bool { return strings.HasPrefix(n, whiteout) }) {
+			if got := entries(t, filepath.Join(tree, "etc")); slices.Contains(got, "gone") ||
+				slices.ContainsFunc(got, func(n string) bool { return strings.HasPrefix(n, whiteout) }) {
 				t.Errorf("/etc holds %v", got)
 			}
 		})
 	}
-	if _, err := imported(t, registryPrefix+ref+"-none", OpenOptions{}); err == nil || !strings.Contains(err.Error(), "failed to pull image") {
+	if _, err := imported(t, registryPrefix+ref+"-none", OpenOptions{}); err == nil ||
+		!strings.Contains(err.Error(), "failed to pull image") {
 		t.Errorf("an image that is not there: %v", err)
 	}
 }
@@ -142,7 +153,10 @@ func TestHostileLayers(t *testing.T) {
 	must(t, os.Mkdir(outside, 0o755))
 	must(t, os.WriteFile(filepath.Join(outside, "secret"), []byte("good"), 0o600))
 	layers := imagetest.Hostile()
-	for _, harmless := range []string{"no root file system", "no files", "nothing", "dev is a link", "etc is a link", "no archive", "gzip of nothing", "zstd of nothing", "xz of nothing"} {
+	for _, harmless := range []string{
+		"no root file system", "no files", "nothing", "dev is a link", "etc is a link", "no archive", "gzip of nothing",
+		"zstd of nothing", "xz of nothing",
+	} {
 		delete(layers, harmless) // harmless as an upper layer, or not a layer at all
 	}
 	delete(layers, "tree becomes a file") // invalid only within a single layer
@@ -151,16 +165,19 @@ func TestHostileLayers(t *testing.T) {
 	}
 	link := imagetest.Symlink("./out", "../../../outside")
 	for what, entry := range map[string]imagetest.Entry{
-		"whiteout through a link": imagetest.File("./out/.wh.secret", ""), "opaque through a link": imagetest.File("./out/.wh..wh..opq", ""),
-		"whiteout of dots": imagetest.File("./.wh...", "x"),
+		"whiteout through a link": imagetest.File("./out/.wh.secret", ""),
+		"opaque through a link":   imagetest.File("./out/.wh..wh..opq", ""),
+		"whiteout of dots":        imagetest.File("./.wh...", "x"),
 	} {
 		layers[what] = imagetest.Tar(link, entry)
 	}
 	for what, layer := range layers {
 		dir, err := os.MkdirTemp(top, "x")
 		must(t, err)
-		_, err = unpackLayers(t.Context(), layersOf(t, imagetest.Tiny(), layer), filepath.Join(dir, "tree"), OpenOptions{MaxBytes: 1 << 30}.limits(), nil)
-		if skipped := strings.HasPrefix(what, "whiteout ") || strings.HasPrefix(what, "opaque "); err == nil && !skipped {
+		_, err = unpackLayers(t.Context(), layersOf(t, imagetest.Tiny(), layer), filepath.Join(dir, "tree"),
+			OpenOptions{MaxBytes: 1 << 30}.limits(), nil)
+		if skipped := strings.HasPrefix(what, "whiteout ") ||
+			strings.HasPrefix(what, "opaque "); err == nil && !skipped {
 			t.Errorf("%s: it was taken", what)
 		}
 		if got := entries(t, outside); !slices.Equal(got, []string{"secret"}) {
@@ -172,10 +189,12 @@ func TestHostileLayers(t *testing.T) {
 // A layer that does not match the digest in the image's configuration is rejected.
 func TestLayerDigest(t *testing.T) {
 	needRoot(t)
-	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
+	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"),
+		ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100}, nil)
 	must(t, err)
 	defer l.close()
-	if err := l.apply(bytes.NewReader(imagetest.Tiny()), "sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrDigest) {
+	if err := l.apply(bytes.NewReader(imagetest.Tiny()), "sha256:"+strings.Repeat("0", 64)); !errors.Is(err,
+		ErrDigest) {
 		t.Errorf("a layer with another digest: %v", err)
 	}
 }
@@ -198,7 +217,10 @@ func TestManifestIdentifiesAnImageWithOtherNames(t *testing.T) {
 		archive []byte
 		want    archiveKind
 	}{
-		"directories":    {imagetest.Tar(file("config.json", "{}"), dir("a"), file("a/VERSION", "1.0"), file("a/layer.tar", ""), manifest), dockerSave},
+		"directories": {
+			imagetest.Tar(file("config.json", "{}"), dir("a"), file("a/VERSION", "1.0"), file("a/layer.tar", ""),
+				manifest), dockerSave,
+		},
 		"flat":           {imagetest.Tar(file("base.tar.gz", ""), manifest), dockerSave},
 		"other manifest": {imagetest.Tar(dir("app"), file("manifest.json", `{"name":"app"}`)), rootFS},
 		"root":           {imagetest.Tar(dir("bin"), file("bin/sh", ""), manifest), rootFS},

@@ -136,7 +136,8 @@ func format(ctx context.Context, source, image string, large *spool) error {
 	if err := f.Truncate((bytes + bytes/8 + (64 << 20)) / blockSize * blockSize); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-F", "-T", "default", "-O", packFeatures, "-m", "0", "-I", "256",
+	cmd := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-F", "-T", "default", "-O", packFeatures, "-m", "0",
+		"-I", "256",
 		"-b", strconv.Itoa(blockSize), "-N", strconv.FormatInt(files+files/8+1024, 10), "-d", packerSource,
 		"-E", "lazy_itable_init=1,nodiscard,root_owner=0:0,hash_seed="+hashSeed, packerImage)
 	if out, err := runUnprivileged(cmd, source, f); errors.Is(err, exec.ErrNotFound) {
@@ -206,7 +207,8 @@ func verify(source, image string) ([]byte, error) {
 		top := int(root.Fd())
 		var want, got unix.Stat_t
 		handle, _, err := unix.NameToHandleAt(top, name, 0)
-		if err := errors.Join(err, unix.Lstat(path, &want), unix.Fstatat(top, name, &got, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
+		if err := errors.Join(err, unix.Lstat(path, &want),
+			unix.Fstatat(top, name, &got, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		sameSize := got.Size == want.Size || want.Mode&unix.S_IFMT == unix.S_IFDIR

@@ -24,7 +24,8 @@ func TestTemplateHasTheSameInodesEverywhere(t *testing.T) {
 		var archive bytes.Buffer
 		w := tar.NewWriter(&archive)
 		for _, name := range append(names, "bin/sh", "sbin/init") {
-			if err := w.WriteHeader(&tar.Header{Name: name, Mode: 0o755, ModTime: late, Format: tar.FormatPAX}); err != nil {
+			if err := w.WriteHeader(&tar.Header{Name: name, Mode: 0o755, ModTime: late, Format: tar.FormatPAX}); err !=
+				nil {
 				t.Fatal(err)
 			}
 		}

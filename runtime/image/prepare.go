@@ -97,11 +97,15 @@ var masked = []struct {
 	{"the host manages devices, modules, disks and clocks", false, []string{
 		"systemd-udevd.service", "systemd-udevd-control.socket", "systemd-udevd-kernel.socket",
 		"systemd-udevd-varlink.socket", "systemd-udev-trigger.service", "systemd-udev-settle.service",
-		"systemd-udev-load-credentials.service", "systemd-modules-load.service", "kmod-static-nodes.service", "modprobe@.service",
+		"systemd-udev-load-credentials.service", "systemd-modules-load.service", "kmod-static-nodes.service",
+		"modprobe@.service",
 		"systemd-tmpfiles-setup-dev.service", "systemd-tmpfiles-setup-dev-early.service", "systemd-binfmt.service",
-		"systemd-remount-fs.service", "systemd-fsck-root.service", "systemd-journald-audit.socket", "systemd-pstore.service",
-		"systemd-hwdb-update.service", "systemd-random-seed.service", "systemd-rfkill.socket", "systemd-machine-id-commit.service",
-		"systemd-firstboot.service", "systemd-timesyncd.service", "hwclock.service", "fstrim.timer", "e2scrub_all.timer", "e2scrub_reap.service",
+		"systemd-remount-fs.service", "systemd-fsck-root.service", "systemd-journald-audit.socket",
+		"systemd-pstore.service",
+		"systemd-hwdb-update.service", "systemd-random-seed.service", "systemd-rfkill.socket",
+		"systemd-machine-id-commit.service",
+		"systemd-firstboot.service", "systemd-timesyncd.service", "hwclock.service", "fstrim.timer",
+		"e2scrub_all.timer", "e2scrub_reap.service",
 	}},
 }
 
@@ -130,7 +134,8 @@ func (p preparer) run(init []string) error {
 	if err := p.init(init); err != nil {
 		return err
 	}
-	p.info.CloudInit = p.exists("sbin/init") && p.exists("etc/cloud/cloud.cfg") && !p.exists("etc/cloud/cloud-init.disabled") &&
+	p.info.CloudInit = p.exists("sbin/init") && p.exists("etc/cloud/cloud.cfg") &&
+		!p.exists("etc/cloud/cloud-init.disabled") &&
 		(p.exists("usr/bin/cloud-init") || p.exists("usr/local/bin/cloud-init"))
 	steps := []func() error{p.mountPoints, p.devices, p.identity, p.gettys}
 	if p.info.Systemd {
@@ -167,7 +172,8 @@ func (p preparer) init(given []string) error {
 		p.info.Init = []string{"/sbin/init"}
 	case len(p.info.Image.Entrypoint)+len(p.info.Image.Command) > 0: // its command may be an init, or only a shell
 		p.info.Init = []string{"/bin/sh", "-c", idle}
-		if args := slices.Concat(p.info.Image.Entrypoint, p.info.Image.Command); path.Base(args[0]) == "systemd" || args[0] == "/usr/sbin/init" {
+		if args := slices.Concat(p.info.Image.Entrypoint, p.info.Image.Command); path.Base(args[0]) == "systemd" ||
+			args[0] == "/usr/sbin/init" {
 			p.info.Init, p.info.Systemd = args, true
 		}
 	case p.exists("bin/sh"), p.exists(configFile):
@@ -260,8 +266,15 @@ func (p preparer) devices() error {
 	}
 	defer dev.Close()
 	at := int(dev.Fd())
-	nodes := []device{{"null", 1, 3}, {"zero", 1, 5}, {"full", 1, 7}, {"random", 1, 8}, {"urandom", 1, 9}, {"tty", 5, 0}}
-	links := [][2]string{{"/proc/self/fd", "fd"}, {"/proc/self/fd/0", "stdin"}, {"/proc/self/fd/1", "stdout"}, {"/proc/self/fd/2", "stderr"}}
+	nodes := []device{
+		{"null", 1, 3}, {"zero", 1, 5}, {"full", 1, 7}, {"random", 1, 8}, {"urandom", 1, 9}, {"tty", 5, 0},
+	}
+	links := [][2]string{
+		{"/proc/self/fd", "fd"},
+		{"/proc/self/fd/0", "stdin"},
+		{"/proc/self/fd/1", "stdout"},
+		{"/proc/self/fd/2", "stderr"},
+	}
 	if p.oldInit() {
 		nodes = append(nodes, device{"console", 1, 3}, device{"ptmx", 5, 2})
 	} else {
@@ -312,7 +325,8 @@ func (p preparer) identity() error {
 	}
 	for _, name := range []string{
 		"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret",
-		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed", // with user data
+		// With user data.
+		"var/lib/cloud/data", "var/lib/cloud/instance", "var/lib/cloud/instances", "var/lib/cloud/seed",
 	} {
 		if !p.exists(name) {
 			continue
@@ -359,7 +373,8 @@ func (p preparer) units() error {
 	for _, group := range masked {
 		var done []string
 		for _, unit := range group.units {
-			if !group.always && !p.exists("usr/lib/systemd/system/"+unit) && !p.exists("lib/systemd/system/"+unit) && !p.exists("etc/systemd/system/"+unit) {
+			if !group.always && !p.exists("usr/lib/systemd/system/"+unit) && !p.exists("lib/systemd/system/"+unit) &&
+				!p.exists("etc/systemd/system/"+unit) {
 				continue
 			}
 			if err := p.link("/dev/null", "etc/systemd/system/"+unit); err != nil {

@@ -18,15 +18,19 @@ import (
 // debianLike returns an archive with the parts of a Debian tree that prepare examines.
 func debianLike() []byte {
 	return imagetest.Tar(
-		imagetest.Dir("./"), imagetest.Symlink("./sbin", "usr/sbin"), imagetest.Symlink("./lib", "usr/lib"), imagetest.Symlink("./bin", "usr/bin"),
-		imagetest.Symlink("./usr/sbin/init", "/lib/systemd/systemd"), imagetest.File("./usr/lib/systemd/systemd", "elf"),
+		imagetest.Dir("./"), imagetest.Symlink("./sbin", "usr/sbin"), imagetest.Symlink("./lib", "usr/lib"),
+		imagetest.Symlink("./bin", "usr/bin"),
+		imagetest.Symlink("./usr/sbin/init", "/lib/systemd/systemd"),
+		imagetest.File("./usr/lib/systemd/systemd", "elf"),
 		imagetest.File("./usr/lib/systemd/system/systemd-udevd.service", "[Unit]"),
 		imagetest.File("./usr/share/zoneinfo/Etc/UTC", "TZif2"), imagetest.Dir("./etc/"),
 		imagetest.Symlink("./etc/localtime", "/usr/share/zoneinfo/Etc/UTC"),
 		imagetest.File("./etc/machine-id", "0123456789abcdef0123456789abcdef\n"),
 		imagetest.File("./var/lib/dbus/machine-id", "0123456789abcdef0123456789abcdef\n"),
-		imagetest.File("./var/lib/systemd/random-seed", "seed"), imagetest.File("./var/lib/cloud/seed/nocloud-net/user-data", "secret"),
-		imagetest.File("./etc/ssh/sshd_config", "UsePAM yes"), imagetest.File("./etc/ssh/ssh_host_rsa_key", "secret"), imagetest.File("./etc/ssh/ssh_host_rsa_key.pub", "key"),
+		imagetest.File("./var/lib/systemd/random-seed", "seed"),
+		imagetest.File("./var/lib/cloud/seed/nocloud-net/user-data", "secret"),
+		imagetest.File("./etc/ssh/sshd_config", "UsePAM yes"), imagetest.File("./etc/ssh/ssh_host_rsa_key", "secret"),
+		imagetest.File("./etc/ssh/ssh_host_rsa_key.pub", "key"),
 		imagetest.Symlink("./etc/systemd/system/tmp.mount", "/usr/share/systemd/tmp.mount"),
 	)
 }
@@ -37,7 +41,9 @@ func TestPrepareSystemd(t *testing.T) {
 	if !info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
-	for _, unit := range []string{"dev-hugepages.mount", "tmp.mount", "systemd-udevd.service", "console-getty.service"} {
+	for _, unit := range []string{
+		"dev-hugepages.mount", "tmp.mount", "systemd-udevd.service", "console-getty.service",
+	} {
 		if to, _ := os.Readlink(filepath.Join(tree, "etc/systemd/system", unit)); to != "/dev/null" {
 			t.Errorf("%s points to %q, it is not masked", unit, to)
 		}
@@ -48,7 +54,9 @@ func TestPrepareSystemd(t *testing.T) {
 	if st := stat(t, filepath.Join(tree, "etc/localtime")); st.Mode&unix.S_IFMT != unix.S_IFREG {
 		t.Error("/etc/localtime is still a link")
 	}
-	for name, want := range map[string]string{"etc/localtime": "TZif2", "etc/machine-id": "", "etc/ssh/sshd_config": "UsePAM yes"} {
+	for name, want := range map[string]string{
+		"etc/localtime": "TZif2", "etc/machine-id": "", "etc/ssh/sshd_config": "UsePAM yes",
+	} {
 		if got, err := os.ReadFile(filepath.Join(tree, name)); err != nil || string(got) != want {
 			t.Errorf("%s holds %q (%v), want %q", name, got, err, want)
 		}
@@ -63,7 +71,8 @@ func TestPrepareSystemd(t *testing.T) {
 		t.Errorf("/var/lib/cloud holds %v", got)
 	}
 	drop, err := os.ReadFile(filepath.Join(tree, "etc/systemd/system/service.d/zz-vzcluster.conf"))
-	if err != nil || !strings.Contains(string(drop), "\nPrivateTmp=no\n") || !strings.Contains(string(drop), "\nReadWritePaths=\n") {
+	if err != nil || !strings.Contains(string(drop), "\nPrivateTmp=no\n") ||
+		!strings.Contains(string(drop), "\nReadWritePaths=\n") {
 		t.Errorf("the drop-in holds %q (%v)", drop, err)
 	}
 	for _, manager := range []string{"system", "user"} {
@@ -86,7 +95,8 @@ func TestPrepareSystemd(t *testing.T) {
 func TestGivenInit(t *testing.T) {
 	needRoot(t)
 	s := open(t)
-	info, err := s.Import(context.Background(), bytes.NewReader(debianLike()), ImportOptions{Init: []string{"/usr/bin/app", "-x"}})
+	info, err := s.Import(context.Background(), bytes.NewReader(debianLike()),
+		ImportOptions{Init: []string{"/usr/bin/app", "-x"}})
 	must(t, err)
 	if info.Systemd || !slices.Equal(info.Init, []string{"/usr/bin/app", "-x"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
@@ -103,13 +113,16 @@ func TestPrepareSysvinit(t *testing.T) {
 	needRoot(t)
 	info, tree := mustImport(t, open(t), imagetest.Tar(
 		imagetest.Dir("./"), imagetest.File("./sbin/init", "elf"), imagetest.File("./lib/systemd/systemd", "elf"),
-		imagetest.File("./etc/inittab", "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n"),
+		imagetest.File("./etc/inittab",
+			"id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n1:2345:respawn:/sbin/mingetty "+
+				"tty1\nsv:2:respawn:/usr/bin/svscanboot\n"),
 	))
 	if info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
 	for name, want := range map[string]string{
-		"inittab": "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n#1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n",
+		"inittab": "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n#1:2345:respawn:/sbin/mingetty " +
+			"tty1\nsv:2:respawn:/usr/bin/svscanboot\n",
 	} {
 		if got, err := os.ReadFile(filepath.Join(tree, "etc", name)); err != nil || string(got) != want {
 			t.Errorf("%s holds %q, %v; want %q", name, got, err, want)
@@ -117,7 +130,8 @@ func TestPrepareSysvinit(t *testing.T) {
 	}
 	for name, want := range map[string]uint64{"console": unix.Mkdev(1, 3), "ptmx": unix.Mkdev(5, 2)} {
 		var st unix.Stat_t
-		if err := unix.Lstat(filepath.Join(tree, "dev", name), &st); err != nil || st.Rdev != want || st.Mode&0o777 != 0o666 {
+		if err := unix.Lstat(filepath.Join(tree, "dev", name), &st); err != nil || st.Rdev != want ||
+			st.Mode&0o777 != 0o666 {
 			t.Errorf("/dev/%s is %d:%d with mode %o, %v", name, unix.Major(st.Rdev), unix.Minor(st.Rdev), st.Mode, err)
 		}
 	}
@@ -126,7 +140,8 @@ func TestPrepareSysvinit(t *testing.T) {
 func TestDanglingLocaltime(t *testing.T) {
 	needRoot(t)
 	_, tree := mustImport(t, open(t), imagetest.Tar(
-		imagetest.Dir("./"), imagetest.Symlink("./sbin/init", "/lib/systemd/systemd"), imagetest.File("./lib/systemd/systemd", "elf"),
+		imagetest.Dir("./"), imagetest.Symlink("./sbin/init", "/lib/systemd/systemd"),
+		imagetest.File("./lib/systemd/systemd", "elf"),
 		imagetest.Symlink("./etc/localtime", "../../../../etc/hostname"),
 	))
 	if _, err := os.Lstat(filepath.Join(tree, "etc/localtime")); err == nil {

@@ -50,14 +50,22 @@ func TestSourceChangesWhileItIsRead(t *testing.T) {
 		file   bool
 		good   bool
 	}{
-		"nothing":                 {change: func(string) error { return nil }, good: true},
-		"a file that was read":    {change: func(dir string) error { return os.WriteFile(filepath.Join(dir, "bin/sh"), []byte("other"), 0o755) }},
-		"its mode":                {change: func(dir string) error { return os.Chmod(filepath.Join(dir, "bin/sh"), 0o700) }},
-		"a file that is not":      {change: func(dir string) error { return os.Remove(filepath.Join(dir, "last")) }},
-		"a file cut short":        {change: func(dir string) error { return os.Truncate(filepath.Join(dir, "large"), 600<<10) }},
-		"a new file":              {change: func(dir string) error { return os.WriteFile(filepath.Join(dir, "bin/new"), nil, 0o755) }},
-		"nothing of an archive":   {change: func(string) error { return nil }, file: true, good: true},
-		"an archive in its place": {change: func(dir string) error { return os.Rename(dir+".new", dir+".tar") }, file: true, good: true},
+		"nothing": {change: func(string) error { return nil }, good: true},
+		"a file that was read": {change: func(dir string) error {
+			return os.WriteFile(filepath.Join(dir, "bin/sh"), []byte("other"), 0o755)
+		}},
+		"its mode":           {change: func(dir string) error { return os.Chmod(filepath.Join(dir, "bin/sh"), 0o700) }},
+		"a file that is not": {change: func(dir string) error { return os.Remove(filepath.Join(dir, "last")) }},
+		"a file cut short": {
+			change: func(dir string) error { return os.Truncate(filepath.Join(dir, "large"), 600<<10) },
+		},
+		"a new file": {
+			change: func(dir string) error { return os.WriteFile(filepath.Join(dir, "bin/new"), nil, 0o755) },
+		},
+		"nothing of an archive": {change: func(string) error { return nil }, file: true, good: true},
+		"an archive in its place": {
+			change: func(dir string) error { return os.Rename(dir+".new", dir+".tar") }, file: true, good: true,
+		},
 		"an archive written over": {change: func(dir string) error {
 			f, err := os.OpenFile(dir+".tar", os.O_WRONLY, 0)
 			if err != nil {
@@ -69,14 +77,17 @@ func TestSourceChangesWhileItIsRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "root")
-			must(t, errors.Join(os.MkdirAll(filepath.Join(dir, "bin"), 0o755), os.WriteFile(filepath.Join(dir, "bin/sh"), []byte("shell"), 0o755),
-				os.WriteFile(filepath.Join(dir, "large"), large, 0o644), os.WriteFile(filepath.Join(dir, "last"), nil, 0o644)))
+			must(t, errors.Join(os.MkdirAll(filepath.Join(dir, "bin"), 0o755),
+				os.WriteFile(filepath.Join(dir, "bin/sh"), []byte("shell"), 0o755),
+				os.WriteFile(filepath.Join(dir, "large"), large, 0o644),
+				os.WriteFile(filepath.Join(dir, "last"), nil, 0o644)))
 			source := dir
 			if c.file {
 				source = dir + ".tar"
 				var archive bytes.Buffer
 				must(t, TarDir(t.Context(), dir, &archive))
-				must(t, errors.Join(os.WriteFile(source, archive.Bytes(), 0o600), os.WriteFile(dir+".new", []byte("another one"), 0o600)))
+				must(t, errors.Join(os.WriteFile(source, archive.Bytes(), 0o600),
+					os.WriteFile(dir+".new", []byte("another one"), 0o600)))
 			}
 			r, err := OpenSource(t.Context(), source, OpenOptions{})
 			must(t, err)

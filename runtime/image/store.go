@@ -110,7 +110,8 @@ func (s *Store) templateDir(digest string) (string, error) {
 func parseDigest(digest string) (string, error) {
 	hex, ok := strings.CutPrefix(digest, "sha256:")
 	if !ok || len(hex) != 64 || strings.Trim(hex, "0123456789abcdef") != "" {
-		return "", fmt.Errorf("%q is not a template digest (sha256: and 64 hex digits): %w", digest, runtime.ErrNoTemplate)
+		return "", fmt.Errorf("%q is not a template digest (sha256: and 64 hex digits): %w", digest,
+			runtime.ErrNoTemplate)
 	}
 	return hex, nil
 }

@@ -24,6 +24,7 @@ func resetNewTimes(tree string, began time.Time) error {
 			return err
 		}
 		t := unix.NsecToTimespec(epoch().UnixNano())
-		return os.NewSyscallError("utimensat", unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{t, t}, unix.AT_SYMLINK_NOFOLLOW))
+		return os.NewSyscallError("utimensat",
+			unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{t, t}, unix.AT_SYMLINK_NOFOLLOW))
 	})
 }

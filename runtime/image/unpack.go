@@ -163,7 +163,8 @@ func (u *unpacker) count() error {
 // keep accounts for a path that stays in memory.
 func (u *unpacker) keep(name string) error {
 	if u.paths += len(name) + pathOverhead; u.paths > maxPathBytes {
-		return fmt.Errorf("the archive has too many directories, or files with ACLs or in layers: their paths need more than %d MiB "+
+		return fmt.Errorf("the archive has too many directories, or files with ACLs or in layers: "+
+			"their paths need more than %d MiB "+
 			"of memory; leave some out, and copy them later", maxPathBytes>>20)
 	}
 	return nil
@@ -180,7 +181,8 @@ func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 	case strings.ContainsRune(h.Name, 0) || len(h.Name) > 4096:
 		return "", fmt.Errorf("the archive contains an invalid path: %.100q", h.Name)
 	case h.Uid < 0 || h.Uid >= runtime.UIDs || h.Gid < 0 || h.Gid >= runtime.UIDs:
-		return "", fmt.Errorf("%q has the owner %d:%d; IDs in a template must be 0 to %d", h.Name, h.Uid, h.Gid, runtime.UIDs-1)
+		return "", fmt.Errorf("%q has the owner %d:%d; IDs in a template must be 0 to %d", h.Name, h.Uid, h.Gid,
+			runtime.UIDs-1)
 	}
 	u.bytes += size
 	return strings.Clone(path.Clean(h.Name)), nil // a substring would keep the whole extended header in memory

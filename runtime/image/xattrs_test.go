@@ -86,7 +86,8 @@ func TestImportsKeepLargeAttributesAndReportDrops(t *testing.T) {
 		many[fmt.Sprint("user.", i)] = "small"
 	}
 	archive := imagetest.Tiny(
-		imagetest.File("sbin/init", "x"), with(imagetest.File("photo.jpg", "x"), large), imagetest.Hardlink("link.jpg", "photo.jpg"),
+		imagetest.File("sbin/init", "x"), with(imagetest.File("photo.jpg", "x"), large),
+		imagetest.Hardlink("link.jpg", "photo.jpg"),
 		with(imagetest.Dir("dir"), large), with(imagetest.File("many", "x"), many),
 		with(imagetest.File("replaced", "x"), large), imagetest.File("replaced", "y"),
 		with(imagetest.Dir("marked"), tarfile.Xattrs{tarfile.OpaqueXattr: "y", spoolXattr: "0"}),

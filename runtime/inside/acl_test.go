@@ -18,7 +18,8 @@ func TestCopiesKeepACLsAndHoles(t *testing.T) {
 			r, dir := newRoot(t)
 			tartest.Shell(t, dir, nil, "mkdir in; setfacl -m d:u:100099:rwx in") // must not be inherited
 			must(t, r.Unpack("/in", bytes.NewReader(tartest.Pack(t, archiver, source)), runtime.UnpackOptions{}))
-			if acl := tartest.Shell(t, dir, nil, "getfacl -n in/secret"); !bytes.Contains(acl, []byte("user:104242:rw-")) {
+			if acl := tartest.Shell(t, dir, nil, "getfacl -n in/secret"); !bytes.Contains(acl,
+				[]byte("user:104242:rw-")) {
 				t.Errorf("the ids are not in the container's range:\n%s", acl)
 			}
 			var archive bytes.Buffer

@@ -68,9 +68,12 @@ func (r *Root) Edit(e runtime.Edits) error {
 		}
 		e.Hostname += "\n"
 	}
-	for _, f := range [][2]string{{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts}} {
+	for _, f := range [][2]string{
+		{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts},
+	} {
 		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
-		if old, _, err := r.read(f[0]); f[1] == "" || err == nil && (string(old) == f[1] || r.overwrite(f[0], f[1]) == nil) {
+		if old, _, err := r.read(f[0]); f[1] == "" ||
+			err == nil && (string(old) == f[1] || r.overwrite(f[0], f[1]) == nil) {
 			continue
 		}
 		if err := r.replace(f[0], []byte(f[1]), 0o644, 0, 0); err != nil {
@@ -96,7 +99,8 @@ func (r *Root) overwrite(name, content string) error {
 	}
 	defer e.Close()
 	var root unix.Stat_t
-	if err := unix.Fstat(int(r.files.Dir.Fd()), &root); err != nil || e.Dev != root.Dev || e.Nlink != 1 || e.Uid != uint32(r.ids) {
+	if err := unix.Fstat(int(r.files.Dir.Fd()), &root); err != nil || e.Dev != root.Dev || e.Nlink != 1 ||
+		e.Uid != uint32(r.ids) {
 		return errors.Join(err, fstree.ErrNotRegular)
 	}
 	f, err := e.Open(os.O_WRONLY)
@@ -251,7 +255,8 @@ func (r *Root) zone(name string) ([]byte, error) {
 		f, err = os.OpenFile(zoneDir+name, unix.O_PATH, 0)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("there is no time zone %q in the container or on its host; check the name, or install tzdata: %w", name, err)
+		return nil, fmt.Errorf("there is no time zone %q in the container or on its host; "+
+			"check the name, or install tzdata: %w", name, err)
 	}
 	defer f.Close()
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() { // reading a pipe could block forever

@@ -15,7 +15,10 @@ import (
 func TestWithPassword(t *testing.T) {
 	day := time.Unix(20000*24*60*60, 0)
 	for _, c := range []struct{ what, content, want string }{
-		{"Debian's shadow", "root:*:19000:0:99999:7:::\nwww-data:*:19000:0:99999:7:::\n", "root:H:20000:0:99999:7:::\nwww-data:*:19000:0:99999:7:::\n"},
+		{
+			"Debian's shadow", "root:*:19000:0:99999:7:::\nwww-data:*:19000:0:99999:7:::\n",
+			"root:H:20000:0:99999:7:::\nwww-data:*:19000:0:99999:7:::\n",
+		},
 		{"Alpine's, without a last newline", "root:::0:::::", "root:H:20000:0:::::\n"},
 		{"one that lacks him", "bin:!!:1::::::\n", "bin:!!:1::::::\nroot:H:20000:0:99999:7:::\n"},
 		{"passwd", "root:x:0:0:root:/root:/bin/sh\n", "root:H:0:0:root:/root:/bin/sh\n"},
@@ -38,23 +41,33 @@ func TestWithKeys(t *testing.T) {
 func TestEdit(t *testing.T) {
 	r, dir := newRoot(t)
 	file := func(name, text string, mode os.FileMode) {
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755), os.WriteFile(filepath.Join(dir, name), []byte(text), mode), os.Chmod(filepath.Join(dir, name), mode))
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755),
+			os.WriteFile(filepath.Join(dir, name), []byte(text), mode), os.Chmod(filepath.Join(dir, name), mode))
 	}
-	file("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nann:x:1000:1000::/home/ann:/bin/sh\neve:x:1001:1001::/home/eve:/bin/sh\n", 0o644)
+	file("etc/passwd",
+		"root:x:0:0:root:/root:/bin/sh\nann:x:1000:1000::/home/ann:/bin/sh\neve:x:1001:1001::/home/eve:/bin/sh\n",
+		0o644)
 	file("etc/shadow", "root:*:1:0:99999:7:::\n", 0o640)
 	file("usr/share/zoneinfo/Etc/UTC", "TZif2...", 0o644)
-	must(t, os.Chown(filepath.Join(dir, "etc/shadow"), base, base+42), os.MkdirAll(filepath.Join(dir, "root/.ssh"), 0o700), os.MkdirAll(filepath.Join(dir, "home/ann"), 0o755),
-		os.MkdirAll(filepath.Join(dir, "home/eve"), 0o755), os.Symlink("../../root/.ssh", filepath.Join(dir, "home/eve/.ssh")))
-	must(t, r.Edit(runtime.Edits{Passwords: map[string]string{"root": "$6$x"}, Keys: map[string]string{"ann": "ssh-ed25519 AAAA ann"}, TimeZone: "Etc/UTC"}))
+	must(t, os.Chown(filepath.Join(dir, "etc/shadow"), base, base+42),
+		os.MkdirAll(filepath.Join(dir, "root/.ssh"), 0o700), os.MkdirAll(filepath.Join(dir, "home/ann"), 0o755),
+		os.MkdirAll(filepath.Join(dir, "home/eve"), 0o755),
+		os.Symlink("../../root/.ssh", filepath.Join(dir, "home/eve/.ssh")))
+	must(t, r.Edit(runtime.Edits{
+		Passwords: map[string]string{"root": "$6$x"}, Keys: map[string]string{"ann": "ssh-ed25519 AAAA ann"},
+		TimeZone: "Etc/UTC",
+	}))
 	for name, want := range map[string]string{
-		"etc/shadow": "root:$6$x:", "home/ann/.ssh/authorized_keys": "ssh-ed25519 AAAA ann\n", "etc/localtime": "TZif2", "etc/timezone": "Etc/UTC\n",
+		"etc/shadow": "root:$6$x:", "home/ann/.ssh/authorized_keys": "ssh-ed25519 AAAA ann\n", "etc/localtime": "TZif2",
+		"etc/timezone": "Etc/UTC\n",
 	} {
 		if got := content(t, filepath.Join(dir, name)); !strings.HasPrefix(got, want) {
 			t.Errorf("%s has %q", name, got)
 		}
 	}
 	for name, want := range map[string][3]uint32{
-		"etc/shadow": {0o640, base, base + 42}, "home/ann/.ssh": {0o700, base + 1000, base + 1000}, "home/ann/.ssh/authorized_keys": {0o600, base + 1000, base + 1000},
+		"etc/shadow": {0o640, base, base + 42}, "home/ann/.ssh": {0o700, base + 1000, base + 1000},
+		"home/ann/.ssh/authorized_keys": {0o600, base + 1000, base + 1000},
 	} {
 		var st unix.Stat_t
 		must(t, unix.Lstat(filepath.Join(dir, name), &st))
@@ -75,8 +88,10 @@ func TestEdit(t *testing.T) {
 		must(t, err)
 		want := map[bool]string{false: "nameserver ::1\n", true: "nameserver ::2\n"}[linked]
 		must(t, r.Edit(runtime.Edits{ResolvConf: want}))
-		if now, err := os.Stat(resolver); err != nil || os.SameFile(old, now) == linked || content(t, resolver) != want {
-			t.Errorf("with a second name: %v; resolv.conf has %q, and must keep its inode only without one (%v)", linked, content(t, resolver), err)
+		if now, err := os.Stat(resolver); err != nil || os.SameFile(old, now) == linked ||
+			content(t, resolver) != want {
+			t.Errorf("with a second name: %v; resolv.conf has %q, and must keep its inode only without one (%v)",
+				linked, content(t, resolver), err)
 		}
 	}
 	// Neither a rejected edit nor a query changes anything.

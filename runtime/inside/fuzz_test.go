@@ -21,7 +21,11 @@ func FuzzUnpack(f *testing.F) {
 	for _, entries := range [][]entry{
 		{{"a/b", "x", 0, 0o644, 0}, {"a/l", "b", tar.TypeSymlink, 0o777, 0}, {"h", "a/b", tar.TypeLink, 0o644, 0}},
 		{{"out/secret", "gone", 0, 0o644, 0}, {"../outside/secret", "gone", 0, 0o644, 0}},
-		{{"s", "../outside", tar.TypeSymlink, 0o777, 0}, {"s/secret", "gone", 0, 0o4755, 0}, {"s/", "", tar.TypeDir, 0o700, 0}},
+		{
+			{"s", "../outside", tar.TypeSymlink, 0o777, 0},
+			{"s/secret", "gone", 0, 0o4755, 0},
+			{"s/", "", tar.TypeDir, 0o700, 0},
+		},
 		{{"h", "out/secret", tar.TypeLink, 0o644, 0}, {"h", "gone", 0, 0o644, 7}},
 		{{"p", "", tar.TypeFifo, 0o600, 0}, {"d", "", tar.TypeChar, 0o600, 0}},
 	} {
@@ -55,7 +59,10 @@ func FuzzUnpack(f *testing.F) {
 
 // FuzzAccounts sets a password in any file of accounts: no other user's line changes.
 func FuzzAccounts(f *testing.F) {
-	for _, s := range []string{"", "root", "root:*:1:0:99999:7:::\nweb:!:1::::::", "root:x:0:0:root:/root:/bin/sh\n\n", "::::::::\nroot::", "web:\r\nroot:*:"} {
+	for _, s := range []string{
+		"", "root", "root:*:1:0:99999:7:::\nweb:!:1::::::", "root:x:0:0:root:/root:/bin/sh\n\n", "::::::::\nroot::",
+		"web:\r\nroot:*:",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
@@ -71,7 +78,8 @@ func FuzzAccounts(f *testing.F) {
 		if !slices.Equal(others(content), others(now)) || !strings.Contains("\n"+string(now), "\nroot:$6$salt$hash:") {
 			t.Errorf("%q becomes %q", content, now)
 		}
-		if u, err := findAccount(content, "root"); err == nil && (u.uid < 0 || u.uid >= runtime.UIDs || u.gid < 0 || u.gid >= runtime.UIDs) {
+		if u, err := findAccount(content,
+			"root"); err == nil && (u.uid < 0 || u.uid >= runtime.UIDs || u.gid < 0 || u.gid >= runtime.UIDs) {
 			t.Errorf("root is %+v", u)
 		}
 	})

@@ -84,7 +84,8 @@ func TestUnpackAndPack(t *testing.T) {
 	r, dir := newRoot(t)
 	must(t, os.Symlink("/usr/lib", filepath.Join(dir, "lib")), os.MkdirAll(filepath.Join(dir, "usr/lib"), 0o755))
 	must(t, r.Unpack("/", pack(
-		t, entry{"lib/", "", tar.TypeDir, 0o755, 0}, entry{"lib/a", "inside", 0, 0o4755, 33}, entry{"lib/link", "/etc/hosts", tar.TypeSymlink, 0o777, 5},
+		t, entry{"lib/", "", tar.TypeDir, 0o755, 0}, entry{"lib/a", "inside", 0, 0o4755, 33},
+		entry{"lib/link", "/etc/hosts", tar.TypeSymlink, 0o777, 5},
 		entry{"lib/hard", "lib/a", tar.TypeLink, 0o755, 33},
 	), runtime.UnpackOptions{}))
 	st, err := os.Lstat(filepath.Join(dir, "usr/lib/a")) // an absolute link means what it means inside
@@ -116,13 +117,15 @@ func TestUnpackAndPack(t *testing.T) {
 		t.Errorf("packed are %q", got)
 	}
 	// A name that does not exist yet, and one whose directory does not exist.
-	must(t, r.Unpack("/etc/new", pack(t, entry{"old", "x", 0, 0o600, 1000}), runtime.UnpackOptions{Rename: true, AsRoot: true}))
+	must(t, r.Unpack("/etc/new", pack(t, entry{"old", "x", 0, 0o600, 1000}),
+		runtime.UnpackOptions{Rename: true, AsRoot: true}))
 	must(t, unix.Lstat(filepath.Join(dir, "etc/new"), &us))
 	if us.Uid != base || content(t, filepath.Join(dir, "etc/new")) != "x" {
 		t.Errorf("it is %q and belongs to %d", content(t, filepath.Join(dir, "etc/new")), us.Uid)
 	}
 	for name, rename := range map[string]bool{"/no/such": true, "/none": false, "/none/": true} {
-		if err := r.Unpack(name, pack(t, entry{"a", "x", 0, 0o600, 0}), runtime.UnpackOptions{Rename: rename}); !errors.Is(err, fs.ErrNotExist) {
+		if err := r.Unpack(name, pack(t, entry{"a", "x", 0, 0o600, 0}),
+			runtime.UnpackOptions{Rename: rename}); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("into %s: %v", name, err)
 		}
 	}
@@ -130,7 +133,8 @@ func TestUnpackAndPack(t *testing.T) {
 		t.Errorf("nothing is found: %v", err)
 	}
 	var notes string
-	must(t, r.Unpack("/etc", pack(t, entry{"disk", "", tar.TypeBlock, 0o600, 0}), runtime.UnpackOptions{Dropped: func(note string) { notes += note }}))
+	must(t, r.Unpack("/etc", pack(t, entry{"disk", "", tar.TypeBlock, 0o600, 0}),
+		runtime.UnpackOptions{Dropped: func(note string) { notes += note }}))
 	if err := r.Find("/etc/disk"); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(notes, "/etc/disk") {
 		t.Errorf("a device gives %v and the notes %q", err, notes)
 	}
@@ -148,11 +152,14 @@ func TestInterruptedCopy(t *testing.T) {
 		if err := r.Unpack("/etc", bytes.NewReader(whole[:2000]), runtime.UnpackOptions{}); err == nil {
 			t.Error("half of an archive is not refused")
 		}
-		if entries, err := os.ReadDir(filepath.Dir(file)); err != nil || len(entries) != 1 || content(t, file) != "one" {
+		if entries, err := os.ReadDir(filepath.Dir(file)); err != nil || len(entries) != 1 ||
+			content(t, file) != "one" {
 			t.Errorf("there are %v, and the file has %.10q", entries, content(t, file))
 		}
-		must(t, r.Unpack("/etc", bytes.NewReader(whole), runtime.UnpackOptions{}), r.Unpack("/etc", pack(t, entry{name, name, tar.TypeLink, 0, 0}), runtime.UnpackOptions{}))
-		if entries, err := os.ReadDir(filepath.Dir(file)); err != nil || len(entries) != 1 || !strings.HasPrefix(content(t, file), "two") {
+		must(t, r.Unpack("/etc", bytes.NewReader(whole), runtime.UnpackOptions{}),
+			r.Unpack("/etc", pack(t, entry{name, name, tar.TypeLink, 0, 0}), runtime.UnpackOptions{}))
+		if entries, err := os.ReadDir(filepath.Dir(file)); err != nil || len(entries) != 1 ||
+			!strings.HasPrefix(content(t, file), "two") {
 			t.Errorf("there are %v, and the file has %.10q", entries, content(t, file))
 		}
 		must(t, os.Remove(file))
@@ -163,13 +170,16 @@ func TestInterruptedCopy(t *testing.T) {
 func TestPathsCannotEscapeRoot(t *testing.T) {
 	r, dir := newRoot(t)
 	secret := filepath.Join(dir, "../outside/secret")
-	for _, target := range []string{"../outside", "/../outside", filepath.Dir(secret), "/proc/self/root" + filepath.Dir(secret)} {
+	for _, target := range []string{
+		"../outside", "/../outside", filepath.Dir(secret), "/proc/self/root" + filepath.Dir(secret),
+	} {
 		link := filepath.Join(dir, "way")
 		must(t, os.Symlink(target, link))
 		_ = r.Unpack("/way", pack(t, entry{"secret", "broken", 0, 0o600, 0}), runtime.UnpackOptions{})
 		_ = r.Unpack("/", pack(t, entry{"way/secret", "broken", 0, 0o600, 0}), runtime.UnpackOptions{})
 		_ = r.Unpack("/way/secret", pack(t, entry{"a", "broken", 0, 0o600, 0}), runtime.UnpackOptions{Rename: true})
-		_ = r.Unpack("/", pack(t, entry{"w2", target, tar.TypeSymlink, 0, 0}, entry{"w2/secret", "broken", 0, 0o600, 0}, entry{"h", "w2/secret", tar.TypeLink, 0, 0}), runtime.UnpackOptions{})
+		_ = r.Unpack("/", pack(t, entry{"w2", target, tar.TypeSymlink, 0, 0}, entry{"w2/secret", "broken", 0, 0o600, 0},
+			entry{"h", "w2/secret", tar.TypeLink, 0, 0}), runtime.UnpackOptions{})
 		_ = r.Unpack("/", pack(t, entry{"../../outside/secret", "broken", 0, 0o600, 0}), runtime.UnpackOptions{})
 		_ = r.replace("/way/secret", []byte("broken"), 0o600, 0, 0)
 		if got := content(t, secret); got != "whole" {
@@ -181,6 +191,7 @@ func TestPathsCannotEscapeRoot(t *testing.T) {
 		if strings.Contains(out.String(), "whole") {
 			t.Fatalf("by way of %s it was read", target)
 		}
-		must(t, os.Remove(link), os.RemoveAll(filepath.Join(dir, "w2")), os.RemoveAll(filepath.Join(dir, "outside")), os.RemoveAll(filepath.Join(dir, "h")))
+		must(t, os.Remove(link), os.RemoveAll(filepath.Join(dir, "w2")), os.RemoveAll(filepath.Join(dir, "outside")),
+			os.RemoveAll(filepath.Join(dir, "h")))
 	}
 }

@@ -23,7 +23,8 @@ func (m testContainer) tunnel(t *testing.T, vni int, to, cidr string) {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = "tunnel"
 		l := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: naming.VXLANPort, Group: net.ParseIP(to)}
-		return errors.Join(netlink.LinkAdd(l), netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(cidr))}), netlink.LinkSetUp(l))
+		return errors.Join(netlink.LinkAdd(l),
+			netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(cidr))}), netlink.LinkSetUp(l))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +51,9 @@ func (m testContainer) knows(t *testing.T, o testContainer) {
 		if err != nil {
 			return err
 		}
-		return netlink.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: net.ParseIP(o.addr())})
+		return netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: l.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: net.ParseIP(o.addr()),
+		})
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +70,8 @@ func TestOverlaysAcceptOnlyClusterHosts(t *testing.T) {
 	lan.knows(t, inner)
 	reach := func(hosts ...netip.Addr) {
 		t.Helper()
-		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{10: nil}, Hosts: hosts}); err != nil {
+		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{10: nil}, Hosts: hosts}); err !=
+			nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,7 +106,8 @@ func TestOverlayFollowsTheHostAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		entries, err := netlink.NeighList(l.Attrs().Index, unix.AF_BRIDGE)
-		forwards := slices.ContainsFunc(entries, func(e netlink.Neigh) bool { return e.IP.String() == remote.Host.String() })
+		forwards := slices.ContainsFunc(entries,
+			func(e netlink.Neigh) bool { return e.IP.String() == remote.Host.String() })
 		if got := l.(*netlink.Vxlan).SrcAddr.String(); got != local || l.Attrs().MasterIndex == 0 || !forwards {
 			t.Errorf("it sends from %s, want %s; its entries are %v, %v", got, local, entries, err)
 		}

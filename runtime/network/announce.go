@@ -20,7 +20,9 @@ import (
 // ARP is sent as both request and reply, because neighbours differ in which they accept. The reply goes only to the
 // uplink, if that is known: containers accept the request, and flooding a frame to a thousand of them takes
 // milliseconds. With a lease all frames go to the bridge, where the fence checks them.
-func (n *Network) announce(id int, s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix) error {
+func (n *Network) announce(
+	id int, s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix,
+) error {
 	leased, err := n.fence.Claim(id, bridge, addrs)
 	if err != nil {
 		return err
@@ -103,7 +105,8 @@ func neighbourQuery(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
 // advertisement builds an unsolicited ICMPv6 neighbour advertisement to all nodes, with the override flag.
 func advertisement(mac net.HardwareAddr, a netip.Addr) []byte {
 	icmp := append([]byte{136, 0, 0, 0, 0x20, 0, 0, 0}, a.AsSlice()...)
-	return icmpFrame(mac, net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, a, netip.MustParseAddr("ff02::1"), append(append(icmp, 2, 1), mac...))
+	return icmpFrame(mac, net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, a, netip.MustParseAddr("ff02::1"),
+		append(append(icmp, 2, 1), mac...))
 }
 
 // icmpFrame fills in the checksum of an ICMPv6 message and wraps it in an Ethernet frame.

@@ -32,7 +32,8 @@ func (n *Network) Setup(context.Context) error {
 		return err
 	}
 	if err := filter.LimitConntrack(); err != nil {
-		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT", "error", err)
+		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT",
+			"error", err)
 	}
 	return nil
 }
@@ -93,7 +94,8 @@ func (n *Network) ensureBridge() (netlink.Link, error) {
 		}
 	}
 	if have.Type() != "bridge" {
-		return nil, fmt.Errorf("an interface of that name exists and is a %s; remove it or choose another name", have.Type())
+		return nil, fmt.Errorf("an interface of that name exists and is a %s; remove it or choose another name",
+			have.Type())
 	}
 	return have, netlink.LinkSetUp(have)
 }
@@ -152,7 +154,8 @@ func setForwardDelay(index int, centiseconds uint32) error {
 // learn adds a MAC to the bridge's forwarding database.
 func learn(port netlink.Link, mac net.HardwareAddr) error {
 	err := netlink.NeighSet(&netlink.Neigh{
-		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_REACHABLE, Flags: netlink.NTF_MASTER, HardwareAddr: mac,
+		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_REACHABLE, Flags: netlink.NTF_MASTER,
+		HardwareAddr: mac,
 	})
 	if err != nil {
 		return fmt.Errorf("cannot add %s to the bridge's forwarding database: %w", mac, err)

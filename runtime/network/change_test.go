@@ -132,7 +132,8 @@ func (m testContainer) sniff(t *testing.T) (received func(text string) bool) {
 		if err != nil {
 			return err
 		}
-		if s, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(htons(unix.ETH_P_ALL))); err != nil {
+		if s, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
+			int(htons(unix.ETH_P_ALL))); err != nil {
 			return err
 		}
 		return unix.Bind(s, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: l.Attrs().Index})
@@ -196,7 +197,10 @@ func TestSeveralNICs(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
-	second := runtime.NIC{Index: 2, Name: "lan1", MAC: "02:00:0a:4d:02:02", Addresses: []netip.Prefix{netip.MustParsePrefix("10.77.2.2/32")}}
+	second := runtime.NIC{
+		Index: 2, Name: "lan1", MAC: "02:00:0a:4d:02:02",
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.77.2.2/32")},
+	}
 	if err := n.Plug(102, b.pid, []runtime.NIC{b.nic, second}, true); err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +263,8 @@ func TestFlushedRulesAreReinstalled(t *testing.T) {
 	if err := n.Change(101, a.pid, []runtime.NIC{a.nic}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.ListChain(&nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table}, naming.Port(101, 0)); err != nil {
+	if _, err := c.ListChain(&nftables.Table{Family: nftables.TableFamilyBridge, Name: naming.Table},
+		naming.Port(101, 0)); err != nil {
 		t.Errorf("the rules of the container are not there: %v", err)
 	}
 }

@@ -25,11 +25,13 @@ func (m testContainer) packetSocket(t *testing.T) (s int) {
 		if err != nil {
 			return err
 		}
-		if s, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(htons(unix.ETH_P_ALL))); err != nil {
+		if s, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
+			int(htons(unix.ETH_P_ALL))); err != nil {
 			return err
 		}
 		t.Cleanup(func() { unix.Close(s) })
-		return errors.Join(unix.Bind(s, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: l.Attrs().Index}),
+		return errors.Join(unix.Bind(s,
+			&unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: l.Attrs().Index}),
 			unix.SetsockoptTimeval(s, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}))
 	}); err != nil {
 		t.Fatal(err)
@@ -162,7 +164,9 @@ func TestDHCPServersAreDropped(t *testing.T) {
 		if err := n.rules.Install(naming.Port(101, 0), a.nic); err != nil {
 			t.Fatal(err)
 		}
-		for cases, want := range map[*map[string][]byte]bool{&allowed: true, &served: a.nic.ServesDHCP, &dropped: false} {
+		for cases, want := range map[*map[string][]byte]bool{
+			&allowed: true, &served: a.nic.ServesDHCP, &dropped: false,
+		} {
 			for name, frame := range *cases {
 				if passes(frame) != want {
 					t.Errorf("with ServesDHCP %v, %s passes: %v", a.nic.ServesDHCP, name, !want)

@@ -47,7 +47,9 @@ func ServeDNS(ctx context.Context, d DNS) error {
 		return fmt.Errorf("cannot serve DNS: %w", err)
 	}
 	var g errgroup.Group
-	servers := []*dns.Server{{PacketConn: udp, Handler: dns.HandlerFunc(d.answer)}, {Listener: tcp, Handler: dns.HandlerFunc(d.answer)}}
+	servers := []*dns.Server{
+		{PacketConn: udp, Handler: dns.HandlerFunc(d.answer)}, {Listener: tcp, Handler: dns.HandlerFunc(d.answer)},
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for _, s := range servers {

@@ -85,12 +85,13 @@ func TestDNS(t *testing.T) {
 	}
 	ours := DNS{Zone: forAll(zone), Upstream: []string{"127.0.0.1:5302", "127.0.0.1:5301"}} // the first is down
 	// The upstream is another of our servers, with a domain of its own.
-	serveDNS(t, "127.0.0.1:5301", DNS{Domain: "example.org", Zone: forAll(&runtime.Zone{Forward: true, Lookup: func(name string) []netip.Addr {
-		if name == "www" {
-			return []netip.Addr{netip.MustParseAddr("192.0.2.80")}
-		}
-		return nil
-	}})})
+	serveDNS(t, "127.0.0.1:5301",
+		DNS{Domain: "example.org", Zone: forAll(&runtime.Zone{Forward: true, Lookup: func(name string) []netip.Addr {
+			if name == "www" {
+				return []netip.Addr{netip.MustParseAddr("192.0.2.80")}
+			}
+			return nil
+		}})})
 	serveDNS(t, "127.0.0.1:5300", ours)
 	for _, c := range []struct {
 		name  string

@@ -63,7 +63,8 @@ func (n *Network) applyGateways(egress []runtime.Egress, pools map[int][]netip.P
 			failed = append(failed, err)
 			continue
 		}
-		wanted[naming.Overlay(e.VNI)] = append(wanted[naming.Overlay(e.VNI)], netip.PrefixFrom(e.Gateway, e.Pool.Bits()))
+		wanted[naming.Overlay(e.VNI)] = append(wanted[naming.Overlay(e.VNI)],
+			netip.PrefixFrom(e.Gateway, e.Pool.Bits()))
 	}
 	exists, err := filepath.Glob("/sys/class/net/" + naming.OverlayPrefix + "*")
 	failed = append(failed, err)
@@ -96,7 +97,8 @@ func setGatewayAddresses(name string, addrs, pools []netip.Prefix) error {
 		// The host needs its link-local address at once, to resolve the neighbours that it answers.
 		_ = os.WriteFile(filepath.Join(ipv6Conf, name, "accept_dad"), []byte("0"), 0)
 	}
-	if err := os.WriteFile(filepath.Join(ipv6Conf, name, "disable_ipv6"), []byte(silent), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.WriteFile(filepath.Join(ipv6Conf, name, "disable_ipv6"), []byte(silent),
+		0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return setAddresses(&netlink.Handle{}, bridge, addrs)

@@ -36,7 +36,8 @@ func (m testContainer) alsoHas(t *testing.T, name, cidr string) {
 		}
 		return errors.Join(
 			os.WriteFile("/proc/sys/net/ipv6/conf/"+name+"/disable_ipv6", []byte("0"), 0),
-			netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(cidr)), Flags: 0x02}), // without detection of duplicates
+			// Without detection of duplicates.
+			netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(cidr)), Flags: 0x02}),
 		)
 	}); err != nil {
 		t.Fatal(err)
@@ -58,7 +59,8 @@ func (m testContainer) seenAs(t *testing.T, server testContainer, at string) str
 		}
 	}()
 	var c net.Conn
-	if err := InNamespace(m.pid, func() (err error) { c, err = net.DialTimeout("tcp", at, 2*time.Second); return err }); err != nil {
+	if err := InNamespace(m.pid,
+		func() (err error) { c, err = net.DialTimeout("tcp", at, 2*time.Second); return err }); err != nil {
 		return ""
 	}
 	defer c.Close()
@@ -91,9 +93,12 @@ func newInner(t *testing.T, vni int, last byte) testContainer {
 	m.nic.MAC = fmt.Sprintf("02:00:0a:%02x:01:%02x", vni, last)
 	m.nic.Segment.VNI = vni
 	m.nic.Addresses = []netip.Prefix{
-		netip.MustParsePrefix(fmt.Sprintf("10.%d.0.%d/24", vni, last)), netip.MustParsePrefix(fmt.Sprintf("fd%d::%x/64", vni, last)),
+		netip.MustParsePrefix(fmt.Sprintf("10.%d.0.%d/24", vni, last)),
+		netip.MustParsePrefix(fmt.Sprintf("fd%d::%x/64", vni, last)),
 	}
-	m.nic.Gateways = []netip.Addr{netip.MustParseAddr(fmt.Sprintf("10.%d.0.1", vni)), netip.MustParseAddr(fmt.Sprintf("fd%d::1", vni))}
+	m.nic.Gateways = []netip.Addr{
+		netip.MustParseAddr(fmt.Sprintf("10.%d.0.1", vni)), netip.MustParseAddr(fmt.Sprintf("fd%d::1", vni)),
+	}
 	return m
 }
 
@@ -113,7 +118,8 @@ func TestEgress(t *testing.T) {
 			lan := newContainer(t, 2)
 			lan.nic.Addresses = append(lan.nic.Addresses, netip.MustParsePrefix("fd77::2/64"))
 			lan.nic.Gateways = append(lan.nic.Gateways, netip.MustParseAddr("fd77::1"))
-			neighbour, inner, other, outside := newContainer(t, 200), newInner(t, 10, 2), newInner(t, 11, 3), newOutside(t)
+			neighbour, inner, other, outside :=
+				newContainer(t, 200), newInner(t, 10, 2), newInner(t, 11, 3), newOutside(t)
 			for id, m := range map[int]testContainer{101: lan, 102: neighbour, 103: inner, 104: other} {
 				plug(t, n, id, m, false)
 			}
@@ -127,20 +133,26 @@ func TestEgress(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for who, m := range map[string]testContainer{"the LAN": lan, "an overlay": inner, "another overlay": other} {
-				if v4, v6 := m.seenAs(t, outside, "192.0.2.2:80"), m.seenAs(t, outside, "[2001:db8:2::2]:80"); v4 != "192.0.2.1" || v6 != "2001:db8:2::1" {
+			for who, m := range map[string]testContainer{
+				"the LAN": lan, "an overlay": inner, "another overlay": other,
+			} {
+				if v4, v6 := m.seenAs(t, outside, "192.0.2.2:80"), m.seenAs(t, outside,
+					"[2001:db8:2::2]:80"); v4 != "192.0.2.1" || v6 != "2001:db8:2::1" {
 					t.Errorf("a container in %s is seen as %q and %q, want the host's addresses", who, v4, v6)
 				}
 			}
 			for m, from := range map[*testContainer]string{&inner: "10.10.0.2", &lan: "10.77.1.2"} {
-				if !answered(t, *m, from+":5000", outside, "192.0.2.2:4790", long) || answered(t, *m, from+":5001", outside, "192.0.2.2:4789", short) {
+				if !answered(t, *m, from+":5000", outside, "192.0.2.2:4790", long) ||
+					answered(t, *m, from+":5001", outside, "192.0.2.2:4789", short) {
 					t.Errorf("%s should reach every port, but that of the overlays", from)
 				}
 			}
 			if before == "0" && neighbour.reaches(t, outside, 200*time.Millisecond) {
 				t.Error("a neighbour with an address of the pool that is no container's gets through this host")
 			}
-			for who, m := range map[string]testContainer{"a neighbour": neighbour, "a container of the LAN": lan, "one of another overlay": other} {
+			for who, m := range map[string]testContainer{
+				"a neighbour": neighbour, "a container of the LAN": lan, "one of another overlay": other,
+			} {
 				if m.reaches(t, inner, 200*time.Millisecond) {
 					t.Errorf("%s gets into an overlay", who)
 				}

@@ -117,7 +117,9 @@ func TestFirewall(t *testing.T) {
 	if before == nil || !echoes(before) {
 		t.Error("a connection from before the rules was cut")
 	}
-	for addr, want := range map[string]bool{"10.77.1.2:80": true, "[fd00::2]:80": true, "10.77.1.2:22": false, "[fd00::2]:22": false} {
+	for addr, want := range map[string]bool{
+		"10.77.1.2:80": true, "[fd00::2]:80": true, "10.77.1.2:22": false, "[fd00::2]:22": false,
+	} {
 		within := short
 		if want {
 			within = long
@@ -190,7 +192,11 @@ func TestBufferedPacketsAndFirewall(t *testing.T) {
 		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.3.0/24")}, web}, 1},
 		{[]runtime.FirewallRule{{Deny: true, Peer: netip.MustParsePrefix("192.0.2.0/24")}, web}, 0},
 		{[]runtime.FirewallRule{{Deny: true, Hosts: true}, web}, 0},
-		{[]runtime.FirewallRule{{Hosts: true}, {Out: true}, {Proto: unix.IPPROTO_UDP}, {Proto: unix.IPPROTO_TCP, First: 81, Last: 90}}, 0},
+		{
+			[]runtime.FirewallRule{
+				{Hosts: true}, {Out: true}, {Proto: unix.IPPROTO_UDP}, {Proto: unix.IPPROTO_TCP, First: 81, Last: 90},
+			}, 0,
+		},
 	} {
 		nic.Firewall.Rules = c.rules
 		if got := framesFor(nic, [][]byte{syn}); len(got) != c.want {

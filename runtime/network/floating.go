@@ -48,7 +48,8 @@ func hostLinks() ([]netlink.Link, error) {
 	for try := 0; try < 10 && errors.Is(err, netlink.ErrDumpInterrupted); try++ {
 		all, err = netlink.LinkList()
 	}
-	return slices.DeleteFunc(all, func(l netlink.Link) bool { return l.Type() == "veth" && l.Attrs().MasterIndex != 0 }), err
+	return slices.DeleteFunc(all,
+		func(l netlink.Link) bool { return l.Type() == "veth" && l.Attrs().MasterIndex != 0 }), err
 }
 
 // linkOf returns the Ethernet interface on whose subnet an address is, or nil.
@@ -149,7 +150,8 @@ func lanAddress(a netip.Addr) *netlink.Addr {
 
 func removeAddress(p fence.Place) error {
 	err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: p.Link}}, lanAddress(p.Address))
-	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) && !errors.Is(err, unix.ENXIO) {
+	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) &&
+		!errors.Is(err, unix.ENXIO) {
 		return fmt.Errorf("cannot remove the address %s: %w", p.Address, err)
 	}
 	return nil
@@ -223,9 +225,13 @@ func (f *floating) Raise(addresses []netip.Addr) error {
 			return err
 		}
 		err = netlink.AddrReplace(link, lanAddress(a))
-		for _, frame := range announcements(link.Attrs().HardwareAddr, []netip.Prefix{netip.PrefixFrom(a, a.BitLen())}) {
+		for _, frame := range announcements(link.Attrs().HardwareAddr,
+			[]netip.Prefix{netip.PrefixFrom(a, a.BitLen())}) {
 			if err == nil {
-				err = unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: link.Attrs().Index, Protocol: uint16(frame[12]) | uint16(frame[13])<<8})
+				err = unix.Sendto(fd, frame, 0,
+					&unix.SockaddrLinklayer{
+						Ifindex: link.Attrs().Index, Protocol: uint16(frame[12]) | uint16(frame[13])<<8,
+					})
 			}
 		}
 		if err != nil {
@@ -277,11 +283,15 @@ func (f *floating) Nudge(pid int) error {
 				return err
 			}
 			for _, s := range sockets {
-				e := runtime.FlowEnd{Proto: unix.IPPROTO_TCP, From: at(s.ID.Source, s.ID.SourcePort), To: at(s.ID.Destination, s.ID.DestinationPort)}
+				e := runtime.FlowEnd{
+					Proto: unix.IPPROTO_TCP, From: at(s.ID.Source, s.ID.SourcePort),
+					To: at(s.ID.Destination, s.ID.DestinationPort),
+				}
 				exits := func(x runtime.Egress) bool {
 					return x.Exit != "" && x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr())
 				}
-				if s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT && s.State != netlink.TCP_SYN_SENT && slices.ContainsFunc(r.Exits, exits) {
+				if s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT &&
+					s.State != netlink.TCP_SYN_SENT && slices.ContainsFunc(r.Exits, exits) {
 					ends = append(ends, e)
 				}
 			}

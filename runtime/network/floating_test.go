@@ -44,7 +44,10 @@ func newFloatingHost(t *testing.T) *floatingHost {
 	for i, a := range h.addresses {
 		e := runtime.FloatingExit{Address: a, Pool: h.routes.Exits[i].Pool}
 		for _, proto := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-			e.Forwards = append(e.Forwards, runtime.Forward{Proto: proto, Port: 8080, To: netip.AddrPortFrom(h.inner.nic.Addresses[i].Addr(), 80), Link: e.Pool})
+			e.Forwards = append(e.Forwards,
+				runtime.Forward{
+					Proto: proto, Port: 8080, To: netip.AddrPortFrom(h.inner.nic.Addresses[i].Addr(), 80), Link: e.Pool,
+				})
 		}
 		h.routes.Floating[0].Exits, h.routes.Exits[i].Exit = append(h.routes.Floating[0].Exits, e), h.routes.Self.MAC
 	}
@@ -56,7 +59,8 @@ func newFloatingHost(t *testing.T) *floatingHost {
 			}
 		}
 	})
-	h.must(n.SetRoutes(h.routes), h.Check(h.addresses), h.Lease(h.addresses, runtime.BootTime()+time.Hour), h.Raise(h.addresses))
+	h.must(n.SetRoutes(h.routes), h.Check(h.addresses), h.Lease(h.addresses, runtime.BootTime()+time.Hour),
+		h.Raise(h.addresses))
 	return h
 }
 
@@ -80,7 +84,8 @@ func (h *floatingHost) connect(proto string, client, server testContainer, to ne
 		}
 		return err
 	}))
-	h.must(InNamespace(client.pid, func() (err error) { ends[0], err = net.DialTimeout(proto, to.String(), 10*time.Second); return err }))
+	h.must(InNamespace(client.pid,
+		func() (err error) { ends[0], err = net.DialTimeout(proto, to.String(), 10*time.Second); return err }))
 	if ln != nil {
 		c, err := ln.Accept()
 		h.must(err, ln.Close())
@@ -150,7 +155,8 @@ func carry(from, to net.Conn, within time.Duration) error {
 func (h *floatingHost) checkAlive(all [][2]net.Conn, first int) {
 	h.t.Helper()
 	for _, ends := range all {
-		if err := errors.Join(carry(ends[first], ends[1-first], 10*time.Second), carry(ends[1-first], ends[first], 10*time.Second)); err != nil {
+		if err := errors.Join(carry(ends[first], ends[1-first], 10*time.Second),
+			carry(ends[1-first], ends[first], 10*time.Second)); err != nil {
 			h.t.Fatalf("from %s to %s: %v", ends[0].LocalAddr(), ends[0].RemoteAddr(), err)
 		}
 	}
@@ -269,7 +275,8 @@ func TestFloatingHidesTheHostAndLeavesNothing(t *testing.T) {
 	h.must(h.n.SetRoutes(h.routes))
 	own, err := HostAddresses()
 	installed, failed := newFloating().Addresses()
-	if h.must(err, failed); len(installed) > 0 || slices.Contains(own, h.addresses[0]) || slices.Contains(own, h.addresses[1]) {
+	if h.must(err, failed); len(installed) > 0 || slices.Contains(own, h.addresses[0]) ||
+		slices.Contains(own, h.addresses[1]) {
 		t.Errorf("the host still has %v and fences %v", own, installed)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/flows"
 )
 
-// forward forwards ports of this host to containers on any host. Forwarded packets are masqueraded, unless their replies
-// return through this host anyway.
+// forward forwards ports of this host to containers on any host. Forwarded packets are masqueraded, unless their
+// replies return through this host anyway.
 func (n *Network) forward(all []runtime.Forward, pools []runtime.AddressRange) error {
 	n.routesMu.Lock()
 	defer n.routesMu.Unlock()
@@ -57,7 +57,8 @@ func endFlows(gone []runtime.Forward) error {
 	}
 	all, err := flows.List()
 	all = slices.DeleteFunc(all, func(f runtime.Flow) bool {
-		return !f.Translated() || !slices.Contains(gone, runtime.Forward{Proto: f.Ends[0].Proto, Port: f.Ends[0].To.Port(), To: f.Ends[1].From})
+		return !f.Translated() || !slices.Contains(gone,
+			runtime.Forward{Proto: f.Ends[0].Proto, Port: f.Ends[0].To.Port(), To: f.Ends[1].From})
 	})
 	open := slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open })
 	// The answers of a destroyed container never come, and the other routes must not wait for them.
@@ -74,8 +75,8 @@ func (n *Network) installForwards(all []runtime.Forward, pools []runtime.Address
 		if err := n.enableForwarding(v6); err != nil {
 			return err
 		}
-		// With br_netfilter, DNAT would happen inside the bridge, which never sends a frame back out of the port that it
-		// came from.
+		// With br_netfilter, DNAT would happen inside the bridge, which never sends a frame back out of the port that
+		// it came from.
 		if err := disableBridgeNetfilter(v6); err != nil {
 			return err
 		}

@@ -18,7 +18,9 @@ func TestPublishedPorts(t *testing.T) {
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	b.listen(t, "10.77.1.2:80")
-	reach := runtime.Routes{Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort("10.77.1.2:80")}}}
+	reach := runtime.Routes{
+		Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort("10.77.1.2:80")}},
+	}
 	for range 2 { // idempotent
 		if err := n.SetRoutes(reach); err != nil {
 			t.Fatal(err)
@@ -82,13 +84,16 @@ func TestPublishedPortsForwardToOverlays(t *testing.T) {
 // A host that forwards IPv6 keeps accepting router advertisements on every interface that did before.
 func TestHostKeepsAcceptingRouterAdvertisements(t *testing.T) {
 	conf := t.TempDir()
-	want := map[string]string{"all": "1", "default": "1", "eth0": "2", "eth1": "0", "router": "1", "vzbr0": "2", "vz101": "1"}
+	want := map[string]string{
+		"all": "1", "default": "1", "eth0": "2", "eth1": "0", "router": "1", "vzbr0": "2", "vz101": "1",
+	}
 	for name := range want {
 		was := "1"
 		if name == "eth1" { // disabled by the administrator
 			was = "0"
 		}
-		if err := errors.Join(os.Mkdir(filepath.Join(conf, name), 0o700), os.WriteFile(filepath.Join(conf, name, "accept_ra"), []byte(was), 0o600)); err != nil {
+		if err := errors.Join(os.Mkdir(filepath.Join(conf, name), 0o700),
+			os.WriteFile(filepath.Join(conf, name, "accept_ra"), []byte(was), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -97,7 +102,8 @@ func TestHostKeepsAcceptingRouterAdvertisements(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(keepAcceptingRA(conf, "vzbr0"), keepAcceptingRA(filepath.Join(conf, "none"), "vzbr0")); err != nil {
+	if err := errors.Join(keepAcceptingRA(conf, "vzbr0"),
+		keepAcceptingRA(filepath.Join(conf, "none"), "vzbr0")); err != nil {
 		t.Fatal(err)
 	}
 	for name, value := range want {

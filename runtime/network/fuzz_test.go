@@ -27,7 +27,8 @@ func FuzzFrames(f *testing.F) {
 		nic := runtime.NIC{MAC: mac.String(), Addresses: own, Firewall: &runtime.Firewall{DenyIn: true}}
 		passed := framesFor(nic, [][]byte{append(make([]byte, vnetHeader), frame...)})
 		_ = introductions(mac, own, passed)
-		if len(passed) > 0 && len(frame) > 47 && frame[12] == 8 && frame[13] == 0 && (frame[23] != unix.IPPROTO_TCP || frame[47]&0x12 == 2) {
+		if len(passed) > 0 && len(frame) > 47 && frame[12] == 8 && frame[13] == 0 &&
+			(frame[23] != unix.IPPROTO_TCP || frame[47]&0x12 == 2) {
 			t.Errorf("past the firewall gets %x", frame)
 		}
 	})

@@ -47,11 +47,17 @@ func newSite(t *testing.T) *site {
 			t.Fatal(err)
 		}
 	}
-	s := &site{Network: newNetwork(t, Config{Address: "10.77.0.1/16"}), t: t, host: testContainer{pid: os.Getpid()}, outside: newOutside(t), lastID: 200}
+	s := &site{
+		Network: newNetwork(t, Config{Address: "10.77.0.1/16"}), t: t, host: testContainer{pid: os.Getpid()},
+		outside: newOutside(t), lastID: 200,
+	}
 	s.host.alsoHas(t, "vzbr0", "fd77::1/64")
 	s.routes = runtime.Routes{
 		Exits: []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1")},
-		Pools: []runtime.AddressRange{{First: netip.MustParseAddr("10.77.1.1"), Last: netip.MustParseAddr("10.77.1.99")}, {First: netip.MustParseAddr("fd77::1:1"), Last: netip.MustParseAddr("fd77::1:99")}},
+		Pools: []runtime.AddressRange{
+			{First: netip.MustParseAddr("10.77.1.1"), Last: netip.MustParseAddr("10.77.1.99")},
+			{First: netip.MustParseAddr("fd77::1:1"), Last: netip.MustParseAddr("fd77::1:99")},
+		},
 		OverlayPools: map[int][]netip.Prefix{
 			10: {netip.MustParsePrefix("10.10.0.0/24"), netip.MustParsePrefix("fd10::/64")},
 			12: {netip.MustParsePrefix("10.12.0.0/24"), netip.MustParsePrefix("fd12::/64")},
@@ -123,7 +129,8 @@ func (s *site) add(network, group string) testContainer {
 	if !slices.ContainsFunc(s.isolation.Groups, func(g runtime.Group) bool { return g.Name == group }) {
 		s.isolation.Groups = append(s.isolation.Groups, runtime.Group{Name: group})
 	}
-	g := &s.isolation.Groups[slices.IndexFunc(s.isolation.Groups, func(g runtime.Group) bool { return g.Name == group })]
+	g := &s.isolation.Groups[slices.IndexFunc(s.isolation.Groups,
+		func(g runtime.Group) bool { return g.Name == group })]
 	g.Members = append(g.Members, member)
 	return m
 }
@@ -184,7 +191,8 @@ func check(t *testing.T, probes ...probe) {
 		all.Go(func() {
 			limit, id := map[bool]time.Duration{true: 2 * long, false: 2 * short}[p.want], fmt.Sprint(i)
 			var from any
-			for start := time.Now(); from == nil && time.Since(start) < limit; from, _ = arrived.Load(fmt.Sprint(p.to.pid, "/", id)) {
+			for start := time.Now(); from == nil &&
+				time.Since(start) < limit; from, _ = arrived.Load(fmt.Sprint(p.to.pid, "/", id)) {
 				_ = InNamespace(p.from.pid, func() error {
 					c, err := net.DialTimeout(p.network, socketAddress(p.address, p.port), short)
 					if err == nil {
@@ -196,7 +204,8 @@ func check(t *testing.T, probes ...probe) {
 				time.Sleep(short / 3)
 			}
 			if (from != nil) != p.want || p.want && p.seenAs != "" && from != p.seenAs {
-				t.Errorf("%s: %s to %s port %d arrived from %v; want arrival %t %s", p.why, p.network, p.address, p.port, from, p.want, p.seenAs)
+				t.Errorf("%s: %s to %s port %d arrived from %v; want arrival %t %s", p.why, p.network, p.address,
+					p.port, from, p.want, p.seenAs)
 			}
 		})
 	}
@@ -255,7 +264,9 @@ func (m testContainer) routeVia(t *testing.T, o testContainer, gateways ...strin
 	t.Helper()
 	if err := InNamespace(m.pid, func() (err error) {
 		for i, a := range parseAddrs(o.both()...) {
-			err = errors.Join(err, netlink.RouteReplace(&netlink.Route{Dst: ipNet(netip.PrefixFrom(a, a.BitLen())), Gw: net.ParseIP(gateways[i])}))
+			err = errors.Join(err, netlink.RouteReplace(&netlink.Route{
+				Dst: ipNet(netip.PrefixFrom(a, a.BitLen())), Gw: net.ParseIP(gateways[i]),
+			}))
 		}
 		return err
 	}); err != nil {
@@ -273,14 +284,25 @@ func TestProjectsAreIsolated(t *testing.T) {
 	detour.routeVia(t, lan[1], "10.77.0.1", "fd77::1")
 	detour.routeVia(t, lan[2], "10.77.0.1", "fd77::1")
 	probes := func(linked bool) (all []probe) {
-		for _, pair := range [][2]string{{"lan", "lan"}, {"routed", "routed"}, {"nat", "nat"}, {"closed", "closed"}, {"lan", "routed"}, {"routed", "lan"}, {"nat", "lan"}, {"nat", "routed"}} {
+		for _, pair := range [][2]string{
+			{"lan", "lan"},
+			{"routed", "routed"},
+			{"nat", "nat"},
+			{"closed", "closed"},
+			{"lan", "routed"},
+			{"routed", "lan"},
+			{"nat", "lan"},
+			{"nat", "routed"},
+		} {
 			from, same, other := in[pair[0]][0], in[pair[1]][1], in[pair[1]][2]
-			all = slices.Concat(all, datagrams(fmt.Sprint(pair, " in one project"), from, same, true, same.both()...), datagrams(fmt.Sprint(pair), from, other, linked, other.both()...))
+			all = slices.Concat(all, datagrams(fmt.Sprint(pair, " in one project"), from, same, true, same.both()...),
+				datagrams(fmt.Sprint(pair), from, other, linked, other.both()...))
 		}
 		return slices.Concat(all,
 			datagrams("through the host in one project", detour, lan[1], true, lan[1].both()...),
 			datagrams("through the host", detour, lan[2], linked, lan[2].both()...),
-			datagrams("link-local in one project", lan[0], lan[1], true, lan[1].linkLocal(), "ff02::1%eth0", "10.77.255.255"),
+			datagrams("link-local in one project", lan[0], lan[1], true, lan[1].linkLocal(), "ff02::1%eth0",
+				"10.77.255.255"),
 			datagrams("link-local", lan[0], lan[2], linked, lan[2].linkLocal(), "ff02::1%eth0", "10.77.255.255"),
 			datagrams("from the LAN", machine, lan[2], true, lan[2].both()...),
 			datagrams("to the LAN", lan[2], machine, true, machine.both()...))
@@ -327,7 +349,10 @@ func TestIsolationOfManyProjects(t *testing.T) {
 			s.isolation.Groups = append(s.isolation.Groups, runtime.Group{Name: fmt.Sprint("p", id)})
 		}
 		g, a := &s.isolation.Groups[id/10], netip.AddrFrom4([4]byte{10, 80, byte(id >> 8), byte(id)})
-		g.Members = append(g.Members, runtime.Member{ID: 1000 + id, MAC: fmt.Sprintf("02:76:7a:01:%02x:%02x", id>>8, id&255), Addresses: []netip.Addr{a}})
+		g.Members = append(g.Members,
+			runtime.Member{
+				ID: 1000 + id, MAC: fmt.Sprintf("02:76:7a:01:%02x:%02x", id>>8, id&255), Addresses: []netip.Addr{a},
+			})
 		s.isolation.Containers = append(s.isolation.Containers, a)
 	}
 	a, b := s.add("lan", "p0"), s.add("lan", "p4990")
@@ -340,24 +365,29 @@ func TestIsolationOfManyProjects(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("5,000 containers in 500 projects took %v, and one more container %v", whole, time.Since(start))
-	check(t, slices.Concat(datagrams("in one project", a, c, true, c.addr()), datagrams("between projects", b, c, false, c.addr()))...)
+	check(t, slices.Concat(datagrams("in one project", a, c, true, c.addr()),
+		datagrams("between projects", b, c, false, c.addr()))...)
 }
 
 func TestConnectWaitsForIsolation(t *testing.T) {
 	n, m, refused := newNetwork(t, Config{}), newContainer(t, 1), errors.New("refused")
 	n.BeforeConnect(func() error { return refused })
 	nics := []runtime.NIC{m.nic}
-	if plugged, changed := n.Plug(101, m.pid, nics, false), n.Change(101, m.pid, nics); !errors.Is(plugged, refused) || !errors.Is(changed, refused) {
+	if plugged, changed := n.Plug(101, m.pid, nics, false), n.Change(101, m.pid, nics); !errors.Is(plugged, refused) ||
+		!errors.Is(changed, refused) {
 		t.Errorf("Plug returned %v and Change %v", plugged, changed)
 	}
 }
 
 func TestClusterPortsAreClosed(t *testing.T) {
 	s := newSite(t)
-	lan, service, routed, nat, unknown := s.add("lan", "a"), s.add("lan", "a"), s.add("routed", "a"), s.add("nat", "a"), s.add("lan", "")
+	lan, service, routed, nat, unknown :=
+		s.add("lan", "a"), s.add("lan", "a"), s.add("routed", "a"), s.add("nat", "a"), s.add("lan", "")
 	other, laptop := s.machine(200), s.machine(201) // the other host has no rules, like a witness
 	s.isolation.Groups, s.isolation.Hosts = nil, append(s.isolation.Hosts, parseAddrs(other.both()...)...)
-	s.isolation.ClusterPorts = []runtime.Port{{Proto: unix.IPPROTO_TCP, Number: 7443}, {Proto: unix.IPPROTO_UDP, Number: 7946}}
+	s.isolation.ClusterPorts = []runtime.Port{
+		{Proto: unix.IPPROTO_TCP, Number: 7443}, {Proto: unix.IPPROTO_UDP, Number: 7946},
+	}
 	s.host.alsoHas(t, "wan", "198.51.100.1/24") // addresses that the host has not reported yet
 	s.host.alsoHas(t, "wan", "2001:db8:3::1/64")
 	s.host.alsoHas(t, "vzbr0", "fe80::77/64")
@@ -401,7 +431,9 @@ func (s *site) publish(m testContainer, port uint16, keep bool) {
 func clients(why string, from, to testContainer, port int, want bool, addresses ...string) (all []probe) {
 	for _, a := range addresses {
 		for _, network := range []string{"tcp", "udp"} {
-			all = append(all, probe{why: why, from: from, to: to, network: network, address: a, port: port, listens: 80, want: want})
+			all = append(all, probe{
+				why: why, from: from, to: to, network: network, address: a, port: port, listens: 80, want: want,
+			})
 		}
 	}
 	return all
@@ -413,11 +445,17 @@ func TestPublishedPortsFilterTheClient(t *testing.T) {
 	id := s.lastID
 	friend, stranger, nat, other := s.machine(200), s.machine(201), s.add("nat", "a"), s.machine(202)
 	s.isolation.Hosts = append(s.isolation.Hosts, parseAddrs(other.both()...)...)
-	rules := []runtime.FirewallRule{{Peer: netip.MustParsePrefix("10.77.1.200/32")}, {Peer: netip.MustParsePrefix("fd77::1:200/128")}}
+	rules := []runtime.FirewallRule{
+		{Peer: netip.MustParsePrefix("10.77.1.200/32")}, {Peer: netip.MustParsePrefix("fd77::1:200/128")},
+	}
 	web.nic.Firewall = &runtime.Firewall{DenyIn: true, Rules: rules}
 	for _, proto := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-		web.nic.Firewall.Rules = append([]runtime.FirewallRule{{Hosts: true, Proto: proto, First: 80, Last: 80}}, web.nic.Firewall.Rules...)
-		f := runtime.PortFilter{Port: runtime.Port{Proto: proto, Number: 8080}, Clients: append(slices.Clone(rules), runtime.FirewallRule{Deny: true})}
+		web.nic.Firewall.Rules = append([]runtime.FirewallRule{{Hosts: true, Proto: proto, First: 80, Last: 80}},
+			web.nic.Firewall.Rules...)
+		f := runtime.PortFilter{
+			Port:    runtime.Port{Proto: proto, Number: 8080},
+			Clients: append(slices.Clone(rules), runtime.FirewallRule{Deny: true}),
+		}
 		for _, p := range web.nic.Addresses {
 			f.To = append(f.To, netip.AddrPortFrom(p.Addr(), 80))
 		}
@@ -445,7 +483,8 @@ func TestPublishedPortsFilterTheClient(t *testing.T) {
 
 func TestPublishedPortsReachOtherProjects(t *testing.T) {
 	s := newSite(t)
-	web, inner, routed, client, natClient := s.add("lan", "a"), s.add("nat", "a"), s.add("routed", "a"), s.add("lan", "b"), s.add("nat", "b")
+	web, inner, routed, client, natClient :=
+		s.add("lan", "a"), s.add("nat", "a"), s.add("routed", "a"), s.add("lan", "b"), s.add("nat", "b")
 	s.publish(web, 8080, false)
 	s.publish(inner, 8081, true)
 	s.publish(routed, 8082, false)
@@ -471,7 +510,8 @@ func TestPublishedPortsReachOtherProjects(t *testing.T) {
 		t.Fatal("the loopback address does not relay TCP replies")
 	}
 	var server net.PacketConn
-	if err := InNamespace(web.pid, func() (err error) { server, err = net.ListenPacket("udp", ":80"); return err }); err != nil {
+	if err := InNamespace(web.pid,
+		func() (err error) { server, err = net.ListenPacket("udp", ":80"); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer server.Close()
@@ -513,13 +553,19 @@ func TestOverlaysReachOnlyTheResolver(t *testing.T) {
 			from  testContainer
 			name  string
 			rcode int
-		}{{closed, "web.", dns.RcodeSuccess}, {nat, "web.", dns.RcodeSuccess}, {closed, "example.org.", dns.RcodeRefused}, {stranger, "web.", dns.RcodeRefused}} {
+		}{
+			{closed, "web.", dns.RcodeSuccess},
+			{nat, "web.", dns.RcodeSuccess},
+			{closed, "example.org.", dns.RcodeRefused},
+			{stranger, "web.", dns.RcodeRefused},
+		} {
 			for _, network := range []string{"udp", "tcp"} {
 				var m *dns.Msg
 				var err error
 				for start := time.Now(); m == nil && time.Since(start) < long; time.Sleep(time.Millisecond) {
 					err = InNamespace(c.from.pid, func() (err error) {
-						m, _, err = (&dns.Client{Net: network}).Exchange(new(dns.Msg).SetQuestion(c.name, dns.TypeA), at)
+						m, _, err = (&dns.Client{Net: network}).Exchange(new(dns.Msg).SetQuestion(c.name, dns.TypeA),
+							at)
 						return err
 					})
 				}

@@ -137,7 +137,8 @@ func TestFenceStaysClosed(t *testing.T) {
 	n = restarted(t, n)
 	second := newContainer(t, 3)
 	second.pid, second.nic.Index, second.nic.Name, second.nic.Gateways = a.pid, 1, "eth1", nil
-	if err := errors.Join(n.Change(102, b.pid, []runtime.NIC{b.nic}), n.Change(101, a.pid, []runtime.NIC{second.nic})); err != nil {
+	if err := errors.Join(n.Change(102, b.pid, []runtime.NIC{b.nic}),
+		n.Change(101, a.pid, []runtime.NIC{second.nic})); err != nil {
 		t.Fatal(err)
 	}
 	a = second
@@ -146,14 +147,16 @@ func TestFenceStaysClosed(t *testing.T) {
 	inside := a.capture(t)
 	mac, _ := net.ParseMAC(b.nic.MAC)
 	to, _ := net.ParseMAC(a.nic.MAC)
-	held := [][]byte{append(make([]byte, vnetHeader), neighbourQuery(mac, to, b.nic.Addresses[0].Addr(), a.nic.Addresses[0].Addr())...)}
+	held := [][]byte{append(make([]byte, vnetHeader),
+		neighbourQuery(mac, to, b.nic.Addresses[0].Addr(), a.nic.Addresses[0].Addr())...)}
 	_ = n.Replay(101, []runtime.NIC{a.nic}, held) // it reports the loss
 	if got := inside(b.nic); got > 0 {
 		t.Fatalf("%d replayed frames passed the fence", got)
 	}
 
 	lease(t, n, 101, time.Hour)
-	if err := errors.Join(n.Leases().Announce(101, []runtime.NIC{a.nic}), n.Replay(101, []runtime.NIC{a.nic}, held)); err != nil {
+	if err := errors.Join(n.Leases().Announce(101, []runtime.NIC{a.nic}),
+		n.Replay(101, []runtime.NIC{a.nic}, held)); err != nil {
 		t.Fatal(err)
 	}
 	if out, in := heard(a.nic), inside(b.nic); out < 2 || in == 0 {

@@ -37,7 +37,8 @@ func (r relays) set(forwards []runtime.Forward, log *slog.Logger) {
 	wanted := map[relayed]netip.AddrPort{} // the keys have no destination
 	for _, at := range []netip.Addr{localhost(), netip.IPv6Loopback()} {
 		for _, f := range forwards {
-			if key := (relayed{proto: f.Proto, at: netip.AddrPortFrom(at, f.Port)}); !wanted[key].IsValid() || f.To.Addr().Is4() == at.Is4() {
+			if key := (relayed{proto: f.Proto, at: netip.AddrPortFrom(at, f.Port)}); !wanted[key].IsValid() ||
+				f.To.Addr().Is4() == at.Is4() {
 				wanted[key] = f.To
 			}
 		}

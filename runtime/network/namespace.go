@@ -89,10 +89,12 @@ func setAddresses(h *netlink.Handle, link netlink.Link, wanted []netip.Prefix) e
 		return fmt.Errorf("cannot read the addresses of %s: %w", link.Attrs().Name, err)
 	}
 	for _, a := range have {
-		if a.Scope == int(netlink.SCOPE_LINK) || slices.ContainsFunc(wanted, func(p netip.Prefix) bool { return ipNet(p).String() == a.IPNet.String() }) {
+		if a.Scope == int(netlink.SCOPE_LINK) ||
+			slices.ContainsFunc(wanted, func(p netip.Prefix) bool { return ipNet(p).String() == a.IPNet.String() }) {
 			continue
 		}
-		if err := h.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // removing the primary address may have removed it
+		// removing the primary address may have removed it
+		if err := h.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return fmt.Errorf("cannot remove address %s from %s: %w", a.IPNet, link.Attrs().Name, err)
 		}
 	}

@@ -61,9 +61,11 @@ func introduce(id int, nics []runtime.NIC, known []learned) (failed error) {
 		}
 		var frames [][]byte
 		for _, k := range known[:min(len(known), maxNeighbours)] {
-			own := slices.IndexFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr().BitLen() == k.Address.BitLen() })
+			own := slices.IndexFunc(nic.Addresses,
+				func(p netip.Prefix) bool { return p.Addr().BitLen() == k.Address.BitLen() })
 			if own >= 0 && k.Interface == naming.Inside(nic) && len(k.MAC) == len(mac) {
-				frames = append(frames, append(make([]byte, vnetHeader), neighbourQuery(k.MAC, mac, k.Address, nic.Addresses[own].Addr())...))
+				frames = append(frames, append(make([]byte, vnetHeader),
+					neighbourQuery(k.MAC, mac, k.Address, nic.Addresses[own].Addr())...))
 			}
 		}
 		failed = errors.Join(failed, replay(naming.Port(id, nic.Index), nic, frames))

@@ -14,7 +14,9 @@ import (
 func TestPacketsOfAHeldCopyWait(t *testing.T) {
 	n := newNetwork(t, Config{})
 	source, outside := newInner(t, 10, 2), newOutside(t)
-	routes := runtime.Routes{Exits: []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1")}}
+	routes := runtime.Routes{
+		Exits: []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1")},
+	}
 	if err := n.SetRoutes(routes); err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +46,8 @@ func TestPacketsOfAHeldCopyWait(t *testing.T) {
 		}
 	}
 	var server net.PacketConn
-	if err := InNamespace(outside.pid, func() (err error) { server, err = net.ListenPacket("udp", ":80"); return err }); err != nil {
+	if err := InNamespace(outside.pid,
+		func() (err error) { server, err = net.ListenPacket("udp", ":80"); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer server.Close()

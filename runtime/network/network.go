@@ -36,8 +36,9 @@ import (
 
 // Config describes a host's side of the containers' network.
 type Config struct {
-	Bridge  string         // empty: "vzbr0"
-	Uplink  string         // interface that becomes a port of the bridge, which takes over its addresses and routes; empty: none
+	Bridge string // empty: "vzbr0"
+	// interface that becomes a port of the bridge, which takes over its addresses and routes; empty: none
+	Uplink  string
 	Address string         // CIDR address of the bridge; empty: leave as it is
 	Local   netip.Addr     // this host's VXLAN endpoint; zero: the kernel chooses
 	Near    []netip.Prefix // traffic with these networks counts as local
@@ -289,7 +290,8 @@ func (n *Network) Close(id int) error {
 			continue
 		}
 		// The NICs disappear when the container exits, which can happen at any time.
-		if err := errors.Join(netlink.LinkSetARPOff(port), netlink.LinkSetNoMaster(port)); err != nil && !errors.Is(err, unix.ENODEV) {
+		if err := errors.Join(netlink.LinkSetARPOff(port),
+			netlink.LinkSetNoMaster(port)); err != nil && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("cannot close port %s of container %d: %w", name, id, err)
 		}
 	}

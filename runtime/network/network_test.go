@@ -35,14 +35,17 @@ func TestMain(m *testing.M) {
 		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 		cmd.Env = append(os.Environ(), isolated+"=1")
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Unshareflags: unix.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+		cmd.SysProcAttr = &syscall.SysProcAttr{
+			Cloneflags: unix.CLONE_NEWNET, Unshareflags: unix.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL,
+		}
 		if err := cmd.Run(); err != nil {
 			fmt.Println(err)
 			os.Exit(1)
 		}
 		return
 	}
-	if err := unix.Mount("sysfs", "/sys", "sysfs", 0, ""); err != nil && !errors.Is(err, unix.EBUSY) { // shows the interfaces of the namespace; a worker of fuzzing has it already
+	// shows the interfaces of the namespace; a worker of fuzzing has it already
+	if err := unix.Mount("sysfs", "/sys", "sysfs", 0, ""); err != nil && !errors.Is(err, unix.EBUSY) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
@@ -316,7 +319,9 @@ func TestSetupMovesTheUplink(t *testing.T) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "eth0"
 	mac, _ := net.ParseMAC(lan.nic.MAC)
-	veth := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerNamespace: netlink.NsPid(lan.pid), PeerHardwareAddr: mac}
+	veth := &netlink.Veth{
+		LinkAttrs: attrs, PeerName: "eth0", PeerNamespace: netlink.NsPid(lan.pid), PeerHardwareAddr: mac,
+	}
 	if err := netlink.LinkAdd(veth); err != nil {
 		t.Fatal(err)
 	}
@@ -381,7 +386,8 @@ func newBehind(t *testing.T, name, address, host string, gateways ...netip.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(InNamespace(m.pid, func() error { return configure([]runtime.NIC{m.nic}) }), netlink.LinkSetUp(here),
+	if err := errors.Join(InNamespace(m.pid, func() error { return configure([]runtime.NIC{m.nic}) }),
+		netlink.LinkSetUp(here),
 		netlink.AddrAdd(here, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(host))})); err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A client repeats a lost SYN only after a second. The packet buffer therefore takes SYNs from before the port is closed,
-// and replays those that the firewall admits. A SYN that arrives twice does no harm.
+// A client repeats a lost SYN only after a second. The packet buffer therefore takes SYNs from before the port is
+// closed, and replays those that the firewall admits. A SYN that arrives twice does no harm.
 
 // openingFilter returns a BPF filter for the SYNs to a MAC.
 func openingFilter(mac net.HardwareAddr) []unix.SockFilter {
@@ -61,7 +61,8 @@ func admits(f *runtime.Firewall, frame []byte) bool {
 func admitsPort(f *runtime.Firewall, peer netip.Addr, port uint16) bool {
 	for _, r := range f.Rules {
 		service := r.Proto == 0 || r.Proto == unix.IPPROTO_TCP && (r.Last == 0 || r.First <= port && port <= r.Last)
-		from := r.Hosts && r.Deny || !r.Hosts && (!r.Peer.IsValid() || r.Peer.Contains(peer)) // the hosts are not known here
+		// The hosts are not known here.
+		from := r.Hosts && r.Deny || !r.Hosts && (!r.Peer.IsValid() || r.Peer.Contains(peer))
 		if !r.Out && service && from {
 			return !r.Deny
 		}

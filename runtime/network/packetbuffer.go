@@ -83,7 +83,8 @@ func outerPort(bridge string) (name string) {
 		}
 		name = p.Name()
 		parts, _ := os.ReadDir(filepath.Join("/sys/class/net", name))
-		if slices.ContainsFunc(parts, func(e os.DirEntry) bool { return e.Name() == "device" || strings.HasPrefix(e.Name(), "lower_") }) {
+		if slices.ContainsFunc(parts,
+			func(e os.DirEntry) bool { return e.Name() == "device" || strings.HasPrefix(e.Name(), "lower_") }) {
 			break
 		}
 	}
@@ -99,11 +100,15 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 	if err != nil {
 		return nil, fmt.Errorf("failed to buffer packets on uplink %s: %w", uplink, err)
 	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // protocol 0 receives nothing until it is bound
+	// protocol 0 receives nothing until it is bound
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("failed to buffer packets: %w", err)
 	}
-	h := &nicBuffer{f: os.NewFile(uintptr(fd), "frames"), link: link, mac: mac, nic: nic, done: make(chan struct{}), onMigrated: func() {}}
+	h := &nicBuffer{
+		f: os.NewFile(uintptr(fd), "frames"), link: link, mac: mac, nic: nic, done: make(chan struct{}),
+		onMigrated: func() {},
+	}
 	if nic.Segment.Routed {
 		h.onMigrated = func() { n.releaseRoutes(nic) }
 	}
@@ -115,7 +120,8 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 	return h, nil
 }
 
-// frameFilter returns a BPF filter for the frames that concern a MAC, so that the others of a busy host stay in the kernel.
+// frameFilter returns a BPF filter for the frames that concern a MAC, so that the others of a busy host stay in the
+// kernel.
 func frameFilter(mac net.HardwareAddr) []unix.SockFilter {
 	high, low := uint32(binary.BigEndian.Uint16(mac)), binary.BigEndian.Uint32(mac[2:])
 	const (

@@ -31,7 +31,9 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	peers := netlink.NewLinkAttrs()
 	peers.Name = "vzup0"
 	mac := net.HardwareAddr{2, 0, 10, 77, 0, 9}
-	up := &netlink.Veth{LinkAttrs: peers, PeerName: "eth0", PeerNamespace: netlink.NsPid(lan.pid), PeerHardwareAddr: mac}
+	up := &netlink.Veth{
+		LinkAttrs: peers, PeerName: "eth0", PeerNamespace: netlink.NsPid(lan.pid), PeerHardwareAddr: mac,
+	}
 	if err := netlink.LinkAdd(up); err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +50,8 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	plug(t, n, 101, ct, false)
 	var ln net.Listener
 	var err error
-	if err := InNamespace(ct.pid, func() error { ln, err = net.Listen("tcp", net.JoinHostPort(ct.addr(), "7")); return err }); err != nil {
+	if err := InNamespace(ct.pid,
+		func() error { ln, err = net.Listen("tcp", net.JoinHostPort(ct.addr(), "7")); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
@@ -67,7 +70,8 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 		return frames
 	}
 	var c net.Conn
-	if err := InNamespace(lan.pid, func() error { c, err = net.Dial("tcp", net.JoinHostPort(ct.addr(), "7")); return err }); err != nil {
+	if err := InNamespace(lan.pid,
+		func() error { c, err = net.Dial("tcp", net.JoinHostPort(ct.addr(), "7")); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
@@ -116,7 +120,8 @@ func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
 		}
 		all, err := netlink.NeighList(l.Attrs().Index, netlink.FAMILY_ALL)
 		for _, e := range all {
-			known = known || e.IP.String() == peer.Addr().String() && e.HardwareAddr.String() == mac.String() && e.State != unix.NUD_FAILED
+			known = known || e.IP.String() == peer.Addr().String() && e.HardwareAddr.String() == mac.String() &&
+				e.State != unix.NUD_FAILED
 		}
 		return err
 	}); err != nil || !known {

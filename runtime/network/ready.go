@@ -44,7 +44,8 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 				}
 			}
 			if mac := otherUser(ctx, bridge, a.Addr(), nic.MAC); mac != "" {
-				return fmt.Sprintf("another machine on its network has the container's address %s (%s)", a.Addr(), mac), nil
+				return fmt.Sprintf("another machine on its network has the container's address %s (%s)", a.Addr(),
+					mac), nil
 			}
 		}
 	}
@@ -55,7 +56,8 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 func otherUser(ctx context.Context, bridge netlink.Link, a netip.Addr, own string) string {
 	e := neighbour(ctx, bridge, a)
 	isOther := func() bool { return e != nil && !strings.EqualFold(e.HardwareAddr.String(), own) }
-	if isOther() && e.State&unix.NUD_PERMANENT == 0 { // the entry may remain from a container that had the address before
+	// The entry may remain from a container that had the address before.
+	if isOther() && e.State&unix.NUD_PERMANENT == 0 {
 		_ = netlink.NeighDel(e) // it may have expired
 		e = neighbour(ctx, bridge, a)
 	}
@@ -65,8 +67,8 @@ func otherUser(ctx context.Context, bridge netlink.Link, a netip.Addr, own strin
 	return e.HardwareAddr.String()
 }
 
-// neighbour resolves an address on the bridge and returns its entry. It returns nil if there is no reply or if this host
-// has no address in that subnet.
+// neighbour resolves an address on the bridge and returns its entry. It returns nil if there is no reply or if this
+// host has no address in that subnet.
 func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) *netlink.Neigh {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != bridge.Attrs().Index || routes[0].Gw != nil {

@@ -34,13 +34,17 @@ func (n *Network) routeResolver(pools map[int][]netip.Prefix) error {
 		}
 		for _, p := range prefixes {
 			wanted[fmt.Sprint(bridge.Attrs().Index, p.Masked())] = true
-			route := &netlink.Route{LinkIndex: bridge.Attrs().Index, Dst: ipNet(p.Masked()), Table: resolverTable, Scope: netlink.SCOPE_LINK}
+			route := &netlink.Route{
+				LinkIndex: bridge.Attrs().Index, Dst: ipNet(p.Masked()), Table: resolverTable,
+				Scope: netlink.SCOPE_LINK,
+			}
 			if err := errors.Join(ownResolver(p.Addr().Is4()), netlink.RouteReplace(route)); err != nil {
 				failed = append(failed, fmt.Errorf("cannot serve DNS in %s: %w", p, err))
 			}
 		}
 	}
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: resolverTable}, netlink.RT_FILTER_TABLE)
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: resolverTable},
+		netlink.RT_FILTER_TABLE)
 	for _, r := range routes {
 		if !wanted[fmt.Sprint(r.LinkIndex, r.Dst)] {
 			failed = append(failed, ignoreAbsent(netlink.RouteDel(&r)))
@@ -62,7 +66,10 @@ func ownResolver(v4 bool) error {
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return netlink.RouteReplace(&netlink.Route{LinkIndex: loopback, Dst: resolverNet(v4), Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST})
+	return netlink.RouteReplace(&netlink.Route{
+		LinkIndex: loopback, Dst: resolverNet(v4), Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL,
+		Scope: netlink.SCOPE_HOST,
+	})
 }
 
 // routeToResolver routes the resolver addresses through the first overlay NIC that has an address of their version. It
@@ -70,7 +77,8 @@ func ownResolver(v4 bool) error {
 func routeToResolver(h *netlink.Handle, nics []runtime.NIC) error {
 	for _, v4 := range []bool{true, false} {
 		at := slices.IndexFunc(nics, func(nic runtime.NIC) bool {
-			return nic.Segment.VNI != 0 && slices.ContainsFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() == v4 })
+			return nic.Segment.VNI != 0 &&
+				slices.ContainsFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() == v4 })
 		})
 		if at < 0 {
 			continue
@@ -80,8 +88,13 @@ func routeToResolver(h *netlink.Handle, nics []runtime.NIC) error {
 			return err
 		}
 		err = errors.Join(
-			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(), IP: runtime.Resolver(v4).AsSlice()}),
-			h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: resolverNet(v4), Scope: netlink.SCOPE_LINK}),
+			h.NeighSet(&netlink.Neigh{
+				LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+				IP: runtime.Resolver(v4).AsSlice(),
+			}),
+			h.RouteReplace(&netlink.Route{
+				LinkIndex: link.Attrs().Index, Dst: resolverNet(v4), Scope: netlink.SCOPE_LINK,
+			}),
 		)
 		if err != nil {
 			return fmt.Errorf("cannot route to the name server: %w", err)

@@ -21,7 +21,8 @@ import (
 // The host has a route to each of their addresses and proxies ARP and NDP for them on the LAN. The metric of such a
 // route is the CTID. A route for the whole pool sends the addresses of other hosts' containers to the LAN.
 const (
-	routerDummyPort = "vzrk0" // a port that is always up; without one, the bridge has no carrier and drops the frames to buffer
+	// A port that is always up; without one, the bridge has no carrier and drops the frames to buffer.
+	routerDummyPort = "vzrk0"
 	poolMetric      = 1 << 30 // above all CTIDs
 )
 
@@ -31,7 +32,8 @@ func (n *Network) router() (netlink.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if dummy, err := find(routerDummyPort); err != nil || bridge != nil && dummy != nil && dummy.Attrs().MasterIndex == bridge.Attrs().Index {
+	if dummy, err := find(routerDummyPort); err != nil ||
+		bridge != nil && dummy != nil && dummy.Attrs().MasterIndex == bridge.Attrs().Index {
 		return bridge, err
 	}
 	lan, err := netlink.LinkByName(n.conf.Bridge)
@@ -41,13 +43,15 @@ func (n *Network) router() (netlink.Link, error) {
 	off := false
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr = naming.Router, lan.Attrs().MTU, naming.RouterMAC()
-	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil &&
+		!errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("cannot create bridge %s: %w", naming.Router, err)
 	}
 	if bridge, err = netlink.LinkByName(naming.Router); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge), n.enableRouting()); err != nil {
+	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge),
+		n.enableRouting()); err != nil {
 		return nil, fmt.Errorf("cannot route to containers: %w", err)
 	}
 	attrs = netlink.NewLinkAttrs()
@@ -76,7 +80,8 @@ func (n *Network) enableRouting() error {
 		{"ipv6/conf/" + lan + "/proxy_ndp", "1"},
 		{"ipv6/neigh/" + lan + "/proxy_delay", "0"},
 	} {
-		if err := os.WriteFile("/proc/sys/net/"+s.key, []byte(s.value), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.WriteFile("/proc/sys/net/"+s.key, []byte(s.value),
+			0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot set net/%s: %w", s.key, err)
 		}
 	}
@@ -87,7 +92,8 @@ func (n *Network) enableRouting() error {
 // containers.
 func isolatePort(port netlink.Link, mac net.HardwareAddr) error {
 	err := errors.Join(disableFlooding(port), netlink.LinkSetIsolated(port, true), netlink.NeighSet(&netlink.Neigh{
-		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER, HardwareAddr: mac,
+		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER,
+		HardwareAddr: mac,
 	}))
 	if err != nil {
 		return fmt.Errorf("cannot set up port %s: %w", port.Attrs().Name, err)
@@ -132,8 +138,12 @@ func (n *Network) addNICRoutes(id int, nic runtime.NIC) error {
 		a := p.Addr()
 		single := ipNet(netip.PrefixFrom(a, a.BitLen()))
 		err := errors.Join(
-			netlink.NeighSet(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice()}),
-			netlink.RouteReplace(&netlink.Route{LinkIndex: bridge.Attrs().Index, Dst: single, Priority: id, Scope: netlink.SCOPE_LINK}),
+			netlink.NeighSet(&netlink.Neigh{
+				LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
+			}),
+			netlink.RouteReplace(&netlink.Route{
+				LinkIndex: bridge.Attrs().Index, Dst: single, Priority: id, Scope: netlink.SCOPE_LINK,
+			}),
 			netlink.NeighSet(proxied(lan, a)),
 		)
 		if err != nil {
@@ -165,7 +175,9 @@ func (n *Network) removeRoutes(which func(r netlink.Route, a netip.Addr) bool) e
 		if slices.ContainsFunc(routes, func(o containerRoute) bool { return o.to == r.to && !which(o.Route, o.to) }) {
 			continue // another container has the address now
 		}
-		failed = append(failed, ignoreAbsent(netlink.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.to.AsSlice()})), n.removeProxy(r.to))
+		failed = append(failed,
+			ignoreAbsent(netlink.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.to.AsSlice()})),
+			n.removeProxy(r.to))
 	}
 	return errors.Join(append(failed, err)...)
 }
@@ -191,7 +203,8 @@ func containerRoutes() ([]containerRoute, error) {
 	if bridge == nil || err != nil {
 		return nil, err
 	}
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: bridge.Attrs().Index}, netlink.RT_FILTER_OIF)
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: bridge.Attrs().Index},
+		netlink.RT_FILTER_OIF)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the routes to containers: %w", err)
 	}
@@ -220,7 +233,8 @@ func (n *Network) routePoolsToLAN(pools []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: lan.Attrs().Index}, netlink.RT_FILTER_OIF)
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: lan.Attrs().Index},
+		netlink.RT_FILTER_OIF)
 	if err != nil {
 		return fmt.Errorf("cannot read the routes to routed networks: %w", err)
 	}
@@ -228,7 +242,9 @@ func (n *Network) routePoolsToLAN(pools []netip.Prefix) error {
 	var failed []error
 	for _, p := range pools {
 		wanted[p.Masked().String()] = true
-		err := netlink.RouteReplace(&netlink.Route{LinkIndex: lan.Attrs().Index, Dst: ipNet(p.Masked()), Priority: poolMetric, Scope: netlink.SCOPE_LINK})
+		err := netlink.RouteReplace(&netlink.Route{
+			LinkIndex: lan.Attrs().Index, Dst: ipNet(p.Masked()), Priority: poolMetric, Scope: netlink.SCOPE_LINK,
+		})
 		if err != nil {
 			failed = append(failed, fmt.Errorf("cannot route to %s: %w", p, err))
 		}
@@ -268,8 +284,14 @@ func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 			everywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		}
 		err := errors.Join(
-			h.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(), IP: gateway.AsSlice()}),
-			h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Table: table, Flags: int(netlink.FLAG_ONLINK)}),
+			h.NeighSet(&netlink.Neigh{
+				LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: naming.RouterMAC(),
+				IP: gateway.AsSlice(),
+			}),
+			h.RouteReplace(&netlink.Route{
+				LinkIndex: link.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Table: table,
+				Flags: int(netlink.FLAG_ONLINK),
+			}),
 			h.RuleAdd(rule),
 		)
 		if err != nil {

@@ -36,7 +36,8 @@ func (m testContainer) seesRouted(t *testing.T) {
 			return err
 		}
 		for _, p := range []string{"203.0.113.0/24", "2001:db8::/64"} {
-			err = errors.Join(err, netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(netip.MustParsePrefix(p))}))
+			err = errors.Join(err,
+				netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(netip.MustParsePrefix(p))}))
 		}
 		return err
 	}); err != nil {
@@ -128,11 +129,13 @@ func TestRouted(t *testing.T) {
 		t.Fatal("nothing was held")
 	}
 	var pc net.PacketConn
-	if err := InNamespace(again.pid, func() (err error) { pc, err = net.ListenPacket("udp", again.addr()+":9"); return err }); err != nil {
+	if err := InNamespace(again.pid,
+		func() (err error) { pc, err = net.ListenPacket("udp", again.addr()+":9"); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer pc.Close()
-	if err := errors.Join(n.Replay(104, []runtime.NIC{again.nic}, frames), pc.SetReadDeadline(time.Now().Add(2*time.Second))); err != nil {
+	if err := errors.Join(n.Replay(104, []runtime.NIC{again.nic}, frames),
+		pc.SetReadDeadline(time.Now().Add(2*time.Second))); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := pc.ReadFrom(make([]byte, 1)); err != nil {
@@ -155,12 +158,14 @@ func TestRouted(t *testing.T) {
 func (m testContainer) sendsAs(t *testing.T, o testContainer) bool {
 	t.Helper()
 	var pc net.PacketConn
-	if err := InNamespace(o.pid, func() (err error) { pc, err = net.ListenPacket("udp", o.addr()+":9"); return err }); err != nil {
+	if err := InNamespace(o.pid,
+		func() (err error) { pc, err = net.ListenPacket("udp", o.addr()+":9"); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer pc.Close()
 	if err := InNamespace(m.pid, func() error {
-		c, err := net.DialUDP("udp", &net.UDPAddr{IP: m.nic.Addresses[0].Addr().AsSlice()}, &net.UDPAddr{IP: o.nic.Addresses[0].Addr().AsSlice(), Port: 9})
+		c, err := net.DialUDP("udp", &net.UDPAddr{IP: m.nic.Addresses[0].Addr().AsSlice()},
+			&net.UDPAddr{IP: o.nic.Addresses[0].Addr().AsSlice(), Port: 9})
 		if err != nil {
 			return err
 		}

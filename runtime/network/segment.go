@@ -113,8 +113,8 @@ func (n *Network) overlay(vni int) (netlink.Link, error) {
 	return bridge, disableFlooding(vxlan)
 }
 
-// underlayMTU returns the MTU of the bridge, or that of the interface with the VXLAN endpoint if it is smaller, as in many
-// clouds.
+// underlayMTU returns the MTU of the bridge, or that of the interface with the VXLAN endpoint if it is smaller, as in
+// many clouds.
 func (n *Network) underlayMTU() int {
 	mtu := 1500
 	if l, err := netlink.LinkByName(n.conf.Bridge); err == nil {
@@ -166,7 +166,8 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU, attrs.HardwareAddr = name, mtu, net.HardwareAddr{2, 0, 0, 0, 0, 0}
 		_, _ = rand.Read(attrs.HardwareAddr[1:])
-		if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil && !errors.Is(err, fs.ErrExist) {
+		if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil &&
+			!errors.Is(err, fs.ErrExist) {
 			return nil, false, fmt.Errorf("cannot create bridge %s: %w", name, err)
 		}
 		if bridge, err = netlink.LinkByName(name); err != nil {
@@ -180,7 +181,8 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge)); err != nil {
 		return nil, false, fmt.Errorf("cannot set up bridge %s: %w", name, err)
 	}
-	port, err := find(strings.Replace(strings.Replace(name, naming.VLANPrefix, "vzu", 1), naming.OverlayPrefix, "vzx", 1))
+	port, err := find(strings.Replace(strings.Replace(name, naming.VLANPrefix, "vzu", 1), naming.OverlayPrefix,
+		"vzx", 1))
 	return bridge, err == nil && (port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index), err
 }
 
@@ -212,7 +214,8 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 	}
 	rules := func() error {
 		return errors.Join(n.routePoolsToLAN(r.Routed), n.steering.SetRoutes(r), n.forward(r.Forwards, r.Pools),
-			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r), n.floating.setRoutes(r))
+			n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r),
+			n.floating.setRoutes(r))
 	}
 	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its
 	// first pool changes its MAC, which flushes its neighbours.
@@ -222,8 +225,8 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 	return errors.Join(syncOverlays(), rules())
 }
 
-// syncOverlay updates an overlay's entries for NICs on other hosts. With NAT, the hosts are in the overlay too: a bridge
-// takes the frames for the MAC of a port as its own, so the VXLAN interface has this host's.
+// syncOverlay updates an overlay's entries for NICs on other hosts. With NAT, the hosts are in the overlay too: a
+// bridge takes the frames for the MAC of a port as its own, so the VXLAN interface has this host's.
 func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Routes) error {
 	if err := n.dropMovedEndpoint(vni); err != nil {
 		return err
@@ -236,7 +239,8 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Rou
 	if err != nil {
 		return err
 	}
-	if own, err := net.ParseMAC(r.Self.MAC); err == nil && slices.ContainsFunc(r.Exits, func(e runtime.Egress) bool { return e.VNI == vni }) {
+	if own, err := net.ParseMAC(r.Self.MAC); err == nil &&
+		slices.ContainsFunc(r.Exits, func(e runtime.Egress) bool { return e.VNI == vni }) {
 		if !bytes.Equal(own, vxlan.Attrs().HardwareAddr) {
 			if err := netlink.LinkSetHardwareAddr(vxlan, own); err != nil {
 				return fmt.Errorf("cannot set the MAC address of %s: %w", vxlan.Attrs().Name, err)
@@ -250,7 +254,8 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Rou
 	}
 	wanted := map[string]bool{}
 	for _, f := range remote {
-		if port, err := find(naming.Port(f.ID, f.Index)); err != nil || port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
+		if port, err := find(naming.Port(f.ID, f.Index)); err != nil ||
+			port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
 			continue // it has just migrated here, and the caller's state is stale
 		}
 		mac, err := net.ParseMAC(f.MAC)
@@ -280,11 +285,19 @@ func (n *Network) dropMovedEndpoint(vni int) error {
 func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.RemoteNIC) error {
 	index := vxlan.Attrs().Index
 	err := errors.Join(
-		netlink.NeighSet(&netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF, HardwareAddr: mac, IP: f.Host.AsSlice()}),
-		netlink.NeighSet(&netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER, HardwareAddr: mac}),
+		netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF,
+			HardwareAddr: mac, IP: f.Host.AsSlice(),
+		}),
+		netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER,
+			HardwareAddr: mac,
+		}),
 	)
 	for _, a := range f.Addresses {
-		err = errors.Join(err, netlink.NeighSet(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice()}))
+		err = errors.Join(err, netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
+		}))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot add an entry for %s on %s: %w", mac, f.Host, err)
@@ -300,7 +313,8 @@ func pruneRemoteNICs(bridge, vxlan netlink.Link, wanted map[string]bool, remote 
 	}
 	var failed []error
 	for _, e := range entries {
-		if wanted[e.HardwareAddr.String()] || e.HardwareAddr.String() == vxlan.Attrs().HardwareAddr.String() || e.HardwareAddr[0]&1 != 0 {
+		if wanted[e.HardwareAddr.String()] || e.HardwareAddr.String() == vxlan.Attrs().HardwareAddr.String() ||
+			e.HardwareAddr[0]&1 != 0 {
 			continue
 		}
 		if err := netlink.NeighDel(&e); err != nil && !errors.Is(err, syscall.ENOENT) {

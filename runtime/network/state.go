@@ -76,7 +76,8 @@ func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.Netw
 			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
-	if err := errors.Join(n.steering.Replace(nics, l.Anchors), n.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
+	if err := errors.Join(n.steering.Replace(nics, l.Anchors),
+		n.rules.AllowExchanges(id, nics, l.Exchanges)); err != nil {
 		return err
 	}
 	n.known.Store(id, l.Neighbours)
@@ -103,7 +104,8 @@ func (n *Network) RestoreFirewall(id, pid int, saved []byte, whole bool) error {
 // reportLost returns an error for a part of the state that was not restored if whole is set, and logs it otherwise.
 func (n *Network) reportLost(id int, lost error, whole bool) error {
 	if lost != nil && whole {
-		return fmt.Errorf("cannot restore the network configuration that container %d made itself; remove it, or migrate with --offline: %w", id, lost)
+		return fmt.Errorf("cannot restore the network configuration that container %d made itself; "+
+			"remove it, or migrate with --offline: %w", id, lost)
 	}
 	if lost != nil {
 		n.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)

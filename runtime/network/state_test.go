@@ -63,7 +63,8 @@ func (m testContainer) inside(t *testing.T, input string, args ...string) string
 // sh runs a script as root in a container that has a user namespace.
 func (m testContainer) sh(t *testing.T, script string) string {
 	t.Helper()
-	return m.inside(t, "", "nsenter", "--user", "--target", strconv.Itoa(m.pid), "env", "XTABLES_LOCKFILE=/dev/null", "sh", "-ec", script)
+	return m.inside(t, "", "nsenter", "--user", "--target", strconv.Itoa(m.pid), "env", "XTABLES_LOCKFILE=/dev/null",
+		"sh", "-ec", script)
 }
 
 // migrationPair returns a network, a source container that has run a script, and a target container.
@@ -71,7 +72,10 @@ func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer)
 	t.Helper()
 	n = newNetwork(t, Config{Address: "10.77.0.1/16"})
 	ids := []syscall.SysProcIDMap{{HostID: 1 << 20, Size: runtime.UIDs}}
-	as := syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true}
+	as := syscall.SysProcAttr{
+		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids,
+		GidMappingsEnableSetgroups: true,
+	}
 	a, b = startContainer(t, 1, as), startContainer(t, 1, as)
 	plug(t, n, 101, a, false)
 	a.sh(t, script)
@@ -101,7 +105,8 @@ const (
 	routing     = `ip -br address | awk '{ sub(/@if.*/, "", $1); $2 = ""; gsub(/fe80[^ ]*/, ""); $0 = $0; $1 = $1; print }' | sort
 		for v in -4 -6; do ip $v route show table all | grep -v 'proto kernel' | sed 's/ linkdown//; s/expires [0-9]*/expires /'; ip $v rule; done
 		ip neighbour show nud permanent; ip neighbour show proxy`
-	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
+	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay ` +
+		`[0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
 // The network state that a container has set is the same in its next namespace.
@@ -112,10 +117,16 @@ func TestNetworkStateIsRestored(t *testing.T) {
 		"handles": {show: "nft -a -s list ruleset", set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
 			for i in 1 2 3; do nft insert rule inet filter input tcp dport { $i, 9 } drop; nft add rule inet filter input index $((7 - i)) udp dport $i drop; done
 			nft add chain inet filter young; nft add element inet filter verdicts { 7 : jump young }; nft add rule inet filter input accept`},
-		"replaced": {show: "nft list ruleset", set: "nft add table t; nft add chain t a; nft add rule t a drop; nft add chain t b; nft replace rule t a handle 2 jump b"},
+		"replaced": {
+			show: "nft list ruleset",
+			set: "nft add table t; nft add chain t a; nft add rule t a drop; nft add chain t b; " +
+				"nft replace rule t a handle 2 jump b",
+		},
 		"sysctls": {
-			set:  "sysctl -w net.ipv4.ip_unprivileged_port_start=80 net.ipv4.ip_forward=1 net.ipv4.conf.eth0.forwarding=0 net.ipv6.conf.eth0.disable_ipv6=0",
-			show: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 net.ipv4.conf.eth0.forwarding",
+			set: "sysctl -w net.ipv4.ip_unprivileged_port_start=80 net.ipv4.ip_forward=1 " +
+				"net.ipv4.conf.eth0.forwarding=0 net.ipv6.conf.eth0.disable_ipv6=0",
+			show: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 " +
+				"net.ipv4.conf.eth0.forwarding",
 		},
 		"routing": {show: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0
 			ip address add 192.0.2.1/32 dev lo; ip address add 10.77.3.3/16 dev eth0 label eth0:1; ip address add fd01::2/64 dev eth0 nodad
@@ -165,7 +176,8 @@ func TestNetworkStateIsRestored(t *testing.T) {
 
 // A NIC that was added later has another index in the next namespace, possibly that of an interface created inside.
 func TestInterfacesWithOtherIndexes(t *testing.T) {
-	n, a, b := migrationPair(t, "ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
+	n, a, b := migrationPair(t,
+		"ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
 	plug(t, n, 101, a, false)
 	was := a.sh(t, routing)
 	if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
@@ -187,7 +199,8 @@ func TestUnmigratableStateIsReported(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			n, a, _ := migrationPair(t, script)
-			if found, err := n.Immovable(101, a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
+			if found, err := n.Immovable(101, a.pid); err != nil || len(found) != 1 ||
+				!strings.Contains(found[0], want) {
 				t.Errorf("blockers: %q, %v", found, err)
 			}
 		})
@@ -211,8 +224,11 @@ func TestRejectedTable(t *testing.T) {
 				}
 			}
 			own.Firewall, _ = json.Marshal(all)
-			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
-			if err := b.restoreState(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
+			b.nic.Addresses = []netip.Prefix{
+				netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64"),
+			}
+			if err := b.restoreState(n, own, whole); whole != (err != nil) ||
+				whole && !strings.Contains(err.Error(), "table filter") {
 				t.Fatalf("got %v", err)
 			} else if whole {
 				return
@@ -220,7 +236,8 @@ func TestRejectedTable(t *testing.T) {
 			if got := b.sh(t, "nft list tables"); got != "table ip off\ntable ip nat\n" {
 				t.Errorf("it has %s", got)
 			}
-			if got := b.sh(t, routing); !strings.Contains(got, "eth0 10.77.1.9/16 fd00:77::5/64\n") || !strings.Contains(got, "default via") {
+			if got := b.sh(t, routing); !strings.Contains(got, "eth0 10.77.1.9/16 fd00:77::5/64\n") ||
+				!strings.Contains(got, "default via") {
 				t.Errorf("it has not its new addresses: %s", got)
 			}
 		})
@@ -234,7 +251,8 @@ func TestPlugChecksPreparedRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	plug(t, n, 101, a, false)
-	if out, err := exec.Command("nft", "list", "chain", "bridge", naming.Table, naming.Port(101, 0)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("nft", "list", "chain", "bridge", naming.Table,
+		naming.Port(101, 0)).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -134,7 +134,8 @@ func gateways(routes []netlink.Route, index int) (all []netip.Addr) {
 func manager(run string, link *netlink.LinkAttrs, addrs []netlink.Addr, routes []netlink.Route) string {
 	says := func(dir string, lines ...string) bool {
 		text, _ := os.ReadFile(filepath.Join(run, dir, strconv.Itoa(link.Index)))
-		return slices.ContainsFunc(strings.Split(string(text), "\n"), func(l string) bool { return slices.Contains(lines, l) })
+		return slices.ContainsFunc(strings.Split(string(text), "\n"),
+			func(l string) bool { return slices.Contains(lines, l) })
 	}
 	leased := func(a netlink.Addr) bool { // router advertisements reach the bridge, but DHCPv6 assigns single addresses
 		return a.Flags&unix.IFA_F_PERMANENT == 0 && (a.IP.To4() != nil || prefixOf(a.IPNet).IsSingleIP())
@@ -158,7 +159,8 @@ func dhcpClientRuns(name string) bool {
 	return slices.ContainsFunc(all, func(process string) bool {
 		args, _ := os.ReadFile(process + "/cmdline")
 		words := strings.Fields(strings.ReplaceAll(string(args), "\x00", " ")) // dhcpcd rewrites its command line
-		if len(words) == 0 || !slices.Contains([]string{"dhclient", "dhcpcd", "dhcpcd:", "udhcpc"}, filepath.Base(words[0])) {
+		if len(words) == 0 || !slices.Contains([]string{"dhclient", "dhcpcd", "dhcpcd:", "udhcpc"},
+			filepath.Base(words[0])) {
 			return false
 		}
 		ns, _ := os.Readlink(process + "/ns/net")

@@ -49,7 +49,8 @@ func shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
 		return old, fmt.Errorf("cannot limit the inbound rate of %s: %w", name, err)
 	}
 	if err := filter.LimitOut(name, r.Out); err != nil {
-		return old, errors.Join(fmt.Errorf("cannot limit the outbound rate of %s: %w", name, err), limitIn(port, old.In))
+		return old, errors.Join(fmt.Errorf("cannot limit the outbound rate of %s: %w", name, err),
+			limitIn(port, old.In))
 	}
 	return old, nil
 }
@@ -75,16 +76,20 @@ func burst(rate int64) int64 { return min(max(rate/4, filter.MinBurst), 1<<20) }
 
 // limitIn limits the rate at which a container receives on a port. Zero means no limit.
 func limitIn(port netlink.Link, rate int64) error {
-	attrs := netlink.QdiscAttrs{LinkIndex: port.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
+	attrs := netlink.QdiscAttrs{
+		LinkIndex: port.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT,
+	}
 	if rate == 0 {
 		err := netlink.QdiscDel(&netlink.Tbf{QdiscAttrs: attrs})
-		if errors.Is(err, unix.ENOENT) || err != nil && strings.Contains(err.Error(), "invalid argument") { // there was no limit
+		// There was no limit.
+		if errors.Is(err, unix.ENOENT) || err != nil && strings.Contains(err.Error(), "invalid argument") {
 			return nil
 		}
 		return err
 	}
 	size := burst(rate)
 	return netlink.QdiscReplace(&netlink.Tbf{
-		QdiscAttrs: attrs, Rate: uint64(rate), Limit: uint32(min(size+rate/4, 64<<20)), Buffer: netlink.Xmittime(uint64(rate), uint32(size)),
+		QdiscAttrs: attrs, Rate: uint64(rate), Limit: uint32(min(size+rate/4, 64<<20)),
+		Buffer: netlink.Xmittime(uint64(rate), uint32(size)),
 	})
 }

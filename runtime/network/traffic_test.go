@@ -94,7 +94,10 @@ func TestRates(t *testing.T) {
 }
 
 func TestTraffic(t *testing.T) {
-	n := newNetwork(t, Config{Address: "10.77.0.1/16", Near: []netip.Prefix{netip.MustParsePrefix("10.77.1.1/32"), netip.MustParsePrefix("::/0")}})
+	n := newNetwork(t, Config{
+		Address: "10.77.0.1/16",
+		Near:    []netip.Prefix{netip.MustParsePrefix("10.77.1.1/32"), netip.MustParsePrefix("::/0")},
+	})
 	a, b := newContainer(t, 1), newContainer(t, 2) // b is not near
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
@@ -108,7 +111,8 @@ func TestTraffic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if x.OutsideOut < size || x.OutsideOutPackets == 0 || x.OutsideIn == 0 || x.OutsideIn > size/2 || x.LocalOut > size/2 {
+	if x.OutsideOut < size || x.OutsideOutPackets == 0 || x.OutsideIn == 0 || x.OutsideIn > size/2 ||
+		x.LocalOut > size/2 {
 		t.Errorf("it sent %d bytes to far away: %+v", size, x)
 	}
 	if y.LocalIn < size || y.LocalInPackets == 0 || y.OutsideIn > 0 || y.OutsideOut > 0 {

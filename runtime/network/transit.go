@@ -67,7 +67,8 @@ func (n *Network) enableForwarding(v6 bool) error {
 func (n *Network) externalInterfaces(links []netlink.Link) (names []string) {
 	external := map[int]bool{}
 	for _, l := range links {
-		if a := l.Attrs(); slices.Contains([]string{"device", "bond", "team", "vlan", "wireguard"}, l.Type()) && a.Flags&net.FlagLoopback == 0 {
+		if a := l.Attrs(); slices.Contains([]string{"device", "bond", "team", "vlan", "wireguard"}, l.Type()) &&
+			a.Flags&net.FlagLoopback == 0 {
 			external[a.Index], external[a.MasterIndex] = true, true
 		}
 	}

@@ -26,10 +26,13 @@ func TestTransit(t *testing.T) {
 			plug(t, n, 103, other, false)
 			for range 2 { // a restarted agent must recognize that we enabled forwarding
 				plug(t, n, 102, routed, false)
-				if err := n.SetRoutes(runtime.Routes{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
+				if err := n.SetRoutes(runtime.Routes{
+					Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")},
+				}); err != nil {
 					t.Fatal(err)
 				}
-				if !neighbour.reaches(t, routed, 2*time.Second) || !routed.reaches(t, outside, 2*time.Second) || !neighbour.reaches(t, other, 2*time.Second) {
+				if !neighbour.reaches(t, routed, 2*time.Second) || !routed.reaches(t, outside, 2*time.Second) ||
+					!neighbour.reaches(t, other, 2*time.Second) {
 					t.Error("a routed container is not reached, or does not reach anybody, or the LAN is cut")
 				}
 				if before == "0" == neighbour.reaches(t, outside, 200*time.Millisecond) {

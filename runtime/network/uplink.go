@@ -37,7 +37,8 @@ func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(
 		if err != nil {
 			return fmt.Errorf("cannot list the routes: %w", err)
 		}
-		answering = slices.DeleteFunc(gateways(routes, up.Attrs().Index), func(a netip.Addr) bool { return !answers(ctx, up, a, gatewayBefore) })
+		answering = slices.DeleteFunc(gateways(routes, up.Attrs().Index),
+			func(a netip.Addr) bool { return !answers(ctx, up, a, gatewayBefore) })
 	}
 	if err := save(r); err != nil {
 		return err
@@ -49,7 +50,8 @@ func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(
 	}
 	for _, a := range answering {
 		if !answers(ctx, bridge, a, gatewayAfter) {
-			return cmp.Or(ctx.Err(), fmt.Errorf("the gateway %s stopped answering when %s joined the bridge %s", a, at.Uplink, at.Bridge))
+			return cmp.Or(ctx.Err(),
+				fmt.Errorf("the gateway %s stopped answering when %s joined the bridge %s", a, at.Uplink, at.Bridge))
 		}
 	}
 	if r.Uplink != "" { // it may have been down; without carrier, the caller's first connection reports the failure
@@ -139,8 +141,10 @@ func release(bridge netlink.Link, r runtime.Rollback) error {
 	if err != nil {
 		return err
 	}
-	moved.addrs = slices.DeleteFunc(moved.addrs, func(a netlink.Addr) bool { return !slices.Contains(r.Addresses, prefixOf(a.IPNet)) })
-	moved.routes = slices.DeleteFunc(moved.routes, func(route netlink.Route) bool { return !slices.Contains(r.Routes, routeKey(route)) })
+	moved.addrs = slices.DeleteFunc(moved.addrs,
+		func(a netlink.Addr) bool { return !slices.Contains(r.Addresses, prefixOf(a.IPNet)) })
+	moved.routes = slices.DeleteFunc(moved.routes,
+		func(route netlink.Route) bool { return !slices.Contains(r.Routes, routeKey(route)) })
 	// After a failure, the remaining steps still give the host its best chance to be reachable.
 	err = errors.Join(moved.addAddresses(up), moved.addRoutes(up))
 	if up.Attrs().MasterIndex == bridge.Attrs().Index {
@@ -163,7 +167,8 @@ func answers(ctx context.Context, link netlink.Link, a netip.Addr, within time.D
 			conn.Close()
 		}
 		list, _ := netlink.NeighList(link.Attrs().Index, netlink.FAMILY_ALL)
-		if slices.ContainsFunc(list, func(e netlink.Neigh) bool { return e.State&resolved != 0 && e.IP.Equal(a.AsSlice()) }) {
+		if slices.ContainsFunc(list,
+			func(e netlink.Neigh) bool { return e.State&resolved != 0 && e.IP.Equal(a.AsSlice()) }) {
 			return true
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -179,7 +184,9 @@ func (n *Network) enslave(bridge netlink.Link) error {
 		return err
 	}
 	if up.Attrs().MasterIndex != 0 && up.Attrs().MasterIndex != bridge.Attrs().Index {
-		return errors.New("it belongs to another bridge or bond; set network.bridge to that, or remove the uplink from it")
+		return errors.New(
+			"it belongs to another bridge or bond; set network.bridge to that, or remove the uplink from it",
+		)
 	}
 	own, err := addressingOf(up)
 	if err != nil {
@@ -208,7 +215,8 @@ type addressing struct {
 }
 
 func allRoutes() ([]netlink.Route, error) {
-	return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC},
+		netlink.RT_FILTER_TABLE)
 }
 
 // movableAddresses returns the addresses of a link, except those with link scope.
@@ -226,7 +234,8 @@ func addressingOf(l netlink.Link) (addressing, error) {
 	routes, err := allRoutes()
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
 		hop := slices.ContainsFunc(r.MultiPath, func(h *netlink.NexthopInfo) bool { return h.LinkIndex == index })
-		return r.LinkIndex != index && !hop || r.Protocol == unix.RTPROT_KERNEL // the kernel creates it with the address
+		// The kernel creates it with the address.
+		return r.LinkIndex != index && !hop || r.Protocol == unix.RTPROT_KERNEL
 	})
 	direct := func(r netlink.Route) int { return min(1, len(r.Gw)+len(r.MultiPath)) } // a gateway may need such a route
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return direct(a) - direct(b) })
@@ -272,8 +281,10 @@ func (s addressing) addRoutes(to netlink.Link) (failed error) {
 
 func (s addressing) removeAddresses(from netlink.Link) (failed error) {
 	for _, a := range s.addrs {
-		if err := netlink.AddrDel(from, &netlink.Addr{IPNet: a.IPNet, Peer: a.Peer}); err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
-			failed = errors.Join(failed, fmt.Errorf("cannot remove address %s from %s: %w", a.IPNet, from.Attrs().Name, err))
+		if err := netlink.AddrDel(from,
+			&netlink.Addr{IPNet: a.IPNet, Peer: a.Peer}); err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
+			failed = errors.Join(failed,
+				fmt.Errorf("cannot remove address %s from %s: %w", a.IPNet, from.Attrs().Name, err))
 		}
 	}
 	return failed

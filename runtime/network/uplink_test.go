@@ -53,7 +53,8 @@ func newRemoteHost(t *testing.T) remoteHost {
 		if err := netlink.AddrAdd(lo, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("10.77.3.4/32"))}); err != nil {
 			return err
 		}
-		h.client, err = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(10, 77, 3, 4)}}).Dial("tcp", ln.Addr().String())
+		h.client, err = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(10, 77, 3, 4)}}).Dial("tcp",
+			ln.Addr().String())
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -87,7 +88,9 @@ func (h remoteHost) checkSession(t *testing.T) {
 // addressesAndRoutes lists the test's addresses and routes, with their interfaces.
 func addressesAndRoutes(t *testing.T) string {
 	t.Helper()
-	return shell(t, `{ ip -o addr | awk '{print $2, $4}'; ip route show table all; } | grep -E '10\.6[6-9]\.|fd66' | sed 's/ linkdown//' | sort`)
+	return shell(t,
+		`{ ip -o addr | awk '{print $2, $4}'; ip route show table all; `+
+			`} | grep -E '10\.6[6-9]\.|fd66' | sed 's/ linkdown//' | sort`)
 }
 
 func TestConnectKeepsTheSession(t *testing.T) {
@@ -116,7 +119,8 @@ func TestConnectKeepsTheSession(t *testing.T) {
 func TestConnectRollsBackWithoutGateway(t *testing.T) {
 	h := newRemoteHost(t)
 	before := addressesAndRoutes(t)
-	shell(t, `nft 'add table bridge deaf; add chain bridge deaf in { type filter hook input priority 0; policy drop; }'`)
+	shell(t,
+		`nft 'add table bridge deaf; add chain bridge deaf in { type filter hook input priority 0; policy drop; }'`)
 	defer shell(t, "nft delete table bridge deaf")
 
 	r, err := h.connect(t)
@@ -143,7 +147,8 @@ func TestSurvey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return s, s.Interfaces[slices.IndexFunc(s.Interfaces, func(i runtime.Interface) bool { return i.Name == "up0" })]
+		return s, s.Interfaces[slices.IndexFunc(s.Interfaces,
+			func(i runtime.Interface) bool { return i.Name == "up0" })]
 	}
 	s, up := survey()
 	for _, want := range []string{"10.77.3.4/32", "10.69.0.0/24"} {
@@ -216,7 +221,8 @@ func TestSurveyFindsLinkLocalSession(t *testing.T) {
 	if err := InNamespace(gateway.pid, func() error {
 		eth0, err := netlink.LinkByName("eth0")
 		if err == nil {
-			client, err = net.Dial("tcp", fmt.Sprintf("[fe80::11%%%d]:%d", eth0.Attrs().Index, ln.Addr().(*net.TCPAddr).Port))
+			client, err = net.Dial("tcp",
+				fmt.Sprintf("[fe80::11%%%d]:%d", eth0.Attrs().Index, ln.Addr().(*net.TCPAddr).Port))
 		}
 		return err
 	}); err != nil {

@@ -73,7 +73,8 @@ func pathsOf(pid int) (paths []string) {
 		entries, _ := os.ReadDir(filepath.Join(proc, dir))
 		for _, e := range entries {
 			path, err := os.Readlink(filepath.Join(proc, dir, e.Name()))
-			if err == nil && filepath.IsAbs(path) && (dir != "fd" || !onlyAppends(filepath.Join(proc, "fdinfo", e.Name()))) {
+			if err == nil && filepath.IsAbs(path) &&
+				(dir != "fd" || !onlyAppends(filepath.Join(proc, "fdinfo", e.Name()))) {
 				paths = append(paths, path)
 			}
 		}
@@ -124,7 +125,8 @@ func (m Mounts) version(path string) (v Version, found bool, err error) {
 	return Version{info.Size(), info.ModTime().UnixNano()}, true, nil
 }
 
-// writeBack cleans the dirty pages of a file. A write through a mapping changes the file's time only if the page was clean.
+// writeBack cleans the dirty pages of a file. A write through a mapping changes the file's time only if the page was
+// clean.
 func writeBack(root *os.Root, name string) error {
 	f, err := root.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrPermission) { // root has no rights on some network file systems

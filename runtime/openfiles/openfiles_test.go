@@ -19,7 +19,8 @@ func TestChanged(t *testing.T) {
 	}
 	dir, files := t.TempDir(), map[string]*os.File{}
 	for name, flags := range map[string]int{
-		"same": os.O_RDWR, "written": os.O_RDWR, "removed": os.O_RDONLY, "mapped": os.O_RDWR, "closed": os.O_RDWR, "log": os.O_WRONLY | os.O_APPEND,
+		"same": os.O_RDWR, "written": os.O_RDWR, "removed": os.O_RDONLY, "mapped": os.O_RDWR, "closed": os.O_RDWR,
+		"log": os.O_WRONLY | os.O_APPEND,
 	} {
 		must(os.WriteFile(filepath.Join(dir, name), []byte("old"), 0o600))
 		f, err := os.OpenFile(filepath.Join(dir, name), flags, 0)

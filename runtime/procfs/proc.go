@@ -27,7 +27,8 @@ func meminfo(host string, f runtime.ProcStats) string {
 	}
 	mine := map[string]int64{
 		"MemTotal": f.RAM.Size, "MemFree": free, "MemAvailable": min(free+file+parts["SReclaimable"], f.RAM.Size),
-		"Active": parts["Active(anon)"] + parts["Active(file)"], "Inactive": parts["Inactive(anon)"] + parts["Inactive(file)"],
+		"Active":    parts["Active(anon)"] + parts["Active(file)"],
+		"Inactive":  parts["Inactive(anon)"] + parts["Inactive(file)"],
 		"SwapTotal": swap, "SwapFree": max(swap-f.Swap.Used, 0), "KReclaimable": parts["SReclaimable"],
 		"CommitLimit": f.RAM.Size + swap, "Committed_AS": parts["AnonPages"],
 	}
@@ -52,7 +53,8 @@ func bytesOf(text, name string) (kib int64) {
 
 // isHostField reports whether a field of /proc/meminfo describes the machine.
 func isHostField(name string) bool {
-	return slices.ContainsFunc([]string{"Vmalloc", "HugePages_", "Hugepagesize", "DirectMap"}, func(p string) bool { return strings.HasPrefix(name, p) })
+	return slices.ContainsFunc([]string{"Vmalloc", "HugePages_", "Hugepagesize", "DirectMap"},
+		func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
 // ticks converts to hundredths of a second, the unit of /proc/stat on every architecture.
@@ -108,7 +110,8 @@ func cpuinfo(host string, f runtime.ProcStats) string {
 		key, rest, _ := strings.Cut(paragraph, ":")
 		number, _, _ := strings.Cut(rest, "\n")
 		n, err := strconv.Atoi(strings.TrimSpace(number))
-		other := err == nil && strings.TrimSpace(key) == "processor" && !slices.ContainsFunc(f.CPUTimes, func(t runtime.CPUTime) bool { return t.CPU == n })
+		other := err == nil && strings.TrimSpace(key) == "processor" &&
+			!slices.ContainsFunc(f.CPUTimes, func(t runtime.CPUTime) bool { return t.CPU == n })
 		if !other && strings.TrimSpace(paragraph) != "" {
 			out.WriteString(strings.TrimSuffix(paragraph, "\n") + "\n\n")
 		}
@@ -132,7 +135,8 @@ func diskstats(host string, f runtime.ProcStats) string {
 			continue
 		}
 		d := f.Disks[i]
-		fmt.Fprintf(&out, "%4s %7s %s %d 0 %d 0 %d 0 %d 0", words[0], words[1], words[2], d.Reads, d.Read/sector, d.Writes, d.Written/sector)
+		fmt.Fprintf(&out, "%4s %7s %s %d 0 %d 0 %d 0 %d 0", words[0], words[1], words[2], d.Reads, d.Read/sector,
+			d.Writes, d.Written/sector)
 		out.WriteString(strings.Repeat(" 0", len(words)-11) + "\n")
 	}
 	return out.String()
@@ -159,5 +163,6 @@ func swaps(host string, f runtime.ProcStats) string {
 
 // loadavg reports the reader's pid as the most recent one.
 func loadavg(l load, newest string) string {
-	return fmt.Sprintf("%.2f %.2f %.2f %d/%d %s\n", l.averages[0], l.averages[1], l.averages[2], max(l.now.Running, 1), l.now.All, newest)
+	return fmt.Sprintf("%.2f %.2f %.2f %d/%d %s\n", l.averages[0], l.averages[1], l.averages[2], max(l.now.Running, 1),
+		l.now.All, newest)
 }

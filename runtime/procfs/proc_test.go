@@ -18,7 +18,10 @@ func one() runtime.ProcStats {
 	return runtime.ProcStats{
 		CPUs: "1-2", CPUTimes: []runtime.CPUTime{{CPU: 1, User: 600_000, System: 400_000}, {CPU: 2, User: 1_000_000}},
 		RAM: runtime.Memory{Size: 100 * mib, Used: 30 * mib}, Swap: runtime.Memory{Size: 50 * mib, Used: mib},
-		Parts: map[string]int64{"Active(file)": 5 * mib, "Inactive(file)": 3 * mib, "SReclaimable": mib, "AnonPages": 20 * mib, "Cached": 8 * mib},
+		Parts: map[string]int64{
+			"Active(file)": 5 * mib, "Inactive(file)": 3 * mib, "SReclaimable": mib, "AnonPages": 20 * mib,
+			"Cached": 8 * mib,
+		},
 		Disks: []runtime.DiskIO{{Device: "8:0", Read: 1024, Written: 4096, Reads: 1, Writes: 2}},
 	}
 }
@@ -80,8 +83,10 @@ procs_blocked 1
 }
 
 func TestCPUInfo(t *testing.T) {
-	host := "processor\t: 0\nflags\t\t: fpu\n\nprocessor\t: 1\nflags\t\t: fpu\n\nprocessor\t: 2\nflags\t\t: fpu\n\nHardware\t: board\n"
-	same(t, cpuinfo(host, one()), "processor\t: 1\nflags\t\t: fpu\n\nprocessor\t: 2\nflags\t\t: fpu\n\nHardware\t: board\n\n")
+	host := "processor\t: 0\nflags\t\t: fpu\n\nprocessor\t: 1\nflags\t\t: fpu\n\nprocessor\t: 2\nflags\t\t: " +
+		"fpu\n\nHardware\t: board\n"
+	same(t, cpuinfo(host, one()),
+		"processor\t: 1\nflags\t\t: fpu\n\nprocessor\t: 2\nflags\t\t: fpu\n\nHardware\t: board\n\n")
 }
 
 func TestDiskstats(t *testing.T) {
@@ -94,7 +99,8 @@ func TestDiskstats(t *testing.T) {
 func TestSwaps(t *testing.T) {
 	const heading = "Filename\t\t\t\tType\t\tSize\t\tUsed\t\tPriority\n"
 	same(t, swaps(heading, one()), heading)
-	same(t, swaps(heading+"/dev/zram0 partition 20480 5 100\n/swap file 20480 0 -2\n", one()), heading+"none\t\t\t\t\tvirtual\t\t40960\t\t1024\t\t0\n")
+	same(t, swaps(heading+"/dev/zram0 partition 20480 5 100\n/swap file 20480 0 -2\n", one()),
+		heading+"none\t\t\t\t\tvirtual\t\t40960\t\t1024\t\t0\n")
 }
 
 // After a minute at load 2, each average has risen according to its time constant.

@@ -144,7 +144,8 @@ func (p *Process) start() error {
 	go func() { _ = cmd.Wait() }() // reaps it
 	if p.Adopt != nil {
 		if err := p.Adopt(cmd.Process.Pid); err != nil {
-			return errors.Join(fmt.Errorf("failed to move the procfs server to its cgroup: %w", err), cmd.Process.Kill())
+			return errors.Join(fmt.Errorf("failed to move the procfs server to its cgroup: %w", err),
+				cmd.Process.Kill())
 		}
 	}
 	return nil

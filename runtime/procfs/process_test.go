@@ -58,7 +58,10 @@ func TestMain(m *testing.M) {
 func newProcess(t *testing.T) *Process {
 	t.Helper()
 	testenv.NeedRoot(t)
-	p := &Process{Command: []string{"/proc/self/exe", serves}, Dir: filepath.Join(t.TempDir(), "figures"), Log: slog.New(slog.DiscardHandler)}
+	p := &Process{
+		Command: []string{"/proc/self/exe", serves}, Dir: filepath.Join(t.TempDir(), "figures"),
+		Log: slog.New(slog.DiscardHandler),
+	}
 	t.Cleanup(func() {
 		if err := p.clear(); err != nil {
 			t.Error(err)
@@ -97,7 +100,8 @@ func TestOneProcessServes(t *testing.T) {
 		t.Errorf("it was started %d times", adopted)
 	}
 	for _, f := range Files() {
-		if b, err := os.ReadFile(filepath.Join(p.Dir, f)); err != nil || len(b) == 0 && !strings.HasSuffix(f, "diskstats") {
+		if b, err := os.ReadFile(filepath.Join(p.Dir, f)); err != nil ||
+			len(b) == 0 && !strings.HasSuffix(f, "diskstats") {
 			t.Errorf("%s has %d bytes: %v", f, len(b), err)
 		}
 	}
@@ -109,7 +113,8 @@ func TestDeadProcessIsReplaced(t *testing.T) {
 	if err := p.Ensure(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	script := fmt.Sprintf("mount --bind %s/proc/meminfo /proc/meminfo; echo ready; while read line; do cat /proc/meminfo 2>/dev/null | head -n 1 | grep . || echo failed; done", p.Dir)
+	script := fmt.Sprintf("mount --bind %s/proc/meminfo /proc/meminfo; echo ready; while read line; "+
+		"do cat /proc/meminfo 2>/dev/null | head -n 1 | grep . || echo failed; done", p.Dir)
 	goruntime.LockOSThread() // the signal comes when the thread ends that has started it, and Run ends threads
 	defer goruntime.UnlockOSThread()
 	inside := exec.Command("sh", "-c", script)

@@ -32,7 +32,8 @@ func (p *Process) rebindAll() error {
 		}
 		seen[mounts] = true
 		if err := p.rebind(pid); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.ESRCH) {
-			errs = append(errs, fmt.Errorf("failed to rebind the /proc files in the container of process %d: %w", pid, err))
+			errs = append(errs, fmt.Errorf("failed to rebind the /proc files in the container of process %d: %w",
+				pid, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -85,7 +86,8 @@ func (p *Process) enterAndMount(pid int, paths []string) error {
 		return err
 	}
 	defer unix.Close(ns)
-	if err := unix.Unshare(unix.CLONE_FS); err != nil { // setns into a mount namespace needs unshared file system attributes
+	// setns into a mount namespace needs unshared file system attributes
+	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return fmt.Errorf("failed to unshare the working directory: %w", err)
 	}
 	if err := unix.Setns(ns, unix.CLONE_NEWNS); err != nil {

@@ -70,12 +70,14 @@ func Serve(dir string, source Source) error {
 		if err != nil {
 			return string(b)
 		}
-		return files[path](string(b), reader{ProcStats: source.ProcStats(id), pid: pid, load: func() load { return all.read(id) }})
+		return files[path](string(b),
+			reader{ProcStats: source.ProcStats(id), pid: pid, load: func() load { return all.read(id) }})
 	}
 	root := &fs.Inode{}
 	unchanged := time.Hour // how long the kernel may cache names and modes
 	nodes := fs.NewNodeFS(root, &fs.Options{
-		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2, // 32-bit programs cannot handle large inode numbers
+		// 32-bit programs cannot handle large inode numbers
+		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2,
 		OnAdd: func(ctx context.Context) {
 			buildTree(ctx, root, &cacheQuota{owner: source.Find, bytes: map[int]int{}}, text)
 		},

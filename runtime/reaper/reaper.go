@@ -54,7 +54,8 @@ func (r *Reaper) Scan() {
 	dead := map[int]string{}
 	defer func() { r.dead = dead }()
 	var one unix.Siginfo
-	if err := unix.Waitid(unix.P_ALL, 0, &one, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil || one.Signo == 0 {
+	if err := unix.Waitid(unix.P_ALL, 0, &one, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil ||
+		one.Signo == 0 {
 		return // no zombies; this avoids checking a thousand children one by one
 	}
 	for _, pid := range children() {

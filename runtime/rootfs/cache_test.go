@@ -22,7 +22,8 @@ func cached(t *testing.T, name string) (n int) {
 	must(t, err)
 	defer func() { must(t, unix.Munmap(b)) }()
 	pages := make([]byte, len(b)/os.Getpagesize())
-	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), uintptr(unsafe.Pointer(&pages[0]))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)),
+		uintptr(unsafe.Pointer(&pages[0]))); errno != 0 {
 		t.Fatal(errno)
 	}
 	for _, p := range pages {
@@ -39,7 +40,8 @@ func TestTemplateIsCachedOnce(t *testing.T) {
 	must(t, os.WriteFile(library, bytes.Repeat([]byte("x"), pages*os.Getpagesize()), 0o755))
 	other := spec(102)
 	other.UIDBase = 5 * base
-	one, two := filepath.Join(mount(t, r, spec(101), template), "bin/library"), filepath.Join(mount(t, r, other, template), "bin/library")
+	one, two := filepath.Join(mount(t, r, spec(101), template),
+		"bin/library"), filepath.Join(mount(t, r, other, template), "bin/library")
 	f, err := os.OpenFile(library, os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()

@@ -23,7 +23,8 @@ const rootMountName = "root"
 func (r *Roots) MountOnHost(spec runtime.Spec, template, snapshot, image string) (string, error) {
 	id, name := spec.ID, hostMountName(snapshot)
 	to := r.path(id, hostMountsDir, name)
-	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {
+	if err := errors.Join(r.Create(id),
+		makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {
 		return "", fmt.Errorf("failed to mount the root of container %d: %w", id, err)
 	}
 	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
@@ -36,7 +37,8 @@ func (r *Roots) MountOnHost(spec runtime.Spec, template, snapshot, image string)
 		err = r.mountSnapshotOnHost(id, template, image, to)
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err), r.UnmountOnHost(id, snapshot))
+		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err),
+			r.UnmountOnHost(id, snapshot))
 	}
 	return to, nil
 }
@@ -86,7 +88,9 @@ func (r *Roots) UnmountOnHost(id int, snapshot string) error {
 	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
 	switch {
 	case errors.Is(err, unix.EBUSY):
-		return runtime.UnsupportedError(fmt.Sprintf("%s is still in use on the container's host; `fuser -vm %s` lists the processes that use it", at, at))
+		return runtime.UnsupportedError(fmt.Sprintf(
+			"%s is still in use on the container's host; `fuser -vm %s` lists the processes that use it", at, at,
+		))
 	case err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT):
 		return &os.PathError{Op: "unmount", Path: at, Err: err}
 	case err == nil && snapshot == "":
@@ -105,7 +109,8 @@ func (r *Roots) detachHostMounts(id int, snapshots bool) error {
 	}
 	for _, e := range entries {
 		if e.Name() == rootMountName || snapshots {
-			err = errors.Join(err, r.storage.Unmount(r.path(id, hostMountsDir, e.Name())), r.removeHostMountPoint(id, e.Name()))
+			err = errors.Join(err, r.storage.Unmount(r.path(id, hostMountsDir, e.Name())),
+				r.removeHostMountPoint(id, e.Name()))
 		}
 	}
 	return err
@@ -131,5 +136,7 @@ func (r *Roots) refuseHostMount(id int) error {
 		}
 		return err
 	}
-	return runtime.UnsupportedError(fmt.Sprintf("its root is mounted at %s on its host; use it there, or unmount it first with `vzcluster umount %d`", at, id))
+	return runtime.UnsupportedError(fmt.Sprintf(
+		"its root is mounted at %s on its host; use it there, or unmount it first with `vzcluster umount %d`", at, id,
+	))
 }

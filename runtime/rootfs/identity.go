@@ -60,7 +60,8 @@ func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
 		return rootDeviceTaken(want.Root)
 	}
 	for _, name := range slices.Sorted(maps.Keys(want.Volumes)) {
-		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) && r.storage.Device(r.volumes.image(name)) != minor {
+		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) &&
+			r.storage.Device(r.volumes.image(name)) != minor {
 			return volumeDeviceTaken(name, minor)
 		}
 	}
@@ -70,7 +71,8 @@ func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
 	return checkTemplate(want, template)
 }
 
-// ReserveIdentity implements runtime.Identities. The numbers of volumes need no reservation: the kernel never chooses them.
+// ReserveIdentity implements runtime.Identities. The numbers of volumes need no reservation: the kernel never chooses
+// them.
 func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
 	r.devices.Reserve(id, identity.Root)
 }
@@ -78,7 +80,9 @@ func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
 func checkTemplate(want runtime.Identity, template string) error {
 	have, err := numbering(template)
 	if err == nil && have != want.Template {
-		return runtime.UnsupportedError("its processes rely on the inode numbers of its template, which differ on this host")
+		return runtime.UnsupportedError(
+			"its processes rely on the inode numbers of its template, which differ on this host",
+		)
 	}
 	return err
 }
@@ -115,5 +119,7 @@ func rootDeviceTaken(minor uint32) error {
 
 func volumeDeviceTaken(source string, minor uint32) error {
 	name, _, _ := strings.Cut(source, ".")
-	return runtime.UnsupportedError(fmt.Sprintf("its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name))
+	return runtime.UnsupportedError(fmt.Sprintf(
+		"its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name,
+	))
 }

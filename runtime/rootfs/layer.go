@@ -48,7 +48,8 @@ func NewLayers(r *Roots, volatile []runtime.Dir) *Layers {
 
 // Layer implements runtime.Layers.
 func (l *Layers) Layer(id int) (string, error) {
-	if err := l.roots.mountImage(l.roots.path(id, runtime.LayerImage), l.roots.path(id, layerDir), runtime.Space{}); err != nil {
+	if err := l.roots.mountImage(l.roots.path(id, runtime.LayerImage), l.roots.path(id, layerDir),
+		runtime.Space{}); err != nil {
 		return "", fmt.Errorf("failed to mount the layer of container %d: %w", id, err)
 	}
 	return l.roots.path(id, layerDir, upperDir), nil
@@ -201,7 +202,8 @@ func (l *Layers) NextLayer(ctx context.Context, spec runtime.Spec, from string) 
 		err = l.roots.mountImage(image, l.roots.path(id, nextDir), runtime.Space{})
 	}
 	if err != nil {
-		return "", fmt.Errorf("failed to create the next layer of container %d: %w", id, errors.Join(err, l.DropNextLayer(id)))
+		return "", fmt.Errorf("failed to create the next layer of container %d: %w", id,
+			errors.Join(err, l.DropNextLayer(id)))
 	}
 	return l.roots.path(id, nextDir, upperDir), nil
 }

@@ -40,7 +40,8 @@ func TestExchangeWithACopy(t *testing.T) {
 	}
 	must(t, l.ExchangeLayer(spec(101)))
 	root = mount(t, r, spec(101), template)
-	if _, err := os.Stat(filepath.Join(root, "run/state")); !errors.Is(err, fs.ErrNotExist) || read(t, filepath.Join(root, "file")) != "old" {
+	if _, err := os.Stat(filepath.Join(root, "run/state")); !errors.Is(err, fs.ErrNotExist) ||
+		read(t, filepath.Join(root, "file")) != "old" {
 		t.Errorf("the copy has an excluded file, or not the old contents: %v", err)
 	}
 	if must(t, r.Unmount(101)); l.ExchangeLayer(spec(101)) == nil {
@@ -74,7 +75,8 @@ func TestVolumes(t *testing.T) {
 	one, two := spec(101), spec(102)
 	one.Mounts = []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
 	two.Mounts = one.Mounts
-	first, second := runtime.MountPoint(mount(t, r, one, template), 0), runtime.MountPoint(mount(t, r, two, template), 0)
+	first, second := runtime.MountPoint(mount(t, r, one, template),
+		0), runtime.MountPoint(mount(t, r, two, template), 0)
 	if entries, err := os.ReadDir(first); err != nil || len(entries) > 0 {
 		t.Errorf("a new volume contains %v: %v", entries, err)
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
-// mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that the
-// container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is mounted
-// unmapped.
+// mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that
+// the container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is
+// mounted unmapped.
 func (r *Roots) mountDirs(spec runtime.Spec) error {
 	if err := r.mountDev(spec.ID); err != nil {
 		return fmt.Errorf("failed to mount /dev for container %d: %w", spec.ID, err)
@@ -64,7 +64,8 @@ func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error
 
 // ensureMountPoint creates a mount point and reports whether something is mounted on it.
 func (r *Roots) ensureMountPoint(id int, at string) (bool, error) {
-	if err := makeDirs(r.path(id), dir{"folders", 0o711}, dir{filepath.Join("folders", filepath.Base(at)), 0o711}); err != nil {
+	if err := makeDirs(r.path(id), dir{"folders", 0o711},
+		dir{filepath.Join("folders", filepath.Base(at)), 0o711}); err != nil {
 		return false, err
 	}
 	return mountinfo.Mounted(at)
@@ -82,7 +83,8 @@ func (r *Roots) bindDir(spec runtime.Spec, f runtime.DirMount, to string) error 
 	}
 	err = bindMapped(f.Source, to, ids, attributes)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) {
-		r.log.Info("the file system of a host directory does not support idmapped mounts; its files keep the host's ids", "container", spec.ID, "dir", f.Source)
+		r.log.Info("the file system of a host directory does not support idmapped mounts; "+
+			"its files keep the host's ids", "container", spec.ID, "dir", f.Source)
 		err = bindPlain(f.Source, to, attributes)
 	}
 	return err
@@ -99,7 +101,10 @@ func checkSameDir(at string, f runtime.DirMount, wanted fs.FileInfo) error {
 }
 
 func mountsChanged(f runtime.DirMount) error {
-	return runtime.UnsupportedError(fmt.Sprintf("its mounts were changed while it was running: %s replaces another directory at its next start; restart it first", f.Source))
+	return runtime.UnsupportedError(
+		fmt.Sprintf("its mounts were changed while it was running: %s replaces another directory at its next start; "+
+			"restart it first", f.Source),
+	)
 }
 
 // unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the

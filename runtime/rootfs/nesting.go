@@ -72,7 +72,8 @@ func (h nestingHost) engineSettings() string {
 // podman writes the settings that podman needs in a container with nesting, even if it is installed later.
 func (p personalizer) podman(host nestingHost) error {
 	engine := host.engineSettings()
-	hasVolume := slices.ContainsFunc(p.spec.Mounts, func(m runtime.DirMount) bool { return strings.HasPrefix(podmanStorage+"/", m.Path+"/") })
+	hasVolume := slices.ContainsFunc(p.spec.Mounts,
+		func(m runtime.DirMount) bool { return strings.HasPrefix(podmanStorage+"/", m.Path+"/") })
 	usesOverlay := p.hasLayers("overlay") && !p.hasLayers("vfs") // another driver would hide its images and containers
 	return errors.Join(
 		p.ownFile(storageFile, storageSettings, p.spec.Nesting && !hasVolume && !usesOverlay),

@@ -60,7 +60,8 @@ func TestNestingAdaptsToTheHost(t *testing.T) {
 		}
 		must(t, personalizer{root, spec}.podman(c.host))
 		b, _ := root.ReadFile(engineFile) // a missing file has no settings
-		if got := string(b); strings.Contains(got, `"disabled"`) != c.noCgroups || strings.Contains(got, "=chroot") != c.chroot {
+		if got := string(b); strings.Contains(got, `"disabled"`) != c.noCgroups ||
+			strings.Contains(got, "=chroot") != c.chroot {
 			t.Errorf("%+v: the settings are %q", c, got)
 		}
 	}

@@ -35,8 +35,10 @@ const maxRead = 1 << 20
 // Personalize implements runtime.Roots. It creates the machine-id and the ssh host keys only if they are missing:
 // templates have none, and a migrated container keeps its own.
 func (r *Roots) Personalize(spec runtime.Spec, root string) error {
-	if strings.ContainsFunc(spec.Hostname+strings.Join(spec.Search, "")+strings.Join(spec.DNS, ""), func(c rune) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("container %d: the hostname, a name server or a search domain contains a space or a control character", spec.ID)
+	if strings.ContainsFunc(spec.Hostname+strings.Join(spec.Search, "")+strings.Join(spec.DNS, ""),
+		func(c rune) bool { return c <= ' ' || c == 0x7f }) {
+		return fmt.Errorf("container %d: "+
+			"the hostname, a name server or a search domain contains a space or a control character", spec.ID)
 	}
 	dir, err := os.OpenRoot(root)
 	if err != nil {
@@ -107,7 +109,8 @@ func (p personalizer) edit(name string, content []byte) error {
 
 // devices creates the device files that the container may use and removes the others.
 func (p personalizer) devices() error {
-	if err := p.removeStaleDevices("dev"); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
+	if err := p.removeStaleDevices("dev"); err != nil && !errors.Is(err, fs.ErrNotExist) &&
+		!errors.Is(err, unix.ENOTDIR) {
 		return fmt.Errorf("failed to scan for old device files: %w", err)
 	}
 	for _, file := range p.spec.Devices {
@@ -259,7 +262,8 @@ func (p personalizer) read(name string) ([]byte, error) {
 // write replaces name with a regular file owned by the container's root. It skips a file that is already correct, so
 // that a start does not change the layer.
 func (p personalizer) write(name string, content []byte, mode os.FileMode) error {
-	if info, err := p.Lstat(name); err == nil && info.Mode() == mode && info.Sys().(*syscall.Stat_t).Uid == p.spec.UIDBase {
+	if info, err := p.Lstat(name); err == nil && info.Mode() == mode &&
+		info.Sys().(*syscall.Stat_t).Uid == p.spec.UIDBase {
 		if old, err := p.read(name); err == nil && bytes.Equal(old, content) {
 			return nil
 		}

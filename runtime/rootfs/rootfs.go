@@ -155,7 +155,8 @@ func (r *Roots) Mount(ctx context.Context, spec runtime.Spec, template string) (
 		return "", err
 	}
 	if spec.UIDBase < runtime.UIDs {
-		return "", fmt.Errorf("container %d: uid base %d overlaps the host's own users; give it a range from %d up", spec.ID, spec.UIDBase, runtime.UIDs)
+		return "", fmt.Errorf("container %d: uid base %d overlaps the host's own users; give it a range from %d up",
+			spec.ID, spec.UIDBase, runtime.UIDs)
 	}
 	if err := r.mountRoot(ctx, spec, template); err != nil {
 		return "", errors.Join(err, r.Unmount(spec.ID))
@@ -276,7 +277,8 @@ func (r *Roots) Unmount(id int) error {
 	}
 	err := errors.Join(r.unbind(id), r.detachHostMounts(id, false), r.unmountDirs(id), loop.Unmount(r.path(id, "root")))
 	r.devices.Reclaim(id, minor)
-	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)), r.storage.Unmount(r.path(id, nextDir))); err != nil {
+	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)),
+		r.storage.Unmount(r.path(id, nextDir))); err != nil {
 		return fmt.Errorf("failed to unmount the root of container %d: %w", id, err)
 	}
 	return nil

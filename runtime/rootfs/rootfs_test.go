@@ -230,10 +230,12 @@ func TestPersonalize(t *testing.T) {
 	if got := read(t, in("etc/hostname")); got != "web\n" {
 		t.Errorf("hostname %q", got)
 	}
-	if got := read(t, in("etc/hosts")); !strings.Contains(got, "\n127.0.0.1\tlocalhost\n") || !strings.Contains(got, "\n10.77.0.5\tweb\n") {
+	if got := read(t, in("etc/hosts")); !strings.Contains(got, "\n127.0.0.1\tlocalhost\n") ||
+		!strings.Contains(got, "\n10.77.0.5\tweb\n") {
 		t.Errorf("hosts %q", got)
 	}
-	if got := read(t, in("etc/resolv.conf")); !strings.HasSuffix(got, "search vz.test\nnameserver 10.0.0.1\nnameserver 10.0.0.2\n") {
+	if got := read(t, in("etc/resolv.conf")); !strings.HasSuffix(got,
+		"search vz.test\nnameserver 10.0.0.1\nnameserver 10.0.0.2\n") {
 		t.Errorf("resolv.conf %q", got)
 	}
 	id := read(t, in("etc/machine-id"))
@@ -263,7 +265,8 @@ func TestPersonalize(t *testing.T) {
 	migrated := spec(101)
 	migrated.Hostname = "moved"
 	must(t, os.MkdirAll(in("etc/sysconfig"), 0o755))
-	must(t, os.WriteFile(in("etc/sysconfig/network"), []byte("NETWORKING=yes\nHOSTNAME=old\n"), 0o644)) // as Red Hat 6 has it
+	// As Red Hat 6 has it.
+	must(t, os.WriteFile(in("etc/sysconfig/network"), []byte("NETWORKING=yes\nHOSTNAME=old\n"), 0o644))
 	must(t, r.Personalize(migrated, root))
 	if read(t, in("etc/machine-id")) != id || read(t, in("etc/ssh/ssh_host_ecdsa_key")) != key {
 		t.Error("the container lost its identity")
@@ -287,7 +290,9 @@ func TestPersonalizeFollowsNoLinkOut(t *testing.T) {
 	secret := filepath.Join(outside, "secret")
 	must(t, os.WriteFile(secret, []byte("good"), 0o600))
 	root := mount(t, r, spec(101), template)
-	for _, name := range []string{"etc/hostname", "etc/hosts", "etc/machine-id", "etc/hostname.vzcluster-new", "etc/ssh/ssh_host_ecdsa_key"} {
+	for _, name := range []string{
+		"etc/hostname", "etc/hosts", "etc/machine-id", "etc/hostname.vzcluster-new", "etc/ssh/ssh_host_ecdsa_key",
+	} {
 		must(t, os.RemoveAll(filepath.Join(root, name)))
 		must(t, os.Symlink(secret, filepath.Join(root, name)))
 	}
@@ -320,7 +325,8 @@ func TestDevices(t *testing.T) {
 	root := mount(t, r, s, template)
 	in := func(name string) string { return filepath.Join(root, name) }
 	s.Devices = []string{"/dev/null", "/dev/net/x"}
-	if err := r.Personalize(s, root); err == nil || !strings.Contains(err.Error(), "this host has no device /dev/net/x") {
+	if err := r.Personalize(s, root); err == nil ||
+		!strings.Contains(err.Error(), "this host has no device /dev/net/x") {
 		t.Errorf("a device that is not there: %v", err)
 	}
 	must(t, os.MkdirAll(in("dev/net"), 0o755))
@@ -347,7 +353,8 @@ func TestCheckpointKeepsItsDirectories(t *testing.T) {
 	}
 	s.Mounts[0].Source = other
 	var unable runtime.UnsupportedError
-	if _, err := r.Mount(t.Context(), s, template); !errors.As(err, &unable) || !strings.Contains(err.Error(), "restart it first") {
+	if _, err := r.Mount(t.Context(), s, template); !errors.As(err, &unable) ||
+		!strings.Contains(err.Error(), "restart it first") {
 		t.Errorf("another directory in its place: %v", err)
 	}
 	must(t, r.Unmount(101))
@@ -390,7 +397,8 @@ func TestMountOnHost(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(at, "file"), []byte("two"), 0o644))
 	must(t, os.WriteFile(filepath.Join(at, "bin/sh"), []byte("changed"), 0o755))
 	var unable runtime.UnsupportedError
-	if _, err := r.Mount(t.Context(), spec(101), template); !errors.As(err, &unable) || !strings.Contains(err.Error(), at) {
+	if _, err := r.Mount(t.Context(), spec(101), template); !errors.As(err, &unable) ||
+		!strings.Contains(err.Error(), at) {
 		t.Errorf("mounted twice: %v", err)
 	}
 	f, err := os.Open(filepath.Join(at, "file"))
@@ -402,7 +410,8 @@ func TestMountOnHost(t *testing.T) {
 	must(t, r.UnmountOnHost(101, ""))
 	must(t, r.UnmountOnHost(101, ""))
 	root = mount(t, r, spec(101), template)
-	if b, err := os.ReadFile(filepath.Join(root, "file")); string(b) != "two" || owner(t, filepath.Join(root, "bin/sh")) != base {
+	if b, err := os.ReadFile(filepath.Join(root, "file")); string(b) != "two" ||
+		owner(t, filepath.Join(root, "bin/sh")) != base {
 		t.Errorf("inside it is %q: %v", b, err)
 	}
 

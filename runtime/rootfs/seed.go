@@ -35,7 +35,8 @@ func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) erro
 		name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
 		err := v.seed(ctx, spec.Mounts, i, root)
 		if errors.Is(err, unix.ENOSPC) {
-			return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new volume takes over; "+
+			return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new "+
+				"volume takes over; "+
 				"enlarge it with 'vzcluster volume resize %[1]s SIZE' and start the container again", name, f.Path))
 		}
 		if err != nil {
@@ -50,7 +51,8 @@ func outerFirst(mounts []runtime.DirMount) (order []int) {
 	for i := range mounts {
 		order = append(order, i)
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return strings.Count(mounts[a].Path, "/") - strings.Count(mounts[b].Path, "/") })
+	slices.SortStableFunc(order,
+		func(a, b int) int { return strings.Count(mounts[a].Path, "/") - strings.Count(mounts[b].Path, "/") })
 	return order
 }
 
@@ -171,7 +173,8 @@ func openWritable(mount string) (*os.File, error) {
 		return nil, &os.PathError{Op: "open_tree", Path: mount, Err: err}
 	}
 	defer unix.Close(tree)
-	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}); err != nil {
+	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH,
+		&unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}); err != nil {
 		return nil, &os.PathError{Op: "mount_setattr", Path: mount, Err: err}
 	}
 	return os.Open(fmt.Sprintf("/proc/self/fd/%d", tree))

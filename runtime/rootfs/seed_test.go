@@ -69,7 +69,9 @@ func TestSeedCopiesEverythingOnce(t *testing.T) {
 		echo text >file; ln file sub/hard; ln -s /etc/passwd soft; mkfifo pipe; truncate -s 1G sparse; echo end >>sparse
 		chown -hR 101:103 .; chmod 2750 .; chmod 4711 file
 		setfacl -m u:33:rw sparse; setfacl -d -m g:44:rx .; touch -d 2020-02-02 sub`, volume("db", "/link/db"))
-	xattrs := map[string]string{"user.note": "hello", "security.capability": "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14)}
+	xattrs := map[string]string{
+		"user.note": "hello", "security.capability": "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14),
+	}
 	for name, value := range xattrs {
 		must(t, unix.Setxattr(filepath.Join(s.template, "real/db/file"), name, []byte(value), 0))
 	}
@@ -110,7 +112,8 @@ func TestSeedKeepsData(t *testing.T) {
 
 func TestSeedIsRepeatedAfterFailures(t *testing.T) {
 	s := newSeeding(t, "mkdir srv; head -c 40M /dev/zero >srv/big", volume("small", "/srv"))
-	if err := s.boot(t.Context()); err == nil || !strings.Contains(runtime.Explain(err, "h"), "volume small is too small for the files in /srv") {
+	if err := s.boot(t.Context()); err == nil ||
+		!strings.Contains(runtime.Explain(err, "h"), "volume small is too small for the files in /srv") {
 		t.Fatalf("got %v", err)
 	}
 	s.spec.Mounts[0].Size = 64 << 20
@@ -139,7 +142,8 @@ func TestSeedReadOnlyAndNested(t *testing.T) {
 	s.want(0, "ls; stat -c %u .", "inner\n1000007")
 	s.want(1, "ls; touch x 2>/dev/null || echo read-only", "in\nnew\nouter\nread-only")
 
-	s.spec.Mounts = []runtime.DirMount{volume("out", "/srv"), volume("read", "/bin")} // the first writer follows a reader
+	// The first writer follows a reader.
+	s.spec.Mounts = []runtime.DirMount{volume("out", "/srv"), volume("read", "/bin")}
 	must(t, s.boot(t.Context()))
 	s.want(1, "ls", "sh")
 	s.want(0, "touch new/written", "")

@@ -36,7 +36,8 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 			volume, err = l.storage.Read(l.volumes.image(name))
 		}
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("failed to read the volume %s: %w", name, err), blockcopy.NewSender(disks...).Close())
+			return nil, errors.Join(fmt.Errorf("failed to read the volume %s: %w", name, err),
+				blockcopy.NewSender(disks...).Close())
 		}
 		disks = append(disks, volume)
 	}
@@ -62,7 +63,8 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 			volume, err = l.storage.Write(l.volumes.image(name), sizes[1+i], volumeLimit(spec, name))
 		}
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("failed to write the volume %s: %w", name, err), blockcopy.NewReceiver(sizes, images...).Close())
+			return nil, errors.Join(fmt.Errorf("failed to write the volume %s: %w", name, err),
+				blockcopy.NewReceiver(sizes, images...).Close())
 		}
 		images = append(images, volume)
 	}
@@ -144,7 +146,8 @@ func removeFiles(parent *os.File, name string) error {
 		return nil
 	}
 	defer d.Close()
-	return filepath.WalkDir(fmt.Sprintf("/proc/self/fd/%d/.", d.Fd()), func(path string, e fs.DirEntry, err error) error {
+	return filepath.WalkDir(fmt.Sprintf("/proc/self/fd/%d/.",
+		d.Fd()), func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}

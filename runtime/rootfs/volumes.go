@@ -101,7 +101,8 @@ func (v *Volumes) resize(f runtime.DirMount) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	image := v.image(f.Source)
-	return v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0) // another container may use it
+	// Another container may use it.
+	return v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0)
 }
 
 // VolumeSize returns the bytes that the files of a volume take, or 0 if this host does not have the volume.

@@ -31,7 +31,8 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 	if err != nil {
 		return fmt.Errorf("failed to prepare the record of container %d: %w", s.ID, err)
 	}
-	defer unix.Setrlimit(unix.RLIMIT_MEMLOCK, &r.memlock) // runc's library raises it, and the agent's children would inherit that
+	// runc's library raises it, and the agent's children would inherit that
+	defer unix.Setrlimit(unix.RLIMIT_MEMLOCK, &r.memlock)
 	m, err := manager.New(config.Cgroups)
 	if err == nil {
 		err = errors.Join(m.Apply(noProcess), m.Set(config.Cgroups.Resources))

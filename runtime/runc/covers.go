@@ -16,9 +16,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// Covers are read-only binds over the parts of /proc and /sys that list the host's block devices and file systems. Those
-// show the CTID, disk size and writes of every container. All covers come from one tmpfs of the host, because a tmpfs of
-// the container's own would be saved at each checkpoint. These are their paths in it.
+// Covers are read-only binds over the parts of /proc and /sys that list the host's block devices and file systems.
+// Those show the CTID, disk size and writes of every container. All covers come from one tmpfs of the host, because a
+// tmpfs of the container's own would be saved at each checkpoint. These are their paths in it.
 const (
 	emptyDir  = "empty"
 	emptyFile = "empty-file"
@@ -61,7 +61,9 @@ func (r *Runc) coverMounts(s runtime.Spec) (ms []specs.Mount) {
 }
 
 func readOnlyBind(path, source string) specs.Mount {
-	return specs.Mount{Destination: path, Type: "bind", Source: source, Options: []string{"bind", "ro", "nosuid", "nodev", "noexec"}}
+	return specs.Mount{
+		Destination: path, Type: "bind", Source: source, Options: []string{"bind", "ro", "nosuid", "nodev", "noexec"},
+	}
 }
 
 // served returns the file that package procfs serves for a path, or "".

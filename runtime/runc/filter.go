@@ -88,9 +88,12 @@ func (f filter) start(cmd *exec.Cmd) error {
 		if _, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0); err != nil && err != unix.ENOSYS {
 			return fmt.Errorf("failed to create a session keyring: %w", err)
 		}
-		program := unix.SockFprog{Len: uint16(len(f) / instructionSize), Filter: (*unix.SockFilter)(unsafe.Pointer(&f[0]))}
+		program := unix.SockFprog{
+			Len: uint16(len(f) / instructionSize), Filter: (*unix.SockFilter)(unsafe.Pointer(&f[0])),
+		}
 		const flags = unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW // runc's default
-		_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
+		_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags,
+			uintptr(unsafe.Pointer(&program)))
 		if errno != 0 {
 			return fmt.Errorf("failed to install the seccomp filter: %w", errno)
 		}

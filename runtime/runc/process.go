@@ -45,7 +45,8 @@ func processFor(spec *specs.Spec, root, name string) (p specs.Process, home stri
 		}
 	}
 	if max(u.uid, u.gid) >= runtime.UIDs {
-		return p, "", fmt.Errorf("the user %s has the ID %d:%d, but a container has only IDs up to %d", name, u.uid, u.gid, runtime.UIDs-1)
+		return p, "", fmt.Errorf("the user %s has the ID %d:%d, but a container has only IDs up to %d", name, u.uid,
+			u.gid, runtime.UIDs-1)
 	}
 	if !isDir(root, u.home) && (!isApplication || u.home == "") {
 		u.home = "/"
@@ -57,7 +58,8 @@ func processFor(spec *specs.Spec, root, name string) (p specs.Process, home stri
 			p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(gid))
 		}
 	}
-	if isApplication && !slices.Contains(p.User.AdditionalGids, p.User.GID) { // otherwise a setgid program could drop the group
+	// Otherwise a setgid program could drop the group.
+	if isApplication && !slices.Contains(p.User.AdditionalGids, p.User.GID) {
 		p.User.AdditionalGids = append(p.User.AdditionalGids, p.User.GID)
 	}
 	p.Env = mergeEnv([]string{"HOME=" + u.home}, p.Env)

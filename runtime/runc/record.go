@@ -21,8 +21,12 @@ func (r *Runc) configOf(spec *specs.Spec, bundle string) (*configs.Config, error
 	c := &configs.Config{
 		Version: spec.Version, Rootfs: spec.Root.Path, Hostname: spec.Hostname, Labels: []string{"bundle=" + bundle},
 		UIDMappings: ids, GIDMappings: ids, MaskPaths: spec.Linux.MaskedPaths,
-		Capabilities: &configs.Capabilities{Bounding: caps.Bounding, Effective: caps.Effective, Permitted: caps.Permitted},
-		Cgroups:      &cgroups.Cgroup{Path: spec.Linux.CgroupsPath, Resources: &cgroups.Resources{Devices: deviceRules(spec.Linux.Resources)}},
+		Capabilities: &configs.Capabilities{
+			Bounding: caps.Bounding, Effective: caps.Effective, Permitted: caps.Permitted,
+		},
+		Cgroups: &cgroups.Cgroup{
+			Path: spec.Linux.CgroupsPath, Resources: &cgroups.Resources{Devices: deviceRules(spec.Linux.Resources)},
+		},
 	}
 	if r.cfg.Unified { // the container manages its own part
 		owner := int(ids[0].HostID)
@@ -48,7 +52,9 @@ var namespaces = map[specs.LinuxNamespaceType]configs.NamespaceType{
 // deviceRules returns the rules for the granted devices and for those that runc allows by default.
 func deviceRules(given *specs.LinuxResources) (all []*devices.Rule) {
 	allow := func(kind devices.Type, major, minor int64, access string) {
-		all = append(all, &devices.Rule{Type: kind, Major: major, Minor: minor, Permissions: devices.Permissions(access), Allow: true})
+		all = append(all, &devices.Rule{
+			Type: kind, Major: major, Minor: minor, Permissions: devices.Permissions(access), Allow: true,
+		})
 	}
 	if given != nil {
 		for _, d := range given.Devices {
@@ -100,7 +106,8 @@ func seccompConfig(p *specs.LinuxSeccomp) (*configs.Seccomp, error) {
 			args = append(args, &configs.Arg{Index: a.Index, Value: a.Value, ValueTwo: a.ValueTwo, Op: op})
 		}
 		for _, name := range group.Names {
-			f.Syscalls = append(f.Syscalls, &configs.Syscall{Name: name, Action: action, ErrnoRet: group.ErrnoRet, Args: args})
+			f.Syscalls = append(f.Syscalls,
+				&configs.Syscall{Name: name, Action: action, ErrnoRet: group.ErrnoRet, Args: args})
 		}
 	}
 	return f, nil

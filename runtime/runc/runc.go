@@ -113,7 +113,8 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string,
 	if s.Application != nil && userNS != "" {
 		p, _, err := processFor(spec, root, "")
 		if err != nil {
-			return "", nil, runtime.StartError(fmt.Sprintf("%v; choose another with 'vzcluster set %s --user USER'", err, s.Name))
+			return "", nil, runtime.StartError(fmt.Sprintf("%v; choose another with 'vzcluster set %s --user USER'",
+				err, s.Name))
 		}
 		spec.Process.User = p.User // runc sets HOME from /etc/passwd unless the image does
 	}
@@ -204,7 +205,8 @@ func (r *Runc) record(id int) (s state, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old, is := r.cache[id]
-	if is && err == nil && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) && old.file.Size() == file.Size() {
+	if is && err == nil && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) &&
+		old.file.Size() == file.Size() {
 		return old.state, nil
 	}
 	delete(r.cache, id)

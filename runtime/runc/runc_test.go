@@ -23,7 +23,8 @@ func TestBrokenRunc(t *testing.T) {
 			}
 		}
 		r := New(Config{Binary: binary, State: filepath.Join(dir, "state"), Bundles: dir})
-		if err := r.Start(t.Context(), 101); err == nil || !strings.HasPrefix(err.Error(), tt.words) || strings.Contains(err.Error(), "\n") {
+		if err := r.Start(t.Context(), 101); err == nil || !strings.HasPrefix(err.Error(), tt.words) ||
+			strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

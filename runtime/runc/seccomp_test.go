@@ -18,7 +18,9 @@ import (
 // allowed are the system calls that a container may make.
 func allowed(t *testing.T, nesting bool) []string {
 	t.Helper()
-	spec := makeSpec(t, runtime.Spec{Nesting: nesting, ID: 101, Hostname: "ct", UIDBase: 1 << 20, Init: []string{"/sbin/init"}}, false)
+	spec := makeSpec(t, runtime.Spec{
+		Nesting: nesting, ID: 101, Hostname: "ct", UIDBase: 1 << 20, Init: []string{"/sbin/init"},
+	}, false)
 	var names []string
 	for _, rule := range spec.Linux.Seccomp.Syscalls {
 		if rule.Action == specs.ActAllow {
@@ -44,21 +46,27 @@ func TestSystemCallsAreNoMoreThanDockers(t *testing.T) {
 			t.Errorf("%s is allowed, which Docker does not allow", name)
 		}
 	}
-	for _, name := range []string{"keyctl", "add_key", "request_key", "kexec_load", "kexec_file_load", "init_module", "finit_module", "delete_module", "io_uring_setup", "userfaultfd", "swapon"} {
+	for _, name := range []string{
+		"keyctl", "add_key", "request_key", "kexec_load", "kexec_file_load", "init_module", "finit_module",
+		"delete_module", "io_uring_setup", "userfaultfd", "swapon",
+	} {
 		if slices.Contains(names, name) {
 			t.Errorf("%s is allowed", name)
 		}
 	}
 }
 
-// TestSystemContainersNeedFewMoreCalls compares with what Docker allows a container with the capabilities that it gives by default. A
-// system container has more, for systemd inside.
+// TestSystemContainersNeedFewMoreCalls compares with what Docker allows a container with the capabilities that it gives
+// by default. A system container has more, for systemd inside.
 func TestSystemContainersNeedFewMoreCalls(t *testing.T) {
 	var docker []string
-	profile, err := seccomp.GetDefaultProfile(&specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: []string{
-		"CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_MKNOD", "CAP_NET_BIND_SERVICE",
+	bounding := []string{
+		"CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_MKNOD",
+		"CAP_NET_BIND_SERVICE",
 		"CAP_NET_RAW", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
-	}}}})
+	}
+	process := &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: bounding}}
+	profile, err := seccomp.GetDefaultProfile(&specs.Spec{Process: process})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,11 +114,13 @@ func TestDevices(t *testing.T) {
 		t.Errorf("without devices it has %+v", spec.Linux.Resources)
 	}
 	spec := makeSpec(t, runtime.Spec{ID: 101, Devices: []string{"/dev/null"}}, false)
-	if d := spec.Linux.Resources.Devices; len(d) != 1 || !d[0].Allow || d[0].Type != "c" || *d[0].Major != 1 || *d[0].Minor != 3 {
+	if d := spec.Linux.Resources.Devices; len(d) != 1 || !d[0].Allow || d[0].Type != "c" || *d[0].Major != 1 ||
+		*d[0].Minor != 3 {
 		t.Errorf("it may use %+v", d)
 	}
 	var unable runtime.UnsupportedError
-	if _, err := New(Config{}).spec(runtime.Spec{Devices: []string{"/dev/none-such"}}, "/r", "/c"); !errors.As(err, &unable) {
+	if _, err := New(Config{}).spec(runtime.Spec{Devices: []string{"/dev/none-such"}}, "/r", "/c"); !errors.As(err,
+		&unable) {
 		t.Errorf("a device that is not there: %v", err)
 	}
 }
@@ -130,7 +140,9 @@ func TestProcFSMounts(t *testing.T) {
 	if len(ms) != 1 || ms[0].Destination != "/proc/meminfo" || !slices.Contains(ms[0].Options, "ro") {
 		t.Errorf("it has %+v", ms)
 	}
-	want := []runtime.Bind{{Path: "/proc/meminfo", Source: filepath.Join(dir, "proc/meminfo")}, {Path: "/proc/stat", Source: "/proc/stat"}}
+	want := []runtime.Bind{
+		{Path: "/proc/meminfo", Source: filepath.Join(dir, "proc/meminfo")}, {Path: "/proc/stat", Source: "/proc/stat"},
+	}
 	if got := r.procBinds(runtime.Spec{}); !slices.Equal(got, want) {
 		t.Errorf("a checkpoint knows %+v, want %+v", got, want)
 	}

@@ -68,9 +68,11 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	}
 	for i := range profile.Syscalls {
 		rule := &profile.Syscalls[i]
-		rule.Names = slices.DeleteFunc(rule.Names, func(name string) bool { return slices.Contains(deniedSyscalls, name) })
+		rule.Names = slices.DeleteFunc(rule.Names,
+			func(name string) bool { return slices.Contains(deniedSyscalls, name) })
 	}
-	profile.Syscalls = slices.DeleteFunc(profile.Syscalls, func(rule specs.LinuxSyscall) bool { return len(rule.Names) == 0 })
+	profile.Syscalls = slices.DeleteFunc(profile.Syscalls,
+		func(rule specs.LinuxSyscall) bool { return len(rule.Names) == 0 })
 	if s.Nesting {
 		profile.Syscalls = append(profile.Syscalls, specs.LinuxSyscall{Names: nestingSyscalls, Action: specs.ActAllow})
 	}
@@ -104,7 +106,8 @@ func bootOffsets() map[string]specs.LinuxTimeOffset {
 // need them. The kernel refuses most of their uses in a user namespace anyway. syslog would show the host's log unless
 // that is restricted.
 var deniedSyscalls = []string{
-	"bpf", "fanotify_init", "lookup_dcookie", "open_by_handle_at", "perf_event_open", "quotactl", "quotactl_fd", "syslog",
+	"bpf", "fanotify_init", "lookup_dcookie", "open_by_handle_at", "perf_event_open", "quotactl", "quotactl_fd",
+	"syslog",
 }
 
 // nestingSyscalls are needed by a nested container runtime and denied by Docker's default profile.
@@ -142,12 +145,18 @@ func initArgs(s runtime.Spec, unified bool) []string {
 func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	bind := func(dest, source string, options ...string) specs.Mount {
-		return specs.Mount{Destination: dest, Type: "bind", Source: filepath.Join(root, source), Options: append([]string{"bind"}, options...)}
+		return specs.Mount{
+			Destination: dest, Type: "bind", Source: filepath.Join(root, source),
+			Options: append([]string{"bind"}, options...),
+		}
 	}
 	ms := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
 		{Destination: "/dev", Type: "bind", Source: runtime.DevMountPoint(root), Options: []string{"bind", "nosuid"}},
-		{Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(s.ID), Options: []string{"bind", "nosuid", "noexec"}},
+		{
+			Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(s.ID),
+			Options: []string{"bind", "nosuid", "noexec"},
+		},
 		bind("/dev/shm", "dev/shm", safe...),
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
 		bind("/run", "run", "nosuid", "nodev"),
@@ -156,11 +165,19 @@ func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 	}
 	ms = append(ms, r.coverMounts(s)...) // before /sys/fs/cgroup, which lies on one of them
 	if r.cfg.Unified {
-		return append(ms, specs.Mount{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: append(slices.Clone(safe), "rw")})
+		return append(ms, specs.Mount{
+			Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: append(slices.Clone(safe), "rw"),
+		})
 	}
 	return append(ms,
-		specs.Mount{Destination: "/sys/fs/cgroup", Type: "bind", Source: r.cover(cgroupTop), Options: append([]string{"bind", "ro"}, safe...)},
-		specs.Mount{Destination: "/sys/fs/cgroup/systemd", Type: "bind", Source: "/sys/fs/cgroup/systemd" + cgroup, Options: append([]string{"bind"}, safe...)},
+		specs.Mount{
+			Destination: "/sys/fs/cgroup", Type: "bind", Source: r.cover(cgroupTop),
+			Options: append([]string{"bind", "ro"}, safe...),
+		},
+		specs.Mount{
+			Destination: "/sys/fs/cgroup/systemd", Type: "bind", Source: "/sys/fs/cgroup/systemd" + cgroup,
+			Options: append([]string{"bind"}, safe...),
+		},
 	)
 }
 
@@ -185,7 +202,9 @@ func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
 		if f.ReadOnly {
 			options = append(options, "ro")
 		}
-		ms = append(ms, specs.Mount{Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, i), Options: options})
+		ms = append(ms, specs.Mount{
+			Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, i), Options: options,
+		})
 	}
 	// A mount would hide an earlier one below it.
 	slices.SortStableFunc(ms, func(a, b specs.Mount) int {
@@ -210,7 +229,9 @@ func (r *Runc) procBinds(s runtime.Spec) (bs []runtime.Bind) {
 
 // Volatile implements runtime.OCI. These directories replace the usual tmpfs mounts.
 func (r *Runc) Volatile() []runtime.Dir {
-	return []runtime.Dir{{Path: "run", Mode: 0o755}, {Path: "run/lock", Mode: 0o755}, {Path: "dev/shm", Mode: 0o777 | os.ModeSticky}}
+	return []runtime.Dir{
+		{Path: "run", Mode: 0o755}, {Path: "run/lock", Mode: 0o755}, {Path: "dev/shm", Mode: 0o777 | os.ModeSticky},
+	}
 }
 
 func masked(s runtime.Spec) []string {

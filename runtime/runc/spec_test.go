@@ -30,7 +30,9 @@ func makeSpec(t *testing.T, s runtime.Spec, unified bool) *specs.Spec {
 
 // TestSecureByDefault checks the protections that every container must have.
 func TestSecureByDefault(t *testing.T) {
-	spec := makeSpec(t, runtime.Spec{ID: 101, Hostname: "ct", UIDBase: 1 << 20, Init: []string{"/sbin/init"}, Systemd: true}, false)
+	spec := makeSpec(t, runtime.Spec{
+		ID: 101, Hostname: "ct", UIDBase: 1 << 20, Init: []string{"/sbin/init"}, Systemd: true,
+	}, false)
 	kinds := []specs.LinuxNamespaceType{}
 	for _, ns := range spec.Linux.Namespaces {
 		if ns.Path != "" {
@@ -51,7 +53,9 @@ func TestSecureByDefault(t *testing.T) {
 	if spec.Linux.Seccomp == nil || spec.Linux.Seccomp.DefaultAction != specs.ActErrno {
 		t.Error("no seccomp filter that denies by default")
 	}
-	for _, c := range []string{"CAP_SYS_MODULE", "CAP_SYS_RAWIO", "CAP_SYS_TIME", "CAP_BPF", "CAP_SYS_RESOURCE", "CAP_MAC_ADMIN"} {
+	for _, c := range []string{
+		"CAP_SYS_MODULE", "CAP_SYS_RAWIO", "CAP_SYS_TIME", "CAP_BPF", "CAP_SYS_RESOURCE", "CAP_MAC_ADMIN",
+	} {
 		if slices.Contains(spec.Process.Capabilities.Bounding, c) {
 			t.Errorf("%s is granted", c)
 		}
@@ -88,7 +92,8 @@ func TestMountsCheckpointFast(t *testing.T) {
 		}
 		dirs := r.Volatile()
 		for i, d := range dirs {
-			if parent := filepath.Dir(d.Path); slices.ContainsFunc(dirs[i:], func(o runtime.Dir) bool { return o.Path == parent }) {
+			if parent := filepath.Dir(d.Path); slices.ContainsFunc(dirs[i:],
+				func(o runtime.Dir) bool { return o.Path == parent }) {
 				t.Errorf("%s is emptied before the directory around it", d.Path)
 			}
 		}
@@ -127,7 +132,8 @@ func TestStatusOfMissingContainer(t *testing.T) {
 			t.Fatal(err)
 		}
 		file := filepath.Join(dir, "101", "state.json")
-		if err := errors.Join(os.WriteFile(file+".tmp", []byte(body), 0o600), os.Rename(file+".tmp", file)); err != nil {
+		if err := errors.Join(os.WriteFile(file+".tmp", []byte(body), 0o600),
+			os.Rename(file+".tmp", file)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -135,7 +141,8 @@ func TestStatusOfMissingContainer(t *testing.T) {
 	if st, err := r.Status(101); err != nil || st.Running {
 		t.Fatalf("a pid that is somebody else's: %+v, %v", st, err)
 	}
-	record(fmt.Sprintf(`{"init_process_pid": %d, "init_process_start": %d}`, os.Getpid(), start)) // another file than the one that is known
+	// Another file than the one that is known.
+	record(fmt.Sprintf(`{"init_process_pid": %d, "init_process_start": %d}`, os.Getpid(), start))
 	for range 2 {
 		if st, err := r.Status(101); err != nil || !st.Running || st.PID != os.Getpid() {
 			t.Fatalf("this process: %+v, %v", st, err)

@@ -147,7 +147,8 @@ func normalize(entries []aclEntry) []aclEntry {
 		}
 		entries = append(entries, mask)
 	}
-	slices.SortStableFunc(entries, func(a, b aclEntry) int { return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID)) })
+	slices.SortStableFunc(entries,
+		func(a, b aclEntry) int { return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID)) })
 	return entries
 }
 

@@ -25,8 +25,9 @@ const (
 // Attributes of a directory in the upper layer of an overlay.
 const (
 	OverlayPrefix = "trusted.overlay."
-	OpaqueXattr   = OverlayPrefix + "opaque"   // "y": the directory hides that of the template
-	RedirectXattr = OverlayPrefix + "redirect" // the directory was renamed, and this is its name or path in the template
+	OpaqueXattr   = OverlayPrefix + "opaque" // "y": the directory hides that of the template
+	// The directory was renamed, and this is its name or path in the template.
+	RedirectXattr = OverlayPrefix + "redirect"
 )
 
 // Policy decides which device files and extended attributes of an untrusted archive are written, and records what it
@@ -71,7 +72,8 @@ func (p *Policy) Admit(to Destination, file string, h *tar.Header) bool {
 	}
 	delete(p.devices, entry)
 	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
-		if name, is := strings.CutPrefix(key, XattrRecord); is && !p.Xattr(to, file, h.Typeflag, name, h.PAXRecords[key]) {
+		if name, is := strings.CutPrefix(key,
+			XattrRecord); is && !p.Xattr(to, file, h.Typeflag, name, h.PAXRecords[key]) {
 			delete(h.PAXRecords, key)
 		}
 	}

@@ -48,12 +48,15 @@ func TestPolicyForAttributes(t *testing.T) {
 	} {
 		for _, to := range all {
 			var p Policy
-			h := &tar.Header{Name: "f", Typeflag: tc.kind, PAXRecords: map[string]string{XattrRecord + tc.name: tc.value}}
+			h := &tar.Header{
+				Name: "f", Typeflag: tc.kind, PAXRecords: map[string]string{XattrRecord + tc.name: tc.value},
+			}
 			admitted, want := p.Admit(to, "/f", h), slices.Contains(tc.keptIn, to)
 			notes := strings.Join(p.Notes(), "")
 			if reported := strings.Contains(notes, tc.name) && strings.Contains(notes, `"/f"`); !admitted ||
 				(len(h.PAXRecords) == 1) != want || reported == want {
-				t.Errorf("%s=%.20q of type %c in destination %d: kept %q, noted %q", tc.name, tc.value, tc.kind, to, h.PAXRecords, notes)
+				t.Errorf("%s=%.20q of type %c in destination %d: kept %q, noted %q", tc.name, tc.value, tc.kind, to,
+					h.PAXRecords, notes)
 			}
 		}
 	}
@@ -61,7 +64,8 @@ func TestPolicyForAttributes(t *testing.T) {
 
 func TestPolicyForDevices(t *testing.T) {
 	for to, want := range map[Destination]string{
-		Files: `"/gone", "/dev/loop0", "/null" and 1 more`, Volume: `"/dev/loop0", "/null", "/link"`, Layer: `"/dev/loop0", "/null", "/link"`,
+		Files: `"/gone", "/dev/loop0", "/null" and 1 more`, Volume: `"/dev/loop0", "/null", "/link"`,
+		Layer: `"/dev/loop0", "/null", "/link"`,
 	} {
 		var p Policy
 		for _, h := range []*tar.Header{
@@ -89,7 +93,8 @@ func TestNotesAreBounded(t *testing.T) {
 		p.Xattr(Files, long, tar.TypeReg, fmt.Sprint("trusted.", i, long), "")
 	}
 	p.Device(Files, "/disk", tar.TypeBlock, 7, 0)
-	if notes := strings.Join(p.Notes(), "\n"); len(notes) > 8<<10 || !strings.Contains(notes, "/disk") || !strings.Contains(notes, "989 more") {
+	if notes := strings.Join(p.Notes(), "\n"); len(notes) > 8<<10 || !strings.Contains(notes, "/disk") ||
+		!strings.Contains(notes, "989 more") {
 		t.Errorf("the notes have %d bytes: %.9000s", len(notes), notes)
 	}
 }

@@ -124,7 +124,8 @@ func (m *sparseMap) readOldGNU(header *block, r io.Reader) (err error) {
 		return err
 	}
 	var next block
-	for entries, more := header[mapAt:mapEnd], header[mapEnd]; ; entries, more = next[:extensionEnd], next[extensionEnd] {
+	for entries, more := header[mapAt:mapEnd], header[mapEnd]; ; entries, more =
+		next[:extensionEnd], next[extensionEnd] {
 		for ; len(entries) > 0 && entries[0] != 0; entries = entries[entrySize:] {
 			for _, field := range [][]byte{entries[:numberSize], entries[numberSize:entrySize]} {
 				if err := m.add(parseNumber(field)); err != nil {

@@ -127,7 +127,8 @@ func TestRefusesInconsistentMaps(t *testing.T) {
 		"negative":       "1\n-1\n10\n",
 		"incomplete":     "2\n0\n10\n",
 	} {
-		if _, err := NewReader(bytes.NewReader(sparseArchive(t, text, 100, 10))).Next(); !errors.Is(err, tar.ErrHeader) {
+		if _, err := NewReader(bytes.NewReader(sparseArchive(t, text, 100, 10))).Next(); !errors.Is(err,
+			tar.ErrHeader) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -1,12 +1,13 @@
 // Package testenv decides whether a test that needs root, installed programs or a lot of time runs, skips or fails.
 //
-// With -short (make test-unit) such a test always skips, even as root. Otherwise it skips if the host lacks what it needs.
-// With VZCLUSTER_TEST_STRICT=1 (make test) it fails instead, so that a broken setup cannot hide tests.
+// With -short (make test-unit) such a test always skips, even as root. Otherwise it skips if the host lacks what it
+// needs. With VZCLUSTER_TEST_STRICT=1 (make test) it fails instead, so that a broken setup cannot hide tests.
 //
 // There is one switch for long tests, VZCLUSTER_TEST_LONG=1 (make test-long). A scheduled workflow runs every test with
 // it, so a test that calls NeedLong needs no entry in any list.
 //
-// The one rule for callers: call t.Skip directly only for what `make machines` cannot provide, such as a kernel feature.
+// The one rule for callers: call t.Skip directly only for what `make machines` cannot provide, such as a kernel
+// feature.
 package testenv
 
 import (
@@ -37,7 +38,8 @@ func NeedPrograms(t testing.TB, programs ...string) {
 	}
 }
 
-// NeedTool returns the path of a program that `make machines` unpacks to out/tools, or stops the test like NeedPrograms.
+// NeedTool returns the path of a program that `make machines` unpacks to out/tools, or stops the test like
+// NeedPrograms.
 func NeedTool(t testing.TB, name string) string {
 	t.Helper()
 	path := Path("out/tools/" + name)

@@ -46,7 +46,8 @@ func (t *Track) Record(at time.Time, now Counters) {
 	}
 	rate := func(a, b int64) uint32 { return uint32(min(max(float64(b-a)/elapsed.Seconds(), 0), 1<<32-1)) }
 	p := Point{
-		End: uint32(at.Unix()), Seconds: uint32(elapsed.Round(time.Second).Seconds()), CPU: rate(prev.CPU/1000, now.CPU/1000), RAM: uint32(now.RAM >> 10),
+		End: uint32(at.Unix()), Seconds: uint32(elapsed.Round(time.Second).Seconds()),
+		CPU: rate(prev.CPU/1000, now.CPU/1000), RAM: uint32(now.RAM >> 10),
 		Read: rate(prev.Read, now.Read), Written: rate(prev.Written, now.Written),
 		Received: rate(prev.Received, now.Received), Sent: rate(prev.Sent, now.Sent), Waited: [3]int16{-1, -1, -1},
 	}

@@ -112,7 +112,8 @@ func TestSteady(t *testing.T) {
 func TestHistory(t *testing.T) {
 	tr, c, at := NewTrack(), Counters{RAM: 64 << 20}, noon
 	drive(tr, &c, &at, 500, 10*time.Minute)
-	if p := tr.Hour[len(tr.Hour)-1]; p.CPU != 500 || p.Written != 1000 || p.RAM != 64<<10 || p.Seconds != 60 || p.Waited != [3]int16{-1, -1, -1} {
+	if p := tr.Hour[len(tr.Hour)-1]; p.CPU != 500 || p.Written != 1000 || p.RAM != 64<<10 || p.Seconds != 60 ||
+		p.Waited != [3]int16{-1, -1, -1} {
 		t.Errorf("a minute is %+v", p)
 	}
 	c.Waited = &Pressure{}
@@ -139,7 +140,8 @@ func TestHistory(t *testing.T) {
 	}
 
 	drive(there, &fresh, &at, 1500, 30*time.Hour)
-	size := int(unsafe.Sizeof(Point{}))*(cap(there.Hour)+cap(there.Day)) + 4*(cap(there.CPU.Weights)+cap(there.RAM.Weights))
+	size := int(unsafe.Sizeof(Point{}))*(cap(there.Hour)+cap(there.Day)) +
+		4*(cap(there.CPU.Weights)+cap(there.RAM.Weights))
 	if len(there.Hour) != minutes || len(there.Day) != quarters || size > 10<<10 {
 		t.Errorf("%d minutes and %d quarters are kept in %d bytes", len(there.Hour), len(there.Day), size)
 	}

@@ -43,7 +43,8 @@ func open(name string, r io.Reader, required, optional []string) (*table, error)
 	t.csv.ReuseRecord = true
 	header, err := t.csv.Read()
 	if errors.Is(err, io.EOF) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%s: the file is empty; the first line must name the columns: %s", name, strings.Join(required, ","))
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"%s: the file is empty; the first line must name the columns: %s", name, strings.Join(required, ","))
 	}
 	if err != nil {
 		return nil, t.parseError(err)
@@ -53,7 +54,8 @@ func open(name string, r io.Reader, required, optional []string) (*table, error)
 	}
 	for i, c := range header {
 		if !slices.Contains(required, c) && !slices.Contains(optional, c) {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: unknown name %q; the columns are %s", name, i+1, c, strings.Join(append(required, optional...), ", "))
+			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: unknown name %q; the columns are %s", name,
+				i+1, c, strings.Join(append(required, optional...), ", "))
 		}
 		if _, twice := t.col[c]; twice {
 			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: duplicate column %s", name, i+1, c)
@@ -73,7 +75,8 @@ func (t *table) parseError(err error) error {
 	var p *csv.ParseError
 	switch {
 	case errors.As(err, &p) && errors.Is(p.Err, csv.ErrFieldCount):
-		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: the line has %d columns, but the header has %d", t.name, p.Line, len(t.row), len(t.col))
+		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: the line has %d columns, but the header has %d", t.name,
+			p.Line, len(t.row), len(t.col))
 	case errors.As(err, &p):
 		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column %d: %v", t.name, p.Line, p.Column, p.Err)
 	}
@@ -100,7 +103,8 @@ func (t *table) line() int {
 
 // fieldError returns an error about a field of the current line.
 func (t *table) fieldError(column, format string, args ...any) error {
-	return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column %s: %s", t.name, t.line(), column, fmt.Sprintf(format, args...))
+	return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column %s: %s", t.name, t.line(), column,
+		fmt.Sprintf(format, args...))
 }
 
 // text returns a field, or "" if the column is absent.
@@ -154,7 +158,8 @@ func (t *table) resources() (r cluster.Resources, err error) {
 
 // ReadHosts reads hosts.csv. Errors name the file, line and column.
 func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
-	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone", "watts", "cpu_class"})
+	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"},
+		[]string{"disk_mib", "zone", "watts", "cpu_class"})
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +199,8 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 
 // ReadContainers reads containers.csv. Errors name the file, line and column.
 func ReadContainers(name string, r io.Reader) ([]Container, error) {
-	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "group", "max_per_host", "host", "arrive_s", "depart_s"})
+	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"},
+		[]string{"disk_mib", "group", "max_per_host", "host", "arrive_s", "depart_s"})
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +223,9 @@ func ReadContainers(name string, r io.Reader) ([]Container, error) {
 }
 
 // container reads one line. Containers with the same rules share them.
-func (t *table) container(seen map[string]int, rules map[cluster.Tally]map[string]*cluster.Rules) (c Container, err error) {
+func (t *table) container(
+	seen map[string]int, rules map[cluster.Tally]map[string]*cluster.Rules,
+) (c Container, err error) {
 	if c.Name, err = t.label("name"); err != nil {
 		return c, err
 	}

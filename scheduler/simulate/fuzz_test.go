@@ -10,8 +10,10 @@ import (
 
 // Any input is either rejected with its file name, or gives a valid result.
 func FuzzFiles(f *testing.F) {
-	f.Add(someHosts, "name,cpu_milli,memory_mib,group,max_per_host,arrive_s,depart_s\na,1,2,g,1,3,4\nb,1,2,g,,,\n", "container,host\na,h1\n")
-	f.Add("name,cpu_milli,memory_mib,disk_mib\nh,9007199254740992,8589934592,8589934592\n", "name,cpu_milli,memory_mib\na,9007199254740992,8589934592\nb,9007199254740992,1\n", "container,host\nb,\n")
+	f.Add(someHosts, "name,cpu_milli,memory_mib,group,max_per_host,arrive_s,depart_s\na,1,2,g,1,3,4\nb,1,2,g,,,\n",
+		"container,host\na,h1\n")
+	f.Add("name,cpu_milli,memory_mib,disk_mib\nh,9007199254740992,8589934592,8589934592\n",
+		"name,cpu_milli,memory_mib\na,9007199254740992,8589934592\nb,9007199254740992,1\n", "container,host\nb,\n")
 	f.Add("\ufeffname,cpu_milli,memory_mib\n\"h\n1\",1,1\n", "name,cpu_milli,memory_mib\n\"a", "host,container\n")
 	f.Fuzz(func(t *testing.T, hosts, containers, placement string) {
 		if len(hosts)+len(containers)+len(placement) > 4096 {

@@ -73,7 +73,8 @@ func generated(seed uint64, n, kinds int, workload, plan string) (hosts []*clust
 // bestFit returns the hosts that best fit uses in the end, and its host-seconds. It opens the largest host first.
 func bestFit(hosts []*cluster.Host, all []Container) (used int, seconds int64) {
 	hosts = slices.SortedStableFunc(slices.Values(hosts), func(a, b *cluster.Host) int {
-		return cmp.Or(cmp.Compare(b.Capacity.MilliCPU, a.Capacity.MilliCPU), cmp.Compare(b.Capacity.RAM, a.Capacity.RAM))
+		return cmp.Or(cmp.Compare(b.Capacity.MilliCPU, a.Capacity.MilliCPU),
+			cmp.Compare(b.Capacity.RAM, a.Capacity.RAM))
 	})
 	var events []event
 	for i, c := range all {
@@ -81,7 +82,8 @@ func bestFit(hosts []*cluster.Host, all []Container) (used int, seconds int64) {
 			events = append(events, event{c.Depart, false, i})
 		}
 	}
-	slices.SortStableFunc(events, func(a, b event) int { return cmp.Or(cmp.Compare(a.at, b.at), eventOrder(a)-eventOrder(b)) })
+	slices.SortStableFunc(events,
+		func(a, b event) int { return cmp.Or(cmp.Compare(a.at, b.at), eventOrder(a)-eventOrder(b)) })
 	load, at, now := make([]cluster.Resources, len(hosts)), make([]int, len(all)), int64(0)
 	for _, e := range events {
 		seconds, now = seconds+int64(used)*(e.at-now), e.at
@@ -97,7 +99,8 @@ func bestFit(hosts []*cluster.Host, all []Container) (used int, seconds int64) {
 		best, fullest := -1, -1.0
 		for h, host := range hosts {
 			after := load[h].Add(need)
-			cpu, ram := float64(after.MilliCPU)/float64(host.Capacity.MilliCPU), float64(after.RAM)/float64(host.Capacity.RAM)
+			cpu, ram := float64(after.MilliCPU)/float64(host.Capacity.MilliCPU),
+				float64(after.RAM)/float64(host.Capacity.RAM)
 			if full := (cpu + ram) * float64(min(load[h].Containers, 1)); cpu <= 1 && ram <= 1 && full > fullest {
 				best, fullest = h, full
 			}
@@ -165,7 +168,8 @@ func startingFrom(all []Container, r *Result) []Container {
 func TestConsolidateMixedHosts(t *testing.T) {
 	for seed := range testenv.Scale[uint64](3, 6) {
 		hosts, all := generated(seed, 80, 4, "small", Place)
-		slices.SortStableFunc(hosts, func(a, b *cluster.Host) int { return cmp.Compare(a.Capacity.MilliCPU, b.Capacity.MilliCPU) })
+		slices.SortStableFunc(hosts,
+			func(a, b *cluster.Host) int { return cmp.Compare(a.Capacity.MilliCPU, b.Capacity.MilliCPU) })
 		all = startingFrom(all, verified(t, hosts[:70], all, Options{Plan: Place, Policy: cluster.Spread}))
 		o := Options{Plan: Consolidate, Policy: cluster.Pack}
 		r := verified(t, hosts, all, o)
@@ -188,12 +192,14 @@ func TestPowerDrawDecides(t *testing.T) {
 		if r := do(t, Options{Plan: Consolidate, Policy: cluster.Pack}, hosts, cs); r.Watts != 240 {
 			t.Errorf("%d more hosts: %d W after consolidation: %s", spare, r.Watts, placement(r))
 		}
-		if r := do(t, Options{Plan: Place, Policy: cluster.Pack}, hosts, strings.ReplaceAll(cs, ",big", ",")); r.Watts != 240 {
+		if r := do(t, Options{Plan: Place, Policy: cluster.Pack}, hosts,
+			strings.ReplaceAll(cs, ",big", ",")); r.Watts != 240 {
 			t.Errorf("%d more hosts: %d W after placement: %s", spare, r.Watts, placement(r))
 		}
 	}
 	for _, bad := range []string{"-1", "1.5", "100001"} {
-		if _, err := ReadHosts("H.csv", strings.NewReader("name,cpu_milli,memory_mib,watts\nh,1,1,"+bad)); err == nil || !strings.Contains(err.Error(), "H.csv:2: column watts") {
+		if _, err := ReadHosts("H.csv", strings.NewReader("name,cpu_milli,memory_mib,watts\nh,1,1,"+bad)); err == nil ||
+			!strings.Contains(err.Error(), "H.csv:2: column watts") {
 			t.Errorf("%s W: %v", bad, err)
 		}
 	}

@@ -75,7 +75,10 @@ type run struct {
 
 // Run runs a simulation. It returns cluster.ErrInvalid if the plan does not match the input.
 func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
-	r := &run{hosts: hosts, containers: all, options: o, bound: newLowerBound(hosts), where: make([]int, len(all)), start: time.Now()}
+	r := &run{
+		hosts: hosts, containers: all, options: o, bound: newLowerBound(hosts), where: make([]int, len(all)),
+		start: time.Now(),
+	}
 	r.model = scheduler.NewModel(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
 	for i := range all {
 		r.where[i] = -1
@@ -106,10 +109,12 @@ func (r *run) placeAssigned() error {
 		}
 		h := r.model.Find(c.Host)
 		if h < 0 {
-			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s is on unknown host %q", c.file, c.line, c.Name, c.Host)
+			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s is on unknown host %q", c.file,
+				c.line, c.Name, c.Host)
 		}
 		if why := r.model.Check(i, h); why != "" {
-			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s cannot be on %s: %s", c.file, c.line, c.Name, c.Host, why)
+			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s cannot be on %s: %s", c.file,
+				c.line, c.Name, c.Host, why)
 		}
 		r.put(i, h)
 	}
@@ -279,7 +284,8 @@ const emptyCandidates = 4
 func (r *run) record(steps []scheduler.Step) {
 	for _, s := range steps {
 		r.step++
-		r.result.Plan = append(r.result.Plan, Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
+		r.result.Plan = append(r.result.Plan,
+			Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
 		r.where[s.Item] = s.To
 	}
 	r.result.Moves += len(steps)
@@ -304,7 +310,8 @@ func (r *run) consolidate() error {
 	r.model.Redo(steps)
 	for k, at := range scheduler.Waves(r.model, steps, movesPerHost) {
 		s := steps[k]
-		r.result.Plan = append(r.result.Plan, Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
+		r.result.Plan = append(r.result.Plan,
+			Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
 		r.where[s.Item] = s.To
 	}
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })
@@ -316,10 +323,13 @@ func (r *run) consolidate() error {
 
 // planConsolidation runs the agent's planner on a cluster of healthy hosts and running containers.
 func (r *run) planConsolidation() (steps []scheduler.Step) {
-	snap := scheduler.Snapshot{Policy: cluster.Policy{Placement: r.options.Policy}, Seed: r.options.Seed, MaxMoves: r.options.MaxMoves}
+	snap := scheduler.Snapshot{
+		Policy: cluster.Policy{Placement: r.options.Policy}, Seed: r.options.Seed, MaxMoves: r.options.MaxMoves,
+	}
 	for _, h := range r.hosts {
 		snap.Hosts = append(snap.Hosts, scheduler.HostView{
-			Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts, Capacity: snap.Policy.Offer(h),
+			Name: h.Name, State: cluster.HostActive, Alive: true, Labels: h.Labels, Watts: h.Watts,
+			Capacity: snap.Policy.Offer(h),
 			CPUClass: h.CPUClass,
 		})
 	}
@@ -329,8 +339,10 @@ func (r *run) planConsolidation() (steps []scheduler.Step) {
 		}
 		ct := cluster.Container{
 			ID: i + 1, Spec: cluster.Spec{
-				Name:   c.Name,
-				Limits: cluster.Limits{MilliCPU: cluster.Millicores(c.Need.MilliCPU), RAM: c.Need.RAM, Disk: c.Need.Disk},
+				Name: c.Name,
+				Limits: cluster.Limits{
+					MilliCPU: cluster.Millicores(c.Need.MilliCPU), RAM: c.Need.RAM, Disk: c.Need.Disk,
+				},
 			}, Status: cluster.Status{Host: c.Host, State: cluster.Running, Desired: cluster.WantRunning},
 		}
 		if c.Rules != nil {

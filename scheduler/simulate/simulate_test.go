@@ -101,7 +101,8 @@ func TestConsolidate(t *testing.T) {
 	if r.HostsUsed > int(r.LowerBound)+3 || r.Moves > 3*(40-r.HostsUsed)*105/100+1 {
 		t.Errorf("%d hosts are used, %d are the least; %d moves", r.HostsUsed, r.LowerBound, r.Moves)
 	}
-	if r := do(t, Options{Plan: Consolidate, Policy: cluster.Pack, MaxMoves: 7}, hosts, cs); r.Moves > 7 || r.HostsUsed != 38 {
+	if r := do(t, Options{Plan: Consolidate, Policy: cluster.Pack, MaxMoves: 7}, hosts, cs); r.Moves > 7 ||
+		r.HostsUsed != 38 {
 		t.Errorf("with 7 moves %d hosts are left after %d", r.HostsUsed, r.Moves)
 	}
 }
@@ -124,7 +125,8 @@ func TestBadFiles(t *testing.T) {
 		head + ",group,max_per_host\na,1,2,g,0\n": "C.csv:2: column max_per_host",
 		head + ",arrive_s,depart_s\na,1,2,9,8\n":  "C.csv:2: column depart_s: it departs at 8 s",
 	} {
-		if _, err := ReadContainers("C.csv", strings.NewReader(text)); !errors.Is(err, cluster.ErrInvalid) || !strings.Contains(err.Error(), want) {
+		if _, err := ReadContainers("C.csv", strings.NewReader(text)); !errors.Is(err, cluster.ErrInvalid) ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
@@ -134,12 +136,14 @@ func TestBadFiles(t *testing.T) {
 		"container,host\na,h1\na,h1\n": "P.csv:3: column container",
 	} {
 		hs, cs := load(t, someHosts, head+"\na,1,2\n")
-		if err := ReadPlacement("P.csv", strings.NewReader(placement), hs, cs); err == nil || !strings.Contains(err.Error(), want) {
+		if err := ReadPlacement("P.csv", strings.NewReader(placement), hs, cs); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", placement, err, want)
 		}
 	}
 	hs, cs := load(t, someHosts, head+",host\na,3000,2,h1\nb,3000,2,h1\n")
-	if _, err := Run(hs, cs, Options{Plan: Consolidate}); !errors.Is(err, cluster.ErrInvalid) || !strings.Contains(err.Error(), "C.csv:3: column host") {
+	if _, err := Run(hs, cs, Options{Plan: Consolidate}); !errors.Is(err, cluster.ErrInvalid) ||
+		!strings.Contains(err.Error(), "C.csv:3: column host") {
 		t.Errorf("an impossible start: %v", err)
 	}
 }

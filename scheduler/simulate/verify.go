@@ -12,7 +12,10 @@ import (
 // checks capacity, per-host limits and move budgets itself. Moves of one step run concurrently and reserve capacity on
 // both hosts until the step ends.
 func Verify(hosts []*cluster.Host, all []Container, o Options, r *Result) error {
-	v := &verifier{options: o, result: r, all: all, hosts: map[string]*hostState{}, index: map[string]int{}, at: make([]string, len(all))}
+	v := &verifier{
+		options: o, result: r, all: all, hosts: map[string]*hostState{}, index: map[string]int{},
+		at: make([]string, len(all)),
+	}
 	for _, h := range hosts {
 		v.hosts[h.Name] = &hostState{name: h.Name, free: h.Capacity, groups: map[string][]int{}}
 	}
@@ -74,7 +77,8 @@ func (v *verifier) findInitialHosts() error {
 		}
 	}
 	if placed != r.Placed || len(v.all)-placed != r.Unplaced || len(r.Plan) != r.Moves {
-		return fmt.Errorf("reported %d placed, %d unplaced, %d moves; counted %d, %d, %d", r.Placed, r.Unplaced, r.Moves, placed, len(v.all)-placed, len(r.Plan))
+		return fmt.Errorf("reported %d placed, %d unplaced, %d moves; counted %d, %d, %d", r.Placed, r.Unplaced,
+			r.Moves, placed, len(v.all)-placed, len(r.Plan))
 	}
 	for _, m := range slices.Backward(r.Plan) {
 		i, ok := v.index[m.Container]
@@ -145,7 +149,8 @@ func (v *verifier) events() error {
 		for n < len(v.result.Plan) && v.result.Plan[n].event == k {
 			n++
 		}
-		if rate := v.options.MovesPerArrival; float64(n) > rate*float64(arrived)+1e-6 && (rate > 0 || v.options.MaxMoves == 0) {
+		if rate := v.options.MovesPerArrival; float64(n) > rate*float64(arrived)+1e-6 &&
+			(rate > 0 || v.options.MaxMoves == 0) {
 			return fmt.Errorf("at %d s: %d moves after %d arrivals, %g are allowed for each", m.at, n, arrived, rate)
 		}
 		if err := v.moves(n); err != nil {
@@ -165,7 +170,8 @@ func (v *verifier) apply(m moment) error {
 	}
 	if v.at[m.item] != "" {
 		if v.at[m.item] != v.final[m.item] {
-			return fmt.Errorf("%s leaves from %s, the placement has it on %s", v.all[m.item].Name, v.at[m.item], v.final[m.item])
+			return fmt.Errorf("%s leaves from %s, the placement has it on %s", v.all[m.item].Name, v.at[m.item],
+				v.final[m.item])
 		}
 		v.leave(m.item, v.at[m.item])
 		v.at[m.item] = ""
@@ -182,7 +188,8 @@ func (v *verifier) moves(n int) error {
 			m := plan[end]
 			i := v.index[m.Container]
 			if v.at[i] != m.From || m.From == m.To || m.From == "" {
-				return fmt.Errorf("step %d moves %s from %q to %q, but it is on %q", m.Step, m.Container, m.From, m.To, v.at[i])
+				return fmt.Errorf("step %d moves %s from %q to %q, but it is on %q", m.Step, m.Container, m.From, m.To,
+					v.at[i])
 			}
 			if err := v.put(i, m.To); err != nil {
 				return fmt.Errorf("step %d: %w", m.Step, err)
@@ -215,7 +222,8 @@ func (v *verifier) put(i int, host string) error {
 		s.groups[c.Rules.Group] = limits
 		for _, most := range limits {
 			if most > 0 && len(limits) > most {
-				return fmt.Errorf("%s is container number %d of group %s on %s, where %d are allowed", c.Name, len(limits), c.Rules.Group, host, most)
+				return fmt.Errorf("%s is container number %d of group %s on %s, where %d are allowed", c.Name,
+					len(limits), c.Rules.Group, host, most)
 			}
 		}
 	}
@@ -245,11 +253,13 @@ func (v *verifier) checkTotals() error {
 	r := v.result
 	for i, host := range v.at {
 		if host != "" && host != v.final[i] || host == "" && v.final[i] != "" && v.options.Plan != Replay {
-			return fmt.Errorf("%s is on %q after the moves, the placement has it on %q", v.all[i].Name, host, v.final[i])
+			return fmt.Errorf("%s is on %q after the moves, the placement has it on %q", v.all[i].Name, host,
+				v.final[i])
 		}
 	}
 	if v.maxBusy != r.HostsUsed || v.hostSec != r.HostSeconds {
-		return fmt.Errorf("%d hosts and %d host-seconds are reported; counted %d and %d", r.HostsUsed, r.HostSeconds, v.maxBusy, v.hostSec)
+		return fmt.Errorf("%d hosts and %d host-seconds are reported; counted %d and %d", r.HostsUsed, r.HostSeconds,
+			v.maxBusy, v.hostSec)
 	}
 	return nil
 }

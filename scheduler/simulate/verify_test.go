@@ -38,7 +38,8 @@ func generate(t *testing.T, seed uint64) (hosts, containers string) {
 			group = fmt.Sprintf("g%d,%d", g, 1+g/2+r.IntN(2))
 		}
 		cores := []int{1, 1, 2, 3, 4, 8}[r.IntN(6)]
-		containers += fmt.Sprintf("c%d,%d,%d,%d,%s,%s,%s\n", i, cores*1000, cores*1024*(1+r.IntN(6)), r.IntN(9000), group, arrive, depart)
+		containers += fmt.Sprintf("c%d,%d,%d,%d,%s,%s,%s\n", i, cores*1000, cores*1024*(1+r.IntN(6)), r.IntN(9000),
+			group, arrive, depart)
 	}
 	return hosts, containers
 }
@@ -93,7 +94,8 @@ func verified(t *testing.T, hosts []*cluster.Host, all []Container, o Options) *
 	return r
 }
 
-// Every plan of generated clusters is followed step by step: nothing overcommitted, no limit broken, no budget exceeded.
+// Every plan of generated clusters is followed step by step: nothing overcommitted, no limit broken, no budget
+// exceeded.
 func TestEveryStepIsFeasible(t *testing.T) {
 	moves := map[string]int{}
 	for seed := range testenv.Scale[uint64](6, 12) {
@@ -105,7 +107,8 @@ func TestEveryStepIsFeasible(t *testing.T) {
 				o.Plan, o.Policy, o.Seed = Replay, policy, seed
 				r := verified(t, hs, all, o)
 				moves[o.Plan] += r.Moves
-				if again := verified(t, hs, all, o); fmt.Sprint(again.Plan, again.Placement) != fmt.Sprint(r.Plan, r.Placement) {
+				if again := verified(t, hs, all,
+					o); fmt.Sprint(again.Plan, again.Placement) != fmt.Sprint(r.Plan, r.Placement) {
 					t.Fatalf("%+v: the same seed gives another replay", o)
 				}
 			}
@@ -114,7 +117,8 @@ func TestEveryStepIsFeasible(t *testing.T) {
 				start[i].Host = p.Host
 			}
 			for _, most := range []int{0, 4} {
-				r := verified(t, hs, start, Options{Plan: Consolidate, Policy: cluster.Pack, Seed: seed, MaxMoves: most})
+				r := verified(t, hs, start,
+					Options{Plan: Consolidate, Policy: cluster.Pack, Seed: seed, MaxMoves: most})
 				moves[Consolidate] += r.Moves
 			}
 		}
@@ -137,29 +141,153 @@ func TestVerifyFindsFaults(t *testing.T) {
 		r     Result
 		want  string
 	}{
-		"right": {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, ""},
+		"right": {
+			still,
+			Options{Plan: Consolidate},
+			Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}},
+			"",
+		},
 		"source is not free within a step": {
 			still,
 			Options{Plan: Consolidate},
-			Result{HostsUsed: 2, Plan: []Move{{1, "b", "h1", "h3", 0}, {1, "c", "h2", "h1", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}},
+			Result{
+				HostsUsed: 2, Plan: []Move{{1, "b", "h1", "h3", 0}, {1, "c", "h2", "h1", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}},
+			},
 			"c does not fit on h1",
 		},
-		"limit per host": {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h2", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h2"}, {"c", "h2"}, {"d", "h3"}}}, "group g"},
-		"too many":       {still, Options{Plan: Consolidate, MaxMoves: 1}, Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, "2 moves, 1 are allowed"},
-		"overcommitted":  {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: []Move{{1, "d", "h3", "h1", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "d does not fit on h1"},
-		"other start":    {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}}}, `b is on "h1"`},
-		"other end":      {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h1"}, {"d", "h3"}}}, "b is on"},
-		"from nowhere":   {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h3", 0}, {2, "b", "h1", "h3", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}}}, `but it is on "h3"`},
-		"no such host":   {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h9", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h9"}, {"c", "h2"}, {"d", "h3"}}}, "which does not exist"},
-		"steps go back":  {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: []Move{{2, "b", "h1", "h3", 0}, {1, "c", "h2", "h1", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, "step 1 comes after step 2"},
-		"hosts used":     {still, Options{Plan: Consolidate}, Result{HostsUsed: 1, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, "1 hosts"},
-		"replayed":       {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, HostSeconds: 40, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, ""},
-		"host-seconds":   {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, HostSeconds: 39, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "39 host-seconds"},
-		"budget":         {moving, Options{Plan: Replay, MovesPerArrival: 0.4}, Result{HostsUsed: 2, HostSeconds: 40, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "1 moves after 1 arrivals"},
-		"no budget":      {moving, Options{Plan: Replay}, Result{HostsUsed: 2, HostSeconds: 40, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "1 moves after"},
-		"too early":      {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 2}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "b does not fit on h1"},
-		"has left":       {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "a", "h1", "h3", 4}}, Placement: []Placed{{"a", "h3"}, {"b", "h2"}, {"c", "h2"}, {"d", "h2"}}}, "a leaves from h1"},
-		"after all":      {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 99}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "follows no event"},
+		"limit per host": {
+			still,
+			Options{Plan: Consolidate},
+			Result{
+				HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h2", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h2"}, {"c", "h2"}, {"d", "h3"}},
+			},
+			"group g",
+		},
+		"too many": {
+			still,
+			Options{Plan: Consolidate, MaxMoves: 1},
+			Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}},
+			"2 moves, 1 are allowed",
+		},
+		"overcommitted": {
+			still,
+			Options{Plan: Consolidate},
+			Result{
+				HostsUsed: 2, Plan: []Move{{1, "d", "h3", "h1", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"d does not fit on h1",
+		},
+		"other start": {
+			still,
+			Options{Plan: Consolidate},
+			Result{HostsUsed: 3, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}}},
+			`b is on "h1"`,
+		},
+		"other end": {
+			still,
+			Options{Plan: Consolidate},
+			Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h1"}, {"d", "h3"}}},
+			"b is on",
+		},
+		"from nowhere": {
+			still,
+			Options{Plan: Consolidate},
+			Result{
+				HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h3", 0}, {2, "b", "h1", "h3", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}},
+			},
+			`but it is on "h3"`,
+		},
+		"no such host": {
+			still,
+			Options{Plan: Consolidate},
+			Result{
+				HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h9", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h9"}, {"c", "h2"}, {"d", "h3"}},
+			},
+			"which does not exist",
+		},
+		"steps go back": {
+			still,
+			Options{Plan: Consolidate},
+			Result{
+				HostsUsed: 2, Plan: []Move{{2, "b", "h1", "h3", 0}, {1, "c", "h2", "h1", 0}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}},
+			},
+			"step 1 comes after step 2",
+		},
+		"hosts used": {
+			still,
+			Options{Plan: Consolidate},
+			Result{HostsUsed: 1, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}},
+			"1 hosts",
+		},
+		"replayed": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 1},
+			Result{
+				HostsUsed: 2, HostSeconds: 40, Plan: rest,
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"",
+		},
+		"host-seconds": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 1},
+			Result{
+				HostsUsed: 2, HostSeconds: 39, Plan: rest,
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"39 host-seconds",
+		},
+		"budget": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 0.4},
+			Result{
+				HostsUsed: 2, HostSeconds: 40, Plan: rest,
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"1 moves after 1 arrivals",
+		},
+		"no budget": {
+			moving,
+			Options{Plan: Replay},
+			Result{
+				HostsUsed: 2, HostSeconds: 40, Plan: rest,
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"1 moves after",
+		},
+		"too early": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 1},
+			Result{
+				HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 2}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"b does not fit on h1",
+		},
+		"has left": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 1},
+			Result{
+				HostsUsed: 2, Plan: []Move{{1, "a", "h1", "h3", 4}},
+				Placement: []Placed{{"a", "h3"}, {"b", "h2"}, {"c", "h2"}, {"d", "h2"}},
+			},
+			"a leaves from h1",
+		},
+		"after all": {
+			moving,
+			Options{Plan: Replay, MovesPerArrival: 1},
+			Result{
+				HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 99}},
+				Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}},
+			},
+			"follows no event",
+		},
 	} {
 		hs, all := load(t, hosts, c.files)
 		c.r.Placed, c.r.Moves = 4, len(c.r.Plan)
@@ -199,7 +327,8 @@ func TestTraces(t *testing.T) {
 		for i, p := range placed.Placement {
 			start[i].Host = p.Host
 		}
-		if r := verified(t, hs, start, Options{Plan: Consolidate, Policy: cluster.Pack, Seed: seed}); r.HostsUsed > 890 {
+		if r := verified(t, hs, start,
+			Options{Plan: Consolidate, Policy: cluster.Pack, Seed: seed}); r.HostsUsed > 890 {
 			t.Errorf("openb: %d hosts after the consolidation", r.HostsUsed)
 		}
 	}

@@ -29,9 +29,13 @@ func Generate(root string) ([]byte, error) {
 		OpenAPI: "3.1.0",
 		Info: &huma.Info{
 			Title: "vzcluster", Version: "1",
-			Description: "The API of a vzcluster agent. Every host serves all of it. Sizes are in bytes. docs/api.md explains the conventions.",
+			Description: "The API of a vzcluster agent. Every host serves all of it. Sizes are in bytes. docs/api.md " +
+				"explains the conventions.",
 		},
-		Servers:  []*huma.Server{{URL: "https://{address}", Variables: map[string]*huma.ServerVariable{"address": {Default: "localhost:7443"}}}},
+		Servers: []*huma.Server{{
+			URL:       "https://{address}",
+			Variables: map[string]*huma.ServerVariable{"address": {Default: "localhost:7443"}},
+		}},
 		Security: []map[string][]string{{"token": {}}},
 		Components: &huma.Components{Schemas: s.Registry, SecuritySchemes: map[string]*huma.SecurityScheme{
 			"token": {Type: "http", Scheme: "bearer", Description: "An API token from 'vzcluster user token create'."},
@@ -43,7 +47,8 @@ func Generate(root string) ([]byte, error) {
 		ids[api.Route(c.value)] = name
 	}
 	for _, info := range api.Routes() {
-		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public || info.Route == api.RouteSessionCreate {
+		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public ||
+			info.Route == api.RouteSessionCreate {
 			doc.AddOperation(s.operation(info, ids[info.Route]))
 		}
 	}
@@ -75,7 +80,8 @@ func (s *schemas) operation(info api.RouteInfo, id string) *huma.Operation {
 		op.Description = fmt.Sprintf("Needs at least the role %s. Users of a project are refused.", ofCluster)
 		op.Extensions = map[string]any{"x-role": ofCluster}
 	default:
-		op.Description = fmt.Sprintf("Needs at least the role %s. A user of a project needs at least the role %s.", ofCluster, ofProject)
+		op.Description = fmt.Sprintf("Needs at least the role %s. A user of a project needs at least the role %s.",
+			ofCluster, ofProject)
 		op.Extensions = map[string]any{"x-role": ofCluster, "x-project-role": ofProject}
 	}
 	return op
@@ -88,7 +94,9 @@ func (s *schemas) content(body any) map[string]*huma.MediaType {
 	case media == api.MediaJSON:
 		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeObject}}}
 	case media == api.MediaTar, media == api.MediaBinary:
-		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}}}
+		return map[string]*huma.MediaType{
+			string(media): {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}},
+		}
 	default:
 		return map[string]*huma.MediaType{string(media): {Schema: &huma.Schema{Type: huma.TypeString}}}
 	}
@@ -122,7 +130,8 @@ func (s *schemas) responses(info api.RouteInfo) map[string]*huma.Response {
 		add(http.StatusOK, "The result.", info.Response)
 	}
 	if operation && info.Route.Method() != http.MethodGet || info.Route.RunsTask() {
-		add(http.StatusAccepted, "The operation has not ended yet. Wait for it at the URL in Location.", api.Operation{})
+		add(http.StatusAccepted, "The operation has not ended yet. Wait for it at the URL in Location.",
+			api.Operation{})
 	}
 	return all
 }
@@ -131,19 +140,22 @@ func (s *schemas) responses(info api.RouteInfo) map[string]*huma.Response {
 func meanings() map[string]string {
 	return map[string]string{
 		"ct": "The CTID or the name of a container.", "host": "The name of a host.", "user": "The name of a user.",
-		"project": "The project in which names are resolved and objects are created.",
-		"stale":   "Answer from this host's last known state instead of asking the leader.",
-		"wait":    "Wait at most this many seconds, up to 60, for the operation to end.", "progress": "Include the progress of a migration, a backup or a restore.",
-		"target": "The name of a backup target.", "options": "The options of a restore, as JSON.",
+		"project":  "The project in which names are resolved and objects are created.",
+		"stale":    "Answer from this host's last known state instead of asking the leader.",
+		"wait":     "Wait at most this many seconds, up to 60, for the operation to end.",
+		"progress": "Include the progress of a migration, a backup or a restore.",
+		"target":   "The name of a backup target.", "options": "The options of a restore, as JSON.",
 		"follow": "Keep the response open and send new data.", "path": "An absolute path in the container.",
 		"force": "Kill the container instead of stopping it.", "now": "Bypass the trash.",
 		"init": "The command that runs as PID 1.", "rename": "Give the top entry of the archive the name in path.",
 		"since": "Only events from this time on.", "type": "Only events of these comma-separated types.",
-		"before": "The newest events before the one with this ID, or before \"end\". Then more means that there are older ones.",
-		"after":  "Only events after the one with this ID.", "limit": "The maximum number of events.",
-		"root":                   "Make root the owner of all files.",
-		api.HeaderIdempotencyKey: "A unique text. A retry with the same key returns the first result instead of creating again.",
-		"Prefer":                 "With respond-async, answer 202 with the operation instead of waiting for it.",
+		"before": "The newest events before the one with this ID, or before \"end\". Then more means that there are " +
+			"older ones.",
+		"after": "Only events after the one with this ID.", "limit": "The maximum number of events.",
+		"root": "Make root the owner of all files.",
+		api.HeaderIdempotencyKey: "A unique text. A retry with the same key returns the first result instead of " +
+			"creating again.",
+		"Prefer": "With respond-async, answer 202 with the operation instead of waiting for it.",
 	}
 }
 
@@ -152,7 +164,8 @@ func meanings() map[string]string {
 func parameters(info api.RouteInfo) (all []*huma.Param) {
 	add := func(in, name, kind string, values ...any) {
 		all = append(all, &huma.Param{
-			Name: name, In: in, Required: in == "path", Description: meanings()[name], Schema: &huma.Schema{Type: kind, Enum: values},
+			Name: name, In: in, Required: in == "path", Description: meanings()[name],
+			Schema: &huma.Schema{Type: kind, Enum: values},
 		})
 	}
 	actions := map[api.Route][]any{
@@ -173,7 +186,8 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 		}
 		add("query", m[1], kind)
 	}
-	if _, ofProject := info.Access.LeastRoles(); ofProject != "" || strings.Contains(info.Route.Path(), "{ct}") || strings.HasPrefix(info.Route.Path(), "/v1/networks") || strings.HasPrefix(info.Route.Path(), "/v1/volumes") {
+	if _, ofProject := info.Access.LeastRoles(); ofProject != "" || strings.Contains(info.Route.Path(), "{ct}") ||
+		strings.HasPrefix(info.Route.Path(), "/v1/networks") || strings.HasPrefix(info.Route.Path(), "/v1/volumes") {
 		add("query", "project", huma.TypeString)
 	}
 	if info.ServedBy == api.ByLeader && info.Route.Method() == http.MethodGet {

@@ -46,7 +46,8 @@ func (s *schemas) name(t reflect.Type, hint string) string {
 	if public := s.public[t]; public != nil {
 		t = public
 	}
-	if _, taken := s.source.comments["api."+t.Name()]; taken && strings.HasPrefix(t.String(), "cluster.") && t.Name() != "Blocker" {
+	if _, taken := s.source.comments["api."+t.Name()]; taken && strings.HasPrefix(t.String(), "cluster.") &&
+		t.Name() != "Blocker" {
 		return "Stored" + t.Name()
 	}
 	return huma.DefaultSchemaNamer(t, hint)
@@ -63,8 +64,9 @@ func (s *schemas) describe() {
 		if public := s.public[t]; public != nil {
 			t = public
 		}
-		schema.Description, _, _ = strings.Cut(s.source.comments[t.String()], ". ") // later sentences address Go programmers
-		schema.AdditionalProperties = nil                                           // later versions add fields
+		// Later sentences address Go programmers.
+		schema.Description, _, _ = strings.Cut(s.source.comments[t.String()], ". ")
+		schema.AdditionalProperties = nil // later versions add fields
 	}
 }
 
@@ -75,7 +77,8 @@ func (s *schemas) addSettings(request any, keep func(*setting.Setting) bool) {
 		property := s.Schema(row.Kind.Type, true, "")
 		s.describeValue(property, row.Kind.Type)
 		property.Nullable = false
-		property.Description = strings.TrimSpace(property.Description + " As --" + row.Flag() + ": " + api.NewSetting(row).Help)
+		property.Description = strings.TrimSpace(property.Description + " As --" + row.Flag() + ": " +
+			api.NewSetting(row).Help)
 		object.Properties[row.Key] = property
 	}
 }
@@ -90,11 +93,13 @@ func (s *schemas) describeFields(object *huma.Schema, t reflect.Type) {
 			s.describeFields(object, f.Type)
 		} else if property := object.Properties[key]; property != nil {
 			s.describeValue(property, f.Type)
-			if property.Ref != "" && f.Type.Kind() == reflect.Pointer && options == "" { // huma cannot make a reference nullable
+			// huma cannot make a reference nullable
+			if property.Ref != "" && f.Type.Kind() == reflect.Pointer && options == "" {
 				*property = huma.Schema{OneOf: []*huma.Schema{{Ref: property.Ref}, {Type: "null"}}}
 			}
 			property.Nullable = property.Nullable && options == "" // otherwise an empty value is omitted
-			property.Description = strings.TrimSpace(property.Description + " " + s.source.fieldComment(t.String(), f.Name))
+			property.Description = strings.TrimSpace(property.Description + " " + s.source.fieldComment(t.String(),
+				f.Name))
 		}
 	}
 }

@@ -31,7 +31,8 @@ func readSource(dirs ...string) (*source, error) {
 			if strings.HasSuffix(name, "_test.go") {
 				continue
 			}
-			file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
+			file, err := parser.ParseFile(token.NewFileSet(), name, nil,
+				parser.ParseComments|parser.SkipObjectResolution)
 			if err != nil {
 				return nil, err
 			}
@@ -88,5 +89,6 @@ func prose(groups ...*ast.CommentGroup) string {
 	for _, g := range groups {
 		words = append(words, strings.Fields(g.Text())...)
 	}
-	return strings.NewReplacer("not nil", "present", " nil", " omitted", "nil:", "omitted:", "nil ", "omitted ").Replace(strings.Join(words, " "))
+	return strings.NewReplacer("not nil", "present", " nil", " omitted", "nil:", "omitted:", "nil ",
+		"omitted ").Replace(strings.Join(words, " "))
 }

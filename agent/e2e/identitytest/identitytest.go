@@ -30,19 +30,26 @@ type Subject struct {
 
 // databases maps the files to their journal modes.
 func databases() [][2]string {
-	return [][2]string{{"/root/wal.db", "wal"}, {"/root/journal.db", "delete"}, {"/data/wal.db", "wal"}, {"/data/journal.db", "delete"}}
+	return [][2]string{
+		{"/root/wal.db", "wal"},
+		{"/root/journal.db", "delete"},
+		{"/data/wal.db", "wal"},
+		{"/data/journal.db", "delete"},
+	}
 }
 
 // Numbers is a script that lists the numbers of template files, copied-up files, new files and the files of a volume.
 // The format is that of stat -c.
 func Numbers(format string) string {
-	return `find /bin /etc /root /data ! -name '*-wal' ! -name '*-shm' ! -name '*-journal' | sort | xargs stat -c '%n ` + format + `'`
+	return `find /bin /etc /root /data ! -name '*-wal' ! -name '*-shm' ! -name '*-journal' | sort | xargs stat -c ` +
+		`'%n ` + format + `'`
 }
 
 // Start copies this machine's sqlite3 into the container and has one process open all databases.
 func Start(t *testing.T, run Exec) *Subject {
 	t.Helper()
-	archive, err := exec.Command("sh", "-c", `p=$(command -v sqlite3) && tar -chf - "$p" $(ldd "$p" | grep -o '/[^ ]*') 2>/dev/null`).Output()
+	archive, err := exec.Command("sh", "-c",
+		`p=$(command -v sqlite3) && tar -chf - "$p" $(ldd "$p" | grep -o '/[^ ]*') 2>/dev/null`).Output()
 	if err != nil {
 		testenv.Missing(t, fmt.Errorf("needs sqlite3; run `make machines`: %w", err))
 	}
@@ -71,14 +78,17 @@ func (s *Subject) ask(commands string) string {
 func (s *Subject) Check(after string) {
 	s.t.Helper()
 	if now := s.exec(nil, Numbers("%d %i")); now != s.numbers {
-		changed := slices.DeleteFunc(strings.Split(now, "\n"), func(line string) bool { return strings.Contains(s.numbers+"\n", line+"\n") })
+		changed := slices.DeleteFunc(strings.Split(now, "\n"),
+			func(line string) bool { return strings.Contains(s.numbers+"\n", line+"\n") })
 		s.t.Errorf("after %s these files have other numbers: %.500s", after, strings.Join(changed, ", "))
 	}
 	s.rows += 10
 	var commands, count, want string
 	for i, db := range databases() {
 		// The shell's .open would read the file itself and close it, which releases the process's locks.
-		commands += fmt.Sprintf(".connection 4\nattach '%s' as db; select x from t where 0; detach db;\n.connection %d\n", db[0], i)
+		commands += fmt.Sprintf(
+			".connection 4\nattach '%s' as db; select x from t where 0; detach db;\n.connection %d\n", db[0], i,
+		)
 		commands += strings.Repeat("insert into t values(1);\n", 10)
 		count += "/sqlite/usr/bin/sqlite3 " + db[0] + " 'select count(*) from t' 2>&1; "
 		want += fmt.Sprintln(s.rows)

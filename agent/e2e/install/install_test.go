@@ -30,7 +30,8 @@ const timeout = 15 * time.Minute
 const (
 	aptGet  = "DEBIAN_FRONTEND=noninteractive apt-get -y --no-install-recommends "
 	network = "ip -o link | cut -d : -f 2; ip -4 -o address; ip -4 route; cat /proc/sys/net/ipv4/ip_forward"
-	initPID = "/usr/libexec/vzcluster/runc --root $(dirname $(realpath -m /run/vzcluster/agent.sock))/runc list | awk '$3 == \"running\" { print $2 }'"
+	initPID = "/usr/libexec/vzcluster/runc --root $(dirname $(realpath -m /run/vzcluster/agent.sock))/runc list | " +
+		"awk '$3 == \"running\" { print $2 }'"
 	// Only a container that has kept its memory has this file.
 	memory = "vzcluster exec small -- cat /dev/shm/memory"
 )
@@ -93,12 +94,17 @@ func boot(t *testing.T, deb string) *scenario {
 	}
 	s := &scenario{version: local(t, `dpkg-deb -f "$1" Version`, deb), template: filepath.Base(template)}
 	newer := filepath.Join(t.TempDir(), "newer.deb")
-	local(t, `dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: .*/&+1/' "$2.d/DEBIAN/control" && dpkg-deb -Znone -b "$2.d" "$2"`, deb, newer)
+	local(t,
+		`dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: `+
+			`.*/&+1/' "$2.d/DEBIAN/control" && dpkg-deb -Znone -b "$2.d" "$2"`, deb, newer)
 	// The images have the package's dependencies, because installing them under emulation takes many minutes.
 	packages := strings.Fields(local(t, `dpkg-deb -f "$1" Depends | sed 's/([^)]*)//g; s/,/ /g'`, deb))
 	s.lab, err = vm.UpFresh(t.Context(), vm.FreshOptions{
-		Suites: []string{"bookworm", "trixie"}, Packages: append(packages, "ifupdown", "isc-dhcp-client", "man-db"), Memory: 1536 << 20,
-		Files:    map[string]string{filepath.Base(deb): deb, "newer.deb": newer, s.template: template, "busybox.tar.zst": busybox},
+		Suites: []string{"bookworm", "trixie"}, Packages: append(packages, "ifupdown", "isc-dhcp-client", "man-db"),
+		Memory: 1536 << 20,
+		Files: map[string]string{
+			filepath.Base(deb): deb, "newer.deb": newer, s.template: template, "busybox.tar.zst": busybox,
+		},
 		Progress: func(step string) { t.Log(step) },
 	})
 	if err != nil {
@@ -152,7 +158,8 @@ func (s *scenario) managedUplinks(t *testing.T) {
 		grep -F 'fixed-address `+s.first.Address+`' /var/lib/dhcp/dhclient.eth0.leases`)
 	for m, manager := range map[*vm.Machine]string{s.first: "a DHCP client", s.second: "systemd-networkd"} {
 		before := on(t, m, network)
-		refused(t, m, "vzcluster init --pool 10.78.0.0/16 --pool-first 10.78.1.1 --pool-last 10.78.1.99", manager+" manages it")
+		refused(t, m, "vzcluster init --pool 10.78.0.0/16 --pool-first 10.78.1.1 --pool-last 10.78.1.99",
+			manager+" manages it")
 		expect(t, m, network, before)
 	}
 }
@@ -205,7 +212,9 @@ func (s *scenario) supportBundle(t *testing.T) {
 func (s *scenario) health(t *testing.T, m *vm.Machine) {
 	t.Helper()
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
-		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return s.lab.Dial(ctx, address) },
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return s.lab.Dial(ctx, address)
+		},
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // like a load balancer's check
 		DisableKeepAlives: true,
 	}}
@@ -292,7 +301,8 @@ func (s *scenario) purgeAfterLeaving(t *testing.T) {
 // local runs a script on this machine and returns its output.
 func local(t *testing.T, script string, args ...string) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), "sh", append([]string{"-c", script, "sh"}, args...)...).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "sh",
+		append([]string{"-c", script, "sh"}, args...)...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
 	}
@@ -367,7 +377,8 @@ func retry(t *testing.T, f func() error) {
 
 func (s *scenario) logJournals(t *testing.T) {
 	for _, m := range s.lab.Machines() {
-		out, err := try(t.Context(), m, "journalctl -q -u 'vzcluster*' | grep -v -e part=raft -e part=gossip | tail -n 40")
+		out, err := try(t.Context(), m,
+			"journalctl -q -u 'vzcluster*' | grep -v -e part=raft -e part=gossip | tail -n 40")
 		t.Logf("journal of %s (%v):\n%s", m.Name, err, out)
 	}
 }

@@ -16,10 +16,12 @@ import (
 
 // Shell commands for the container. Each fails if the workload has found a difference, and prints it.
 const (
-	Start  = "{ setsid shadow start </dev/null >/dev/null 2>&1 & } && " + Resume
-	Alone  = "{ setsid shadow alone </dev/null >/dev/null 2>&1 & } && " + Resume // like Start, without lasting children
-	Check  = "shadow check"                                                      // pauses the workload and checks all pages and mappings
-	Resume = "shadow resume"                                                     // returns when the workload has made progress
+	Start = "{ setsid shadow start </dev/null >/dev/null 2>&1 & } && " + Resume
+	Alone = "{ setsid shadow alone </dev/null >/dev/null 2>&1 & } && " + Resume // like Start, without lasting children
+	// pauses the workload and checks all pages and mappings
+	Check = "shadow check"
+	// returns when the workload has made progress
+	Resume = "shadow resume"
 )
 
 //go:embed testdata/shadow.c

@@ -79,7 +79,8 @@ func (k *kit) newBootFixture() *bootFixture {
 	k.vzAfterTest("network", "rm", "inner")
 	h := &bootFixture{plain: k.run("plain", "busybox", "--host", "host1", "--network", "inner")}
 	k.run("rich", "busybox", "--host", "host2", "--ram", "96M", "--pids", "99", "--volume", "data:/srv")
-	k.vz("set", "rich", "--nic-add", "eth1,network=inner", "--publish", "8080:9000", "--firewall", "allow tcp/9000", "--firewall", "deny else")
+	k.vz("set", "rich", "--nic-add", "eth1,network=inner", "--publish", "8080:9000", "--firewall", "allow tcp/9000",
+		"--firewall", "deny else")
 	k.installProgram("rich", shared.traffic, "serve :9000 /var/log/counter")
 	k.run("asleep", "busybox", "--host", "host2")
 	k.inside("rich", "echo kept | tee /srv/file > /root/file")
@@ -116,7 +117,8 @@ func (h *bootFixture) checkAll(k *kit) {
 
 func (h *bootFixture) checkRich(k *kit) {
 	k.t.Helper()
-	if now := vzJSON[api.Container](k, "show", "rich"); !slices.Equal(now.Addresses, h.rich.Addresses) || now.Host != h.rich.Host {
+	if now := vzJSON[api.Container](k, "show", "rich"); !slices.Equal(now.Addresses, h.rich.Addresses) ||
+		now.Host != h.rich.Host {
 		k.t.Errorf("it was %v on %s and is %v on %s", h.rich.Addresses, h.rich.Host, now.Addresses, now.Host)
 	}
 	if got := k.inside("rich", "cat /srv/file /root/file"); got != "kept\nkept" {

@@ -96,7 +96,8 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 	}
 	// Two timers expire during the migrations or soon after. The third must not fire.
 	for _, s := range []string{"20", "90", "3000"} {
-		k.inside("timers", "systemd-run --quiet --on-active="+s+" --timer-property=AccuracySec=100ms sh -c 'echo "+s+" >> /root/fired'")
+		k.inside("timers", "systemd-run --quiet --on-active="+s+" --timer-property=AccuracySec=100ms sh -c 'echo "+s+
+			" >> /root/fired'")
 	}
 	begun := uptime()
 	for range 2 {
@@ -107,7 +108,8 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 		}
 	}
 	k.waitFor("the timers fire", func() error {
-		if got := k.inside("timers", "cat /root/fired 2>/dev/null || true"); len(strings.Fields(got)) < 2 || uptime()-begun < 100 {
+		if got := k.inside("timers", "cat /root/fired 2>/dev/null || true"); len(strings.Fields(got)) < 2 ||
+			uptime()-begun < 100 {
 			return fmt.Errorf("after %.0f s: %q", uptime()-begun, got)
 		}
 		return nil

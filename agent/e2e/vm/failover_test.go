@@ -19,7 +19,8 @@ import (
 // The machines' kernel is older than that of most developers, and has its own BPF verifier.
 func TestFenceOnMachines(t *testing.T) {
 	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "FenceSilencesTheHostsProxy"); !strings.Contains(out, "--- PASS: TestFenceSilencesTheHostsProxy") {
+	if out := sharedLab(t).runTestBinary(shared.network, "FenceSilencesTheHostsProxy"); !strings.Contains(out,
+		"--- PASS: TestFenceSilencesTheHostsProxy") {
 		t.Fatal(out)
 	}
 }
@@ -28,11 +29,15 @@ func TestFenceOnMachines(t *testing.T) {
 func TestFailoverBetweenMachines(t *testing.T) {
 	testenv.NeedLong(t)
 	needMachines(t)
-	k := ownLab(t, vm.Options{Hosts: 3, Binary: shared.vzcluster, Memory: 768 << 20, Ahead: []time.Duration{0, 20 * time.Minute, 10 * time.Minute}})
+	k := ownLab(t, vm.Options{
+		Hosts: 3, Binary: shared.vzcluster, Memory: 768 << 20,
+		Ahead: []time.Duration{0, 20 * time.Minute, 10 * time.Minute},
+	})
 	k.waitForCluster()
 	owner := k.lab.Machines()[1] // commands go to the first
 	k.vz("volume", "create", "data", "--size", "32M")
-	// Starting a container and writing a program keep an emulated machine busy for longer than a lease, so they come first.
+	// Starting a container and writing a program keep an emulated machine busy for longer than a lease, so they come
+	// first.
 	k.run("ha", "busybox", "--host", owner.Name, "--disk", "100M", "--volume", "data:/srv")
 	k.installProgram("ha", shared.traffic, "witness :9000 /srv")
 	k.inside("ha", "sync")
@@ -52,7 +57,8 @@ func TestFailoverBetweenMachines(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	k.waitForContainer("ha", func(c api.Container) bool { return c.Host == old.HA.Standby && c.State == cluster.Running })
+	k.waitForContainer("ha",
+		func(c api.Container) bool { return c.Host == old.HA.Standby && c.State == cluster.Running })
 	t.Logf("the container runs on %s after %.1f s", old.HA.Standby, time.Since(began).Seconds())
 	k.waitFor("the server listens", func() error {
 		_, err := k.try(nil, "exec", "ha", "--", "sh", "-c", "netstat -ltn | grep -q :9000")
@@ -70,7 +76,8 @@ func TestFailoverBetweenMachines(t *testing.T) {
 	now := k.waitForSync("ha")
 	client.waitForProgress()
 	client.finish()
-	if now.Host != old.HA.Standby || now.ID != old.ID || now.MAC != old.MAC || !slices.Equal(now.Addresses, old.Addresses) {
+	if now.Host != old.HA.Standby || now.ID != old.ID || now.MAC != old.MAC ||
+		!slices.Equal(now.Addresses, old.Addresses) {
 		t.Errorf("the container was\n%+v\nand is\n%+v", old, now)
 	}
 	if left := k.on(owner.Name, fmt.Sprintf("ls -d /sys/fs/cgroup/vz/%d 2>/dev/null || true", old.ID)); left != "" {
@@ -125,6 +132,7 @@ func (k *kit) waitForSync(name string) api.Container {
 	var asked time.Time
 	return k.waitForContainer(name, func(c api.Container) bool {
 		defer func() { asked = time.Now() }() // the next request is later than this
-		return c.State == cluster.Running && c.HA.Ready && c.HA.LagMS != nil && asked.After(began.Add(time.Duration(*c.HA.LagMS)*time.Millisecond))
+		return c.State == cluster.Running && c.HA.Ready && c.HA.LagMS != nil &&
+			asked.After(began.Add(time.Duration(*c.HA.LagMS)*time.Millisecond))
 	})
 }

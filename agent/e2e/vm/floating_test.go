@@ -17,7 +17,8 @@ import (
 // The machines' kernel has its own BPF verifier and conntrack.
 func TestFloatingRulesOnMachines(t *testing.T) {
 	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "TestFloating"); !strings.Contains(out, "--- PASS: TestFloatingFlowsSurviveTheirTransfer") {
+	if out := sharedLab(t).runTestBinary(shared.network, "TestFloating"); !strings.Contains(out,
+		"--- PASS: TestFloatingFlowsSurviveTheirTransfer") {
 		t.Fatal(out)
 	}
 }
@@ -50,9 +51,12 @@ func TestFloatingAddressSurvivesReboots(t *testing.T) {
 	}()
 
 	for _, m := range k.lab.Machines() {
-		k.on(m.Name, "mkdir -p /etc/vzcluster/hooks; cd /etc/vzcluster/hooks; printf '#!/bin/sh\\nsync; touch /run/asked; sleep 3600\\n' >switch; chmod 755 switch")
+		k.on(m.Name,
+			"mkdir -p /etc/vzcluster/hooks; cd /etc/vzcluster/hooks; printf '#!/bin/sh\\nsync; touch /run/asked; "+
+				"sleep 3600\\n' >switch; chmod 755 switch")
 	}
-	maintain := k.command(ctx, 1, "maintain", "host1", "host2", "--hook", "switch", "--yes") // it loses its host, but the plan continues
+	// It loses its host, but the plan continues.
+	maintain := k.command(ctx, 1, "maintain", "host1", "host2", "--hook", "switch", "--yes")
 	if err := maintain.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +83,8 @@ func TestFloatingAddressSurvivesReboots(t *testing.T) {
 	if err := <-failed; err != nil {
 		t.Errorf("short connection %d: %v", requests, err)
 	}
-	t.Logf("%d requests on the kept connection, and %d short connections\n%s", kept.finish(), requests, k.vz("events", "--type", "floating"))
+	t.Logf("%d requests on the kept connection, and %d short connections\n%s", kept.finish(), requests,
+		k.vz("events", "--type", "floating"))
 }
 
 // requestOnce increments a counter over a new connection.

@@ -32,7 +32,8 @@ func TestSQLiteMigrates(t *testing.T) {
 	k.on("host1", fmt.Sprintf("truncate -s 1M /other; losetup /dev/loop%s /other", minor))
 	_, err := k.try(nil, "migrate", "db")
 	k.on("host1", fmt.Sprintf("losetup -d /dev/loop%s; rm /other", minor))
-	if err == nil || !strings.Contains(err.Error(), "exit status 7") || !strings.Contains(err.Error(), "device number 7:"+minor) {
+	if err == nil || !strings.Contains(err.Error(), "exit status 7") ||
+		!strings.Contains(err.Error(), "device number 7:"+minor) {
 		t.Errorf("a migration to a host on which the device number is in use: %v", err)
 	}
 	if !testenv.Long() {

@@ -58,7 +58,8 @@ func (k *kit) logAgentsOnFailure() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, m := range k.lab.Machines() {
-		out, err := m.Run(ctx, "journalctl -q -o cat -u vzcluster | grep -v -e part=raft -e part=gossip | tail -n 40", nil)
+		out, err := m.Run(ctx, "journalctl -q -o cat -u vzcluster | grep -v -e part=raft -e part=gossip | tail -n 40",
+			nil)
 		k.t.Logf("log of %s (%v):\n%s", m.Name, err, out)
 	}
 }
@@ -78,7 +79,8 @@ func (k *kit) try(stdin io.Reader, args ...string) (stdout string, err error) {
 	var out, errs bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
 	if err := cmd.Run(); err != nil {
-		return out.String(), fmt.Errorf("vzcluster %s: %w: %s%s", strings.Join(args, " "), err, out.String(), errs.String())
+		return out.String(), fmt.Errorf("vzcluster %s: %w: %s%s", strings.Join(args, " "), err, out.String(),
+			errs.String())
 	}
 	return out.String(), nil
 }
@@ -119,7 +121,8 @@ func (k *kit) run(name, template string, flags ...string) api.Container {
 	if _, err := k.try(nil, "template", "show", template); err != nil {
 		args := []string{"template", "build", template}
 		if template == debian {
-			args = append(args, "--include", "redis-server,nginx") // the same packages as in the other end-to-end tests, so the build is cached
+			// The same packages as in the other end-to-end tests, so the build is cached.
+			args = append(args, "--include", "redis-server,nginx")
 		}
 		k.vz(args...)
 	}
@@ -206,7 +209,8 @@ func (k *kit) migrateWithMode(mode, name string) cluster.MoveResult {
 	before := vzJSON[api.Container](k, "show", name)
 	r := k.migrateWithRetry(name, mode)
 	after := vzJSON[api.Container](k, "show", name)
-	if after.Host != r.To || after.Host == before.Host || after.State != cluster.Running || after.Restarted != 0 || r.Restarted || r.Mode != mode {
+	if after.Host != r.To || after.Host == before.Host || after.State != cluster.Running || after.Restarted != 0 ||
+		r.Restarted || r.Mode != mode {
 		k.t.Fatalf("%s was on %s, is %s on %s and was restarted %d times; reported was %+v",
 			name, before.Host, after.State, after.Host, after.Restarted, r)
 	}
@@ -223,7 +227,9 @@ func (k *kit) migrateWithMode(mode, name string) cluster.MoveResult {
 // leftovers lists what a host still has of a container that has left.
 func (k *kit) leftovers(host string, id int) string {
 	k.t.Helper()
-	return k.on(host, fmt.Sprintf("ls -d /sys/fs/cgroup/vz/%d /var/lib/vzcluster/containers/%[1]d /var/lib/vzcluster/migrations/* 2>/dev/null || true", id))
+	return k.on(host,
+		fmt.Sprintf("ls -d /sys/fs/cgroup/vz/%d /var/lib/vzcluster/containers/%[1]d /var/lib/vzcluster/migrations/* "+
+			"2>/dev/null || true", id))
 }
 
 // migrateWithRetry retries a migration that could not start: on a busy machine an emulated host may answer so slowly
@@ -254,7 +260,8 @@ func (k *kit) installProgram(name, program, args string) {
 	}
 	defer f.Close()
 	there := "/bin/" + filepath.Base(program)
-	script := fmt.Sprintf("cat > %s && chmod 755 %[1]s && echo 'setsid %[1]s %s </dev/null >/dev/null 2>&1 &' | tee -a /etc/rc | sh", there, args)
+	script := fmt.Sprintf("cat > %s && chmod 755 %[1]s && echo 'setsid %[1]s %s </dev/null >/dev/null 2>&1 &' | tee "+
+		"-a /etc/rc | sh", there, args)
 	if _, err := k.try(f, "exec", name, "--", "sh", "-c", script); err != nil {
 		k.t.Fatal(err)
 	}

@@ -12,7 +12,9 @@ import (
 // limits returns all limits in a container's cgroup and its descendants on a host.
 func (k *kit) limits(host string, id int) string {
 	k.t.Helper()
-	return k.on(host, fmt.Sprintf("cd /sys/fs/cgroup/vz/%d && find . -name '*.max' -o -name '*.high' -o -name cpu.weight -o -name cgroup.subtree_control | sort | xargs grep -H ''", id))
+	return k.on(host,
+		fmt.Sprintf("cd /sys/fs/cgroup/vz/%d && find . -name '*.max' -o -name '*.high' -o -name cpu.weight -o -name "+
+			"cgroup.subtree_control | sort | xargs grep -H ''", id))
 }
 
 // A container's cgroup v2 limits apply on the target from the first moment.
@@ -35,7 +37,8 @@ func TestLimitsHold(t *testing.T) {
 	if out, err := k.try(nil, "exec", "tight", "--", "sh", "-c", "head -c 200m /dev/zero | tail"); err == nil {
 		t.Errorf("200 MiB fit into 64: %.100q", out)
 	}
-	if kills := k.on(r.To, fmt.Sprintf("sed -n 's/^oom_kill //p' /sys/fs/cgroup/vz/%d/memory.events", c.ID)); kills == "0" || kills == "" {
+	if kills := k.on(r.To, fmt.Sprintf("sed -n 's/^oom_kill //p' /sys/fs/cgroup/vz/%d/memory.events",
+		c.ID)); kills == "0" || kills == "" {
 		t.Errorf("the OOM kill count is %q", kills)
 	}
 }
@@ -47,7 +50,8 @@ func TestWriteRateHolds(t *testing.T) {
 	c := k.run("slow", "busybox")
 	k.vz("set", "slow", "--write-rate", "1M", "--read-iops", "400")
 	holds := func(host string) {
-		if got := k.on(host, fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/io.max", c.ID)); strings.Count(got, "wbps=1048576 riops=400") != 1 {
+		if got := k.on(host, fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/io.max", c.ID)); strings.Count(got,
+			"wbps=1048576 riops=400") != 1 {
 			t.Errorf("on %s the limits are %q; on a second device, they would halve the rate", host, got)
 		}
 		for _, how := range []string{"bs=64k count=96 conv=fsync", "bs=1M count=6 oflag=direct"} {
@@ -69,7 +73,8 @@ func TestDiskLimitHolds(t *testing.T) {
 	k := sharedLab(t)
 	k.run("small", "busybox", "--host", "host1", "--disk", "40M")
 	write := func(file string, size int) error {
-		_, err := k.try(nil, "exec", "small", "--", "dd", "if=/dev/zero", "of="+file, "bs=1M", fmt.Sprintf("count=%d", size))
+		_, err := k.try(nil, "exec", "small", "--", "dd", "if=/dev/zero", "of="+file, "bs=1M",
+			fmt.Sprintf("count=%d", size))
 		return err
 	}
 	if err := write("/file", 30); err != nil {

@@ -24,7 +24,8 @@ const timeout = 10 * time.Minute
 type suite struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
-	memory, storage, network            string // test binaries of migrate/memory, runtime/disk/storage and runtime/network
+	// test binaries of migrate/memory, runtime/disk/storage and runtime/network
+	memory, storage, network string
 
 	once sync.Once
 	lab  *vm.Lab
@@ -100,7 +101,8 @@ func (w *suite) up() {
 	defer cancel()
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
-		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20, Ahead: []time.Duration{0, 20 * time.Minute},
+		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20,
+		Ahead:    []time.Duration{0, 20 * time.Minute},
 		Progress: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())

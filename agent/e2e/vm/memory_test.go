@@ -45,7 +45,9 @@ func (k *kit) runTestBinary(program, which string) string {
 	defer f.Close()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 2*timeout)
 	defer cancel()
-	out, err := k.lab.Machines()[0].Run(ctx, `cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.skip "OnXFS|OnBtrfs|Interrupted" -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
+	out, err := k.lab.Machines()[0].Run(ctx,
+		`cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.skip `+
+			`"OnXFS|OnBtrfs|Interrupted" -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
 	if err != nil {
 		k.t.Fatalf("%v\n%s", err, out)
 	}
@@ -57,8 +59,10 @@ func (k *kit) runTestBinary(program, which string) string {
 func TestTrackedMemoryShortensTheDowntime(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
-	for _, m := range k.lab.Machines() { // touch the memory once, because the host allocates an emulated machine's memory on first use
-		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
+	// touch the memory once, because the host allocates an emulated machine's memory on first use
+	for _, m := range k.lab.Machines() {
+		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt",
+			2*ballastMiB()+88))
 	}
 	small := k.measureDowntimes("small", 16, true, true, true, true)
 	large := k.measureDowntimes("large", ballastMiB(), true, false, false, true, true, false, false, true)

@@ -22,7 +22,9 @@ func TestMachinesAreSeparate(t *testing.T) {
 			t.Errorf("%s and %s have one kernel", m.Name, other)
 		}
 		boots[id] = m.Name
-		if got := k.on(m.Name, "stat -f -c %T /sys/fs/cgroup; ls /sys/fs/cgroup/cgroup.controllers"); !strings.HasPrefix(got, "cgroup2fs\n") {
+		if got := k.on(
+			m.Name, "stat -f -c %T /sys/fs/cgroup; ls /sys/fs/cgroup/cgroup.controllers",
+		); !strings.HasPrefix(got, "cgroup2fs\n") {
 			t.Errorf("%s has at /sys/fs/cgroup: %s", m.Name, got)
 		}
 	}
@@ -53,7 +55,8 @@ func TestBusyboxMigratesAndReturns(t *testing.T) {
 		client.waitForProgress()
 	}
 	last := client.finish()
-	if got := k.inside("small", "awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(last) {
+	if got := k.inside("small",
+		"awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(last) {
 		t.Errorf("the file holds %s values, the client saw %d", got, last)
 	}
 }
@@ -78,7 +81,8 @@ func TestSystemdMigratesAndReturns(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
 	c := k.run("whole", debian, "--ram", "256M")
-	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // an exec during the boot must not cost units their limits
+	// An exec during the boot must not cost units their limits.
+	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &")
 	k.waitForSystemd("whole")
 	k.inside("whole", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
 	client := k.count(address(c) + ":6379")

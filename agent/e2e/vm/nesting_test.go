@@ -20,7 +20,8 @@ func TestPodmanOnCgroupV2(t *testing.T) {
 func TestApplicationMigrates(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
-	k.run("app", "busybox", "--user=1000", "--command=sh", "--command=-c", "--command=until [ -e /tmp/go ]; do sleep 1; done; echo moved >/dev/stdout; exit 3", "--restart=no")
+	k.run("app", "busybox", "--user=1000", "--command=sh", "--command=-c",
+		"--command=until [ -e /tmp/go ]; do sleep 1; done; echo moved >/dev/stdout; exit 3", "--restart=no")
 	k.migrate("app")
 	_, _ = k.try(nil, "exec", "app", "touch", "/tmp/go") // it may end with the container
 	if log := k.vz("logs", "-f", "app"); log != "moved\n" {

@@ -39,7 +39,8 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "post-copy" }) {
 		t.Errorf("no memory has followed: %v", later.Phases)
 	}
-	t.Logf("downtime: %.0f ms with post-copy, %.0f ms live", later.DowntimeMS, live.DowntimeMS) // only logged: one sample proves nothing
+	// Only logged: one sample proves nothing.
+	t.Logf("downtime: %.0f ms with post-copy, %.0f ms live", later.DowntimeMS, live.DowntimeMS)
 }
 
 // If the source is lost while memory is outstanding, the container is restarted from disk and reports that. The
@@ -53,7 +54,8 @@ func TestSourceIsLostInPostCopy(t *testing.T) {
 		printf '[Service]\nExecStart=\nExecStart=/usr/local/bin/vzcluster agent --fault-dir /run/faults\n' > `+unit+`/faults.conf
 		systemctl daemon-reload && systemctl restart vzcluster`)
 	t.Cleanup(func() {
-		if _, err := target.Run(context.Background(), "rm -r "+unit+" && systemctl daemon-reload && systemctl restart vzcluster", nil); err != nil {
+		if _, err := target.Run(context.Background(),
+			"rm -r "+unit+" && systemctl daemon-reload && systemctl restart vzcluster", nil); err != nil {
 			t.Error(err)
 		}
 	})
@@ -88,7 +90,9 @@ func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.
 		return nil
 	})
 	// The kernel kills frozen processes without thawing them. Any thaw would let the source's copy run.
-	k.on(source.Name, fmt.Sprintf(`nohup sh -c 'while f=$(cat /sys/fs/cgroup/vz/%d/cgroup.freeze); do echo $f; sleep 0.05; done' > /var/log/freezer 2>/dev/null </dev/null &`, c.ID))
+	k.on(source.Name,
+		fmt.Sprintf(`nohup sh -c 'while f=$(cat /sys/fs/cgroup/vz/%d/cgroup.freeze); do echo $f; sleep 0.05; `+
+			`done' > /var/log/freezer 2>/dev/null </dev/null &`, c.ID))
 	if err := happens(k.t.Context()); err != nil {
 		k.t.Fatal(err)
 	}
@@ -96,7 +100,8 @@ func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.
 	k.waitFor("it is started from disk", func() error {
 		c := vzJSON[api.Container](k, "show", "torn")
 		if c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 || c.Operation != "" {
-			return fmt.Errorf("the state is %s on %s, was restarted %d times, and %q has it locked", c.State, c.Host, c.Restarted, c.Operation)
+			return fmt.Errorf("the state is %s on %s, was restarted %d times, and %q has it locked", c.State, c.Host,
+				c.Restarted, c.Operation)
 		}
 		return nil
 	})
@@ -116,7 +121,8 @@ func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.
 	if states := k.on(source.Name, "sort -u /var/log/freezer || true"); strings.Contains(states, "0") {
 		k.t.Errorf("the source's copy has run")
 	}
-	if c := vzJSON[api.Container](k, "show", "torn"); c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 {
+	if c := vzJSON[api.Container](k, "show", "torn"); c.Host != target.Name || c.State != cluster.Running ||
+		c.Restarted != 1 {
 		k.t.Errorf("afterwards it is %s on %s and was restarted %d times", c.State, c.Host, c.Restarted)
 	}
 }

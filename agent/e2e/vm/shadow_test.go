@@ -19,7 +19,8 @@ func TestEveryPageSurvivesBetweenKernels(t *testing.T) {
 	}
 	defer program.Close()
 	c := k.run("shadow", "busybox", "--ram", "512M")
-	if _, err := k.try(program, "exec", c.Name, "--", "sh", "-c", "cat >/bin/shadow && chmod 755 /bin/shadow"); err != nil {
+	if _, err := k.try(program, "exec", c.Name, "--", "sh", "-c",
+		"cat >/bin/shadow && chmod 755 /bin/shadow"); err != nil {
 		t.Fatal(err)
 	}
 	k.inside(c.Name, shadowtest.Start)

@@ -32,7 +32,8 @@ func TestVLANJoinsHosts(t *testing.T) {
 // The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
 func TestContainerNetworkSetupOnMachines(t *testing.T) {
 	testenv.NeedLong(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "NetworkStateIsRestored/modules"); !strings.Contains(out, "--- PASS: TestNetworkStateIsRestored/modules") {
+	if out := sharedLab(t).runTestBinary(shared.network, "NetworkStateIsRestored/modules"); !strings.Contains(out,
+		"--- PASS: TestNetworkStateIsRestored/modules") {
 		t.Fatal(out)
 	}
 }

@@ -37,8 +37,9 @@ func (i Image) Close() error { return i.lock.Close() }
 // requiredPrograms maps the programs needed to build and run machines to their Debian packages.
 func requiredPrograms() map[string]string {
 	return map[string]string{
-		"qemu-system-x86_64": "qemu-system-x86", "mmdebstrap": "mmdebstrap", "mke2fs": "e2fsprogs", "busybox": "busybox-static",
-		"ssh": "openssh-client", "ssh-keygen": "openssh-client",
+		"qemu-system-x86_64": "qemu-system-x86", "mmdebstrap": "mmdebstrap", "mke2fs": "e2fsprogs",
+		"busybox": "busybox-static",
+		"ssh":     "openssh-client", "ssh-keygen": "openssh-client",
 	}
 }
 
@@ -52,7 +53,8 @@ func CheckHost() error {
 	}
 	for program, pkg := range requiredPrograms() {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%w: %s is missing; run `vzcluster setup --machines` or `apt-get install %s`", ErrUnsupported, program, pkg)
+			return fmt.Errorf("%w: %s is missing; run `vzcluster setup --machines` or `apt-get install %s`",
+				ErrUnsupported, program, pkg)
 		}
 	}
 	if _, err := os.Stat("/dev/net/tun"); err != nil {
@@ -127,7 +129,8 @@ func build(ctx context.Context, dir string, args []string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "sh", append([]string{"-c", recipe, "image.sh", dir}, args...)...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "sh",
+		append([]string{"-c", recipe, "image.sh", dir}, args...)...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("failed to build the machine image: %w: %s", err, tail(out))
 	}

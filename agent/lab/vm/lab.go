@@ -67,8 +67,9 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 
 // FreshOptions configures machines on which nothing of vzcluster is installed.
 type FreshOptions struct {
-	Suites   []string          // the Debian release of each machine, such as "trixie"
-	Packages []string          // Debian packages to install in the image, because the machines reach no mirror; not empty
+	Suites []string // the Debian release of each machine, such as "trixie"
+	// Debian packages to install in the image, because the machines reach no mirror; not empty
+	Packages []string
 	Files    map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
 	Memory   int64             // bytes per machine
 	Progress func(step string) // called before each step
@@ -79,13 +80,16 @@ func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
 	if err := CheckHost(); err != nil {
 		return nil, err
 	}
-	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil, func(i int) (Image, error) {
-		return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], strings.Join(o.Packages, ","))
-	})
+	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil,
+		func(i int) (Image, error) {
+			return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], strings.Join(o.Packages, ","))
+		})
 }
 
 // up boots machines with the files of buildPayload. image returns the image of the machine with an index.
-func up(ctx context.Context, o Options, copies, texts map[string]string, image func(i int) (Image, error)) (_ *Lab, err error) {
+func up(
+	ctx context.Context, o Options, copies, texts map[string]string, image func(i int) (Image, error),
+) (_ *Lab, err error) {
 	l := &Lab{}
 	if l.dir, l.lock, err = newDir(); err != nil {
 		return nil, err

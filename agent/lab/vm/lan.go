@@ -98,7 +98,9 @@ func (l *lan) tap(name string) error {
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = name
-		link := &netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR}
+		link := &netlink.Tuntap{
+			LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
+		}
 		if err := netlink.LinkAdd(link); err != nil {
 			return err
 		}

@@ -48,16 +48,19 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 	args := []string{
 		// Use one CPU. The kernel has crashed when it patched its own code while another emulated CPU ran it, and few
 		// hosts have cores to spare.
-		"-name", m.Name, "-accel", "tcg", "-cpu", cmp.Or(m.cpu.Model, cpuModel), "-smp", "1", "-m", strconv.FormatInt(memory>>20, 10),
+		"-name", m.Name, "-accel", "tcg", "-cpu", cmp.Or(m.cpu.Model, cpuModel), "-smp", "1", "-m",
+		strconv.FormatInt(memory>>20, 10),
 		"-display", "none", "-nodefaults", "-serial", "file:" + m.Console(), "-monitor", "none",
 		"-qmp", "unix:" + m.qmpSocket() + ",server=on,wait=off",
 		"-rtc", "base=" + time.Now().Add(m.ahead).UTC().Format("2006-01-02T15:04:05"),
 		"-kernel", image.Kernel, "-initrd", image.Initrd,
-		"-append", "console=ttyS0 quiet no_timer_check systemd.show_status=1 lab.name=" + m.Name + " lab.address=" + m.Address + " lab.gateway=" + Gateway +
+		"-append", "console=ttyS0 quiet no_timer_check systemd.show_status=1 lab.name=" + m.Name + " lab.address=" +
+			m.Address + " lab.gateway=" + Gateway +
 			" " + m.cpu.KernelArgs,
 		"-drive", "if=virtio,format=raw,snapshot=on,file=" + image.Root,
 		"-drive", "if=virtio,format=raw,readonly=on,file=" + payload,
-		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + tap, "-device", "virtio-net-pci,netdev=lan,mac=" + mac,
+		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + tap, "-device",
+		"virtio-net-pci,netdev=lan,mac=" + mac,
 		"-device", "virtio-rng-pci",
 	}
 	log, err := os.Create(filepath.Join(m.dir, "qemu.log"))
@@ -94,7 +97,8 @@ func (m *Machine) connect(ctx context.Context, dir string, l *lan) error {
 			_ = os.Remove(name) // left from the previous boot
 		}
 		ssh := exec.Command("ssh", "-F", "none", "-N", "-M", "-S", m.controlSocket(), "-i", filepath.Join(dir, "key"),
-			"-o", "UserKnownHostsFile="+filepath.Join(dir, "known_hosts"), "-o", "BatchMode=yes", "-o", "ConnectTimeout=20",
+			"-o", "UserKnownHostsFile="+filepath.Join(dir, "known_hosts"), "-o", "BatchMode=yes", "-o",
+			"ConnectTimeout=20",
 			"-o", "ServerAliveInterval=20", "-o", "ServerAliveCountMax=6", "-o", "KexAlgorithms=curve25519-sha256",
 			"-o", "ExitOnForwardFailure=yes", "-L", m.Socket()+":/run/vzcluster/agent.sock", "root@"+m.Address)
 		errs, err := os.Create(filepath.Join(m.dir, "ssh.log"))
@@ -163,7 +167,8 @@ func (m *Machine) logTails() string {
 
 // Run runs a shell script as root on the machine and returns its standard output. An error includes its standard error.
 func (m *Machine) Run(ctx context.Context, script string, stdin io.Reader) (string, error) {
-	cmd := exec.CommandContext(ctx, "ssh", "-F", "none", "-S", m.controlSocket(), "-o", "BatchMode=yes", "root@"+m.Address, script)
+	cmd := exec.CommandContext(ctx, "ssh", "-F", "none", "-S", m.controlSocket(), "-o", "BatchMode=yes",
+		"root@"+m.Address, script)
 	var out, errs strings.Builder
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
 	if err := cmd.Run(); err != nil {
@@ -174,7 +179,8 @@ func (m *Machine) Run(ctx context.Context, script string, stdin io.Reader) (stri
 
 // Reboot reboots the machine cleanly and waits until its agent responds.
 func (m *Machine) Reboot(ctx context.Context, l *Lab) error {
-	if _, err := m.Run(ctx, "systemctl reboot", nil); err != nil && ctx.Err() != nil { // the connection may close before the command returns
+	// The connection may close before the command returns.
+	if _, err := m.Run(ctx, "systemctl reboot", nil); err != nil && ctx.Err() != nil {
 		return err
 	}
 	select {

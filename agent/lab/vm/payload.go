@@ -25,11 +25,13 @@ func agentFiles(binary string, hosts int) (copies, texts map[string]string, err 
 	copies = map[string]string{"vzcluster": binary}
 	for _, name := range []string{"criu", "runc"} {
 		if copies["libexec/"+name], err = exec.LookPath(config.FindProgram(name)); err != nil {
-			return nil, nil, fmt.Errorf("%w: there is no %s to copy into the machines; install the vzcluster package, or run `make setup`", ErrUnsupported, name)
+			return nil, nil, fmt.Errorf("%w: there is no %s to copy into the machines; "+
+				"install the vzcluster package, or run `make setup`", ErrUnsupported, name)
 		}
 	}
 	texts = map[string]string{
-		"vzcluster.service": packaging.AgentUnit, "vzcluster-shutdown.service": packaging.ShutdownUnit, "sysctl.conf": packaging.Sysctls,
+		"vzcluster.service": packaging.AgentUnit, "vzcluster-shutdown.service": packaging.ShutdownUnit,
+		"sysctl.conf": packaging.Sysctls,
 	}
 	for n := 1; n <= hosts; n++ {
 		text, err := yaml.Marshal(agentConfig(hostName(n), hostAddress(n)))
@@ -49,12 +51,14 @@ func (l *Lab) buildPayload(ctx context.Context, copies, texts map[string]string)
 		return err
 	}
 	for to, from := range copies {
-		if out, err := exec.CommandContext(ctx, "install", "-D", from, filepath.Join(dir, to)).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(ctx, "install", "-D", from,
+			filepath.Join(dir, to)).CombinedOutput(); err != nil {
 			return fmt.Errorf("failed to copy %s for the machines: %w: %s", from, err, out)
 		}
 	}
 	for _, key := range []string{filepath.Join(dir, "host_key"), l.key()} {
-		if out, err := exec.CommandContext(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f",
+			key).CombinedOutput(); err != nil {
 			return fmt.Errorf("failed to generate an SSH key: %w: %s", err, out)
 		}
 	}
@@ -78,7 +82,8 @@ func (l *Lab) buildPayload(ctx context.Context, copies, texts map[string]string)
 			return err
 		}
 	}
-	out, err := exec.CommandContext(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", dir, l.payload(), "512M").CombinedOutput()
+	out, err := exec.CommandContext(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", dir, l.payload(),
+		"512M").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("failed to create the payload disk: %w: %s", err, out)
 	}

@@ -18,7 +18,8 @@ func (m *Machine) CutPower(ctx context.Context) error {
 	if err := m.qmp(ctx, "system_reset"); err != nil {
 		return err
 	}
-	if err := m.ssh.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) { // the server cannot close the connection any more
+	// The server cannot close the connection any more.
+	if err := m.ssh.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	<-m.disconnected

@@ -12,7 +12,8 @@ import (
 // allowance is the number of backups, for each container of a project, up to which its users may make more in a target.
 const allowance = 20
 
-// checkAllowance limits the backups that a project's users make, because a full target would stop those of all projects.
+// checkAllowance limits the backups that a project's users make, because a full target would stop those of all
+// projects.
 func (c *Controller) checkAllowance(ctx context.Context, t *cluster.BackupTarget, more int) error {
 	caller := rpc.CallerOf(ctx)
 	if !caller.Confined {
@@ -27,10 +28,12 @@ func (c *Controller) checkAllowance(ctx context.Context, t *cluster.BackupTarget
 	count, bytes := manualBackups(s, caller.Project, stored)
 	if limit := allowance * int(max(s.Usage(caller.Project).Containers, 1)); count+more > limit {
 		return api.Errorf(api.CodeQuota, advice,
-			"project %s has %d backups in %s besides those of schedules, and may have %d", caller.Project, count, t.Name, limit)
+			"project %s has %d backups in %s besides those of schedules, and may have %d", caller.Project, count,
+			t.Name, limit)
 	}
 	if p := s.Project(caller.Project); p != nil && p.BackupQuota() > 0 && bytes >= p.BackupQuota() {
-		return api.Errorf(api.CodeQuota, advice, "the backup quota of project %s is %s: %s in use in %s besides the backups of schedules",
+		return api.Errorf(api.CodeQuota, advice,
+			"the backup quota of project %s is %s: %s in use in %s besides the backups of schedules",
 			caller.Project, cluster.Bytes(p.BackupQuota()), cluster.Bytes(bytes), t.Name)
 	}
 	return nil

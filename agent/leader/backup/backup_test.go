@@ -14,7 +14,10 @@ import (
 func TestChooseBackups(t *testing.T) {
 	var all []cluster.Backup
 	add := func(id, name string, ctid int) cluster.Backup {
-		b := cluster.Backup{ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Name: name, Container: ctid, Time: time.Unix(int64(len(all)), 0)}
+		b := cluster.Backup{
+			ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Name: name, Container: ctid,
+			Time: time.Unix(int64(len(all)), 0),
+		}
 		if name == "" {
 			b.Kind = cluster.BackupOfCluster
 		}
@@ -50,14 +53,18 @@ func TestChooseBackups(t *testing.T) {
 	if id, err := newestState("nas", all); id != "state2" || err != nil {
 		t.Errorf("the newest state is %q: %v", id, err)
 	}
-	if _, err := newestState("nas", append(all, cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "new"})); api.CodeOf(err) != api.CodeUsage {
+	if _, err := newestState("nas",
+		append(all, cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: "new"})); api.CodeOf(err) != api.CodeUsage {
 		t.Errorf("with the states of two clusters: %v", err)
 	}
 }
 
 func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
 	backup := func(id, project string, at int64) cluster.Backup {
-		return cluster.Backup{ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Project: project, Name: "web", Container: 101, Time: time.Unix(at, 0)}
+		return cluster.Backup{
+			ID: id, Kind: cluster.BackupOfContainer, Cluster: "c", Project: project, Name: "web", Container: 101,
+			Time: time.Unix(at, 0),
+		}
 	}
 	good, bad, late, own := backup("good", "", 1), backup("bad", "", 2), backup("late", "", 9), backup("own", "", 3)
 	own.Container, own.Origin = 102, good.Lineage()
@@ -78,7 +85,8 @@ func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
 		"another project":    {[]cluster.Backup{backup("good", "rival", 1), state}, "failed 0"},
 	} {
 		items, notes := chooseBackups(m, c.all)
-		if got := fmt.Sprintf("%s%s %d", items[0].Backup, items[0].Status, items[0].Container); got != c.want || (len(notes) > 0) != (items[0].Container != 0) {
+		if got := fmt.Sprintf("%s%s %d", items[0].Backup, items[0].Status, items[0].Container); got != c.want ||
+			(len(notes) > 0) != (items[0].Container != 0) {
 			t.Errorf("%s: got %s with %q, want %s", name, got, notes, c.want)
 		}
 	}
@@ -86,12 +94,19 @@ func TestRestoredContainerGetsTheBackupOfItsPredecessor(t *testing.T) {
 
 func TestFilesNeedTrustToReachTheHosts(t *testing.T) {
 	for name, m := range map[string]cluster.Manifest{
-		"script":    {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},
-		"directory": {Container: &cluster.Container{Spec: cluster.Spec{Mounts: []cluster.Mount{{Source: "/srv", Path: "/mnt"}}}}},
-		"device":    {Container: &cluster.Container{Spec: cluster.Spec{Features: cluster.Features{"/dev/sda"}}}},
-		"network":   {Container: &cluster.Container{Spec: cluster.Spec{Network: "lan"}}, Networks: []cluster.Network{{Name: "lan"}}},
+		"script": {Container: &cluster.Container{Scripts: cluster.Scripts{cluster.ScriptMount: {Text: "true"}}}},
+		"directory": {
+			Container: &cluster.Container{Spec: cluster.Spec{Mounts: []cluster.Mount{{Source: "/srv", Path: "/mnt"}}}},
+		},
+		"device": {Container: &cluster.Container{Spec: cluster.Spec{Features: cluster.Features{"/dev/sda"}}}},
+		"network": {
+			Container: &cluster.Container{Spec: cluster.Spec{Network: "lan"}},
+			Networks:  []cluster.Network{{Name: "lan"}},
+		},
 		"volume": {
-			Container: &cluster.Container{Spec: cluster.Spec{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}}}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
+			Container: &cluster.Container{
+				Spec: cluster.Spec{Mounts: []cluster.Mount{{Volume: "v", Source: "v.1", Path: "/mnt"}}},
+			}, Volumes: []cluster.Volume{{Name: "v", Source: "/srv"}},
 		},
 	} {
 		begin := &state.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: m}

@@ -31,7 +31,8 @@ type Catalog struct {
 // AddTarget opens or creates a repository and registers it. The notes of the result name the hosts that cannot use it.
 func (c *Catalog) AddTarget(ctx context.Context, req api.BackupTargetRequest) (api.BackupTarget, error) {
 	t := cluster.BackupTarget{Name: req.Name, URL: req.URL, Created: time.Now().UTC(), Secrets: cluster.BackupSecrets{
-		Password: req.Password, AccessKey: req.AccessKey, SecretKey: req.SecretKey, Region: req.Region, CACert: req.CACert,
+		Password: req.Password, AccessKey: req.AccessKey, SecretKey: req.SecretKey, Region: req.Region,
+		CACert: req.CACert,
 		SSHKey: req.SSHKey, KnownHosts: req.KnownHosts,
 	}}
 	if dir := strings.TrimPrefix(t.URL, "file://"); strings.HasPrefix(dir, "/") {
@@ -56,7 +57,8 @@ func (c *Catalog) AddTarget(ctx context.Context, req api.BackupTargetRequest) (a
 	notes := c.probe(ctx, &t)
 	stored, err := store.CommitAs[*cluster.BackupTarget](ctx, c.Store, state.AddBackupTarget{Target: t})
 	if err != nil && created && generated != "" {
-		return api.BackupTarget{}, api.Errorf(rpc.ToAPI(err).Code, "remove the target if it is listed, delete the empty repository at "+t.URL+", and try again",
+		return api.BackupTarget{}, api.Errorf(rpc.ToAPI(err).Code,
+			"remove the target if it is listed, delete the empty repository at "+t.URL+", and try again",
 			"failed to add backup target %s: %v", t.Name, err)
 	} else if err != nil {
 		return api.BackupTarget{}, err
@@ -71,13 +73,15 @@ func (c *Catalog) open(ctx context.Context, t *cluster.BackupTarget, generated b
 	if t.Repository != "" {
 		if _, err := c.Repositories.List(ctx, t); err != nil {
 			return false, api.Errorf(api.CodeConflict, "choose another name for another repository",
-				"backup target %s already exists, and this URL and these credentials do not open its repository: %v", t.Name, err)
+				"backup target %s already exists, and this URL and these credentials do not open its repository: %v",
+				t.Name, err)
 		}
 		return false, nil
 	}
 	t.Repository, created, err = c.Repositories.Open(ctx, t)
 	if err != nil && generated && strings.Contains(err.Error(), "password") {
-		return false, api.Errorf(api.CodeConflict, "give the password that was shown when it was created (--password-file), or choose another URL",
+		return false, api.Errorf(api.CodeConflict,
+			"give the password that was shown when it was created (--password-file), or choose another URL",
 			"%s already holds a repository", t.URL)
 	}
 	return created, err
@@ -101,7 +105,8 @@ func (c *Catalog) probe(ctx context.Context, t *cluster.BackupTarget) []string {
 			if !c.Peers.Alive(h.Name) {
 				notes[i] = fmt.Sprintf("%s is down, so its access to the target was not checked", h.Name)
 			} else if err := c.Peers.Call(ctx, h.Name, api.RoutePeerBackupProbe, t, nil); err != nil {
-				notes[i] = fmt.Sprintf("%s cannot use the target, so the backups of its containers will fail: %v", h.Name, err)
+				notes[i] = fmt.Sprintf("%s cannot use the target, so the backups of its containers will fail: %v",
+					h.Name, err)
 			}
 		})
 	}
@@ -125,7 +130,8 @@ func visible(s *state.State, caller rpc.Caller, b cluster.Backup) bool {
 		return caller.Sees(b.Project)
 	}
 	p := s.Project(b.Project)
-	return caller.Sees(b.Project) && p != nil && p.Created.Equal(b.ProjectCreated) && (b.Project != "" || b.Cluster == s.Settings().ID)
+	return caller.Sees(b.Project) && p != nil && p.Created.Equal(b.ProjectCreated) &&
+		(b.Project != "" || b.Cluster == s.Settings().ID)
 }
 
 // List returns the backups of a target, or of all targets, oldest first. A non-empty ct selects those of one name or
@@ -165,8 +171,9 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 // isOf reports whether a backup has the name or CTID in ref, or is of the container that has that name now.
 func isOf(s *state.State, caller rpc.Caller, b cluster.Backup, ref string) bool {
 	now := s.FindIn(caller.Project, ref)
-	return b.Kind == cluster.BackupOfContainer && (ref == strconv.Itoa(b.Container) || b.Key() == cluster.Qualify(cluster.SplitName(ref, caller.Project)) ||
-		now != nil && now.ID == b.Container && now.Created.Equal(b.Created))
+	return b.Kind == cluster.BackupOfContainer &&
+		(ref == strconv.Itoa(b.Container) || b.Key() == cluster.Qualify(cluster.SplitName(ref, caller.Project)) ||
+			now != nil && now.ID == b.Container && now.Created.Equal(b.Created))
 }
 
 // minPrefix is the length of the shortest prefix that selects a backup.
@@ -180,21 +187,25 @@ func (c *Catalog) Find(ctx context.Context, target string, ids ...string) ([]Ent
 	all, unread := c.List(ctx, target, "")
 	var found []Entry
 	for _, id := range ids {
-		matches := slices.DeleteFunc(slices.Clone(all), func(e Entry) bool { return len(id) < minPrefix || !strings.HasPrefix(e.ID, id) })
+		matches := slices.DeleteFunc(slices.Clone(all),
+			func(e Entry) bool { return len(id) < minPrefix || !strings.HasPrefix(e.ID, id) })
 		switch len(matches) {
 		case 0:
 			return nil, cmp.Or(unread, rpc.NotFound("backup", id, "vzcluster backup ls"))
 		case 1:
 			found = append(found, matches[0])
 		default:
-			return nil, api.Errorf(api.CodeUsage, "give more of the ID, or choose a target with --target", "%d backups have an ID that starts with %s", len(matches), id)
+			return nil, api.Errorf(api.CodeUsage, "give more of the ID, or choose a target with --target",
+				"%d backups have an ID that starts with %s", len(matches), id)
 		}
 	}
 	return found, nil
 }
 
 // Manifest reads and checks the manifest of a backup.
-func (c *Catalog) Manifest(ctx context.Context, t *cluster.BackupTarget, id string, kind cluster.BackupKind) (*cluster.Manifest, error) {
+func (c *Catalog) Manifest(
+	ctx context.Context, t *cluster.BackupTarget, id string, kind cluster.BackupKind,
+) (*cluster.Manifest, error) {
 	m, err := c.Repositories.Manifest(ctx, t, id)
 	if err != nil {
 		return nil, err

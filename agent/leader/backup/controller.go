@@ -61,7 +61,8 @@ func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluste
 	case len(req.Containers) > 0 && selects, len(req.Labels) > 0 && req.All:
 		return nil, api.Errorf(api.CodeUsage, "give only one of them", "cannot combine container names, labels and all")
 	case len(req.Containers) == 0 && !selects && !req.Cluster:
-		return nil, api.Errorf(api.CodeUsage, "give containers, labels, all or cluster", "the request selects nothing to back up")
+		return nil, api.Errorf(api.CodeUsage, "give containers, labels, all or cluster",
+			"the request selects nothing to back up")
 	}
 	t, err := s.Backups().ChooseTarget(req.Target)
 	if err != nil {
@@ -100,10 +101,13 @@ func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluste
 	return c.begin(ctx, backupOfMany(containers, state, job))
 }
 
-func (c *Controller) backUp(ctx context.Context, ct *cluster.Container, job cluster.BackupJob) (*cluster.Operation, error) {
+func (c *Controller) backUp(
+	ctx context.Context, ct *cluster.Container, job cluster.BackupJob,
+) (*cluster.Operation, error) {
 	switch {
 	case ct.Waiting():
-		return nil, api.Errorf(api.CodeConflict, "", "%s is waiting for capacity, so it has no files to back up", ct.Ref())
+		return nil, api.Errorf(api.CodeConflict, "", "%s is waiting for capacity, so it has no files to back up",
+			ct.Ref())
 	case c.Peers.Down(ctx, ct.Host):
 		return nil, errors.New(hostDown(ct))
 	}
@@ -130,7 +134,8 @@ func (c *Controller) Remove(ctx context.Context, req api.BackupRemoveRequest) (*
 	job := cluster.BackupJob{Target: found[0].Target.Name, Project: rpc.CallerOf(ctx).Project}
 	for _, e := range found {
 		if e.Target.Name != job.Target {
-			return nil, api.Errorf(api.CodeUsage, "delete those of each target separately", "the backups are in the targets %s and %s", job.Target, e.Target.Name)
+			return nil, api.Errorf(api.CodeUsage, "delete those of each target separately",
+				"the backups are in the targets %s and %s", job.Target, e.Target.Name)
 		}
 		if !slices.Contains(job.Remove, e.ID) {
 			job.Remove = append(job.Remove, e.ID)
@@ -148,7 +153,8 @@ func (c *Controller) Verify(ctx context.Context, req api.BackupVerifyRequest) (*
 func (c *Controller) Stop(ctx context.Context, id string) (*cluster.Operation, error) {
 	op, err := c.end(ctx, state.EndBackup{Operation: id, Error: "a user stopped it"})
 	if err == nil && !op.Final() {
-		return nil, api.Errorf(api.CodeConflict, "wait until it has finished", "the restore %s has already replaced the original and can no longer be stopped", id)
+		return nil, api.Errorf(api.CodeConflict, "wait until it has finished",
+			"the restore %s has already replaced the original and can no longer be stopped", id)
 	}
 	return op, err
 }
@@ -245,7 +251,8 @@ func (c *Controller) Progress(ctx context.Context, op *cluster.Operation) *clust
 		return stage("waiting for other operations on the target")
 	case op.From == "":
 		return stage(map[cluster.OperationKind]string{
-			cluster.OpBackup: "storing the cluster's state", cluster.OpPrune: "deleting unused data", cluster.OpVerify: "checking the repository",
+			cluster.OpBackup: "storing the cluster's state", cluster.OpPrune: "deleting unused data",
+			cluster.OpVerify: "checking the repository",
 		}[op.Kind])
 	case !c.Peers.Alive(op.From):
 		return nil

@@ -43,7 +43,8 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) (err error) {
 // Wait implements leader.Duty.
 func (d *Duty) Wait() { d.tasks.Wait() }
 
-// overran reports whether the last run of a schedule has used up its time. A run that started late gets half an interval.
+// overran reports whether the last run of a schedule has used up its time. A run that started late gets half an
+// interval.
 func overran(p *cluster.BackupSchedule, now time.Time) bool {
 	return p != nil && !now.Before(p.Next()) && now.Sub(p.Status.Started) >= p.Every()/2
 }
@@ -62,7 +63,8 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 		case o.Backup.Schedule != p.Name:
 		case o.Kind == cluster.OpBackup:
 			running[o.Container] = true
-		case o.Kind == cluster.OpPrune, !overran(p, now), slices.ContainsFunc(o.Backup.Items, func(i cluster.BackupItem) bool { return i.Status == "" }):
+		case o.Kind == cluster.OpPrune, !overran(p, now),
+			slices.ContainsFunc(o.Backup.Items, func(i cluster.BackupItem) bool { return i.Status == "" }):
 			return commands
 		case o.ID != p.Status.Operation:
 			earlierRun = true
@@ -77,11 +79,13 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 		return commands
 	default:
 		containers := s.Backups().Select(p.Selector)
-		if len(running) > 0 && !slices.ContainsFunc(containers, func(c *cluster.Container) bool { return !running[c.ID] }) {
+		if len(running) > 0 && !slices.ContainsFunc(containers,
+			func(c *cluster.Container) bool { return !running[c.ID] }) {
 			return commands
 		}
 		// Those that the last run did not reach come first.
-		slices.SortStableFunc(containers, func(a, b *cluster.Container) int { return a.Backup.Time.Compare(b.Backup.Time) })
+		slices.SortStableFunc(containers,
+			func(a, b *cluster.Container) int { return a.Backup.Time.Compare(b.Backup.Time) })
 		op = backupOfMany(containers, true, job)
 	}
 	op.Started = now
@@ -104,7 +108,8 @@ func finishRestore(s *state.State, op *cluster.Operation, now time.Time, hosts l
 	case plan.Swapped:
 	case hosts.gone(op.From):
 		return state.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
-	case !hosts.alive(op.From), original != nil && original.HA.Ready && !finish.Unreachable && !hosts.alive(original.Host):
+	case !hosts.alive(op.From),
+		original != nil && original.HA.Ready && !finish.Unreachable && !hosts.alive(original.Host):
 		return nil
 	}
 	if next, _, refused := s.Apply(finish); next != s || refused != nil && !errors.Is(refused, cluster.ErrLocked) {
@@ -120,7 +125,8 @@ func (d *Duty) advance(ctx context.Context, op *cluster.Operation, now time.Time
 		if c := finishRestore(s, op, now, d.hosts()); c != nil {
 			_, err = d.Store.Commit(ctx, c)
 		}
-	case op.Kind == cluster.OpRestore && state.CheckOriginal(op.Backup.Restore, s) != nil: // FinishRestore would refuse it
+	// FinishRestore would refuse it.
+	case op.Kind == cluster.OpRestore && state.CheckOriginal(op.Backup.Restore, s) != nil:
 		_, err = d.end(ctx, state.EndBackup{Operation: op.ID, Error: state.CheckOriginal(op.Backup.Restore, s).Error()})
 	case op.From != "":
 		if d.gone(op.From) {
@@ -145,7 +151,8 @@ func (d *Duty) spawn(ctx context.Context, op *cluster.Operation, run func(contex
 		defer d.running.Delete(op.ID)
 		ctx, cancel := d.untilFailed(ctx, op.ID)
 		defer cancel()
-		if now := d.Store.State().Operation(op.ID); now == nil || now.Final() { // the previous goroutine has just ended it
+		// The previous goroutine has just ended it.
+		if now := d.Store.State().Operation(op.ID); now == nil || now.Final() {
 			return
 		}
 		if err := run(ctx, op); err != nil && ctx.Err() == nil {
@@ -172,7 +179,11 @@ type queue struct {
 }
 
 func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts liveness) *queue {
-	q := &queue{s, parent, hosts, overran(s.Backups().Schedule(parent.Backup.Schedule), now), map[string]int{}, map[int]*cluster.Operation{}}
+	q := &queue{
+		s, parent, hosts, overran(s.Backups().Schedule(parent.Backup.Schedule), now),
+		map[string]int{},
+		map[int]*cluster.Operation{},
+	}
 	for _, op := range s.Backups().Active() {
 		if op.Kind != cluster.OpBackup || op.Container == 0 && op.Backup.Schedule != parent.Backup.Schedule {
 			continue
@@ -193,7 +204,8 @@ func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string)
 	var obstacle string
 	switch {
 	case other != nil && schedule != "" && other.Backup.Schedule == schedule:
-		return false, "its backup of an earlier run is still in progress (operation " + other.ID + "); stop that, or choose a longer interval", ""
+		return false, "its backup of an earlier run is still in progress (operation " + other.ID +
+			"); stop that, or choose a longer interval", ""
 	case item.Container == 0:
 		return true, "", ""
 	case ct == nil || ct.InTrash() || ct.Desired == cluster.WantDestroyed || ct.Created.After(q.parent.Started):
@@ -275,7 +287,8 @@ func (d *Duty) startRestores(ctx context.Context, parent *cluster.Operation) err
 		err := d.Store.WaitFor(ctx, func(s *state.State) bool {
 			now := cmp.Or(s.Operation(parent.ID), parent)
 			item = now.Backup.Items[i]
-			children := slices.DeleteFunc(s.Backups().Active(), func(op *cluster.Operation) bool { return op.Parent != parent.ID })
+			children := slices.DeleteFunc(s.Backups().Active(),
+				func(op *cluster.Operation) bool { return op.Parent != parent.ID })
 			return item.Status != "" || len(children) < len(s.Workers())
 		})
 		if err == nil && item.Status == "" {
@@ -293,7 +306,8 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 	s, skip := d.Store.State(), state.SkipBackupItem{Operation: parent.ID, Item: index}
 	if ct := s.Find(item.Name); ct != nil {
 		skip.Note = fmt.Sprintf("%s exists already, and was left unchanged", ct.Ref())
-	} else if m, err := d.Manifest(ctx, s.Backups().Target(parent.Backup.Target), item.Backup, cluster.BackupOfContainer); err != nil {
+	} else if m, err := d.Manifest(ctx, s.Backups().Target(parent.Backup.Target), item.Backup,
+		cluster.BackupOfContainer); err != nil {
 		skip.Error = err.Error()
 	} else {
 		_, m.Container.Name = cluster.SplitName(item.Name, "") // it may have been renamed since its backup
@@ -302,9 +316,11 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 		}
 		for {
 			changed := d.Store.Changed()
-			op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: parent.Backup.Target, ID: item.Backup, Item: index})
+			op := newOperation(cluster.OpRestore,
+				cluster.BackupJob{Target: parent.Backup.Target, ID: item.Backup, Item: index})
 			op.Parent = parent.ID
-			if _, err = d.restore(ctx, state.BeginRestore{Operation: op, Manifest: *m}); !errors.Is(err, cluster.ErrLocked) {
+			if _, err = d.restore(ctx, state.BeginRestore{Operation: op, Manifest: *m}); !errors.Is(err,
+				cluster.ErrLocked) {
 				break
 			}
 			select { // another container is restoring a volume that this one mounts too

@@ -32,13 +32,26 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t, state.NewState(), liveness{func(string) bool { return true }, func(string) bool { return false }}}
 	digest := "sha256:" + strings.Repeat("a", 64)
 	f.apply(state.InitCluster{
-		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
-		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
+		Settings: cluster.Settings{
+			ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"),
+			CAKey: []byte("k"), GossipKey: make([]byte, 32),
+		},
+		Host: cluster.Host{
+			Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive,
+			Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30},
+		},
 	},
-		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}},
-		state.AddBackupTarget{Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"}}})
+		state.PutTemplate{
+			Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}},
+		},
+		state.AddBackupTarget{Target: cluster.BackupTarget{
+			Name: "nas", URL: "/mnt/nas", Repository: "r", Secrets: cluster.BackupSecrets{Password: "p"},
+		}})
 	for _, name := range []string{"a", "b", "c"} {
-		f.apply(state.CreateContainer{Container: cluster.Container{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Status: cluster.Status{Host: "host1", Digest: digest}}})
+		f.apply(state.CreateContainer{Container: cluster.Container{
+			Spec:   cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Status: cluster.Status{Host: "host1", Digest: digest},
+		}})
 	}
 	return f
 }
@@ -56,7 +69,8 @@ func (f *fixture) tick(now time.Time, stuck int) {
 					continue
 				}
 				if start, failure, _ := q.next(item); start {
-					child := backupOf(f.s.Container(item.Container), cluster.BackupJob{Target: "nas", Schedule: "s", Item: i})
+					child := backupOf(f.s.Container(item.Container),
+						cluster.BackupJob{Target: "nas", Schedule: "s", Item: i})
 					child.Parent, child.Started = op.ID, now
 					f.apply(state.BeginBackup{Operation: child})
 				} else if failure != "" {
@@ -71,7 +85,9 @@ func (f *fixture) tick(now time.Time, stuck int) {
 func TestOneContainerDoesNotStopASchedule(t *testing.T) {
 	for _, export := range []bool{true, false} {
 		f := newFixture(t)
-		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0)}})
+		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{
+			Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0),
+		}})
 		if export {
 			f.apply(state.BeginBackup{Operation: backupOf(f.s.Container(101), cluster.BackupJob{})})
 		}
@@ -91,7 +107,9 @@ func TestRestoreKeepsTheOriginalIfItsOwnHostDies(t *testing.T) {
 	f := newFixture(t)
 	op := newOperation(cluster.OpRestore, cluster.BackupJob{Target: "nas", ID: "abc"})
 	m := f.s.Backups().Manifest(&cluster.Operation{Container: 101, Backup: &cluster.BackupJob{}}, minute(0))
-	f.apply(state.BeginRestore{Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Replace: true}}, state.EndTask{Operation: op.ID})
+	f.apply(state.BeginRestore{
+		Operation: op, Manifest: *m, Options: cluster.RestoreOptions{Host: "host1", Replace: true},
+	}, state.EndTask{Operation: op.ID})
 	f.hosts.alive = func(string) bool { return false }
 	if c := finishRestore(f.s, f.s.Operation(op.ID), minute(1), f.hosts); c != nil {
 		t.Errorf("while its host does not respond: %+v", c)

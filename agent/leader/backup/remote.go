@@ -95,7 +95,8 @@ func (r Remote) send(ctx context.Context, c call, w io.Writer) error {
 		}
 		return cmp.Or(err, res.Body.Close())
 	}
-	return api.Errorf(api.CodeFailed, "see 'vzcluster host ls'", "no host that could open backup target %s is up", c.Target.Name)
+	return api.Errorf(api.CodeFailed, "see 'vzcluster host ls'", "no host that could open backup target %s is up",
+		c.Target.Name)
 }
 
 func (r Remote) ask(ctx context.Context, c call) (a answer, err error) {

@@ -1,7 +1,7 @@
 // Package backup decides about backups on the leader. It starts backups and restores, runs schedules, and lists, prunes
 // and verifies repositories. The container's host moves the data; see cluster.OpBackup and cluster.OpRestore. That host
-// also serves api.RoutePeerBackupProgress (a cluster.Progress), api.RoutePeerBackupExport, api.RoutePeerBackupImport and
-// api.RoutePeerBackupProbe (for a cluster.BackupTarget).
+// also serves api.RoutePeerBackupProgress (a cluster.Progress), api.RoutePeerBackupExport, api.RoutePeerBackupImport
+// and api.RoutePeerBackupProbe (for a cluster.BackupTarget).
 //
 // The one rule for callers: a method only records an operation; wait for the operation to learn the outcome.
 package backup
@@ -32,5 +32,6 @@ type Repositories interface {
 	Verify(ctx context.Context, t *cluster.BackupTarget, readData bool) error
 }
 
-// ManifestReader reads the manifest at the start of a backup file. It may read beyond it; the caller keeps what was read.
+// ManifestReader reads the manifest at the start of a backup file. It may read beyond it; the caller keeps what was
+// read.
 type ManifestReader func(file io.Reader) (*cluster.Manifest, error)

@@ -37,7 +37,9 @@ func (c *Controller) Restore(ctx context.Context, id string, req api.BackupResto
 
 // Import restores a container from a backup file. It checks the manifest before it reads the rest, and returns when the
 // container's host has received the file.
-func (c *Controller) Import(ctx context.Context, file io.Reader, options cluster.RestoreOptions) (*cluster.Operation, error) {
+func (c *Controller) Import(
+	ctx context.Context, file io.Reader, options cluster.RestoreOptions,
+) (*cluster.Operation, error) {
 	var head bytes.Buffer
 	m, err := c.ReadManifest(io.TeeReader(io.LimitReader(file, 16*cluster.MaxManifest), &head))
 	if err != nil {
@@ -46,7 +48,10 @@ func (c *Controller) Import(ctx context.Context, file io.Reader, options cluster
 	if err := m.Check(cluster.BackupOfContainer); err != nil {
 		return nil, err
 	}
-	op, err := c.restore(ctx, state.BeginRestore{Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: *m, Options: options})
+	op, err := c.restore(ctx,
+		state.BeginRestore{
+			Operation: newOperation(cluster.OpRestore, cluster.BackupJob{}), Manifest: *m, Options: options,
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +76,8 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		o.Project, o.Name = cluster.ProjectName(project), name
 	}
 	begin.Admin = !caller.Confined && (caller.Role == cluster.RoleAdmin || caller.User == "")
-	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin), checkSizes(&begin.Manifest)); err != nil {
+	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin),
+		checkSizes(&begin.Manifest)); err != nil {
 		return nil, err
 	}
 	if o.Host != "" && c.Store.State().Host(o.Host) == nil {
@@ -118,14 +124,16 @@ func checkTrust(s *state.State, begin *state.BeginRestore) error {
 		}
 	}
 	for _, nic := range begin.NICs(s) {
-		if s.Network(nic.Network) == nil && slices.ContainsFunc(begin.Manifest.Networks, func(n cluster.Network) bool { return n.Key() == nic.Network }) {
+		if s.Network(nic.Network) == nil && slices.ContainsFunc(begin.Manifest.Networks,
+			func(n cluster.Network) bool { return n.Key() == nic.Network }) {
 			access = append(access, "the new network "+nic.Network+" (--network chooses another)")
 		}
 	}
 	if len(access) == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeDenied, "if you trust the file, import it with --trust", "the backup file asks for %s", strings.Join(access, ", and "))
+	return api.Errorf(api.CodeDenied, "if you trust the file, import it with --trust", "the backup file asks for %s",
+		strings.Join(access, ", and "))
 }
 
 func checkSizes(m *cluster.Manifest) error {
@@ -166,7 +174,8 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 	snapshot := c.Placement.Snapshot(want.Digest)
 	d := scheduler.Place(snapshot, scheduler.Request{Need: want.Need(), Rules: want.PlacementRules()})
 	if d.Host == "" {
-		return "", api.Errorf(api.CodeNoFit, "free capacity or add a host, and try again", "no host can take %s: %s", begin.Name(), d.Why)
+		return "", api.Errorf(api.CodeNoFit, "free capacity or add a host, and try again", "no host can take %s: %s",
+			begin.Name(), d.Why)
 	}
 	return d.Host, nil
 }
@@ -174,7 +183,8 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 // RestoreCluster restores the state of a cluster, and starts to restore its containers.
 func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreRequest) (*cluster.Operation, error) {
 	if project := rpc.CallerOf(ctx).Project; project != "" {
-		return nil, api.Errorf(api.CodeUsage, "select no project", "a restore of the cluster covers all projects, not only %s", project)
+		return nil, api.Errorf(api.CodeUsage, "select no project",
+			"a restore of the cluster covers all projects, not only %s", project)
 	}
 	if req.ID != "" {
 		found, err := c.Find(ctx, req.Target, req.ID)
@@ -202,22 +212,25 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 		return nil, err
 	}
 	items, notes := chooseBackups(m, all)
-	op := newOperation(cluster.OpRestoreCluster, cluster.BackupJob{Target: t.Name, ID: req.ID, Items: items, Notes: notes})
+	op := newOperation(cluster.OpRestoreCluster,
+		cluster.BackupJob{Target: t.Name, ID: req.ID, Items: items, Notes: notes})
 	return store.CommitAs[*cluster.Operation](ctx, c.Store, state.BeginClusterRestore{Operation: op, Manifest: *m})
 }
 
-// newestState returns the newest backup of a cluster's state. All is sorted by time. It does not guess between clusters,
-// because a new cluster may have backed up its empty state since.
+// newestState returns the newest backup of a cluster's state. All is sorted by time. It does not guess between
+// clusters, because a new cluster may have backed up its empty state since.
 func newestState(target string, all []cluster.Backup) (string, error) {
 	var newest []cluster.Backup // of each cluster
 	for _, b := range slices.Backward(all) {
-		if b.Kind == cluster.BackupOfCluster && !slices.ContainsFunc(newest, func(o cluster.Backup) bool { return o.Cluster == b.Cluster }) {
+		if b.Kind == cluster.BackupOfCluster &&
+			!slices.ContainsFunc(newest, func(o cluster.Backup) bool { return o.Cluster == b.Cluster }) {
 			newest = append(newest, b)
 		}
 	}
 	switch len(newest) {
 	case 0:
-		return "", api.Errorf(api.CodeNotFound, "restore single containers; 'vzcluster backup ls' shows them", "target %s has no backup of a cluster's state", target)
+		return "", api.Errorf(api.CodeNotFound, "restore single containers; 'vzcluster backup ls' shows them",
+			"target %s has no backup of a cluster's state", target)
 	case 1:
 		return newest[0].ID, nil
 	}
@@ -225,7 +238,9 @@ func newestState(target string, all []cluster.Backup) (string, error) {
 	for _, b := range newest {
 		choices = append(choices, b.ID+" of "+b.Time.Format("2006-01-02 15:04:05 MST"))
 	}
-	return "", api.Errorf(api.CodeUsage, "give the ID of one", "target %s has the states of %d clusters; their newest backups are %s", target, len(newest), strings.Join(choices, ", "))
+	return "", api.Errorf(api.CodeUsage, "give the ID of one",
+		"target %s has the states of %d clusters; their newest backups are %s", target, len(newest),
+		strings.Join(choices, ", "))
 }
 
 // chooseBackups returns an item for each container of a cluster's manifest, and for each that was backed up after it.
@@ -288,7 +303,8 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 		if old.ID != "" {
 			remedy = "'vzcluster backup restore " + old.ID + " --name NEW' restores it"
 		}
-		notes = append(notes, fmt.Sprintf("%s (%d) is left out, because a later container has its name; %s", old.Key(), old.Container, remedy))
+		notes = append(notes, fmt.Sprintf("%s (%d) is left out, because a later container has its name; %s", old.Key(),
+			old.Container, remedy))
 	}
 	for i := range items {
 		if items[i].Backup != "" {
@@ -299,7 +315,9 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 			notes = append(notes, fmt.Sprintf("%s has no backup since it was last restored, so it gets backup %s of %s",
 				items[i].Name, b.ID, b.Time.Format("2006-01-02 15:04:05 MST")))
 		} else {
-			items[i].Status, items[i].Error = cluster.OpFailed, "the target has no backup of this container; if 'vzcluster backup ls' shows one of that name, restore it by its ID"
+			items[i].Status, items[i].Error =
+				cluster.OpFailed, "the target has no backup of this container; "+
+					"if 'vzcluster backup ls' shows one of that name, restore it by its ID"
 		}
 	}
 	return items, notes
@@ -310,7 +328,8 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 func predecessorBackup(ct cluster.Backup, all []cluster.Backup, until time.Time) (newest *cluster.Backup) {
 	for _, b := range all {
 		// A backup file can claim any lineage, so the project must match too.
-		if b.Kind != cluster.BackupOfContainer || b.Lineage() != ct.Lineage() || b.Project != ct.Project || !b.ProjectCreated.Equal(ct.ProjectCreated) {
+		if b.Kind != cluster.BackupOfContainer || b.Lineage() != ct.Lineage() || b.Project != ct.Project ||
+			!b.ProjectCreated.Equal(ct.ProjectCreated) {
 			continue
 		}
 		if b.ID == ct.RestoredFrom {

@@ -41,10 +41,13 @@ func actions() map[string]cluster.Desired {
 }
 
 // Act starts, stops, restarts, suspends, resumes or destroys a container and waits for the outcome.
-func (cc *Controller) Act(request context.Context, ct, action string, req api.ActionRequest) (*cluster.Container, error) {
+func (cc *Controller) Act(
+	request context.Context, ct, action string, req api.ActionRequest,
+) (*cluster.Container, error) {
 	want, known := actions()[action]
 	if !known {
-		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume or destroy", "unknown container action %q", action)
+		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume or destroy",
+			"unknown container action %q", action)
 	}
 	c, err := cc.Store.Find(request, ct)
 	if err != nil {
@@ -72,10 +75,14 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 }
 
 // checkAction rejects an action that cannot succeed or would discard a suspended container's memory without --force.
-func (cc *Controller) checkAction(ctx context.Context, c *cluster.Container, action string, req api.ActionRequest) error {
+func (cc *Controller) checkAction(
+	ctx context.Context, c *cluster.Container, action string, req api.ActionRequest,
+) error {
 	switch {
 	case c.State == cluster.Suspended && (action == "restart" || action == "stop" && !req.Force):
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'", c.Key(), c.Key()), "%s is suspended", c.Ref())
+		return api.Errorf(api.CodeRefused,
+			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
+				c.Key(), c.Key()), "%s is suspended", c.Ref())
 	case c.State == cluster.Suspended && (action == "resume" || action == "start"):
 		return cc.checkRestore(ctx, c, "")
 	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:
@@ -111,7 +118,8 @@ func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, sn
 	if cc.Peers.Down(ctx, c.Host) {
 		return nil // the owner checks again before it restores
 	}
-	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerRestorable.With(c.ID), peer.RestorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)}, nil)
+	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerRestorable.With(c.ID),
+		peer.RestorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)}, nil)
 	if api.CodeOf(err) != api.CodeRefused { // the owner may have just restarted; it checks again
 		return nil
 	}
@@ -119,7 +127,9 @@ func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, sn
 }
 
 // waitForDesired waits until the container's host has brought it to the state want.
-func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container, want cluster.Desired, restart, force bool) (*cluster.Container, error) {
+func (cc *Controller) waitForDesired(
+	ctx context.Context, now *cluster.Container, want cluster.Desired, restart, force bool,
+) (*cluster.Container, error) {
 	if now.Waiting() { // no host yet, so there is nothing to wait for
 		return now, nil
 	}
@@ -127,12 +137,14 @@ func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container
 		return nil, errOwnerDown(now)
 	}
 	if force && (want == cluster.WantStopped || want == cluster.WantDestroyed) {
-		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil, nil); err != nil && !errors.Is(err, peer.ErrDial) {
+		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil,
+			nil); err != nil && !errors.Is(err, peer.ErrDial) {
 			return nil, fmt.Errorf("failed to kill %s: %w", now.Ref(), err)
 		}
 	}
 	if restart {
-		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch}, nil); errors.Is(err, peer.ErrDial) {
+		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch},
+			nil); errors.Is(err, peer.ErrDial) {
 			return nil, errOwnerDown(now)
 		} else if err != nil {
 			return nil, err
@@ -149,7 +161,9 @@ func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container
 }
 
 // trash stops a container and moves it to the trash.
-func (cc *Controller) trash(ctx context.Context, c *cluster.Container, req api.ActionRequest) (*cluster.Container, error) {
+func (cc *Controller) trash(
+	ctx context.Context, c *cluster.Container, req api.ActionRequest,
+) (*cluster.Container, error) {
 	now, err := store.CommitAs[*cluster.Container](ctx, cc.Store, state.TrashContainer{ID: c.ID, At: time.Now().UTC()})
 	if err != nil {
 		return nil, err

@@ -15,7 +15,9 @@ import (
 
 // CheckNextStart asks the hosts of the given containers whether they could start them after a command. It returns nil
 // for a command that the state refuses, so that the commit reports why.
-func CheckNextStart(ctx context.Context, peers *peer.Client, s *state.State, command state.Command, affected ...*cluster.Container) error {
+func CheckNextStart(
+	ctx context.Context, peers *peer.Client, s *state.State, command state.Command, affected ...*cluster.Container,
+) error {
 	after, _, err := s.Apply(command)
 	if err != nil {
 		return nil
@@ -42,7 +44,8 @@ func askHost(ctx context.Context, peers *peer.Client, old, now *cluster.Containe
 		err = peers.Call(ctx, old.Host, api.RoutePeerCheckChange.With(old.ID), change, nil)
 	}
 	if err == nil && change.Limits != nil && now.Limits.RAM < old.Limits.RAM { // it may have saved memory
-		err = peers.Call(ctx, old.Host, api.RoutePeerRestorable.With(old.ID), peer.RestorableRequest{RAM: now.Limits.RAM, NewLimit: true}, nil)
+		err = peers.Call(ctx, old.Host, api.RoutePeerRestorable.With(old.ID),
+			peer.RestorableRequest{RAM: now.Limits.RAM, NewLimit: true}, nil)
 	}
 	switch {
 	case err == nil, api.CodeOf(err) == api.CodeRefused:
@@ -56,7 +59,8 @@ func askHost(ctx context.Context, peers *peer.Client, old, now *cluster.Containe
 // deferredChange returns the settings that the host applies only at the next start.
 func deferredChange(old, now *cluster.Container) runtime.Change {
 	change := runtime.Change{
-		Mounts: Difference(spec.Mounts(now), spec.Mounts(old)), Devices: Difference(now.Features.Devices(), old.Features.Devices()),
+		Mounts:  Difference(spec.Mounts(now), spec.Mounts(old)),
+		Devices: Difference(now.Features.Devices(), old.Features.Devices()),
 	}
 	if was, is := spec.Limits(old), spec.Limits(now); is != was && old.State != cluster.Running {
 		is.KeepDisk = is.Disk == was.Disk
@@ -74,7 +78,8 @@ func needsHost(old, now *cluster.Container, change runtime.Change) bool {
 		}
 	}
 	was, is := old.Limits, now.Limits
-	return len(change.Devices) > 0 || change.Limits != nil && (is.CPUMask != was.CPUMask && change.Limits.CPUMask != "" ||
-		is.NUMANodes != was.NUMANodes && is.NUMANodes != "" || is.IOWeight != was.IOWeight && is.IOWeight != 0 ||
-		is.RAM < was.RAM && old.State == cluster.Suspended)
+	return len(change.Devices) > 0 ||
+		change.Limits != nil && (is.CPUMask != was.CPUMask && change.Limits.CPUMask != "" ||
+			is.NUMANodes != was.NUMANodes && is.NUMANodes != "" || is.IOWeight != was.IOWeight && is.IOWeight != 0 ||
+			is.RAM < was.RAM && old.State == cluster.Suspended)
 }

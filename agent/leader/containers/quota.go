@@ -47,7 +47,9 @@ func (cc *Controller) checkDiskShrink(ctx context.Context, c *cluster.Container,
 		need = max(need, snap.Bytes)
 	}
 	if need > limit {
-		return api.Errorf(api.CodeQuota, "delete files or snapshots first", "cannot lower --disk of %s to %s: its files or one of its snapshots need %s, which must count against the disk quota",
+		return api.Errorf(api.CodeQuota, "delete files or snapshots first",
+			"cannot lower --disk of %s to %s: "+
+				"its files or one of its snapshots need %s, which must count against the disk quota",
 			c.Ref(), cluster.Bytes(limit), cluster.Bytes(need))
 	}
 	return nil

@@ -25,13 +25,17 @@ import (
 
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.
-func (cc *Controller) Set(ctx context.Context, ct string, patch setting.Patch) (now *cluster.Container, notes []string, err error) {
+func (cc *Controller) Set(
+	ctx context.Context, ct string, patch setting.Patch,
+) (now *cluster.Container, notes []string, err error) {
 	old, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, nil, err
 	}
-	if patch[setting.DeltaKey] != nil || slices.ContainsFunc(setting.In(cluster.Limits{}), func(s *setting.Setting) bool { return patch[s.Key] != nil }) {
-		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID)) // a delta needs the last value, and the host confirms all limits
+	if patch[setting.DeltaKey] != nil || slices.ContainsFunc(setting.In(cluster.Limits{}),
+		func(s *setting.Setting) bool { return patch[s.Key] != nil }) {
+		// A delta needs the last value, and the host confirms all limits.
+		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -120,7 +124,8 @@ func (cc *Controller) applyLimits(ctx context.Context, old, c *cluster.Container
 	if cc.Peers.Down(wait, c.Host) {
 		return errDeferred
 	}
-	err := cc.Peers.Call(wait, c.Host, api.RoutePeerSync.With(c.ID), peer.SyncRequest{Epoch: c.Epoch, Limits: &c.Limits}, nil)
+	err := cc.Peers.Call(wait, c.Host, api.RoutePeerSync.With(c.ID),
+		peer.SyncRequest{Epoch: c.Epoch, Limits: &c.Limits}, nil)
 	switch {
 	case err == nil:
 		return nil
@@ -129,7 +134,8 @@ func (cc *Controller) applyLimits(ctx context.Context, old, c *cluster.Container
 	case errors.As(err, new(*api.Error)), wait.Err() != nil:
 		return err
 	}
-	cc.Log.Warn("lost contact with the host while changing container limits", "container", c.ID, "host", c.Host, "error", err)
+	cc.Log.Warn("lost contact with the host while changing container limits", "container", c.ID, "host", c.Host,
+		"error", err)
 	return errDeferred
 }
 
@@ -173,7 +179,9 @@ func (cc *Controller) syncHost(ctx context.Context, old, now *cluster.Container,
 func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Container) (notes []string) {
 	local := func(m cluster.Mount) bool { return !m.Shared }
 	if now.Rules.Pinned != "" && slices.ContainsFunc(old.Mounts, local) && !slices.ContainsFunc(now.Mounts, local) {
-		notes = append(notes, fmt.Sprintf("the container no longer mounts a directory of %s but stays pinned there; run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
+		notes = append(notes,
+			fmt.Sprintf("the container no longer mounts a directory of %s but stays pinned there; "+
+				"run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
 	}
 	if now.State != cluster.Running {
 		return notes
@@ -181,7 +189,8 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	if now.Hostname != old.Hostname {
 		wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 		defer cancel()
-		if err := cc.Peers.Call(wait, now.Host, api.RoutePeerHostname.With(now.ID), peer.HostnameRequest{Hostname: now.Hostname}, nil); err != nil {
+		if err := cc.Peers.Call(wait, now.Host, api.RoutePeerHostname.With(now.ID),
+			peer.HostnameRequest{Hostname: now.Hostname}, nil); err != nil {
 			cc.Log.Warn("failed to change the hostname of a running container", "container", now.ID, "error", err)
 			notes = append(notes, fmt.Sprintf("the hostname %s needs a restart: %v", now.Hostname, err))
 		}
@@ -216,7 +225,8 @@ func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container)
 func inverse(old, now *cluster.Container) state.SetContainer {
 	set := state.SetContainer{
 		ID: old.ID, Values: now.Changes(&old.Spec), Labels: map[string]string{}, Features: map[string]bool{},
-		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
+		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports),
+		Unpublish: Difference(now.Ports, old.Ports),
 	}
 	for _, key := range state.EditedKeys() {
 		delete(set.Values, key)

@@ -34,7 +34,9 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 			return nil, err
 		}
 	}
-	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory)}
+	task := cluster.Task{
+		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory),
+	}
 	return cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
 }
 
@@ -74,9 +76,14 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	}
 	as := cluster.Container{
 		ID: req.ID, Spec: cluster.Spec{
-			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts, Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains, Labels: map[string]string{}, Text: c.Text,
+			Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts,
+			Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains,
+			Labels: map[string]string{}, Text: c.Text,
 			Application: c.Application,
-		}, Status: cluster.Status{Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host"},
+		}, Status: cluster.Status{
+			Desired: cluster.WantStopped, Created: time.Now().UTC(),
+			Placement: "a clone of " + c.Ref() + ", on the same host",
+		},
 	}
 	as.UserData = c.UserData // cloud-init runs it only if it has not run in the original
 	maps.Copy(as.Labels, c.Labels)
@@ -84,22 +91,27 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 	if req.Start {
 		as.Desired = cluster.WantRunning
 	}
-	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot}, state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
+	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot},
+		state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
 }
 
 // cloneMounts returns the mounts of old with the changes in req applied.
 func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
 	for _, path := range req.MountDel {
 		if !slices.ContainsFunc(old.Mounts, func(m cluster.Mount) bool { return m.Path == path }) {
-			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Key()+"' lists its mounts", "%s has no directory mounted on %q", old.Ref(), path)
+			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Key()+"' lists its mounts",
+				"%s has no directory mounted on %q", old.Ref(), path)
 		}
 	}
 	for _, m := range old.Mounts {
-		if slices.Contains(req.MountDel, m.Path) || slices.ContainsFunc(req.Mounts(), func(o cluster.Mount) bool { return o.Path == m.Path }) {
+		if slices.Contains(req.MountDel, m.Path) ||
+			slices.ContainsFunc(req.Mounts(), func(o cluster.Mount) bool { return o.Path == m.Path }) {
 			continue
 		}
 		if v := s.VolumeOf(old, m); v != nil && !v.MultiWriter && !m.ReadOnly {
-			return nil, api.Errorf(api.CodeConflict, "clone it with --volume "+v.Name+":"+m.Path+":ro, with another volume, or without any: --unbind "+m.Path,
+			return nil, api.Errorf(api.CodeConflict,
+				"clone it with --volume "+v.Name+":"+m.Path+
+					":ro, with another volume, or without any: --unbind "+m.Path,
 				"%s writes to volume %s, which allows only one writer", old.Ref(), v.Name)
 		}
 		mounts = append(mounts, m)
@@ -133,12 +145,17 @@ func CheckHasFiles(template string) error {
 }
 
 // runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
-func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask, wait api.Duration) (*cluster.Container, error) {
+func (cc *Controller) runTask(
+	ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin state.BeginTask,
+	wait api.Duration,
+) (*cluster.Container, error) {
 	if cc.Peers.Down(ctx, c.Host) {
-		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
+		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
+			c.Host, c.Ref())
 	}
 	begin.Operation = cluster.Operation{
-		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task, Started: time.Now().UTC(),
+		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task,
+		Started: time.Now().UTC(),
 	}
 	op, err := store.CommitAs[*cluster.Operation](ctx, cc.Store, begin)
 	if err != nil {
@@ -169,7 +186,8 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 	return now, nil
 }
 
-// awaitRecovery waits until a container that ran before a failed task runs again, or until it is clear that it does not.
+// awaitRecovery waits until a container that ran before a failed task runs again, or until it is clear that it does
+// not.
 func (cc *Controller) awaitRecovery(ctx context.Context, c *cluster.Container) {
 	if c.State != cluster.Running || c.Desired != cluster.WantRunning {
 		return
@@ -192,7 +210,8 @@ func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) erro
 	ended, err := cc.Store.WaitOperation(ctx, op.ID)
 	switch {
 	case err != nil:
-		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", op.Kind, ref)
+		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'",
+			"the %s of %s has not finished yet", op.Kind, ref)
 		late.Operation = op.ID
 		return late
 	case ended.Status == cluster.OpFailed:

@@ -27,21 +27,28 @@ func Reached(want cluster.Desired) Condition {
 		}
 		switch {
 		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
-			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(), strings.TrimPrefix(c.Detail, peer.NotSuspended))
-		case want == cluster.WantRunning && c.State == cluster.Stopped && c.Desired != want && cluster.Finished(c.State, c.Detail):
+			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(),
+				strings.TrimPrefix(c.Detail, peer.NotSuspended))
+		case want == cluster.WantRunning && c.State == cluster.Stopped && c.Desired != want &&
+			cluster.Finished(c.State, c.Detail):
 			return true, nil
 		case c.Desired != want:
-			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s", c.Ref(), c.Desired)
+			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s",
+				c.Ref(), c.Desired)
 		case want == cluster.WantStopped:
 			return c.State == cluster.Stopped, nil
 		case want == cluster.WantSuspended && c.State == cluster.Stopped:
-			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Key()+"' to start it", "%s exited before it could be suspended", c.Ref())
+			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Key()+"' to start it",
+				"%s exited before it could be suspended", c.Ref())
 		case want == cluster.WantSuspended && c.State != cluster.Failed:
 			return c.State == cluster.Suspended, nil
-		case c.State == cluster.Failed && want == cluster.WantRunning && cluster.Finished(c.State, c.Detail): // it will be restarted
+		// It will be restarted.
+		case c.State == cluster.Failed && want == cluster.WantRunning && cluster.Finished(c.State, c.Detail):
 			return true, nil
 		case c.DiskFailed() && c.CheckFailover() == nil && !c.HA.Stale && !c.WritesShared():
-			return true, api.Errorf(api.CodeFailed, "it now fails over to "+c.HA.Standby+"; see 'vzcluster show "+c.Key()+"'", "%s has failed: %s", c.Ref(), c.Detail)
+			return true, api.Errorf(api.CodeFailed,
+				"it now fails over to "+c.HA.Standby+"; see 'vzcluster show "+c.Key()+"'", "%s has failed: %s", c.Ref(),
+				c.Detail)
 		case c.State == cluster.Failed:
 			return true, api.Errorf(api.CodeFailed, "", "%s has failed: %s", c.Ref(), c.Detail)
 		}
@@ -63,7 +70,8 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 		}
 		if c != nil {
 			if f := cc.Peers.Fault(c.Host); f.Reason != "" && !f.Follows {
-				return c, api.Errorf(api.CodeTimeout, "the request takes effect when "+c.Host+" is healthy again", "%s is unhealthy: %s", c.Host, f.Reason)
+				return c, api.Errorf(api.CodeTimeout, "the request takes effect when "+c.Host+" is healthy again",
+					"%s is unhealthy: %s", c.Host, f.Reason)
 			}
 		}
 		select {
@@ -86,5 +94,6 @@ func errOwnerDown(c *cluster.Container) error {
 		return rpc.ErrHostDown(c.Host)
 	}
 	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Key()+"'",
-		"%s is down; %s fails over to its standby on %s and starts there, unless %s is back first", c.Host, c.Ref(), c.HA.Standby, c.Host)
+		"%s is down; %s fails over to its standby on %s and starts there, unless %s is back first", c.Host, c.Ref(),
+		c.HA.Standby, c.Host)
 }

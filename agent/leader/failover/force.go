@@ -35,7 +35,8 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.FailoverRequ
 		return nil, err
 	}
 	begun, err := store.CommitAs[*cluster.Container](ctx, fc.Store, state.BeginFailover{
-		ID: old.ID, Host: old.Host, Generation: old.Generation, Forced: true, AcceptLoss: req.Force, At: time.Now().UTC(),
+		ID: old.ID, Host: old.Host, Generation: old.Generation, Forced: true, AcceptLoss: req.Force,
+		At: time.Now().UTC(),
 	})
 	if err != nil {
 		return nil, err
@@ -49,7 +50,8 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.FailoverRequ
 	})
 	switch standby := begun.HA.Standby; {
 	case err != nil:
-		return nil, api.Errorf(api.CodeTimeout, "the failover continues; see 'vzcluster show "+old.Key()+"'", "%s has not failed over to %s yet", old.Ref(), standby)
+		return nil, api.Errorf(api.CodeTimeout, "the failover continues; see 'vzcluster show "+old.Key()+"'",
+			"%s has not failed over to %s yet", old.Ref(), standby)
 	case now == nil || now.HA.TakenOver <= old.Generation:
 		return nil, explainEnd(begun, now)
 	}
@@ -75,7 +77,8 @@ func (fc *Controller) check(ctx context.Context, c *cluster.Container, acceptLos
 		return err
 	}
 	if !fc.Peers.Reachable(ctx, c.HA.Standby) {
-		return api.Errorf(api.CodeRefused, "see 'vzcluster host ls'", "%s, the host of the standby of %s, does not respond", c.HA.Standby, c.Ref())
+		return api.Errorf(api.CodeRefused, "see 'vzcluster host ls'",
+			"%s, the host of the standby of %s, does not respond", c.HA.Standby, c.Ref())
 	}
 	var refusal error
 	switch {
@@ -83,15 +86,18 @@ func (fc *Controller) check(ctx context.Context, c *cluster.Container, acceptLos
 		refusal = api.Errorf(api.CodeRefused, "use 'vzcluster migrate "+c.Key()+"', or switch "+c.Host+" off yourself",
 			"%s has a writable shared mount, so a failover would switch %s off", c.Ref(), c.Host)
 	case c.Operation != "":
-		refusal = api.Errorf(api.CodeConflict, "try again when it has finished", "operation %s of %s is in progress", c.Operation, c.Ref())
+		refusal = api.Errorf(api.CodeConflict, "try again when it has finished", "operation %s of %s is in progress",
+			c.Operation, c.Ref())
 	case c.Desired == cluster.WantSuspended:
-		refusal = api.Errorf(api.CodeRefused, "resume or stop it first", "%s is suspended, and its standby does not have its memory", c.Ref())
+		refusal = api.Errorf(api.CodeRefused, "resume or stop it first",
+			"%s is suspended, and its standby does not have its memory", c.Ref())
 	}
 	if refusal != nil && fc.Peers.Reachable(ctx, c.Host) {
 		return refusal
 	}
 	if c.HA.Stale && !acceptLoss && !fc.Peers.Reachable(ctx, c.Host) {
-		return api.Errorf(api.CodeRefused, "wait until "+c.Host+" is back, or accept the loss with 'vzcluster failover --force "+c.Key()+"'",
+		return api.Errorf(api.CodeRefused,
+			"wait until "+c.Host+" is back, or accept the loss with 'vzcluster failover --force "+c.Key()+"'",
 			"%s is down, and the standby of %s was more than the maximum lag of %s behind", c.Host, c.Ref(), c.MaxLag())
 	}
 	return nil

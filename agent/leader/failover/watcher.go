@@ -102,7 +102,8 @@ func (w *Watcher) probe(ctx context.Context, host string) lease.Probe {
 }
 
 func (w *Watcher) begin(ctx context.Context, c *cluster.Container) {
-	_, err := w.Store.Commit(ctx, state.BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation, At: time.Now().UTC()})
+	_, err := w.Store.Commit(ctx,
+		state.BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation, At: time.Now().UTC()})
 	if err == nil {
 		w.Log.Warn("began a failover", "container", c.ID, "owner", c.Host, "standby", c.HA.Standby)
 	} else if ctx.Err() == nil {
@@ -117,13 +118,15 @@ func awaitsPowerOff(c *cluster.Container) bool {
 // switchOff switches a host off and records that for the failovers that waited for it before.
 func (w *Watcher) switchOff(ctx context.Context, host string) {
 	err := w.Store.Raft.Barrier(ctx) // a former leader may not know that the owner is back
-	waiting := slices.DeleteFunc(slices.Clone(w.Store.State().On(host)), func(c *cluster.Container) bool { return !awaitsPowerOff(c) })
+	waiting := slices.DeleteFunc(slices.Clone(w.Store.State().On(host)),
+		func(c *cluster.Container) bool { return !awaitsPowerOff(c) })
 	switch {
 	case err != nil || len(waiting) == 0:
 	case host == w.Host: // the next leader switches this host off
 		err = w.Store.Raft.StepDown()
 	default:
-		w.Log.Warn("switching a host off, because a container with a writable shared mount fails over", "owner", host, "container", waiting[0].ID)
+		w.Log.Warn("switching a host off, because a container with a writable shared mount fails over", "owner", host,
+			"container", waiting[0].ID)
 		if err = w.Power.SwitchOff(ctx, host); err != nil {
 			break
 		}

@@ -31,12 +31,16 @@ type Controller struct {
 }
 
 // resolve validates a request and returns its container and target.
-func (mc *Controller) resolve(ctx context.Context, ct string, req api.MigrateRequest) (c *cluster.Container, to string, err error) {
+func (mc *Controller) resolve(
+	ctx context.Context, ct string, req api.MigrateRequest,
+) (c *cluster.Container, to string, err error) {
 	if req.Mode != "" && !slices.Contains(api.Modes(), req.Mode) {
-		return nil, "", api.Errorf(api.CodeUsage, "", "invalid migration mode %q; use one of %s", req.Mode, strings.Join(api.Modes(), ", "))
+		return nil, "", api.Errorf(api.CodeUsage, "", "invalid migration mode %q; use one of %s", req.Mode,
+			strings.Join(api.Modes(), ", "))
 	}
 	if req.MaxDowntimeMS < 0 {
-		return nil, "", api.Errorf(api.CodeUsage, "", "invalid maximum downtime %d ms: must be at least 1 ms", req.MaxDowntimeMS)
+		return nil, "", api.Errorf(api.CodeUsage, "", "invalid maximum downtime %d ms: must be at least 1 ms",
+			req.MaxDowntimeMS)
 	}
 	c, err = mc.Store.Find(ctx, ct)
 	if err != nil {
@@ -69,10 +73,12 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 	if !cluster.IsLiveMode(mode) {
 		return v, errNoDowntimeLimit(c, req.Mode)
 	}
-	least, limit := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID)), time.Duration(req.MaxDowntimeMS)*time.Millisecond
+	least, limit := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID)),
+		time.Duration(req.MaxDowntimeMS)*time.Millisecond
 	if least > limit {
 		v.OK, v.Blockers = false, append(v.Blockers, api.Blocker{
-			What:   fmt.Sprintf("the predicted downtime is at least %s, and the limit is %s", least.Round(time.Millisecond), limit),
+			What: fmt.Sprintf("the predicted downtime is at least %s, and the limit is %s",
+				least.Round(time.Millisecond), limit),
 			Remedy: "raise the downtime limit, or migrate without one",
 		})
 	}
@@ -80,7 +86,9 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 }
 
 func errNoDowntimeLimit(c *cluster.Container, mode string) error {
-	return api.Errorf(api.CodeRefused, "", "cannot limit the downtime of %s in mode %s: the container is restarted, and its startup time is unknown", c.Ref(), mode)
+	return api.Errorf(api.CodeRefused, "",
+		"cannot limit the downtime of %s in mode %s: the container is restarted, and its startup time is unknown",
+		c.Ref(), mode)
 }
 
 // Migrate starts the migration of the container with the CTID or name ct, unless something blocks it.
@@ -90,14 +98,18 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 		return nil, err
 	}
 	if mc.Peers.Down(ctx, c.Host) {
-		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
+		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
+			c.Host, c.Ref())
 	}
 	if f := mc.Peers.Fault(c.Host); f.Reason != "" && !f.Follows {
-		return nil, api.Errorf(api.CodeConflict, "repair the host first", "%s, the host of %s, is unhealthy: %s", c.Host, c.Ref(), f.Reason)
+		return nil, api.Errorf(api.CodeConflict, "repair the host first", "%s, the host of %s, is unhealthy: %s",
+			c.Host, c.Ref(), f.Reason)
 	}
-	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed || c.State == cluster.Pending && c.Desired == cluster.WantStopped
+	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed ||
+		c.State == cluster.Pending && c.Desired == cluster.WantStopped
 	if c.State != cluster.Running && !inactive {
-		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(), c.State)
+		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
+			c.State)
 	}
 	if req.Mode, err = mc.chooseMode(ctx, c, to, req, inactive); err != nil {
 		return nil, err
@@ -108,13 +120,19 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	if inactive {
 		req.MaxDowntimeMS = 0 // a container that is not running has no downtime
 	}
-	return mc.Begin(ctx, c, cluster.Operation{ID: store.NewID(), Migration: cluster.Migration{To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS}})
+	return mc.Begin(ctx, c,
+		cluster.Operation{
+			ID: store.NewID(), Migration: cluster.Migration{
+				To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS,
+			},
+		})
 }
 
 // chooseTarget validates the requested target, or asks the scheduler for one if want is empty.
 func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, error) {
 	if want == c.Host {
-		return "", api.Errorf(api.CodeConflict, "name another host, or omit the target", "%s is already on %s", c.Ref(), want)
+		return "", api.Errorf(api.CodeConflict, "name another host, or omit the target", "%s is already on %s",
+			c.Ref(), want)
 	}
 	if want != "" && mc.Store.State().Host(want) == nil {
 		return "", rpc.NotFound("host", want, "vzcluster host ls")
@@ -132,7 +150,9 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 }
 
 // chooseMode returns the requested mode, or live by default. Only mode auto falls back to restarting the container.
-func (mc *Controller) chooseMode(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest, inactive bool) (string, error) {
+func (mc *Controller) chooseMode(
+	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest, inactive bool,
+) (string, error) {
 	mode := req.Mode
 	switch {
 	case inactive:
@@ -159,13 +179,16 @@ func (mc *Controller) chooseMode(ctx context.Context, c *cluster.Container, to s
 
 // modeForDowntime returns post-copy if the settings allow it, nothing blocks it, and the downtime predicted from the
 // last migration and the current memory use exceeds the limit. Otherwise it returns live.
-func (mc *Controller) modeForDowntime(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest) (string, error) {
+func (mc *Controller) modeForDowntime(
+	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest,
+) (string, error) {
 	s := mc.Store.State()
 	if !s.Automation().PostCopy {
 		return cluster.ModeLive, nil
 	}
 	v, err := mc.check(ctx, c, to, cluster.ModePostCopy)
-	if err != nil || len(remainingBlockers(v, req)) > 0 || scheduler.PredictDowntime(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
+	if err != nil || len(remainingBlockers(v, req)) > 0 ||
+		scheduler.PredictDowntime(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
 		return cluster.ModeLive, err
 	}
 	return cluster.ModePostCopy, nil
@@ -177,7 +200,9 @@ func suspended(c *cluster.Container) bool {
 }
 
 // Begin commits a migration of ct, which the agents of both hosts then run. The caller sets op.ID, op.To and op.Mode.
-func (mc *Controller) Begin(ctx context.Context, ct *cluster.Container, op cluster.Operation) (*cluster.Operation, error) {
+func (mc *Controller) Begin(
+	ctx context.Context, ct *cluster.Container, op cluster.Operation,
+) (*cluster.Operation, error) {
 	op.Kind, op.Started = cluster.OpMigrate, time.Now().UTC()
 	op.Container, op.Generation, op.From = ct.ID, ct.Generation, ct.Host
 	s := mc.Store.State()
@@ -193,7 +218,8 @@ func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
 		if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != host && op.To != host {
 			continue
 		}
-		_, err := mc.Store.Commit(ctx, state.AbortMigration{Operation: op.ID, Reason: "host " + host + " went down", At: time.Now().UTC()})
+		_, err := mc.Store.Commit(ctx,
+			state.AbortMigration{Operation: op.ID, Reason: "host " + host + " went down", At: time.Now().UTC()})
 		if err != nil && !errors.Is(err, cluster.ErrStale) {
 			return err
 		}

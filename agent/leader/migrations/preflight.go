@@ -14,7 +14,9 @@ import (
 )
 
 // check collects the blockers of a migration from the source and the target.
-func (mc *Controller) check(ctx context.Context, c *cluster.Container, to, mode string) (v api.PreflightResult, err error) {
+func (mc *Controller) check(
+	ctx context.Context, c *cluster.Container, to, mode string,
+) (v api.PreflightResult, err error) {
 	if cluster.IsLiveMode(mode) {
 		route := api.RoutePeerPreflight.With(c.ID).Query(url.Values{"to": {to}})
 		if err := mc.Peers.Call(ctx, c.Host, route, nil, &v); err != nil {
@@ -42,12 +44,15 @@ func remainingBlockers(v api.PreflightResult, req api.MigrateRequest) []api.Bloc
 }
 
 // refuseBlocked returns an error for the first blocker, if any. Both hosts check again before copying or freezing.
-func (mc *Controller) refuseBlocked(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest) error {
+func (mc *Controller) refuseBlocked(
+	ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest,
+) error {
 	v, err := mc.check(ctx, c, to, req.Mode)
 	if err != nil {
 		return err
 	}
-	v.Blockers = slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return b.Failed }) // the cause of an earlier failure may be gone
+	// The cause of an earlier failure may be gone.
+	v.Blockers = slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return b.Failed })
 	if v.Blockers = remainingBlockers(v, req); len(v.Blockers) == 0 {
 		return nil
 	}
@@ -66,7 +71,9 @@ func (mc *Controller) refuseBlocked(ctx context.Context, c *cluster.Container, t
 }
 
 // checkTarget sends the source's description of c to the target and returns the blockers that the target finds.
-func (mc *Controller) checkTarget(ctx context.Context, c *cluster.Container, to, mode string) ([]migrate.Blocker, error) {
+func (mc *Controller) checkTarget(
+	ctx context.Context, c *cluster.Container, to, mode string,
+) ([]migrate.Blocker, error) {
 	var o migrate.SourceInfo
 	var found []migrate.Blocker
 	query := url.Values{}
@@ -77,7 +84,8 @@ func (mc *Controller) checkTarget(ctx context.Context, c *cluster.Container, to,
 	if o.PostCopy = mode == cluster.ModePostCopy; err == nil {
 		err = mc.Peers.Call(ctx, to, api.RoutePeerCheckTarget.With(c.ID), o, &found)
 	}
-	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, runtime.ErrNotFound) || api.CodeOf(err) == api.CodeNotFound {
+	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, runtime.ErrNotFound) ||
+		api.CodeOf(err) == api.CodeNotFound {
 		return nil, nil
 	}
 	return found, err

@@ -93,7 +93,8 @@ func (ps *Service) noFitHint(why string) string {
 			return "choose a lower --disk, or run 'vzcluster trash empty' to free " + cluster.Bytes(trash) + " in all"
 		}
 	}
-	return "run 'vzcluster place --why' for details on each host, or use --wait-for-capacity to wait until a host has capacity"
+	return "run 'vzcluster place --why' for details on each host, or use --wait-for-capacity to wait until a host " +
+		"has capacity"
 }
 
 // unreachableHosts returns the chosen hosts whose agents do not accept connections.
@@ -131,7 +132,8 @@ func (ps *Service) commit(ctx context.Context, requests []*createRequest, last b
 	}
 	for _, o := range requests {
 		if !o.done && last {
-			o.fail(api.Errorf(api.CodeNoFit, "try again", "cannot place the containers: concurrent requests repeatedly took the free capacity"))
+			o.fail(api.Errorf(api.CodeNoFit, "try again",
+				"cannot place the containers: concurrent requests repeatedly took the free capacity"))
 		}
 	}
 }
@@ -188,7 +190,8 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 		if d.Host == "" && d.Why == c.Detail || d.Host != "" && !ps.Peers.Reachable(ctx, d.Host) {
 			continue
 		}
-		_, err := ps.Store.Commit(ctx, state.PlaceContainer{ID: c.ID, Host: d.Host, Standby: d.Standby, Why: d.Why, At: time.Now().UTC()})
+		_, err := ps.Store.Commit(ctx,
+			state.PlaceContainer{ID: c.ID, Host: d.Host, Standby: d.Standby, Why: d.Why, At: time.Now().UTC()})
 		switch {
 		case errors.Is(err, cluster.ErrNoFit), errors.Is(err, cluster.ErrStale), errors.Is(err, cluster.ErrNotFound):
 			continue // retried at the next state change

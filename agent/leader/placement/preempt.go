@@ -59,7 +59,9 @@ func (ps *Service) newPreemptionRound() *preemptionRound {
 
 // preempt starts a plan that frees capacity for the waiting container c, if migrating containers of lower priority
 // helps. It returns the updated reason why c waits.
-func (ps *Service) preempt(ctx context.Context, round *preemptionRound, c *cluster.Container, why string) (string, error) {
+func (ps *Service) preempt(
+	ctx context.Context, round *preemptionRound, c *cluster.Container, why string,
+) (string, error) {
 	s, now := ps.Store.State(), time.Now()
 	if op := s.PreemptionFor(c.ID); op != nil {
 		return waitingReason(op), nil
@@ -90,7 +92,8 @@ func (ps *Service) preempt(ctx context.Context, round *preemptionRound, c *clust
 			Host: result.Host, Automatic: true,
 			Steps: result.Moves, Parallel: api.DefaultParallel,
 			Offline: c.Rules.Preempt == cluster.PreemptOffline,
-		}, Started: now.UTC(), Why: fmt.Sprintf("%s for %s, whose priority is %d", result.Why, c.Ref(), c.Rules.Priority),
+		}, Started: now.UTC(), Why: fmt.Sprintf("%s for %s, whose priority is %d", result.Why, c.Ref(),
+			c.Rules.Priority),
 	}
 	started, err := store.CommitAs[*cluster.Operation](ctx, ps.Store, state.BeginPlan{Operation: op})
 	switch {
@@ -99,12 +102,14 @@ func (ps *Service) preempt(ctx context.Context, round *preemptionRound, c *clust
 	case err != nil:
 		return why, err
 	}
-	ps.Log.Info("started preemption for a waiting container", "container", c.Name, "host", op.Host, "moves", len(op.Steps), "operation", op.ID)
+	ps.Log.Info("started preemption for a waiting container", "container", c.Name, "host", op.Host, "moves",
+		len(op.Steps), "operation", op.ID)
 	return waitingReason(started), nil
 }
 
 func waitingReason(op *cluster.Operation) string {
-	return fmt.Sprintf("waiting for plan %s, which frees capacity on %s by %s of lower priority", op.ID, op.Host, migrationsText(len(op.Steps)))
+	return fmt.Sprintf("waiting for plan %s, which frees capacity on %s by %s of lower priority", op.ID, op.Host,
+		migrationsText(len(op.Steps)))
 }
 
 func migrationsText(n int) string {

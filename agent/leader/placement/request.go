@@ -22,7 +22,8 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	if c.Network == cluster.DefaultNetwork {
 		c.Network = ""
 	}
-	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) && c.Rules.Pinned == "" {
+	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) &&
+		c.Rules.Pinned == "" {
 		c.Rules.Pinned = req.Host // the mounted directory exists only on that host
 	}
 	if req.Start {
@@ -75,7 +76,8 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	}
 	n := max(req.Count, 1)
 	if req.Count < 0 || len(o.items)+n > api.MaxCreate {
-		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n, api.MaxCreate)
+		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n,
+			api.MaxCreate)
 	}
 	if n > 1 && (req.ID != 0 || req.Hostname != "" || !slices.Contains([]string{"", "auto", "none"}, req.IP())) {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
@@ -99,7 +101,10 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	}
 	spec := o.specIndex(want)
 	for i := range n {
-		item := state.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP(), Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
+		item := state.NewContainer{
+			Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP(),
+			Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want)),
+		}
 		if n > 1 && req.Name != "" {
 			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
 		}
@@ -113,12 +118,15 @@ func checkUserData(req api.CreateRequest, t *cluster.Template) error {
 	switch {
 	case req.UserData == "":
 	case !t.CloudInit:
-		return api.Errorf(api.CodeUsage, "use a template that has it, such as debian-12-cloud or debian-13-cloud, or build one with "+
-			"'vzcluster template build NAME --suite debian-12 --include cloud-init'",
+		return api.Errorf(api.CodeUsage,
+			"use a template that has it, such as debian-12-cloud or debian-13-cloud, or build one with "+
+				"'vzcluster template build NAME --suite debian-12 --include cloud-init'",
 			"cannot apply user data: template %s does not run cloud-init", t.Name)
 	case len(req.Application.Over(t.Image).Args()) > 0:
-		return api.Errorf(api.CodeUsage, "leave out the user data, or boot the init system with '--entrypoint /sbin/init' and no command",
-			"cannot apply user data: the container runs a command instead of an init system, so cloud-init does not run")
+		return api.Errorf(api.CodeUsage,
+			"leave out the user data, or boot the init system with '--entrypoint /sbin/init' and no command",
+			"cannot apply user data: "+
+				"the container runs a command instead of an init system, so cloud-init does not run")
 	}
 	return nil
 }
@@ -190,7 +198,9 @@ func (o *createRequest) fail(err error) { o.err, o.done = err, true }
 
 // place chooses a host for each container. fresh returns a scratch model for trying preemptions, and the last argument
 // returns the hint for a lack of capacity.
-func (o *createRequest) place(placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string) {
+func (o *createRequest) place(
+	placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string,
+) {
 	o.placed, o.taken = slices.Clone(o.items), nil
 	for i := range o.placed {
 		item := &o.placed[i]
@@ -242,7 +252,8 @@ func (o *createRequest) confirm(placer *scheduler.Placer) {
 // CheckDiskSize rejects a size in bytes that is too small for a disk image. The error names the subject given in of.
 func CheckDiskSize(of string, size int64) error {
 	if size > 0 && size < runtime.MinDisk {
-		return api.Errorf(api.CodeUsage, "use at least "+cluster.Bytes(runtime.MinDisk), "%s is too small for %s", cluster.Bytes(size), of)
+		return api.Errorf(api.CodeUsage, "use at least "+cluster.Bytes(runtime.MinDisk), "%s is too small for %s",
+			cluster.Bytes(size), of)
 	}
 	return nil
 }

@@ -11,7 +11,9 @@ import (
 func TestEqualContainersShareASpecification(t *testing.T) {
 	var req createRequest
 	for i := range 40 {
-		c := cluster.Container{Spec: cluster.Spec{Limits: cluster.Limits{RAM: int64(16+i%3) << 20}, Labels: map[string]string{"app": "web"}}}
+		c := cluster.Container{Spec: cluster.Spec{
+			Limits: cluster.Limits{RAM: int64(16+i%3) << 20}, Labels: map[string]string{"app": "web"},
+		}}
 		if got := req.specIndex(c); got != i%3 {
 			t.Errorf("container %d has specification %d, want %d", i, got, i%3)
 		}
@@ -26,12 +28,14 @@ func TestFirstPreemptionIsNotDelayed(t *testing.T) {
 }
 
 func TestUserDataNeedsAnInit(t *testing.T) {
-	server, boots := cluster.Application{Command: []string{"serve"}}, cluster.Application{Entrypoint: []string{"/sbin/init"}}
+	server, boots := cluster.Application{Command: []string{"serve"}},
+		cluster.Application{Entrypoint: []string{"/sbin/init"}}
 	for _, c := range []struct {
 		image, own cluster.Application
 		refused    bool
 	}{{}, {own: server, refused: true}, {image: server, refused: true}, {image: server, own: boots}} {
-		err := checkUserData(api.CreateRequest{UserData: "#!/bin/sh\n", Spec: cluster.Spec{Application: c.own}}, &cluster.Template{CloudInit: true, Image: c.image})
+		err := checkUserData(api.CreateRequest{UserData: "#!/bin/sh\n", Spec: cluster.Spec{Application: c.own}},
+			&cluster.Template{CloudInit: true, Image: c.image})
 		if (err != nil) != c.refused {
 			t.Errorf("%+v: %v", c, err)
 		}

@@ -58,7 +58,9 @@ func (ps *Service) Snapshot(digest string) scheduler.Snapshot {
 
 func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot {
 	a := s.Automation().WithDefaults()
-	snap := scheduler.Snapshot{Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain)}
+	snap := scheduler.Snapshot{
+		Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain),
+	}
 	t := s.TemplateByDigest(digest)
 	snap.Hosts, snap.Uses = ps.hostViews(s), map[int]scheduler.Use{}
 	used := map[string]int64{} // not the cached sums: plans compare these with snap.Uses
@@ -84,7 +86,8 @@ func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
 	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
 	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
-			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
+			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts,
+			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
 		})
@@ -147,7 +150,8 @@ func CheckCores(s *state.State, host string, need int64) error {
 		return err
 	}
 	if why := s.Policy().Offer(h).Positive().Lacks(cluster.Resources{Cores: need}); why != "" {
-		return cluster.Refuse(cluster.ErrNoFit, "host %q cannot give one container that many %s; request fewer or choose another host", host, why)
+		return cluster.Refuse(cluster.ErrNoFit,
+			"host %q cannot give one container that many %s; request fewer or choose another host", host, why)
 	}
 	return nil
 }
@@ -162,11 +166,16 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 		}
 		digest = t.Digest
 	}
-	need := cluster.Container{Project: req.Project, Spec: cluster.Spec{Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS}, Status: cluster.Status{Digest: digest}}
+	need := cluster.Container{
+		Project: req.Project, Spec: cluster.Spec{
+			Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS,
+		}, Status: cluster.Status{Digest: digest},
+	}
 	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {
-		reply.Hosts = append(reply.Hosts, api.PlaceHost{Host: h.Host, Fits: h.Fits, Score: h.Score, Free: h.Free, Reason: h.Reason})
+		reply.Hosts = append(reply.Hosts,
+			api.PlaceHost{Host: h.Host, Fits: h.Fits, Score: h.Score, Free: h.Free, Reason: h.Reason})
 	}
 	if want := newRecord(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
 		if result := ps.preempter().Preempt(requestFor(&want, "")); result.Host != "" {

@@ -71,7 +71,8 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	au.neededSince = time.Time{}
-	op.ID, op.Started, op.Steps, op.Why, op.Freed, op.Kept = store.NewID(), now.UTC(), plan.Moves, plan.Why, plan.Freed, plan.Kept
+	op.ID, op.Started, op.Steps, op.Why, op.Freed, op.Kept =
+		store.NewID(), now.UTC(), plan.Moves, plan.Why, plan.Freed, plan.Kept
 	op.Standbys = plan.Standbys
 	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, state.BeginPlan{Operation: op})
 	return err
@@ -89,7 +90,8 @@ func pauseAfterSearch(took time.Duration) time.Duration {
 // cooledDown reports whether no plan is active and the cooldown after the last one has passed.
 func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.Time) bool {
 	for _, op := range s.Operations() {
-		if op.IsPlan() && (op.Active() || op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond) {
+		if op.IsPlan() && (op.Active() ||
+			op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond) {
 			return false
 		}
 	}
@@ -156,7 +158,8 @@ const wakeBackoff = 24 * time.Hour
 func failedToFill(s *state.State, host string, now time.Time) bool {
 	return slices.ContainsFunc(s.Operations(), func(op *cluster.Operation) bool {
 		return op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff &&
-			slices.ContainsFunc(latestSteps(op.Steps), func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
+			slices.ContainsFunc(latestSteps(op.Steps),
+				func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
 	})
 }
 
@@ -205,7 +208,8 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	}
 	since, awaited := map[string]time.Time{}, au.awaited(s)
 	for _, host := range s.Workers() {
-		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) ||
+		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) ||
+			s.Reserved(host.Name) != (cluster.Resources{}) ||
 			slices.Contains(awaited, host.Name) {
 			continue
 		}
@@ -216,12 +220,17 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	}
 	au.emptySince = since
 	// The spare capacity may allow only some idle hosts to be parked.
-	for _, host := range slices.SortedStableFunc(slices.Values(s.Hosts()), func(x, y *cluster.Host) int { return cmp.Compare(y.Watts, x.Watts) }) {
+	for _, host := range slices.SortedStableFunc(slices.Values(s.Hosts()),
+		func(x, y *cluster.Host) int { return cmp.Compare(y.Watts, x.Watts) }) {
 		t, free := since[host.Name]
-		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, []string{host.Name}, nil) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
+		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, []string{host.Name},
+			nil) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
-		parking := state.SetHostState{Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(), Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second))}
+		parking := state.SetHostState{
+			Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(),
+			Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second)),
+		}
 		if _, _, err := s.Apply(parking); err == nil {
 			_, err = store.CommitAs[*cluster.Host](ctx, au.Store, parking)
 			return err

@@ -33,7 +33,12 @@ func TestAutomationRunsOnlyWhenEnabledAndDue(t *testing.T) {
 				if kind == cluster.OpConsolidate && i == 0 {
 					host = "host2"
 				}
-				_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}, Host: host, Start: true})
+				_, err := hosts[0].Create(ctx,
+					api.CreateRequest{
+						Spec: cluster.Spec{
+							Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20},
+						}, Host: host, Start: true,
+					})
 				agenttest.Must(t, err)
 			}
 			noon := time.Date(2030, 1, 7, 12, 0, 0, 0, time.UTC)
@@ -54,7 +59,10 @@ func TestAutomationRunsOnlyWhenEnabledAndDue(t *testing.T) {
 			}
 			night, err := cluster.ParseWindow("22:00-23:00")
 			agenttest.Must(t, err)
-			on := cluster.Automation{Rebalance: kind == cluster.OpRebalance, Consolidate: kind == cluster.OpConsolidate, Spare: 1, HoldMS: 3 * 3600_000, RestMS: 1}
+			on := cluster.Automation{
+				Rebalance: kind == cluster.OpRebalance, Consolidate: kind == cluster.OpConsolidate, Spare: 1,
+				HoldMS: 3 * 3600_000, RestMS: 1,
+			}
 			passes("off,", 48, 0)
 			on.Window = night
 			settings(on)

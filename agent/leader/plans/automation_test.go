@@ -68,7 +68,8 @@ func TestPlanIsSavedApprovedPausedAndStopped(t *testing.T) {
 	if op.Status != cluster.OpDone || byHost(l)["host2"] != 0 {
 		t.Errorf("the drain is %s (%s), %v", op.Status, op.Error, byHost(l))
 	}
-	if s := op.Steps[0]; s.To != "host1" && (s.Status != cluster.StepWithdrawn || !strings.Contains(s.Reason, "host1 now")) {
+	if s := op.Steps[0]; s.To != "host1" &&
+		(s.Status != cluster.StepWithdrawn || !strings.Contains(s.Reason, "host1 now")) {
 		t.Errorf("the step of the migrated container is %+v", s)
 	}
 	again, err := hosts[1].Drain(ctx, "host1", api.PlanRequest{Save: true})
@@ -88,11 +89,19 @@ func TestPartialDrain(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 2)
 	ctx := t.Context()
-	big, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "big", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}}, Host: "host1", Start: true})
+	big, err := hosts[0].Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "big", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}}, Host: "host1",
+			Start: true,
+		})
 	agenttest.Must(t, err)
 	for name, host := range map[string]string{"small": "host1", "other": "host2"} {
 		ram := map[string]int64{"small": 64 << 20, "other": 700 << 20}[name]
-		_, err = hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host, Start: true})
+		_, err = hosts[0].Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: host,
+				Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	_, err = hosts[0].Drain(ctx, "host1", api.PlanRequest{})
@@ -109,7 +118,8 @@ func TestPartialDrain(t *testing.T) {
 	if c, err := hosts[0].Container(ctx, "big"); err != nil || c.Host != big.Host {
 		t.Errorf("the unmigratable container is on %s, %v", c.Host, err)
 	}
-	if c, err := hosts[0].Container(ctx, "small"); err != nil || c.Host != "host2" || len(c.History) != 1 || c.History[0].Why == "" {
+	if c, err := hosts[0].Container(ctx, "small"); err != nil || c.Host != "host2" || len(c.History) != 1 ||
+		c.History[0].Why == "" {
 		t.Errorf("the migrated container is on %s with history %v, %v", c.Host, c.History, err)
 	}
 }
@@ -121,9 +131,11 @@ func TestNewHostIsFilledAutomatically(t *testing.T) {
 	for i := range 6 {
 		hosts[0].Run(fmt.Sprintf("web%d", i), 128<<20)
 	}
-	_, err := hosts[0].UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Rebalance: true, HoldMS: 1, CoolDownMS: 1}})
+	_, err := hosts[0].UpdateSettings(ctx,
+		api.Settings{Automation: cluster.Automation{Rebalance: true, HoldMS: 1, CoolDownMS: 1}})
 	agenttest.Must(t, err)
-	_, err = l.AddHost("host3").Join(ctx, api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
+	_, err = l.AddHost("host3").Join(ctx,
+		api.JoinRequest{Address: hosts[0].Config.Advertise, Token: hosts[0].JoinToken(time.Hour)})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "the new host has a third", func() error {
 		if on := byHost(l); on["host3"] != 2 {
@@ -141,7 +153,8 @@ func TestNewHostIsFilledAutomatically(t *testing.T) {
 		}
 		return nil
 	})
-	_, err = hosts[0].UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Rebalance: true, Consolidate: true}})
+	_, err = hosts[0].UpdateSettings(ctx,
+		api.Settings{Automation: cluster.Automation{Rebalance: true, Consolidate: true}})
 	if err == nil {
 		t.Error("a cluster that both spreads and gathers was accepted")
 	}
@@ -154,14 +167,26 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	l.Grow(4)
 	hosts, ctx := l.Hosts, t.Context()
 	for i := range 4 {
-		_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20}}, Host: fmt.Sprintf("host%d", i+1), Start: true})
+		_, err := hosts[0].Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{
+					Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20},
+				}, Host: fmt.Sprintf("host%d", i+1), Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	for _, h := range hosts {
-		_, err := hosts[0].SetHost(ctx, h.Config.Name, api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}, Labels: map[string]string{"rack": "7"}})
+		_, err := hosts[0].SetHost(ctx, h.Config.Name,
+			api.HostSetRequest{
+				Power:  &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"},
+				Labels: map[string]string{"rack": "7"},
+			})
 		agenttest.Must(t, err)
 	}
-	_, err := hosts[0].UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, Park: true, HoldMS: 1, CoolDownMS: 1, IdleMS: 1, Spare: 1}})
+	_, err := hosts[0].UpdateSettings(ctx,
+		api.Settings{Automation: cluster.Automation{
+			Consolidate: true, Park: true, HoldMS: 1, CoolDownMS: 1, IdleMS: 1, Spare: 1,
+		}})
 	agenttest.Must(t, err)
 	var parked string
 	agenttest.Eventually(t, "one of four is parked, three stay for the quorum", func() error {
@@ -186,7 +211,12 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	}
 	// The host is woken when free capacity falls below the reserve.
 	for i := range 3 {
-		_, err := hosts[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20}}, WaitForCapacity: true, Start: true})
+		_, err := hosts[0].Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{
+					Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20},
+				}, WaitForCapacity: true, Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	agenttest.Eventually(t, "it is woken and takes what waits", func() error {
@@ -211,7 +241,11 @@ func TestCheaperHostIsWokenAndFilled(t *testing.T) {
 	l.Grow(4)
 	h, ctx := l.Hosts[0], t.Context()
 	for _, name := range []string{"web0", "web1"} {
-		_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20}}, Host: "host2", Start: true})
+		_, err := h.Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 128 << 20}}, Host: "host2",
+				Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	hook := &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}
@@ -244,10 +278,14 @@ func TestCheaperHostIsWokenAndFilled(t *testing.T) {
 	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true}); err != nil || len(op.Steps) > 0 {
 		t.Fatalf("without --park the plan is %+v, %v", op.Steps, err)
 	}
-	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true, Park: true}); err != nil || !strings.Contains(op.Why, "100 W instead of 400 W; it first wakes host4") {
+	if op, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true, Park: true}); err != nil ||
+		!strings.Contains(op.Why, "100 W instead of 400 W; it first wakes host4") {
 		t.Fatalf("with --park the plan is %q, %v", op.Why, err)
 	}
-	_, err = h.UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, Park: true, HoldMS: 1, CoolDownMS: 1, IdleMS: 1, RestMS: 1, Spare: 1}})
+	_, err = h.UpdateSettings(ctx,
+		api.Settings{Automation: cluster.Automation{
+			Consolidate: true, Park: true, HoldMS: 1, CoolDownMS: 1, IdleMS: 1, RestMS: 1, Spare: 1,
+		}})
 	agenttest.Must(t, err)
 	waitUntilParked("host2")
 	if on := byHost(l); on["host4"] != 2 {
@@ -257,7 +295,8 @@ func TestCheaperHostIsWokenAndFilled(t *testing.T) {
 		t.Errorf("a second plan is %+v, %v", op.Steps, err)
 	}
 	// A new leader may repeat a call.
-	if got := slices.Compact(strings.Split(calls(), "\n")); !slices.Equal(got, []string{"park host4", "wake host4", "park host2", ""}) {
+	if got := slices.Compact(strings.Split(calls(), "\n")); !slices.Equal(got,
+		[]string{"park host4", "wake host4", "park host2", ""}) {
 		t.Errorf("the hook was called with %q", got)
 	}
 }
@@ -270,10 +309,14 @@ func TestSmallHostsAreExchangedForLargeOne(t *testing.T) {
 	for _, name := range []string{"host1", "host2"} {
 		_, err := h.SetHost(ctx, name, api.HostSetRequest{Reserve: &cluster.Resources{RAM: 600 << 20}})
 		agenttest.Must(t, err)
-		_, err = h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "on-" + name, Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}}, Host: name, Start: true})
+		_, err = h.Create(ctx, api.CreateRequest{
+			Spec: cluster.Spec{Name: "on-" + name, Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}},
+			Host: name, Start: true,
+		})
 		agenttest.Must(t, err)
 	}
-	_, err := h.UpdateSettings(ctx, api.Settings{Automation: cluster.Automation{Consolidate: true, HoldMS: 1, CoolDownMS: 1, RestMS: 1}})
+	_, err := h.UpdateSettings(ctx,
+		api.Settings{Automation: cluster.Automation{Consolidate: true, HoldMS: 1, CoolDownMS: 1, RestMS: 1}})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "the large host has both containers", func() error {
 		if on := byHost(l); on["host3"] != 2 {

@@ -33,7 +33,8 @@ func (pl *Planner) Progress(plan string) *cluster.Progress {
 // error, connections may still depend on the host.
 func (ex *Executor) releaseFlows(ctx context.Context, plan, host string, off bool) (notes []string, err error) {
 	if count, _ := ex.Planner.flowsOn(ctx, host); count.Open > 0 {
-		ex.Planner.waiting.Store(plan, fmt.Sprintf("waiting up to %g s for %s through NAT on %s to close", count.WaitSeconds, connections(count.Open), host))
+		ex.Planner.waiting.Store(plan, fmt.Sprintf("waiting up to %g s for %s through NAT on %s to close",
+			count.WaitSeconds, connections(count.Open), host))
 		defer ex.Planner.waiting.Delete(plan)
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -31,12 +31,14 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 		}
 	}
 
-	_, err := h.SetHost(ctx, "host4", api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
+	_, err := h.SetHost(ctx, "host4",
+		api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
 	agenttest.Must(t, err)
 	_, err = h.SetHostState(ctx, "host4", cluster.HostParking)
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "parking fails", func() error {
-		if host := h.Node().Store.State().Host("host4"); host.State == cluster.HostParking || !strings.Contains(host.Detail, cause) {
+		if host := h.Node().Store.State().Host("host4"); host.State == cluster.HostParking ||
+			!strings.Contains(host.Detail, cause) {
 			return fmt.Errorf("host4 is %s: %s", host.State, host.Detail)
 		}
 		return nil
@@ -45,7 +47,8 @@ func TestHostWithUnendedConnectionsStaysOn(t *testing.T) {
 	op, err := h.Maintain(ctx, api.PlanRequest{Hosts: []string{"host4"}, Hook: "switch"})
 	agenttest.Must(t, err)
 	agenttest.Eventually(t, "the maintenance pauses", func() error {
-		if op, err = h.Operation(ctx, op.ID, 0); err != nil || op.Status != cluster.OpPaused || !strings.Contains(op.Error, cause) {
+		if op, err = h.Operation(ctx, op.ID, 0); err != nil || op.Status != cluster.OpPaused ||
+			!strings.Contains(op.Error, cause) {
 			return fmt.Errorf("it is %s: %s (%v)", op.Status, op.Error, err)
 		}
 		return nil

@@ -22,7 +22,8 @@ func consolidate(s *state.State, snap scheduler.Snapshot, limit int, parked []st
 		return plan
 	}
 	waking := scheduler.Consolidate(asIfAwake(snap, parked), limit)
-	woken := slices.DeleteFunc(targets(waking.Moves, waking.Standbys), func(h string) bool { return !slices.Contains(parked, h) })
+	woken := slices.DeleteFunc(targets(waking.Moves, waking.Standbys),
+		func(h string) bool { return !slices.Contains(parked, h) })
 	if len(woken) == 0 || waking.Gain <= plan.Gain || !canPark(s, waking.Freed, len(woken)) {
 		return plan
 	}
@@ -99,7 +100,8 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 				continue
 			}
 			if h.State == cluster.HostParked && !stillShuttingDown(ex.Peers, ex.Timing, h, time.Now()) {
-				if err := ex.Power.SetHostState(ctx, name, cluster.HostWaking, "needed by operation "+plan.ID); err != nil {
+				if err := ex.Power.SetHostState(ctx, name, cluster.HostWaking,
+					"needed by operation "+plan.ID); err != nil {
 					return "", err
 				}
 			}
@@ -112,7 +114,8 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 			break
 		}
 		if time.Since(start) > wakeTimeout {
-			return fmt.Sprintf("failed to wake %s within %s; check the power control, and run the command again", strings.Join(late, ", "), wakeTimeout), nil
+			return fmt.Sprintf("failed to wake %s within %s; check the power control, and run the command again",
+				strings.Join(late, ", "), wakeTimeout), nil
 		}
 		if wait.Sleep(ctx, ex.Timing.Retry) != nil {
 			return "", ctx.Err()

@@ -19,7 +19,8 @@ func TestMaintenanceWithCPUClasses(t *testing.T) {
 	h.RunOn("host2", "web", 64<<20)
 	req := api.PlanRequest{Hosts: []string{"host2"}}
 	_, err := h.Maintain(ctx, req)
-	if agenttest.WantError(t, err, api.CodeNoFit); !strings.Contains(err.Error(), "needs a restart for the other CPU class on host1") {
+	if agenttest.WantError(t, err, api.CodeNoFit); !strings.Contains(err.Error(),
+		"needs a restart for the other CPU class on host1") {
 		t.Errorf("the refusal is %v", err)
 	}
 
@@ -36,7 +37,8 @@ func TestMaintenanceWithCPUClasses(t *testing.T) {
 	agenttest.Must(t, err)
 	op = h.Finished(op.ID)
 	if s := op.Steps; op.Status != cluster.OpDone || len(s) != 2 || s[0].Mode != cluster.ModeNearLive ||
-		s[0].Status != cluster.StepDone || s[1].Status != cluster.StepWithdrawn || !strings.Contains(op.Error, "CPU class") {
+		s[0].Status != cluster.StepDone || s[1].Status != cluster.StepWithdrawn ||
+		!strings.Contains(op.Error, "CPU class") {
 		t.Errorf("the maintenance is %s (%s): %+v", op.Status, op.Error, s)
 	}
 }

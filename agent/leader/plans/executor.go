@@ -159,7 +159,8 @@ func (ex *Executor) runStep(ctx context.Context, plan *cluster.Operation, i int)
 	if op := ex.Store.State().Operation(plan.ID); end.err != nil || op == nil || op.Final() {
 		return end
 	}
-	_, end.err = ex.Store.Commit(ctx, state.StepPlan{Operation: plan.ID, Step: i, Status: end.status, Reason: end.reason})
+	_, end.err = ex.Store.Commit(ctx,
+		state.StepPlan{Operation: plan.ID, Step: i, Status: end.status, Reason: end.reason})
 	return end
 }
 
@@ -174,7 +175,9 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return ex.obsoletePreemption(plan)
 	case ct == nil:
 		return "the container no longer exists"
-	case ct.Desired == cluster.WantDestroyed, ct.InTrash() && plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain: // these also migrate the trash
+	// These also migrate the trash.
+	case ct.Desired == cluster.WantDestroyed,
+		ct.InTrash() && plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain:
 		return "the container is being destroyed"
 	case ct.Host != move.From:
 		return "the container is on " + ct.Host + " now"
@@ -228,7 +231,9 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 		} else if move.Mode != "" {
 			mode = move.Mode
 		}
-		op := cluster.Operation{ID: migration, Migration: cluster.Migration{To: move.To, Mode: mode}, Parent: plan.ID, Why: move.Why}
+		op := cluster.Operation{
+			ID: migration, Migration: cluster.Migration{To: move.To, Mode: mode}, Parent: plan.ID, Why: move.Why,
+		}
 		if mode == cluster.ModeLive {
 			op.MaxDowntimeMS = int64(ct.Rules.MaxDowntimeMS)
 		}
@@ -240,7 +245,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			return withdrawn("%v", err)
 		}
 	}
-	if _, err := ex.Store.Commit(ctx, state.StepPlan{Operation: plan.ID, Step: i, Migration: migration, Status: cluster.StepRunning}); err != nil {
+	if _, err := ex.Store.Commit(ctx,
+		state.StepPlan{Operation: plan.ID, Step: i, Migration: migration, Status: cluster.StepRunning}); err != nil {
 		if op := ex.Store.State().Operation(plan.ID); op == nil || !op.Final() {
 			return stepResult{err: err}
 		}
@@ -268,8 +274,9 @@ func (ex *Executor) fail(ctx context.Context, plan *cluster.Operation, failed st
 		}
 	}
 	move := plan.Steps[failed.step]
-	return ex.end(ctx, plan.ID, cluster.OpFailed, fmt.Sprintf("failed to migrate %s from %s to %s: %s; %d of %d migrations remain, run the command again",
-		move.Name, move.From, move.To, failed.reason, left, len(steps)))
+	return ex.end(ctx, plan.ID, cluster.OpFailed,
+		fmt.Sprintf("failed to migrate %s from %s to %s: %s; %d of %d migrations remain, run the command again",
+			move.Name, move.From, move.To, failed.reason, left, len(steps)))
 }
 
 func (ex *Executor) end(ctx context.Context, id string, status cluster.OperationStatus, reason string) error {
@@ -290,7 +297,8 @@ func (ex *Executor) nextStage(ctx context.Context, plan *cluster.Operation) (mor
 	case cluster.OpDrain:
 		return ex.nextDrainStage(ctx, plan)
 	}
-	emptied := slices.DeleteFunc(slices.Clone(plan.Freed), func(host string) bool { return ex.Store.State().CountOn(host) > 0 })
+	emptied := slices.DeleteFunc(slices.Clone(plan.Freed),
+		func(host string) bool { return ex.Store.State().CountOn(host) > 0 })
 	notes, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: emptied, Planned: plan.Standbys})
 	switch {
 	case err != nil || !ex.isRunning(plan.ID):
@@ -325,7 +333,8 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	case stays != "":
 		notes = append(notes, stays)
 	}
-	said, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
+	said, late, err := ex.moveStandbys(ctx, plan,
+		standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
 	switch notes = append(notes, said...); {
 	case err != nil || !ex.isRunning(plan.ID):
 		return false, err
@@ -341,7 +350,8 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	case !ex.isRunning(plan.ID) || ctx.Err() != nil:
 		return false, ctx.Err()
 	case err != nil:
-		return false, ex.end(ctx, plan.ID, cluster.OpFailed, err.Error()+"; repeat the command before the host goes off")
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed,
+			err.Error()+"; repeat the command before the host goes off")
 	case plan.Leave:
 		return ex.removeHost(ctx, plan, notes)
 	}
@@ -374,8 +384,11 @@ func replans(plan *cluster.Operation) (most int) {
 	return most
 }
 
-func (ex *Executor) extend(ctx context.Context, plan *cluster.Operation, steps []cluster.Move, maint *cluster.Maintenance) error {
-	_, err := ex.Store.Commit(ctx, state.ExtendPlan{Operation: plan.ID, Known: len(plan.Steps), Steps: steps, Maintenance: maint})
+func (ex *Executor) extend(
+	ctx context.Context, plan *cluster.Operation, steps []cluster.Move, maint *cluster.Maintenance,
+) error {
+	_, err := ex.Store.Commit(ctx,
+		state.ExtendPlan{Operation: plan.ID, Known: len(plan.Steps), Steps: steps, Maintenance: maint})
 	return err
 }
 

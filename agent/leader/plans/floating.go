@@ -23,7 +23,9 @@ func (ex *Executor) waitForFloating(ctx context.Context, host string) (stays str
 		return "", ctx.Err()
 	}
 	if f.Holder != host {
-		return fmt.Sprintf("%s is still the standby of %s, because its holder %s does not respond", host, f, f.Holder), nil
+		return fmt.Sprintf("%s is still the standby of %s, because its holder %s does not respond", host, f,
+			f.Holder), nil
 	}
-	return fmt.Sprintf("%s stays on %s: it needs another active host in its subnet, and a running agent on both", f, host), nil
+	return fmt.Sprintf("%s stays on %s: it needs another active host in its subnet, and a running agent on both", f,
+		host), nil
 }

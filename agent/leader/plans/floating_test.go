@@ -46,7 +46,8 @@ func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
 	checkLeft(drained, "drain")
 
 	parked := roles().Holder
-	_, err = first.SetHost(ctx, parked, api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
+	_, err = first.SetHost(ctx, parked,
+		api.HostSetRequest{Power: &cluster.Power{Method: cluster.PowerCommand, Hook: "switch"}})
 	agenttest.Must(t, err)
 	_, err = first.SetHostState(ctx, parked, cluster.HostParking)
 	agenttest.Must(t, err)
@@ -65,14 +66,16 @@ func TestFloatingAddressLeavesAHostFirst(t *testing.T) {
 		return nil
 	})
 	stopped := roles().Holder
-	_, err = l.Hosts[slices.IndexFunc(l.Hosts, func(h *agenttest.Host) bool { return h.Config.Name == stopped })].Shutdown(ctx, api.ShutdownRequest{})
+	_, err = l.Hosts[slices.IndexFunc(l.Hosts,
+		func(h *agenttest.Host) bool { return h.Config.Name == stopped })].Shutdown(ctx, api.ShutdownRequest{})
 	agenttest.Must(t, err)
 	checkLeft(stopped, "shutdown")
 	_, err = first.SetHostState(ctx, stopped, cluster.HostCordoned)
 	agenttest.Must(t, err)
 
 	last := roles().Holder
-	if op := drain(last); op.Status != cluster.OpFailed || !strings.Contains(op.Error, "192.0.2.50 of network inner stays on "+last) {
+	if op := drain(last); op.Status != cluster.OpFailed ||
+		!strings.Contains(op.Error, "192.0.2.50 of network inner stays on "+last) {
 		t.Errorf("the drain of the last host is %s: %s", op.Status, op.Error)
 	}
 	if n, err := first.SetFloating(ctx, "inner"); err != nil || n.Floating != nil || roles() != nil {

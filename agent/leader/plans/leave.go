@@ -26,7 +26,8 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 			}
 		}
 		switch {
-		case h.State != cluster.HostLeaving && s.MigrationOf(h.Name) != nil: // a container may still need memory pages from it
+		// A container may still need memory pages from it.
+		case h.State != cluster.HostLeaving && s.MigrationOf(h.Name) != nil:
 		case h.State != cluster.HostLeaving:
 			if err := ex.Power.SetHostState(ctx, h.Name, cluster.HostLeaving, "leaving the cluster"); err != nil {
 				return false, err
@@ -38,7 +39,8 @@ func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, not
 			}
 		case !h.Voter && !notified:
 			if err := ex.Peers.Call(ctx, h.Name, api.RoutePeerLeave, nil, nil); err != nil {
-				ex.Log.Warn("failed to notify a host of its removal; it finds out on its next request", "host", h.Name, "error", err)
+				ex.Log.Warn("failed to notify a host of its removal; it finds out on its next request", "host", h.Name,
+					"error", err)
 			}
 			notified = true
 			continue

@@ -51,7 +51,9 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 }
 
 // drainForMaintenance cordons and drains the current host. Once it is empty, the plan advances to the hook or pauses.
-func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Operation, maint cluster.Maintenance, h *cluster.Host) (bool, error) {
+func (ex *Executor) drainForMaintenance(
+	ctx context.Context, plan *cluster.Operation, maint cluster.Maintenance, h *cluster.Host,
+) (bool, error) {
 	if err := ex.Power.Cordon(ctx, h.Name); err != nil {
 		return false, err
 	}
@@ -93,7 +95,8 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 		if err := ex.extend(ctx, plan, nil, &maint); err != nil {
 			return false, err
 		}
-		return false, ex.pause(ctx, plan, strings.Join(append(notes, h.Name+" is empty; run 'vzcluster plan resume' after the maintenance"), "; "))
+		return false, ex.pause(ctx, plan,
+			strings.Join(append(notes, h.Name+" is empty; run 'vzcluster plan resume' after the maintenance"), "; "))
 	}
 	var boot string
 	if err := ex.Peers.Call(ctx, h.Name, api.RoutePeerBootID, nil, &boot); err != nil {
@@ -107,7 +110,8 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 // whose target is down, because they wait for the target and not for host.
 func (ex *Executor) waitForMigrations(ctx context.Context, plan, host string) error {
 	needs := func(op *cluster.Operation) bool {
-		return op.Kind == cluster.OpMigrate && !op.Final() && (op.To == host || op.From == host && ex.Peers.Alive(op.To))
+		return op.Kind == cluster.OpMigrate && !op.Final() &&
+			(op.To == host || op.From == host && ex.Peers.Alive(op.To))
 	}
 	for ex.isRunning(plan) {
 		changed, seen := ex.Store.Changed(), ex.Peers.Gossip.Changed()
@@ -131,7 +135,9 @@ func (ex *Executor) pause(ctx context.Context, plan *cluster.Operation, why stri
 }
 
 // runMaintenanceHook runs the hook on the current host. A lost connection counts as success: the hook may reboot it.
-func (ex *Executor) runMaintenanceHook(ctx context.Context, plan *cluster.Operation, maint cluster.Maintenance) (bool, error) {
+func (ex *Executor) runMaintenanceHook(
+	ctx context.Context, plan *cluster.Operation, maint cluster.Maintenance,
+) (bool, error) {
 	host := maint.Hosts[maint.CurrentHost]
 	if host == ex.Host && ex.Store.Raft.StepDown() == nil { // the hook may reboot this host
 		return false, errors.New("transferred leadership for the maintenance of this host")
@@ -140,7 +146,8 @@ func (ex *Executor) runMaintenanceHook(ctx context.Context, plan *cluster.Operat
 	err := ex.Peers.Call(ctx, host, api.RoutePeerMaintenanceHook, req, nil)
 	var apiErr *api.Error
 	if err != nil && errors.As(err, &apiErr) && ctx.Err() == nil {
-		return false, ex.end(ctx, plan.ID, cluster.OpFailed, fmt.Sprintf("the hook failed on %s, which stays cordoned: %v", host, err))
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed,
+			fmt.Sprintf("the hook failed on %s, which stays cordoned: %v", host, err))
 	}
 	if ctx.Err() != nil {
 		return false, ctx.Err()
@@ -177,7 +184,9 @@ func (ex *Executor) returnSteps(plan *cluster.Operation, maint cluster.Maintenan
 	var moves []cluster.Move
 	for _, id := range order {
 		if c := s.Container(id); c != nil && c.Host == last[id].To {
-			move := cluster.Move{Container: id, Name: c.Name, From: c.Host, To: host, Why: host + " is back from its maintenance"}
+			move := cluster.Move{
+				Container: id, Name: c.Name, From: c.Host, To: host, Why: host + " is back from its maintenance",
+			}
 			if sameClass(s, move) { // otherwise the step is withdrawn: the way back is not worth a restart
 				move.Mode = last[id].Mode
 			}

@@ -34,7 +34,9 @@ type Planner struct {
 }
 
 // Drain cordons a host and starts a plan that empties it. With leave set, the host then leaves the cluster.
-func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.PlanRequest) (*cluster.Operation, error) {
+func (pl *Planner) Drain(
+	ctx context.Context, host string, leave bool, req api.PlanRequest,
+) (*cluster.Operation, error) {
 	_, err := pl.Store.FindHost(host)
 	if err == nil && leave {
 		err = pl.checkLeave(pl.Store.State(), host)
@@ -54,27 +56,31 @@ func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.P
 // Consolidate starts a plan that lowers the number or the power draw of the hosts in use. With req.Park it may wake
 // hosts.
 func (pl *Planner) Consolidate(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
-	return pl.create(ctx, cluster.Operation{Kind: cluster.OpConsolidate}, req, func(snap scheduler.Snapshot) scheduler.Plan {
-		s := pl.Store.State()
-		if !req.Park {
-			return consolidate(s, snap, req.Max, nil)
-		}
-		return consolidate(s, snap, req.Max, wakeable(s))
-	})
+	return pl.create(ctx, cluster.Operation{Kind: cluster.OpConsolidate},
+		req, func(snap scheduler.Snapshot) scheduler.Plan {
+			s := pl.Store.State()
+			if !req.Park {
+				return consolidate(s, snap, req.Max, nil)
+			}
+			return consolidate(s, snap, req.Max, wakeable(s))
+		})
 }
 
 // Rebalance starts a plan that evens out the load of the hosts.
 func (pl *Planner) Rebalance(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
-	return pl.create(ctx, cluster.Operation{Kind: cluster.OpRebalance}, req, func(snap scheduler.Snapshot) scheduler.Plan {
-		return scheduler.Rebalance(snap, cmp.Or(req.Imbalance, defaultImbalance))
-	})
+	return pl.create(ctx, cluster.Operation{Kind: cluster.OpRebalance}, req,
+		func(snap scheduler.Snapshot) scheduler.Plan {
+			return scheduler.Rebalance(snap, cmp.Or(req.Imbalance, defaultImbalance))
+		})
 }
 
 // defaultImbalance is the load difference between hosts, in percentage points, that a manual rebalance tolerates.
 const defaultImbalance = 10
 
 // create computes a plan, or takes the steps from req, and starts it.
-func (pl *Planner) create(ctx context.Context, op cluster.Operation, req api.PlanRequest, plan func(scheduler.Snapshot) scheduler.Plan) (*cluster.Operation, error) {
+func (pl *Planner) create(
+	ctx context.Context, op cluster.Operation, req api.PlanRequest, plan func(scheduler.Snapshot) scheduler.Plan,
+) (*cluster.Operation, error) {
 	parallel, err := parallelism(req)
 	if err != nil {
 		return nil, err
@@ -102,7 +108,8 @@ func (pl *Planner) create(ctx context.Context, op cluster.Operation, req api.Pla
 // parallelism returns how many migrations a plan may run at once.
 func parallelism(r api.PlanRequest) (int, error) {
 	if r.Parallel < 0 || r.Parallel > api.MaxParallel {
-		return 0, api.Errorf(api.CodeUsage, "", "invalid number of parallel migrations %d: must be between 1 and %d", r.Parallel, api.MaxParallel)
+		return 0, api.Errorf(api.CodeUsage, "", "invalid number of parallel migrations %d: must be between 1 and %d",
+			r.Parallel, api.MaxParallel)
 	}
 	return cmp.Or(r.Parallel, api.DefaultParallel), nil
 }
@@ -157,7 +164,8 @@ func (pl *Planner) replay(snap scheduler.Snapshot, steps []cluster.Move) (plan s
 		case c == nil:
 			return plan, rpc.NotFound("container", step.Name, "vzcluster ls")
 		case at[c.ID] != step.From:
-			return plan, api.Errorf(api.CodeConflict, "create a new plan with --dry-run", "%s is on %s now, but the plan expects it on %s", c.Ref(), at[c.ID], step.From)
+			return plan, api.Errorf(api.CodeConflict, "create a new plan with --dry-run",
+				"%s is on %s now, but the plan expects it on %s", c.Ref(), at[c.ID], step.From)
 		case s.Host(step.To) == nil:
 			return plan, rpc.NotFound("host", step.To, "vzcluster host ls")
 		}
@@ -166,14 +174,17 @@ func (pl *Planner) replay(snap scheduler.Snapshot, steps []cluster.Move) (plan s
 	plan = scheduler.Arrange(snap, steps)
 	plan.Why = fmt.Sprintf("%d requested migrations", len(plan.Moves))
 	if len(plan.Unplaced) > 0 {
-		plan.Why = fmt.Sprintf("%d of %d migrations are not possible in any order: %s", len(plan.Unplaced), len(steps), plan.DescribeUnplaced())
+		plan.Why = fmt.Sprintf("%d of %d migrations are not possible in any order: %s", len(plan.Unplaced), len(steps),
+			plan.DescribeUnplaced())
 	}
 	return plan, nil
 }
 
 // begin commits a plan. A dry run or an empty plan is not committed and is returned as done. A plan that leaves
 // containers unplaced is refused unless req.DryRun or req.Partial is set.
-func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest) (*cluster.Operation, error) {
+func (pl *Planner) begin(
+	ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest,
+) (*cluster.Operation, error) {
 	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
 	op.Why, op.Freed, op.Kept, op.Standbys = plan.Why, plan.Freed, plan.Kept, plan.Standbys
 	if !req.DryRun && !req.Save { // report a conflicting plan first: it may be why this one is empty or incomplete
@@ -182,9 +193,11 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 		}
 	}
 	if len(plan.Unplaced) > 0 && !req.DryRun && !req.Partial {
-		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
+		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s",
+			plan.Why)
 	}
-	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
+	// For the syncs that an earlier drain began.
+	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0
 	waits = waits || op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil
 	if op.Kind == cluster.OpDrain && plan.Empty() && !req.DryRun && !req.Save {
 		flows, err := pl.flowsOn(ctx, op.Host)
@@ -217,11 +230,15 @@ func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operati
 	case op == nil:
 		return nil, rpc.NotFound("plan", id, "vzcluster plan ls")
 	case !op.IsPlan():
-		return nil, api.Errorf(api.CodeConflict, "", "operation %s is a %s; only plans such as a drain or a consolidation can be %s", id, op.Kind, pastTense(action))
+		return nil, api.Errorf(api.CodeConflict, "",
+			"operation %s is a %s; only plans such as a drain or a consolidation can be %s", id, op.Kind,
+			pastTense(action))
 	case (action == "approve" || action == "reject") && op.Status != cluster.OpProposed:
-		return nil, api.Errorf(api.CodeConflict, "", "the %s %s is %s and is not waiting for approval", op.Kind, id, op.Status)
+		return nil, api.Errorf(api.CodeConflict, "", "the %s %s is %s and is not waiting for approval", op.Kind, id,
+			op.Status)
 	case action == "resume" && op.Status == cluster.OpProposed:
-		return nil, api.Errorf(api.CodeConflict, "'vzcluster plan approve "+id+"' starts it", "the %s %s is waiting for approval", op.Kind, id)
+		return nil, api.Errorf(api.CodeConflict, "'vzcluster plan approve "+id+"' starts it",
+			"the %s %s is waiting for approval", op.Kind, id)
 	}
 	switch action {
 	case "approve":
@@ -233,17 +250,21 @@ func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operati
 				return nil, err
 			}
 		}
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpRunning})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store,
+			state.SetPlan{Operation: id, Status: cluster.OpRunning})
 	case "resume":
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpRunning})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store,
+			state.SetPlan{Operation: id, Status: cluster.OpRunning})
 	case "pause":
 		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.SetPlan{Operation: id, Status: cluster.OpPaused})
 	case "reject":
-		return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.EndPlan{Operation: id, Status: cluster.OpAborted, Error: "rejected", At: time.Now().UTC()})
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store,
+			state.EndPlan{Operation: id, Status: cluster.OpAborted, Error: "rejected", At: time.Now().UTC()})
 	case "stop":
 		return pl.stop(ctx, op)
 	}
-	return nil, api.Errorf(api.CodeUsage, "use approve, reject, pause, resume or stop", "unknown plan action %q", action)
+	return nil, api.Errorf(api.CodeUsage, "use approve, reject, pause, resume or stop",
+		"unknown plan action %q", action)
 }
 
 func pastTense(action string) string {
@@ -265,7 +286,9 @@ func (pl *Planner) stop(ctx context.Context, op *cluster.Operation) (*cluster.Op
 		}
 	}
 	return store.CommitAs[*cluster.Operation](ctx, pl.Store, state.EndPlan{
-		Operation: op.ID, Status: cluster.OpAborted, Error: fmt.Sprintf("stopped by the user; %d of %d migrations were not started", left, len(op.Steps)), At: time.Now().UTC(),
+		Operation: op.ID, Status: cluster.OpAborted,
+		Error: fmt.Sprintf("stopped by the user; %d of %d migrations were not started", left, len(op.Steps)),
+		At:    time.Now().UTC(),
 	})
 }
 
@@ -312,13 +335,17 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		}
 	}
 	if len(plan.Unplaced) > 0 && !req.DryRun {
-		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s", plan.Why)
+		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s",
+			plan.Why)
 	}
 	op := cluster.Operation{
-		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Plan: cluster.Plan{
+		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(),
+		Plan: cluster.Plan{
 			Parallel: parallel, Steps: plan.Moves, Standbys: plan.Standbys,
-			Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
-			Offline:     req.Offline,
+			Maintenance: &cluster.Maintenance{
+				Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State,
+			},
+			Offline: req.Offline,
 		}, Why: plan.Why,
 	}
 	if req.DryRun {
@@ -335,9 +362,11 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 func (pl *Planner) checkLeave(s *state.State, host string) error {
 	switch owned := s.CountOn(host); {
 	case len(s.Hosts()) == 1:
-		return api.Errorf(api.CodeConflict, "add another host first; to dissolve the cluster, destroy its containers", "host %s is the last host in the cluster", host)
+		return api.Errorf(api.CodeConflict, "add another host first; to dissolve the cluster, destroy its containers",
+			"host %s is the last host in the cluster", host)
 	case owned > 0 && !pl.Peers.Alive(host):
-		return api.Errorf(api.CodeConflict, "'vzcluster host leave "+host+" --force' removes the host and its containers",
+		return api.Errorf(api.CodeConflict,
+			"'vzcluster host leave "+host+" --force' removes the host and its containers",
 			"host %s is down: its %d containers cannot be migrated", host, owned)
 	case owned > 0 && !pl.Peers.Follows(host):
 		return api.Errorf(api.CodeConflict, "repair the host, or power it off and use --force",

@@ -71,7 +71,8 @@ func TestFailedMigrationStopsThePlan(t *testing.T) {
 	op, err := l.Hosts[0].Drain(t.Context(), c.Host, api.PlanRequest{})
 	agenttest.Must(t, err)
 	op = l.Hosts[0].Finished(op.ID)
-	if op.Status != cluster.OpFailed || !strings.Contains(op.Error, "no CRIU") || op.Steps[0].Status != cluster.StepFailed {
+	if op.Status != cluster.OpFailed || !strings.Contains(op.Error, "no CRIU") ||
+		op.Steps[0].Status != cluster.StepFailed {
 		t.Errorf("the drain is %s: %q, its step %s", op.Status, op.Error, op.Steps[0].Status)
 	}
 	if !l.Host(c.Host).Engine.Runs(c.ID) {
@@ -102,7 +103,8 @@ func TestNewLeaderResumesThePlan(t *testing.T) {
 	f := l.Followers()
 	for i := range 2 {
 		_, err := f[0].Create(t.Context(), api.CreateRequest{
-			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: f[0].Config.Name, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: f[0].Config.Name, Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -133,7 +135,8 @@ func heldMigrations(t *testing.T, containers int) (l *agenttest.Cluster, held, r
 	l.Grow(2)
 	for i := range containers {
 		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{
-			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host1", Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+			Host: "host1", Start: true,
 		})
 		agenttest.Must(t, err)
 	}
@@ -223,7 +226,8 @@ func TestPlanIsStoppedHalfWay(t *testing.T) {
 		t.Errorf("%d operations were begun", len(migrations))
 	}
 	for _, plan := range migrations {
-		if plan.IsPlan() && (plan.Steps[0].Status != cluster.StepDone || plan.Steps[1].Status != cluster.StepWithdrawn) {
+		if plan.IsPlan() && (plan.Steps[0].Status != cluster.StepDone ||
+			plan.Steps[1].Status != cluster.StepWithdrawn) {
 			t.Errorf("the steps of the stopped plan: %+v", plan.Steps)
 		}
 	}
@@ -274,7 +278,9 @@ func TestPlansUsePreflightResults(t *testing.T) {
 	blocked.Store(true)
 	l.SourceBlockers = func(int) []api.Blocker {
 		if n := looks.Add(1); blocked.Load() { // each check sees a different process with that name
-			return []api.Blocker{{Process: fmt.Sprintf("%d dockerd", n), What: "it has a BPF program open", Remedy: "stop it"}}
+			return []api.Blocker{
+				{Process: fmt.Sprintf("%d dockerd", n), What: "it has a BPF program open", Remedy: "stop it"},
+			}
 		}
 		return []api.Blocker{}
 	}
@@ -304,18 +310,21 @@ func TestPlansUsePreflightResults(t *testing.T) {
 	if now := h.Node().Store.State().Find("web"); now.Preflight != verdict {
 		t.Errorf("the same verdict was reported again: %+v", now.Preflight)
 	}
-	if _, err := h.Drain(t.Context(), c.Host, api.PlanRequest{}); err == nil || !strings.Contains(err.Error(), "web: it cannot be migrated live") {
+	if _, err := h.Drain(t.Context(), c.Host, api.PlanRequest{}); err == nil ||
+		!strings.Contains(err.Error(), "web: it cannot be migrated live") {
 		t.Errorf("the drain was refused with %v", err)
 	}
 	plan, err := h.Drain(t.Context(), c.Host, api.PlanRequest{DryRun: true, Offline: true})
 	agenttest.Must(t, err)
-	if len(plan.Steps) != 1 || plan.Steps[0].Mode != cluster.ModeNearLive || !strings.Contains(plan.Steps[0].Why, "dockerd") {
+	if len(plan.Steps) != 1 || plan.Steps[0].Mode != cluster.ModeNearLive ||
+		!strings.Contains(plan.Steps[0].Why, "dockerd") {
 		t.Errorf("with offline migrations the plan is %+v", plan.Steps)
 	}
 	op, err := h.Drain(t.Context(), c.Host, api.PlanRequest{Offline: true})
 	agenttest.Must(t, err)
 	op = h.Finished(op.ID)
-	if m, err := h.Operation(t.Context(), op.Steps[0].Operation, 0); err != nil || m.Mode != cluster.ModeNearLive || op.Status != cluster.OpDone {
+	if m, err := h.Operation(t.Context(), op.Steps[0].Operation, 0); err != nil || m.Mode != cluster.ModeNearLive ||
+		op.Status != cluster.OpDone {
 		t.Errorf("its migration was %+v (%v), the drain %s: %s", m, err, op.Status, op.Error)
 	}
 	blocked.Store(false)
@@ -331,7 +340,10 @@ func TestTrashIsDrained(t *testing.T) {
 	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data", Host: "host2"})
 	agenttest.Must(t, err)
 	old, err := h.Create(ctx, api.CreateRequest{
-		Spec: cluster.Spec{Name: "old", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}, Start: true,
+		Spec: cluster.Spec{
+			Name: "old", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20},
+			Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
+		}, Start: true,
 	})
 	agenttest.Must(t, err)
 	_, err = h.Action(ctx, "old", "destroy", api.ActionRequest{})

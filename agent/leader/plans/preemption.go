@@ -41,7 +41,8 @@ func (ex *Executor) finishPreemption(ctx context.Context, plan *cluster.Operatio
 		return ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is unreachable")
 	}
 	why := fmt.Sprintf("plan %s freed capacity for it on %s: %s", plan.ID, plan.Host, plan.Why)
-	_, err := ex.Store.Commit(ctx, state.PlaceContainer{ID: plan.Container, Host: plan.Host, Why: why, At: time.Now().UTC()})
+	_, err := ex.Store.Commit(ctx,
+		state.PlaceContainer{ID: plan.Container, Host: plan.Host, Why: why, At: time.Now().UTC()})
 	switch {
 	case errors.Is(err, cluster.ErrNoFit):
 		why = "not enough capacity on " + plan.Host + " for " + c.Ref() + " yet"

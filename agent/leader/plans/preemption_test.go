@@ -27,7 +27,11 @@ func fillHosts(t *testing.T, l *agenttest.Cluster) {
 		host string
 		ram  int64
 	}{"small": {"host1", 300 << 20}, "big": {"host1", 400 << 20}, "other": {"host2", 400 << 20}} {
-		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: r.ram}}, Host: r.host, Start: true})
+		_, err := l.Hosts[0].Create(t.Context(),
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: r.ram}}, Host: r.host,
+				Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 }
@@ -70,7 +74,8 @@ func TestPreempt(t *testing.T) {
 
 	p, err := h.Place(ctx, highPriority("vip", 700<<20))
 	agenttest.Must(t, err)
-	if p.Host != "" || p.CapacityOn != "host1" && p.CapacityOn != "host2" || len(p.Moves) != 1 || !strings.Contains(p.Why, "to free capacity") {
+	if p.Host != "" || p.CapacityOn != "host1" && p.CapacityOn != "host2" || len(p.Moves) != 1 ||
+		!strings.Contains(p.Why, "to free capacity") {
 		t.Errorf("place says %+v", p)
 	}
 	c, err := h.Create(ctx, highPriority("vip", 700<<20))
@@ -91,11 +96,13 @@ func TestPreempt(t *testing.T) {
 			t.Errorf("%s was restarted", name)
 		}
 	}
-	if n := l.Host("host1").Engine.StartCount() + l.Host("host2").Engine.StartCount(); n != 5 { // four containers, and the fake counts a migration as a start
+	// four containers, and the fake counts a migration as a start
+	if n := l.Host("host1").Engine.StartCount() + l.Host("host2").Engine.StartCount(); n != 5 {
 		t.Errorf("%d starts, so something was stopped", n)
 	}
 	// A batch is created completely or not at all.
-	_, err = h.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{highPriority("a", 600<<20), highPriority("b", 600<<20)}})
+	_, err = h.CreateMany(ctx,
+		api.CreateManyRequest{Containers: []api.CreateRequest{highPriority("a", 600<<20), highPriority("b", 600<<20)}})
 	agenttest.WantError(t, err, api.CodeNoFit)
 }
 
@@ -124,7 +131,11 @@ func TestPreemptionSurvivesLeaderChange(t *testing.T) {
 	_, err := f[0].SetHostState(ctx, leader.Config.Name, cluster.HostCordoned)
 	agenttest.Must(t, err)
 	for i, ram := range []int64{300 << 20, 300 << 20, 300 << 20} {
-		_, err := f[0].Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: ram}}, Host: f[min(i, 1)].Config.Name, Start: true})
+		_, err := f[0].Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: ram}},
+				Host: f[min(i, 1)].Config.Name, Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	hold.Store(true)
@@ -134,7 +145,8 @@ func TestPreemptionSurvivesLeaderChange(t *testing.T) {
 	plan := preemptions(f[0])[0]
 	agenttest.Eventually(t, "it says what it waits for", func() error {
 		c, err := f[0].Container(ctx, "vip")
-		if err == nil && !strings.Contains(c.Detail, "waiting for plan "+plan.ID+", which frees capacity on "+plan.Host) {
+		if err == nil && !strings.Contains(c.Detail,
+			"waiting for plan "+plan.ID+", which frees capacity on "+plan.Host) {
 			err = fmt.Errorf("it says %q", c.Detail)
 		}
 		return err
@@ -157,7 +169,8 @@ func TestStalePreemption(t *testing.T) {
 	l, held, release := heldMigrations(t, 0)
 	for i, host := range []string{"host1", "host1", "host2"} {
 		_, err := l.Hosts[0].Create(t.Context(), api.CreateRequest{
-			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}}, Host: host, Start: true,
+			Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 300 << 20}},
+			Host: host, Start: true,
 		})
 		agenttest.Must(t, err)
 	}

@@ -22,7 +22,8 @@ func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Mov
 	}
 	for _, step := range latestSteps(plan.Steps) {
 		c, op := s.Container(step.Container), s.Operation(step.Operation)
-		if step.Status != cluster.StepFailed || tries[step.Container] >= maxTries || c == nil || c.Host != step.From || op == nil || op.Refused {
+		if step.Status != cluster.StepFailed || tries[step.Container] >= maxTries || c == nil || c.Host != step.From ||
+			op == nil || op.Refused {
 			continue
 		}
 		step.Operation, step.Status, step.Reason = "", "", ""

@@ -25,7 +25,11 @@ func TestInterruptedMigrationIsRetried(t *testing.T) {
 	l.Grow(2)
 	h, ctx := l.Hosts[0], t.Context()
 	for _, name := range []string{"web0", "web1", "web2"} {
-		_, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host1", Start: true})
+		_, err := h.Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{Name: name, Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: "host1",
+				Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	op, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: 2})
@@ -53,7 +57,12 @@ func TestHostDiesDuringItsDrain(t *testing.T) {
 	f, ctx := l.Followers(), t.Context()
 	dead, alive := f[0], f[1]
 	for i := range 3 {
-		_, err := alive.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Host: dead.Config.Name, Start: true})
+		_, err := alive.Create(ctx,
+			api.CreateRequest{
+				Spec: cluster.Spec{
+					Name: fmt.Sprintf("web%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20},
+				}, Host: dead.Config.Name, Start: true,
+			})
 		agenttest.Must(t, err)
 	}
 	op, err := alive.Drain(ctx, dead.Config.Name, api.PlanRequest{Parallel: 1})
@@ -63,7 +72,8 @@ func TestHostDiesDuringItsDrain(t *testing.T) {
 	op = alive.Finished(op.ID)
 	close(release)
 	dead.Stop()
-	if op.Status != cluster.OpFailed || !strings.Contains(op.Error, "web0 stays: ") || !strings.Contains(op.Error, "down") {
+	if op.Status != cluster.OpFailed || !strings.Contains(op.Error, "web0 stays: ") ||
+		!strings.Contains(op.Error, "down") {
 		t.Errorf("the drain is %s: %s", op.Status, op.Error)
 	}
 	for i := range 3 {

@@ -26,7 +26,10 @@ func TestStalePlanStepsAreWithdrawn(t *testing.T) {
 	if !strings.Contains(err.Error(), op.ID) {
 		t.Errorf("the refusal does not name the plan: %v", err)
 	}
-	_, err = h.Rebalance(ctx, api.PlanRequest{Steps: []cluster.Move{{Container: op.Steps[2].Container, Name: grown, From: "host1", To: "host2"}}})
+	_, err = h.Rebalance(ctx,
+		api.PlanRequest{
+			Steps: []cluster.Move{{Container: op.Steps[2].Container, Name: grown, From: "host1", To: "host2"}},
+		})
 	agenttest.WantError(t, err, api.CodeConflict)
 	_, err = h.Action(ctx, gone, "destroy", api.ActionRequest{Now: true, Force: true})
 	agenttest.Must(t, err)
@@ -41,12 +44,14 @@ func TestStalePlanStepsAreWithdrawn(t *testing.T) {
 	}
 	for _, s := range op.Steps[:3] {
 		want := map[string]string{first: "", gone: "destroyed exists", grown: "memory"}[s.Name]
-		if (want == "") != (s.Status == cluster.StepDone) || want != "" && (s.Status != cluster.StepWithdrawn || !anyOf(s.Reason, want)) {
+		if (want == "") != (s.Status == cluster.StepDone) ||
+			want != "" && (s.Status != cluster.StepWithdrawn || !anyOf(s.Reason, want)) {
 			t.Errorf("the migration of %s is %s: %s", s.Name, s.Status, s.Reason)
 		}
 	}
 	for name, host := range map[string]string{first: "host2", grown: "host1"} {
-		if c, err := h.Container(ctx, name); err != nil || c.Host != host || c.State != cluster.Running || c.Operation != "" {
+		if c, err := h.Container(ctx, name); err != nil || c.Host != host || c.State != cluster.Running ||
+			c.Operation != "" {
 			t.Errorf("%s is %s on %s, %v", name, c.State, c.Host, err)
 		}
 	}

@@ -13,7 +13,9 @@ import (
 
 // moveStandbys moves the standbys off the emptied hosts, and waits until the containers that the plan has touched can
 // fail over again, or the plan no longer runs. It returns sentences for the user. Late means that the wait timed out.
-func (ex *Executor) moveStandbys(ctx context.Context, plan *cluster.Operation, ev standbys.Evacuation) (notes []string, late bool, err error) {
+func (ex *Executor) moveStandbys(
+	ctx context.Context, plan *cluster.Operation, ev standbys.Evacuation,
+) (notes []string, late bool, err error) {
 	if notes, err = ex.Standbys.Evacuate(ctx, ev); err != nil || len(ev.Hosts) == 0 {
 		return notes, false, err
 	}
@@ -24,8 +26,10 @@ func (ex *Executor) moveStandbys(ctx context.Context, plan *cluster.Operation, e
 		if len(syncing) == 0 || late {
 			notes = slices.Compact(slices.Sorted(slices.Values(append(notes, without...))))
 			if late = len(syncing) > 0; late {
-				notes = append(notes, fmt.Sprintf("%s cannot fail over, because a new standby has no complete copy after %s; keep %s on until 'vzcluster status' no longer warns about that",
-					strings.Join(syncing, ", "), ex.Timing.FirstSync, strings.Join(ev.Hosts, ", ")))
+				notes = append(notes,
+					fmt.Sprintf("%s cannot fail over, because a new standby has no complete copy after %s; "+
+						"keep %s on until 'vzcluster status' no longer warns about that",
+						strings.Join(syncing, ", "), ex.Timing.FirstSync, strings.Join(ev.Hosts, ", ")))
 			}
 			break
 		}

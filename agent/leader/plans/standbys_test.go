@@ -41,7 +41,8 @@ func TestPlansWaitForTheNewStandby(t *testing.T) {
 	}
 	op, err := h.Maintain(ctx, api.PlanRequest{Hosts: []string{from}})
 	agenttest.Must(t, err)
-	agenttest.WaitUntil(t, "the maintenance pauses", func() bool { return h.Node().Store.State().Operation(op.ID).Status == cluster.OpPaused })
+	agenttest.WaitUntil(t, "the maintenance pauses",
+		func() bool { return h.Node().Store.State().Operation(op.ID).Status == cluster.OpPaused })
 	if paused := h.Node().Store.State().Operation(op.ID); paused.Maintenance.Stage != cluster.MaintenanceDrain {
 		t.Errorf("the maintenance went on: %+v", paused)
 	}
@@ -61,7 +62,8 @@ func TestDrainWithoutAHostForTheStandbyWarns(t *testing.T) {
 		h.Replicate("web", time.Hour)
 		op, err := h.Drain(t.Context(), drained, api.PlanRequest{})
 		agenttest.Must(t, err)
-		if op = h.Finished(op.ID); op.Status != cluster.OpDone || op.Error != "web has no standby until a host can take one" {
+		if op = h.Finished(op.ID); op.Status != cluster.OpDone ||
+			op.Error != "web has no standby until a host can take one" {
 			t.Errorf("the drain of %s is %s: %s", drained, op.Status, op.Error)
 		}
 	}

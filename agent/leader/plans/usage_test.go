@@ -45,7 +45,9 @@ func TestMeasuredUsage(t *testing.T) {
 	var burning []int
 	for i, host := range []string{"host1", "host1", "host2", "host2", "host3", "host3"} {
 		c, err := hosts[0].Create(t.Context(), api.CreateRequest{
-			Spec: cluster.Spec{Name: fmt.Sprint("ct", i), Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20, MilliCPU: 1000}}, Host: host, Start: true,
+			Spec: cluster.Spec{
+				Name: fmt.Sprint("ct", i), Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20, MilliCPU: 1000},
+			}, Host: host, Start: true,
 		})
 		agenttest.Must(t, err)
 		if host == "host1" {
@@ -61,7 +63,8 @@ func TestMeasuredUsage(t *testing.T) {
 		t.Errorf("the stats of ct1 alone are %+v", one)
 	}
 
-	place, err := hosts[1].Place(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}})
+	place, err := hosts[1].Place(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}})
 	agenttest.Must(t, err)
 	if place.Host == "host1" || !strings.Contains(place.Hosts[0].Reason, "50% of its cores are busy") {
 		t.Errorf("a new container goes to %s: %+v", place.Host, place.Hosts)
@@ -80,7 +83,8 @@ func TestMeasuredUsage(t *testing.T) {
 	for _, id := range burning {
 		old, err := hosts[0].UsageHistory(t.Context(), fmt.Sprint(id))
 		agenttest.Must(t, err)
-		if n := len(old.Minutes); n < 6 || old.Minutes[n-1].MilliCPU != 1000 || old.Minutes[n-1].Pressure == nil || old.Minutes[n-1].Pressure.IO != 50 {
+		if n := len(old.Minutes); n < 6 || old.Minutes[n-1].MilliCPU != 1000 || old.Minutes[n-1].Pressure == nil ||
+			old.Minutes[n-1].Pressure.IO != 50 {
 			t.Errorf("the history of %d is %+v", id, old)
 		}
 		before[id] = old
@@ -142,7 +146,10 @@ func TestUsageSurvivesStop(t *testing.T) {
 	t.Parallel()
 	l, hosts := agenttest.NewCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
-	c, err := h.Create(ctx, api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}, Start: true})
+	c, err := h.Create(ctx,
+		api.CreateRequest{
+			Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}}, Start: true,
+		})
 	agenttest.Must(t, err)
 	at := time.Now()
 	measure(l, &at, 10*time.Minute, c.ID)

@@ -28,7 +28,8 @@ func (pc *Controller) SwitchOff(ctx context.Context, host string) error {
 	case h.Power.Method == cluster.PowerCommand:
 		return pc.switchPower(ctx, h, false)
 	case h.Power.Method != cluster.PowerIPMI:
-		return fmt.Errorf("host %s has no power method that works without it; see 'vzcluster host set %s --power'", host, host)
+		return fmt.Errorf("host %s has no power method that works without it; see 'vzcluster host set %s --power'",
+			host, host)
 	}
 	if err := hooks.RunProgram(ctx, "ipmitool", pc.ipmiArgs(h.Power, "off")...); err != nil {
 		return err
@@ -39,11 +40,15 @@ func (pc *Controller) SwitchOff(ctx context.Context, host string) error {
 			return nil
 		}
 		if wait.Sleep(ctx, 500*time.Millisecond) != nil {
-			return fmt.Errorf("the management controller of %s does not report that the power is off: %w", host, ctx.Err())
+			return fmt.Errorf("the management controller of %s does not report that the power is off: %w", host,
+				ctx.Err())
 		}
 	}
 }
 
 func (pc *Controller) ipmiArgs(p cluster.Power, action string) []string {
-	return []string{"-I", "lanplus", "-H", p.Address, "-U", p.User, "-f", filepath.Join(pc.Hooks.Path, p.Password), "chassis", "power", action}
+	return []string{
+		"-I", "lanplus", "-H", p.Address, "-U", p.User, "-f", filepath.Join(pc.Hooks.Path, p.Password), "chassis",
+		"power", action,
+	}
 }

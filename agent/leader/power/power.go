@@ -63,7 +63,8 @@ func (pc *Controller) switchPower(ctx context.Context, h *cluster.Host, on bool)
 		}
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+h.Name+" --power'", "host %s has no power method", h.Name)
+	return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+h.Name+" --power'",
+		"host %s has no power method", h.Name)
 }
 
 // wakeOnLAN sends a Wake-on-LAN packet, by broadcast unless p has an address.
@@ -101,7 +102,8 @@ func (pc *Controller) Park(ctx context.Context, host, why string) error {
 	case h == nil:
 		return rpc.NotFound("host", host, "vzcluster host ls")
 	case h.Power.Method == "":
-		return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+host+" --power'", "host %s has no power method", host)
+		return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+host+" --power'",
+			"host %s has no power method", host)
 	}
 	return pc.SetHostState(ctx, host, cluster.HostParking, why)
 }
@@ -109,7 +111,8 @@ func (pc *Controller) Park(ctx context.Context, host, why string) error {
 // SetHostState commits the state of a host. Parking and leaving fail while a migration involves the host.
 func (pc *Controller) SetHostState(ctx context.Context, host string, to cluster.HostState, why string) error {
 	departing := to == cluster.HostParking || to == cluster.HostLeaving
-	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, state.SetHostState{Name: host, State: to, Detail: why, At: time.Now().UTC(), Settled: departing})
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store,
+		state.SetHostState{Name: host, State: to, Detail: why, At: time.Now().UTC(), Settled: departing})
 	return err
 }
 
@@ -118,7 +121,8 @@ func (pc *Controller) Cordon(ctx context.Context, host string) error {
 	if h := pc.Store.State().Host(host); h == nil || h.State != cluster.HostActive {
 		return nil
 	}
-	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, state.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store,
+		state.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
 	return err
 }
 
@@ -182,12 +186,14 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 				pc.recordState(ctx, h, cluster.HostActive, "failed to park: "+err.Error())
 				return
 			}
-			if now := pc.Store.State().Host(h.Name); now == nil || now.State != h.State { // a user woke it during the wait
+			// A user woke it during the wait.
+			if now := pc.Store.State().Host(h.Name); now == nil || now.State != h.State {
 				return
 			}
 			if ended > 0 {
 				parked := *h
-				parked.Detail, h = fmt.Sprintf("%s; connections through NAT that were reset: %d", h.Detail, ended), &parked
+				parked.Detail, h = fmt.Sprintf("%s; connections through NAT that were reset: %d", h.Detail,
+					ended), &parked
 			}
 		}
 		err := pc.switchPower(ctx, h, on)

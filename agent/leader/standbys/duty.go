@@ -75,7 +75,8 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 		}
 		var exclude []string
 		for _, h := range s.Hosts() {
-			if c.HA.Standby != "" && d.failing.avoids(c, h.Name) || elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
+			if c.HA.Standby != "" && d.failing.avoids(c, h.Name) ||
+				elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
 				exclude = append(exclude, h.Name)
 			}
 		}
@@ -102,7 +103,8 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 const inTrash = "the container is in the trash"
 
 func (d *Duty) assign(ctx context.Context, c *cluster.Container, host, why string) {
-	if err := d.Assigner.assign(ctx, c, host, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+	if err := d.Assigner.assign(ctx, c, host,
+		why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
 		d.Assigner.Log.Warn("failed to assign a standby", "container", c.ID, "host", host, "error", err)
 	}
 }

@@ -23,7 +23,9 @@ func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string
 			continue
 		}
 		if c.HA.Failover.Pending() || c.DiskFailed() || as.checkOwner(ctx, c) != nil {
-			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: its owner %s does not respond, or cannot use its disks", c.Name, c.HA.Standby, c.Host))
+			notes = append(notes,
+				fmt.Sprintf("the standby of %s stays on %s: its owner %s does not respond, or cannot use its disks",
+					c.Name, c.HA.Standby, c.Host))
 			continue
 		}
 		if c.InTrash() {
@@ -42,7 +44,8 @@ func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string
 		case ev.Drop:
 			notes = append(notes, noStandby(c))
 		default:
-			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: no other host can take it", c.Name, c.HA.Standby))
+			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: no other host can take it", c.Name,
+				c.HA.Standby))
 			continue
 		}
 		if err := as.assign(ctx, c, d.Host, "a plan empties "+c.HA.Standby); err != nil {
@@ -58,7 +61,9 @@ func noStandby(c *cluster.Container) string {
 
 // Unprotected returns the containers without a ready standby whose standby was on one of the emptied hosts, or that a
 // plan has touched. Syncing names those that will get one. Notes has a sentence for each that no host can take.
-func (as *Assigner) Unprotected(ctx context.Context, plan *cluster.Operation, emptied []string) (syncing, notes []string) {
+func (as *Assigner) Unprotected(
+	ctx context.Context, plan *cluster.Operation, emptied []string,
+) (syncing, notes []string) {
 	touched := map[int]bool{}
 	for _, m := range plan.Standbys {
 		touched[m.Container] = true

@@ -21,12 +21,14 @@ type failedStandby struct {
 	host      string
 }
 
-// avoidFactor times the patience is how long a container avoids a host on which its syncs have failed. Without that, two
-// bad hosts would take turns.
+// avoidFactor times the patience is how long a container avoids a host on which its syncs have failed. Without that,
+// two bad hosts would take turns.
 const avoidFactor = 20
 
 // update asks the owners of the containers whose standby is not current. Patience is how long syncs may fail.
-func (f *failures) update(ctx context.Context, as *Assigner, all []*cluster.Container, patience time.Duration, now time.Time) {
+func (f *failures) update(
+	ctx context.Context, as *Assigner, all []*cluster.Container, patience time.Duration, now time.Time,
+) {
 	if now.Sub(f.asked) < patience/10 {
 		return
 	}

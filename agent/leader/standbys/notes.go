@@ -16,7 +16,9 @@ func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 		return nil
 	case old != nil && old.HighlyAvailable():
 		if old.HA.Standby != "" && c.HA.Standby != old.HA.Standby {
-			notes = append(notes, fmt.Sprintf("the standby no longer fits on %s and moved to %s; the container cannot fail over until the first sync has finished", old.HA.Standby, c.HA.Standby))
+			notes = append(notes,
+				fmt.Sprintf("the standby no longer fits on %s and moved to %s; "+
+					"the container cannot fail over until the first sync has finished", old.HA.Standby, c.HA.Standby))
 		}
 		return notes
 	}
@@ -26,7 +28,9 @@ func Notes(s *state.State, old, c *cluster.Container) (notes []string) {
 	}
 	for _, nic := range c.AllNICs() {
 		if n := s.Network(nic.Network); n != nil && n.Kind == cluster.NetworkBridge {
-			notes = append(notes, fmt.Sprintf("network %s needs the bridge %s on the standby's host too; test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Key()))
+			notes = append(notes,
+				fmt.Sprintf("network %s needs the bridge %s on the standby's host too; "+
+					"test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Key()))
 		}
 	}
 	return append(notes, "snapshots and suspended memory are not replicated; a failover leaves them in the old copy")

@@ -89,19 +89,24 @@ func (as *Assigner) warning(s *state.State, c *cluster.Container, seen api.HA) s
 		}
 		return strings.TrimSuffix(text+"; "+noHost, "; ")
 	case h.CopyLost:
-		return because("unprotected, because "+h.Standby+" has lost its copy and needs a new one from "+c.Host, seen.Error)
+		return because("unprotected, because "+h.Standby+" has lost its copy and needs a new one from "+c.Host,
+			seen.Error)
 	case !h.Ready:
 		return because("unprotected until the first sync to "+h.Standby+" has finished", seen.Error)
 	case !as.Peers.Alive(c.Host):
 		if leader, _ := as.Store.Leader(); leader == "" {
-			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
+			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; "+
+				"start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
 		}
 		if h.Stale {
-			return fmt.Sprintf("its owner %s is down, and its standby was more than the maximum lag behind; 'vzcluster failover --force %s' accepts that loss", c.Host, c.Key())
+			return fmt.Sprintf("its owner %s is down, and its standby was more than the maximum lag behind; "+
+				"'vzcluster failover --force %s' accepts that loss", c.Host, c.Key())
 		}
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Key(), h.Standby)
 	case h.Stale:
-		return because(fmt.Sprintf("the standby is more than the maximum lag of %s behind, and would not take over by itself", c.MaxLag()), seen.Error)
+		return because(fmt.Sprintf(
+			"the standby is more than the maximum lag of %s behind, and would not take over by itself", c.MaxLag(),
+		), seen.Error)
 	case seen.LagMS != nil && *seen.LagMS > int64(c.RPOMS):
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
 		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, c.RPO()), seen.Error)
@@ -137,9 +142,11 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case c.InTrash() || c.Desired == cluster.WantDestroyed:
 			continue
 		case c.Host != dead && c.HA.Ready && c.Desired == cluster.WantRunning && !loss.Quorum:
-			o.What, o.Host, o.Why = api.IsFenced, c.Host, "neither its standby's host nor a quorum could renew its lease"
+			o.What, o.Host, o.Why =
+				api.IsFenced, c.Host, "neither its standby's host nor a quorum could renew its lease"
 		case c.Host != dead:
-			o.What, o.Host, o.Why = api.LosesStandby, c.Host, "it is unprotected until a new standby has a complete copy"
+			o.What, o.Host, o.Why =
+				api.LosesStandby, c.Host, "it is unprotected until a new standby has a complete copy"
 		case !c.HighlyAvailable():
 			o.Why = "it is not highly available"
 		case c.HA.Standby == "":
@@ -153,9 +160,11 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.HA.Stale:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind", c.MaxLag())
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind",
+				c.MaxLag())
 		case c.Desired != cluster.WantRunning:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Key(), c.HA.Standby)
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s",
+				c.Desired, c.Key(), c.HA.Standby)
 		default:
 			o.What, o.Host, o.LostMS = api.FailsOver, c.HA.Standby, c.HA.LagMS
 			if len(c.Snapshots) > 0 {

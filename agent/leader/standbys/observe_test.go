@@ -13,7 +13,8 @@ func TestPredictNeedsACopy(t *testing.T) {
 		var c api.Container
 		c.Host, c.Desired = "host1", cluster.WantRunning
 		c.RPOMS, c.HA.Standby, c.HA.Ready, c.HA.Lagging, c.HA.LagMS = 5000, "host2", true, true, lagMS
-		if got := predict(hosts, []api.Container{c}, "host1", func(string) bool { return true }).Outcomes[0]; got.What != want {
+		if got := predict(hosts, []api.Container{c}, "host1",
+			func(string) bool { return true }).Outcomes[0]; got.What != want {
 			t.Errorf("got %+v, want %s", got, want)
 		}
 	}

@@ -52,8 +52,11 @@ func (as *Assigner) Lacking() *cluster.Container {
 }
 
 // choose returns the best responding host for a new standby of c, other than the current one. It prefers the given
-// host, or else the former owner. It avoids the hosts that a plan is emptying, and a former owner whose disk has failed.
-func (as *Assigner) choose(ctx context.Context, c *cluster.Container, prefer string, exclude ...string) scheduler.Decision {
+// host, or else the former owner. It avoids the hosts that a plan is emptying, and a former owner whose disk has
+// failed.
+func (as *Assigner) choose(
+	ctx context.Context, c *cluster.Container, prefer string, exclude ...string,
+) scheduler.Decision {
 	req := scheduler.StandbyRequest{Container: c, Prefer: prefer}
 	if former, diskFailed := c.FormerOwner(); diskFailed {
 		req.Avoid = []string{former}
@@ -118,7 +121,8 @@ func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *st
 	switch {
 	case !c.HighlyAvailable():
 		return as.checkOwner(ctx, old)
-	case old.HighlyAvailable() && misfit == nil && c.DiskLayout() != old.DiskLayout(): // the standby needs a new sync then
+	// The standby needs a new sync then.
+	case old.HighlyAvailable() && misfit == nil && c.DiskLayout() != old.DiskLayout():
 		return as.checkOwner(ctx, old)
 	case c.Waiting(), old.HighlyAvailable() && misfit == nil:
 		return nil
@@ -133,7 +137,9 @@ func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *st
 		set.Standby = &d.Host
 		return nil
 	case misfit != nil:
-		return api.Errorf(api.CodeNoFit, "add capacity, or switch high availability off with --ha=false", "%v; %s", misfit, d.Why)
+		return api.Errorf(api.CodeNoFit, "add capacity, or switch high availability off with --ha=false", "%v; %s",
+			misfit, d.Why)
 	}
-	return api.Errorf(api.CodeNoFit, "add a host, or free capacity on one", "%s cannot be highly available: %s", c.Ref(), d.Why)
+	return api.Errorf(api.CodeNoFit, "add a host, or free capacity on one", "%s cannot be highly available: %s",
+		c.Ref(), d.Why)
 }

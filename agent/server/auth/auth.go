@@ -49,7 +49,8 @@ type membership struct {
 }
 
 // Attach makes the guard accept the hosts and API tokens of a cluster. Timeout is how long a request with an API token
-// waits for a leader. Observe, which may be nil, sees each request on every host that the request passes; see Forwarded.
+// waits for a leader. Observe, which may be nil, sees each request on every host that the request passes; see
+// Forwarded.
 func (g *Guard) Attach(c Cluster, timeout time.Duration, observe Observer) {
 	g.member.Store(&membership{c, timeout, observe})
 }
@@ -113,7 +114,8 @@ func refuse(w http.ResponseWriter, err error) {
 // authenticate finds the sender of r. A sender without any credential is no error, because some routes need none.
 func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err error) {
 	s.Address = addressOf(r)
-	if _, present := r.Header["Authorization"]; present { // first, so that a token never gets the rights of its connection
+	// first, so that a token never gets the rights of its connection
+	if _, present := r.Header["Authorization"]; present {
 		return s, g.login(m, r, &s)
 	}
 	if local, ok := r.Context().Value(socketKey{}).(socketUser); ok {
@@ -135,7 +137,8 @@ func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err erro
 	}
 	s.forwarded = true
 	if err := json.Unmarshal([]byte(text), &s.origin); err != nil {
-		return s, api.Errorf(api.CodeDenied, "check that all agents have the same version", "%s forwarded a request without its caller", name)
+		return s, api.Errorf(api.CodeDenied, "check that all agents have the same version",
+			"%s forwarded a request without its caller", name)
 	}
 	return s, nil
 }

@@ -40,7 +40,8 @@ func TestAccessWithoutToken(t *testing.T) {
 		api.TokenHolder:     {"user", "root", "stranger", "removed", "member"},
 	} {
 		for name, s := range senders {
-			if err := s.check(access, httptest.NewRequest(http.MethodGet, "/path", nil)); slices.Contains(allowed, name) != (err == nil) {
+			if err := s.check(access,
+				httptest.NewRequest(http.MethodGet, "/path", nil)); slices.Contains(allowed, name) != (err == nil) {
 				t.Errorf("access %d, sender %s: got %v", access, name, err)
 			}
 		}
@@ -55,20 +56,27 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 	for _, info := range api.Routes() {
 		r := info.Route
 		ofCluster, ofProject := info.Access.LeastRoles()
-		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec || r == api.RouteFiles || r == api.RouteBackupFiles
+		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec ||
+			r == api.RouteFiles || r == api.RouteBackupFiles
 		switch {
 		case info.Access == 0:
 			t.Errorf("%s admits nobody", r)
 		case under(r, "login-links sessions"): // they give callers no rights beyond their own
 		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
 			t.Errorf("%s admits viewers", r)
-		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch imports trash operations stats disk events templates volumes networks projects backups backup-targets backup-schedules") ||
-			r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog || r == api.RouteBackupRestoreCluster ||
-			writes && under(r, "operations projects networks backup-targets backup-schedules")):
+		case ofProject != "" && r != api.RouteCA &&
+			(!under(r,
+				"whoami status list containers batch imports trash operations stats disk events templates volumes "+
+					"networks projects backups backup-targets backup-schedules") ||
+				r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog ||
+				r == api.RouteBackupRestoreCluster ||
+				writes && under(r, "operations projects networks backup-targets backup-schedules")):
 			t.Errorf("%s admits the users of a project", r)
-		case ofCluster != cluster.RoleAdmin && ofCluster != "" && (under(r, "users api-tokens tokens") || writes && under(r, "settings projects orphans backup-targets backup-schedules") ||
-			r == api.RouteBackupRestoreCluster ||
-			r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):
+		case ofCluster != cluster.RoleAdmin && ofCluster != "" &&
+			(under(r, "users api-tokens tokens") ||
+				writes && under(r, "settings projects orphans backup-targets backup-schedules") ||
+				r == api.RouteBackupRestoreCluster ||
+				r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):
 			t.Errorf("%s admits more than administrators", r)
 		}
 	}
@@ -102,10 +110,14 @@ func (f *fakeCluster) ReadCredential(ctx context.Context, id string) (cluster.Cr
 }
 
 // newGuard returns a function that sends a request with a token through a guard, and a token that lasts one hour.
-func newGuard(t *testing.T, next http.HandlerFunc) (f *fakeCluster, send func(address, token string) int, token string) {
+func newGuard(
+	t *testing.T, next http.HandlerFunc,
+) (f *fakeCluster, send func(address, token string) int, token string) {
 	token, record := NewToken("ann", time.Now(), time.Hour)
 	f = &fakeCluster{replica: state.NewState()}
-	for _, c := range []state.Command{state.AddUser{User: cluster.User{Name: "ann", Role: cluster.RoleViewer}}, state.AddAPIToken{Token: record}} {
+	for _, c := range []state.Command{
+		state.AddUser{User: cluster.User{Name: "ann", Role: cluster.RoleViewer}}, state.AddAPIToken{Token: record},
+	} {
 		var err error
 		if f.replica, _, err = f.replica.Apply(c); err != nil {
 			t.Fatal(err)
@@ -185,7 +197,8 @@ func TestStreamsEnd(t *testing.T) {
 			})
 			start := time.Now()
 			send("192.0.2.1", token)
-			if took := time.Since(start); took < want || took > want+recheckInterval || !errors.Is(cause, rpc.ErrRevoked) {
+			if took := time.Since(start); took < want || took > want+recheckInterval ||
+				!errors.Is(cause, rpc.ErrRevoked) {
 				t.Errorf("%s: the stream ended after %s with %v, want %s", name, took, cause, want)
 			}
 		})
@@ -220,7 +233,8 @@ func TestEveryStreamIsLimitedOnlyByItsToken(t *testing.T) {
 				}
 			})(w, r)
 			if took := time.Since(start); got != want || took.Round(time.Minute) != time.Hour {
-				t.Errorf("%s: read %d of %d bytes, and ended after %s with a token for 1h: %s", info.Route, got, want, took, w.Body)
+				t.Errorf("%s: read %d of %d bytes, and ended after %s with a token for 1h: %s", info.Route, got, want,
+					took, w.Body)
 			}
 		})
 	}

@@ -47,23 +47,30 @@ func (s sender) check(access api.Access, r *http.Request) error {
 		access == api.PeersOnly && s.host != "", access == api.SocketOnly && s.socket:
 		return nil
 	case s.User == "" && s.certified:
-		return api.Errorf(api.CodeDenied, "use the agent's socket, or join the cluster", "the certificate does not belong to a current host of the cluster")
+		return api.Errorf(api.CodeDenied, "use the agent's socket, or join the cluster",
+			"the certificate does not belong to a current host of the cluster")
 	case s.User == "":
-		return api.Errorf(api.CodeUnauthenticated, "log in with 'vzcluster login', or send an API token as 'Authorization: Bearer TOKEN'", "%s needs an API token", request)
+		return api.Errorf(api.CodeUnauthenticated,
+			"log in with 'vzcluster login', or send an API token as 'Authorization: Bearer TOKEN'",
+			"%s needs an API token", request)
 	case access == api.SocketOnly:
-		return api.Errorf(api.CodeDenied, "use the agent's socket on that host", "%s is only available locally", r.URL.Path)
+		return api.Errorf(api.CodeDenied, "use the agent's socket on that host", "%s is only available locally",
+			r.URL.Path)
 	case access == api.PeersOnly, access == api.HostCertificate:
 		return api.Errorf(api.CodeDenied, "", "%s is only available to the agents of this cluster", r.URL.Path)
 	case access == api.RootOnly && (s.socket && !s.root || s.Session):
-		return api.Errorf(api.CodeDenied, "run the command as root", "only root may do this: action scripts run as root on the hosts")
+		return api.Errorf(api.CodeDenied, "run the command as root",
+			"only root may do this: action scripts run as root on the hosts")
 	case s.Role.Includes(least):
 		return nil
 	case least == "" && !s.Confined:
 		return api.Errorf(api.CodeDenied, "", "%s is not available to any user", request)
 	case least == "":
-		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s is not available to user %s, who belongs to project %s", request, s.User, s.Project)
+		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster",
+			"%s is not available to user %s, who belongs to project %s", request, s.User, s.Project)
 	}
-	return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s needs the role %s, and user %s has the role %s", request, least, s.User, s.Role)
+	return api.Errorf(api.CodeDenied, "ask an administrator of the cluster",
+		"%s needs the role %s, and user %s has the role %s", request, least, s.User, s.Role)
 }
 
 // selectProject applies the query parameter that selects a project. The refusal is the same whether or not the project
@@ -73,7 +80,8 @@ func (s *sender) selectProject(name string) error {
 	case name == "" || name == s.Project || s.User == "":
 		return nil
 	case s.Confined:
-		return api.Errorf(api.CodeDenied, "leave out the project", "user %s belongs to project %s and cannot select another", s.User, s.Project)
+		return api.Errorf(api.CodeDenied, "leave out the project",
+			"user %s belongs to project %s and cannot select another", s.User, s.Project)
 	}
 	if err := cluster.CheckName("project", name); err != nil {
 		return err

@@ -25,13 +25,18 @@ const (
 
 // NewLoginLink returns the code of a login link for user, and the command that stores it. An empty user is the caller.
 // Host has received the request from the caller.
-func NewLoginLink(ctx context.Context, user, host string, now time.Time) (code string, add state.AddLoginLink, err error) {
+func NewLoginLink(
+	ctx context.Context, user, host string, now time.Time,
+) (code string, add state.AddLoginLink, err error) {
 	s, _ := ctx.Value(senderKey{}).(sender)
 	if user != "" && user != s.User && (s.Confined || s.Role != cluster.RoleAdmin) {
-		return "", add, api.Errorf(api.CodeDenied, "leave out the user", "user %s may not create a login link for another user", s.User)
+		return "", add, api.Errorf(api.CodeDenied, "leave out the user",
+			"user %s may not create a login link for another user", s.User)
 	}
 	text, link := NewToken(cmp.Or(user, s.User), now, linkLifetime)
-	link.Login = cluster.Login{Until: now.Add(sessionLifetime), Parent: s.Token, Local: user == "" && (s.Token == "" || s.Local)}
+	link.Login = cluster.Login{
+		Until: now.Add(sessionLifetime), Parent: s.Token, Local: user == "" && (s.Token == "" || s.Local),
+	}
 	if s.Token == "" {
 		link.Login.Host = host
 	}
@@ -76,7 +81,8 @@ func (g *Guard) LimitGuesses(state func() *state.State, next http.HandlerFunc) h
 		var req api.SessionRequest
 		if !Forwarded(r.Context()) && json.Unmarshal(body, &req) == nil {
 			if _, ok := findLink(state(), req.Code, time.Now()); !ok && g.failures.add(addressOf(r), time.Now()) {
-				refuse(w, api.Errorf(api.CodeRateLimited, "wait, and try again with a new login link", "too many failed logins from %s", addressOf(r)))
+				refuse(w, api.Errorf(api.CodeRateLimited, "wait, and try again with a new login link",
+					"too many failed logins from %s", addressOf(r)))
 				return
 			}
 		}

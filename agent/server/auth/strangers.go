@@ -46,7 +46,8 @@ func (g *strangerGate) admit(s sender, w http.ResponseWriter, r *http.Request, n
 		return next
 	}
 	g.once.Do(func() {
-		g.writes, g.large = semaphore.NewWeighted(maxStrangerWrites), rate.NewLimiter(largeBodiesPerSecond, largeBodiesPerSecond)
+		g.writes, g.large = semaphore.NewWeighted(maxStrangerWrites), rate.NewLimiter(largeBodiesPerSecond,
+			largeBodiesPerSecond)
 	})
 	if (r.ContentLength < 0 || r.ContentLength > maxStrangerBody) && !g.large.Allow() {
 		panic(http.ErrAbortHandler) // closes the connection at once
@@ -59,7 +60,8 @@ func (g *strangerGate) admit(s sender, w http.ResponseWriter, r *http.Request, n
 func (g *strangerGate) serve(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxStrangerBody))
 	if err != nil {
-		rpc.Respond(w, nil, api.Errorf(api.CodeUsage, "", "failed to read the request, which may have %d bytes without an API token: %v", maxStrangerBody, err))
+		rpc.Respond(w, nil, api.Errorf(api.CodeUsage, "",
+			"failed to read the request, which may have %d bytes without an API token: %v", maxStrangerBody, err))
 		return
 	}
 	if r.Body = http.NoBody; len(body) > 0 {

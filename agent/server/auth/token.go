@@ -29,7 +29,9 @@ func NewToken(user string, now time.Time, ttl time.Duration) (string, cluster.AP
 	raw := make([]byte, idBytes+secretBytes)
 	_, _ = rand.Read(raw) // never fails
 	id, secret := hex.EncodeToString(raw[:idBytes]), hex.EncodeToString(raw[idBytes:])
-	return api.APITokenPrefix + id + "_" + secret, cluster.APIToken{ID: id, User: user, Hash: hash(secret), Created: now, Expires: now.Add(ttl)}
+	return api.APITokenPrefix + id + "_" + secret, cluster.APIToken{
+		ID: id, User: user, Hash: hash(secret), Created: now, Expires: now.Add(ttl),
+	}
 }
 
 func hash(secret string) string {
@@ -55,7 +57,8 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 	const hint = "ask an administrator for a new one"
 	fail := func(message string) error {
 		if g.failures.add(s.Address, time.Now()) {
-			return api.Errorf(api.CodeRateLimited, "wait, and try again with a valid API token", "too many failed logins from %s", s.Address)
+			return api.Errorf(api.CodeRateLimited, "wait, and try again with a valid API token",
+				"too many failed logins from %s", s.Address)
 		}
 		return api.Errorf(api.CodeUnauthenticated, hint, "%s", message)
 	}
@@ -72,20 +75,25 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 	c, err := m.ReadCredential(ctx, id)
 	switch {
 	case err != nil && matches(m.State().Credential(id), secret):
-		return api.Errorf(api.CodeNoQuorum, "try again later; an administrator can use the socket of a host", "cannot check the API token: this host has no leader")
+		return api.Errorf(api.CodeNoQuorum, "try again later; an administrator can use the socket of a host",
+			"cannot check the API token: this host has no leader")
 	case err != nil, !matches(c, secret):
 		return fail(invalid)
 	case !time.Now().Before(c.Token.Expires):
 		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
 	}
-	s.Caller = rpc.Caller{User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project, Confined: c.User.Project != ""}
+	s.Caller = rpc.Caller{
+		User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project,
+		Confined: c.User.Project != "",
+	}
 	s.Token, s.Expires, s.Session, s.Local = id, c.Token.Expires, c.Token.IsLogin(), c.Token.Login.Local
 	return nil
 }
 
 // grants reports whether c still gives the caller the rights that the request began with.
 func (o origin) grants(c cluster.Credential) bool {
-	return c.Token.ID == o.Token && c.User.Role.Includes(o.Role) && (c.User.Project == "" || o.Confined && c.User.Project == o.Project)
+	return c.Token.ID == o.Token && c.User.Role.Includes(o.Role) &&
+		(c.User.Project == "" || o.Confined && c.User.Project == o.Project)
 }
 
 const (

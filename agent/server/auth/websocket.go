@@ -22,7 +22,8 @@ func fromBrowser(r *http.Request) (*http.Request, error) {
 	r.Header.Del("Origin")
 	r.Header.Del(headerProtocol)
 	if origin != "" && !strings.EqualFold(origin, "https://"+r.Host) {
-		return r, api.Errorf(api.CodeDenied, "open the dashboard of this host; a reverse proxy must keep the Host header",
+		return r, api.Errorf(api.CodeDenied,
+			"open the dashboard of this host; a reverse proxy must keep the Host header",
 			"a page from another origin may not open a WebSocket")
 	}
 	for offer := range strings.SplitSeq(offers, ",") {

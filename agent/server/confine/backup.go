@@ -22,7 +22,8 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	}
 	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Spec: setting.Defaults()}
 	original := begin.Original(s)
-	if original != nil && original.Desired != cluster.WantDestroyed { // what a failed restore leaves is a second copy of the settings
+	// what a failed restore leaves is a second copy of the settings
+	if original != nil && original.Desired != cluster.WantDestroyed {
 		base, begin.Base = original, original.ID
 	}
 	var ports []cluster.PublishedPort // a copy gets none, and a replacement those of the original
@@ -47,14 +48,18 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 		err = p.deny("remove the action scripts of " + base.Ref())
 	case base.Disabled:
 		err = p.deny("replace " + base.Ref() + ", which is disabled")
-	case p.caller.Confined && slices.ContainsFunc(begin.Manifest.DataVolumes(), func(v cluster.Volume) bool { return v.Size == 0 && !hasUnlimited(base, v.Name) }):
+	case p.caller.Confined && slices.ContainsFunc(begin.Manifest.DataVolumes(),
+		func(v cluster.Volume) bool { return v.Size == 0 && !hasUnlimited(base, v.Name) }):
 		err = p.deny("create a volume without a size limit")
 	}
 	err = cmp.Or(err,
-		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports), p.checkNetworks(begin.Project(), nics),
+		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports),
+		p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
 		p.checkSpec(base.Spec, c.Spec),
-		p.checkSize("template's description", len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared, begin.Manifest.Template.Image)), 0, 256<<10),
+		p.checkSize("template's description",
+			len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared,
+				begin.Manifest.Template.Image)), 0, 256<<10),
 	)
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot restore %s with its settings: %s", begin.Name(), e.Message)
@@ -83,7 +88,8 @@ func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkNetworks(c.Project, nics),
 		p.checkSpec(base.Spec, c.Spec))
 	if e, ok := err.(*api.Error); ok {
-		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its settings: %s", c.Ref(), e.Message)
+		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its "+
+			"settings: %s", c.Ref(), e.Message)
 	}
 	return err
 }

@@ -39,7 +39,8 @@ func Wrap(route api.Route, state func() *state.State, next http.HandlerFunc) htt
 		if strings.Contains(string(route), "/local/containers/{id}") {
 			placeholder = "id"
 		}
-		// A rename must not make the checks and the handler find different containers. In the trash, a name means another one.
+		// A rename must not make the checks and the handler find different containers. In the trash, a name means
+		// another one.
 		p.ref = r.PathValue(placeholder)
 		if c := state().FindIn(p.caller.Project, p.ref); c != nil && p.ref != "" && route != api.RouteTrashRestore {
 			p.id = c.ID
@@ -64,7 +65,8 @@ func (p *policy) container() (*cluster.Container, error) {
 // checkRoute refuses the requests that the route's access admits, but whose target makes them an administrator's.
 func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 	switch route {
-	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize, api.RouteReinstall, api.RouteSnapshotSwitch:
+	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize,
+		api.RouteReinstall, api.RouteSnapshotSwitch:
 		c, err := p.container()
 		if err != nil {
 			return err
@@ -77,7 +79,8 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 		}
 		return p.checkExport(c)
 	case api.RouteTemplateDelete:
-		if t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project), r.PathValue("name")); p.caller.Confined && t != nil && t.Project == "" && !p.caller.Sees("") {
+		if t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project),
+			r.PathValue("name")); p.caller.Confined && t != nil && t.Project == "" && !p.caller.Sees("") {
 			return p.deny("delete template " + t.Name + ", which belongs to the project default")
 		}
 		if key, err := p.caller.Key("template", r.PathValue("name")); err == nil {
@@ -135,5 +138,6 @@ func isHostMount(m cluster.Mount) bool { return m.Volume == "" || strings.HasPre
 func isDevice(feature string) bool { return strings.HasPrefix(feature, "/") }
 
 func (p *policy) deny(action string) error {
-	return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "user %s may not %s", p.caller.User, action)
+	return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "user %s may not %s",
+		p.caller.User, action)
 }

@@ -77,8 +77,10 @@ func TestSettingsWithoutRoleAreRefused(t *testing.T) {
 // A response type is reviewed with its number of fields, so that a new field needs another review.
 func TestEveryResponseIsReviewed(t *testing.T) {
 	reviewed := map[string]int{
-		"Status": 15, "Identity": 6, "Operation": 35, "Container": 73, "Setting": 12, "ContainerSummary": 13, "Created": 8, "Process": 7, "Stats": 20,
-		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 11, "Project": 10, "Volume": 13, "Network": 9,
+		"Status": 15, "Identity": 6, "Operation": 35, "Container": 73, "Setting": 12, "ContainerSummary": 13,
+		"Created": 8, "Process": 7, "Stats": 20,
+		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7,
+		"Template": 11, "Project": 10, "Volume": 13, "Network": 9,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
 	}
 	for _, info := range api.Routes() {
@@ -92,7 +94,8 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 			return f.Anonymous || isLimit && typ == reflect.TypeFor[api.Container]()
 		})
 		if reviewed[typ.Name()] != len(fields) {
-			t.Errorf("%s: check that FilterResponse hides what a project's user must not see, then record %q: %d,", info.Route, typ.Name(), len(fields))
+			t.Errorf("%s: check that FilterResponse hides what a project's user must not see, then record %q: %d,",
+				info.Route, typ.Name(), len(fields))
 		}
 	}
 }
@@ -103,7 +106,8 @@ func TestHandlerGetsTheCheckedContainer(t *testing.T) {
 	for _, c := range []state.Command{
 		state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest}},
 		state.CreateContainers{
-			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "tiny", Limits: setting.Defaults().Limits}}}, Items: []state.NewContainer{{Name: "web", Waits: true}},
+			Specs: []cluster.Container{{Spec: cluster.Spec{Template: "tiny", Limits: setting.Defaults().Limits}}},
+			Items: []state.NewContainer{{Name: "web", Waits: true}},
 		},
 	} {
 		var err error
@@ -115,7 +119,8 @@ func TestHandlerGetsTheCheckedContainer(t *testing.T) {
 	r := httptest.NewRequestWithContext(rpc.WithCaller(t.Context(), caller), http.MethodPost, "/", nil)
 	r.SetPathValue("ct", "web")
 	got := ""
-	Wrap(api.RouteReinstall, func() *state.State { return s }, func(_ http.ResponseWriter, r *http.Request) { got = r.PathValue("ct") })(httptest.NewRecorder(), r)
+	Wrap(api.RouteReinstall, func() *state.State { return s },
+		func(_ http.ResponseWriter, r *http.Request) { got = r.PathValue("ct") })(httptest.NewRecorder(), r)
 	if got != "101" {
 		t.Errorf("the handler looks up %q, which a rename can give to another container", got)
 	}
@@ -125,14 +130,16 @@ func TestScriptsAndHostsAreHidden(t *testing.T) {
 	p := &policy{caller: rpc.Caller{User: "vic", Role: cluster.RoleViewer}}
 	c := api.Container{Scripts: cluster.Scripts{"start": {Text: "secret"}}}
 	for _, value := range []any{
-		api.RemovedHost{Containers: []api.Container{c}}, api.OrphanList{Orphans: []api.Orphan{{Record: api.OwnerRecord{Settings: &c}}}},
+		api.RemovedHost{Containers: []api.Container{c}},
+		api.OrphanList{Orphans: []api.Orphan{{Record: api.OwnerRecord{Settings: &c}}}},
 	} {
 		filtered, _ := p.FilterResponse(value, nil)
 		if text, _ := json.Marshal(filtered); strings.Contains(string(text), "secret") {
 			t.Errorf("%T shows the text of a script", value)
 		}
 	}
-	if text := p.filterText(`the address 10.0.0.1 is taken by host "secret"; choose another`); strings.Contains(text, "secret") {
+	if text := p.filterText(`the address 10.0.0.1 is taken by host "secret"; choose another`); strings.Contains(text,
+		"secret") {
 		t.Errorf("an error names a host: %s", text)
 	}
 }
@@ -140,18 +147,21 @@ func TestScriptsAndHostsAreHidden(t *testing.T) {
 func TestHostPathsAreHidden(t *testing.T) {
 	mounts := []cluster.Mount{{Source: "/srv/secret", Path: "/mnt"}}
 	for text, want := range map[string]string{
-		"mkfs.ext4: /var/lib/vzcluster/containers/118/layer.img.new: Cannot create": "mkfs.ext4: /(hidden): Cannot create",
-		`open "/data/containers/118/rootfs" (/sys/fs/cgroup/a).`:                    `open "/(hidden)" (/(hidden)).`,
-		"stat /data/volumes/v.0123456789ab: gone":                                   "stat /(hidden): gone",
-		"failed to mount /srv/secret/a on /mnt":                                     "failed to mount /(hidden) on /mnt",
-		"acme/web has no /app/templates/a or /srv/secrets":                          "acme/web has no /app/templates/a or /srv/secrets",
+		"mkfs.ext4: /var/lib/vzcluster/containers/118/layer.img.new: Cannot create": "mkfs.ext4: " +
+			"/(hidden): Cannot create",
+		`open "/data/containers/118/rootfs" (/sys/fs/cgroup/a).`: `open "/(hidden)" (/(hidden)).`,
+		"stat /data/volumes/v.0123456789ab: gone":                "stat /(hidden): gone",
+		"failed to mount /srv/secret/a on /mnt":                  "failed to mount /(hidden) on /mnt",
+		"acme/web has no /app/templates/a or /srv/secrets": "acme/web has no " +
+			"/app/templates/a or /srv/secrets",
 	} {
 		if got := hidePaths(text, mounts); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 	p := &policy{state: state.NewState, caller: rpc.Caller{User: "ann", Project: "acme", Confined: true}}
-	if _, err := p.FilterResponse(nil, api.Errorf(api.CodeFailed, "", "open /run/vzcluster/a")); err.Error() != "open /(hidden)" {
+	if _, err := p.FilterResponse(nil,
+		api.Errorf(api.CodeFailed, "", "open /run/vzcluster/a")); err.Error() != "open /(hidden)" {
 		t.Errorf("got %v", err)
 	}
 }

@@ -26,7 +26,8 @@ func (p *policy) checkDisabled(route api.Route) error {
 	}
 	for _, c := range targets {
 		if c != nil && c.Disabled {
-			return api.Errorf(api.CodeDenied, "ask an administrator of the cluster to enable it", "%s is disabled, so user %s may not change it", c.Ref(), p.caller.User)
+			return api.Errorf(api.CodeDenied, "ask an administrator of the cluster to enable it",
+				"%s is disabled, so user %s may not change it", c.Ref(), p.caller.User)
 		}
 	}
 	return nil

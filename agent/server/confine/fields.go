@@ -32,12 +32,15 @@ func requestFields() map[reflect.Type]fields {
 	return map[reflect.Type]fields{
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
 		reflect.TypeFor[api.CreateRequest](): { // checkSpec checks the settings
-			anyone: "Project UserData Start WaitForCapacity Count", operators: map[string]string{"ID": ctid, "Host": "choose a host"},
+			anyone:    "Project UserData Start WaitForCapacity Count",
+			operators: map[string]string{"ID": ctid, "Host": "choose a host"},
 		},
 
-		reflect.TypeFor[api.MountFields]():       {anyone: "Bind Volume"},
-		reflect.TypeFor[cluster.Mount]():         {anyone: "Volume Path ReadOnly Source Shared Size Device"}, // the state overwrites the last four
-		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},               // the state overwrites MAC
+		reflect.TypeFor[api.MountFields](): {anyone: "Bind Volume"},
+		// The state overwrites the last four.
+		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device"},
+		// The state overwrites MAC.
+		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
 		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},
 		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},
@@ -53,7 +56,8 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check"},
 		reflect.TypeFor[api.CloneRequest](): {
-			anyone: "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel", operators: map[string]string{"ID": ctid},
+			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel",
+			operators: map[string]string{"ID": ctid},
 		},
 
 		reflect.TypeFor[api.VolumeRequest](): {
@@ -62,12 +66,15 @@ func requestFields() map[reflect.Type]fields {
 		},
 		reflect.TypeFor[api.VolumeResizeRequest](): {anyone: "Size Delta"},
 
-		reflect.TypeFor[api.BackupRequest]():        {anyone: "Target Containers Labels All", operators: all("back up the cluster's state", "Cluster")},
+		reflect.TypeFor[api.BackupRequest](): {
+			anyone: "Target Containers Labels All", operators: all("back up the cluster's state", "Cluster"),
+		},
 		reflect.TypeFor[api.BackupRemoveRequest]():  {anyone: "Target IDs"},
 		reflect.TypeFor[api.BackupVerifyRequest]():  {operators: all("verify a backup target", "Target ReadData")},
 		reflect.TypeFor[api.BackupRestoreRequest](): {anyone: "Target RestoreOptions"},
 		reflect.TypeFor[cluster.RestoreOptions](): { // Trust gives no rights
-			anyone: "Name Project Network IP Unbind Replace Start NoScripts Trust", operators: all("choose a host", "Host"),
+			anyone:    "Name Project Network IP Unbind Replace Start NoScripts Trust",
+			operators: all("choose a host", "Host"),
 		},
 
 		reflect.TypeFor[api.MigrateRequest]():   {operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force")},

@@ -13,7 +13,9 @@ var absolutePath = regexp.MustCompile(`(^|[\s"'(\[=,:])(/[^\s"'()\[\],:;]*[^\s"'
 
 // agentPath matches the paths of the kernel and of an agent. Every host chooses its own data directory, so it also
 // matches the names that an agent gives to the files of containers, volumes and templates.
-var agentPath = regexp.MustCompile(`^/(sys/fs/cgroup|dev/loop|proc/\d)|/vzcluster\b|/(containers|runc|memory)/\d|\.[0-9a-f]{12}\b|[0-9a-f]{64}`)
+var agentPath = regexp.MustCompile(
+	`^/(sys/fs/cgroup|dev/loop|proc/\d)|/vzcluster\b|/(containers|runc|memory)/\d|\.[0-9a-f]{12}\b|[0-9a-f]{64}`,
+)
 
 // hidePaths removes the paths of an agent and the host directories of mounts from a message. Other paths stay, because
 // they are inside a container.

@@ -88,7 +88,8 @@ func (p *policy) checkSet(patch setting.Patch) error {
 	if err != nil {
 		return err
 	}
-	if len(patch.Mounts()) > 0 || patch["unbind"] != nil { // a volume could replace its programs, and a removed mount stays until the restart
+	// A volume could replace its programs, and a removed mount stays until the restart.
+	if len(patch.Mounts()) > 0 || patch["unbind"] != nil {
 		if err := cmp.Or(p.checkMounts(c.Project, patch.Mounts()), p.checkEnter(c)); err != nil {
 			return err
 		}
@@ -106,10 +107,12 @@ func (p *policy) checkSet(patch setting.Patch) error {
 			}
 		}
 	}
-	added := slices.DeleteFunc(slices.Clone(next.Ports), func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
+	added := slices.DeleteFunc(slices.Clone(next.Ports),
+		func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
 	ports := len(c.Ports) + len(added) - len(setting.Get[[]cluster.PublishedPort](patch, "unpublish"))
 	return cmp.Or(
-		p.checkFeatures(c.Features, next.Features), p.checkPorts(added), p.checkNetworks(c.Project, next.NICs[len(c.NICs):]),
+		p.checkFeatures(c.Features, next.Features), p.checkPorts(added),
+		p.checkNetworks(c.Project, next.NICs[len(c.NICs):]),
 		p.checkRecord(c, next.Text, setting.Get[map[string]string](patch, "labels"), ports), p.checkSpec(c.Spec, next),
 	)
 }
@@ -120,7 +123,8 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.Mounts()), p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
+	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.Mounts()),
+		p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
 		return err
 	}
 	inherited := c.Spec
@@ -150,8 +154,10 @@ func (p *policy) checkMounts(project string, mounts []cluster.Mount) error {
 			return p.deny("mount volume " + v.Name + ", which is a directory of a host")
 		}
 		for _, c := range s.Containers() { // the volume may hold its programs, and even a reader sees its files
-			if reachesHost(c) && slices.ContainsFunc(c.Mounts, func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }) {
-				return p.deny("mount volume " + v.Name + " of " + c.Ref() + ", which has a directory or device of its host")
+			if reachesHost(c) && slices.ContainsFunc(c.Mounts,
+				func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }) {
+				return p.deny("mount volume " + v.Name + " of " + c.Ref() +
+					", which has a directory or device of its host")
 			}
 		}
 	}
@@ -163,7 +169,8 @@ func (p *policy) checkMounts(project string, mounts []cluster.Mount) error {
 func (p *policy) checkNetworks(project string, nics []cluster.NIC) error {
 	for _, nic := range nics {
 		n := p.state().NetworkFor(project, nic.Network)
-		if p.caller.Confined && n != nil && n.Project != project && (n.Kind == cluster.NetworkVLAN || n.Kind == cluster.NetworkBridge) {
+		if p.caller.Confined && n != nil && n.Project != project &&
+			(n.Kind == cluster.NetworkVLAN || n.Kind == cluster.NetworkBridge) {
 			return p.deny(fmt.Sprintf("attach a container to the %s network %s of another project", n.Kind, n.Name))
 		}
 	}
@@ -190,7 +197,10 @@ func (p *policy) checkPorts(ports []cluster.PublishedPort) error {
 			break
 		}
 		if project := p.state().Project(p.caller.Project); project == nil || !project.Ports.Contains(int(port.Host)) {
-			return p.deny(fmt.Sprintf("publish port %d of the hosts, which is not among the project's ports ('vzcluster project show')", port.Host))
+			return p.deny(
+				fmt.Sprintf("publish port %d of the hosts, which is not among the project's ports ('vzcluster "+
+					"project show')", port.Host),
+			)
 		}
 	}
 	return nil

@@ -119,7 +119,8 @@ func (p *policy) filterText(text string) string {
 	text = addressHolder.ReplaceAllString(hidePaths(text, nil), "taken")
 	return mention.ReplaceAllStringFunc(text, func(found string) string {
 		parts := mention.FindStringSubmatch(found)
-		if id, _ := strconv.Atoi(parts[1] + parts[2]); id < cluster.FirstCTID || p.owns(id) || parts[1]+parts[2] == p.ref {
+		if id, _ := strconv.Atoi(parts[1] + parts[2]); id < cluster.FirstCTID || p.owns(id) ||
+			parts[1]+parts[2] == p.ref {
 			return found
 		}
 		return "another container"
@@ -132,8 +133,10 @@ func (p *policy) owns(id int) bool {
 }
 
 func (p *policy) filterContainer(c api.Container) api.Container {
-	c.Scripts = c.Scripts.Names()                                                                                                           // their text may contain secrets of the hosts
-	if p.caller.Role == cluster.RoleViewer || reachesHost(&cluster.Container{Spec: cluster.Spec{Mounts: c.Mounts, Features: c.Features}}) { // may not enter it
+	c.Scripts = c.Scripts.Names() // their text may contain secrets of the hosts
+	// may not enter it
+	if p.caller.Role == cluster.RoleViewer ||
+		reachesHost(&cluster.Container{Spec: cluster.Spec{Mounts: c.Mounts, Features: c.Features}}) {
 		c.Application = c.WithoutSecrets()
 		if c.UserDataDigest != "" {
 			c.UserDataDigest = api.HiddenDigest // it would let the user test guesses of a password in the data
@@ -194,8 +197,9 @@ func (p *policy) filterStatus(s api.Status) api.Status {
 		return s
 	}
 	return api.Status{
-		Joined: s.Joined, Quorum: s.Quorum, Stale: s.Stale, Version: s.Version, Project: p.caller.Project, CAFingerprint: s.CAFingerprint,
-		Hosts: []api.Host{}, Containers: s.Containers, Operations: p.filterOperations(s.Operations),
+		Joined: s.Joined, Quorum: s.Quorum, Stale: s.Stale, Version: s.Version, Project: p.caller.Project,
+		CAFingerprint: s.CAFingerprint,
+		Hosts:         []api.Host{}, Containers: s.Containers, Operations: p.filterOperations(s.Operations),
 	}
 }
 
@@ -211,7 +215,8 @@ func (p *policy) ownsOperation(op api.Operation) bool {
 }
 
 func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
-	return each(slices.DeleteFunc(slices.Clone(ops), func(op api.Operation) bool { return !p.ownsOperation(op) }), p.filterOperation)
+	return each(slices.DeleteFunc(slices.Clone(ops), func(op api.Operation) bool { return !p.ownsOperation(op) }),
+		p.filterOperation)
 }
 
 func (p *policy) filterOperation(op api.Operation) api.Operation {
@@ -219,7 +224,8 @@ func (p *policy) filterOperation(op api.Operation) api.Operation {
 		op = p.filterJob(op)
 		op.Error = p.hideTargets(op.Error)
 	}
-	if op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container))); op.Kind == cluster.OpMigrate && op.Error != "" {
+	if op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container))); op.Kind == cluster.OpMigrate &&
+		op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}
 	return op

@@ -33,7 +33,8 @@ func (p *policy) checkRecord(old *cluster.Container, text string, labels map[str
 	merged := map[string]string{}
 	maps.Copy(merged, old.Labels)
 	maps.Copy(merged, labels)
-	return cmp.Or(p.checkSize("description", len(text), len(old.Text), maxText), p.checkSize("labels", labelBytes(merged), labelBytes(old.Labels), maxText))
+	return cmp.Or(p.checkSize("description", len(text), len(old.Text), maxText),
+		p.checkSize("labels", labelBytes(merged), labelBytes(old.Labels), maxText))
 }
 
 func labelBytes(labels map[string]string) (n int) {
@@ -45,7 +46,8 @@ func labelBytes(labels map[string]string) (n int) {
 	return n
 }
 
-// checkTemplate checks a template whose archive was uploaded. The disk quota counts an archive once, whatever its names.
+// checkTemplate checks a template whose archive was uploaded. The disk quota counts an archive once, whatever its
+// names.
 func (p *policy) checkTemplate(put state.PutTemplate) error {
 	others := 0
 	for _, t := range p.state().Templates() {

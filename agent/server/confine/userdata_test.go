@@ -12,7 +12,9 @@ import (
 
 func TestViewersDoNotSeeTheDigestOfUserData(t *testing.T) {
 	c := api.NewContainer(&cluster.Container{UserData: "#!/bin/sh\n"})
-	for role, want := range map[cluster.Role]string{cluster.RoleViewer: api.HiddenDigest, cluster.RoleOperator: c.UserDataDigest} {
+	for role, want := range map[cluster.Role]string{
+		cluster.RoleViewer: api.HiddenDigest, cluster.RoleOperator: c.UserDataDigest,
+	} {
 		p := &policy{caller: rpc.Caller{User: "ann", Role: role}}
 		if got := p.filterContainer(c).UserDataDigest; got != want || got == "" {
 			t.Errorf("a user with the role %s sees %q", role, got)
@@ -37,7 +39,9 @@ func TestSecretsCannotBeGuessedWithoutAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p := &policy{caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}, id: 101, state: func() *state.State { return s }}
+	p := &policy{
+		caller: rpc.Caller{User: "olga", Role: cluster.RoleOperator}, id: 101, state: func() *state.State { return s },
+	}
 	if got := p.filterContainer(api.NewContainer(&ct)).UserDataDigest; got != api.HiddenDigest {
 		t.Errorf("an operator sees %q", got)
 	}

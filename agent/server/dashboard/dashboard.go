@@ -76,7 +76,8 @@ func newFile(fsys fs.FS, name string) *file {
 		_, _ = zip.Write(content) // a buffer cannot fail
 		_ = zip.Close()
 		sum := sha256.Sum256(content)
-		return packed{out.Bytes(), len(content), fmt.Sprintf(`W/"%x"`, sum[:12])} // weak, because both encodings share it
+		// weak, because both encodings share it
+		return packed{out.Bytes(), len(content), fmt.Sprintf(`W/"%x"`, sum[:12])}
 	})}
 }
 

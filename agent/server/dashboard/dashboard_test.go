@@ -32,14 +32,19 @@ func TestFiles(t *testing.T) {
 	}
 	page := get(built, "/", "Accept-Encoding", "gzip")
 	if h := page.Header(); page.Body.String() != "page" || h.Get("Cache-Control") != "no-cache" ||
-		!strings.HasPrefix(h.Get("Content-Security-Policy"), "default-src 'none';") || strings.Contains(h.Get("Content-Security-Policy"), "unsafe") {
+		!strings.HasPrefix(h.Get("Content-Security-Policy"), "default-src 'none';") ||
+		strings.Contains(h.Get("Content-Security-Policy"), "unsafe") {
 		t.Errorf("the page is %q with %v", page.Body, h)
 	}
-	if w := get(built, "/", "If-None-Match", page.Header().Get("ETag")); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
+	if w := get(built, "/", "If-None-Match", page.Header().Get("ETag")); w.Code != http.StatusNotModified ||
+		w.Body.Len() > 0 {
 		t.Errorf("an unchanged page has status %d", w.Code)
 	}
-	for accept, compressed := range map[string]bool{"": false, "br": false, "gzip;q=0": false, "br, gzip; q=0.5": true, "gzip, br": true} {
-		w := get(built, "/assets/app-12ab.js", "Accept-Encoding", accept, "If-None-Match", page.Header().Get("ETag"), "Range", "bytes=0-1")
+	for accept, compressed := range map[string]bool{
+		"": false, "br": false, "gzip;q=0": false, "br, gzip; q=0.5": true, "gzip, br": true,
+	} {
+		w := get(built, "/assets/app-12ab.js", "Accept-Encoding", accept, "If-None-Match", page.Header().Get("ETag"),
+			"Range", "bytes=0-1")
 		body, h := io.Reader(w.Body), w.Header()
 		if compressed {
 			var err error
@@ -48,7 +53,8 @@ func TestFiles(t *testing.T) {
 			}
 		}
 		if text, _ := io.ReadAll(body); string(text) != script || (h.Get("Content-Encoding") == "gzip") != compressed ||
-			!strings.HasPrefix(h.Get("Content-Type"), "text/javascript") || !strings.Contains(h.Get("Cache-Control"), "immutable") {
+			!strings.HasPrefix(h.Get("Content-Type"), "text/javascript") ||
+			!strings.Contains(h.Get("Cache-Control"), "immutable") {
 			t.Errorf("%q: got %d bytes with %v", accept, len(text), h)
 		}
 	}

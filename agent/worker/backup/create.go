@@ -64,9 +64,11 @@ const parentWait = 2 * time.Minute
 
 var errTooSlow = errors.New("it did not respond in time; check its storage, and repeat the backup")
 
-// withDeadline returns the results of do, or errTooSlow. It does not wait for do after the limit, because a process that
-// is blocked on a network file system may not end.
-func withDeadline[T any](ctx context.Context, limit time.Duration, do func(context.Context) (T, error)) (none T, _ error) {
+// withDeadline returns the results of do, or errTooSlow. It does not wait for do after the limit, because a process
+// that is blocked on a network file system may not end.
+func withDeadline[T any](
+	ctx context.Context, limit time.Duration, do func(context.Context) (T, error),
+) (none T, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var result T
@@ -85,11 +87,14 @@ func withDeadline[T any](ctx context.Context, limit time.Duration, do func(conte
 }
 
 // capture takes the disks of a container, which may run. The target is nil for a backup file.
-func (rs *Repositories) capture(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec) (_ *captured, err error) {
+func (rs *Repositories) capture(
+	ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest, spec runtime.Spec,
+) (_ *captured, err error) {
 	c := &captured{manifest: manifest{Manifest: *m, Disks: []disk{{Dir: tree.Layer}}}}
 	var known capture.Files
 	if t != nil {
-		c.parent, err = withDeadline(ctx, parentWait, func(ctx context.Context) (string, error) { return rs.findParent(ctx, t, m.Backup) })
+		c.parent, err = withDeadline(ctx, parentWait,
+			func(ctx context.Context) (string, error) { return rs.findParent(ctx, t, m.Backup) })
 		if errors.Is(err, errTooSlow) {
 			err = rs.failedOn(t, err)
 		}
@@ -97,7 +102,8 @@ func (rs *Repositories) capture(ctx context.Context, t *cluster.BackupTarget, m 
 			return nil, err
 		}
 		// Without the known files, the capture only takes longer.
-		known, _ = withDeadline(ctx, parentWait, func(ctx context.Context) (capture.Files, error) { return rs.knownFiles(ctx, t, c.parent), nil })
+		known, _ = withDeadline(ctx, parentWait,
+			func(ctx context.Context) (capture.Files, error) { return rs.knownFiles(ctx, t, c.parent), nil })
 	}
 	if c.dir, err = rs.newWorkDir(); err != nil {
 		return nil, err
@@ -146,8 +152,8 @@ func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
 	return rs.mountTemplateArchive(m.Container.Digest, filepath.Join(c.dir, templateFile))
 }
 
-// mountTemplateArchive makes the archive of a template appear at a path. Unlike a copy or a hard link, a mount keeps its
-// inode number and ctime, so restic does not read it again for the next backup.
+// mountTemplateArchive makes the archive of a template appear at a path. Unlike a copy or a hard link, a mount keeps
+// its inode number and ctime, so restic does not read it again for the next backup.
 func (rs *Repositories) mountTemplateArchive(digest, at string) error {
 	archive, _, err := rs.Templates.Archive(digest)
 	if err != nil {
@@ -174,14 +180,20 @@ func (c *captured) result() cluster.BackupResult {
 }
 
 // upload stores a captured backup on a target, and returns its ID and the bytes that it added.
-func (rs *Repositories) upload(ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress) (id string, added int64, err error) {
+func (rs *Repositories) upload(
+	ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress,
+) (id string, added int64, err error) {
 	b, in := c.manifest.Backup, c.inventory
 	b.Bytes, b.TemplateBytes = in.Bytes, c.manifest.Template.Size
-	id, added, err = rs.store(ctx, t, b, restic.Source{Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent}, progress)
+	id, added, err = rs.store(ctx, t, b,
+		restic.Source{
+			Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent,
+		}, progress)
 	if err != nil && c.parent != "" && ctx.Err() == nil && !errors.Is(err, restic.ErrUnreachable) {
 		all, failed := rs.List(ctx, t)
 		if failed == nil && !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.ID == c.parent }) {
-			return "", 0, fmt.Errorf("the previous backup %s was deleted from backup target %s while this one relied on it; repeat this backup", c.parent, t.Name)
+			return "", 0, fmt.Errorf("the previous backup %s was deleted from backup target %s while this one relied "+
+				"on it; repeat this backup", c.parent, t.Name)
 		}
 	}
 	if err != nil && c.view.Refused() { // restic reads an unchanged file only if the repository has lost its contents

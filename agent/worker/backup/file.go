@@ -35,10 +35,13 @@ func (c *captured) export(ctx context.Context, w io.Writer, progress restic.Prog
 	}
 	var done int64
 	buffered := bufio.NewWriterSize(packed, 256<<10)
-	p := tree.Packer{To: tarfile.NewWriter(buffered), Emptied: c.inventory.Emptied, Omitted: c.inventory.Omitted, Packed: func(bytes int64) {
-		done += bytes
-		progress(done, max(done, c.inventory.Bytes))
-	}}
+	p := tree.Packer{
+		To: tarfile.NewWriter(buffered), Emptied: c.inventory.Emptied, Omitted: c.inventory.Omitted,
+		Packed: func(bytes int64) {
+			done += bytes
+			progress(done, max(done, c.inventory.Bytes))
+		},
+	}
 	for i := 0; err == nil && i < len(c.inventory.Paths); i++ {
 		err = p.Pack(ctx, c.dir, c.inventory.Paths[i])
 	}
@@ -100,8 +103,9 @@ func ReadManifest(r io.Reader) (*cluster.Manifest, error) {
 	return &m.Manifest, nil
 }
 
-var errNotABackup = cluster.Refuse(cluster.ErrInvalid, "the file was not written by 'vzcluster backup export', or its start is damaged; "+
-	"for the archives of other systems, use 'vzcluster import'")
+var errNotABackup = cluster.Refuse(cluster.ErrInvalid,
+	"the file was not written by 'vzcluster backup export', or its start is damaged; "+
+		"for the archives of other systems, use 'vzcluster import'")
 
 // damaged explains an error that the contents of a file have caused.
 func damaged(err error) error {
@@ -165,7 +169,8 @@ func (f *file) template(ctx context.Context, m *manifest) (prepared []string, er
 		return nil, damaged(err)
 	}
 	info, err := f.repositories.Templates.Fetch(ctx, m.Template.Digest, archive)
-	if counted := m.Template.Space(); err == nil && info.Unpacked > counted+counted/4+overhead { // hosts differ a little
+	// hosts differ a little
+	if counted := m.Template.Space(); err == nil && info.Unpacked > counted+counted/4+overhead {
 		return nil, errDamagedManifest
 	}
 	return info.Prepared, err
@@ -217,7 +222,8 @@ func (f *file) extract(ctx context.Context, to tree.Tree, progress restic.Progre
 		done += f.entries.DataSize()
 		if !slices.ContainsFunc(skipped, func(dir string) bool { return strings.HasPrefix(h.Name, dir) }) {
 			if err := u.Unpack(h, f.entries); err != nil {
-				if cause, ok := errors.AsType[syscall.Errno](err); ok { // the path on the host is of no use to the sender
+				// The path on the host is of no use to the sender.
+				if cause, ok := errors.AsType[syscall.Errno](err); ok {
 					err = fmt.Errorf("failed to write %.200q: %w", h.Name, cause)
 				}
 				return damaged(err)

@@ -25,8 +25,9 @@ import (
 )
 
 // Files writes a file or directory to w as a tar archive, as the container saw it: from its layer, its template or a
-// volume. It follows a symbolic link in the last element only if the path ends in a slash. It omits sockets and devices.
-// It writes nothing if the path does not exist, and needs as much temporary space as the files take; see allowance.
+// volume. It follows a symbolic link in the last element only if the path ends in a slash. It omits sockets and
+// devices. It writes nothing if the path does not exist, and needs as much temporary space as the files take; see
+// allowance.
 func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, name string, w io.Writer) error {
 	if !path.IsAbs(name) || strings.ContainsRune(name, 0) {
 		return cluster.Refuse(cluster.ErrInvalid, "%q is not an absolute path, such as /etc/hosts", name)
@@ -57,7 +58,8 @@ func (rs *Repositories) Files(ctx context.Context, t *cluster.BackupTarget, id, 
 			return err
 		}
 	}
-	return cluster.Refuse(cluster.ErrInvalid, "%s leads through too many symbolic links; give the path that they lead to", name)
+	return cluster.Refuse(cluster.ErrInvalid,
+		"%s leads through too many symbolic links; give the path that they lead to", name)
 }
 
 // maxDownloads is the number of calls of Files that a host runs at a time.
@@ -81,7 +83,8 @@ func (s *slots) take(ctx context.Context, wait time.Duration) (release func(), e
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-time.After(wait):
-		return nil, cluster.Refuse(cluster.ErrConflict, "%d other restores of single files are in progress; try again when one has finished", maxDownloads)
+		return nil, cluster.Refuse(cluster.ErrConflict,
+			"%d other restores of single files are in progress; try again when one has finished", maxDownloads)
 	}
 }
 
@@ -108,7 +111,9 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 		return false, os.NewSyscallError("statfs", err)
 	}
 	limit := allowance(int64(host.Bavail)*host.Bsize, int64(host.Blocks)*host.Bsize)
-	tooLarge := cluster.Refuse(cluster.ErrNoFit, "%s needs more temporary space than the host can spare; restore smaller parts, or the whole container with --name", name)
+	tooLarge := cluster.Refuse(cluster.ErrNoFit,
+		"%s needs more temporary space than the host can spare; "+
+			"restore smaller parts, or the whole container with --name", name)
 	if limit < runtime.MinDisk {
 		return false, tooLarge
 	}
@@ -226,7 +231,8 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return len(mounts[a].Path) - len(mounts[b].Path) }) // outer ones first
+	// outer ones first
+	slices.SortStableFunc(order, func(a, b int) int { return len(mounts[a].Path) - len(mounts[b].Path) })
 	for _, i := range order {
 		places[1+i] = view.Resolve(mounts[i].Path)
 		top, at := x.diskOf(mounts[i]), filepath.Join(root, places[1+i])
@@ -249,11 +255,13 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 func (x *excerpt) pack(ctx context.Context, root, name string, w io.Writer) error {
 	for i, m := range x.manifest.Container.Mounts {
 		if _, ok := within(x.places[0], x.places[1+i]); ok && x.diskOf(m) == "" {
-			return cluster.Refuse(cluster.ErrNotFound, "backup %s does not hold %s, because %s is a directory of a host", x.from.id, name, m.Path)
+			return cluster.Refuse(cluster.ErrNotFound,
+				"backup %s does not hold %s, because %s is a directory of a host", x.from.id, name, m.Path)
 		}
 	}
 	at := filepath.Join(root, x.places[0])
-	if _, err := os.Lstat(at); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+	if _, err := os.Lstat(at); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) ||
+		errors.Is(err, unix.ELOOP) {
 		return cluster.Refuse(cluster.ErrNotFound, "backup %s has no file %s", x.from.id, name)
 	}
 	p := tree.Packer{To: tarfile.NewWriter(w), Alone: true}

@@ -16,8 +16,12 @@ import (
 func (s *Service) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerBackupProgress: rpc.JSON(s.handleProgress),
-		api.RoutePeerBackupExport:   func(w http.ResponseWriter, r *http.Request) { s.handleTransfer(w, r, cluster.OpBackup) },
-		api.RoutePeerBackupImport:   func(w http.ResponseWriter, r *http.Request) { s.handleTransfer(w, r, cluster.OpRestore) },
+		api.RoutePeerBackupExport: func(w http.ResponseWriter, r *http.Request) {
+			s.handleTransfer(w, r, cluster.OpBackup)
+		},
+		api.RoutePeerBackupImport: func(w http.ResponseWriter, r *http.Request) {
+			s.handleTransfer(w, r, cluster.OpRestore)
+		},
 		api.RoutePeerBackupProbe: rpc.WithBody(func(r *http.Request, t cluster.BackupTarget) (any, error) {
 			return nil, s.Repositories.Probe(r.Context(), &t)
 		}),
@@ -45,7 +49,8 @@ type transfer struct {
 
 func (t *transfer) setDeadline(at time.Time) {
 	control := http.NewResponseController(t.w)
-	_, _ = control.SetReadDeadline(at), control.SetWriteDeadline(at) // without deadlines, only the client can end a stall
+	// Without deadlines, only the client can end a stall.
+	_, _ = control.SetReadDeadline(at), control.SetWriteDeadline(at)
 }
 
 func (t *transfer) Read(p []byte) (int, error) {
@@ -79,7 +84,9 @@ func (j *job) withTransfer(ctx context.Context, do func(*transfer) error) error 
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-time.After(transferWait):
-		return errors.New("the transfer of the backup file did not start, or the agent was restarted during it; try again")
+		return errors.New(
+			"the transfer of the backup file did not start, or the agent was restarted during it; try again",
+		)
 	case t := <-j.transfers:
 		t.ctx = ctx
 		interrupted := make(chan struct{})
@@ -118,7 +125,8 @@ func (s *Service) offer(ctx context.Context, operation string, kind cluster.Oper
 		switch op := s.Store.State().Operation(operation); {
 		case op == nil && time.Since(asked) < transferWait: // the replica may be behind
 		case op == nil || op.Kind != kind || op.Backup.Target != "" || op.From != s.Repositories.Host:
-			return api.Errorf(api.CodeNotFound, "", "operation %s transfers no backup file on %s", operation, s.Repositories.Host)
+			return api.Errorf(api.CodeNotFound, "", "operation %s transfers no backup file on %s", operation,
+				s.Repositories.Host)
 		case op.Error != "":
 			return api.Errorf(api.CodeFailed, "", "%s", op.Error)
 		case op.Status != cluster.OpRunning:

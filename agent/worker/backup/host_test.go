@@ -69,7 +69,10 @@ func newHost(t *testing.T) *host {
 	layers := rootfs.NewLayers(h.roots, volatile)
 	h.Repositories = &Repositories{
 		Host: "host1", Dir: filepath.Join(h.dir, "backup"), Restic: program, Templates: h.images,
-		Runtime: worker.Runtime{Disks: layers, Layers: layers, Images: disks, Checkpointer: idle{}, TemplateRoot: h.images.Path, Volatile: volatile},
+		Runtime: worker.Runtime{
+			Disks: layers, Layers: layers, Images: disks, Checkpointer: idle{}, TemplateRoot: h.images.Path,
+			Volatile: volatile,
+		},
 	}
 	t.Cleanup(func() {
 		if left, _ := os.ReadDir(filepath.Join(h.Dir, workDirs)); len(left) > 0 {
@@ -81,7 +84,9 @@ func newHost(t *testing.T) *host {
 }
 
 func (h *host) newTarget() *cluster.BackupTarget {
-	target := &cluster.BackupTarget{Name: "nas", URL: h.t.TempDir(), Secrets: cluster.BackupSecrets{Password: "password"}}
+	target := &cluster.BackupTarget{
+		Name: "nas", URL: h.t.TempDir(), Secrets: cluster.BackupSecrets{Password: "password"},
+	}
 	var err error
 	target.Repository, _, err = h.Open(h.t.Context(), target)
 	must(h.t, err)
@@ -99,7 +104,8 @@ type container struct {
 
 func (h *host) container(id int, m *cluster.Manifest) *container {
 	return &container{host: h, manifest: m, spec: runtime.Spec{
-		ID: id, UIDBase: uint32(id) * runtime.UIDs, Template: m.Template.Digest, Limits: runtime.Limits{Disk: runtime.Space{Bytes: 32 << 20}},
+		ID: id, UIDBase: uint32(id) * runtime.UIDs, Template: m.Template.Digest,
+		Limits: runtime.Limits{Disk: runtime.Space{Bytes: 32 << 20}},
 		Mounts: []runtime.DirMount{{Source: fmt.Sprint("data.", id), Path: "/srv/data", Size: 16 << 20}},
 	}}
 }
@@ -114,17 +120,21 @@ func (h *host) newContainer() *container {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // the same on every host
 	info, err := h.images.Import(h.t.Context(), bytes.NewReader(imagetest.Tiny(
 		dir("opt"), private, dir("opt/deleted"), dir("opt/replaced"), dir("srv"), dir("srv/data"), dir("run"),
-		file("opt/kept", "template"), file("opt/changed", "template"), file("opt/gone", "template"), file("opt/moved", "template"),
+		file("opt/kept", "template"), file("opt/changed", "template"), file("opt/gone", "template"),
+		file("opt/moved", "template"),
 		file("opt/deleted/file", "template"), file("opt/replaced/old", "template"), imagetest.Symlink("short", "/opt"),
-		file("opt/a1", "a"), link("opt/a2", "opt/a1"), link("opt/private/a3", "opt/a1"), link("opt/replaced/a4", "opt/a1"),
+		file("opt/a1", "a"), link("opt/a2", "opt/a1"), link("opt/private/a3", "opt/a1"),
+		link("opt/replaced/a4", "opt/a1"),
 		file("opt/b1", "b"), link("opt/private/b2", "opt/b1"), link("opt/private/b3", "opt/b1"),
 		file("opt/c1", "c"), link("opt/c2", "opt/c1"), file("bin/program", string(random)),
-		dir("lib/a"), dir("lib/a/inner"), private2, dir("lib/b"), file("lib/a/gone", "template"), file("lib/a/inner/f", "inner"),
+		dir("lib/a"), dir("lib/a/inner"), private2, dir("lib/b"), file("lib/a/gone", "template"),
+		file("lib/a/inner/f", "inner"),
 		file("lib/b/f", "b"), link("lib/a/private/a5", "opt/a1"), link("lib/a/inner/a6", "opt/a1"),
 	)), image.ImportOptions{})
 	must(h.t, err)
 	c := h.container(101, &cluster.Manifest{
-		Version: cluster.ManifestVersion, Backup: cluster.Backup{Kind: cluster.BackupOfContainer, Name: "web", Container: 101},
+		Version: cluster.ManifestVersion,
+		Backup:  cluster.Backup{Kind: cluster.BackupOfContainer, Name: "web", Container: 101},
 		Container: &cluster.Container{Spec: cluster.Spec{Name: "web", Mounts: []cluster.Mount{
 			{Volume: "data", Source: "data.101", Path: "/srv/data"}, {Source: "/shared", Path: "/mnt/host"},
 		}}, Status: cluster.Status{Digest: info.Digest}},
@@ -156,7 +166,8 @@ func (c *container) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: int(c.spec.UIDBase), Size: runtime.UIDs}}
 	cmd.Dir, cmd.SysProcAttr = fmt.Sprint("/proc/self/fd/", root.Fd()), &unix.SysProcAttr{
-		Cloneflags: unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true, Credential: &syscall.Credential{},
+		Cloneflags: unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
+		Credential: &syscall.Credential{},
 	}
 	return cmd
 }
@@ -220,7 +231,8 @@ func (c *container) view(top string) map[string]string {
 		if err = errors.Join(err, unix.Lstat(path, &st)); err != nil || strings.HasPrefix(name, "/run/") {
 			return err
 		}
-		all[name] = fmt.Sprintf("mode %o owner %d:%d mtime %v %s", st.Mode, st.Uid-c.spec.UIDBase, st.Gid-c.spec.UIDBase, st.Mtim, c.xattrs(path))
+		all[name] = fmt.Sprintf("mode %o owner %d:%d mtime %v %s", st.Mode, st.Uid-c.spec.UIDBase,
+			st.Gid-c.spec.UIDBase, st.Mtim, c.xattrs(path))
 		switch st.Mode & unix.S_IFMT {
 		case unix.S_IFDIR:
 			return nil
@@ -243,7 +255,8 @@ func (c *container) view(top string) map[string]string {
 	return all
 }
 
-// xattrs leaves out the IDs in ACLs and capabilities, which the host sees shifted. TestRestoreIsExact lists them inside.
+// xattrs leaves out the IDs in ACLs and capabilities, which the host sees shifted. TestRestoreIsExact lists them
+// inside.
 func (c *container) xattrs(path string) string {
 	buffer := make([]byte, 64<<10)
 	n, err := unix.Llistxattr(path, buffer)

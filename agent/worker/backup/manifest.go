@@ -46,14 +46,16 @@ func (m *manifest) check() error {
 	if err := m.Check(cluster.BackupOfContainer); err != nil {
 		return err
 	}
-	if len(m.Disks) == 0 || len(m.Disks) > 1+cluster.MaxMounts || m.Disks[0].Dir != tree.Layer || m.Disks[0].Volume != "" {
+	if len(m.Disks) == 0 || len(m.Disks) > 1+cluster.MaxMounts || m.Disks[0].Dir != tree.Layer ||
+		m.Disks[0].Volume != "" {
 		return errDamagedManifest
 	}
 	dirs, volumes := map[string]bool{}, map[string]bool{}
 	for i, d := range m.Disks {
 		const largest = 1 << 50
 		misplaced := i > 0 && (d.Dir != path.Clean(d.Dir) || path.Dir(d.Dir) != tree.Volumes)
-		if misplaced || dirs[d.Dir] || volumes[d.Volume] || min(d.Bytes, d.Files) < 0 || max(d.Bytes, d.Files) > largest {
+		if misplaced || dirs[d.Dir] || volumes[d.Volume] || min(d.Bytes, d.Files) < 0 ||
+			max(d.Bytes, d.Files) > largest {
 			return errDamagedManifest
 		}
 		dirs[d.Dir], volumes[d.Volume] = true, true

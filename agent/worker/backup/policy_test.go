@@ -60,17 +60,22 @@ func TestRestoreDropsWhatNoContainerCanMake(t *testing.T) {
 		if h.Name != tree.Details {
 			return content
 		}
-		return []byte(`{"path": "layer/upper/marked", "attributes": {"mode": 16877, "xattrs": {"trusted.detail": "eA=="}}}`)
+		return []byte(
+			`{"path": "layer/upper/marked", "attributes": {"mode": 16877, "xattrs": {"trusted.detail": "eA=="}}}`,
+		)
 	}
 	h.container(102, c.manifest).checkDropped(open(rewrite(t, plain, details,
 		&tar.Header{Name: "layer/upper/disk", Typeflag: tar.TypeChar, Devmajor: 1, Devminor: 3},
-		entry(tar.TypeDir, "layer/upper/marked/", tarfile.Xattrs{"trusted.note": "x", tarfile.RedirectXattr: "not/valid"}),
+		entry(tar.TypeDir, "layer/upper/marked/",
+			tarfile.Xattrs{"trusted.note": "x", tarfile.RedirectXattr: "not/valid"}),
 		entry(tar.TypeDir, "volumes/data.101/data/marked/", tarfile.Xattrs{tarfile.OpaqueXattr: "y"}),
 	)), "trusted.detail", tarfile.RedirectXattr, tarfile.OpaqueXattr)
 
 	huge := entry(tar.TypeDir, "layer/upper/photos/", tarfile.Xattrs{"user.huge": strings.Repeat("x", 65<<10)})
-	err := h.container(103, c.manifest).importFile(rewrite(t, plain, nil, huge, entry(tar.TypeReg, "layer/upper/next", nil)))
-	if got := fmt.Sprint(err); !strings.Contains(got, `"/photos"`) || !strings.Contains(got, "user.huge") || runtime.IsDiskFull(err) {
+	err := h.container(103, c.manifest).importFile(rewrite(t, plain, nil, huge,
+		entry(tar.TypeReg, "layer/upper/next", nil)))
+	if got := fmt.Sprint(err); !strings.Contains(got, `"/photos"`) || !strings.Contains(got, "user.huge") ||
+		runtime.IsDiskFull(err) {
 		t.Errorf("an attribute that is too large: %v", err)
 	}
 

@@ -57,7 +57,8 @@ func (rs *Repositories) repository(t *cluster.BackupTarget) restic.Repository {
 	s := t.Secrets
 	return restic.Repository{
 		Program: rs.Restic, CacheDir: filepath.Join(rs.Dir, "cache"), URL: t.URL, Password: s.Password,
-		AccessKey: s.AccessKey, SecretKey: s.SecretKey, Region: s.Region, CACert: s.CACert, SSHKey: s.SSHKey, KnownHosts: s.KnownHosts,
+		AccessKey: s.AccessKey, SecretKey: s.SecretKey, Region: s.Region, CACert: s.CACert, SSHKey: s.SSHKey,
+		KnownHosts: s.KnownHosts,
 	}
 }
 
@@ -72,14 +73,15 @@ func (rs *Repositories) failedOn(t *cluster.BackupTarget, err error) error {
 	return fmt.Errorf("backup target %s on %s: %w", t.Name, rs.Host, err)
 }
 
-// releaseLocks removes the locks that restic left on a target when it was killed or cut off. Other hosts cannot tell that
-// they are stale until they expire, so it is repeated until then while the target cannot be reached.
+// releaseLocks removes the locks that restic left on a target when it was killed or cut off. Other hosts cannot tell
+// that they are stale until they expire, so it is repeated until then while the target cannot be reached.
 func (rs *Repositories) releaseLocks(ctx context.Context, t *cluster.BackupTarget) {
 	at, noted := rs.cutOff.Load(t.Name)
 	if !noted {
 		return
 	}
-	if time.Since(at.(time.Time)) > restic.LockExpiry || !errors.Is(rs.repository(t).Unlock(ctx), restic.ErrUnreachable) {
+	if time.Since(at.(time.Time)) > restic.LockExpiry ||
+		!errors.Is(rs.repository(t).Unlock(ctx), restic.ErrUnreachable) {
 		rs.cutOff.CompareAndDelete(t.Name, at)
 	}
 }
@@ -98,7 +100,8 @@ func (rs *Repositories) Open(ctx context.Context, t *cluster.BackupTarget) (id s
 func (rs *Repositories) Probe(ctx context.Context, t *cluster.BackupTarget) error {
 	id, err := rs.repository(t).ID(ctx)
 	if err == nil && id != t.Repository {
-		err = fmt.Errorf("it holds the repository %.8s instead of %.8s; every host must see the same storage there", id, t.Repository)
+		err = fmt.Errorf("it holds the repository %.8s instead of %.8s; every host must see the same storage there", id,
+			t.Repository)
 	}
 	return rs.failedOn(t, err)
 }
@@ -142,7 +145,9 @@ func description(s restic.Snapshot) (b cluster.Backup, ok bool) {
 }
 
 // store is the one place that writes a snapshot. It returns the ID of the backup, and the bytes that it added.
-func (rs *Repositories) store(ctx context.Context, t *cluster.BackupTarget, b cluster.Backup, s restic.Source, progress restic.Progress) (id string, added int64, err error) {
+func (rs *Repositories) store(
+	ctx context.Context, t *cluster.BackupTarget, b cluster.Backup, s restic.Source, progress restic.Progress,
+) (id string, added int64, err error) {
 	raw, err := json.Marshal(b)
 	if err != nil {
 		return "", 0, err
@@ -160,7 +165,9 @@ func (rs *Repositories) store(ctx context.Context, t *cluster.BackupTarget, b cl
 }
 
 // SaveManifest stores a backup that consists of its manifest alone, and returns its ID.
-func (rs *Repositories) SaveManifest(ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest) (id string, err error) {
+func (rs *Repositories) SaveManifest(
+	ctx context.Context, t *cluster.BackupTarget, m *cluster.Manifest,
+) (id string, err error) {
 	dir, err := rs.newWorkDir()
 	if err != nil {
 		return "", err
@@ -187,7 +194,8 @@ func (rs *Repositories) Manifest(ctx context.Context, t *cluster.BackupTarget, i
 
 func (rs *Repositories) manifest(ctx context.Context, t *cluster.BackupTarget, id string) (*manifest, error) {
 	if len(id) < idLength || strings.Trim(id, "0123456789abcdef") != "" { // restic gives other words a meaning
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%.80q is not the ID of a backup; 'vzcluster backup ls' shows the IDs", id)
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"%.80q is not the ID of a backup; 'vzcluster backup ls' shows the IDs", id)
 	}
 	const largest = 256 << 20 // that of a cluster grows with the number of its containers
 	var raw bytes.Buffer

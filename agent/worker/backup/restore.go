@@ -23,7 +23,8 @@ import (
 type source interface {
 	// manifest returns the manifest, which it has checked.
 	manifest(ctx context.Context) (*manifest, error)
-	// template makes sure that this host has the template. If it had to import that, it returns what the import changed.
+	// template makes sure that this host has the template. If it had to import that, it returns what the import
+	// changed.
 	template(ctx context.Context, m *manifest) (prepared []string, err error)
 	// extract writes the details and those disks that the tree has.
 	extract(ctx context.Context, to tree.Tree, progress restic.Progress) error
@@ -80,8 +81,8 @@ type newDisk struct {
 // bytesPerInode is the space for which a disk without a limit of files has one inode.
 const bytesPerInode = 8192
 
-// initialSize returns the size of the image while it is filled. Restored files can take more space than the original ones until
-// their holes are repaired, and a disk that was full has none to spare.
+// initialSize returns the size of the image while it is filled. Restored files can take more space than the original
+// ones until their holes are repaired, and a disk that was full has none to spare.
 func (d newDisk) initialSize() runtime.Space {
 	const spare = 4 << 20
 	size, need := d.limit, d.Bytes
@@ -94,10 +95,12 @@ func (d newDisk) initialSize() runtime.Space {
 	return size
 }
 
-// restore fills the layer of a container that has no data, and its volumes. These map the name of a volume in the backup
-// to the source of a new one; other volumes are skipped. After an error the container still has no layer. What the
-// restore drops is noted in p.
-func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.Spec, volumes map[string]string, p *progress) (err error) {
+// restore fills the layer of a container that has no data, and its volumes. These map the name of a volume in the
+// backup to the source of a new one; other volumes are skipped. After an error the container still has no layer. What
+// the restore drops is noted in p.
+func (rs *Repositories) restore(
+	ctx context.Context, from source, spec runtime.Spec, volumes map[string]string, p *progress,
+) (err error) {
 	m, err := from.manifest(ctx)
 	if err != nil {
 		return err
@@ -134,7 +137,8 @@ func (rs *Repositories) restore(ctx context.Context, from source, spec runtime.S
 	}
 	for _, d := range disks {
 		if d.initialSize() != d.limit {
-			_ = rs.Runtime.Images.Resize(d.image, d.limit, false) // the limit holds anyway, and the first start tries again
+			// The limit holds anyway, and the first start tries again.
+			_ = rs.Runtime.Images.Resize(d.image, d.limit, false)
 		}
 	}
 	for _, d := range disks[1:] {
@@ -159,7 +163,9 @@ func (rs *Repositories) planDisks(m *manifest, spec runtime.Spec, volumes map[st
 		for _, mount := range spec.Mounts {
 			if mount.Source == volumes[d.Volume] {
 				final := rs.Runtime.Disks.ImagePaths(spec.ID, []string{mount.Source})[1]
-				disks = append(disks, newDisk{disk: d, image: final + ".restoring", final: final, limit: runtime.Space{Bytes: mount.Size}})
+				disks = append(disks, newDisk{
+					disk: d, image: final + ".restoring", final: final, limit: runtime.Space{Bytes: mount.Size},
+				})
 				break
 			}
 		}
@@ -181,7 +187,8 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	}
 	defer func() { err = errors.Join(err, removeWorkDir(files.Dir)) }()
 	// What a backup writes outside of its disks ends up in this file system.
-	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0, fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxDetails)); err != nil {
+	if err := unix.Mount("tmpfs", files.Dir, "tmpfs", 0,
+		fmt.Sprint("mode=700,nr_inodes=1k,size=", tree.MaxDetails)); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
 	if err := tree.Confine(files.Dir); err != nil {
@@ -207,7 +214,8 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 	return err
 }
 
-// mountNew creates an empty image and mounts it for untrusted files. The limit is in bytes and reserves no space; 0: none.
+// mountNew creates an empty image and mounts it for untrusted files. The limit is in bytes and reserves no space; 0:
+// none.
 func (rs *Repositories) mountNew(image, at string, size runtime.Space, limit int64) error {
 	images := rs.Runtime.Images
 	err := errors.Join(os.MkdirAll(filepath.Dir(image), 0o700), os.MkdirAll(at, 0o700), images.Remove(image))
@@ -234,7 +242,8 @@ func (d newDisk) check(mountPoint string, failed error) error {
 		failed = os.NewSyscallError("syncfs", unix.Syncfs(int(root.Fd())))
 	}
 	var inside, host unix.Statfs_t
-	if err := errors.Join(unix.Fstatfs(int(root.Fd()), &inside), unix.Statfs(filepath.Dir(d.image), &host)); err != nil {
+	if err := errors.Join(unix.Fstatfs(int(root.Fd()), &inside),
+		unix.Statfs(filepath.Dir(d.image), &host)); err != nil {
 		return errors.Join(failed, err)
 	}
 	const little = 4 << 20

@@ -55,16 +55,19 @@ func (c *container) populate() {
 		for name, value := range map[string]string{"user.text": "text", "user.empty": "", "user.binary": "\x00\xff\n"} {
 			must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "attributes"), name, []byte(value), 0))
 		}
-		must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "attributes"), "user.large", bytes.Repeat([]byte("x"), 6000), 0))
+		must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "attributes"), "user.large",
+			bytes.Repeat([]byte("x"), 6000), 0))
 		for _, name := range []string{"user.\xff", "user.a=b"} {
 			must(c.t, unix.Setxattr(filepath.Join(c.root, dir, "empty"), name, []byte("odd"), 0))
 		}
 	}
 	for i := range 13 { // more than an entry of an archive holds for certain
-		must(c.t, unix.Setxattr(filepath.Join(c.root, "lib"), fmt.Sprint("user.", i), bytes.Repeat([]byte{byte(i)}, 64<<10), 0))
+		must(c.t, unix.Setxattr(filepath.Join(c.root, "lib"), fmt.Sprint("user.", i),
+			bytes.Repeat([]byte{byte(i)}, 64<<10), 0))
 	}
 	// Only a mapped user may create files in the container.
-	must(c.t, c.command("perl", "-MSocket", "-e", `socket(S, AF_UNIX, SOCK_STREAM, 0); bind(S, pack_sockaddr_un("files/socket")) or die`).Run())
+	must(c.t, c.command("perl", "-MSocket", "-e",
+		`socket(S, AF_UNIX, SOCK_STREAM, 0); bind(S, pack_sockaddr_un("files/socket")) or die`).Run())
 	c.sh("ln files/socket files/socket2")
 }
 
@@ -95,7 +98,9 @@ func TestRestoreIsExact(t *testing.T) {
 			if got := restored.sh(listInside); got != wantInside {
 				t.Errorf("the container saw\n%s\nand now sees\n%s", wantInside, got)
 			}
-			if got := restored.sh("ls run; echo again >>opt/a2; cat opt/private/a3; echo more >>opt/c1; cat opt/c2"); got != "amore\nagain\ncmore\n" {
+			if got := restored.sh(
+				"ls run; echo again >>opt/a2; cat opt/private/a3; echo more >>opt/c1; cat opt/c2",
+			); got != "amore\nagain\ncmore\n" {
 				t.Errorf("/run and the hard links of the template show %q", got)
 			}
 			var st unix.Statfs_t
@@ -121,7 +126,8 @@ func TestSingleFiles(t *testing.T) {
 	// The directory mixes files of the template and the layer, and is reached through a link of the template.
 	archive, err := download(t, "/short/")
 	must(t, err)
-	want := "opt/ opt/a1=amore\n opt/a2 opt/c1=c opt/c2 opt/changed=templatemore\n opt/here=template opt/kept=template opt/private/ " +
+	want := "opt/ opt/a1=amore\n opt/a2 opt/c1=c opt/c2 opt/changed=templatemore\n opt/here=template " +
+		"opt/kept=template opt/private/ " +
 		"opt/private/a3 opt/private/b2=bmore\n opt/private/b3 opt/replaced/ opt/replaced/new=new\n"
 	if got := list(t, archive); got != want {
 		t.Errorf("the archive has\n%q, want\n%q", got, want)
@@ -198,7 +204,8 @@ func TestTemplateIsStoredOnce(t *testing.T) {
 	}
 	must(t, h.Prune(t.Context(), target, []string{first, "000000000000", third}))
 	must(t, h.Verify(t.Context(), target, true))
-	if all, err := h.List(t.Context(), target); err != nil || len(all) != 1 || all[0].ID != second || all[0].Name != "web" {
+	if all, err := h.List(t.Context(), target); err != nil || len(all) != 1 || all[0].ID != second ||
+		all[0].Name != "web" {
 		t.Errorf("the list is %+v, %v; want only %s", all, err, second)
 	}
 	must(t, h.Prune(t.Context(), target, []string{second}))
@@ -212,7 +219,9 @@ func TestTemplateIsStoredOnce(t *testing.T) {
 }
 
 // rewrite returns a valid backup file with changed or added entries. edit may change the header and the content.
-func rewrite(t *testing.T, original []byte, edit func(h *tar.Header, content []byte) []byte, added ...*tar.Header) []byte {
+func rewrite(
+	t *testing.T, original []byte, edit func(h *tar.Header, content []byte) []byte, added ...*tar.Header,
+) []byte {
 	plain, err := decompress(bytes.NewReader(original))
 	must(t, err)
 	defer plain.Close()
@@ -273,7 +282,8 @@ func TestBadFilesAreRefused(t *testing.T) {
 		"a path out of a disk":  {rewrite(t, good, nil, entry("layer/../../file")), "not a file of the container"},
 		"a path through a link": {rewrite(t, good, nil, entry("layer/upper/out/file")), "symbolic links"},
 		"a detail through a link": {
-			rewrite(t, good, replace(tree.Details, `{"path": "layer/upper/out/file", "attributes": {"mode": 49152}}`)), "symbolic links",
+			rewrite(t, good, replace(tree.Details, `{"path": "layer/upper/out/file", "attributes": {"mode": 49152}}`)),
+			"symbolic links",
 		},
 	} {
 		to := h.container(102, c.manifest)
@@ -312,7 +322,8 @@ func TestFailedExportIsNoValidFile(t *testing.T) {
 		t.Error("the export succeeded")
 	}
 	must(t, taken.close())
-	if err := c.container(102, c.manifest).importFile(out.Bytes()); err == nil || !strings.Contains(err.Error(), "truncated") {
+	if err := c.container(102, c.manifest).importFile(out.Bytes()); err == nil ||
+		!strings.Contains(err.Error(), "truncated") {
 		t.Errorf("its import returned %v", err)
 	}
 }

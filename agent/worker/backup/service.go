@@ -47,8 +47,8 @@ func (s *Service) job(operation string) *job {
 	return found
 }
 
-// RunTask runs the part of an OpBackup or OpRestore that locks its container. A backup then continues in the background.
-// It returns notes on what a restore has dropped.
+// RunTask runs the part of an OpBackup or OpRestore that locks its container. A backup then continues in the
+// background. It returns notes on what a restore has dropped.
 func (s *Service) RunTask(ctx context.Context, op *cluster.Operation, c *cluster.Container) ([]string, error) {
 	j := &job{transfers: make(chan *transfer)}
 	if _, exists := s.jobs.LoadOrStore(op.ID, j); exists { // only the report of the capture has failed
@@ -147,7 +147,9 @@ func (s *Service) finishBackup(agent context.Context, op *cluster.Operation, tak
 	defer cancel()
 	end := state.EndBackup{Operation: op.ID, Result: taken.result()}
 	if !taken.view.Flushed {
-		end.Notes = []string{"the container wrote too fast for a short pause, so the backup shows its disks as after a power failure"}
+		end.Notes = []string{
+			"the container wrote too fast for a short pause, so the backup shows its disks as after a power failure",
+		}
 	}
 	t, err := s.target(op)
 	switch {
@@ -254,7 +256,8 @@ func (s *Service) Run(ctx context.Context) error {
 		})
 		if lost != nil {
 			s.end(ctx, state.EndBackup{
-				Operation: lost.ID, Error: fmt.Sprintf("the agent of %s was restarted during the backup; try again", lost.From),
+				Operation: lost.ID, Error: fmt.Sprintf("the agent of %s was restarted during the backup; try again",
+					lost.From),
 			})
 		}
 	}

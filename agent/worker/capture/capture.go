@@ -102,7 +102,8 @@ func (c *Capturer) Take(ctx context.Context, r Request) (*View, error) {
 			return v, nil
 		}
 		if !errors.Is(err, errIncomplete) || r.Known == nil {
-			return nil, errors.Join(fmt.Errorf("failed to copy the disks of container %d: %w", r.Spec.ID, err), v.Close())
+			return nil, errors.Join(fmt.Errorf("failed to copy the disks of container %d: %w", r.Spec.ID, err),
+				v.Close())
 		}
 	}
 }
@@ -154,7 +155,8 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 	}
 	for i, live := range c.Disks.ImagePaths(r.Spec.ID, r.Volumes) {
 		d := &disk{
-			Disk: sources[i], mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
+			Disk: sources[i], mountPoint: LayerDir, top: upperDir,
+			image:    filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
 		}
 		if i > 0 {
@@ -167,7 +169,8 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 	for _, d := range disks {
 		image, err := c.Disks.WriteImage(d.image, d.Size(), runtime.Space{})
 		if err != nil {
-			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), copies...).Close(), sender.Close())
+			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), copies...).Close(),
+				sender.Close())
 		}
 		copies = append(copies, image)
 	}

@@ -68,7 +68,9 @@ func newContainer(t *testing.T) *container {
 	layers := rootfs.NewLayers(roots, nil)
 	spec := runtime.Spec{ID: 101, Mounts: []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 128 << 20}}}
 	spec.Limits.Disk.Bytes = 128 << 20
-	c := &container{t: t, request: Request{Spec: spec, Volumes: []string{"data.1"}, Dir: filepath.Join(t.TempDir(), "view")}}
+	c := &container{
+		t: t, request: Request{Spec: spec, Volumes: []string{"data.1"}, Dir: filepath.Join(t.TempDir(), "view")},
+	}
 	c.capturer = &Capturer{Disks: layers, Images: images, Freezer: c}
 	disks, err := layers.ReadDisks(spec, c.request.Volumes, true)
 	must(t, err)
@@ -195,7 +197,8 @@ func TestKnownFilesAreNotCopied(t *testing.T) {
 	second := c.backUp(first)
 	c.check(second)
 	if len(second.read) != 1 || second.Copied > 8<<20 {
-		t.Errorf("one of seven files of 4 MiB changed, but %d bytes were copied and %v read", second.Copied, second.read)
+		t.Errorf("one of seven files of 4 MiB changed, but %d bytes were copied and %v read", second.Copied,
+			second.read)
 	}
 }
 
@@ -206,7 +209,8 @@ func TestMissingContentsCannotBeRead(t *testing.T) {
 	c.request.Known = c.settle().files
 	view := c.take(c.request)
 	defer view.Close()
-	if _, err := os.ReadFile(filepath.Join(c.request.Dir, "volumes/data.1/file")); !errors.Is(err, unix.EPERM) || !view.Refused() {
+	if _, err := os.ReadFile(filepath.Join(c.request.Dir, "volumes/data.1/file")); !errors.Is(err, unix.EPERM) ||
+		!view.Refused() {
 		t.Errorf("the read returned %v", err)
 	}
 }
@@ -314,7 +318,8 @@ func TestLayerAndVolumeShareOneInstant(t *testing.T) {
 	done := make(chan error)
 	go func() {
 		var err error
-		for n, end := int64(1), time.Now().Add(2*time.Minute); err == nil && !stop.Load() && time.Now().Before(end); n++ {
+		for n, end := int64(1), time.Now().Add(2*time.Minute); err == nil && !stop.Load() &&
+			time.Now().Before(end); n++ {
 			for _, dir := range []string{c.upper, c.volume} {
 				c.running.Lock()
 				err = errors.Join(err, overwrite(filepath.Join(dir, "counter"), fmt.Sprintf("%09d", n)), syncfs(dir))

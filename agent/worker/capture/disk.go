@@ -42,7 +42,8 @@ func (d *disk) Changes() (runtime.Changes, error) {
 	switch {
 	case err != nil:
 	case !d.started:
-		// The files are examined after the report, so that a later report has every write to the blocks that are left out.
+		// The files are examined after the report, so that a later report has every write to the blocks that are left
+		// out.
 		d.started, d.omitted = true, d.knownBlocks()
 		c.Extents = c.Extents.Without(d.omitted)
 		err = checkSpace(filepath.Dir(d.image), c.Extents)
@@ -125,7 +126,8 @@ func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[in
 			return nil
 		}
 		if d.known.has(f.path, &f.stat) {
-			if f.stat.Blocks > 0 && !d.needed[fileID{d.mountPoint, f.stat.Ino}] { // it may have a second name that is not known
+			// It may have a second name that is not known.
+			if f.stat.Blocks > 0 && !d.needed[fileID{d.mountPoint, f.stat.Ino}] {
 				absent[inode{f.stat.Dev, f.stat.Ino}] = true
 			}
 			return nil
@@ -198,7 +200,8 @@ func checkSpace(dir string, extents runtime.Extents) error {
 		need += e.End - e.Start
 	}
 	if free := int64(st.Bavail) * st.Bsize; need > free {
-		return fmt.Errorf("the temporary copy needs %d MiB in %s, but only %d MiB are free; free some space on this host, or migrate the container",
+		return fmt.Errorf("the temporary copy needs %d MiB in %s, but only %d MiB are free; "+
+			"free some space on this host, or migrate the container",
 			need>>20, dir, free>>20)
 	}
 	return nil

@@ -33,7 +33,9 @@ func (s Files) has(name string, st *unix.Stat_t) bool {
 
 func (f File) hash() [16]byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 256), f.Inode)
-	for _, n := range []int64{f.Size, f.Modified.Unix(), int64(f.Modified.Nanosecond()), f.Changed.Unix(), int64(f.Changed.Nanosecond())} {
+	for _, n := range []int64{
+		f.Size, f.Modified.Unix(), int64(f.Modified.Nanosecond()), f.Changed.Unix(), int64(f.Changed.Nanosecond()),
+	} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
 	sum := sha256.Sum256(append(b, f.Path...))
@@ -53,7 +55,8 @@ func (f *file) changedSince(t time.Time) bool { return !time.Unix(f.stat.Ctim.Un
 
 // renewCtime sets the ctime to now, by setting the other times to the values that they have.
 func (f *file) renewCtime() error {
-	err := unix.UtimesNanoAt(int(f.dir.Fd()), f.name, []unix.Timespec{f.stat.Atim, f.stat.Mtim}, unix.AT_SYMLINK_NOFOLLOW)
+	err := unix.UtimesNanoAt(int(f.dir.Fd()), f.name, []unix.Timespec{f.stat.Atim, f.stat.Mtim},
+		unix.AT_SYMLINK_NOFOLLOW)
 	if err == nil {
 		err = unix.Fstatat(int(f.dir.Fd()), f.name, &f.stat, unix.AT_SYMLINK_NOFOLLOW)
 	}

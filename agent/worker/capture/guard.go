@@ -42,7 +42,8 @@ func (g *guard) watch(dirs []string, absent map[inode]bool) error {
 	g.done = make(chan struct{})
 	go g.serve(absent)
 	for _, dir := range dirs {
-		if err := unix.FanotifyMark(g.fd, unix.FAN_MARK_ADD|unix.FAN_MARK_FILESYSTEM, unix.FAN_ACCESS_PERM, unix.AT_FDCWD, dir); err != nil {
+		if err := unix.FanotifyMark(g.fd, unix.FAN_MARK_ADD|unix.FAN_MARK_FILESYSTEM, unix.FAN_ACCESS_PERM,
+			unix.AT_FDCWD, dir); err != nil {
 			return os.NewSyscallError("fanotify_mark", err)
 		}
 	}
@@ -66,7 +67,8 @@ func (g *guard) serve(absent map[inode]bool) {
 				g.refused.Store(true)
 			}
 			// This fails only after close.
-			_, _ = g.events.Write(binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, uint32(e.Fd)), answer))
+			_, _ = g.events.Write(binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, uint32(e.Fd)),
+				answer))
 			unix.Close(int(e.Fd))
 		}
 	}

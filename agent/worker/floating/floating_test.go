@@ -60,7 +60,9 @@ type host struct {
 }
 
 func newWorld(t *testing.T, seed uint64, hosts, voters int) *world {
-	w := &world{t: t, dir: t.TempDir(), began: time.Now().Add(-time.Hour), random: rand.New(rand.NewPCG(seed, 0)), quorum: true}
+	w := &world{
+		t: t, dir: t.TempDir(), began: time.Now().Add(-time.Hour), random: rand.New(rand.NewPCG(seed, 0)), quorum: true,
+	}
 	w.log = []*state.State{state.NewState()}
 	for i := range hosts {
 		h := &host{world: w, name: fmt.Sprint("h", i), changed: make(chan struct{})}
@@ -68,7 +70,8 @@ func newWorld(t *testing.T, seed uint64, hosts, voters int) *world {
 		record := cluster.Host{Name: h.name, Voter: i < voters}
 		if i == 0 {
 			w.must(state.InitCluster{Host: record, Settings: cluster.Settings{
-				ID: "c", NAT: true, Pool: "10.1.0.0/24", PoolFirst: "10.1.0.2", PoolLast: "10.1.0.9", Gateway: "10.1.0.1",
+				ID: "c", NAT: true, Pool: "10.1.0.0/24", PoolFirst: "10.1.0.2", PoolLast: "10.1.0.9",
+				Gateway: "10.1.0.1",
 			}})
 			continue
 		}
@@ -149,8 +152,10 @@ func (h *host) start() {
 		return
 	}
 	s := &Service{
-		Host: h.name, Store: h, Peers: h, Network: h, Log: slog.New(slog.DiscardHandler), Duration: lease.Duration(grant), Now: h.now,
-		ClaimFile: filepath.Join(h.dir, h.name+".claim"), TakeoverFile: filepath.Join(h.dir, h.name+".takeover"), BootID: fmt.Sprint(h.boots),
+		Host: h.name, Store: h, Peers: h, Network: h, Log: slog.New(slog.DiscardHandler),
+		Duration: lease.Duration(grant), Now: h.now,
+		ClaimFile: filepath.Join(h.dir, h.name+".claim"), TakeoverFile: filepath.Join(h.dir, h.name+".takeover"),
+		BootID: fmt.Sprint(h.boots),
 	}
 	if err := s.Open(); err != nil {
 		h.t.Fatal(err)
@@ -173,7 +178,8 @@ func (h *host) kill() {
 func (h *host) powerOff() {
 	h.kill()
 	h.do(func() {
-		h.boots, h.expiry, h.flows, h.applied = h.boots+1, 0, "", max(min(h.applied, 2*len(h.hosts)), h.applied-h.random.IntN(6))
+		h.boots, h.expiry, h.flows, h.applied =
+			h.boots+1, 0, "", max(min(h.applied, 2*len(h.hosts)), h.applied-h.random.IntN(6))
 	})
 }
 
@@ -218,7 +224,8 @@ func (h *host) send(ctx context.Context, connected func() bool, deliver func() e
 
 func (h *host) Commit(ctx context.Context, c state.Command) (any, error) {
 	var result any
-	if err := h.send(ctx, func() bool { return h.quorum && h.side == 0 }, func() (err error) { result, err = h.apply(c); return err }); err != nil {
+	if err := h.send(ctx, func() bool { return h.quorum && h.side == 0 },
+		func() (err error) { result, err = h.apply(c); return err }); err != nil {
 		return nil, err
 	}
 	return result, nil
@@ -303,9 +310,11 @@ func TestAddressStays(t *testing.T) {
 			w.stays(holder, 5*time.Second)
 			standby.start()
 		},
-		"loss of the quorum":         func(w *world, _, _ *host) { w.do(func() { w.quorum = false }) },
-		"loss of the standby":        func(_ *world, _, standby *host) { standby.powerOff() },
-		"holder and standby cut off": func(w *world, holder, standby *host) { w.do(func() { holder.side, standby.side = 1, 1 }) },
+		"loss of the quorum":  func(w *world, _, _ *host) { w.do(func() { w.quorum = false }) },
+		"loss of the standby": func(_ *world, _, standby *host) { standby.powerOff() },
+		"holder and standby cut off": func(w *world, holder, standby *host) {
+			w.do(func() { holder.side, standby.side = 1, 1 })
+		},
 		"maintenance of a standby that is needed for the quorum": func(w *world, holder, standby *host) {
 			w.must(state.SetHostState{Name: w.hosts[2].name, State: cluster.HostCordoned})
 			w.must(state.SetHostState{Name: standby.name, State: cluster.HostCordoned})
@@ -332,7 +341,9 @@ func TestAddressMovesWithItsConnections(t *testing.T) {
 		within time.Duration
 		fault  func(*host)
 	}{
-		"cordon":        {time.Second, func(h *host) { h.must(state.SetHostState{Name: h.name, State: cluster.HostCordoned}) }},
+		"cordon": {
+			time.Second, func(h *host) { h.must(state.SetHostState{Name: h.name, State: cluster.HostCordoned}) },
+		},
 		"shutdown":      {0, func(h *host) { _ = h.service.Leave(context.Background()); h.powerOff() }},
 		"reboot":        {2 * time.Second, func(h *host) { h.powerOff(); h.start() }},
 		"power failure": {grant + time.Second, (*host).powerOff},

@@ -27,12 +27,14 @@ func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error 
 		return err
 	}
 	k.mu.Lock()
-	unfit, lost := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect(), k.refused || k.Now()-k.renewed > k.Duration.Suspect()
+	unfit, lost := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect(), k.refused ||
+		k.Now()-k.renewed > k.Duration.Suspect()
 	k.mu.Unlock()
 	if leader, _ := k.Store.Leader(); leader == "" {
 		return nil
 	}
-	expiring := lost && k.claim != nil && k.claim.Standby != "" && fit // the search for a candidate could outlast the lease
+	// The search for a candidate could outlast the lease.
+	expiring := lost && k.claim != nil && k.claim.Standby != "" && fit
 	if (unfit || k.willing() != nil) && len(f.Addresses) > 0 && k.Now() >= k.retryAt && !expiring {
 		if to, _ := k.candidate(ctx, f); to != "" {
 			return k.handOver(ctx, f, to)
@@ -61,7 +63,8 @@ func (k *keeper) tend(f *cluster.Floating) error {
 	c := *k.claim
 	if removed := without(c.Addresses, f.Addresses); len(removed) > 0 {
 		if err := k.Network.Reset(removed); err != nil {
-			k.Log.Warn("failed to reset the connections of a removed floating address", "network", k.network, "error", err)
+			k.Log.Warn("failed to reset the connections of a removed floating address", "network", k.network,
+				"error", err)
 		}
 		k.mu.Lock()
 		c.Addresses = without(c.Addresses, removed)
@@ -94,8 +97,8 @@ func (k *keeper) tend(f *cluster.Floating) error {
 	return nil
 }
 
-// raise announces the addresses in the first steps, because a frame may be lost. It repeats that now and then, which also
-// restores an address that a network manager has removed.
+// raise announces the addresses in the first steps, because a frame may be lost. It repeats that now and then, which
+// also restores an address that a network manager has removed.
 func (k *keeper) raise() error {
 	if k.raises++; k.raises > 4 && k.raises%10 != 0 {
 		return nil
@@ -119,7 +122,9 @@ func (k *keeper) candidate(ctx context.Context, f *cluster.Floating) (host strin
 	return "", 0
 }
 
-func (k *keeper) ask(ctx context.Context, host string, term uint64, timeout time.Duration) (reply grantReply, err error) {
+func (k *keeper) ask(
+	ctx context.Context, host string, term uint64, timeout time.Duration,
+) (reply grantReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err = k.Peers.Call(ctx, host, api.RoutePeerFloatingGrant, grantRequest{k.network, term}, &reply)
@@ -162,7 +167,9 @@ func (k *keeper) handOver(ctx context.Context, f *cluster.Floating, to string) (
 		call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
 		defer cancel()
 		if err = k.Peers.Call(call, to, api.RoutePeerFloatingFlows, req, nil); err == nil {
-			k.known, k.yielded = &cluster.Floating{Network: k.network, Addresses: f.Addresses, Holder: to, Term: f.Term + 1}, false
+			k.known, k.yielded = &cluster.Floating{
+				Network: k.network, Addresses: f.Addresses, Holder: to, Term: f.Term + 1,
+			}, false
 			return nil
 		}
 	}
@@ -209,11 +216,13 @@ func (k *keeper) sync(ctx context.Context) {
 		flows, err := k.Network.Flows(c.Addresses, false)
 		if took = min(k.Now()-began, k.Duration.Renew()); err == nil {
 			call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
-			err = k.Peers.Call(call, c.Standby, api.RoutePeerFloatingFlows, flowsRequest{Network: k.network, Flows: flows}, nil)
+			err = k.Peers.Call(call, c.Standby, api.RoutePeerFloatingFlows,
+				flowsRequest{Network: k.network, Flows: flows}, nil)
 			cancel()
 		}
 		if err != nil {
-			k.Log.Debug("failed to send the connections of a floating address", "network", k.network, "to", c.Standby, "error", err)
+			k.Log.Debug("failed to send the connections of a floating address", "network", k.network, "to", c.Standby,
+				"error", err)
 		}
 	}
 }

@@ -207,8 +207,8 @@ func (k *keeper) release() error {
 	return nil
 }
 
-// keepFlows schedules the deletion of connections. Until all hosts have learned of the new holder, some still send their
-// packets here, and a packet without its connection could be answered with a reset.
+// keepFlows schedules the deletion of connections. Until all hosts have learned of the new holder, some still send
+// their packets here, and a packet without its connection could be answered with a reset.
 func (k *keeper) keepFlows(addresses []netip.Addr) {
 	k.former, k.forgetAt = addresses, k.Now()+2*k.Duration.Grant()
 }

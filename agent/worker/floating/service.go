@@ -104,7 +104,8 @@ func (s *Service) keeper(network string) *keeper {
 	defer s.mu.Unlock()
 	if s.keepers[network] == nil {
 		s.keepers[network] = &keeper{
-			Service: s, network: network, acting: semaphore.NewWeighted(1), created: s.Now(), granted: s.started, renewed: s.started,
+			Service: s, network: network, acting: semaphore.NewWeighted(1), created: s.Now(), granted: s.started,
+			renewed: s.started,
 		}
 	}
 	return s.keepers[network]
@@ -148,7 +149,8 @@ func (s *Service) Leave(ctx context.Context) error {
 	for _, f := range s.Store.State().FloatingAddresses() {
 		for s.keeper(f.Network).hasRole(ctx) && slices.ContainsFunc(s.Store.State().Hosts(), s.isCandidate) {
 			if wait.Sleep(ctx, s.Duration.Renew()/10) != nil {
-				return fmt.Errorf("%s still depends on this host, so its connections may end; see 'vzcluster network show %s'", f, f.Network)
+				return fmt.Errorf("%s still depends on this host, so its connections may end; "+
+					"see 'vzcluster network show %s'", f, f.Network)
 			}
 		}
 	}
@@ -184,7 +186,9 @@ const maxFlowsRequest = 256 << 20
 // Handlers returns the handlers for other hosts.
 func (s *Service) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerFloatingCheck: rpc.WithBody(func(r *http.Request, f cluster.Floating) (any, error) { return nil, s.check(r.Context(), f) }),
+		api.RoutePeerFloatingCheck: rpc.WithBody(func(r *http.Request, f cluster.Floating) (any, error) {
+			return nil, s.check(r.Context(), f)
+		}),
 		api.RoutePeerFloatingGrant: rpc.WithBody(func(r *http.Request, req grantRequest) (any, error) {
 			return s.keeper(req.Network).grant(rpc.Peer(r), req)
 		}),
@@ -203,10 +207,12 @@ func (s *Service) check(ctx context.Context, f cluster.Floating) error {
 	for _, a := range f.Addresses {
 		other, err := s.Network.Probe(ctx, a)
 		if err != nil {
-			return api.Errorf(api.CodeRefused, "choose a free address of the hosts' LAN", "host %s cannot hold the floating address: %v", s.Host, err)
+			return api.Errorf(api.CodeRefused, "choose a free address of the hosts' LAN",
+				"host %s cannot hold the floating address: %v", s.Host, err)
 		}
 		if other != "" && s.Store.State().FloatingAt(a) == nil {
-			return api.Errorf(api.CodeConflict, "choose a free address of the hosts' LAN", "another machine (%s) has the address %s", other, a)
+			return api.Errorf(api.CodeConflict, "choose a free address of the hosts' LAN",
+				"another machine (%s) has the address %s", other, a)
 		}
 	}
 	return nil

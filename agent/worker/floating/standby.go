@@ -16,7 +16,8 @@ func (k *keeper) grant(from string, r grantRequest) (reply grantReply, err error
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if r.Term <= max(k.trying, k.takeovers.get(k.network)) || f != nil && f.Term > r.Term && f.Holder != from {
-		return reply, api.Errorf(api.CodeStale, "", "term %d of the floating address of network %s has ended", r.Term, k.network)
+		return reply, api.Errorf(api.CodeStale, "", "term %d of the floating address of network %s has ended", r.Term,
+			k.network)
 	}
 	k.granted = k.Now()
 	unfit := cmp.Or(k.willing(), k.unfit)

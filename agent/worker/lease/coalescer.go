@@ -8,7 +8,8 @@ type coalescer struct {
 	again map[string]bool // has the keys whose function runs
 }
 
-// do calls f. If a function runs for the key, do returns at once, and that function is called once more when it has ended.
+// do calls f. If a function runs for the key, do returns at once, and that function is called once more when it has
+// ended.
 func (c *coalescer) do(key string, f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -103,7 +103,8 @@ func (r *Enforcer) settle(ctx context.Context, id int) error {
 	case !status.Running || status.Paused:
 		return nil
 	}
-	r.Log.Warn("fenced a container, because its lease has expired", "container", id, "standby", l.Standby, "forced", l.Yielding)
+	r.Log.Warn("fenced a container, because its lease has expired", "container", id, "standby", l.Standby, "forced",
+		l.Yielding)
 	return r.Fencer.Pause(ctx, id)
 }
 
@@ -168,7 +169,8 @@ func (r *Enforcer) yield(ctx context.Context, l protocol.Lease) {
 			return // the next agent tries again
 		}
 		if err != nil {
-			r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby, "error", err)
+			r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby,
+				"error", err)
 		}
 		r.apply(func(h *protocol.Holder, now time.Duration) {
 			if skipped {

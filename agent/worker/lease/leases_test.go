@@ -73,7 +73,8 @@ func TestAFenceIsReversible(t *testing.T) {
 	agenttest.WaitUntil(t, "its lease is shown as held", leaseIs(api.LeaseHeld))
 
 	agenttest.WaitUntil(t, "high availability is switched off", func() bool {
-		_, err := r.Owner.Cluster.Leader().Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(0)}})
+		_, err := r.Owner.Cluster.Leader().Node().Store.Commit(t.Context(),
+			state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(0)}})
 		return err == nil
 	})
 	agenttest.WaitUntil(t, "its lease is removed", func() bool {
@@ -136,9 +137,11 @@ func TestFailoverAfterRecover(t *testing.T) {
 		leader, _ := r.Standby.Node().Store.Leader()
 		return leader == ""
 	})
-	r.Standby.WaitForHA("web", "the warning advises a recovery", func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster recover") })
+	r.Standby.WaitForHA("web", "the warning advises a recovery",
+		func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster recover") })
 	r.Standby.RunRecovery()
-	r.Standby.WaitForHA("web", "the lag is unknown", func(h api.HA) bool { return strings.Contains(h.Warning, "the cluster was recovered") })
+	r.Standby.WaitForHA("web", "the lag is unknown",
+		func(h api.HA) bool { return strings.Contains(h.Warning, "the cluster was recovered") })
 	_, err = r.Standby.Failover(t.Context(), "web", api.FailoverRequest{Force: true})
 	agenttest.Must(t, err)
 	r = r.WaitForTakeover()
@@ -174,7 +177,8 @@ func TestStaleStandbyWaitsForTheOwner(t *testing.T) {
 	r.Owner.PowerOff()
 	undo()
 	h.WaitForHA("web", "it waits", func(ha api.HA) bool {
-		return strings.Contains(ha.Warning, "waits for its owner host2") && strings.Contains(ha.Warning, "failover --force web")
+		return strings.Contains(ha.Warning, "waits for its owner host2") &&
+			strings.Contains(ha.Warning, "failover --force web")
 	})
 	h.WantEvent(cluster.TypeFailoverBlocked, "more than the maximum lag of 1s")
 	_, err = h.Failover(ctx, "web", api.FailoverRequest{})
@@ -186,9 +190,11 @@ func TestStaleStandbyWaitsForTheOwner(t *testing.T) {
 	}
 	r.WantText(images, "old")
 	h.WantEvent(cluster.TypeFailoverDone, "of writes stayed behind in an orphan on host2", "24 hours")
-	h.WaitForHA("web", "the old copy is named", func(ha api.HA) bool { return strings.Contains(ha.OldCopy, "24 hours once it is back") })
+	h.WaitForHA("web", "the old copy is named",
+		func(ha api.HA) bool { return strings.Contains(ha.OldCopy, "24 hours once it is back") })
 	r.Owner.Start()
-	h.WaitForHA("web", "the orphan is named", func(ha api.HA) bool { return strings.Contains(ha.OldCopy, "has them until") })
+	h.WaitForHA("web", "the orphan is named",
+		func(ha api.HA) bool { return strings.Contains(ha.OldCopy, "has them until") })
 }
 
 func TestOwnerThatReturnsEndsTheWait(t *testing.T) {

@@ -80,7 +80,8 @@ func (r *Renewer) needed() bool {
 // late slows this host's other work. A peer that does not answer is no reason for that.
 func (r *Renewer) late(delay time.Duration) {
 	if r.Pacer.Slow(r.Duration.Grant()) {
-		r.Log.Info("slowed starts, syncs and transfers, because a lease renewal was late", "delay", delay.Round(time.Millisecond))
+		r.Log.Info("slowed starts, syncs and transfers, because a lease renewal was late", "delay",
+			delay.Round(time.Millisecond))
 	}
 }
 
@@ -95,8 +96,8 @@ func (r *Renewer) requests() (byStandby map[string][]protocol.Request, asked tim
 	return byStandby, runtime.BootTime()
 }
 
-// renew starts one request to each standby. A renewal that is due does not wait for earlier ones, so a lost message costs
-// one interval. The others run one at a time, so many starts share a few requests.
+// renew starts one request to each standby. A renewal that is due does not wait for earlier ones, so a lost message
+// costs one interval. The others run one at a time, so many starts share a few requests.
 func (r *Renewer) renew(ctx context.Context, due bool) {
 	byStandby, asked := r.requests()
 	for standby, requests := range byStandby {
@@ -131,11 +132,14 @@ func (r *Renewer) ask(ctx context.Context, asked time.Duration, standby string, 
 }
 
 // askStandby returns the requests that did not renew a lease.
-func (r *Renewer) askStandby(ctx context.Context, asked time.Duration, standby string, requests []protocol.Request) (refused []protocol.Request) {
+func (r *Renewer) askStandby(
+	ctx context.Context, asked time.Duration, standby string, requests []protocol.Request,
+) (refused []protocol.Request) {
 	ctx, cancel := context.WithTimeout(ctx, r.Duration.Valid())
 	defer cancel()
 	var replies []protocol.Reply
-	if err := r.Peers.Call(ctx, standby, api.RoutePeerLeaseGrant, requests, &replies); err != nil || len(replies) != len(requests) {
+	if err := r.Peers.Call(ctx, standby, api.RoutePeerLeaseGrant, requests, &replies); err != nil ||
+		len(replies) != len(requests) {
 		r.Log.Debug("failed to ask a standby for leases", "standby", standby, "error", err)
 		return requests
 	}

@@ -2,7 +2,8 @@
 // containers that run here, and Enforcer fences those without one. Standby grants leases to other hosts and
 // commits takeovers.
 //
-// The one rule for callers: call Renewer.Admit before a container starts, and Renewer.Await before a migration thaws it.
+// The one rule for callers: call Renewer.Admit before a container starts, and Renewer.Await before a migration thaws
+// it.
 package lease
 
 import (
@@ -117,7 +118,9 @@ func (r *Renewer) update(change func(h *protocol.Holder, now time.Duration) erro
 
 // updateArmed is the fast part of update. With arm, it returns the leases that the kernel does not have yet, and marks
 // them as changing.
-func (r *Renewer) updateArmed(change func(*protocol.Holder, time.Duration) error, arm bool) (unarmed map[int]time.Duration, err error) {
+func (r *Renewer) updateArmed(
+	change func(*protocol.Holder, time.Duration) error, arm bool,
+) (unarmed map[int]time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := runtime.BootTime()

@@ -42,7 +42,10 @@ func (k *slowKernel) Release(id int) error {
 
 func TestSlowKernelCallsDelayNoRenewal(t *testing.T) {
 	k := &slowKernel{expiry: map[int]time.Duration{}, during: func(string) {}}
-	r := &Renewer{Host: "a", Duration: protocol.Duration(time.Hour), Fencer: k, Inspector: k, File: filepath.Join(t.TempDir(), "leases")}
+	r := &Renewer{
+		Host: "a", Duration: protocol.Duration(time.Hour), Fencer: k, Inspector: k,
+		File: filepath.Join(t.TempDir(), "leases"),
+	}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -50,7 +53,9 @@ func TestSlowKernelCallsDelayNoRenewal(t *testing.T) {
 		}
 	}
 	record := func(id int) *cluster.Container {
-		return &cluster.Container{ID: id, Status: cluster.Status{Host: "a", Generation: 1}, HA: cluster.HA{Standby: "b", Serial: 1}}
+		return &cluster.Container{
+			ID: id, Status: cluster.Status{Host: "a", Generation: 1}, HA: cluster.HA{Standby: "b", Serial: 1},
+		}
 	}
 	must(r.Open())
 	must(r.own(record(101)))
@@ -74,7 +79,8 @@ func TestSlowKernelCallsDelayNoRenewal(t *testing.T) {
 		t.Helper()
 		l, _ := r.lease(102)
 		if l.Expiry == 0 || k.expiry[102] != l.Expiry {
-			t.Errorf("after a grant %s, the lease expires at %v, and in the kernel at %v", when, l.Expiry, k.expiry[102])
+			t.Errorf("after a grant %s, the lease expires at %v, and in the kernel at %v", when, l.Expiry,
+				k.expiry[102])
 		}
 		return l
 	}

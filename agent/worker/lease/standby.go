@@ -73,7 +73,9 @@ func (sb *Standby) Open() error {
 
 // Handlers returns the handler of lease requests.
 func (sb *Standby) Handlers() rpc.Handlers {
-	return rpc.Handlers{api.RoutePeerLeaseGrant: rpc.WithBody(func(r *http.Request, requests []protocol.Request) (any, error) {
+	return rpc.Handlers{api.RoutePeerLeaseGrant: rpc.WithBody(func(r *http.Request,
+		requests []protocol.Request,
+	) (any, error) {
 		sb.mu.Lock()
 		defer sb.mu.Unlock()
 		s, now, replies := sb.Store.State(), runtime.BootTime(), make([]protocol.Reply, len(requests))
@@ -105,8 +107,8 @@ func (sb *Standby) Run(ctx context.Context) error {
 	}
 }
 
-// step decides all failovers that no lease delays any more, concurrently. It returns the time until the next step, or 0 if
-// no failover is pending.
+// step decides all failovers that no lease delays any more, concurrently. It returns the time until the next step, or 0
+// if no failover is pending.
 func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 	s := sb.Store.State()
 	for _, c := range s.StandbysOn(sb.Host) {
@@ -161,7 +163,8 @@ func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool)
 		return block(sb.Host + " cannot write " + sb.File)
 	}
 	return state.CommitFailover{
-		ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: sb.reason(c, cp, loss), LossMS: loss.Milliseconds(), At: time.Now().UTC(),
+		ID: c.ID, Host: sb.Host, Attempt: f.Attempt, Why: sb.reason(c, cp, loss), LossMS: loss.Milliseconds(),
+		At: time.Now().UTC(),
 	}
 }
 
@@ -177,7 +180,8 @@ func (sb *Standby) reason(c *cluster.Container, cp protocol.Copy, loss time.Dura
 	if loss < time.Millisecond {
 		return why + ", and no writes stayed behind"
 	}
-	return fmt.Sprintf("%s; up to %s of writes stayed behind in an orphan on %s, which keeps it for %.0f hours once it is up",
+	return fmt.Sprintf("%s; up to %s of writes stayed behind in an orphan on %s, which keeps it for %.0f hours once "+
+		"it is up",
 		why, cluster.Seconds(loss), c.Host, sb.Retention.Hours())
 }
 
@@ -208,7 +212,8 @@ func (sb *Standby) commit(ctx context.Context, id int, command state.Command) {
 	}
 	limited, cancel := context.WithTimeout(ctx, sb.Duration.Grant()/2)
 	defer cancel()
-	if _, err := sb.Store.Commit(limited, command); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+	if _, err := sb.Store.Commit(limited,
+		command); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
 		sb.Log.Warn("failed to end a failover", "container", id, "error", err)
 	}
 }

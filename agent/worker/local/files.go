@@ -103,7 +103,9 @@ func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
 
 // withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler
 // revokes the root lock.
-func (ca *ContainerAPI) withPath(w http.ResponseWriter, r *http.Request, write bool, do func(root runtime.Inside, name string) error) error {
+func (ca *ContainerAPI) withPath(
+	w http.ResponseWriter, r *http.Request, write bool, do func(root runtime.Inside, name string) error,
+) error {
 	id, err := rpc.CTID(r)
 	if err != nil {
 		return err
@@ -125,7 +127,8 @@ func (ca *ContainerAPI) withPath(w http.ResponseWriter, r *http.Request, write b
 		defer context.AfterFunc(ctx, past)()
 		err := do(root, name)
 		if ctx.Err() != nil && r.Context().Err() == nil {
-			return api.Errorf(api.CodeConflict, "copy it again", "the copy was interrupted because %s was started, stopped or migrated", c.Ref())
+			return api.Errorf(api.CodeConflict, "copy it again",
+				"the copy was interrupted because %s was started, stopped or migrated", c.Ref())
 		}
 		return err
 	})
@@ -147,7 +150,8 @@ func (ca *ContainerAPI) checkMounts(c *cluster.Container, root runtime.Inside, n
 	copied := asDir(name)
 	for _, m := range c.Mounts {
 		if point := asDir(m.Path); strings.HasPrefix(copied, point) || strings.HasPrefix(point, copied) {
-			return api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+c.Key()+"', or use a path that is neither in nor above "+m.Path,
+			return api.Errorf(api.CodeConflict,
+				"start it with 'vzcluster start "+c.Key()+"', or use a path that is neither in nor above "+m.Path,
 				"cannot copy from or to %s: %s is mounted only while %s runs", name, m.Path, c.Ref())
 		}
 	}
@@ -155,7 +159,9 @@ func (ca *ContainerAPI) checkMounts(c *cluster.Container, root runtime.Inside, n
 }
 
 // withRoot calls do with the root file system of c while it holds the root lock.
-func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, write bool, do func(ctx context.Context, root runtime.Inside) error) error {
+func (ca *ContainerAPI) withRoot(
+	ctx context.Context, c *cluster.Container, write bool, do func(ctx context.Context, root runtime.Inside) error,
+) error {
 	if err := ca.checkImported(ctx, c, "access the files of"); err != nil {
 		return err
 	}
@@ -208,8 +214,8 @@ func hasFreeSpace(dir string) bool {
 	return unix.Statfs(dir, &st) == nil && int64(st.Bavail)*st.Bsize >= little
 }
 
-// blameDisk names the disk of c that had no space for a file. The disk may have free space again, because the incomplete
-// file was deleted.
+// blameDisk names the disk of c that had no space for a file. The disk may have free space again, because the
+// incomplete file was deleted.
 func blameDisk(c *cluster.Container, file string, full error) error {
 	var on cluster.Mount
 	for _, m := range c.Mounts {
@@ -219,10 +225,13 @@ func blameDisk(c *cluster.Container, file string, full error) error {
 	}
 	switch {
 	case on.Volume != "" && on.Size > 0:
-		return api.Errorf(api.CodeFailed, "enlarge it with 'vzcluster volume resize "+cluster.Qualify(c.Project, on.Volume)+" SIZE', or delete files in it",
+		return api.Errorf(api.CodeFailed,
+			"enlarge it with 'vzcluster volume resize "+cluster.Qualify(c.Project, on.Volume)+
+				" SIZE', or delete files in it",
 			"volume %s has no space for %s", on.Volume, file)
 	case strings.HasPrefix(on.Source, "/"):
-		return api.Errorf(api.CodeFailed, "delete files in it", "the host's directory that is mounted on %s has no space for %s", on.Path, file)
+		return api.Errorf(api.CodeFailed, "delete files in it",
+			"the host's directory that is mounted on %s has no space for %s", on.Path, file)
 	case on.Path == "" && c.Limits.Disk > 0 && !errors.Is(full, runtime.ErrContainerInodes):
 		return errors.Join(runtime.ErrContainerDiskFull, full)
 	}
@@ -247,7 +256,9 @@ func (ca *ContainerAPI) handleCustomize(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return nil, ca.withRoot(r.Context(), c, true, func(_ context.Context, root runtime.Inside) error {
-		return root.Edit(runtime.Edits{Passwords: req.Passwords, Keys: req.Keys, TimeZone: req.TimeZone, Check: req.Check})
+		return root.Edit(runtime.Edits{
+			Passwords: req.Passwords, Keys: req.Keys, TimeZone: req.TimeZone, Check: req.Check,
+		})
 	})
 }
 
@@ -269,7 +280,8 @@ func checkCustomize(r api.CustomizeRequest) error {
 			rest, n = next, n+1
 		}
 		if n == 0 {
-			return api.Errorf(api.CodeUsage, "use a public key such as ~/.ssh/id_ed25519.pub", "no valid SSH public key for user %q", user)
+			return api.Errorf(api.CodeUsage, "use a public key such as ~/.ssh/id_ed25519.pub",
+				"no valid SSH public key for user %q", user)
 		}
 	}
 	return nil

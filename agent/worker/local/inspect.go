@@ -242,7 +242,8 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	images, action := ca.Checkpointer.MemoryDir(id), "resume"
 	discard := fmt.Sprintf("discard its memory with 'vzcluster stop --force %d'", id)
 	if req.Snapshot != "" {
-		images, action = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot), worker.SnapshotMemory), "switch"
+		images, action = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot),
+			worker.SnapshotMemory), "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}
 	if err := ca.Checkpointer.CheckCPU(images); err != nil && !req.NewLimit {
@@ -271,7 +272,8 @@ func (ca *ContainerAPI) checkOpenFiles(ctx context.Context, id int, images strin
 	}
 	defer done()
 	spec, err := ca.Spec(c)
-	if err := errors.Join(err, ca.Guard.Check(c, ownership.Everything)); err != nil { // a mount would create what is missing
+	// A mount would create what is missing.
+	if err := errors.Join(err, ca.Guard.Check(c, ownership.Everything)); err != nil {
 		return err
 	}
 	err = ca.Checkpointer.CheckOpenFiles(ctx, spec, images)
@@ -321,5 +323,8 @@ func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest
 }
 
 func newProcess(p runtime.ProcessInfo) api.Process {
-	return api.Process{PID: p.PID, Inside: p.Inside, State: p.State, CPU: api.Duration(p.CPU), RAM: p.RAM, Threads: p.Threads, Command: p.Command}
+	return api.Process{
+		PID: p.PID, Inside: p.Inside, State: p.State, CPU: api.Duration(p.CPU), RAM: p.RAM, Threads: p.Threads,
+		Command: p.Command,
+	}
 }

@@ -37,7 +37,8 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 		if snap == nil {
 			return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Name)
 		}
-		digest, saved = snap.Digest, filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name), runtime.LayerImage)
+		digest, saved = snap.Digest, filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name),
+			runtime.LayerImage)
 	} else if err := ca.checkIdle(c); err != nil {
 		return nil, err
 	}
@@ -65,7 +66,8 @@ func (ca *ContainerAPI) checkIdle(c *cluster.Container) error {
 		return err
 	}
 	if st.Running || c.Desired == cluster.WantRunning {
-		return api.Errorf(api.CodeConflict, "stop it first, copy files with 'vzcluster cp', or mount a snapshot", "cannot mount the root of %s while it is running", c.Ref())
+		return api.Errorf(api.CodeConflict, "stop it first, copy files with 'vzcluster cp', or mount a snapshot",
+			"cannot mount the root of %s while it is running", c.Ref())
 	}
 	if suspension, err := ca.Suspender.Suspension(c.ID); err != nil || suspension != "" {
 		if err == nil {

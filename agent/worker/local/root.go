@@ -50,7 +50,8 @@ func (ca *ContainerAPI) putRoot(w http.ResponseWriter, r *http.Request) (reply a
 	defer context.AfterFunc(ctx, func() { _ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) })()
 	reply.Prepared, err = ca.unpackLayer(ctx, c, r.Body)
 	if ctx.Err() != nil && r.Context().Err() == nil {
-		return reply, api.Errorf(api.CodeConflict, "import it again", "the import was interrupted because %s was started, destroyed or migrated", c.Ref())
+		return reply, api.Errorf(api.CodeConflict, "import it again",
+			"the import was interrupted because %s was started, destroyed or migrated", c.Ref())
 	}
 	if err != nil {
 		return reply, err
@@ -76,7 +77,9 @@ func errHasFiles(c *cluster.Container) error {
 
 // unpackLayer builds the first layer of a container from an archive, and returns what was changed in the files. The
 // container gets the layer only when it is complete.
-func (ca *ContainerAPI) unpackLayer(ctx context.Context, c *cluster.Container, archive io.Reader) (prepared []string, err error) {
+func (ca *ContainerAPI) unpackLayer(
+	ctx context.Context, c *cluster.Container, archive io.Reader,
+) (prepared []string, err error) {
 	if _, err := ca.DiskStats.DiskUsage(c.ID); err == nil { // the replica may not have HasLayer yet
 		return nil, errHasFiles(c)
 	}
@@ -94,13 +97,15 @@ func (ca *ContainerAPI) unpackLayer(ctx context.Context, c *cluster.Container, a
 	info, err := image.UnpackRoot(ctx, archive, upper)
 	switch {
 	case runtime.IsDiskFull(err) && ca.DiskStats.DiskFull(c.ID) != nil:
-		err = api.Errorf(api.CodeFailed, "import it with a larger --disk or --inodes", "the files of %s do not fit its disk limit", c.Ref())
+		err = api.Errorf(api.CodeFailed, "import it with a larger --disk or --inodes",
+			"the files of %s do not fit its disk limit", c.Ref())
 	case runtime.IsDiskFull(err):
 		err = rpc.Explain(ca.Host, err)
 	case err != nil:
 		err = api.Errorf(api.CodeUsage, "", "cannot import the files of %s: %v", c.Ref(), err)
 	case info.Systemd != spec.Systemd:
-		err = api.Errorf(api.CodeUsage, "", "the init in the files of %s does not match its template %s", c.Ref(), c.Template)
+		err = api.Errorf(api.CodeUsage, "", "the init in the files of %s does not match its template %s", c.Ref(),
+			c.Template)
 	default:
 		err = rpc.Explain(ca.Host, ca.Layers.ExchangeLayer(spec))
 	}

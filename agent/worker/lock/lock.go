@@ -140,8 +140,8 @@ func (t *Table) Migrate(op *cluster.Operation) (unlock func(), ok bool) {
 	}, true
 }
 
-// WatchVolumes returns a function that calls do only if no migration with volumes has held a lock since WatchVolumes was
-// called, and reports whether it did. Migrate waits while do runs.
+// WatchVolumes returns a function that calls do only if no migration with volumes has held a lock since WatchVolumes
+// was called, and reports whether it did. Migrate waits while do runs.
 func (t *Table) WatchVolumes() func(do func()) bool {
 	t.volumes.Lock()
 	defer t.volumes.Unlock()

@@ -98,7 +98,8 @@ func TestQuiesceSparesDisks(t *testing.T) {
 		unlock, _ := table.Try(c.ID, Step, "a report")
 		time.AfterFunc(time.Minute, unlock)
 		err := table.Quiesce(t.Context(), c.ID)
-		if err != nil || table.Held(c.ID, Step|Root) || first.Err() == nil || second.Err() == nil || disks.Err() != nil {
+		if err != nil || table.Held(c.ID, Step|Root) || first.Err() == nil || second.Err() == nil ||
+			disks.Err() != nil {
 			t.Errorf("Quiesce: %v; roots: %v, %v; disks: %v", err, first.Err(), second.Err(), disks.Err())
 		}
 		if err := table.Revoke(t.Context(), c.ID, Root|Disks); err != nil || len(table.holders) > 0 {

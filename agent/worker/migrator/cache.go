@@ -12,8 +12,8 @@ import (
 // proofTimeout limits how long the cache, and with it a migration, waits for the proof of a newer copy.
 const proofTimeout = 3 * time.Second
 
-// guardedLayers applies the rules of ownership to cached layers. Such a layer is the last copy if its container's new host
-// is lost.
+// guardedLayers applies the rules of ownership to cached layers. Such a layer is the last copy if its container's new
+// host is lost.
 type guardedLayers struct {
 	migrate.LayerStore
 	guard *ownership.Guard

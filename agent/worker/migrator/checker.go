@@ -122,7 +122,8 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
-	if _, err = pc.Store.Commit(ctx, state.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
+	if _, err = pc.Store.Commit(ctx,
+		state.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
 		return pc.confirmDelay() // it may have migrated, or there is no leader
 	}
 	l.unconfirmed, l.last = nil, time.Now()

@@ -103,7 +103,8 @@ func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) erro
 // confirms it before it uses the checkpoint.
 func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
 	for _, h := range mh.Store.State().Workers() {
-		if h.Name != mh.Config.Name && (target == "" || target == h.Name) && mh.Peers.Gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
+		if h.Name != mh.Config.Name && (target == "" || target == h.Name) &&
+			mh.Peers.Gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
 			return nil
 		}
 	}

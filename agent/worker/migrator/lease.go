@@ -18,7 +18,8 @@ func (mh *Host) receive(c *cluster.Container) error {
 	ctx, cancel := context.WithTimeout(context.Background(), store.ReadTimeout)
 	defer cancel()
 	var op *cluster.Operation
-	if err := mh.Store.WaitFor(ctx, func(s *state.State) bool { op = s.Operation(c.Operation); return op != nil }); err != nil {
+	if err := mh.Store.WaitFor(ctx,
+		func(s *state.State) bool { op = s.Operation(c.Operation); return op != nil }); err != nil {
 		return fmt.Errorf("the replica of %s does not show the migration of %s yet: %w", mh.Config.Name, c.Ref(), err)
 	}
 	return mh.Guard.Receive(ctx, c, op.Volumes)

@@ -76,10 +76,17 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	}
 	dir, disk := journalDir(cfg), hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
-	cache := &migrate.LayerCache{Store: guardedLayers{engine.Layers, h.Guard}, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
-	mv := &manager{host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{}, limiter: newRateLimiter(h.rateLimit)}
+	cache := &migrate.LayerCache{
+		Store: guardedLayers{engine.Layers, h.Guard}, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute,
+		MaxBytes: int64(cfg.Keep.Disk), Log: h.Log,
+	}
+	mv := &manager{
+		host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{},
+		limiter: newRateLimiter(h.rateLimit),
+	}
 	source := &migrate.Source{
-		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
 		Memory: func() migrate.Memory { return memory.NewReader(engine.Tracer) },
@@ -93,7 +100,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		source.CacheMemory = mv.cacheMemory
 	}
 	target := &migrate.Target{
-		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
+		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Name: cfg.Name, Memory: openPages, MemoryComplete: memory.Complete, Spec: mv.spec, Record: h.receive,
 		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
@@ -132,7 +140,8 @@ func (mv *manager) Logs(operation string) (map[string][]byte, error) {
 
 // newPageFetcher starts the guard process of a post-copy restore. The guard kills the container if this agent dies.
 func (mv *manager) newPageFetcher(container int) (migrate.PageFetcher, error) {
-	guard, err := memory.StartGuard("/proc/self/exe", "memory-guard", mv.host.Config.Runtime.CgroupParent, strconv.Itoa(container))
+	guard, err := memory.StartGuard("/proc/self/exe", "memory-guard", mv.host.Config.Runtime.CgroupParent,
+		strconv.Itoa(container))
 	if err != nil {
 		return nil, err
 	}
@@ -140,12 +149,15 @@ func (mv *manager) newPageFetcher(container int) (migrate.PageFetcher, error) {
 }
 
 // Begin implements migrate.PageFetcher.
-func (b pageFetcher) Begin(images string, store migrate.PageStore, ask func([]byte), fail func(error)) (migrate.LazyMemory, error) {
+func (b pageFetcher) Begin(
+	images string, store migrate.PageStore, ask func([]byte), fail func(error),
+) (migrate.LazyMemory, error) {
 	s, ok := store.(*memory.Store)
 	if !ok {
 		return nil, errors.New("cannot start post-copy: the source sent no memory in advance")
 	}
-	l, err := memory.StartLazy(images, memory.LazyConfig{Store: s, Guard: b.GuardProcess, Request: ask, Fail: fail, Timeout: pageTimeout})
+	l, err := memory.StartLazy(images,
+		memory.LazyConfig{Store: s, Guard: b.GuardProcess, Request: ask, Fail: fail, Timeout: pageTimeout})
 	if err != nil {
 		return nil, errors.Join(err, b.Release())
 	}
@@ -164,7 +176,9 @@ func (mv *manager) memoryCacheDir() string {
 
 // cacheMemory caches the memory of a container that migrated away. Only active hosts do so, because the container will
 // not return soon to a host that is being drained.
-func (mv *manager) cacheMemory(container int, limit int64, round func(memory.Visit) error) (migrate.CachedMemory, error) {
+func (mv *manager) cacheMemory(
+	container int, limit int64, round func(memory.Visit) error,
+) (migrate.CachedMemory, error) {
 	if h := mv.host.Store.State().Host(mv.host.Config.Name); h != nil && h.State != cluster.HostActive {
 		return nil, nil
 	}

@@ -36,7 +36,9 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		return migrate.SourceInfo{}, err
 	}
 	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
-	return migrate.SourceInfo{Version: migrate.Version, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need}, err
+	return migrate.SourceInfo{
+		Version: migrate.Version, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need,
+	}, err
 }
 
 // CheckTarget implements Preflight.
@@ -46,19 +48,27 @@ func (mv *manager) CheckTarget(ctx context.Context, c *cluster.Container, o migr
 
 // admit is CheckTarget for an actual incoming migration: it evicts cached layers if the container needs their space.
 func (mv *manager) admit(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
-	return mv.cache.EvictFor(c.ID, func(free []migrate.CachedLayer) []migrate.Blocker { return mv.checkTarget(ctx, c, o, free) })
+	return mv.cache.EvictFor(c.ID,
+		func(free []migrate.CachedLayer) []migrate.Blocker { return mv.checkTarget(ctx, c, o, free) })
 }
 
-func (mv *manager) checkTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo, free []migrate.CachedLayer) []migrate.Blocker {
+func (mv *manager) checkTarget(
+	ctx context.Context, c *cluster.Container, o migrate.SourceInfo, free []migrate.CachedLayer,
+) []migrate.Blocker {
 	p, err := mv.targetInfo(ctx, c, o)
 	if err != nil {
-		return []migrate.Blocker{{What: fmt.Sprintf("failed to check the container's requirements on %s: %v", p.Host, err), Remedy: "run 'vzcluster doctor' on that host"}}
+		return []migrate.Blocker{{
+			What:   fmt.Sprintf("failed to check the container's requirements on %s: %v", p.Host, err),
+			Remedy: "run 'vzcluster doctor' on that host",
+		}}
 	}
 	return migrate.CheckTarget(o, p.WithoutCached(free...))
 }
 
 // targetInfo describes this host as a target for c.
-func (mv *manager) targetInfo(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) (p migrate.TargetInfo, err error) {
+func (mv *manager) targetInfo(
+	ctx context.Context, c *cluster.Container, o migrate.SourceInfo,
+) (p migrate.TargetInfo, err error) {
 	p.Host = mv.host.Config.Name
 	spec, err := mv.host.Spec(c)
 	if err != nil {

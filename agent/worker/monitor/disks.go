@@ -16,8 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
-// DiskWatcher reports the running containers of this host whose disks have failed. The reconciler then stops them, and the
-// leader fails them over. It writes to no disk, because that may not respond.
+// DiskWatcher reports the running containers of this host whose disks have failed. The reconciler then stops them, and
+// the leader fails them over. It writes to no disk, because that may not respond.
 type DiskWatcher struct {
 	Host   string
 	Store  *store.Store
@@ -73,23 +73,27 @@ func (dw *DiskWatcher) report(ctx context.Context, c *cluster.Container, fault r
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
-	if last, _ := dw.logged.Swap(c.ID, c); last != c { // a replica on a failed disk goes on showing the container as running
+	// A replica on a failed disk goes on showing the container as running.
+	if last, _ := dw.logged.Swap(c.ID, c); last != c {
 		dw.Log.Error("a disk of a container has failed", "container", c.ID, "reason", fault.Reason)
 	}
-	reason := fmt.Sprintf("its disk has failed on %s: %s; repair the host's disk, then run 'vzcluster start %s'", c.Host, fault.Reason, c.Key())
+	reason := fmt.Sprintf("its disk has failed on %s: %s; repair the host's disk, then run 'vzcluster start %s'",
+		c.Host, fault.Reason, c.Key())
 	err := dw.Store.CommitThroughAny(ctx, state.ReportDiskFault{
-		ID: c.ID, Host: c.Host, Generation: c.Generation, Fault: cluster.DiskFault{Reason: reason, Epoch: c.Epoch, LagMS: lag.Milliseconds()},
+		ID: c.ID, Host: c.Host, Generation: c.Generation,
+		Fault: cluster.DiskFault{Reason: reason, Epoch: c.Epoch, LagMS: lag.Milliseconds()},
 	})
 	if err != nil && !errors.Is(err, cluster.ErrStale) {
 		dw.Log.Warn("failed to report a disk fault", "container", c.ID, "error", err)
 	}
 }
 
-// ends reports whether a fault ends the run of a container. A read-only file system always does. A disk that may recover
-// does so only if the standby can take over.
+// ends reports whether a fault ends the run of a container. A read-only file system always does. A disk that may
+// recover does so only if the standby can take over.
 func ends(c *cluster.Container, fault runtime.DiskFault, patience time.Duration, standbyCurrent bool) bool {
 	l := c.Limits
-	throttled := l.ReadRate != 0 || l.WriteRate != 0 || l.ReadIOPS != 0 || l.WriteIOPS != 0 // one request can then take long
+	// One request can then take long.
+	throttled := l.ReadRate != 0 || l.WriteRate != 0 || l.ReadIOPS != 0 || l.WriteIOPS != 0
 	switch {
 	case fault.ReadOnly:
 		return true

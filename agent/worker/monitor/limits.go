@@ -97,7 +97,8 @@ func (lw *LimitWatcher) poll(now time.Time) {
 			continue // it just exited
 		}
 		here[c.ID] = true
-		if old, known := lw.seen[c.ID]; known && old.cpu == cpu && old.epoch == c.Epoch && old.generation == c.Generation {
+		if old, known := lw.seen[c.ID]; known && old.cpu == cpu && old.epoch == c.Epoch &&
+			old.generation == c.Generation {
 			continue // an idle container hits no limit
 		}
 		if c.Operation == "" { // an operation may be copying the layer
@@ -214,7 +215,8 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 	}
 	fresh := !known && lw.inherited[c.ID] != applied.Run{Generation: c.Generation, Epoch: c.Epoch}
 	next := counterSample{
-		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{}, rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
+		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{},
+		rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
 	}
 	addEvent := func(resource, what string, times int64) {
 		lw.record(c, resource, what, times)

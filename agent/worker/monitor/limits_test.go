@@ -27,7 +27,9 @@ func TestLimitDescriptions(t *testing.T) {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
-	if space, files := describeDiskFull(runtime.ErrContainerDiskFull), describeDiskFull(runtime.ErrContainerInodes); !strings.Contains(space, "delete files") || !strings.Contains(files, "out of inodes; raise --disk") {
+	if space, files := describeDiskFull(runtime.ErrContainerDiskFull),
+		describeDiskFull(runtime.ErrContainerInodes); !strings.Contains(space, "delete files") ||
+		!strings.Contains(files, "out of inodes; raise --disk") {
 		t.Errorf("a full disk is %q and %q", space, files)
 	}
 }

@@ -38,7 +38,8 @@ type networkCheck struct {
 func (nw *NetworkWatcher) Run(ctx context.Context) error {
 	checks := map[int]networkCheck{}
 	for took := time.Duration(0); ; {
-		if wait.Sleep(ctx, max(nw.Timing.Survey/30, 50*time.Millisecond, min(networkIdleFactor*took, nw.Timing.Survey))) != nil {
+		if wait.Sleep(ctx, max(nw.Timing.Survey/30, 50*time.Millisecond,
+			min(networkIdleFactor*took, nw.Timing.Survey))) != nil {
 			return nil
 		}
 		s, start, last := nw.Store.State(), time.Now(), checks
@@ -57,7 +58,9 @@ const networkIdleFactor = 200
 
 // check inspects one container and reports a change. It reports a fault only when it finds it twice for the same
 // record, because the record gets a new address before the container does.
-func (nw *NetworkWatcher) check(ctx context.Context, s *state.State, c *cluster.Container, last networkCheck) networkCheck {
+func (nw *NetworkWatcher) check(
+	ctx context.Context, s *state.State, c *cluster.Container, last networkCheck,
+) networkCheck {
 	cpu, err := nw.Stats.CPUTime(c.ID)
 	idle := c == last.record && cpu == last.cpu && time.Since(last.at) < 2*nw.Timing.Survey
 	if err != nil || idle && last.fault == "" && c.NetworkFault == "" {

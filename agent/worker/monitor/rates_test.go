@@ -22,7 +22,11 @@ func TestRateLimitHits(t *testing.T) {
 		{"nothing", one, runtime.Usage{}, nil},
 		{"a burst", one, runtime.Usage{Sent: 150, Read: 120, Writes: 9}, nil},
 		{"no limit", one, runtime.Usage{Written: 1 << 30, Received: 1 << 30, Reads: 1 << 20}, nil},
-		{"all the time", one, runtime.Usage{Sent: 290, Read: 300, Writes: 30}, []string{"read-rate", "write-iops", "net-out"}},
+		{
+			"all the time", one,
+			runtime.Usage{Sent: 290, Read: 300, Writes: 30},
+			[]string{"read-rate", "write-iops", "net-out"},
+		},
 		{"the limit applies to each of two interfaces", two, runtime.Usage{Sent: 300}, nil},
 	} {
 		var met []string

@@ -43,7 +43,10 @@ type Sampler struct {
 
 // NewSampler returns a sampler of the containers that the function lists.
 func NewSampler(containers func() []*cluster.Container, stats worker.Stats, disks worker.DiskStats) *Sampler {
-	return &Sampler{containers: containers, stats: stats, disks: disks, requests: make(chan chan struct{}, 1), samples: map[int]Sample{}}
+	return &Sampler{
+		containers: containers, stats: stats, disks: disks, requests: make(chan chan struct{}, 1),
+		samples: map[int]Sample{},
+	}
 }
 
 // Run measures on request until ctx is done.

@@ -79,11 +79,15 @@ func (sw *SoftLimitWatcher) record(c *cluster.Container, r softLimit, held int64
 	defer sw.mu.Unlock()
 	key := softKey{c.ID, c.Epoch, r.bean}
 	was := sw.seen[key]
-	is := runtime.Bean{Name: r.bean, Held: held, MaxHeld: max(held, was.MaxHeld), Barrier: cmp.Or(r.barrier, -1), Limit: cmp.Or(r.limit, -1), Failures: was.Failures}
+	is := runtime.Bean{
+		Name: r.bean, Held: held, MaxHeld: max(held, was.MaxHeld), Barrier: cmp.Or(r.barrier, -1),
+		Limit: cmp.Or(r.limit, -1), Failures: was.Failures,
+	}
 	above := func(b runtime.Bean) bool { return b.Barrier > 0 && b.Held > b.Barrier }
 	if above(is) && !above(was) {
 		is.Failures++
-		sw.Limits.record(c, r.bean, fmt.Sprintf("it had %d %s, above its soft limit of %d; find the cause or raise %s", held, r.unit, r.barrier, r.flag), 1)
+		sw.Limits.record(c, r.bean, fmt.Sprintf("it had %d %s, above its soft limit of %d; find the cause or raise %s",
+			held, r.unit, r.barrier, r.flag), 1)
 	}
 	if sw.seen == nil {
 		sw.seen = map[softKey]runtime.Bean{}
@@ -116,7 +120,8 @@ func (sw *SoftLimitWatcher) handleBeans(r *http.Request) (any, error) {
 	}
 	beans, err := sw.Stats.Beans(id)
 	if err != nil {
-		return nil, api.Errorf(api.CodeConflict, "start it with 'vzcluster start'", "cannot read the beancounters: container %d is not running", id)
+		return nil, api.Errorf(api.CodeConflict, "start it with 'vzcluster start'",
+			"cannot read the beancounters: container %d is not running", id)
 	}
 	if c := sw.Store.State().Container(id); c != nil {
 		beans = slices.Concat(beans, sw.check(c, true))
@@ -124,7 +129,8 @@ func (sw *SoftLimitWatcher) handleBeans(r *http.Request) (any, error) {
 	out := []api.Beancounter{}
 	for _, b := range beans {
 		out = append(out, api.Beancounter{
-			Name: b.Name, Held: b.Held, MaxHeld: b.MaxHeld, Barrier: b.Barrier, Limit: b.Limit, Failures: b.Failures, Last: sw.Limits.lastHit(id, b.Name),
+			Name: b.Name, Held: b.Held, MaxHeld: b.MaxHeld, Barrier: b.Barrier, Limit: b.Limit, Failures: b.Failures,
+			Last: sw.Limits.lastHit(id, b.Name),
 		})
 	}
 	return out, nil
@@ -139,6 +145,9 @@ func (sw *SoftLimitWatcher) resources(c *cluster.Container) []softLimit {
 		{"numfile", "--open-files-soft", "open files", l.SoftOpenFiles, 0, true, files},
 		{"numsock", "--sockets-soft", "sockets", l.SoftSockets, 0, true, sockets},
 		{"diskspace", "--disk-soft", "KiB on its disk", (l.SoftDisk + 1023) >> 10, l.Disk >> 10, false, space},
-		{"diskinodes", "--inodes-soft", "files on its disk", l.SoftFiles, l.Files, false, func() (int64, error) { u, err := sw.DiskStats.DiskUsage(c.ID); return u.Files, err }},
+		{
+			"diskinodes", "--inodes-soft", "files on its disk", l.SoftFiles, l.Files, false,
+			func() (int64, error) { u, err := sw.DiskStats.DiskUsage(c.ID); return u.Files, err },
+		},
 	}
 }

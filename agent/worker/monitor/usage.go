@@ -159,10 +159,12 @@ func (ut *UsageTracker) loadTrack(ctx context.Context, c *cluster.Container, now
 		ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
 		defer cancel()
 		fetched := load.NewTrack()
-		if err := ut.Peers.Call(ctx, from, api.RoutePeerUsageTrack.With(c.ID), nil, fetched); err == nil && fetched.Born.Equal(c.Created) {
+		if err := ut.Peers.Call(ctx, from, api.RoutePeerUsageTrack.With(c.ID), nil,
+			fetched); err == nil && fetched.Born.Equal(c.Created) {
 			t, fresh = &trackEntry{Track: fetched}, false
 		} else {
-			ut.Log.Debug("failed to fetch usage history from the source host", "container", c.ID, "from", from, "error", err)
+			ut.Log.Debug("failed to fetch usage history from the source host", "container", c.ID, "from", from,
+				"error", err)
 		}
 	}
 	ut.mu.Lock()
@@ -239,7 +241,8 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		}
 		use := ExpectedUse(ut.Track(c.ID))
 		out = append(out, api.Stats{
-			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(), CPUUsec: u.CPUUsec, MilliCPU: int64(c.Limits.MilliCPU),
+			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(),
+			CPUUsec: u.CPUUsec, MilliCPU: int64(c.Limits.MilliCPU),
 			RAM: u.RAM, RAMLimit: c.Limits.RAM, PIDs: u.PIDs, OOMKills: u.OOMKills,
 			Read: u.Read, Written: u.Written, Received: u.Received, Sent: u.Sent, Waited: (*api.StallTime)(u.Pressure),
 			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,
@@ -265,7 +268,8 @@ func points(ps []load.Point) []api.UsagePoint {
 	out := make([]api.UsagePoint, len(ps))
 	for i, p := range ps {
 		out[i] = api.UsagePoint{
-			End: time.Unix(int64(p.End), 0).UTC(), Seconds: int64(p.Seconds), MilliCPU: int64(p.CPU), RAM: int64(p.RAM) << 10,
+			End: time.Unix(int64(p.End), 0).UTC(), Seconds: int64(p.Seconds), MilliCPU: int64(p.CPU),
+			RAM:  int64(p.RAM) << 10,
 			Read: int64(p.Read), Written: int64(p.Written), Received: int64(p.Received), Sent: int64(p.Sent),
 		}
 		if w := p.Waited; w[0] >= 0 {

@@ -73,7 +73,8 @@ func (an *Anchors) check(ctx context.Context) error {
 	}
 	hosts, silent := an.Store.State().Hosts(), map[string]time.Time{}
 	for gateway, ends := range byGateway {
-		if i := slices.IndexFunc(hosts, func(h *cluster.Host) bool { return spec.GatewayMAC(h.Name) == gateway }); i >= 0 {
+		if i := slices.IndexFunc(hosts,
+			func(h *cluster.Host) bool { return spec.GatewayMAC(h.Name) == gateway }); i >= 0 {
 			h := hosts[i]
 			gone, failed := an.ask(ctx, h.Name, ends)
 			if failed != nil && isOff(ctx, h) {

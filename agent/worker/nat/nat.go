@@ -66,7 +66,8 @@ func untracked(flows runtime.Flows, ends []runtime.FlowEnd) ([]runtime.FlowEnd, 
 // clients open meanwhile.
 func (tr *Translator) Release(ctx context.Context, off bool) (ended int, err error) {
 	left, err := tr.dependent(off)
-	for limit := time.Now().Add(tr.Wait); err == nil && slices.ContainsFunc(open(left), tr.mayClose) && time.Now().Before(limit); {
+	for limit := time.Now().Add(tr.Wait); err == nil && slices.ContainsFunc(open(left), tr.mayClose) &&
+		time.Now().Before(limit); {
 		select {
 		case <-ctx.Done():
 			return 0, ctx.Err()
@@ -126,7 +127,8 @@ func containerAt(s *state.State, a netip.Addr) *cluster.Container {
 		return nil
 	}
 	for _, nic := range c.AllNICs() {
-		has := slices.ContainsFunc(nic.Addresses, func(cidr string) bool { return strings.HasPrefix(cidr, a.String()+"/") })
+		has := slices.ContainsFunc(nic.Addresses,
+			func(cidr string) bool { return strings.HasPrefix(cidr, a.String()+"/") })
 		if n := s.Network(nic.Network); has && n != nil && n.Kind == cluster.NetworkOverlay && !n.NAT {
 			return nil
 		}
@@ -140,7 +142,8 @@ func openedBy(h *cluster.Host, f runtime.Flow) bool {
 
 // open returns the open TCP connections. A UDP exchange has no end that could be waited for or reset.
 func open(all []runtime.Flow) []runtime.Flow {
-	return slices.DeleteFunc(slices.Clone(all), func(f runtime.Flow) bool { return !f.Open || f.Ends[0].Proto != syscall.IPPROTO_TCP })
+	return slices.DeleteFunc(slices.Clone(all),
+		func(f runtime.Flow) bool { return !f.Open || f.Ends[0].Proto != syscall.IPPROTO_TCP })
 }
 
 // mayClose reports whether waiting can help a flow. A suspended container closes nothing.
@@ -179,7 +182,8 @@ func (tr *Translator) unanchor(ctx context.Context, all []runtime.Flow) {
 			ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
 			err := tr.Peers.Call(ctx, host, api.RoutePeerUnanchor, unanchorRequest{tr.Host, batch}, nil)
 			if cancel(); err != nil {
-				tr.Log.Warn("failed to tell a host that its connections through NAT have ended", "host", host, "error", err)
+				tr.Log.Warn("failed to tell a host that its connections through NAT have ended", "host", host,
+					"error", err)
 				break
 			}
 		}
@@ -221,9 +225,11 @@ const (
 // outcomeOf compares two records of a container. now is nil if it was destroyed.
 func outcomeOf(was, now *cluster.Container) outcome {
 	switch {
-	case !was.HasLayer || now != nil && now.State == was.State && now.Epoch == was.Epoch && now.Restarted == was.Restarted:
+	case !was.HasLayer || now != nil && now.State == was.State && now.Epoch == was.Epoch &&
+		now.Restarted == was.Restarted:
 		return kept
-	case now == nil || now.State == cluster.Failed || now.State == cluster.Stopped && now.Desired != cluster.WantRunning:
+	case now == nil || now.State == cluster.Failed ||
+		now.State == cluster.Stopped && now.Desired != cluster.WantRunning:
 		return lost
 	case now.State == cluster.Running:
 		return doubted
@@ -232,7 +238,8 @@ func outcomeOf(was, now *cluster.Container) outcome {
 }
 
 func (tr *Translator) endLost(ctx context.Context, was, now *state.State) error {
-	if !slices.ContainsFunc(was.Containers(), func(c *cluster.Container) bool { return outcomeOf(c, now.Container(c.ID)) != kept }) {
+	if !slices.ContainsFunc(was.Containers(),
+		func(c *cluster.Container) bool { return outcomeOf(c, now.Container(c.ID)) != kept }) {
 		return nil
 	}
 	all, err := tr.Flows.Flows()

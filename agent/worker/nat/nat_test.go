@@ -8,7 +8,9 @@ import (
 
 // A reset must never reach a connection that a container may still have.
 func TestOutcomeForSockets(t *testing.T) {
-	was := cluster.Container{Status: cluster.Status{Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1}}
+	was := cluster.Container{Status: cluster.Status{
+		Host: "a", HasLayer: true, State: cluster.Running, Desired: cluster.WantRunning, Epoch: 1,
+	}}
 	for name, c := range map[string]struct {
 		change func(*cluster.Container)
 		want   outcome
@@ -18,8 +20,10 @@ func TestOutcomeForSockets(t *testing.T) {
 		"about to start": {func(c *cluster.Container) { c.State, c.Epoch = cluster.Stopped, 2 }, kept},
 		"restarted":      {func(c *cluster.Container) { c.Epoch = 2 }, doubted},
 		"failed over":    {func(c *cluster.Container) { c.Host, c.Restarted = "b", 1 }, doubted},
-		"stopped":        {func(c *cluster.Container) { c.State, c.Desired = cluster.Stopped, cluster.WantStopped }, lost},
-		"failed":         {func(c *cluster.Container) { c.State = cluster.Failed }, lost},
+		"stopped": {
+			func(c *cluster.Container) { c.State, c.Desired = cluster.Stopped, cluster.WantStopped }, lost,
+		},
+		"failed": {func(c *cluster.Container) { c.State = cluster.Failed }, lost},
 	} {
 		now := was
 		if c.change(&now); outcomeOf(&was, &now) != c.want {

@@ -58,8 +58,8 @@ func (e *Expiry) remaining(o *cluster.Orphan) (left time.Duration, expires bool)
 	return e.Retention - e.Guard.Store.Age(o.ID), !o.FailedOver.IsZero() && e.Store.State().Accounts(o.Record.Stamp)
 }
 
-// remove deletes an orphan through the leader, which refuses if a user has just adopted it. The orphan stays for as long as
-// the copy that has superseded it is not proven to exist.
+// remove deletes an orphan through the leader, which refuses if a user has just adopted it. The orphan stays for as
+// long as the copy that has superseded it is not proven to exist.
 func (e *Expiry) remove(ctx context.Context, o *cluster.Orphan) error {
 	ctx, cancel := context.WithTimeout(ctx, ageTick)
 	defer cancel()

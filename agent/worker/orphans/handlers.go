@@ -21,7 +21,9 @@ func (sw *Sweeper) Handlers() rpc.Handlers {
 		api.RoutePeerOrphans:       rpc.JSON(sw.handleList),
 		api.RoutePeerOrphanRemove:  rpc.JSON(sw.handleRemove),
 		api.RoutePeerOrphanAdopted: rpc.JSON(sw.handleAdopted),
-		api.RoutePeerProve:         rpc.WithBody(func(_ *http.Request, disks []cluster.Stamp) (any, error) { return sw.Guard.Prove(disks), nil }),
+		api.RoutePeerProve: rpc.WithBody(func(_ *http.Request, disks []cluster.Stamp) (any, error) {
+			return sw.Guard.Prove(disks), nil
+		}),
 	}
 }
 

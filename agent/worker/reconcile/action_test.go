@@ -76,7 +76,8 @@ func TestTrashAndRestore(t *testing.T) {
 	t.Parallel()
 	_, hosts := agenttest.NewCluster(t, 1)
 	h, limits := hosts[0], cluster.Limits{RAM: 64 << 20, Disk: 1 << 30}
-	c, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: limits}, Start: true})
+	c, err := h.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: limits}, Start: true})
 	agenttest.Must(t, err)
 	gone := h.Act("web", "destroy", api.ActionRequest{})
 	if !gone.InTrash() || h.Engine.Runs(c.ID) {
@@ -90,7 +91,8 @@ func TestTrashAndRestore(t *testing.T) {
 		t.Fatalf("the trash has %+v, %v", trash, err)
 	}
 	h.WantRejected("101", "start", api.ActionRequest{}, api.CodeConflict, "trash restore 101")
-	_, err = h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20, Disk: 11 << 30}}})
+	_, err = h.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20, Disk: 11 << 30}}})
 	agenttest.WantError(t, err, api.CodeNoFit, "'vzcluster trash empty' to free 1G")
 	other := h.Run("web", 64<<20) // its name is free
 	_, err = h.Restore(t.Context(), "web", api.RestoreRequest{})
@@ -116,7 +118,9 @@ func TestTrashIsEmptied(t *testing.T) {
 	h.Act("web", "destroy", api.ActionRequest{})
 	m := h.Node()
 	newTerm := func(now time.Time) *leader.TrashCollector {
-		return &leader.TrashCollector{Store: m.Store, Log: m.Services.Log, Retention: 10 * cluster.TrashTick, Ticked: now}
+		return &leader.TrashCollector{
+			Store: m.Store, Log: m.Services.Log, Retention: 10 * cluster.TrashTick, Ticked: now,
+		}
 	}
 	kept := func(when string) {
 		t.Helper()

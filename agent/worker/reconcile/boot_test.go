@@ -39,7 +39,8 @@ func TestHaltAndRebootFromInside(t *testing.T) {
 	h.WaitForState("web", cluster.Running, 0)
 	h.Engine.With(func(e *agenttest.Engine) { e.ExitReason = runtime.Halted })
 	h.Engine.Exit(c.ID)
-	if c = h.WaitForState("web", cluster.Stopped, 0); c.Desired != cluster.WantStopped || c.Detail != "it was shut down from inside" {
+	if c = h.WaitForState("web", cluster.Stopped, 0); c.Desired != cluster.WantStopped ||
+		c.Detail != "it was shut down from inside" {
 		t.Errorf("it is wanted %s: %q", c.Desired, c.Detail)
 	}
 	h.Engine.With(func(e *agenttest.Engine) { e.ExitReason = "" })
@@ -119,7 +120,9 @@ func TestHostBoots(t *testing.T) {
 	h.Engine.Exit(web.ID)
 	agenttest.Must(t, os.RemoveAll(dir))
 	agenttest.Must(t, os.Mkdir(dir, 0o700))
-	agenttest.Must(t, os.WriteFile(filepath.Join(dir, "booted"), fmt.Appendf(nil, `{"boot":%q,"found":[%d]}`, bootID, web.ID), 0o600)) // by an agent that was killed then
+	// By an agent that was killed then.
+	agenttest.Must(t, os.WriteFile(filepath.Join(dir, "booted"),
+		fmt.Appendf(nil, `{"boot":%q,"found":[%d]}`, bootID, web.ID), 0o600))
 	h.Start()
 	h.WaitForState("web", cluster.Running, 2)
 	h.WaitForState("late", cluster.Stopped, 0)

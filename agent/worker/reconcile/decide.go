@@ -53,7 +53,8 @@ const (
 	doStartOnBoot verb = "start-on-boot" // request a start because its host booted
 	doHalt        verb = "halt"          // report that it must no longer run
 	doTask        verb = "task"          // run a task
-	doRelease     verb = "release"       // not this container's data: ask the leader, then delete it or keep it as an orphan
+	// Not this container's data: ask the leader, then delete it or keep it as an orphan.
+	doRelease verb = "release"
 )
 
 // action is one transition, with the state and detail to report. A doStart with a detail is a restart after a fault.
@@ -130,7 +131,8 @@ func decide(host string, c *cluster.Container, l observedState) action {
 // stayOff halts a container that was running and must not start when its host boots.
 func stayOff(l observedState) action {
 	state := cluster.Stopped
-	if l.Memory == runtime.Suspended || l.Missing != "" { // the absent data may include memory, which a stop would delete
+	// The absent data may include memory, which a stop would delete.
+	if l.Memory == runtime.Suspended || l.Missing != "" {
 		state = cluster.Suspended
 	}
 	return action{Do: doHalt, State: state, Detail: "not started at its host's boot"}

@@ -13,7 +13,9 @@ func TestDecide(t *testing.T) {
 	// The base case is a container that host1 owns and runs. Each case changes only what it tests.
 	ct := func(change func(*cluster.Container)) *cluster.Container {
 		c := &cluster.Container{
-			ID: 101, Status: cluster.Status{Host: "host1", Generation: 3, Desired: cluster.WantRunning, Epoch: 5, State: cluster.Running}, Spec: cluster.Spec{Limits: limits},
+			ID: 101, Status: cluster.Status{
+				Host: "host1", Generation: 3, Desired: cluster.WantRunning, Epoch: 5, State: cluster.Running,
+			}, Spec: cluster.Spec{Limits: limits},
 		}
 		if change != nil {
 			change(c)
@@ -37,7 +39,9 @@ func TestDecide(t *testing.T) {
 			ct(func(c *cluster.Container) { c.Detail = "restarted from disk" }), up, action{Do: doNothing},
 		},
 		"new": {
-			ct(func(c *cluster.Container) { c.State, c.Epoch, c.Generation = cluster.Pending, 1, 1 }), observedState{}, action{Do: doStart},
+			ct(func(c *cluster.Container) { c.State, c.Epoch, c.Generation = cluster.Pending, 1, 1 }),
+			observedState{},
+			action{Do: doStart},
 		},
 		"new, to be stopped": {
 			ct(func(c *cluster.Container) { c.State, c.Desired = cluster.Pending, cluster.WantStopped }),
@@ -45,19 +49,34 @@ func TestDecide(t *testing.T) {
 			action{Do: doReport, State: cluster.Stopped},
 		},
 		"started, not yet reported": {
-			ct(func(c *cluster.Container) { c.State = cluster.Starting }), up, action{Do: doReport, State: cluster.Running},
+			ct(func(c *cluster.Container) { c.State = cluster.Starting }), up,
+			action{Do: doReport, State: cluster.Running},
 		},
-		"running after the agent's record was lost": {ct(nil), with(up, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doAdopt}},
-		"somebody has flushed the host's firewall":  {ct(nil), with(up, func(l *observedState) { l.NeedsRules = true }), action{Do: doConnect}},
-		"restart":                   {ct(func(c *cluster.Container) { c.Epoch = 6 }), up, action{Do: doStop}},
-		"restart, stopped by now":   {ct(func(c *cluster.Container) { c.Epoch = 6 }), down, action{Do: doStart}},
-		"stop":                      {ct(func(c *cluster.Container) { c.Desired, c.Epoch = cluster.WantStopped, 6 }), up, action{Do: doStop}},
-		"stopped, not yet reported": {ct(func(c *cluster.Container) { c.Desired = cluster.WantStopped }), down, action{Do: doReport, State: cluster.Stopped}},
+		"running after the agent's record was lost": {
+			ct(nil), with(up, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doAdopt},
+		},
+		"somebody has flushed the host's firewall": {
+			ct(nil), with(up, func(l *observedState) { l.NeedsRules = true }), action{Do: doConnect},
+		},
+		"restart":                 {ct(func(c *cluster.Container) { c.Epoch = 6 }), up, action{Do: doStop}},
+		"restart, stopped by now": {ct(func(c *cluster.Container) { c.Epoch = 6 }), down, action{Do: doStart}},
+		"stop": {
+			ct(func(c *cluster.Container) { c.Desired, c.Epoch = cluster.WantStopped, 6 }), up, action{Do: doStop},
+		},
+		"stopped, not yet reported": {
+			ct(func(c *cluster.Container) { c.Desired = cluster.WantStopped }), down,
+			action{Do: doReport, State: cluster.Stopped},
+		},
 		"stopped by an agent that died": {
-			ct(func(c *cluster.Container) { c.Desired = cluster.WantStopped }), with(down, func(l *observedState) { l.Leftover = true }), action{Do: doCleanUp},
+			ct(func(c *cluster.Container) { c.Desired = cluster.WantStopped }),
+			with(down, func(l *observedState) { l.Leftover = true }),
+			action{Do: doCleanUp},
 		},
-		"init ended by itself":      {ct(nil), down, action{Do: doHandleExit}},
-		"init ended, taken note of": {ct(nil), with(down, func(l *observedState) { l.Applied.Failed = "why" }), action{Do: doReport, State: cluster.Failed, Detail: "why"}},
+		"init ended by itself": {ct(nil), down, action{Do: doHandleExit}},
+		"init ended, taken note of": {
+			ct(nil), with(down, func(l *observedState) { l.Applied.Failed = "why" }),
+			action{Do: doReport, State: cluster.Failed, Detail: "why"},
+		},
 		"failed and reported": {
 			ct(func(c *cluster.Container) { c.State, c.Detail = cluster.Failed, "why" }),
 			with(down, func(l *observedState) { l.Applied.Failed = "why" }),
@@ -69,36 +88,60 @@ func TestDecide(t *testing.T) {
 			action{Do: doStart},
 		},
 		"after a reboot": {
-			ct(nil), with(down, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"},
+			ct(nil), with(down, func(l *observedState) { l.Applied = applied.State{} }),
+			action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"},
 		},
 		"after a reboot during its start": {
-			ct(func(c *cluster.Container) { c.State = cluster.Starting }), with(down, func(l *observedState) { l.Applied = applied.State{} }), action{Do: doStart},
+			ct(func(c *cluster.Container) { c.State = cluster.Starting }),
+			with(down, func(l *observedState) { l.Applied = applied.State{} }),
+			action{Do: doStart},
 		},
-		"new limits":                      {ct(func(c *cluster.Container) { c.Limits.RAM = 2 << 20 }), up, action{Do: doUpdate}},
-		"another resolver":                {ct(func(c *cluster.Container) { c.NameServers = []string{"10.0.0.1"} }), up, action{Do: doResolve}},
-		"no resolver of its own any more": {ct(nil), with(up, func(l *observedState) { l.Applied.DNS = "10.0.0.1|" }), action{Do: doResolve}},
-		"destroy, running":                {ct(func(c *cluster.Container) { c.Desired = cluster.WantDestroyed }), up, action{Do: doStop}},
-		"destroy, stopped":                {ct(func(c *cluster.Container) { c.Desired = cluster.WantDestroyed }), down, action{Do: doDestroy}},
-		"another's copy":                  {ct(func(c *cluster.Container) { c.Host = "host2" }), up, action{Do: doRelease}},
-		"another's layer":                 {ct(func(c *cluster.Container) { c.Host = "host2" }), down, action{Do: doRelease}},
-		"another's, all is well":          {ct(func(c *cluster.Container) { c.Host = "host2" }), observedState{}, action{Do: doNothing}},
-		"nobody's copy":                   {nil, up, action{Do: doRelease}},
-		"nobody's, nothing":               {nil, observedState{}, action{Do: doNothing}},
+		"new limits": {ct(func(c *cluster.Container) { c.Limits.RAM = 2 << 20 }), up, action{Do: doUpdate}},
+		"another resolver": {
+			ct(func(c *cluster.Container) { c.NameServers = []string{"10.0.0.1"} }), up, action{Do: doResolve},
+		},
+		"no resolver of its own any more": {
+			ct(nil), with(up, func(l *observedState) { l.Applied.DNS = "10.0.0.1|" }), action{Do: doResolve},
+		},
+		"destroy, running": {
+			ct(func(c *cluster.Container) { c.Desired = cluster.WantDestroyed }), up, action{Do: doStop},
+		},
+		"destroy, stopped": {
+			ct(func(c *cluster.Container) { c.Desired = cluster.WantDestroyed }), down, action{Do: doDestroy},
+		},
+		"another's copy":  {ct(func(c *cluster.Container) { c.Host = "host2" }), up, action{Do: doRelease}},
+		"another's layer": {ct(func(c *cluster.Container) { c.Host = "host2" }), down, action{Do: doRelease}},
+		"another's, all is well": {
+			ct(func(c *cluster.Container) { c.Host = "host2" }), observedState{}, action{Do: doNothing},
+		},
+		"nobody's copy":     {nil, up, action{Do: doRelease}},
+		"nobody's, nothing": {nil, observedState{}, action{Do: doNothing}},
 		"a copy on its way in or out is left alone": {
-			ct(func(c *cluster.Container) { c.Host, c.Operation = "host2", "op" }), with(up, func(l *observedState) { l.Migrating = true }), action{Do: doNothing},
+			ct(func(c *cluster.Container) { c.Host, c.Operation = "host2", "op" }),
+			with(up, func(l *observedState) { l.Migrating = true }),
+			action{Do: doNothing},
 		},
-		"a migration that the replica has not seen the record of": {nil, with(up, func(l *observedState) { l.Migrating = true }), action{Do: doNothing}},
+		"a migration that the replica has not seen the record of": {
+			nil, with(up, func(l *observedState) { l.Migrating = true }), action{Do: doNothing},
+		},
 		"its own migration, not yet committed": {
-			ct(func(c *cluster.Container) { c.Operation = "op" }), with(up, func(l *observedState) { l.Migrating = true }), action{Do: doNothing},
+			ct(func(c *cluster.Container) { c.Operation = "op" }),
+			with(up, func(l *observedState) { l.Migrating = true }),
+			action{Do: doNothing},
 		},
 		"stop is not carried out during a migration": {
-			ct(func(c *cluster.Container) { c.Operation, c.Desired = "op", cluster.WantStopped }), up, action{Do: doNothing},
+			ct(func(c *cluster.Container) { c.Operation, c.Desired = "op", cluster.WantStopped }), up,
+			action{Do: doNothing},
 		},
 		"handed over to this host": {
-			ct(func(c *cluster.Container) { c.Operation, c.Generation = "op", 4 }), with(up, func(l *observedState) { l.Migrating = true }), action{Do: doAdopt},
+			ct(func(c *cluster.Container) { c.Operation, c.Generation = "op", 4 }),
+			with(up, func(l *observedState) { l.Migrating = true }),
+			action{Do: doAdopt},
 		},
 		"handed over, not running yet": {
-			ct(func(c *cluster.Container) { c.Operation, c.Generation = "op", 4 }), with(down, func(l *observedState) { l.Migrating = true }), action{Do: doNothing},
+			ct(func(c *cluster.Container) { c.Operation, c.Generation = "op", 4 }),
+			with(down, func(l *observedState) { l.Migrating = true }),
+			action{Do: doNothing},
 		},
 		"came back stopped with an old record": {
 			ct(func(c *cluster.Container) { c.Generation = 5 }), down, action{Do: doStart},
@@ -116,8 +159,14 @@ func TestDecide(t *testing.T) {
 func TestDecideConverges(t *testing.T) {
 	for _, desired := range []cluster.Desired{cluster.WantRunning, cluster.WantStopped, cluster.WantDestroyed} {
 		for _, running := range []bool{true, false} {
-			for _, old := range []applied.State{{}, {Generation: 1, Epoch: 1}, {Generation: 1, Epoch: 2}, {Generation: 1, Epoch: 2, Failed: "why"}} {
-				c := &cluster.Container{ID: 101, Status: cluster.Status{Host: "host1", Generation: 1, Epoch: 2, Desired: desired, State: cluster.Pending}}
+			for _, old := range []applied.State{
+				{}, {Generation: 1, Epoch: 1}, {Generation: 1, Epoch: 2}, {Generation: 1, Epoch: 2, Failed: "why"},
+			} {
+				c := &cluster.Container{
+					ID: 101, Status: cluster.Status{
+						Host: "host1", Generation: 1, Epoch: 2, Desired: desired, State: cluster.Pending,
+					},
+				}
 				l := observedState{Running: running, Present: true, Applied: old}
 				steps := 0
 				for ; steps < 10 && c != nil; steps++ {
@@ -132,7 +181,8 @@ func TestDecideConverges(t *testing.T) {
 				}
 				ended := old.Epoch == 2 && !running // it was started in this epoch and has exited
 				if c != nil && l.Running != (desired == cluster.WantRunning && !ended) {
-					t.Errorf("wanted %s, running %v, %+v: in the end running is %v and the state %s", desired, running, old, l.Running, c.State)
+					t.Errorf("wanted %s, running %v, %+v: in the end running is %v and the state %s", desired, running,
+						old, l.Running, c.State)
 				}
 				if (c == nil) != (desired == cluster.WantDestroyed) {
 					t.Errorf("wanted %s: in the end the record is %+v", desired, c)
@@ -179,7 +229,9 @@ func simulateAction(c **cluster.Container, l *observedState, a action) {
 
 func TestDecideWithSavedMemory(t *testing.T) {
 	ct := func(want cluster.Desired, state cluster.ContainerState) *cluster.Container {
-		return &cluster.Container{ID: 101, Status: cluster.Status{Host: "host1", Generation: 3, Epoch: 5, Desired: want, State: state}}
+		return &cluster.Container{
+			ID: 101, Status: cluster.Status{Host: "host1", Generation: 3, Epoch: 5, Desired: want, State: state},
+		}
 	}
 	did := applied.State{Generation: 3, Epoch: 5}
 	for name, c := range map[string]struct {
@@ -187,17 +239,43 @@ func TestDecideWithSavedMemory(t *testing.T) {
 		l    observedState
 		want verb
 	}{
-		"to be suspended":                      {ct(cluster.WantSuspended, cluster.Running), observedState{Running: true, Applied: did}, doSuspend},
-		"cut off behind its checkpoint":        {ct(cluster.WantSuspended, cluster.Running), observedState{Running: true, Memory: runtime.Suspended, Applied: did}, doSuspend},
-		"suspended, not yet reported":          {ct(cluster.WantSuspended, cluster.Running), observedState{Memory: runtime.Suspended, Applied: did}, doReport},
-		"suspended":                            {ct(cluster.WantSuspended, cluster.Suspended), observedState{Memory: runtime.Suspended}, doNothing},
-		"it ended before":                      {ct(cluster.WantSuspended, cluster.Running), observedState{Applied: did}, doReport},
-		"to resume":                            {ct(cluster.WantRunning, cluster.Suspended), observedState{Memory: runtime.Suspended}, doStart},
-		"a resume was cut off":                 {ct(cluster.WantRunning, cluster.Starting), observedState{Running: true, Memory: runtime.Resuming, Applied: did}, doStart},
-		"its host went down while it resumed":  {ct(cluster.WantRunning, cluster.Starting), observedState{Memory: runtime.Resuming}, doStart},
-		"to be stopped for good":               {ct(cluster.WantStopped, cluster.Suspended), observedState{Memory: runtime.Suspended}, doDropMemory},
-		"a local operation":                    {ct(cluster.WantRunning, cluster.Running), observedState{Running: true, Task: true, Applied: did}, doTask},
-		"a local operation on what is to stop": {ct(cluster.WantStopped, cluster.Running), observedState{Running: true, Task: true}, doTask},
+		"to be suspended": {
+			ct(cluster.WantSuspended, cluster.Running), observedState{Running: true, Applied: did}, doSuspend,
+		},
+		"cut off behind its checkpoint": {
+			ct(cluster.WantSuspended, cluster.Running),
+			observedState{Running: true, Memory: runtime.Suspended, Applied: did},
+			doSuspend,
+		},
+		"suspended, not yet reported": {
+			ct(cluster.WantSuspended, cluster.Running),
+			observedState{Memory: runtime.Suspended, Applied: did},
+			doReport,
+		},
+		"suspended": {
+			ct(cluster.WantSuspended, cluster.Suspended), observedState{Memory: runtime.Suspended}, doNothing,
+		},
+		"it ended before": {ct(cluster.WantSuspended, cluster.Running), observedState{Applied: did}, doReport},
+		"to resume": {
+			ct(cluster.WantRunning, cluster.Suspended), observedState{Memory: runtime.Suspended}, doStart,
+		},
+		"a resume was cut off": {
+			ct(cluster.WantRunning, cluster.Starting),
+			observedState{Running: true, Memory: runtime.Resuming, Applied: did},
+			doStart,
+		},
+		"its host went down while it resumed": {
+			ct(cluster.WantRunning, cluster.Starting), observedState{Memory: runtime.Resuming}, doStart,
+		},
+		"to be stopped for good": {
+			ct(cluster.WantStopped, cluster.Suspended), observedState{Memory: runtime.Suspended}, doDropMemory,
+		},
+		"a local operation": {
+			ct(cluster.WantRunning, cluster.Running), observedState{Running: true, Task: true, Applied: did}, doTask,
+		},
+		"a local operation on what is to stop": {
+			ct(cluster.WantStopped, cluster.Running), observedState{Running: true, Task: true}, doTask,
+		},
 	} {
 		if got := decide("host1", c.c, c.l).Do; got != c.want {
 			t.Errorf("%s: it does %s, want %s", name, got, c.want)

@@ -10,7 +10,8 @@ import (
 
 func TestObjection(t *testing.T) {
 	known, _, err := state.NewState().Apply(state.InitCluster{
-		Settings: cluster.Settings{ID: "c", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.10", PoolLast: "10.0.0.20"}, Host: cluster.Host{Name: "h1"},
+		Settings: cluster.Settings{ID: "c", Pool: "10.0.0.0/24", PoolFirst: "10.0.0.10", PoolLast: "10.0.0.20"},
+		Host:     cluster.Host{Name: "h1"},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -24,10 +25,16 @@ func TestObjection(t *testing.T) {
 		change func(*facts)
 		want   string
 	}{
-		"nothing":             {func(*facts) {}, ""},
-		"a later report":      {func(f *facts) { f.later.State, f.later.Detail = cluster.Suspended, "its host went down" }, ""},
-		"reads shared":        {func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true, ReadOnly: true}}; f.later = f.c }, ""},
-		"writes shared":       {func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true}}; f.later = f.c }, "shared storage"},
+		"nothing": {func(*facts) {}, ""},
+		"a later report": {
+			func(f *facts) { f.later.State, f.later.Detail = cluster.Suspended, "its host went down" }, "",
+		},
+		"reads shared": {
+			func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true, ReadOnly: true}}; f.later = f.c }, "",
+		},
+		"writes shared": {
+			func(f *facts) { f.c.Mounts = []cluster.Mount{{Shared: true}}; f.later = f.c }, "shared storage",
+		},
 		"ha":                  {func(f *facts) { f.c.RPOMS = 5000 }, "failed over"},
 		"ha on the disk":      {func(f *facts) { f.stored.Settings.RPOMS = 5000 }, "failed over"},
 		"ha later":            {func(f *facts) { f.later.RPOMS = 5000 }, "changed"},
@@ -44,7 +51,11 @@ func TestObjection(t *testing.T) {
 		"stopped later":       {func(f *facts) { f.later.Desired = cluster.WantStopped }, "changed"},
 		"readdressed later":   {func(f *facts) { f.later.Addresses = []string{"10.0.0.11/24"} }, "changed"},
 	} {
-		c := cluster.Container{ID: 101, Status: cluster.Status{Host: "h1", Generation: 2, Desired: cluster.WantRunning, State: cluster.Running, HasLayer: true}}
+		c := cluster.Container{
+			ID: 101, Status: cluster.Status{
+				Host: "h1", Generation: 2, Desired: cluster.WantRunning, State: cluster.Running, HasLayer: true,
+			},
+		}
 		f := facts{c: c, later: c, stored: known.ContainerRecord(&c)}
 		tc.change(&f)
 		e := evidence{known, []map[int]*cluster.Container{{f.later.ID: &f.later}}, f.journals}

@@ -24,8 +24,8 @@ func faultOf(c *cluster.Container, err error) applied.Fault {
 	return ""
 }
 
-// afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false for
-// any other.
+// afterFault decides for a container that should run, if its disks have failed in its current epoch. It reports false
+// for any other.
 func afterFault(c *cluster.Container, l observedState) (action, bool) {
 	switch a := l.Applied; {
 	case !a.Current(c):

@@ -107,7 +107,8 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 	e := evidence{known: rc.Store.State()}
 	var due []*cluster.Container
 	for _, c := range e.known.On(rc.Host) {
-		if !rc.Applied.Get(c.ID).Unreported.Pending && (c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
+		if !rc.Applied.Get(c.ID).Unreported.Pending &&
+			(c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
 			due = append(due, c)
 		}
 	}
@@ -175,11 +176,14 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	if a.Do != doStart && a.Do != doStartOnBoot {
 		return nil
 	}
-	return lb.launchIfSafe(ctx, e, c, l, applied.Unreported{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
+	return lb.launchIfSafe(ctx, e, c, l,
+		applied.Unreported{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
 }
 
 // launchIfSafe calls launch if the evidence allows it. The error says why it did not.
-func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *cluster.Container, l observedState, how applied.Unreported) error {
+func (lb *LeaderlessBoot) launchIfSafe(
+	ctx context.Context, e evidence, c *cluster.Container, l observedState, how applied.Unreported,
+) error {
 	rc := lb.rc
 	stored, err := rc.Guard.Store.Record(c.ID)
 	switch why := e.objection(c, stored); {
@@ -199,7 +203,9 @@ func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *clust
 }
 
 // launch starts or resumes a container, and records the outcome for the reconciler.
-func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memory runtime.Suspension, how applied.Unreported) (err error) {
+func (lb *LeaderlessBoot) launch(
+	ctx context.Context, c *cluster.Container, memory runtime.Suspension, how applied.Unreported,
+) (err error) {
 	rc := lb.rc
 	done := applied.State{
 		Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee,
@@ -233,7 +239,8 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	a := l.Applied
 	now, err := rc.commitReport(ctx, state.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
-		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier, Booted: a.Unreported.OnBoot,
+		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier,
+		Booted: a.Unreported.OnBoot,
 	})
 	if err != nil {
 		return err
@@ -248,7 +255,9 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	if err := rc.Applied.Record(c.ID, a); err != nil || !l.Running {
 		return err
 	}
-	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	running := state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail,
+	}
 	_, err = rc.commitReport(ctx, a.Disks.Completed(running))
 	return err
 }

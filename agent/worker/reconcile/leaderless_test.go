@@ -100,7 +100,8 @@ func TestBootWithoutLeader(t *testing.T) {
 		h.WaitForState(c.Name, cluster.Running, 1)
 	}
 	agenttest.Eventually(t, "always is wanted running", func() error {
-		if c := h.Node().Store.State().Container(always.ID); c.Desired != cluster.WantRunning || c.State != cluster.Running || !h.Node().Reconciler.Applied.Current(c) {
+		if c := h.Node().Store.State().Container(always.ID); c.Desired != cluster.WantRunning ||
+			c.State != cluster.Running || !h.Node().Reconciler.Applied.Current(c) {
 			return fmt.Errorf("it is %+v", c)
 		}
 		return nil
@@ -126,14 +127,16 @@ func TestBootWithoutLeaderAsksOtherHosts(t *testing.T) {
 			// The leader cannot reach the host, whose advertised address is wrong.
 			h.Config.Listen, h.Config.Advertise = agenttest.UniqueAddress(), agenttest.UniqueAddress()
 			if meanwhile == "destroy" {
-				_, err := voter.Node().Store.Commit(t.Context(), state.SetDesired{ID: gone.ID, Desired: cluster.WantDestroyed})
+				_, err := voter.Node().Store.Commit(t.Context(),
+					state.SetDesired{ID: gone.ID, Desired: cluster.WantDestroyed})
 				agenttest.Must(t, err)
 				h.Start()
 				waitForDetail(h, gone, "changed, moved or removed")
 				h.WaitForState(kept.Name, cluster.Running, 0)
 				return
 			}
-			agenttest.Eventually(t, "it is removed", func() error { return voter.Call(t.Context(), api.RouteHostRemove.With("host2"), nil, nil) })
+			agenttest.Eventually(t, "it is removed",
+				func() error { return voter.Call(t.Context(), api.RouteHostRemove.With("host2"), nil, nil) })
 			h.Cluster.RealTiming = true // so that it has not left yet when it decides
 			h.Start()
 			waitForDetail(h, kept, "removed from the cluster")

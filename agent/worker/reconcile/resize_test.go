@@ -38,10 +38,12 @@ func TestDeferredResize(t *testing.T) {
 	agenttest.Must(t, err)
 	hostIsFull(true)
 	const want = "its disk keeps its former size: no space is left"
-	if c = h.Act("web", "start", api.ActionRequest{}); !strings.Contains(c.Detail, want) || len(c.Notes) != 1 || c.Notes[0] != c.Detail {
+	if c = h.Act("web", "start", api.ActionRequest{}); !strings.Contains(c.Detail, want) || len(c.Notes) != 1 ||
+		c.Notes[0] != c.Detail {
 		t.Errorf("it is %s with the detail %q and the notes %q", c.State, c.Detail, c.Notes)
 	}
-	if _, err = h.Set(t.Context(), "web", api.SetRequest{"ram": 96 << 20}); err != nil || !h.Engine.Limits(c.ID).KeepDisk {
+	if _, err = h.Set(t.Context(), "web", api.SetRequest{"ram": 96 << 20}); err != nil ||
+		!h.Engine.Limits(c.ID).KeepDisk {
 		t.Errorf("another change tries the resize again: %v", err)
 	}
 	hostIsFull(false)

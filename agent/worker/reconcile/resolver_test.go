@@ -41,7 +41,8 @@ func TestSetResolver(t *testing.T) {
 	_, err := h.Set(t.Context(), "web", api.SetRequest{"nameserver": []string{"10.0.0.54"}})
 	agenttest.WantError(t, err, api.CodeRefused, "the disk is full")
 	h.Engine.With(func(e *agenttest.Engine) { e.EditErr = nil })
-	if now, err := h.Container(t.Context(), "web"); err != nil || !slices.Equal(now.NameServers, []string{"10.0.0.53"}) || len(now.SearchDomains) != 2 {
+	if now, err := h.Container(t.Context(), "web"); err != nil ||
+		!slices.Equal(now.NameServers, []string{"10.0.0.53"}) || len(now.SearchDomains) != 2 {
 		t.Errorf("after a refusal it has %v, %v: %v", now.NameServers, now.SearchDomains, err)
 	}
 	_, err = h.Set(t.Context(), "web", api.SetRequest{"nameserver": []string{"ns.example.org"}})
@@ -56,7 +57,8 @@ func TestSetResolver(t *testing.T) {
 	h.Act("web", "stop", api.ActionRequest{})
 	set([]string{"10.0.0.55", "10.0.0.56"}, []string{cluster.DefaultDNS})
 	h.Act("web", "start", api.ActionRequest{})
-	if s := started(); !slices.Equal(s.DNS, []string{"10.0.0.55", "10.0.0.56"}) || slices.Contains(s.Search, "example.org") {
+	if s := started(); !slices.Equal(s.DNS, []string{"10.0.0.55", "10.0.0.56"}) ||
+		slices.Contains(s.Search, "example.org") {
 		t.Errorf("it was started with %v, %v", s.DNS, s.Search)
 	}
 	// A suspended container resumes with its old file, which is then replaced.

@@ -41,8 +41,8 @@ func afterExit(c *cluster.Container, l observedState) action {
 	return a
 }
 
-// resume decides for a container that should run and has memory on disk. A failed resume keeps the memory, and is retried
-// after a back-off regardless of the restart policy.
+// resume decides for a container that should run and has memory on disk. A failed resume keeps the memory, and is
+// retried after a back-off regardless of the restart policy.
 func resume(c *cluster.Container, l observedState) action {
 	if !l.Applied.Current(c) || l.Uptime >= l.Applied.Backoff.Due {
 		return action{Do: doStart}

@@ -26,7 +26,8 @@ func TestRestartByPolicy(t *testing.T) {
 	h.Start()
 	for count := 1; count <= 3; count++ {
 		h.Engine.Exit(c.ID)
-		if c = h.WaitForState("web", cluster.Running, count); !strings.Contains(c.Detail, "restart policy: its init process exited") {
+		if c = h.WaitForState("web", cluster.Running, count); !strings.Contains(c.Detail,
+			"restart policy: its init process exited") {
 			t.Errorf("its detail is %q", c.Detail)
 		}
 	}

@@ -38,8 +38,16 @@ func TestRestartPolicy(t *testing.T) {
 		{cluster.RestartAlways, true, 9, doReport, 10},
 		{cluster.RestartAlways, true, 10, doStart, 0},
 	} {
-		ct := &cluster.Container{Status: cluster.Status{Host: "h", Generation: 1, Epoch: 1, Desired: cluster.WantRunning, State: cluster.Running}, Spec: cluster.Spec{Restart: c.policy}}
-		l := observedState{Uptime: c.now, Applied: applied.State{Generation: 1, Epoch: 1, Failed: "why", Backoff: applied.Backoff{Due: 10, Clean: c.clean}}}
+		ct := &cluster.Container{
+			Status: cluster.Status{
+				Host: "h", Generation: 1, Epoch: 1, Desired: cluster.WantRunning, State: cluster.Running,
+			}, Spec: cluster.Spec{Restart: c.policy},
+		}
+		l := observedState{
+			Uptime: c.now, Applied: applied.State{
+				Generation: 1, Epoch: 1, Failed: "why", Backoff: applied.Backoff{Due: 10, Clean: c.clean},
+			},
+		}
 		if got := decide("h", ct, l); got.Do != c.do || got.Wake != c.wake {
 			t.Errorf("%+v gives %+v", c, got)
 		}

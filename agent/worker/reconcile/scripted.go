@@ -68,7 +68,8 @@ func (sl *ScriptedLifecycle) tearDown(ctx context.Context, c *cluster.Container,
 		if err == nil {
 			sl.Scripts.Try(ctx, c, cluster.ScriptUmount, root)
 		} else { // the stop must continue, and a script that took / for the root would do harm
-			sl.Log.Warn("skipped an action script: the container's root is unavailable", "container", c.ID, "script", cluster.ScriptUmount, "error", err)
+			sl.Log.Warn("skipped an action script: the container's root is unavailable", "container", c.ID, "script",
+				cluster.ScriptUmount, "error", err)
 		}
 	}
 	if err := sl.Lifecycle.Stop(ctx, c.ID, timeout); err != nil {

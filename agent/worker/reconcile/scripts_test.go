@@ -33,7 +33,8 @@ func TestStartScripts(t *testing.T) {
 	h.Act("web", "stop", api.ActionRequest{})
 	b, err := os.ReadFile(left)
 	agenttest.Must(t, err)
-	if words := strings.Fields(string(b)); len(words) != 6 || words[0] != "umount" || !strings.HasSuffix(words[1], "/root") || words[2] != "mount" || words[3] != "web" || words[4] != "umount" {
+	if words := strings.Fields(string(b)); len(words) != 6 || words[0] != "umount" ||
+		!strings.HasSuffix(words[1], "/root") || words[2] != "mount" || words[3] != "web" || words[4] != "umount" {
 		t.Errorf("the scripts have left %q", b)
 	}
 	set("premount", "echo not today; exit 1")
@@ -93,7 +94,8 @@ func TestAdoptedContainerSkipsPostMigrateScript(t *testing.T) {
 	testenv.NeedRoot(t)
 	h, _ := agenttest.OneHost(t)
 	left := filepath.Join(t.TempDir(), "left")
-	c, err := h.Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
+	c, err := h.Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Name: "db", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}})
 	agenttest.Must(t, err)
 	_, err = h.SetScript(t.Context(), "db", "postmigrate", cluster.Script{Text: "echo moved >" + left})
 	agenttest.Must(t, err)

@@ -28,7 +28,8 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 	defer cancel()
 	replayed := rc.Store.WaitReplayed(wait)
 	if !replayed {
-		err = api.Errorf(api.CodeNoQuorum, "try again when the cluster has a leader", "the agent of %s has not reached a leader since it started, and may have left containers running", rc.Host)
+		err = api.Errorf(api.CodeNoQuorum, "try again when the cluster has a leader",
+			"the agent of %s has not reached a leader since it started, and may have left containers running", rc.Host)
 	}
 	here := slices.Clone(rc.Store.State().On(rc.Host))
 	for i, c := range here {

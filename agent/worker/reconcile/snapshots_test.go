@@ -70,7 +70,8 @@ func TestSnapshots(t *testing.T) {
 	starts := h.Engine.StartCount()
 	now, err = h.SwitchSnapshot(ctx, "web", "disk", api.SwitchRequest{})
 	agenttest.Must(t, err)
-	if readLayerFile(h, c.ID, "etc/motd") != "one" || now.State != cluster.Running || h.Engine.StartCount() != starts+1 || h.Engine.Resumed {
+	if readLayerFile(h, c.ID, "etc/motd") != "one" || now.State != cluster.Running ||
+		h.Engine.StartCount() != starts+1 || h.Engine.Resumed {
 		t.Errorf("it has %q, is %s, resumed: %v", readLayerFile(h, c.ID, "etc/motd"), now.State, h.Engine.Resumed)
 	}
 	h.Act("web", "stop", api.ActionRequest{})
@@ -98,7 +99,8 @@ func TestSnapshotFailure(t *testing.T) {
 	writeLayerFile(h, c.ID, "etc/motd", "one")
 	h.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("no space left on device") })
 	_, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "all", Memory: true})
-	agenttest.WantError(t, err, api.CodeFailed, "snapshot of web (101) failed", "no space is left on the disk", "nothing was changed")
+	agenttest.WantError(t, err, api.CodeFailed, "snapshot of web (101) failed", "no space is left on the disk",
+		"nothing was changed")
 	if entries, _ := os.ReadDir(filepath.Join(h.Engine.SavedDir(c.ID), runtime.SnapshotsDir)); len(entries) != 0 {
 		t.Errorf("half of it is left: %v", entries)
 	}
@@ -114,15 +116,20 @@ func TestCloneOfRunning(t *testing.T) {
 	t.Parallel()
 	testenv.NeedRoot(t)
 	h, c := agenttest.OneHost(t)
-	for name, text := range map[string]string{"etc/motd": "one", "etc/machine-id": "1", "etc/ssh/ssh_host_rsa_key": "k"} {
+	for name, text := range map[string]string{
+		"etc/motd": "one", "etc/machine-id": "1", "etc/ssh/ssh_host_rsa_key": "k",
+	} {
 		writeLayerFile(h, c.ID, name, text)
 	}
-	two, err := h.Clone(t.Context(), "web", api.CloneRequest{Name: "two", Start: true, Labels: map[string]string{"a": "b"}})
+	two, err := h.Clone(t.Context(), "web",
+		api.CloneRequest{Name: "two", Start: true, Labels: map[string]string{"a": "b"}})
 	agenttest.Must(t, err)
-	if two.State != cluster.Running || two.Host != c.Host || two.Limits != c.Limits || two.Labels["a"] != "b" || two.Addresses[0] == c.Addresses[0] {
+	if two.State != cluster.Running || two.Host != c.Host || two.Limits != c.Limits || two.Labels["a"] != "b" ||
+		two.Addresses[0] == c.Addresses[0] {
 		t.Errorf("it is %+v", two)
 	}
-	if readLayerFile(h, two.ID, "etc/motd") != "one" || readLayerFile(h, two.ID, "etc/machine-id")+readLayerFile(h, two.ID, "etc/ssh/ssh_host_rsa_key") != "" {
+	if readLayerFile(h, two.ID, "etc/motd") != "one" ||
+		readLayerFile(h, two.ID, "etc/machine-id")+readLayerFile(h, two.ID, "etc/ssh/ssh_host_rsa_key") != "" {
 		t.Error("it has another content, or the same identity")
 	}
 	if readLayerFile(h, c.ID, "etc/machine-id") != "1" || !h.Engine.Runs(c.ID) {
@@ -161,9 +168,12 @@ func TestReinstallKeepsData(t *testing.T) {
 			h.Act("web", "suspend", api.ActionRequest{})
 		}
 		_, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{Keep: []string{"/srv/passwd"}})
-		agenttest.WantError(t, err, api.CodeFailed, "/srv is neither a directory nor a regular file", "nothing was changed")
-		if now, err := h.Container(t.Context(), "web"); err != nil || readLayerFile(h, c.ID, "etc/motd") != "one" || now.State != state || h.Engine.StartCount() != starts || h.Engine.Frozen {
-			t.Fatalf("after a reinstallation that failed it is %s and has %q", now.State, readLayerFile(h, c.ID, "etc/motd"))
+		agenttest.WantError(t, err, api.CodeFailed, "/srv is neither a directory nor a regular file",
+			"nothing was changed")
+		if now, err := h.Container(t.Context(), "web"); err != nil || readLayerFile(h, c.ID, "etc/motd") != "one" ||
+			now.State != state || h.Engine.StartCount() != starts || h.Engine.Frozen {
+			t.Fatalf("after a reinstallation that failed it is %s and has %q", now.State,
+				readLayerFile(h, c.ID, "etc/motd"))
 		}
 	}
 	if kept, err := h.Engine.Suspension(c.ID); err != nil || kept != runtime.Suspended {
@@ -178,7 +188,8 @@ func TestReinstallKeepsData(t *testing.T) {
 	for _, dir := range []string{"var", "var/www"} {
 		agenttest.Must(t, os.Chmod(filepath.Join(layer, dir), 0o775|os.ModeSetgid))
 	}
-	now, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{Keep: []string{"/var/www/", "/etc/app.conf", "/var/www/site", "/opt/unchanged"}})
+	now, err := h.Reinstall(t.Context(), "web",
+		api.ReinstallRequest{Keep: []string{"/var/www/", "/etc/app.conf", "/var/www/site", "/opt/unchanged"}})
 	agenttest.Must(t, err)
 	for dir, want := range map[string]bool{"var": true, "var/www": true, "var/www/site": false} {
 		if st, err := os.Stat(filepath.Join(layer, dir)); err != nil || (st.Mode()&os.ModeSetgid != 0) != want {
@@ -188,7 +199,8 @@ func TestReinstallKeepsData(t *testing.T) {
 	if readLayerFile(h, c.ID, "var/www/site/index") != "site" || readLayerFile(h, c.ID, "etc/app.conf") != "conf" {
 		t.Error("what was to be kept is gone")
 	}
-	if readLayerFile(h, c.ID, "etc/motd")+readLayerFile(h, c.ID, "var/lib/other") != "" || now.State != cluster.Running || h.Engine.StartCount() != starts+1 {
+	if readLayerFile(h, c.ID, "etc/motd")+readLayerFile(h, c.ID, "var/lib/other") != "" ||
+		now.State != cluster.Running || h.Engine.StartCount() != starts+1 {
 		t.Errorf("what was not to be kept is there, or it was not started anew: %s", now.State)
 	}
 	wantSaved(h, c.ID)
@@ -206,7 +218,8 @@ func TestTaskResumesAfterAgentRestart(t *testing.T) {
 	agenttest.Must(t, os.MkdirAll(half, 0o755))
 	agenttest.Must(t, os.WriteFile(filepath.Join(half, "rubbish"), nil, 0o600))
 	_, err := m.Store.Commit(t.Context(), state.BeginTask{Operation: cluster.Operation{
-		ID: "t-1", Kind: cluster.OpSnapshot, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &cluster.Task{Snapshot: "cut"},
+		ID: "t-1", Kind: cluster.OpSnapshot, Container: c.ID, Generation: c.Generation, From: c.Host,
+		Task: &cluster.Task{Snapshot: "cut"},
 	}})
 	agenttest.Must(t, err)
 	h.Stop()
@@ -254,20 +267,32 @@ func TestCloneWithVolumes(t *testing.T) {
 	t.Parallel()
 	testenv.NeedRoot(t)
 	h, c := agenttest.OneHost(t)
-	for _, v := range []api.VolumeRequest{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", MultiWriter: true}} {
+	for _, v := range []api.VolumeRequest{
+		{Name: "data", Source: "/srv/data"},
+		{Name: "copy", Source: "/srv/copy"},
+		{Name: "logs", Source: "/srv/logs", MultiWriter: true},
+	} {
 		_, err := h.CreateVolume(t.Context(), v)
 		agenttest.Must(t, err)
 	}
-	_, err := h.Set(t.Context(), c.Name, api.SetRequest{"volume": []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "logs", Path: "/logs"}}})
+	_, err := h.Set(t.Context(), c.Name,
+		api.SetRequest{"volume": []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "logs", Path: "/logs"}}})
 	agenttest.Must(t, err)
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second"})
-	agenttest.WantError(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro", "--unbind /data")
+	agenttest.WantError(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro",
+		"--unbind /data")
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second", MountDel: []string{"/none"}})
 	agenttest.WantError(t, err, api.CodeUsage, "no directory mounted")
 	for want, r := range map[string]api.CloneRequest{
-		"[logs:/logs]":               {Name: "without", MountDel: []string{"/data"}},
-		"[logs:/logs data:/data:ro]": {Name: "reader", MountFields: api.MountFields{Volume: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}}}},
-		"[logs:/logs copy:/data]":    {Name: "other", MountFields: api.MountFields{Volume: []cluster.Mount{{Volume: "copy", Path: "/data"}}}},
+		"[logs:/logs]": {Name: "without", MountDel: []string{"/data"}},
+		"[logs:/logs data:/data:ro]": {
+			Name: "reader", MountFields: api.MountFields{
+				Volume: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}},
+			},
+		},
+		"[logs:/logs copy:/data]": {
+			Name: "other", MountFields: api.MountFields{Volume: []cluster.Mount{{Volume: "copy", Path: "/data"}}},
+		},
 	} {
 		clone, err := h.Clone(t.Context(), c.Name, r)
 		agenttest.Must(t, err)

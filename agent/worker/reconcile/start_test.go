@@ -18,7 +18,8 @@ func TestStartFailure(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 1)
 	e := l.Host("host1").Engine
 	e.With(func(e *agenttest.Engine) { e.StartErr = errors.New("no such init") })
-	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
+	c, err := hosts[0].Create(t.Context(),
+		api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 	agenttest.Must(t, err)
 	if c.State != cluster.Failed || !strings.Contains(c.Detail, "no such init") {
 		t.Errorf("it is %s (%q), want failed and the reason", c.State, c.Detail)
@@ -36,7 +37,8 @@ func TestStartIsRetried(t *testing.T) {
 	l, hosts := agenttest.NewCluster(t, 1)
 	for kills, want := range []cluster.ContainerState{cluster.Running, cluster.Running, cluster.Failed} {
 		l.Host("host1").Engine.With(func(e *agenttest.Engine) { e.Kills = kills })
-		c, err := hosts[0].Create(t.Context(), api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
+		c, err := hosts[0].Create(t.Context(),
+			api.CreateRequest{Spec: cluster.Spec{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Start: true})
 		agenttest.Must(t, err)
 		if c.State != want || want == cluster.Failed && !strings.Contains(c.Detail, "was killed on host1") {
 			t.Errorf("after %d kills it is %s (%q), want %s", kills, c.State, c.Detail, want)
@@ -91,7 +93,8 @@ func TestRebootStartsAgain(t *testing.T) {
 	h.Start()
 	agenttest.Eventually(t, "it runs again, and its loss of memory is counted", func() error {
 		now, err := h.Container(t.Context(), "web")
-		if err == nil && (!e.Runs(c.ID) || now.State != cluster.Running || now.Restarted != 1 || !strings.Contains(now.Detail, "host went down")) {
+		if err == nil && (!e.Runs(c.ID) || now.State != cluster.Running || now.Restarted != 1 ||
+			!strings.Contains(now.Detail, "host went down")) {
 			err = fmt.Errorf("it is %s, restarted %d times: %q", now.State, now.Restarted, now.Detail)
 		}
 		return err
@@ -101,6 +104,7 @@ func TestRebootStartsAgain(t *testing.T) {
 	now, err := h.Container(t.Context(), "web")
 	agenttest.Must(t, err)
 	if now.Restarted != 1 || now.Detail != "" {
-		t.Errorf("after a restart that was asked for, it was restarted %d times by faults: %q", now.Restarted, now.Detail)
+		t.Errorf("after a restart that was asked for, it was restarted %d times by faults: %q", now.Restarted,
+			now.Detail)
 	}
 }

@@ -32,7 +32,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	c := s.Container(id)
 	mine := c != nil && c.Host == rc.Host
 	if mine && takenOver(c, rc.Applied.Get(id).State) {
-		if rc.Locks.Held(id, lock.Migration) { // the migration that the failover aborted removes its copy, and then enqueues the container
+		// The migration that the failover aborted removes its copy, and then enqueues the container.
+		if rc.Locks.Held(id, lock.Migration) {
 			return false, nil
 		}
 		if err := rc.Takeover.prepare(ctx, c, rc.Locks.Held(id, lock.Root)); err != nil {
@@ -56,7 +57,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.watchExit(id)
 	}
 	a := decide(rc.Host, c, l)
-	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.Restarting() && (a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
+	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.Restarting() &&
+		(a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
 		a = action{Do: doNothing, Wake: l.Uptime + 5*rc.Timing.Retry}
 	}
 	if a.Wake != 0 {
@@ -68,7 +70,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	if mine && l.BootPending && a.Do != doStart && a.Do != doStartOnBoot && a.Do != doHalt {
 		rc.Applied.BootHandled(id)
 	}
-	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
+	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate &&
+		a.Do != doConnect && a.Do != doResolve {
 		modes := lock.Root
 		if !keepsDisks(a.Do, s.ActiveTask(id)) {
 			modes |= lock.Disks
@@ -140,9 +143,11 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 // keepsDisks reports whether a transition leaves the disk images where they are. task is the container's, or nil.
 func keepsDisks(do verb, task *cluster.Operation) bool {
 	if do == doTask {
-		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot || task.Kind == cluster.OpBackup)
+		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot ||
+			task.Kind == cluster.OpBackup)
 	}
-	return do == doStop || do == doFail || do == doReportFault || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
+	return do == doStop || do == doFail || do == doReportFault || do == doHandleExit || do == doHalt ||
+		do == doSuspend || do == doCleanUp || do == doDropMemory
 }
 
 // observe returns the observed state of a container, including its status from the kernel.
@@ -200,13 +205,17 @@ func (rc *Reconciler) upToDate(s *state.State, id int) bool {
 
 // report commits the state of a container and returns its record as of that commit. It returns nil and no error if this
 // host is no longer the owner; the replica will show that.
-func (rc *Reconciler) report(ctx context.Context, c *cluster.Container, s cluster.ContainerState, detail string) (*cluster.Container, error) {
-	return rc.commitReport(ctx, state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: s, Detail: detail})
+func (rc *Reconciler) report(
+	ctx context.Context, c *cluster.Container, s cluster.ContainerState, detail string,
+) (*cluster.Container, error) {
+	return rc.commitReport(ctx,
+		state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: s, Detail: detail})
 }
 
 func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportContainer) (*cluster.Container, error) {
 	if report.State == cluster.Suspended {
-		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0) // without it, the memory limit counts
+		// Without it, the memory limit counts.
+		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0)
 		report.SavedMemory = saved.Restored(true)
 		if n := runtime.DroppedDatagrams(rc.Checkpointer.MemoryDir(report.ID)); n > 0 && report.Detail == "" {
 			report.Detail = fmt.Sprintf("dropped %d of the datagrams that it had received but not read", n)
@@ -234,13 +243,16 @@ func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportConta
 
 // start starts a container. A non-empty fault says why it must be restarted, and counts as a restart. The initial
 // report is a compare-and-set, which stops a former owner whose replica is behind.
-func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observedState, fault string) (more bool, err error) {
+func (rc *Reconciler) start(
+	ctx context.Context, c *cluster.Container, l observedState, fault string,
+) (more bool, err error) {
 	detail := fault
 	if fault == "" && c.State == cluster.Starting && takenOver(c, l.Applied) {
 		detail = c.Detail // it names the former owner
 	}
 	now, err := rc.commitReport(ctx, state.ReportContainer{
-		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: detail, Restarted: fault != "",
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: detail,
+		Restarted: fault != "",
 	})
 	if err != nil {
 		return false, err
@@ -261,7 +273,10 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 	free := sync.OnceFunc(func() { turn(); <-rc.starts })
 	defer free()
 	rc.kills.take(c.ID) // discard one that is left from an earlier run
-	done := applied.State{Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee, DNS: spec.ResolverFingerprint(now)}
+	done := applied.State{
+		Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee,
+		DNS: spec.ResolverFingerprint(now),
+	}
 	if l.Memory != "" { // a resumed container keeps its files
 		done.DNS = unknownDNS
 	}
@@ -305,13 +320,17 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
 	}
 	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))
-	running := state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail}
+	running := state.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: now.Generation, State: cluster.Running, Detail: now.Detail,
+	}
 	_, err = rc.commitReport(ctx, done.Disks.Completed(running))
 	return false, err
 }
 
 // startContainer fetches the template if needed and starts or resumes c. It returns the fingerprint of the NICs.
-func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool, disks *applied.Disks) (network string, err error) {
+func (rc *Reconciler) startContainer(
+	ctx context.Context, c *cluster.Container, suspended bool, disks *applied.Disks,
+) (network string, err error) {
 	if err := rc.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
 		return "", err
 	}
@@ -389,7 +408,8 @@ func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) err
 	if now == cluster.Running { // outdated, since the host has just booted
 		now = cluster.Stopped
 	}
-	_, err := rc.commitReport(ctx, state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Booted: true})
+	_, err := rc.commitReport(ctx,
+		state.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: now, Booted: true})
 	return err
 }
 
@@ -431,7 +451,8 @@ func describeExit(name string, end runtime.ExitReason, isApplication, oomKilled 
 	if known {
 		what += fmt.Sprintf(" with status %d", status)
 	}
-	noMemory := "it was killed because it had no memory left; raise the limit with 'vzcluster set " + name + " --ram SIZE'"
+	noMemory := "it was killed because it had no memory left; raise the limit with 'vzcluster set " + name +
+		" --ram SIZE'"
 	switch {
 	case end == runtime.Halted:
 		return "it was shut down from inside"

@@ -23,12 +23,21 @@ func TestUpToDate(t *testing.T) {
 	}
 	digest := "sha256:" + strings.Repeat("a", 64)
 	apply(state.InitCluster{
-		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
-		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
+		Settings: cluster.Settings{
+			ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"),
+			CAKey: []byte("k"), GossipKey: make([]byte, 32),
+		},
+		Host: cluster.Host{
+			Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive,
+			Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30},
+		},
 	})
-	apply(state.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
+	apply(state.PutTemplate{
+		Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}},
+	})
 	apply(state.CreateContainer{Container: cluster.Container{
-		Spec: cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}}, Status: cluster.Status{Host: "host1", Digest: digest, Desired: cluster.WantRunning},
+		Spec:   cluster.Spec{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}},
+		Status: cluster.Status{Host: "host1", Digest: digest, Desired: cluster.WantRunning},
 	}})
 	c := s.Find("web")
 	apply(state.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: cluster.Running})
@@ -36,9 +45,12 @@ func TestUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, tc := range []struct{ watched, flushed, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
+	for _, tc := range []struct{ watched, flushed, want bool }{
+		{true, false, true}, {true, true, false}, {false, false, false},
+	} {
 		rc := &Reconciler{Host: c.Host, Locks: &lock.Table{}}
-		rc.Applied = recordsWith(t, c.ID, applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network})
+		rc.Applied = recordsWith(t, c.ID,
+			applied.State{Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network})
 		if tc.watched {
 			rc.exits.Store(c.ID, &exit{})
 		}

@@ -45,11 +45,13 @@ func (rc *Reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	_, err = rc.commitReport(ctx, state.ReportContainer{
-		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Running, Detail: peer.NotSuspended + runtime.Explain(err, rc.Host), Resumed: true,
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Running,
+		Detail: peer.NotSuspended + runtime.Explain(err, rc.Host), Resumed: true,
 		CheckpointFailure: runtime.CheckpointFailure(err.Error()),
 	})
 	if err != nil {
 		return err
 	}
-	return rc.Store.WaitFor(ctx, func(s *state.State) bool { return s.Container(c.ID) != c }) // or the next step would retry
+	// or the next step would retry
+	return rc.Store.WaitFor(ctx, func(s *state.State) bool { return s.Container(c.ID) != c })
 }

@@ -69,7 +69,11 @@ func (c switchCase) want(files, template, processes string) {
 func TestFailedSwitchChangesNothing(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ step, processes string }{
-		{"copy", "untouched"}, {"check", "untouched"}, {"reserve", "resumed"}, {"restore", "resumed"}, {"exchange", "resumed"},
+		{"copy", "untouched"},
+		{"check", "untouched"},
+		{"reserve", "resumed"},
+		{"restore", "resumed"},
+		{"exchange", "resumed"},
 	} {
 		t.Run(tc.step, func(t *testing.T) {
 			t.Parallel()
@@ -94,7 +98,8 @@ func TestSwitchOfProcessesThatCannotBeSaved(t *testing.T) {
 	c.Engine.With(func(e *agenttest.Engine) { e.UpdateErr = errors.New("a process has a BPF program open") })
 	c.failAt("restore", errors.New("injected"))
 	_, err = c.SwitchSnapshot(t.Context(), "web", "old", api.SwitchRequest{})
-	agenttest.WantError(t, err, api.CodeFailed, "injected", cluster.ProcessesEnded, "files and settings were not changed")
+	agenttest.WantError(t, err, api.CodeFailed, "injected", cluster.ProcessesEnded,
+		"files and settings were not changed")
 	c.want("new", "other", "booted")
 
 	c.failAt("", nil)
@@ -118,7 +123,9 @@ func TestSwitchCompletesAfterExchange(t *testing.T) {
 // The agent stops during a switch, and the next agent cannot copy the snapshot again.
 func TestInterruptedSwitch(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct{ step, files, template string }{{"restore", "new", "other"}, {"replaced", "old", "tiny"}} {
+	for _, tc := range []struct{ step, files, template string }{
+		{"restore", "new", "other"}, {"replaced", "old", "tiny"},
+	} {
 		c, reached := newSwitchCase(t), make(chan struct{})
 		signal := sync.OnceFunc(func() { close(reached) })
 		c.Engine.With(func(e *agenttest.Engine) {
@@ -142,7 +149,8 @@ func TestInterruptedSwitch(t *testing.T) {
 		c.Start()
 		agenttest.Eventually(t, "the container runs after the switch", func() error {
 			s := c.Node().Store.State()
-			if now := s.Container(c.id); now == nil || !s.Operation("t-1").Final() || now.State != cluster.Running || !c.Engine.Runs(c.id) {
+			if now := s.Container(c.id); now == nil || !s.Operation("t-1").Final() || now.State != cluster.Running ||
+				!c.Engine.Runs(c.id) {
 				return errors.New("it does not")
 			}
 			return nil

@@ -10,7 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Takeover prepares this host for a container that has failed over to it, and tells another host what it would take over.
+// Takeover prepares this host for a container that has failed over to it, and tells another host what it would take
+// over.
 type Takeover struct {
 	Inspector worker.Inspector
 	Lifecycle worker.Lifecycle

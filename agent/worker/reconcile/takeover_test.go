@@ -27,7 +27,9 @@ func (k *killRecorder) Kill(context.Context, int) error {
 func TestTakeoverSparesALockedRoot(t *testing.T) {
 	for _, locked := range []bool{false, true} {
 		var k killRecorder
-		takeover := Takeover{Inspector: mountedRoot{}, Lifecycle: &k, Promote: func(*cluster.Container) error { return nil }}
+		takeover := Takeover{
+			Inspector: mountedRoot{}, Lifecycle: &k, Promote: func(*cluster.Container) error { return nil },
+		}
 		if err := takeover.prepare(t.Context(), &cluster.Container{ID: 101}, locked); err != nil || k.killed == locked {
 			t.Errorf("locked: %v, torn down: %v, error: %v", locked, k.killed, err)
 		}

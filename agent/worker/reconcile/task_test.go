@@ -27,7 +27,9 @@ func recordsWith(t *testing.T, id int, a applied.State) *applied.Records {
 
 func TestFailedTaskRestartsNoContainerThatWasDown(t *testing.T) {
 	c := &cluster.Container{ID: 101, Status: cluster.Status{Generation: 1, Epoch: 2, Desired: cluster.WantRunning}}
-	for kind, failed := range map[cluster.OperationKind]string{cluster.OpBackup: "", cluster.OpSnapshot: "init exited"} {
+	for kind, failed := range map[cluster.OperationKind]string{
+		cluster.OpBackup: "", cluster.OpSnapshot: "init exited",
+	} {
 		rc := &Reconciler{Runtime: worker.Runtime{Inspector: nothingRuns{}}}
 		rc.Applied = recordsWith(t, c.ID, applied.State{Generation: 1, Epoch: 2, Failed: failed})
 		if err := rc.RecoverAfterTask(t.Context(), kind, c); err != nil || rc.Applied.Get(c.ID).Epoch != c.Epoch {

@@ -181,7 +181,8 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	if len(disks) == 0 {
-		if err := k.orphanImages(c.ID, l, l.stamps(), "a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
+		if err := k.orphanImages(c.ID, l, l.stamps(),
+			"a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
 			return err
 		}
 	}
@@ -212,7 +213,8 @@ func (k *Keeper) orphanImages(id int, l label, disks []cluster.Stamp, reason str
 			continue
 		}
 		if err == nil {
-			err = k.Guard.OrphanImage(l.record(disk.Volume), "a standby copy; "+reason, image, filepath.Base(k.imagePath(id, disk.Volume)))
+			err = k.Guard.OrphanImage(l.record(disk.Volume), "a standby copy; "+reason, image,
+				filepath.Base(k.imagePath(id, disk.Volume)))
 		}
 		if err != nil {
 			return err

@@ -38,8 +38,8 @@ type link struct {
 	volumes []string
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// since is the earliest time of a write that the standby may lack, according to the record when the link began. It is
-	// zero if that record does not tell.
+	// since is the earliest time of a write that the standby may lack, according to the record when the link began. It
+	// is zero if that record does not tell.
 	since time.Time
 
 	container                atomic.Pointer[cluster.Container] // the latest record with this assignment
@@ -66,8 +66,8 @@ func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 	return l
 }
 
-// unsynced returns an upper bound for the time whose writes the standby lacks. Unlike the lag, it leaves out the time for
-// which this host was down.
+// unsynced returns an upper bound for the time whose writes the standby lacks. Unlike the lag, it leaves out the time
+// for which this host was down.
 func (l *link) unsynced(p progress) time.Duration {
 	switch {
 	case p.idleAt.After(p.syncedAt):
@@ -130,13 +130,15 @@ func (e faultedError) Error() string { return string(e) }
 
 // unusable reports whether err says that this host has no disks that it could send.
 func unusable(err error) bool {
-	return errors.As(err, new(*ownership.MissingError)) || errors.As(err, new(*ownership.OutdatedError)) || errors.As(err, new(faultedError))
+	return errors.As(err, new(*ownership.MissingError)) || errors.As(err, new(*ownership.OutdatedError)) ||
+		errors.As(err, new(faultedError))
 }
 
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
 	c, now, fingerprint := l.container.Load(), time.Now(), l.fingerprint()
-	if !l.urgent.Swap(false) && !c.HA.CopyLost && l.final != "" && l.final == fingerprint && now.Sub(l.probed) < probeInterval {
+	if !l.urgent.Swap(false) && !c.HA.CopyLost && l.final != "" && l.final == fingerprint &&
+		now.Sub(l.probed) < probeInterval {
 		l.synced(now, nil)
 		return nil
 	}

@@ -17,7 +17,8 @@ import (
 // saveContainers copies the containers of a host, and returns a function that puts the copy back while the host is off.
 func saveContainers(h *agenttest.Host) (restore func()) {
 	dir := filepath.Join(h.T.TempDir(), "backup")
-	agenttest.Eventually(h.T, "a backup", func() error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(h.Engine.Dir))) })
+	agenttest.Eventually(h.T, "a backup",
+		func() error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(h.Engine.Dir))) })
 	return func() {
 		h.PowerOff()
 		agenttest.Must(h.T, errors.Join(os.RemoveAll(h.Engine.Dir), os.CopyFS(h.Engine.Dir, os.DirFS(dir))))
@@ -101,9 +102,11 @@ func TestLostCopyOfADeadOwner(t *testing.T) {
 	c, images, dir, st := r.Record(), r.Images(r.Standby), r.Copy().Dir, r.Standby.Node().Store
 	r.Owner.Stop()
 	agenttest.Must(t, os.Rename(dir, dir+".away"))
-	_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation}) // the loss may be reported first
+	// The loss may be reported first.
+	_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation})
 	agenttest.WaitUntil(t, "the loss is reported", func() bool { return st.State().Container(r.ID).HA.CopyLost })
-	if now := st.State().Container(r.ID); now.HA.Ready || now.HA.Failover.Pending() || now.History[len(now.History)-1].What != cluster.EventCopyLost {
+	if now := st.State().Container(r.ID); now.HA.Ready || now.HA.Failover.Pending() ||
+		now.History[len(now.History)-1].What != cluster.EventCopyLost {
 		t.Errorf("after the loss it has %+v and the history %+v", now.HA, now.History)
 	}
 	agenttest.Must(t, st.State().CheckNoneCanFailOver(c.Host))

@@ -40,13 +40,15 @@ type incoming struct {
 func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	id, err := rpc.CTID(r)
 	if err == nil && r.Header.Get("Upgrade") != upgradeProtocol {
-		err = api.Errorf(api.CodeUsage, "upgrade the older host", "host %s replicates only with the protocol %s", k.Host, upgradeProtocol)
+		err = api.Errorf(api.CodeUsage, "upgrade the older host", "host %s replicates only with the protocol %s",
+			k.Host, upgradeProtocol)
 	}
 	if err != nil {
 		rpc.Respond(w, nil, err)
 		return
 	}
-	conn, _, err := http.NewResponseController(w).Hijack() // nothing is buffered, because the owner waits for the response
+	// Nothing is buffered, because the owner waits for the response.
+	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		rpc.Respond(w, nil, err)
 		return
@@ -95,8 +97,9 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 func (in *incoming) container(s *state.State) (*cluster.Container, error) {
 	c := s.Container(in.id)
 	if c == nil || c.Host != in.owner || c.HA.Standby != in.Host || assignmentOf(c) != in.hello.assignment {
-		return nil, fmt.Errorf("%s does not know %s as the owner and itself as the standby of container %d in generation %d",
-			in.Host, in.owner, in.id, in.hello.Generation)
+		return nil,
+			fmt.Errorf("%s does not know %s as the owner and itself as the standby of container %d in generation %d",
+				in.Host, in.owner, in.id, in.hello.Generation)
 	}
 	return c, nil
 }
@@ -148,9 +151,11 @@ func (in *incoming) greet(ctx context.Context) error {
 	return in.receiveSyncs(ctx, c, now.stamps(), w)
 }
 
-// makeWay labels the copy for the owner's disks. What the syncs would overwrite or delete becomes an orphan first, unless a
-// copy that is at least as new is proven to exist.
-func (in *incoming) makeWay(ctx context.Context, c *cluster.Container, old label, offered []cluster.Stamp) (label, error) {
+// makeWay labels the copy for the owner's disks. What the syncs would overwrite or delete becomes an orphan first,
+// unless a copy that is at least as new is proven to exist.
+func (in *incoming) makeWay(
+	ctx context.Context, c *cluster.Container, old label, offered []cluster.Stamp,
+) (label, error) {
 	var keep []cluster.Stamp
 	for _, disk := range old.stamps() {
 		covered := slices.ContainsFunc(offered, func(st cluster.Stamp) bool { return st.Covers(disk) })
@@ -199,7 +204,9 @@ func disksOf(c *cluster.Container, sizes []int64) ([]standby.Disk, error) {
 	return disks, nil
 }
 
-func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, versions []cluster.Stamp, w *standby.Writer) error {
+func (in *incoming) receiveSyncs(
+	ctx context.Context, labeled *cluster.Container, versions []cluster.Stamp, w *standby.Writer,
+) error {
 	ctx = paced(ctx, in.Turns, in.Store, in.id)
 	replied := time.Now()
 	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {

@@ -47,7 +47,8 @@ func hello(r agenttest.Replicated, from *agenttest.Host, c *cluster.Container, w
 	res, err := from.Node().Peers.Do(r.T.Context(), r.Standby.Config.Name, api.RoutePeerStandby.With(r.ID), header, nil)
 	agenttest.Must(r.T, err)
 	defer res.Body.Close()
-	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q}`+"\n", c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout())
+	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q}`+"\n",
+		c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout())
 	for replies := bufio.NewReader(res.Body); ; {
 		line, err := replies.ReadString('\n')
 		agenttest.Must(r.T, err)
@@ -86,7 +87,8 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.Write("two")
 	r.WantText(r.Copies(), "two")
 
-	agenttest.Must(t, os.Rename(r.Copy().Dir, filepath.Join(r.Standby.Config.DataDir, "away"))) // at once, because a sync may be writing
+	// At once, because a sync may be writing.
+	agenttest.Must(t, os.Rename(r.Copy().Dir, filepath.Join(r.Standby.Config.DataDir, "away")))
 	if _, usable := r.Standby.Node().Keeper.Describe(r.Record()); usable {
 		t.Error("a deleted copy is usable")
 	}
@@ -105,11 +107,13 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 
 	layer := r.Images(r.Owner)[0]
 	agenttest.Must(t, errors.Join(os.Remove(layer), os.RemoveAll(filepath.Join(filepath.Dir(layer), "layer"))))
-	waitForStatus(r, r.Owner, "the missing layer is reported", func(s api.Replication) bool { return strings.Contains(s.Error, "is missing on") })
+	waitForStatus(r, r.Owner, "the missing layer is reported",
+		func(s api.Replication) bool { return strings.Contains(s.Error, "is missing on") })
 	r.WantText(r.Copies(), "three")
 
 	off := int64(0)
-	_, err := r.Owner.Node().Store.Commit(t.Context(), state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(off)}})
+	_, err := r.Owner.Node().Store.Commit(t.Context(),
+		state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(off)}})
 	agenttest.Must(t, err)
 	r.WantNoCopy()
 	r.Standby.WantOrphans("web", "web-data") // it was the last copy of the layer
@@ -162,8 +166,12 @@ func TestPromotedCopyHasTheLastSync(t *testing.T) {
 	st := l.Leader().Node().Store
 	agenttest.Eventually(t, "the failover", func() (err error) {
 		if now := st.State().Container(r.ID); now.Host != r.Standby.Config.Name {
-			_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation, Forced: true})
-			_, err = st.Commit(t.Context(), state.CommitFailover{ID: r.ID, Host: c.HA.Standby, Attempt: st.State().Container(r.ID).HA.Attempts, At: time.Now()})
+			_, _ = st.Commit(t.Context(),
+				state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation, Forced: true})
+			_, err = st.Commit(t.Context(),
+				state.CommitFailover{
+					ID: r.ID, Host: c.HA.Standby, Attempt: st.State().Container(r.ID).HA.Attempts, At: time.Now(),
+				})
 		}
 		return err
 	})
@@ -245,8 +253,10 @@ func TestPromotionKeepsTheRestOfAnIncompleteCopy(t *testing.T) {
 		if r.Record().Host == c.HA.Standby {
 			return nil
 		}
-		_, _ = st.Commit(t.Context(), state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation, Forced: true})
-		_, err := st.Commit(t.Context(), state.CommitFailover{ID: r.ID, Host: c.HA.Standby, Attempt: r.Record().HA.Attempts, At: time.Now()})
+		_, _ = st.Commit(t.Context(),
+			state.BeginFailover{ID: r.ID, Host: c.Host, Generation: c.Generation, Forced: true})
+		_, err := st.Commit(t.Context(),
+			state.CommitFailover{ID: r.ID, Host: c.HA.Standby, Attempt: r.Record().HA.Attempts, At: time.Now()})
 		return err
 	})
 	r.Standby.Start()
@@ -256,7 +266,8 @@ func TestPromotionKeepsTheRestOfAnIncompleteCopy(t *testing.T) {
 		return len(images) == 1
 	})
 	r.WantText(images, "kept")
-	r.WaitFor("the missing data is reported", func(c *cluster.Container) bool { return strings.Contains(c.Detail, "is missing on") })
+	r.WaitFor("the missing data is reported",
+		func(c *cluster.Container) bool { return strings.Contains(c.Detail, "is missing on") })
 }
 
 func TestLostCopyIsNeverDeleted(t *testing.T) {
@@ -271,7 +282,10 @@ func TestLostCopyIsNeverDeleted(t *testing.T) {
 	c, st := r.Record(), h.Node().Store
 	r.Owner.Stop()
 	agenttest.Must(t, os.Remove(r.Copy().Image(""))) // what is left must survive too
-	_, err := st.Commit(ctx, state.ReportCopy{ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+	_, err := st.Commit(ctx,
+		state.ReportCopy{
+			ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(),
+		})
 	agenttest.Must(t, err)
 	if _, err = h.Set(ctx, "web", api.SetRequest{"ha": false}); api.CodeOf(err) != api.CodeConflict {
 		t.Errorf("--ha=false while the owner is down: %v", err)

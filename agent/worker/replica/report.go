@@ -35,8 +35,10 @@ func (l *link) report() {
 		}
 		lagging := why != "" || c.HA.Lagging && (!p.usable || time.Since(lastLate) < max(calmTime, 2*rpo))
 		if c.HA.Ready && lagging != c.HA.Lagging || !c.HA.Leased() && p.usable && p.syncs > 0 {
-			if err := l.commitReport(c, c.HA.Ready && lagging, why); err != nil && l.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {
-				l.Log.Warn("failed to report the state of a standby", "container", l.id, "standby", l.standby, "error", err)
+			if err := l.commitReport(c, c.HA.Ready && lagging,
+				why); err != nil && l.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {
+				l.Log.Warn("failed to report the state of a standby", "container", l.id, "standby", l.standby,
+					"error", err)
 			}
 			wait = reportRetry
 		}
@@ -61,13 +63,16 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	case p.unusable != nil && c.State != cluster.Running: // nothing is written here
 		stale = c.HA.Stale && !errors.As(p.unusable, new(*ownership.OutdatedError))
 	case !p.answered && p.failures == 0: // the standby is about to tell its lag
-		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry), c.RPO())
+		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry),
+			c.RPO())
 	}
 	wait := time.Hour
 	if left > 0 {
 		wait = left + time.Millisecond
 	}
-	command := state.ReportLag{ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale}
+	command := state.ReportLag{
+		ID: r.id, Host: r.Host, Generation: r.Generation, Serial: r.Serial, Layout: r.Layout, Stale: stale,
+	}
 	if p.confirmed != "" && p.confirmed != c.HA.Synced {
 		due := c.MaxLag()/2 - time.Since(r.versionAt) // a busy container has a new version with every sync
 		if due > 0 {

@@ -77,8 +77,8 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	return out.sendSyncs(ctx, f, replied)
 }
 
-// pause freezes the container for a sync. It fails while the container is being stopped, checkpointed or migrated. A sync
-// can then end only in a gap between two writes.
+// pause freezes the container for a sync. It fails while the container is being stopped, checkpointed or migrated. A
+// sync can then end only in a gap between two writes.
 func (l *link) pause(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
 	ctx, unlock, err := l.Locks.Share(ctx, l.container.Load(), lock.Root, "the pause of a sync")
 	if err != nil {
@@ -174,7 +174,8 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		var stat *api.SyncStat
 		if pass.Bytes > 0 || pass.Pauses > 0 {
 			stat = &api.SyncStat{
-				DurationMS: time.Since(start).Milliseconds(), PauseUS: pass.Pause.Microseconds(), Pauses: pass.Pauses, Bytes: pass.Bytes,
+				DurationMS: time.Since(start).Milliseconds(), PauseUS: pass.Pause.Microseconds(), Pauses: pass.Pauses,
+				Bytes: pass.Bytes,
 			}
 		}
 		out.progress.update(func(p *progress) { p.confirmed = cluster.TipsOf(disks) })
@@ -190,7 +191,8 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 			wait -= start.Sub(start.Truncate(wait))
 		}
 		// A change of the record may be a stop, whose final sync should not wait.
-		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil && time.Since(start) < wait {
+		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil &&
+			time.Since(start) < wait {
 			_ = out.wakeSender.Sleep(ctx, wait-time.Since(start))
 		}
 		if ctx.Err() != nil {

@@ -67,7 +67,9 @@ func (s *Syncer) Unsynced(c *cluster.Container) time.Duration {
 
 func (l *link) status(withRecent bool) api.Replication {
 	p, _ := l.progress.get()
-	r := api.Replication{Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem}
+	r := api.Replication{
+		Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem,
+	}
 	if p.usable {
 		r.SyncedAt, r.LagMS = p.syncedAt.UTC(), time.Since(p.syncedAt).Milliseconds()
 	}

@@ -73,10 +73,12 @@ func needed(host string, c *cluster.Container, l label) bool {
 	case c.Created.UnixNano() != l.Created || c.Generation < l.Generation || c.HA.Serial < l.Serial:
 		return false
 	}
-	return c.HA.Standby == host || takenOver(host, c) || c.AwaitsStandby() && c.Host != host // the last copy if the owner is lost now
+	// The last copy if the owner is lost now.
+	return c.HA.Standby == host || takenOver(host, c) || c.AwaitsStandby() && c.Host != host
 }
 
-// dispose deletes a copy that the leader's state does not need. Its disks become orphans unless their owner has newer ones.
+// dispose deletes a copy that the leader's state does not need. Its disks become orphans unless their owner has newer
+// ones.
 func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
 	limited, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 	defer cancel()
@@ -103,7 +105,8 @@ func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
 	_, release := k.acquire(ctx, id)
 	defer release()
 	l, _, err := k.read(id)
-	if err != nil || l.assignment != asked.assignment || !slices.Equal(l.stamps(), asked.stamps()) { // a session ran meanwhile
+	// A session ran meanwhile.
+	if err != nil || l.assignment != asked.assignment || !slices.Equal(l.stamps(), asked.stamps()) {
 		return err
 	}
 	if err := k.orphan(id, l, keep, why); err != nil {
@@ -115,8 +118,8 @@ func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
 	return k.copyOf(id).Remove()
 }
 
-// orphan makes orphans of some disks of a locked copy. If the layer is among them, it takes all along, because the container
-// can be adopted only with its volumes. The copy is not complete afterwards.
+// orphan makes orphans of some disks of a locked copy. If the layer is among them, it takes all along, because the
+// container can be adopted only with its volumes. The copy is not complete afterwards.
 func (k *Keeper) orphan(id int, l label, disks []cluster.Stamp, reason string) error {
 	if len(disks) == 0 {
 		return nil
@@ -129,7 +132,8 @@ func (k *Keeper) orphan(id int, l label, disks []cluster.Stamp, reason string) e
 		reason = "it is incomplete; " + reason
 	}
 	if c := k.Store.State().Container(id); c != nil && c.Created.UnixNano() == l.Created {
-		k.Record(c.NewEvent(cluster.TypeStandbyDiverged, "its standby's copy was kept as an orphan", reason+"; see 'vzcluster orphan ls'"))
+		k.Record(c.NewEvent(cluster.TypeStandbyDiverged, "its standby's copy was kept as an orphan",
+			reason+"; see 'vzcluster orphan ls'"))
 	}
 	if disks[0].Volume == "" {
 		disks = l.stamps()

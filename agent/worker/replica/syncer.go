@@ -89,7 +89,8 @@ func (s *Syncer) link(id int) *link {
 // syncAllTimeout limits SyncAll. The standbys' hosts may be shutting down too.
 const syncAllTimeout = 30 * time.Second
 
-// SyncAll calls SyncNow for all containers of this host whose standby could take over. The error names those that failed.
+// SyncAll calls SyncNow for all containers of this host whose standby could take over. The error names those that
+// failed.
 func (s *Syncer) SyncAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, syncAllTimeout)
 	defer cancel()
@@ -102,7 +103,8 @@ func (s *Syncer) SyncAll(ctx context.Context) error {
 		}
 		all.Go(func() {
 			if err := s.SyncNow(ctx, c.ID); err != nil {
-				s.Log.Warn("failed to send the last sync of a container", "container", c.ID, "standby", c.HA.Standby, "error", err)
+				s.Log.Warn("failed to send the last sync of a container", "container", c.ID, "standby", c.HA.Standby,
+					"error", err)
 				failed[i] = fmt.Sprintf("%s (%v)", c.Name, err)
 			}
 		})
@@ -114,8 +116,8 @@ func (s *Syncer) SyncAll(ctx context.Context) error {
 	return nil
 }
 
-// SyncForFailover is SyncNow for a failover to which this host gives way. Skipped means that the container does not run and
-// that its data is missing, outdated or damaged, so the standby has the newest complete copy.
+// SyncForFailover is SyncNow for a failover to which this host gives way. Skipped means that the container does not run
+// and that its data is missing, outdated or damaged, so the standby has the newest complete copy.
 func (s *Syncer) SyncForFailover(ctx context.Context, id int) (skipped bool, err error) {
 	err = s.SyncNow(ctx, id)
 	if status, failed := s.Inspector.Status(id); unusable(err) && failed == nil && !status.Running {

@@ -32,7 +32,8 @@ func (k *Keeper) Describe(c *cluster.Container) (lease.Copy, bool) {
 		return lease.Copy{}, false
 	}
 	return lease.Copy{
-		SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != "", Recovered: l.Epoch != k.Epoch,
+		SyncedAt: st.SyncedAt, HeardAt: k.heardAt(c.ID, st), Version: l.Layer.Version, Final: st.Final != "",
+		Recovered: l.Epoch != k.Epoch,
 	}, true
 }
 

@@ -25,8 +25,10 @@ func (k *Keeper) Watch(ctx context.Context) error {
 			}
 			st := k.usable(c)
 			usable := st.Complete
-			if heard := k.heardAt(c.ID, st); usable && heard.Sub(st.SyncedAt) > c.MaxLag() && heard.After(st.LabeledAt) {
-				_ = k.copyOf(c.ID).Touch(heard) // for the next agent; the owner reports this lag too, if it has a quorum
+			if heard := k.heardAt(c.ID,
+				st); usable && heard.Sub(st.SyncedAt) > c.MaxLag() && heard.After(st.LabeledAt) {
+				// For the next agent; the owner reports this lag too, if it has a quorum.
+				_ = k.copyOf(c.ID).Touch(heard)
 			}
 			missing[c.ID] = !usable
 			lost := c.HA.Ready && !usable && missed[c.ID] // one failed read is not a loss
@@ -43,7 +45,8 @@ func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bo
 	limited, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	_, err := k.Store.Commit(limited, state.ReportCopy{
-		ID: c.ID, Host: k.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(), Usable: usable, At: time.Now().UTC(),
+		ID: c.ID, Host: k.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(), Usable: usable,
+		At: time.Now().UTC(),
 	})
 	switch {
 	case err == nil:

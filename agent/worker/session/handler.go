@@ -59,7 +59,10 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	})()
 	ws.SetReadLimit(api.MaxExecMessage)
-	s := &session{ws: ws, offsets: &sh.offsets, stdin: newInputBuffer(), signals: make(chan os.Signal, 8), sizes: make(chan runtime.Size, 8)}
+	s := &session{
+		ws: ws, offsets: &sh.offsets, stdin: newInputBuffer(), signals: make(chan os.Signal, 8),
+		sizes: make(chan runtime.Size, 8),
+	}
 	if rpc.Peer(r) != "" {
 		s.forwarders = r.Header.Values(rpc.HeaderAgent)
 	}
@@ -98,8 +101,10 @@ func (sh *Handler) endAbandoned(r *http.Request, id int, s *session) {
 	for _, by := range s.forwarders {
 		var now peer.PingReply
 		host, run, _ := strings.Cut(by, "/")
-		if err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil, &now); (err != nil || now.Agent != run) && !revoked(r) {
-			sh.Log.Info("exec session lost a forwarding agent; waiting for the client to reconnect", "container", id, "through", host)
+		if err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil,
+			&now); (err != nil || now.Agent != run) && !revoked(r) {
+			sh.Log.Info("exec session lost a forwarding agent; waiting for the client to reconnect", "container", id,
+				"through", host)
 			return
 		}
 	}
@@ -112,6 +117,7 @@ func (sh *Handler) hangUp(ctx context.Context, id int, s *session) {
 	cancel()
 	s.command.Attach = true
 	if _, err := sh.Execer.Exec(ctx, id, s.command); err != nil && !errors.Is(err, context.Canceled) {
-		sh.Log.Debug("failed to hang up an abandoned exec session", "container", id, "error", err) // the client may have reconnected
+		// The client may have reconnected.
+		sh.Log.Debug("failed to hang up an abandoned exec session", "container", id, "error", err)
 	}
 }

@@ -12,7 +12,8 @@ import (
 const offsetTTL = 2 * time.Minute
 
 // errDataLost fails a session that would otherwise silently lose output or repeat input.
-var errDataLost = api.Errorf(api.CodeFailed, "run the command again", "the exec session was interrupted: data in transit was lost when an agent exited")
+var errDataLost = api.Errorf(api.CodeFailed, "run the command again",
+	"the exec session was interrupted: data in transit was lost when an agent exited")
 
 // offsetTable counts the input and output bytes of each session. A reconnecting client sends its own counts, and a
 // difference means lost data. Terminals are exempt: the loss is visible there and does less harm than a disconnect.

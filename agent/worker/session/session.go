@@ -32,7 +32,8 @@ type session struct {
 }
 
 func validName(name string) bool {
-	return len(name) <= 64 && !strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	return len(name) <= 64 &&
+		!strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
 // outputStream writes to the stdout or stderr channel of a session.
@@ -81,8 +82,9 @@ func (s *session) run(ctx context.Context, e worker.Execer, id int) (int, error)
 	defer end(nil)
 	defer s.stdin.Close()
 	o := runtime.ExecOptions{
-		Args: req.Args, Env: req.Env, User: req.User, Dir: req.Dir, Session: req.Session, Attach: req.Attach, Keep: req.Session == runtime.Console,
-		TTY: req.TTY, Size: runtime.Size{Rows: req.Rows, Cols: req.Cols}, Resize: s.sizes, Signal: s.signals,
+		Args: req.Args, Env: req.Env, User: req.User, Dir: req.Dir, Session: req.Session, Attach: req.Attach,
+		Keep: req.Session == runtime.Console,
+		TTY:  req.TTY, Size: runtime.Size{Rows: req.Rows, Cols: req.Cols}, Resize: s.sizes, Signal: s.signals,
 		Stdin: s.stdin, Stdout: &outputStream{s, ctx, api.ExecStdout}, Stderr: &outputStream{s, ctx, api.ExecStderr},
 		Taken: func(n int) {
 			s.offsets.count(req.Session, n, 0)

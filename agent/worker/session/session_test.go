@@ -44,12 +44,14 @@ func TestExitCodeSurvivesLateAck(t *testing.T) {
 
 // A client that reconnects while its command is being terminated learns the outcome.
 func TestExecIsNotLockedOut(t *testing.T) {
-	passed, outcomes, said := &offsetTable{}, []error{runtime.ErrDetached, runtime.ErrInUse, runtime.ErrNoSession}, make(chan error, 1)
+	passed, outcomes, said :=
+		&offsetTable{}, []error{runtime.ErrDetached, runtime.ErrInUse, runtime.ErrNoSession}, make(chan error, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)
 		if err == nil {
 			defer ws.CloseNow()
-			_, err = (&session{ws: ws, offsets: passed, stdin: newInputBuffer()}).run(r.Context(), exitingExecer{err: outcomes[0]}, 101)
+			_, err = (&session{ws: ws, offsets: passed, stdin: newInputBuffer()}).run(r.Context(),
+				exitingExecer{err: outcomes[0]}, 101)
 		}
 		said <- err
 	}))

@@ -48,7 +48,8 @@ func lookup(top, name string) (parents []string, found bool, err error) {
 // attributes. It follows no symbolic link.
 func copyFiles(ctx context.Context, from, to string) error {
 	// Naming xattr makes cp fail, and not only warn, if it cannot copy an attribute.
-	cp := exec.CommandContext(ctx, "cp", "--archive", "--preserve=xattr", "--no-target-directory", "--remove-destination", "--", from, to)
+	cp := exec.CommandContext(ctx, "cp", "--archive", "--preserve=xattr", "--no-target-directory",
+		"--remove-destination", "--", from, to)
 	cp.Env = append(os.Environ(), "LC_ALL=C")
 	if out, err := cp.CombinedOutput(); err != nil {
 		first, _, _ := strings.Cut(string(out), "\n")

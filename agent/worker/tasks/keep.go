@@ -112,7 +112,8 @@ func (k *keeper) copyFromRoot(ctx context.Context, name string) error {
 	if err := copyFiles(ctx, filepath.Join(root, name), filepath.Join(temp, "copy")); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Rename(filepath.Join(temp, "copy"), filepath.Join(mapped, name)), os.Remove(temp)); err != nil {
+	if err := errors.Join(os.Rename(filepath.Join(temp, "copy"), filepath.Join(mapped, name)),
+		os.Remove(temp)); err != nil {
 		return err
 	}
 	if copied, err := os.Lstat(to); err != nil {

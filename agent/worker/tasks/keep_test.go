@@ -70,7 +70,8 @@ func TestKeepCopiesRenamedDirectories(t *testing.T) {
 	root, err = roots.Mount(t.Context(), spec, filepath.Join(dir, "new"))
 	must(err)
 	for script, want := range map[string]string{
-		"grep -r . . | sort": "./opt/a2/link:changed ./opt/a2/same:changed ./opt/a2/sub/f:old ./opt/plain:new ./srv/b/f:old " +
+		"grep -r . . | sort": "./opt/a2/link:changed ./opt/a2/same:changed ./opt/a2/sub/f:old ./opt/plain:new " +
+			"./srv/b/f:old " +
 			"./usr/c2/deep/kept/f:old",
 		"ls -A; stat -c %h opt/a2/link":                              "opt srv usr 2",
 		"stat -c %u opt/a2 opt/a2/same usr/c2/deep usr/c2/deep/kept": "2000000 2000034 2000033 2000033",

@@ -128,7 +128,9 @@ func (r replacement) exchangeWithMemory(ctx context.Context, current, next runti
 		return err
 	}
 	if err := r.runner.Suspender.RestoreHeld(ctx, next, r.images()); err != nil {
-		return fmt.Errorf("failed to restore the memory of the snapshot: %w; use --discard-memory to boot from its disk", err)
+		return fmt.Errorf(
+			"failed to restore the memory of the snapshot: %w; use --discard-memory to boot from its disk", err,
+		)
 	}
 	return r.runner.Layers.ExchangeLayer(next)
 }
@@ -146,7 +148,8 @@ func (r replacement) suspend(ctx context.Context, spec runtime.Spec) error {
 			return errors.Join(err, ctx.Err())
 		}
 		if err != nil {
-			r.runner.Log.Warn("failed to save the processes of a container before a switch", "container", spec.ID, "error", err)
+			r.runner.Log.Warn("failed to save the processes of a container before a switch", "container", spec.ID,
+				"error", err)
 		}
 	}
 	return r.runner.Lifecycle.Kill(ctx, spec.ID)

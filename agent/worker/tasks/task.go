@@ -58,7 +58,8 @@ func (t *task) copyPasses(ctx context.Context, layer func(ctx context.Context, l
 		err = layer(ctx, true)
 	}
 	if errors.Is(err, runtime.ErrBroken) {
-		return errors.Join(err, t.runner.Lifecycle.Kill(context.WithoutCancel(ctx), t.spec.ID)) // the reconciler restarts it
+		// The reconciler restarts it.
+		return errors.Join(err, t.runner.Lifecycle.Kill(context.WithoutCancel(ctx), t.spec.ID))
 	}
 	return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
 }
@@ -154,7 +155,8 @@ func (t *task) copyMemory(ctx context.Context, keep string) error {
 	if is != runtime.Suspended {
 		return errors.New("cannot save memory: the container is not running")
 	}
-	return blockcopy.CopyTree(ctx, t.runner.Checkpointer.MemoryDir(t.spec.ID), filepath.Join(keep, worker.SnapshotMemory))
+	return blockcopy.CopyTree(ctx, t.runner.Checkpointer.MemoryDir(t.spec.ID),
+		filepath.Join(keep, worker.SnapshotMemory))
 }
 
 func (t *task) removeSnapshot(ctx context.Context, dir string) error {

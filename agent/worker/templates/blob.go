@@ -29,12 +29,16 @@ type blob struct {
 	tries int
 }
 
-func openBlob(ctx context.Context, pause time.Duration, request func(context.Context, http.Header) (*http.Response, error)) (*blob, error) {
+func openBlob(
+	ctx context.Context, pause time.Duration, request func(context.Context, http.Header) (*http.Response, error),
+) (*blob, error) {
 	res, err := request(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	return &blob{ctx: ctx, request: request, delay: pause, body: res.Body, etag: res.Header.Get("ETag"), size: res.ContentLength}, nil
+	return &blob{
+		ctx: ctx, request: request, delay: pause, body: res.Body, etag: res.Header.Get("ETag"), size: res.ContentLength,
+	}, nil
 }
 
 // Read implements io.Reader.

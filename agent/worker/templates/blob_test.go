@@ -31,16 +31,17 @@ func TestBlobResumes(t *testing.T) {
 			asked++
 			http.ServeContent(&breakingWriter{w, c.after, &sent}, r, "", time.Time{}, bytes.NewReader(content))
 		}))
-		b, err := openBlob(t.Context(), time.Millisecond, func(ctx context.Context, h http.Header) (*http.Response, error) {
-			req, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL, nil)
-			if err != nil {
-				return nil, err
-			}
-			if h != nil {
-				req.Header = h
-			}
-			return http.DefaultTransport.RoundTrip(req)
-		})
+		b, err := openBlob(t.Context(),
+			time.Millisecond, func(ctx context.Context, h http.Header) (*http.Response, error) {
+				req, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL, nil)
+				if err != nil {
+					return nil, err
+				}
+				if h != nil {
+					req.Header = h
+				}
+				return http.DefaultTransport.RoundTrip(req)
+			})
 		if err != nil {
 			t.Fatal(err)
 		}

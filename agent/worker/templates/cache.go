@@ -92,7 +92,8 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if cluster.IsImported(name) {
-		return nil, api.Errorf(api.CodeUsage, "choose another name", "the template name %q is reserved for imported containers", name)
+		return nil, api.Errorf(api.CodeUsage, "choose another name",
+			"the template name %q is reserved for imported containers", name)
 	}
 	if leader, _ := tc.Store.Leader(); leader == "" {
 		return nil, tc.Store.ErrNoLeader() // fail before the upload
@@ -132,7 +133,8 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	case err != nil:
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
-	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
+	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created =
+		info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
 	t.CloudInit, t.Unpacked = info.CloudInit, info.Unpacked
 	tc.removed.Delete(info.Digest)
 	t.Image = cluster.Application(info.Image)
@@ -253,7 +255,8 @@ func (tc *Cache) fetchFrom(ctx context.Context, host, digest string) error {
 	if _, err := tc.Images.Fetch(ctx, digest, tc.Turns.Reader(ctx, from)); err != nil {
 		return err
 	}
-	tc.Log.Info("fetched a template", "digest", digest, "from", host, "took", time.Since(started).Round(time.Millisecond))
+	tc.Log.Info("fetched a template", "digest", digest, "from", host, "took",
+		time.Since(started).Round(time.Millisecond))
 	return nil
 }
 

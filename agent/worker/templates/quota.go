@@ -34,8 +34,9 @@ func errBeyondQuota(s *state.State, t *cluster.Template, allowed int64) error {
 	if p == nil {
 		return cluster.ErrNoProject(t.Project)
 	}
-	return cluster.Refuse(cluster.ErrQuota, "the disk quota of project %s is %s: %s in use, over %s more requested for template %s; "+
-		"delete snapshots, volumes or templates, or ask an administrator to raise the quota",
+	return cluster.Refuse(cluster.ErrQuota,
+		"the disk quota of project %s is %s: %s in use, over %s more requested for template %s; "+
+			"delete snapshots, volumes or templates, or ask an administrator to raise the quota",
 		p.Name, cluster.Bytes(p.Quota.Disk), cluster.Bytes(s.Usage(t.Project).Disk), cluster.Bytes(allowed), t.Name)
 }
 
@@ -54,7 +55,8 @@ func (tc *Cache) admitUpload(ctx context.Context, t *cluster.Template) (done fun
 	stored, _ := tc.uploads.LoadOrStore(t.Project, &projectUploads{})
 	u := stored.(*projectUploads)
 	if !u.running.TryLock() {
-		return nil, api.Errorf(api.CodeConflict, "try again when it has finished", "project %s is already uploading a template", cluster.ProjectName(t.Project))
+		return nil, api.Errorf(api.CodeConflict, "try again when it has finished",
+			"project %s is already uploading a template", cluster.ProjectName(t.Project))
 	}
 	leftovers := 0
 	u.digests = slices.DeleteFunc(u.digests, func(digest string) bool {
@@ -67,7 +69,8 @@ func (tc *Cache) admitUpload(ctx context.Context, t *cluster.Template) (done fun
 	})
 	if leftovers >= maxLeftovers {
 		u.running.Unlock()
-		return nil, api.Errorf(api.CodeConflict, "try again later", "the former templates of project %s have not been deleted yet", cluster.ProjectName(t.Project))
+		return nil, api.Errorf(api.CodeConflict, "try again later",
+			"the former templates of project %s have not been deleted yet", cluster.ProjectName(t.Project))
 	}
 	return func() {
 		if t.Digest != "" && !slices.Contains(u.digests, t.Digest) {
@@ -80,7 +83,8 @@ func (tc *Cache) admitUpload(ctx context.Context, t *cluster.Template) (done fun
 // discardRefused deletes an imported archive if the state has refused its template with the error refusal, and nothing
 // else uses it. During another transfer, it leaves the archive to 'template gc'.
 func (tc *Cache) discardRefused(ctx context.Context, digest string, refusal error) {
-	refused := errors.Is(refusal, cluster.ErrQuota) || errors.Is(refusal, cluster.ErrNotFound) || api.CodeOf(refusal) == api.CodeDenied
+	refused := errors.Is(refusal, cluster.ErrQuota) || errors.Is(refusal, cluster.ErrNotFound) ||
+		api.CodeOf(refusal) == api.CodeDenied
 	if digest != "" && refused {
 		tc.discard(ctx, digest)
 	}

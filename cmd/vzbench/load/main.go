@@ -45,7 +45,8 @@ const (
 )
 
 func main() {
-	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold ADDR:PORT N, load write ADDR:PORT, load get URL, or load fill|request KIND ADDR:PORT MIB")
+	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold " +
+		"ADDR:PORT N, load write ADDR:PORT, load get URL, or load fill|request KIND ADDR:PORT MIB")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -256,7 +257,8 @@ func ask(addr string, words []string) error {
 
 // dial opens an echo connection.
 func dial(addr string) (net.Conn, error) {
-	// A keep-alive probe would be answered with a reset while plain CRIU, which locks no network, has the process dumped.
+	// A keep-alive probe would be answered with a reset while plain CRIU, which locks no network, has the process
+	// dumped.
 	dialer := net.Dialer{Timeout: 10 * time.Second, KeepAlive: -1}
 	c, err := dialer.Dial("tcp4", addr)
 	if err != nil {

@@ -1,5 +1,6 @@
 // Command stamp measures downtime. In a container it sends a numbered datagram every 2 ms, and on another machine it
-// records when the kernel received each one. It is a separate, small program because it is checkpointed with the container.
+// records when the kernel received each one. It is a separate, small program because it is checkpointed with the
+// container.
 //
 //	stamp send ADDR:PORT       send until killed
 //	stamp receive PORT ADDR    print one record per datagram from ADDR: its number and Unix nanoseconds, little-endian

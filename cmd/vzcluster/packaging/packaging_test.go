@@ -19,7 +19,8 @@ func sh(t *testing.T, dir, script string) string {
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
 	cmd.Dir = dir
-	cmd.Env = append(cmd.Environ(), "PACKAGING="+here, "GIT_CONFIG_GLOBAL=/dev/null", "GIT_CEILING_DIRECTORIES="+filepath.Dir(dir))
+	cmd.Env = append(cmd.Environ(), "PACKAGING="+here, "GIT_CONFIG_GLOBAL=/dev/null",
+		"GIT_CEILING_DIRECTORIES="+filepath.Dir(dir))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
@@ -47,7 +48,8 @@ func TestVersionsSortUpward(t *testing.T) {
 		{commit + "; git tag other", "0.1.0+1.g"},
 	} {
 		version := sh(t, dir, step.script+`; sh "$PACKAGING/version.sh"`)
-		if !strings.HasPrefix(version, step.prefix) || exec.Command("dpkg", "--compare-versions", version, "gt", previous).Run() != nil {
+		if !strings.HasPrefix(version, step.prefix) ||
+			exec.Command("dpkg", "--compare-versions", version, "gt", previous).Run() != nil {
 			t.Errorf("after %q the version is %s, want %s... and above %s", step.script, version, step.prefix, previous)
 		}
 		previous = version
@@ -95,9 +97,11 @@ func TestContents(t *testing.T) {
 		"bin/vzcluster", "bin/vzctl", "bin/vzlist", "bin/vzmigrate", "libexec/vzcluster/criu", "libexec/vzcluster/runc",
 		"lib/systemd/system/vzcluster.service", "lib/systemd/system/vzcluster-shutdown.service",
 		"lib/sysctl.d/10-vzcluster.conf", "lib/modules-load.d/vzcluster.conf", "lib/sysusers.d/vzcluster.conf",
-		"share/bash-completion/completions/vzcluster", "share/zsh/*/_vzcluster", "share/fish/vendor_completions.d/vzcluster.fish",
+		"share/bash-completion/completions/vzcluster", "share/zsh/*/_vzcluster",
+		"share/fish/vendor_completions.d/vzcluster.fish",
 		"share/man/man1/vzcluster.1.gz", "share/man/man1/vzcluster-migrate.1.gz", "share/vzcluster/alerts.yaml",
-		"share/doc/vzcluster/copyright", "share/doc/vzcluster/source/criu-source.tar.xz", "share/doc/vzcluster/licenses/criu/COPYING",
+		"share/doc/vzcluster/copyright", "share/doc/vzcluster/source/criu-source.tar.xz",
+		"share/doc/vzcluster/licenses/criu/COPYING",
 		"share/doc/vzcluster/source/criu/extend.sh", "share/doc/vzcluster/source/criu/01-*.patch",
 		"share/doc/vzcluster/licenses/github.com/opencontainers/runc@*/NOTICE",
 		"libexec/vzcluster/restic", "share/doc/vzcluster/licenses/github.com/restic/restic@*/LICENSE",
@@ -107,11 +111,13 @@ func TestContents(t *testing.T) {
 		sh(t, dir, "test -s deb/usr/"+pattern+"; test -s local/"+pattern)
 	}
 	for script, want := range map[string]string{
-		"deb/usr/libexec/vzcluster/criu --version":                                         "Version: 4.2.1",
-		"deb/usr/libexec/vzcluster/runc --version":                                         "libseccomp:",
-		"readelf -W --dyn-syms deb/usr/libexec/vzcluster/criu | grep __wrap_exit":          "FUNC",
-		"dpkg-deb -f dist/*.deb Depends":                                                   "libprotobuf-c1 (>=",
-		"grep -h ^Exec local/lib/systemd/system/*":                                         "ExecStart=/usr/local/bin/vzcluster agent",
+		"deb/usr/libexec/vzcluster/criu --version":                                "Version: 4.2.1",
+		"deb/usr/libexec/vzcluster/runc --version":                                "libseccomp:",
+		"readelf -W --dyn-syms deb/usr/libexec/vzcluster/criu | grep __wrap_exit": "FUNC",
+		"dpkg-deb -f dist/*.deb Depends":                                          "libprotobuf-c1 (>=",
+
+		"grep -h ^Exec local/lib/systemd/system/*": "ExecStart=/usr/local/bin/vzcluster agent",
+
 		"readelf -d deb/usr/libexec/vzcluster/criu | grep -cE 'gnutls|nftables|PATH' || :": "0",
 	} {
 		if got := sh(t, dir, script); !strings.Contains(got, want) {

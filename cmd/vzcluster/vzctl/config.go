@@ -28,7 +28,8 @@ func readSample(name string) (params, error) {
 		data, err = samples.ReadFile("samples/" + file)
 	}
 	if err != nil {
-		return params{}, fail(codeApplyConfig, "Sample config file not found: %s; available samples: %s", file, strings.Join(sampleNames(), ", "))
+		return params{}, fail(codeApplyConfig, "Sample config file not found: %s; available samples: %s", file,
+			strings.Join(sampleNames(), ", "))
 	}
 	p, err := readConfig(string(data))
 	if err != nil {

@@ -13,7 +13,9 @@ func TestHostConfigTakesPrecedence(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "101.conf"), []byte("host"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for source, want := range map[string]bool{"/vz/private/101": true, "/vz/private/101/fs": true, "/vz/private/102": false} {
+	for source, want := range map[string]bool{
+		"/vz/private/101": true, "/vz/private/101/fs": true, "/vz/private/102": false,
+	} {
 		if got := hostConfig(dir, source); (got != "") != want {
 			t.Errorf("%s: %q", source, got)
 		}
@@ -23,7 +25,8 @@ func TestHostConfigTakesPrecedence(t *testing.T) {
 // FuzzConfig checks that readConfig either returns an error or produces no negative limit.
 func FuzzConfig(f *testing.F) {
 	for _, s := range []string{
-		"PHYSPAGES=\"0:1G\"\nIP_ADDRESS=\"10.0.0.1 10.0.0.2\"\n", "# nothing\n\nONBOOT=yes", "RAM=", "=", "CPULIMIT=\"-1%\"", "DISKSPACE=\":\"",
+		"PHYSPAGES=\"0:1G\"\nIP_ADDRESS=\"10.0.0.1 10.0.0.2\"\n", "# nothing\n\nONBOOT=yes", "RAM=", "=",
+		"CPULIMIT=\"-1%\"", "DISKSPACE=\":\"",
 		"PRIVVMPAGES=\"9999999999999999:1T\"", "NETIF_ADD=\",,,,\"", "PHYSPAGES=\"0:.\"", "SWAP=\"1e9G\"",
 	} {
 		f.Add(s)

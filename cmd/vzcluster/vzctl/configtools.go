@@ -39,7 +39,8 @@ func vzsplit(ctx context.Context, t *tool, args []string) error {
 		return err
 	}
 	free := h.Capacity.Sub(h.Reserve)
-	conf := fmt.Sprintf("# One of %d containers that fill %s.\nPHYSPAGES=\"0:%d\"\nSWAPPAGES=\"0:%d\"\nDISKSPACE=\"%d\"\nCPUUNITS=\"1000\"\n",
+	conf := fmt.Sprintf("# One of %d containers that fill "+
+		"%s.\nPHYSPAGES=\"0:%d\"\nSWAPPAGES=\"0:%d\"\nDISKSPACE=\"%d\"\nCPUUNITS=\"1000\"\n",
 		count, h.Name, free.RAM/count/page, swap/count/page, free.Disk/count>>10)
 	if name != "" {
 		name = filepath.Join(sampleDir, "ve-"+name+".conf-sample")
@@ -57,7 +58,8 @@ func (t *tool) smallestHost(ctx context.Context, name string) (api.Host, error) 
 	if err != nil {
 		return api.Host{}, fail(codeToolFailed, "%v", err)
 	}
-	if hosts = slices.DeleteFunc(hosts, func(h api.Host) bool { return name != "" && h.Name != name }); len(hosts) == 0 {
+	if hosts = slices.DeleteFunc(hosts,
+		func(h api.Host) bool { return name != "" && h.Name != name }); len(hosts) == 0 {
 		return api.Host{}, fail(codeToolFailed, "There is no host %s; list the hosts with `vzcluster host ls`", name)
 	}
 	return slices.MinFunc(hosts, func(a, b api.Host) int {
@@ -79,7 +81,9 @@ func vzcfgscale(_ context.Context, t *tool, args []string) error {
 	}
 	rest, err := parse(args, options)
 	if err != nil || len(rest) != 1 || len(by) == 0 {
-		return usageError(err, "vzcfgscale [-a <factor for all>] [-c <CPU factor>] [-d <disk factor>]\n   [-u <memory and process factor>] [-o <new file>] <file>")
+		return usageError(err,
+			"vzcfgscale [-a <factor for all>] [-c <CPU factor>] [-d <disk factor>]\n   [-u <memory and process "+
+				"factor>] [-o <new file>] <file>")
 	}
 	conf, err := os.ReadFile(rest[0])
 	if err != nil {
@@ -99,8 +103,10 @@ func scaleLine(line string, by map[string]float64) string {
 		group string
 		unit  int64
 	}{
-		"CPUUNITS": {"c", 1}, "CPULIMIT": {"c", 1}, "CPUS": {"c", 1}, "DISKSPACE": {"d", 1 << 10}, "DISKINODES": {"d", 1},
-		"RAM": {"u", 1}, "SWAP": {"u", 1}, "PHYSPAGES": {"u", page}, "SWAPPAGES": {"u", page}, "PRIVVMPAGES": {"u", page}, "NUMPROC": {"u", 1}, "NUMFILE": {"u", 1},
+		"CPUUNITS": {"c", 1}, "CPULIMIT": {"c", 1}, "CPUS": {"c", 1}, "DISKSPACE": {"d", 1 << 10},
+		"DISKINODES": {"d", 1},
+		"RAM":        {"u", 1}, "SWAP": {"u", 1}, "PHYSPAGES": {"u", page}, "SWAPPAGES": {"u", page},
+		"PRIVVMPAGES": {"u", page}, "NUMPROC": {"u", 1}, "NUMFILE": {"u", 1},
 	}[key]
 	factor := cmp.Or(by[amount.group], by["a"])
 	if !known || factor == 0 {
@@ -108,7 +114,8 @@ func scaleLine(line string, by map[string]float64) string {
 	}
 	parts := strings.Split(strings.Trim(value, `"'%`), ":")
 	for i, part := range parts {
-		if n, err := parseSize(part, amount.unit); err == nil && n > 0 { // otherwise it is unlimited, or validate rejects it
+		// Otherwise it is unlimited, or validate rejects it.
+		if n, err := parseSize(part, amount.unit); err == nil && n > 0 {
 			parts[i] = fmt.Sprintf("%.0f", max(1, float64(n)*factor/float64(amount.unit)))
 		}
 	}
@@ -137,7 +144,9 @@ func (t *tool) validate(conf string) error {
 	t.warnAll(p.warnings)
 	if err == nil {
 		var spec cluster.Spec
-		spec, err = p.set.Apply(cluster.Spec{Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits}})
+		spec, err = p.set.Apply(cluster.Spec{
+			Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits},
+		})
 		err = cmp.Or(err, spec.Limits.Check())
 	}
 	if err != nil {

@@ -34,7 +34,8 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 	}
 	p.overlay(given)
 	if len(p.ipDel) > 0 || p.set["nic_del"] != nil {
-		p.warnings = append(p.warnings, "Warning: --ipdel and --netif_del are ignored: a new container has nothing to delete")
+		p.warnings = append(p.warnings,
+			"Warning: --ipdel and --netif_del are ignored: a new container has nothing to delete")
 	}
 	cl, err := t.client()
 	if err != nil {
@@ -53,7 +54,8 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 	t.printf("Performing postcreate actions")
 	if r := p.postCreateRequest(); len(r) > 0 {
 		if _, err := cl.Set(ctx, id(c), r); err != nil {
-			return fail(exitCode(classify(err, codeSystem), codeSystem), "The container was created, but some settings failed: %v", err)
+			return fail(exitCode(classify(err, codeSystem), codeSystem),
+				"The container was created, but some settings failed: %v", err)
 		}
 	}
 	t.printf("CT configuration saved to the cluster")
@@ -130,7 +132,8 @@ func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error)
 		names = append(names, x.Name)
 	}
 	if name == "" {
-		return "", fail(codeNoTemplate, "OS template is not specified; use --ostemplate with one of: %s", strings.Join(names, ", "))
+		return "", fail(codeNoTemplate, "OS template is not specified; use --ostemplate with one of: %s",
+			strings.Join(names, ", "))
 	}
 	short := name
 	for _, suffix := range []string{"-minimal", "-x86_64", "-amd64", "-minimal"} {
@@ -141,7 +144,8 @@ func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error)
 			return candidate, nil
 		}
 	}
-	return "", fail(codeBadTemplate, "Cached OS template %s not found; list the templates with `vzcluster template ls`", name)
+	return "", fail(codeBadTemplate,
+		"Cached OS template %s not found; list the templates with `vzcluster template ls`", name)
 }
 
 // classifyIPError is like classify, but gives errors that mention one of ips their own exit codes.

@@ -141,7 +141,8 @@ func (t *tool) runscript(ctx context.Context, ct string, args []string) error {
 		}
 		defer func() { _ = t.stopContainer(context.WithoutCancel(ctx), c, false) }()
 	}
-	code, err := t.cl.Exec(ctx, id(c), api.Exec{Args: inShell("-s")}, client.Streams{Stdin: script, Stdout: t.Stdout, Stderr: t.Stderr})
+	code, err := t.cl.Exec(ctx, id(c), api.Exec{Args: inShell("-s")},
+		client.Streams{Stdin: script, Stdout: t.Stdout, Stderr: t.Stderr})
 	if err != nil {
 		return classify(err, codeSystem)
 	}

@@ -18,9 +18,13 @@ func features(p *params, v string) error {
 		case cluster.FeatureNesting, cluster.FeatureTUN, cluster.FeatureFUSE:
 			p.feature(name, state == "on")
 		case "nfs", "nfsd":
-			p.warnings = append(p.warnings, "Warning: --features "+name+" is ignored: the kernel cannot mount or serve NFS in a user namespace; mount it on the hosts and use `vzcluster create --bind`")
+			p.warnings = append(p.warnings,
+				"Warning: --features "+name+
+					" is ignored: the kernel cannot mount or serve NFS in a user namespace; "+
+					"mount it on the hosts and use `vzcluster create --bind`")
 		default:
-			p.warnings = append(p.warnings, "Warning: --features "+name+" is ignored: this feature cannot be set per container")
+			p.warnings = append(p.warnings,
+				"Warning: --features "+name+" is ignored: this feature cannot be set per container")
 		}
 	}
 	return nil

@@ -24,7 +24,8 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 		return err
 	}
 	if len(rest) != 1 {
-		return fail(codeSyntax, "Usage: vzctl import <ctid | name> <private area | archive> [--config <file>] [create options]")
+		return fail(codeSyntax,
+			"Usage: vzctl import <ctid | name> <private area | archive> [--config <file>] [create options]")
 	}
 	source, err := findRoot(rest[0])
 	if err != nil {
@@ -45,7 +46,8 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 		if err := given.applyTo(r); err != nil {
 			return err
 		}
-		ips = slices.DeleteFunc(slices.Clone(r.Addresses), func(ip string) bool { return !strings.ContainsAny(ip, ".:") })
+		ips = slices.DeleteFunc(slices.Clone(r.Addresses),
+			func(ip string) bool { return !strings.ContainsAny(ip, ".:") })
 		cs, err := cl.Containers(ctx)
 		if err == nil {
 			conflict = checkConflicts(cl, cs, *r)
@@ -91,7 +93,9 @@ func findRoot(source string) (string, error) {
 		}
 	}
 	if images, _ := filepath.Glob(filepath.Join(source, "root.hdd*")); len(images) > 0 {
-		return "", fail(codePloop, "%s holds a ploop image; mount it on a host with ploop (`vzctl mount`) and import the root, /vz/root/<ctid>", source)
+		return "", fail(codePloop,
+			"%s holds a ploop image; "+
+				"mount it on a host with ploop (`vzctl mount`) and import the root, /vz/root/<ctid>", source)
 	}
 	return "", fail(codeValue, "%s is not a private area: it has no /etc", source)
 }

@@ -142,7 +142,8 @@ func (t *tool) destroy(ctx context.Context, ct string, args []string) error {
 		return &failure{code: codeRunning}
 	}
 	t.printf("Destroying container private area: %s on %s", id(c), c.Host)
-	if _, err := t.cl.Action(ctx, id(c), "destroy", api.ActionRequest{Wait: api.Duration(actionTimeout), Now: true}); err != nil {
+	if _, err := t.cl.Action(ctx, id(c), "destroy",
+		api.ActionRequest{Wait: api.Duration(actionTimeout), Now: true}); err != nil {
 		return classify(err, codeDestroy)
 	}
 	t.printf("Container private area was destroyed")
@@ -191,7 +192,9 @@ func (t *tool) ploop(ctx context.Context, ct string, _ []string) error {
 	if _, err := t.find(ctx, ct); err != nil {
 		return err
 	}
-	return fail(codePloop, "ploop is not supported: a container is a private layer on top of its template, and needs no converting or compacting")
+	return fail(codePloop,
+		"ploop is not supported: "+
+			"a container is a private layer on top of its template, and needs no converting or compacting")
 }
 
 // running reports whether a container is running. up also includes containers that are starting or stopping.

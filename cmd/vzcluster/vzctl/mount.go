@@ -72,7 +72,9 @@ func (t *tool) snapshotUmount(ctx context.Context, ct string, args []string) err
 }
 
 // withSnapshot looks up the snapshot that args name and calls do. Failures get the given exit code.
-func (t *tool) withSnapshot(ctx context.Context, ct string, args []string, code int, do func(api.Container, snapshotArgs) error) error {
+func (t *tool) withSnapshot(
+	ctx context.Context, ct string, args []string, code int, do func(api.Container, snapshotArgs) error,
+) error {
 	s, err := t.parseSnapshotArgs(args, true)
 	if err != nil {
 		return err

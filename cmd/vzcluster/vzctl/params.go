@@ -127,15 +127,22 @@ func ignoredParameters() []parameter {
 		},
 		{
 			"only memory and processes are limited, not other kernel objects",
-			"avnumproc numtcpsock numothersock tcpsndbuf tcprcvbuf othersockbuf dgramrcvbuf numflock numpty numsiginfo numiptent",
+			"avnumproc numtcpsock numothersock tcpsndbuf tcprcvbuf othersockbuf dgramrcvbuf numflock numpty " +
+				"numsiginfo numiptent",
 		},
-		{"a container is always a private layer on top of its template, in the host's data directory", "root private layout ve_layout velayout mount_opts"},
+		{
+			"a container is always a private layer on top of its template, in the host's data directory",
+			"root private layout ve_layout velayout mount_opts",
+		},
 		{"there is no quota inside a container", "diskquota quotatime quotaugidlimit"},
 		{"access times follow the host's file system", "noatime"},
 		{"every container gets its own range of UIDs and GIDs", "local_uid local_gid"},
 		{"the capabilities of a container are fixed", "capability"},
 		{"add devices by name with --devnodes", "devices pci_add pci_del netdev_add netdev_del"},
-		{"a network interface cannot be changed; use --netif_del and --netif_add", "ifname mac host_ifname host_mac bridge mac_filter"},
+		{
+			"a network interface cannot be changed; use --netif_del and --netif_add",
+			"ifname mac host_ifname host_mac bridge mac_filter",
+		},
 		{"give the timeout when you stop the container, with `vzcluster stop --grace`", "stop-timeout"},
 		{"netfilter is unrestricted in a container's own network namespace", "iptables netfilter"},
 		{"/proc/meminfo follows --ram", "meminfo"},
@@ -185,14 +192,16 @@ func diskSpace(p *params, v string) error {
 }
 
 func diskInodes(p *params, v string) error {
-	return cmp.Or(p.putNumber("inodes", hardLimit(v), 0, maxNumber), p.putNumber("inodes_soft", softLimit(v), 0, maxNumber))
+	return cmp.Or(p.putNumber("inodes", hardLimit(v), 0, maxNumber),
+		p.putNumber("inodes_soft", softLimit(v), 0, maxNumber))
 }
 
 func numfile(p *params, v string) error {
 	if v = hardLimit(v); unlimited(v) {
 		v = "0"
 	}
-	p.warnings = append(p.warnings, "Warning: --numfile is only a soft limit; `vzcluster events` shows when it is exceeded")
+	p.warnings = append(p.warnings,
+		"Warning: --numfile is only a soft limit; `vzcluster events` shows when it is exceeded")
 	return p.putNumber("open_files_soft", v, 0, maxNumber)
 }
 
@@ -207,7 +216,8 @@ func parseSize(v string, unit int64) (int64, error) {
 	if unlimited(v) {
 		return 0, errors.New("a limit is required, because it decides where the container is placed")
 	}
-	if pages, ok := strings.CutSuffix(strings.ToUpper(v), "P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
+	if pages, ok := strings.CutSuffix(strings.ToUpper(v),
+		"P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
 		v, unit = pages, page
 	}
 	return cluster.ParseBytesIn(v, unit)
@@ -247,7 +257,8 @@ func parseIPDel(v string, to *[]string) error {
 }
 
 func privatePages(p *params, v string) error {
-	p.warnings = append(p.warnings, "Warning: --privvmpages is ignored: only total memory is limited; use --ram and --swap")
+	p.warnings = append(p.warnings,
+		"Warning: --privvmpages is ignored: only total memory is limited; use --ram and --swap")
 	if n, err := parseSize(hardLimit(v), page); err == nil {
 		p.privVMBytes = n
 	}

@@ -23,7 +23,8 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 		mode = v
 		return nil
 	}}
-	options := append(p.options(), p.passwordOption(), setmode, stringOption("applyconfig", &sample), flag("save", &save), flag("force", &force),
+	options := append(p.options(), p.passwordOption(), setmode, stringOption("applyconfig", &sample),
+		flag("save", &save), flag("force", &force),
 		t.ignored("applyconfig_map", "set the name with --name", true),
 		t.ignored("reset_ub", "a container's limits always match its saved settings", false),
 		t.ignored("offline-resize", "the host's storage decides whether --diskspace needs a stopped container", false))

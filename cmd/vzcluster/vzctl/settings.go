@@ -74,7 +74,8 @@ func addNIC(p *params, v string) error {
 	}
 	f = append(f, make([]string, parts-len(f))...)
 	if f[1]+f[2]+f[3] != "" {
-		p.warnings = append(p.warnings, "Warning: --netif_add ignores MAC addresses and host interface names: the cluster chooses them")
+		p.warnings = append(p.warnings,
+			"Warning: --netif_add ignores MAC addresses and host interface names: the cluster chooses them")
 	}
 	return extend(p, "nic", cluster.NIC{Name: f[0], Network: f[parts-1]})
 }

@@ -33,8 +33,10 @@ func (t *tool) parseSnapshotArgs(args []string, needID bool) (snapshotArgs, erro
 	output := stringOption("output", &s.output)
 	output.short = 'o'
 	err := noArgs(parse(args, []option{
-		id, stringOption("uuid", &s.id), stringOption("name", &s.name), stringOption("description", &s.text), flag("skip-suspend", &s.skipSuspend), t.ignored("skip-config", "a snapshot never includes the settings", false),
-		flag("skip-resume", &s.skipResume), flag("must-resume", &s.mustResume), stringOption("target", &s.target), head, output,
+		id, stringOption("uuid", &s.id), stringOption("name", &s.name), stringOption("description", &s.text),
+		flag("skip-suspend", &s.skipSuspend), t.ignored("skip-config", "a snapshot never includes the settings", false),
+		flag("skip-resume", &s.skipResume), flag("must-resume", &s.mustResume), stringOption("target", &s.target),
+		head, output,
 	}))
 	if err == nil && needID && s.id == "" {
 		err = fail(codeSyntax, "Error: no snapshot id specified; use --id")
@@ -54,7 +56,9 @@ func (t *tool) snapshot(ctx context.Context, ct string, args []string) error {
 	if s.id == "" {
 		s.id = newUUID()
 	}
-	r := api.SnapshotRequest{Name: s.id, Text: strings.TrimSpace(s.name + " " + s.text), Memory: running(c) && !s.skipSuspend}
+	r := api.SnapshotRequest{
+		Name: s.id, Text: strings.TrimSpace(s.name + " " + s.text), Memory: running(c) && !s.skipSuspend,
+	}
 	t.printf("Creating snapshot {%s}", s.id)
 	if _, err := t.cl.Snapshot(ctx, id(c), r); err != nil {
 		return classify(err, codeSnapCreate)
@@ -88,7 +92,8 @@ func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) err
 		return fail(codeSnapSwitch, "Snapshot {%s} has no memory to resume from", s.id)
 	}
 	if s.skipResume && known.Memory {
-		return fail(codeSnapSwitch, "Snapshot {%s} includes memory and is always resumed; --skip-resume is not supported", s.id)
+		return fail(codeSnapSwitch,
+			"Snapshot {%s} includes memory and is always resumed; --skip-resume is not supported", s.id)
 	}
 	t.printf("Switching to snapshot {%s}", s.id)
 	if _, err := t.cl.SwitchSnapshot(ctx, id(c), s.id, api.SwitchRequest{}); err != nil {

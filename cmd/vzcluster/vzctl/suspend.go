@@ -13,12 +13,16 @@ import (
 func (t *tool) rejectStepOptions(args []string) error {
 	step := func(name string, value bool) option {
 		return option{name: name, value: value, set: func(string) error {
-			return errors.New("not supported: suspend and resume run as one step, and the container's host stores the memory")
+			return errors.New(
+				"not supported: suspend and resume run as one step, and the container's host stores the memory",
+			)
 		}}
 	}
 	return noArgs(parse(args, []option{
-		step("dumpfile", true), step("suspend", false), step("dump", false), step("undump", false), step("kill", false), step("resume", false),
-		step("context", true), step("flags", true), step("cpu", true), step("keep_pages", false), step("unfreeze", false),
+		step("dumpfile", true), step("suspend", false), step("dump", false), step("undump", false), step("kill", false),
+		step("resume", false),
+		step("context", true), step("flags", true), step("cpu", true), step("keep_pages", false),
+		step("unfreeze", false),
 	}))
 }
 

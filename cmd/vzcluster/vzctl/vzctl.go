@@ -27,7 +27,8 @@ type Env struct {
 	Connect        func() (*client.Client, error)
 	// Import creates a container from a directory or an archive, with the settings in the file config or, if that is
 	// empty, in the source. It calls change with those settings. The container's Notes say what was not imported.
-	Import func(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error)
+	Import func(ctx context.Context, cl *client.Client, source, config string,
+		change func(*api.CreateRequest) error) (api.Container, error)
 	// Hash hashes a password in the format of crypt(5).
 	Hash func(password string) (string, error)
 	// Session runs a command in a container with the caller's streams or terminal, and returns its exit code.
@@ -118,13 +119,16 @@ type verb func(ctx context.Context, ct string, args []string) error
 
 func (t *tool) verb(name string) verb {
 	return map[string]verb{
-		"create": t.create, "import": t.importCT, "set": t.set, "destroy": t.destroy, "delete": t.destroy, "status": t.status,
+		"create": t.create, "import": t.importCT, "set": t.set, "destroy": t.destroy, "delete": t.destroy,
+		"status":  t.status,
 		"suspend": t.suspend, "chkpnt": t.suspend, "resume": t.resume, "restore": t.resume,
-		"snapshot": t.snapshot, "snapshot-switch": t.snapshotSwitch, "snapshot-delete": t.snapshotDelete, "snapshot-list": t.snapshotList,
+		"snapshot": t.snapshot, "snapshot-switch": t.snapshotSwitch, "snapshot-delete": t.snapshotDelete,
+		"snapshot-list":  t.snapshotList,
 		"snapshot-mount": t.snapshotMount, "snapshot-umount": t.snapshotUmount, "mount": t.mount, "umount": t.umount,
 		"start": t.start, "stop": t.stop, "restart": t.restart,
-		"exec": t.exec, "exec2": t.exec2, "exec3": t.exec2, "enter": t.enter, "console": t.console, "runscript": t.runscript,
-		"quotaon": t.quota, "quotaoff": t.quota, "quotainit": t.quota, "convert": t.ploop, "compact": t.ploop,
+		"exec": t.exec, "exec2": t.exec2, "exec3": t.exec2, "enter": t.enter, "console": t.console,
+		"runscript": t.runscript,
+		"quotaon":   t.quota, "quotaoff": t.quota, "quotainit": t.quota, "convert": t.ploop, "compact": t.ploop,
 	}[name]
 }
 

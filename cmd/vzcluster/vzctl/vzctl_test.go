@@ -43,8 +43,10 @@ func TestTranscripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"vzctl": toolCommand("vzctl"), "vzlist": toolCommand("vzlist"), "vzmigrate": toolCommand("vzmigrate"), "vznetstat": toolCommand("vznetstat"), "code": code,
-			"vzsplit": toolCommand("vzsplit"), "vzcfgscale": toolCommand("vzcfgscale"), "vzcfgvalidate": toolCommand("vzcfgvalidate"),
+			"vzctl": toolCommand("vzctl"), "vzlist": toolCommand("vzlist"), "vzmigrate": toolCommand("vzmigrate"),
+			"vznetstat": toolCommand("vznetstat"), "code": code,
+			"vzsplit": toolCommand("vzsplit"), "vzcfgscale": toolCommand("vzcfgscale"),
+			"vzcfgvalidate": toolCommand("vzcfgvalidate"),
 			// refuses CODE makes the agent reject all changes with that code. Without a code, it accepts them again.
 			"refuses": func(ts *testscript.TestScript, _ bool, args []string) {
 				agentOf(ts).refuses = api.Code(strings.Join(args, ""))
@@ -83,7 +85,9 @@ func toolCommand(name string) func(*testscript.TestScript, bool, []string) {
 }
 
 // importConfig stands in for package importer, and imports only the settings.
-func importConfig(ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error) (api.Container, error) {
+func importConfig(
+	ctx context.Context, cl *client.Client, source, config string, change func(*api.CreateRequest) error,
+) (api.Container, error) {
 	text, _ := os.ReadFile(cmp.Or(config, filepath.Join(source, "etc/vzdump/vps.conf")))
 	r, notes, err := ReadConfig(string(text))
 	if err != nil {
@@ -133,14 +137,20 @@ func (a *fakeAgent) routes() http.Handler {
 	handle(api.RouteHosts, func(*http.Request) any {
 		return []api.Host{
 			{Name: "host1", Address: "10.0.0.1:7443", Capacity: cluster.Resources{RAM: 16 << 30, Disk: 80 << 30}},
-			{Name: "host2", Address: "10.0.0.2:7443", Capacity: cluster.Resources{RAM: 9 << 30, Disk: 80 << 30}, Reserve: cluster.Resources{RAM: 1 << 30}},
+			{
+				Name: "host2", Address: "10.0.0.2:7443", Capacity: cluster.Resources{RAM: 9 << 30, Disk: 80 << 30},
+				Reserve: cluster.Resources{RAM: 1 << 30},
+			},
 		}
 	})
 	handle(api.RouteStats, func(*http.Request) any {
 		all := []api.Stats{}
 		for _, c := range a.containers {
 			if c.State == cluster.Running {
-				all = append(all, api.Stats{ID: c.ID, Name: c.Name, PIDs: 23, RAM: 2 << 20, Traffic: cluster.Traffic{OutsideIn: 1500, OutsideInPackets: 3, LocalOut: 64, LocalOutPackets: 1}})
+				all = append(all, api.Stats{
+					ID: c.ID, Name: c.Name, PIDs: 23, RAM: 2 << 20,
+					Traffic: cluster.Traffic{OutsideIn: 1500, OutsideInPackets: 3, LocalOut: 64, LocalOutPackets: 1},
+				})
 			}
 		}
 		return all
@@ -161,7 +171,10 @@ func (a *fakeAgent) routes() http.Handler {
 	handle(api.RouteSnapshotCreate, a.withContainer(func(c *api.Container, r *http.Request) any {
 		var q api.SnapshotRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
-		c.Snapshots = append(c.Snapshots, api.Snapshot{Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)})
+		c.Snapshots = append(c.Snapshots,
+			api.Snapshot{
+				Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local),
+			})
 		return c
 	}))
 	handle(api.RouteSnapshotSwitch, a.withContainer(func(c *api.Container, _ *http.Request) any { return c }))
@@ -250,7 +263,8 @@ func (a *fakeAgent) set(c *api.Container, r *http.Request) any {
 		}
 	}
 	c.Spec, _ = patch.Apply(c.Spec)
-	c.NICs = slices.DeleteFunc(c.NICs, func(n cluster.NIC) bool { return slices.Contains(setting.Get[[]string](patch, "nic_del"), n.Name) })
+	c.NICs = slices.DeleteFunc(c.NICs,
+		func(n cluster.NIC) bool { return slices.Contains(setting.Get[[]string](patch, "nic_del"), n.Name) })
 	now := *c
 	if q["feature"] != nil {
 		now.Notes = []string{"the change of features needs a restart"}
@@ -291,11 +305,16 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 	var q api.MigrateRequest
 	_ = json.NewDecoder(r.Body).Decode(&q)
 	if q.CheckOnly {
-		return api.PreflightResult{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
+		return api.PreflightResult{
+			Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}},
+		}
 	}
-	op := api.Operation{Operation: cluster.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, Migration: cluster.Migration{To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
-		DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
-	}}}}
+	op := api.Operation{Operation: cluster.Operation{
+		ID: "m-1", Status: cluster.OpDone, From: c.Host,
+		Migration: cluster.Migration{To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
+			DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
+		}},
+	}}
 	if c.Name == "fuse" && q.Mode == cluster.ModeLive {
 		op.Status, op.Refused, op.Error = cluster.OpAborted, true, "process fuse (12) has a FUSE mount"
 		return op

@@ -18,8 +18,9 @@ import (
 // field is a column of vzlist.
 type field struct {
 	name, header string
-	width        int                       // negative: left-aligned; longer values are truncated, except in the last column
-	value        func(c api.Container) any // nil: the value is unavailable
+	// negative: left-aligned; longer values are truncated, except in the last column
+	width int
+	value func(c api.Container) any // nil: the value is unavailable
 }
 
 func (f field) get(c api.Container) any {
@@ -48,7 +49,10 @@ func fields() []field {
 		{"physpages.l", "PHYSP.L", 10, func(c api.Container) any { return c.Limits.RAM / page }},
 		{"swappages.l", "SWAPP.L", 10, func(c api.Container) any { return c.Limits.Swap / page }},
 		{"numproc", "NPROC", 10, func(api.Container) any { return nil }},
-		{"diskspace.s", "DSPACE.S", 10, func(c api.Container) any { return cmp.Or(c.Limits.SoftDisk, c.Limits.Disk) >> 10 }},
+		{
+			"diskspace.s", "DSPACE.S", 10,
+			func(c api.Container) any { return cmp.Or(c.Limits.SoftDisk, c.Limits.Disk) >> 10 },
+		},
 		{"diskspace.h", "DSPACE.H", 10, func(c api.Container) any { return c.Limits.Disk >> 10 }},
 		{"cpulimit", "CPULIM", 7, func(c api.Container) any { return c.Limits.MilliCPU / 10 }},
 		{"cpuunits", "CPUUNI", 7, func(c api.Container) any { return c.Limits.CPUUnits }},
@@ -60,7 +64,10 @@ func fields() []field {
 		{"bootorder", "BOOTORDER", 10, func(c api.Container) any { return c.BootOrder }},
 		{"layout", "LAYOUT", 7, func(api.Container) any { return "overlay" }},
 		{"vswap", "VSWAP", 5, func(api.Container) any { return true }},
-		{"diskinodes.s", "DINODES.S", 10, func(c api.Container) any { return cmp.Or(c.Limits.SoftFiles, c.Limits.Files) }},
+		{
+			"diskinodes.s", "DINODES.S", 10,
+			func(c api.Container) any { return cmp.Or(c.Limits.SoftFiles, c.Limits.Files) },
+		},
 		{"diskinodes.h", "DINODES.H", 10, func(c api.Container) any { return c.Limits.Files }},
 		{"nameserver", "NAMESERVER", -32, func(c api.Container) any { return c.NameServers }},
 		{"searchdomain", "SEARCHDOMAIN", -32, func(c api.Container) any { return c.SearchDomains }},
@@ -74,13 +81,16 @@ func fields() []field {
 func unsupportedField(name string) bool {
 	name, part, _ := strings.Cut(name, ".")
 	counted := []string{
-		"kmemsize", "lockedpages", "privvmpages", "shmpages", "numproc", "physpages", "vmguarpages", "oomguarpages", "numtcpsock", "numflock", "numpty", "numsiginfo",
-		"tcpsndbuf", "tcprcvbuf", "othersockbuf", "dgramrcvbuf", "numothersock", "dcachesize", "numfile", "numiptent", "swappages", "diskspace", "diskinodes",
+		"kmemsize", "lockedpages", "privvmpages", "shmpages", "numproc", "physpages", "vmguarpages", "oomguarpages",
+		"numtcpsock", "numflock", "numpty", "numsiginfo",
+		"tcpsndbuf", "tcprcvbuf", "othersockbuf", "dgramrcvbuf", "numothersock", "dcachesize", "numfile", "numiptent",
+		"swappages", "diskspace", "diskinodes",
 	}
 	if slices.Contains(counted, name) {
 		return slices.Contains([]string{"", "m", "b", "l", "f", "s", "h"}, part)
 	}
-	return part == "" && slices.Contains([]string{"laverage", "uptime", "root", "mount_opts", "origin_sample", "ioprio"}, name)
+	return part == "" &&
+		slices.Contains([]string{"laverage", "uptime", "root", "mount_opts", "origin_sample", "ioprio"}, name)
 }
 
 // status returns a container's state in vzlist's terms.
@@ -115,9 +125,12 @@ type listArgs struct {
 
 func (l *listArgs) options() []option {
 	options := []option{
-		flag("all", &l.all), flag("stopped", &l.stopped), flag("name", &l.names), flag("no-header", &l.noHeader), flag("no-trim", &l.noTrim),
-		flag("json", &l.json), flag("list", &l.list), flag("1", &l.one), stringOption("output", &l.output), stringOption("sort", &l.sort),
-		stringOption("hostname", &l.hostname), stringOption("name_filter", &l.name), stringOption("description", &l.description), flag("help", &l.help),
+		flag("all", &l.all), flag("stopped", &l.stopped), flag("name", &l.names), flag("no-header", &l.noHeader),
+		flag("no-trim", &l.noTrim),
+		flag("json", &l.json), flag("list", &l.list), flag("1", &l.one), stringOption("output", &l.output),
+		stringOption("sort", &l.sort),
+		stringOption("hostname", &l.hostname), stringOption("name_filter", &l.name),
+		stringOption("description", &l.description), flag("help", &l.help),
 	}
 	for i, letter := range []byte("aSnHtjL\x00oshNd\x00") {
 		options[i].short = letter
@@ -187,7 +200,8 @@ func vzlist(ctx context.Context, t *tool, args []string) error {
 // bindStats makes the usage fields return the hosts' statistics. Containers on hosts that do not answer have no value.
 func bindStats(ctx context.Context, cl *client.Client, columns ...[]field) {
 	measured := map[string]func(api.Stats) int64{
-		"numproc": func(s api.Stats) int64 { return s.PIDs }, "physpages": func(s api.Stats) int64 { return s.RAM / page },
+		"numproc":   func(s api.Stats) int64 { return s.PIDs },
+		"physpages": func(s api.Stats) int64 { return s.RAM / page },
 	}
 	var use map[int]api.Stats // fetched on first use
 	for _, fs := range columns {
@@ -254,7 +268,9 @@ func (l *listArgs) filter(cl *client.Client, cs []api.Container, ids []string) (
 		if len(ids) > 0 {
 			wanted = slices.Contains(ids, id(c)) || slices.Contains(ids, cl.NameOf(c.Project, c.Name))
 		}
-		for _, m := range []struct{ pattern, value string }{{l.hostname, c.Hostname}, {l.name, c.Name}, {l.description, c.Text}} {
+		for _, m := range []struct{ pattern, value string }{
+			{l.hostname, c.Hostname}, {l.name, c.Name}, {l.description, c.Text},
+		} {
 			if m.pattern == "" {
 				continue
 			}

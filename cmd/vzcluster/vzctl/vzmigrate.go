@@ -53,8 +53,11 @@ func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
 		words = append(words, a)
 	}
 	rest, err := parse(words, []option{
-		remove, compact, snapshot, times, verbose, flag("live", &m.live), flag("online", &m.live), flag("check-only", &m.check), flag("dry-run", &m.check),
-		t.ignored("ssh", ownConnection, true), t.ignored("ssh-mux", ownConnection, false), t.ignored("rsync", ownConnection, true), t.ignored("keep-dst", "the target always keeps the files of a failed migration for the next attempt", false),
+		remove, compact, snapshot, times, verbose, flag("live", &m.live), flag("online", &m.live),
+		flag("check-only", &m.check), flag("dry-run", &m.check),
+		t.ignored("ssh", ownConnection, true), t.ignored("ssh-mux", ownConnection, false),
+		t.ignored("rsync", ownConnection, true), t.ignored("keep-dst",
+			"the target always keeps the files of a failed migration for the next attempt", false),
 	})
 	if err != nil {
 		return m, fail(migrateUsage, "%v", err)

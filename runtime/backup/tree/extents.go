@@ -80,7 +80,8 @@ func setExtents(e *fstree.Entry, want []extent) error {
 	changed := false
 	allocate := func(mode uint32, start, end int64) {
 		if changed = true; err == nil {
-			err = pathError("fallocate", e.Name, unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
+			err = pathError("fallocate", e.Name,
+				unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, start, end-start))
 		}
 	}
 	written := slices.DeleteFunc(slices.Clone(want), func(x extent) bool { return x.Unwritten })

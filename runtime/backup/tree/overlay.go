@@ -34,7 +34,8 @@ func (t Tree) templateLinks(ctx context.Context, renamed map[string]string) (lin
 		return nil, err
 	}
 	root, err := handle(t.Template)
-	if origin := t.overlayXattr(Upper, tarfile.OverlayPrefix+"origin"); err != nil || !strings.HasSuffix(origin, string(root)) {
+	if origin := t.overlayXattr(Upper, tarfile.OverlayPrefix+"origin"); err != nil ||
+		!strings.HasSuffix(origin, string(root)) {
 		return nil, err // the template has other inode numbers now, so the next mount drops the index too
 	}
 	err = walk(ctx, t.Template, ".", nil, func(e *fstree.Entry) error {

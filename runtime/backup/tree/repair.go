@@ -48,7 +48,8 @@ func (t Tree) Repair(ctx context.Context, selected func(path string) bool) error
 // LinkTargets returns the files that Repair needs, apart from the selected paths, to restore these.
 func (t Tree) LinkTargets(selected func(path string) bool) (targets []string, err error) {
 	err = t.readDetails(func(d detail) error {
-		if to := string(d.LinkTo); to != "" && selected(string(d.Path)) && !selected(to) && !slices.Contains(targets, to) {
+		if to := string(d.LinkTo); to != "" && selected(string(d.Path)) && !selected(to) &&
+			!slices.Contains(targets, to) {
 			targets = append(targets, to)
 		}
 		return nil
@@ -105,7 +106,8 @@ func (r *repairer) apply(d detail) error {
 		return r.create(file, func(at string) error { return os.Link(r.path(string(d.LinkTo)), at) })
 	}
 	if d.Attributes != nil && d.Attributes.Mode&unix.S_IFMT == unix.S_IFSOCK {
-		if err := r.create(file, func(at string) error { return pathError("mknod", file, unix.Mknod(at, unix.S_IFSOCK, 0)) }); err != nil {
+		if err := r.create(file,
+			func(at string) error { return pathError("mknod", file, unix.Mknod(at, unix.S_IFSOCK, 0)) }); err != nil {
 			return err
 		}
 	}
@@ -136,7 +138,8 @@ func (t Tree) create(file string, do func(path string) error) error {
 		if err := os.Remove(t.path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return errors.Join(do(t.path(file)), parent.SetTimes(time.Unix(parent.Atim.Unix()), time.Unix(parent.Mtim.Unix())))
+		return errors.Join(do(t.path(file)),
+			parent.SetTimes(time.Unix(parent.Atim.Unix()), time.Unix(parent.Mtim.Unix())))
 	})
 }
 
@@ -169,7 +172,8 @@ func (r *repairer) clean(e *fstree.Entry) error {
 	if e.IsDevice() && !r.Policy.Device(to, shown, e.Type(), int64(unix.Major(e.Rdev)), int64(unix.Minor(e.Rdev))) {
 		return r.create(e.Name, func(string) error { return nil }) // a start creates the devices that it is granted
 	}
-	err := e.RemoveXattrs(unlabeled, func(xattr, value string) bool { return ofHost(xattr) || !r.admits(e, xattr, value) })
+	err := e.RemoveXattrs(unlabeled,
+		func(xattr, value string) bool { return ofHost(xattr) || !r.admits(e, xattr, value) })
 	if err != nil || e.Type() != tar.TypeReg {
 		return err
 	}

@@ -162,7 +162,8 @@ func (s *surveyor) countXattrs(file string, bytes int) error {
 	dir := path.Dir(file)
 	if s.large[dir] += bytes; s.large[dir] > most {
 		_, shown := place(dir)
-		return fmt.Errorf("the files in %.200q have more than %d MiB of extended attributes; move some to other directories",
+		return fmt.Errorf("the files in %.200q have more than %d MiB of extended attributes; "+
+			"move some to other directories",
 			shown, most>>20)
 	}
 	return nil

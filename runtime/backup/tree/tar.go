@@ -17,10 +17,11 @@ import (
 // Packer writes files to a tar archive, with their owners, times, hard links, holes and extended attributes.
 type Packer struct {
 	To      *tarfile.Writer
-	Emptied []string          // directories that are written without their contents
-	Omitted []string          // files that are not written
-	Alone   bool              // the archive has no Details: omit device files, and fail for attributes that it cannot hold
-	Packed  func(bytes int64) // is called with the space that each file takes; may be nil
+	Emptied []string // directories that are written without their contents
+	Omitted []string // files that are not written
+	// the archive has no Details: omit device files, and fail for attributes that it cannot hold
+	Alone  bool
+	Packed func(bytes int64) // is called with the space that each file takes; may be nil
 
 	files fstree.Reader
 }

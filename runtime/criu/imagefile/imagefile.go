@@ -1,5 +1,5 @@
-// Package imagefile reads and edits the files of a checkpoint: CRIU's images, which hold protobuf messages, and our own,
-// which hold JSON. It keeps the fields that a caller does not name, and knows nothing of their meaning.
+// Package imagefile reads and edits the files of a checkpoint: CRIU's images, which hold protobuf messages, and our
+// own, which hold JSON. It keeps the fields that a caller does not name, and knows nothing of their meaning.
 //
 // The one rule for callers: a checkpoint may come from another host, so check every value that you read from it.
 package imagefile
@@ -16,7 +16,8 @@ import (
 	"path/filepath"
 )
 
-// Magic identifies a kind of image. An image consists of its magic numbers and of messages, each preceded by its length.
+// Magic identifies a kind of image. An image consists of its magic numbers and of messages, each preceded by its
+// length.
 type Magic uint32
 
 // The magic numbers in CRIU's magic.h.

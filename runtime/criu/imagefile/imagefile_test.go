@@ -29,7 +29,8 @@ func TestOnlyWholeImagesOfTheRightKindAreDecoded(t *testing.T) {
 
 func TestEditsKeepTheOtherFields(t *testing.T) {
 	message := func(inner uint64) Message {
-		return slices.Concat(VarintField(1, 5), BytesField(2, append(VarintField(1, inner), VarintField(2, 9)...)), BytesField(3, "x"))
+		return slices.Concat(VarintField(1, 5), BytesField(2, append(VarintField(1, inner), VarintField(2, 9)...)),
+			BytesField(3, "x"))
 	}
 	before := message(7)
 	got := before.Within(2, func(m Message) Message { return m.WithVarint(1, m.Varint(1)+300) })

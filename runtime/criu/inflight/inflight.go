@@ -22,7 +22,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// imageName is the file in the checkpoint's directory. It has one line of JSON, followed by the data of all connections.
+// imageName is the file in the checkpoint's directory. It has one line of JSON, followed by the data of all
+// connections.
 const imageName = "vz-inflight.img"
 
 // maxData limits the data of all connections together, in bytes.
@@ -39,7 +40,8 @@ const (
 	unaccepted stage = "unaccepted" // it is in the queue of a listener
 	closed     stage = "closed"     // the peer has not acknowledged all data and the FIN
 	finished   stage = "finished"   // the peer has acknowledged the FIN, but has not sent its own
-	// CRIU restores an unacknowledged connection, which has a descriptor. Its data is only the start of what it has sent.
+	// CRIU restores an unacknowledged connection, which has a descriptor. Its data is only the start of what it has
+	// sent.
 	unacknowledged stage = "unacknowledged"
 )
 

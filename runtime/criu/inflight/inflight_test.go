@@ -67,7 +67,8 @@ func (m machine) do(f func() error) {
 // waitFor waits until the machine has a number of sockets in a state of ss(8).
 func (m machine) waitFor(state string, count int) {
 	m.Helper()
-	for end := time.Now().Add(20 * time.Second); strings.Count(m.sh("ss -Htn state "+state), "\n") != count; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(20 * time.Second); strings.Count(m.sh("ss -Htn state "+state),
+		"\n") != count; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			m.Fatalf("want %d sockets in state %s:\n%s", count, state, m.sh("ss -tan"))
 		}
@@ -104,7 +105,8 @@ func eachSite(t *testing.T, deferAccept int, test func(s *site)) {
 func (s *site) plug() {
 	s.server = newMachine(s.T)
 	s.moves++
-	s.client.sh(fmt.Sprintf("ip link add p%d up type veth peer eth0 address 02:00:00:00:00:01 netns %d", s.moves, s.server.pid))
+	s.client.sh(fmt.Sprintf("ip link add p%d up type veth peer eth0 address 02:00:00:00:00:01 netns %d", s.moves,
+		s.server.pid))
 	// Each host has other buffer limits, and so another window scale.
 	s.server.sh(fmt.Sprintf(`ip link set eth0 up; ip address add 10.0.0.1/24 dev eth0; ip address add fd00::1/64 dev eth0 nodad
 		ip address add fe80::1/64 dev eth0 nodad; echo 4096 131072 %d >%s`, 6<<20<<s.moves, receiveLimits))
@@ -234,7 +236,9 @@ func TestClosedConnectionsDeliverTheirData(t *testing.T) {
 			s.expect(written, answer[i*part:][:part])
 			s.expect(halfClosed, answer[i*part:][:part])
 		}
-		for c, rest := range map[net.Conn][]byte{written: answer[3*part:], halfClosed: answer[3*part:], lost: answer[:3000], acknowledged: nil} {
+		for c, rest := range map[net.Conn][]byte{
+			written: answer[3*part:], halfClosed: answer[3*part:], lost: answer[:3000], acknowledged: nil,
+		} {
 			s.expect(c, rest)
 			s.expectEnd(c)
 			c.Close()
@@ -262,7 +266,9 @@ func TestUnacceptedConnectionsKeepTheirOrderAndData(t *testing.T) {
 		s.move()
 		for i, client := range clients {
 			server := s.accept()
-			if _, port, _ := net.SplitHostPort(client.LocalAddr().String()); !strings.HasSuffix(server.RemoteAddr().String(), ":"+port) {
+			if _, port, _ := net.SplitHostPort(client.LocalAddr().String()); !strings.HasSuffix(
+				server.RemoteAddr().String(), ":"+port,
+			) {
 				s.Fatalf("connection %d is from %s, not from %s", i, server.RemoteAddr(), client.LocalAddr())
 			}
 			if s.expect(server, requests[i]); i >= firstClosed {
@@ -334,7 +340,8 @@ func TestDeadConnectionsAreLeftOut(t *testing.T) {
 
 func TestDecodeRejectsInconsistentImages(t *testing.T) {
 	image := func(fields, data string) []byte {
-		return []byte(`{"connections":[{"stage":"closed","local":"10.0.0.1:1","remote":"10.0.0.2:2"` + fields + "}]}\n" + data)
+		return []byte(`{"connections":[{"stage":"closed","local":"10.0.0.1:1","remote":"10.0.0.2:2"` + fields +
+			"}]}\n" + data)
 	}
 	if _, err := decode(image(`,"size":2,"sent":3`, "ab")); err != nil {
 		t.Error(err)
@@ -360,7 +367,8 @@ func TestListenerThatSendsCookiesIsAnObstacle(t *testing.T) {
 			s.server.sh("echo " + mode + " >/proc/sys/net/ipv4/tcp_syncookies")
 			s.dial()
 			must(s.T, raw.Control(func(fd uintptr) {
-				if p, err := Inspect(int(fd)); err != nil || strings.Contains(p.Obstacle, "SYN cookies") != (mode == "2") {
+				if p, err := Inspect(int(fd)); err != nil ||
+					strings.Contains(p.Obstacle, "SYN cookies") != (mode == "2") {
 					s.Errorf("with tcp_syncookies=%s: %+v, %v", mode, p, err)
 				}
 			}))

@@ -55,7 +55,8 @@ func (e endpoints) socket(kind, protocol int) (int, error) {
 	return fd, err
 }
 
-// lostAddress reports whether the local address is not one of the current network namespace, so that deliver cannot work.
+// lostAddress reports whether the local address is not one of the current network namespace, so that deliver cannot
+// work.
 func (e endpoints) lostAddress() bool {
 	fd, err := e.socket(unix.SOCK_DGRAM, 0)
 	if err != nil {

@@ -64,13 +64,14 @@ func Inspect(fd int) (p Pending, err error) {
 		}
 	}
 	if o.Get("sock.sk_zckey") != 0 {
-		p.Obstacle, p.Lasting = "it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again", true
+		p.Obstacle, p.Lasting =
+			"it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again", true
 	}
 	return p, v.Err
 }
 
-// sendsCookies reports whether a handshake that has left no state in a listener may be in progress. The kernel updates the
-// time of the last cookie at most once a second.
+// sendsCookies reports whether a handshake that has left no state in a listener may be in progress. The kernel updates
+// the time of the last cookie at most once a second.
 func sendsCookies(v *taskinfo.View, listener uint64) bool {
 	last := v.Follow(listener, "tcp_sock.rx_opt.ts_recent_stamp")
 	if group := v.Follow(listener, "sock.sk_reuseport_cb"); group != 0 {
@@ -177,7 +178,8 @@ func (f Failure) apply(fd int) error {
 	r, unread := &repair{fd: fd}, make([]byte, length)
 	r.set(unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF)
 	if length > 0 {
-		r.do("read the receive queue", func() error { _, _, err := unix.Recvfrom(fd, unread, unix.MSG_WAITALL); return err })
+		r.do("read the receive queue",
+			func() error { _, _, err := unix.Recvfrom(fd, unread, unix.MSG_WAITALL); return err })
 	}
 	r.do("disconnect", func() error { return connect(&unix.RawSockaddrInet6{Family: unix.AF_UNSPEC}) })
 	r.begin(first, first)
@@ -193,7 +195,8 @@ func (f Failure) apply(fd int) error {
 		r.set(unix.SOL_TCP, unix.TCP_REPAIR_WINDOW, first, 0, 0, 65535, last.Sequence)
 	}
 	if f == broken {
-		r.receive(e, packet.Segment{Flags: packet.FIN | packet.ACK, Sequence: last.Sequence, Ack: first}, unix.BPF_TCP_CLOSE_WAIT)
+		r.receive(e, packet.Segment{Flags: packet.FIN | packet.ACK, Sequence: last.Sequence, Ack: first},
+			unix.BPF_TCP_CLOSE_WAIT)
 		last.Sequence++
 	}
 	r.receive(e, last, unix.BPF_TCP_CLOSE)

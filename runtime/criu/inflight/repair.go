@@ -62,7 +62,8 @@ func establish(c connection) *repair {
 	r.set(unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, min(c.Size+1<<20, maxData-1))
 	const least, most = 88, 32767
 	mss := uint32(cmp.Or(c.MSS, 536))
-	// A segment that is larger than the peer's window waits for a timer. The kernel raises the size when the window grows.
+	// A segment that is larger than the peer's window waits for a timer. The kernel raises the size when the window
+	// grows.
 	r.set(unix.SOL_TCP, unix.TCP_MAXSEG, max(min(mss, c.Window/2, most), least))
 	r.do("bind", func() error { return unix.Bind(r.fd, sockaddr(c.Local)) })
 	r.do("connect", func() error { return unix.Connect(r.fd, sockaddr(c.Remote)) })

@@ -16,7 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/packet"
 )
 
-// Restore recreates the connections of a checkpoint. Call Lock, Recreate and Unlock in this order, and Close in any case.
+// Restore recreates the connections of a checkpoint. Call Lock, Recreate and Unlock in this order, and Close in any
+// case.
 type Restore struct {
 	state   *state
 	ns      *os.File // nil unless Lock was called
@@ -140,13 +141,18 @@ func (c connection) repeat() {
 	size := min(max(int(c.MSS), 88), 1024)
 	for offset := 0; offset < len(data); offset += size {
 		part := data[offset:min(offset+size, len(data))]
-		segments = append(segments, packet.Segment{Flags: packet.ACK, Sequence: c.Send + uint32(offset), Ack: ack, Window: c.Offered, Data: part})
+		segments = append(segments,
+			packet.Segment{
+				Flags: packet.ACK, Sequence: c.Send + uint32(offset), Ack: ack, Window: c.Offered, Data: part,
+			})
 	}
 	if c.Sent > c.Size && c.Size <= maxRepeated {
-		segments = append(segments, packet.Segment{Flags: packet.ACK | packet.FIN, Sequence: c.Send + c.Size, Ack: ack, Window: c.Offered})
+		segments = append(segments,
+			packet.Segment{Flags: packet.ACK | packet.FIN, Sequence: c.Send + c.Size, Ack: ack, Window: c.Offered})
 	}
 	if len(segments) > 0 {
-		_ = endpoints{Local: c.Remote, Remote: c.Local, Device: c.Device}.deliver(segments...) // otherwise the timer does it
+		// Otherwise the timer does it.
+		_ = endpoints{Local: c.Remote, Remote: c.Local, Device: c.Device}.deliver(segments...)
 	}
 }
 

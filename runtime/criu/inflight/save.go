@@ -16,9 +16,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 )
 
-// Save adds the connections without a descriptor in the network namespace of a process to the checkpoint in the directory
-// images. It must end before CRIU reads the other sockets: data that moves over loopback in between is then sent twice,
-// and not lost.
+// Save adds the connections without a descriptor in the network namespace of a process to the checkpoint in the
+// directory images. It must end before CRIU reads the other sockets: data that moves over loopback in between is then
+// sent twice, and not lost.
 func Save(pid int, images string) error {
 	s, err := read(pid)
 	if err == nil {
@@ -118,7 +118,8 @@ func (r *reader) socket(at uint64) (c connection, pieces []piece) {
 		r.Fail(taskinfo.ErrChanged) // another socket may have taken its place
 	case unix.BPF_TCP_NEW_SYN_RECV:
 		// The request of a listener that was closed stays until its next timer.
-		if listener := common.Get("sock_common.skc_listener"); r.Follow(listener, "sock_common.skc_state") == unix.BPF_TCP_LISTEN {
+		if listener := common.Get("sock_common.skc_listener"); r.Follow(listener,
+			"sock_common.skc_state") == unix.BPF_TCP_LISTEN {
 			c = request(r.Load("tcp_request_sock", at))
 		}
 	case unix.BPF_TCP_TIME_WAIT:
@@ -154,11 +155,13 @@ func (r *reader) endpoints(o taskinfo.Object) (e endpoints) {
 
 func request(o taskinfo.Object) connection {
 	return connection{
-		Stage: halfOpen, Send: uint32(o.Get("tcp_request_sock.snt_isn")) + 1, Receive: uint32(o.Get("tcp_request_sock.rcv_isn")) + 1,
+		Stage: halfOpen, Send: uint32(o.Get("tcp_request_sock.snt_isn")) + 1,
+		Receive: uint32(o.Get("tcp_request_sock.rcv_isn")) + 1,
 		options: options{
 			MSS: uint16(o.Get("request_sock.mss")), SACK: o.Get("inet_request_sock.sack_ok") != 0,
 			Scaling:   o.Get("inet_request_sock.wscale_ok") != 0,
-			PeerScale: uint8(o.Get("inet_request_sock.snd_wscale")), OwnScale: uint8(o.Get("inet_request_sock.rcv_wscale")),
+			PeerScale: uint8(o.Get("inet_request_sock.snd_wscale")),
+			OwnScale:  uint8(o.Get("inet_request_sock.rcv_wscale")),
 		},
 	}
 }

@@ -7,8 +7,10 @@ import (
 )
 
 func TestFields(t *testing.T) {
-	f := Fields("Name:\ta b\nTracerPid:\t0\nPid:\t70\nNSpid:\t70\t3\nflags:\t0102\nRssAnon:\t 12 kB\nlock:\t1: x\nlock:\t2: y\n")
-	got := fmt.Sprint(f.Text("Name"), "|", f.Int("Pid"), f.InnerPID(), f.Flags(), f.Int("RssAnon"), f.Int("none"), f.All("lock"))
+	f := Fields("Name:\ta b\nTracerPid:\t0\nPid:\t70\nNSpid:\t70\t3\nflags:\t0102\nRssAnon:\t 12 kB\nlock:\t1: " +
+		"x\nlock:\t2: y\n")
+	got := fmt.Sprint(f.Text("Name"), "|", f.Int("Pid"), f.InnerPID(), f.Flags(), f.Int("RssAnon"), f.Int("none"),
+		f.All("lock"))
 	if want := "a b|70 3 66 12 -1 [[1: x] [2: y]]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

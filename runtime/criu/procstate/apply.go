@@ -25,7 +25,8 @@ func Load(images string) (Saved, error) {
 // in CRIU's code and still have all capabilities. After an error they lack some of the state and must not run.
 func (s Saved) Apply(c Container) error {
 	err := runtime.OnThread(func() error {
-		const niceValue = -15 // the container is down meanwhile; without the right to this priority it only takes longer
+		// The container is down meanwhile; without the right to this priority it only takes longer.
+		const niceValue = -15
 		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceValue)
 		return apply(c, s.state)
 	})

@@ -54,7 +54,9 @@ func StartCapture(c Container, images string) *Capture {
 		})
 	}
 	unchanged := func() error { return r.aioUnchanged() }
-	return &Capture{seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready, nil), done: wait(done, unchanged)}
+	return &Capture{
+		seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready, nil), done: wait(done, unchanged),
+	}
 }
 
 // Ready must be called when CRIU has attached to all processes. It waits until CRIU may run its own code in them and
@@ -213,13 +215,15 @@ func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 		if f.Peer, err = r.peerOf(fd); err != nil {
 			return err
 		}
-		// CRIU gives every unconnected datagram socket root's credentials. Such a socket must not become part of a pair.
+		// CRIU gives every unconnected datagram socket root's credentials. Such a socket must not become part of a
+		// pair.
 		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
 			f.Peer = nil
 		}
 		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
 	}
-	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" ||
+		len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
 		p.Files = append(p.Files, f)
 	}
 	return nil

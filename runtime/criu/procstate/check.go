@@ -98,7 +98,9 @@ func (c *checker) lasting(t *task, what, remedy string) {
 }
 
 func (c *checker) transient(t *task, what string) {
-	c.add(Obstacle{PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: "try again, " + offline}, transient: true})
+	c.add(Obstacle{
+		PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: "try again, " + offline}, transient: true,
+	})
 }
 
 // run runs checks until one returns an error. In a frozen container the first obstacle is an error too.
@@ -126,7 +128,8 @@ func (c *checker) checkProcesses() error {
 		return err
 	}
 	if c.info, err = taskinfo.Open(); err != nil {
-		c.lasting(c.init(), "this host cannot see whether the processes use Landlock or SEM_UNDO, which would be lost: "+err.Error(),
+		c.lasting(c.init(),
+			"this host cannot see whether the processes use Landlock or SEM_UNDO, which would be lost: "+err.Error(),
 			"use Linux 6.1 or later with BTF, or migrate the container with --offline")
 		return nil
 	}

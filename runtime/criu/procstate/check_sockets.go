@@ -31,7 +31,8 @@ func (c *checker) checkUnixSockets() error {
 		h := holders[0]
 		err := h.with(func(fd int) error {
 			if s.unaccepted() && (!c.ownedByRoot(fd) || !c.runsAsRoot(h.task)) {
-				c.transient(h.task, "its connection over a unix socket is not accepted yet, and would get other credentials")
+				c.transient(h.task,
+					"its connection over a unix socket is not accepted yet, and would get other credentials")
 			}
 			if c.isOddPair(s) {
 				if peer, err := c.peerOf(fd); err != nil || peer != nil && !peer.isRoot() {
@@ -86,10 +87,12 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 		}
 		for _, right := range rights {
 			if _, err := kindOf(right); err == nil {
-				c.transient(h.task, "it has not yet received a socket that was sent to it, which would get other credentials")
+				c.transient(h.task,
+					"it has not yet received a socket that was sent to it, which would get other credentials")
 			}
 			if info, _ := readFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
-				c.transient(h.task, "it has not yet received a locked file that was sent to it, which would lose the lock")
+				c.transient(h.task,
+					"it has not yet received a locked file that was sent to it, which would lose the lock")
 			}
 		}
 	})
@@ -181,7 +184,8 @@ func (c *checker) checkTCP(t *task, fd int) bool {
 			"which a checkpoint would drop", offline)
 	}
 	memory, _ := getOption(fd, unix.SOL_SOCKET, unix.SO_MEMINFO, buf[:])
-	if len(memory) < 4*(unix.SK_MEMINFO_OPTMEM+1) || binary.NativeEndian.Uint32(memory[4*unix.SK_MEMINFO_OPTMEM:]) == 0 {
+	if len(memory) < 4*(unix.SK_MEMINFO_OPTMEM+1) ||
+		binary.NativeEndian.Uint32(memory[4*unix.SK_MEMINFO_OPTMEM:]) == 0 {
 		return false
 	}
 	const tcpAOInfo = 40

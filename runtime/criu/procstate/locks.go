@@ -100,7 +100,8 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 		if l.Write {
 			request.Type = unix.F_WRLCK
 		}
-		if err := r.callWith(inject.Bytes(&request), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK, r.Scratch()); err != nil {
+		if err := r.callWith(inject.Bytes(&request), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK,
+			r.Scratch()); err != nil {
 			return fmt.Errorf("failed to take the lock on descriptor %d: %w", l.FD, err)
 		}
 	}

@@ -130,7 +130,8 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 	}
 	connected := false
 	if k.isTCP() {
-		_, err := getOption(fd, unix.SOL_SOCKET, unix.SO_PEERNAME, r.buf[:1]) // a connection that has ended keeps its peer
+		// A connection that has ended keeps its peer.
+		_, err := getOption(fd, unix.SOL_SOCKET, unix.SO_PEERNAME, r.buf[:1])
 		connected = err == nil
 	}
 	out := map[string][]byte{}

@@ -81,12 +81,13 @@ func (c *checker) checkQueued() error {
 	return nil
 }
 
-// checkWriteErrors finds files whose next fsync would fail. After a restore it would succeed, and the program would take
-// lost data for written.
+// checkWriteErrors finds files whose next fsync would fail. After a restore it would succeed, and the program would
+// take lost data for written.
 func (c *checker) checkWriteErrors(t *task) {
 	for _, fd := range c.info.WriteErrors(t.pid) {
 		c.add(Obstacle{PID: t.pid, transient: true, Obstacle: runtime.Obstacle{
-			What:   "a write to " + t.descriptor(fd).link + " has failed on the disk, and it has not seen that error yet",
+			What: "a write to " + t.descriptor(fd).link +
+				" has failed on the disk, and it has not seen that error yet",
 			Remedy: offline,
 		}})
 	}
@@ -137,7 +138,8 @@ func startLate(rs *remotes, t *task, timer taskinfo.LateTimer) error {
 		Interval: unix.NsecToTimespec(int64(timer.Interval)),
 		Value:    unix.NsecToTimespec(max(1, now.Nano()-int64(timer.Since))),
 	}
-	return r.callWith(inject.Bytes(&setting), unix.SYS_TIMER_SETTIME, uintptr(timer.ID), unix.TIMER_ABSTIME, r.Scratch())
+	return r.callWith(inject.Bytes(&setting), unix.SYS_TIMER_SETTIME, uintptr(timer.ID), unix.TIMER_ABSTIME,
+		r.Scratch())
 }
 
 func (p pending) apply(rs *remotes, t *task) error {

@@ -21,7 +21,8 @@ func TestDataInTheQueueOfAUnixListenerIsAnObstacle(t *testing.T) {
 		defer in.close()
 		c := &checker{inventory: in}
 		err = c.checkUnixPending()
-		if err != nil || len(c.found) != min(len(words), 1) || words != "" && !strings.Contains(c.found[0].What, words) {
+		if err != nil || len(c.found) != min(len(words), 1) ||
+			words != "" && !strings.Contains(c.found[0].What, words) {
 			t.Errorf("want %q, got %v, %v", words, c.found, err)
 		}
 	}

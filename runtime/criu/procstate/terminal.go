@@ -136,7 +136,8 @@ const (
 	stopKey  = 0x13 // Ctrl-S
 )
 
-// refill puts the queued data back. The terminal has echoed and translated that data already, so both are off meanwhile.
+// refill puts the queued data back. The terminal has echoed and translated that data already, so both are off
+// meanwhile.
 func (term terminal) refill(master, slave int) error {
 	settings, err := unix.IoctlGetTermios(slave, unix.TCGETS)
 	if err != nil {

@@ -66,7 +66,8 @@ func (t *thread) capture(allowed []int) error {
 	if errno != 0 {
 		return fmt.Errorf("failed to read the I/O priority: %w", errno)
 	}
-	if priority>>ioprioClassShift != ioprioRealTime { // only the host can grant that class, so it is not the container's
+	// Only the host can grant that class, so it is not the container's.
+	if priority>>ioprioClassShift != ioprioRealTime {
 		t.IOPriority = int(priority)
 	}
 	t.TimerSlack, err = readNumber(slackFile(t.host), 10)

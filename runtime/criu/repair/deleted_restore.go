@@ -97,7 +97,8 @@ func (f deletedFile) valid() bool {
 	}
 	dir := path.Dir(string(f.Temp))
 	return clean(f.Path) && clean(f.Temp) && (f.Link == "" || clean(f.Link)) && f.Size >= 0 &&
-		strings.HasPrefix(path.Base(string(f.Temp)), tempPrefix) && (dir == "." || strings.HasPrefix(string(f.Path), dir+"/"))
+		strings.HasPrefix(path.Base(string(f.Temp)), tempPrefix) &&
+		(dir == "." || strings.HasPrefix(string(f.Path), dir+"/"))
 }
 
 // touchedPaths returns the deleted name, followed by its ancestors that were no directories at the time of the dump.
@@ -152,7 +153,8 @@ func (r *Deleted) create(t tree, f deletedFile, contents string) error {
 	return t.at(string(f.Temp), func(dir int, base string) (err error) {
 		switch {
 		case f.Link != "":
-			return t.at(string(f.Link), func(from int, name string) error { return unix.Linkat(from, name, dir, base, 0) })
+			return t.at(string(f.Link),
+				func(from int, name string) error { return unix.Linkat(from, name, dir, base, 0) })
 		case f.kind() == unix.S_IFREG:
 			err = createRegular(dir, base, contents, f.Size)
 		case f.kind() == unix.S_IFDIR:
@@ -238,7 +240,8 @@ func (r *Deleted) Finish(opened bool) error {
 	err := r.undo()
 	for dir, mtime := range r.dirTimes {
 		_ = r.stores[dir[0]].at(dir[1], func(parent int, base string) error { // only its owner may, on NFS
-			return unix.UtimesNanoAt(parent, base, []unix.Timespec{{Nsec: unix.UTIME_OMIT}, mtime}, unix.AT_SYMLINK_NOFOLLOW)
+			return unix.UtimesNanoAt(parent, base, []unix.Timespec{{Nsec: unix.UTIME_OMIT}, mtime},
+				unix.AT_SYMLINK_NOFOLLOW)
 		})
 	}
 	return err

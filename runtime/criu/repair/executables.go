@@ -49,9 +49,10 @@ func separateExecutables(images string, files, remaps *entryImage) error {
 			continue
 		}
 		lastID++
-		files.add(pathOnly[id].WithVarint(filesID, lastID).Within(filesRegular, func(regular imagefile.Message) imagefile.Message {
-			return regular.WithVarint(regularID, lastID).WithVarint(regularFlags, unix.O_RDONLY)
-		}))
+		files.add(pathOnly[id].WithVarint(filesID, lastID).Within(filesRegular,
+			func(regular imagefile.Message) imagefile.Message {
+				return regular.WithVarint(regularID, lastID).WithVarint(regularFlags, unix.O_RDONLY)
+			}))
 		for _, remap := range remaps.entries {
 			if remap.Varint(remapFile) == id {
 				remaps.add(remap.WithVarint(remapFile, lastID))

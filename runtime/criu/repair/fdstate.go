@@ -39,7 +39,8 @@ func saveFDState(pids []int, images string) error {
 	if len(all.Timers)+len(all.Triggers)+len(all.Streams) == 0 {
 		return nil
 	}
-	all.Timers, all.Triggers = all.Timers[:min(len(all.Timers), maxFDStates)], all.Triggers[:min(len(all.Triggers), maxFDStates)]
+	all.Timers, all.Triggers =
+		all.Timers[:min(len(all.Timers), maxFDStates)], all.Triggers[:min(len(all.Triggers), maxFDStates)]
 	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
 	if err := imagefile.WriteJSON(filepath.Join(images, fdStateImage), all); err != nil {
 		return fmt.Errorf("failed to record the container's timers: %w", err)
@@ -77,8 +78,8 @@ func (o *fdState) add(pid int) {
 	}
 }
 
-// RestoreDescriptors applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not of
-// the recorded kind.
+// RestoreDescriptors applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not
+// of the recorded kind.
 func RestoreDescriptors(pids []int, images string) error {
 	var all fdState
 	found, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &all)
@@ -97,7 +98,8 @@ func RestoreDescriptors(pids []int, images string) error {
 	}
 	for _, pid := range pids {
 		inside := proc.Status(pid).InnerPID()
-		if its := slices.DeleteFunc(slices.Clone(all.Streams), func(s journalStream) bool { return s.PID != inside }); len(its) > 0 {
+		if its := slices.DeleteFunc(slices.Clone(all.Streams),
+			func(s journalStream) bool { return s.PID != inside }); len(its) > 0 {
 			renameStreams(pid, its)
 		}
 		some := of[inside]

@@ -49,7 +49,8 @@ func renameStreams(pid int, all []journalStream) {
 			continue
 		}
 		// Rename in two steps, because a new name may be the old name of another file.
-		if root.Rename(filepath.Join(journalStreamsDir, s.Name), filepath.Join(journalStreamsDir, name+".new")) == nil { // other sockets have no file
+		// Other sockets have no file.
+		if root.Rename(filepath.Join(journalStreamsDir, s.Name), filepath.Join(journalStreamsDir, name+".new")) == nil {
 			moved = append(moved, name)
 		}
 	}

@@ -42,7 +42,10 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer socket.Close()
-		cmd := &exec.Cmd{Path: "/systemd-journald", Args: []string{"sleep", "60"}, Stdin: socket, SysProcAttr: &syscall.SysProcAttr{Chroot: root}}
+		cmd := &exec.Cmd{
+			Path: "/systemd-journald", Args: []string{"sleep", "60"}, Stdin: socket,
+			SysProcAttr: &syscall.SysProcAttr{Chroot: root},
+		}
 		if err := cmd.Start(); err != nil {
 			t.Skip(err) // a busybox that needs libraries
 		}
@@ -60,11 +63,13 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	restored, end := journal()
 	defer end()
 	var recorded fdState
-	if _, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &recorded); err != nil || len(recorded.Streams) != 1 {
+	if _, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &recorded); err != nil ||
+		len(recorded.Streams) != 1 {
 		t.Fatalf("%+v was recorded, %v", recorded, err)
 	}
 	renameStreams(restored, recorded.Streams)
-	if got, err := os.ReadFile(filepath.Join(directory, streamName(restored, 0))); err != nil || string(got) != "of a service" || name == streamName(restored, 0) {
+	if got, err := os.ReadFile(filepath.Join(directory, streamName(restored, 0))); err != nil ||
+		string(got) != "of a service" || name == streamName(restored, 0) {
 		t.Errorf("the file is lost: %q, %v", got, err)
 	}
 }

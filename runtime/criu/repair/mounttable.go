@@ -35,7 +35,8 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 	}
 	t := &mountTable{mounts: map[int]proc.Mount{}}
 	for _, b := range storeBinds(ct) {
-		if i := slices.IndexFunc(own, func(m proc.Mount) bool { return m.Mountpoint == b.Path }); i >= 0 && holdsFiles(own[i]) {
+		if i := slices.IndexFunc(own,
+			func(m proc.Mount) bool { return m.Mountpoint == b.Path }); i >= 0 && holdsFiles(own[i]) {
 			t.stores = append(t.stores, store{b, own[i]})
 		}
 	}

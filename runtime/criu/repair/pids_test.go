@@ -18,7 +18,8 @@ import (
 func TestRestoreLastPID(t *testing.T) {
 	testenv.NeedRoot(t)
 	const last = "/proc/sys/kernel/ns_last_pid"
-	init := exec.Command("sh", "-c", "echo 4999 >"+last+"; sleep 60 & echo 9 >"+last+"; echo $!; read go; sh -c 'echo $$'; exit")
+	init := exec.Command("sh", "-c",
+		"echo 4999 >"+last+"; sleep 60 & echo 9 >"+last+"; echo $!; read go; sh -c 'echo $$'; exit")
 	init.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	in, err := init.StdinPipe()
 	if err != nil {

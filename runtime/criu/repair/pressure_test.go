@@ -20,7 +20,8 @@ func TestPressureIsWatchedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Close(epoll)
-	if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, int(f.Fd()), &unix.EpollEvent{Events: unix.EPOLLPRI}); err != nil {
+	if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, int(f.Fd()),
+		&unix.EpollEvent{Events: unix.EPOLLPRI}); err != nil {
 		t.Fatal(err)
 	}
 	woken := func() int {

@@ -20,8 +20,9 @@ const subCgroupsImage = "vz-cgroups.img"
 
 // subCgroup describes one cgroup of a container.
 type subCgroup struct {
-	Name        string            `json:"name"`                  // relative to the container's cgroup, which is "."
-	Limits      map[string]string `json:"limits,omitempty"`      // by file name; only values that differ from the kernel's defaults
+	Name string `json:"name"` // relative to the container's cgroup, which is "."
+	// by file name; only values that differ from the kernel's defaults
+	Limits      map[string]string `json:"limits,omitempty"`
 	Controllers string            `json:"controllers,omitempty"` // enabled for its children
 	Hierarchy   string            `json:"hierarchy,omitempty"`   // a key of managedCgroups
 	Access      cgroupAccess      `json:"access"`
@@ -31,7 +32,8 @@ type subCgroup struct {
 func limits() map[string]string {
 	return map[string]string{
 		"cpu.max": "max 100000", "cpu.weight": "100", "io.weight": "default 100", "pids.max": "max",
-		"memory.high": "max", "memory.max": "max", "memory.swap.max": "max", "memory.low": "0", "memory.min": "0", "memory.oom.group": "0",
+		"memory.high": "max", "memory.max": "max", "memory.swap.max": "max", "memory.low": "0", "memory.min": "0",
+		"memory.oom.group": "0",
 	}
 }
 
@@ -94,7 +96,8 @@ func dumpSubCgroups(ct runtime.Checkpoint, images string) error {
 // describeSubCgroup reads the settings of one cgroup. It skips the limits of the container's own cgroup, which the host
 // sets.
 func describeSubCgroup(path string, f subCgroup) (_ subCgroup, err error) {
-	if f.Access, err = readAccess(path); err != nil || f.Hierarchy != "" { // on v1 these hierarchies have no controllers
+	// On v1 these hierarchies have no controllers.
+	if f.Access, err = readAccess(path); err != nil || f.Hierarchy != "" {
 		return f, err
 	}
 	if f.Controllers, err = readSetting(path, controllersFile); err != nil || f.Name == "." {
@@ -124,8 +127,8 @@ func readSetting(path, file string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// RestoreCgroups creates the cgroups that Record has saved, parents first, and reports whether one of them limits memory.
-// The list comes from another host.
+// RestoreCgroups creates the cgroups that Record has saved, parents first, and reports whether one of them limits
+// memory. The list comes from another host.
 //
 // The returned function sets their limits. Call it only after init has reached its cgroup: init passes through the
 // container's own cgroup, which accepts no process once it enables controllers for its children.
@@ -135,8 +138,10 @@ func RestoreCgroups(ct runtime.Checkpoint, images string) (limitsMemory bool, li
 		return false, nil, fmt.Errorf("failed to read the container's cgroups: %w", err)
 	}
 	tops := managedCgroups(ct)
-	if len(cgroups) > maxSubCgroups+1 || slices.ContainsFunc(cgroups, func(f subCgroup) bool { return tops[f.Hierarchy] == "" }) {
-		return false, nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks", len(cgroups))
+	if len(cgroups) > maxSubCgroups+1 ||
+		slices.ContainsFunc(cgroups, func(f subCgroup) bool { return tops[f.Hierarchy] == "" }) {
+		return false, nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks",
+			len(cgroups))
 	}
 	each := func(hierarchy string, do func(*os.Root, subCgroup, uint32) error) error {
 		root, err := os.OpenRoot(tops[hierarchy])

@@ -89,7 +89,8 @@ func (a cgroupAccess) apply(root *os.Root, name string, base uint32) error {
 		if !ok {
 			o = a.Owner
 		}
-		if err := unix.Fchownat(fd, name, ownID(base, o.UID), ownID(base, o.GID), unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		if err := unix.Fchownat(fd, name, ownID(base, o.UID), ownID(base, o.GID),
+			unix.AT_SYMLINK_NOFOLLOW); err != nil {
 			return err
 		}
 		if mode, ok := a.Modes[name]; ok {

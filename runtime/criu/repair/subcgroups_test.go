@@ -100,7 +100,10 @@ func TestSubCgroupLimitsAreRestored(t *testing.T) {
 	if err := os.MkdirAll(unit, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for file, v := range map[string]string{"memory.max": "33554432\n", "pids.max": "20\n", "cpu.max": "max 100000\n", "../cgroup.subtree_control": "memory pids\n"} {
+	for file, v := range map[string]string{
+		"memory.max": "33554432\n", "pids.max": "20\n", "cpu.max": "max 100000\n",
+		"../cgroup.subtree_control": "memory pids\n",
+	} {
 		if err := os.WriteFile(filepath.Join(unit, file), []byte(v), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +116,8 @@ func TestSubCgroupLimitsAreRestored(t *testing.T) {
 	}
 	// These fake files exist only after a write. A real cgroup has all of them, with default values.
 	for file, want := range map[string]string{
-		"a.service/memory.max": "33554432", "a.service/pids.max": "20", "a.service/cpu.max": "", "cgroup.subtree_control": "+memory +pids",
+		"a.service/memory.max": "33554432", "a.service/pids.max": "20", "a.service/cpu.max": "",
+		"cgroup.subtree_control": "+memory +pids",
 	} {
 		if got, _ := readSetting(filepath.Join(to.Freezer, "system.slice"), file); got != want {
 			t.Errorf("%s is %q, want %q", file, got, want)
@@ -127,7 +131,8 @@ func TestForeignCgroupsAreRefused(t *testing.T) {
 		many[i].Name = fmt.Sprint(i)
 	}
 	for name, list := range map[string]any{
-		"above": []subCgroup{{Name: "../102"}}, "absolute": []subCgroup{{Name: "/tmp/x"}}, "hidden": []subCgroup{{Name: "a/../../b"}},
+		"above": []subCgroup{{Name: "../102"}}, "absolute": []subCgroup{{Name: "/tmp/x"}},
+		"hidden":         []subCgroup{{Name: "a/../../b"}},
 		"through a link": []subCgroup{{Name: "link/x"}}, "many": many, "no list": "text",
 		"no limit":   []subCgroup{{Name: "a", Limits: map[string]string{"cgroup.freeze": "0"}}},
 		"elsewhere":  []subCgroup{{Name: "a", Limits: map[string]string{"../../x": "0"}}},
@@ -168,7 +173,8 @@ func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
 	for hierarchy, newHost := range map[string]func(*testing.T) runtime.Checkpoint{"": host, "systemd": v1} {
 		from, to, images := newHost(t), newHost(t), t.TempDir()
 		to.UID = base
-		source, target := filepath.Join(managedCgroups(from)[hierarchy], unit), filepath.Join(managedCgroups(to)[hierarchy], unit)
+		source, target := filepath.Join(managedCgroups(from)[hierarchy],
+			unit), filepath.Join(managedCgroups(to)[hierarchy], unit)
 		before := map[string]int{".": user, "cgroup.procs": user, "memory.max": base, "foreign": 1000}
 		for _, dir := range []string{source, target} { // the kernel would make the files
 			must(t, os.MkdirAll(dir, 0o755))
@@ -188,7 +194,8 @@ func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
 			var st unix.Stat_t
 			must(t, unix.Stat(filepath.Join(target, name), &st))
 			if int(st.Uid) != id || int(st.Gid) != id || name == "." && st.Mode&0o777 != 0o750 {
-				t.Errorf("hierarchy %q: %s has owner %d:%d and mode %o, want owner %d", hierarchy, name, st.Uid, st.Gid, st.Mode, id)
+				t.Errorf("hierarchy %q: %s has owner %d:%d and mode %o, want owner %d", hierarchy, name, st.Uid, st.Gid,
+					st.Mode, id)
 			}
 		}
 		if _, err := unix.Getxattr(target, "user.delegate", nil); hasXattrs && err != nil {
@@ -199,7 +206,9 @@ func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
 
 func TestInnerMemoryLimitsAreReported(t *testing.T) {
 	testenv.NeedRoot(t)
-	for file, want := range map[string]bool{"memory.max": true, "memory.high": true, "pids.max": false, "memory.low": false} {
+	for file, want := range map[string]bool{
+		"memory.max": true, "memory.high": true, "pids.max": false, "memory.low": false,
+	} {
 		images := t.TempDir()
 		list := []subCgroup{{Name: "."}, {Name: "db.service", Limits: map[string]string{file: "4096"}}}
 		must(t, imagefile.WriteJSON(filepath.Join(images, subCgroupsImage), list))

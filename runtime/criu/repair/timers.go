@@ -45,7 +45,10 @@ func refreshTimer(process, n int) (m absoluteTimer, ok bool) {
 		}
 		now := time.Now().UnixNano()
 		info = proc.FDInfo(os.Getpid(), fd)
-		m = absoluteTimer{FD: n, Flags: info.Int("settime flags"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(), Ticks: uint64(info.Int("ticks"))}
+		m = absoluteTimer{
+			FD: n, Flags: info.Int("settime flags"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(),
+			Ticks: uint64(info.Int("ticks")),
+		}
 		if late := time.Now().UnixNano(); late < m.Due && now-before < int64(time.Millisecond) {
 			break
 		}

@@ -27,7 +27,11 @@ const absolute = unix.TFD_TIMER_ABSTIME
 
 func entry(clock, flags uint32, ticks uint64, left, interval time.Duration) *timerfd.TimerfdEntry {
 	return &timerfd.TimerfdEntry{
-		Id: proto.Uint32(7), Flags: proto.Uint32(0o4002), Fown: &fown.FownEntry{Uid: proto.Uint32(0), Euid: proto.Uint32(0), Signum: proto.Uint32(0), PidType: proto.Uint32(0), Pid: proto.Uint32(0)},
+		Id: proto.Uint32(7), Flags: proto.Uint32(0o4002),
+		Fown: &fown.FownEntry{
+			Uid: proto.Uint32(0), Euid: proto.Uint32(0), Signum: proto.Uint32(0), PidType: proto.Uint32(0),
+			Pid: proto.Uint32(0),
+		},
 		Clockid: proto.Uint32(clock), Ticks: proto.Uint64(ticks), SettimeFlags: proto.Uint32(flags),
 		Vsec: proto.Uint64(uint64(left / time.Second)), Vnsec: proto.Uint64(uint64(left % time.Second)),
 		Isec: proto.Uint64(uint64(interval / time.Second)), Insec: proto.Uint64(uint64(interval % time.Second)),
@@ -39,7 +43,9 @@ func filesWith(t *testing.T, images string, timers ...*timerfd.TimerfdEntry) {
 	t.Helper()
 	entries := []*fdinfo.FileEntry{{
 		Type: fdinfo.FdTypes_PIPE.Enum(), Id: proto.Uint32(1),
-		Pipe: &pipe.PipeEntry{Id: proto.Uint32(1), PipeId: proto.Uint32(3), Flags: proto.Uint32(0), Fown: entry(0, 0, 0, 0, 0).GetFown()},
+		Pipe: &pipe.PipeEntry{
+			Id: proto.Uint32(1), PipeId: proto.Uint32(3), Flags: proto.Uint32(0), Fown: entry(0, 0, 0, 0, 0).GetFown(),
+		},
 	}}
 	for _, e := range timers {
 		entries = append(entries, &fdinfo.FileEntry{Type: fdinfo.FdTypes_TIMERFD.Enum(), Id: proto.Uint32(7), Tfd: e})
@@ -84,12 +90,27 @@ func TestTimersAreFixed(t *testing.T) {
 		name     string
 		in, want *timerfd.TimerfdEntry
 	}{
-		{"what needs nothing stays", entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute), entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute)},
-		{"an expired periodic timer continues", entry(unix.CLOCK_MONOTONIC, 0, 4, 0, 50*ms), entry(unix.CLOCK_MONOTONIC, 0, 4, 50*ms, 50*ms)},
-		{"one that was switched off stays off", entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms), entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms)},
-		{"one for a moment that has fired does not again", entry(unix.CLOCK_REALTIME, absolute, 0, 0, 0), entry(unix.CLOCK_REALTIME, 0, 0, 0, 0)},
+		{
+			"what needs nothing stays", entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute),
+			entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute),
+		},
+		{
+			"an expired periodic timer continues", entry(unix.CLOCK_MONOTONIC, 0, 4, 0, 50*ms),
+			entry(unix.CLOCK_MONOTONIC, 0, 4, 50*ms, 50*ms),
+		},
+		{
+			"one that was switched off stays off", entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms),
+			entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms),
+		},
+		{
+			"one for a moment that has fired does not again", entry(unix.CLOCK_REALTIME, absolute, 0, 0, 0),
+			entry(unix.CLOCK_REALTIME, 0, 0, 0, 0),
+		},
 		{"the same, not read", entry(unix.CLOCK_BOOTTIME, absolute, 1, 0, 0), entry(unix.CLOCK_BOOTTIME, 0, 1, 0, 0)},
-		{"one for a moment has what is left", entry(unix.CLOCK_MONOTONIC, absolute, 0, 2500*ms, minute), entry(unix.CLOCK_MONOTONIC, 0, 0, 2500*ms, minute)},
+		{
+			"one for a moment has what is left", entry(unix.CLOCK_MONOTONIC, absolute, 0, 2500*ms, minute),
+			entry(unix.CLOCK_MONOTONIC, 0, 0, 2500*ms, minute),
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			images := t.TempDir()
@@ -144,7 +165,8 @@ func TestTimersAreRecorded(t *testing.T) {
 		if flags&absolute != 0 {
 			at = unix.NsecToTimespec(time.Now().Add(in).UnixNano())
 		}
-		if err := unix.TimerfdSettime(fd, flags, &unix.ItimerSpec{Value: at, Interval: unix.NsecToTimespec(int64(every))}, nil); err != nil {
+		if err := unix.TimerfdSettime(fd, flags,
+			&unix.ItimerSpec{Value: at, Interval: unix.NsecToTimespec(int64(every))}, nil); err != nil {
 			t.Fatal(err)
 		}
 		return fd
@@ -168,12 +190,14 @@ func TestTimersAreRecorded(t *testing.T) {
 		t.Errorf("recorded: %s", b)
 	}
 	file := fmt.Sprintf("/proc/self/fdinfo/%d", fired)
-	if info, _ := os.ReadFile(file); proc.ReadFields(file).Int("ticks") != 1 || strings.Contains(string(info), "it_value: (0, 0)") {
+	if info, _ := os.ReadFile(file); proc.ReadFields(file).Int("ticks") != 1 ||
+		strings.Contains(string(info), "it_value: (0, 0)") {
 		t.Errorf("the timer that fired is now %s", info)
 	}
 	// CRIU may restore it with too little or too much time left.
 	due := time.Now().Add(time.Hour)
-	if err := unix.TimerfdSettime(hour, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(time.Minute))}, nil); err != nil {
+	if err := unix.TimerfdSettime(hour, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(time.Minute))},
+		nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := RestoreDescriptors([]int{os.Getpid()}, images); err != nil {
@@ -183,7 +207,8 @@ func TestTimersAreRecorded(t *testing.T) {
 	if err := unix.TimerfdGettime(hour, &got); err != nil {
 		t.Fatal(err)
 	}
-	if off := time.Until(due) - time.Duration(got.Value.Nano()); off.Abs() > 10*time.Second || proc.FDInfo(os.Getpid(), hour).Int("settime flags") != absolute {
+	if off := time.Until(due) - time.Duration(got.Value.Nano()); off.Abs() > 10*time.Second ||
+		proc.FDInfo(os.Getpid(), hour).Int("settime flags") != absolute {
 		t.Errorf("it is off by %s", off)
 	}
 	if err := unix.TimerfdGettime(minute, &got); err != nil || got.Value.Nano() > int64(time.Minute) {

@@ -65,8 +65,8 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 		}
 	})
 	eachStore(table, func(s store, t tree) { p.pinBySearch(t, s.mount.Device(), missing) })
-	// Encoding a handle can make overlayfs copy a directory up. That must happen before the layer is copied for the last
-	// time.
+	// Encoding a handle can make overlayfs copy a directory up. That must happen before the layer is copied for the
+	// last time.
 	for _, q := range watchers {
 		proc.FDInfo(q.PID, q.FD)
 	}

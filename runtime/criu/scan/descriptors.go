@@ -21,7 +21,8 @@ func atFileLimit(pid int) bool {
 	}
 	dir := proc.Path(pid, "fd")
 	// Since Linux 6.2 the size is the number of descriptors. That saves listing them while the container is frozen.
-	if info, err := os.Stat(dir); err == nil && info.Size() > 0 && uint64(info.Size())+parasiteDescriptors <= limit.Cur {
+	if info, err := os.Stat(dir); err == nil && info.Size() > 0 &&
+		uint64(info.Size())+parasiteDescriptors <= limit.Cur {
 		return false
 	}
 	fds, _ := os.ReadDir(dir) // an error means that it has exited, which the status shows

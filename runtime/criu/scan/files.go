@@ -24,7 +24,8 @@ func (s *reader) readMounts(pid int) error {
 	fresh := pid != s.scan.Init && isNew(pid)
 	for _, m := range mounts {
 		s.mounts[m.ID] = m.FSType
-		i := slices.IndexFunc(s.scan.Mounts, func(o runtime.Mount) bool { return o.Path == m.Mountpoint && o.Type == m.FSType })
+		i := slices.IndexFunc(s.scan.Mounts,
+			func(o runtime.Mount) bool { return o.Path == m.Mountpoint && o.Type == m.FSType })
 		if i < 0 {
 			s.scan.Mounts = append(s.scan.Mounts, runtime.Mount{Path: m.Mountpoint, Type: m.FSType, New: fresh})
 		} else {

@@ -167,8 +167,10 @@ func mapped(maps []byte) (out []string) {
 			continue
 		}
 		from := line[i : len(line)-1]
-		odd := bytes.HasPrefix(from, []byte("anon_inode:")) || string(from) == "[uprobes]" || bytes.HasPrefix(from, []byte("/secretmem")) ||
-			bytes.HasPrefix(from, []byte("/dev/")) && !bytes.HasPrefix(from, []byte("/dev/zero")) && !bytes.HasPrefix(from, []byte("/dev/shm/")) &&
+		odd := bytes.HasPrefix(from, []byte("anon_inode:")) || string(from) == "[uprobes]" ||
+			bytes.HasPrefix(from, []byte("/secretmem")) ||
+			bytes.HasPrefix(from, []byte("/dev/")) && !bytes.HasPrefix(from, []byte("/dev/zero")) &&
+				!bytes.HasPrefix(from, []byte("/dev/shm/")) &&
 				!bytes.HasPrefix(from, []byte("/dev/.")) // not a device: the helper that holds exec sessions
 		if odd && !slices.Contains(out, string(from)) {
 			out = append(out, string(from))
@@ -189,7 +191,8 @@ func sealed(maps []byte) bool {
 
 // waitForTransient checks transient conditions again until they clear or transientTimeout expires.
 func (s *reader) waitForTransient() {
-	for end := time.Now().Add(transientTimeout); s.hasTransient() && time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(transientTimeout); s.hasTransient() &&
+		time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		unread := s.unreadNetlink()
 		found, _ := procstate.UnreadUnixSockets(s.scan.Init)
 		for target := range found {

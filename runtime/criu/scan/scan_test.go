@@ -67,7 +67,9 @@ func TestNewProcesses(t *testing.T) {
 // A process that is in uninterruptible sleep at only one poll is not stuck.
 func TestTransientWaitsAreNotBlockers(t *testing.T) {
 	s := reader{}
-	s.scan.Processes = []runtime.Process{{PID: os.Getpid(), Stuck: true, Headless: true}, {PID: 1 << 30, Stuck: true, Headless: true}}
+	s.scan.Processes = []runtime.Process{
+		{PID: os.Getpid(), Stuck: true, Headless: true}, {PID: 1 << 30, Stuck: true, Headless: true},
+	}
 	began := time.Now()
 	s.waitForTransient()
 	for _, p := range s.scan.Processes {

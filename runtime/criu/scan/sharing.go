@@ -48,7 +48,9 @@ func Sharing(pids []int, tolerance int64, hasExtension func(name string) bool) r
 		distinct += int64(bits.OnesCount64(set))
 	}
 	page := int64(os.Getpagesize())
-	return runtime.Sharing{Shared: (count.mapped - distinct) * page, Copies: max(0, count.mapped-count.inherited-distinct) * page}
+	return runtime.Sharing{
+		Shared: (count.mapped - distinct) * page, Copies: max(0, count.mapped-count.inherited-distinct) * page,
+	}
 }
 
 // sharingBound returns an upper bound of Sharing.Shared without reading page tables: the anonymous memory of all

@@ -31,7 +31,9 @@ func (Scanner) Databases(init int, pids []int) []runtime.Process {
 	for _, pid := range pids {
 		maps, _ := runtime.ReadProc(proc.Path(pid, "maps")) // the process may have exited
 		if found := finder.find(pid, maps); len(found) > 0 {
-			out = append(out, runtime.Process{PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found})
+			out = append(out, runtime.Process{
+				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found,
+			})
 		}
 	}
 	return out

@@ -78,7 +78,9 @@ func connecting(t *testing.T, thread int) {
 		t.Error(err)
 		return
 	}
-	if err := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1) }); err != nil {
+	if err := raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1)
+	}); err != nil {
 		t.Error(err)
 	}
 	expect(true, "with a message that says who sent it")

@@ -53,8 +53,8 @@ func (r *Reader) AIO(pid int) (all []AIOContext, err error) {
 
 func (r *Reader) aioContext(v *View, task, context uint64) AIOContext {
 	c := AIOContext{ID: v.Follow(context, "kioctx.user_id"), Tail: uint32(v.Follow(context, "kioctx.tail"))}
-	// Each request holds a reference, and the context holds two. Count before listing: requests only go away, so one that
-	// completes in between makes Busy too large and never too small.
+	// Each request holds a reference, and the context holds two. Count before listing: requests only go away, so one
+	// that completes in between makes Busy too large and never too small.
 	requests := r.tasks.references(v, context+v.Offset("kioctx.reqs")) - 2
 	polls := v.entries(context+v.Offset("kioctx.active_reqs"), "aio_kiocb.ki_list")
 	if c.Busy = requests - len(polls); len(polls) == 0 {
@@ -130,7 +130,8 @@ func (t *tasks) load(k *kernel, v *View) (err error) {
 			size    uint64
 			context *[3]uint64
 		}{program: uint32(program.FD()), size: uint64(unsafe.Sizeof(*context)), context: context}
-		_, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_RUN, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
+		_, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_RUN, uintptr(unsafe.Pointer(&attr)),
+			unsafe.Sizeof(attr))
 		if errno != 0 {
 			return errno
 		}

@@ -31,8 +31,8 @@ var structures = []string{
 // windowSize is the most that one run of the program copies, in bytes.
 const windowSize = 64 << 10
 
-// memory copies kernel memory. The queues of sockets are trees and lists of any length, which are easier to follow in Go
-// than in a BPF program.
+// memory copies kernel memory. The queues of sockets are trees and lists of any length, which are easier to follow in
+// Go than in a BPF program.
 type memory struct {
 	copier, tcp *ebpf.Program
 	members     map[string]span // "structure.member.member", and "structure" for the whole
@@ -227,7 +227,8 @@ func (s span) number(b []byte) uint64 {
 	return binary.LittleEndian.Uint64(whole[:]) >> (s.offset % 8) & (1<<s.size - 1)
 }
 
-// Follow reads a member of the structure at an address, then the next member at the address that it has read, and so on.
+// Follow reads a member of the structure at an address, then the next member at the address that it has read, and so
+// on.
 func (v *View) Follow(address uint64, members ...string) uint64 {
 	for _, member := range members {
 		at := v.span(member)

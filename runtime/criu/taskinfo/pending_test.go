@@ -30,7 +30,8 @@ func TestAIOIsBusyUntilTheEventIsThere(t *testing.T) {
 	}
 	submit := func(opcode, fd, events uint64) *[8]uint64 {
 		block := &[8]uint64{0: 77, 2: opcode | fd<<32, 3: events}
-		if _, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, uintptr(id), 1, uintptr(unsafe.Pointer(&block))); errno != 0 {
+		if _, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, uintptr(id), 1,
+			uintptr(unsafe.Pointer(&block))); errno != 0 {
 			t.Fatal(errno)
 		}
 		return block

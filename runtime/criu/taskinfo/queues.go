@@ -34,7 +34,8 @@ func (r *Reader) Terminal(fd int) (t Terminal, id uint64, err error) {
 	t = Terminal{
 		Input: v.terminalQueue(slave), Output: v.terminalQueue(master),
 		Stopped: slave.Get("tty_struct.flow.stopped") != 0, Suspended: slave.Get("tty_struct.flow.tco_stopped") != 0,
-		Exclusive: slave.Get("tty_struct.flags")&exclusive != 0, Closed: master.Get("tty_struct.flags")&otherClosed != 0,
+		Exclusive: slave.Get("tty_struct.flags")&exclusive != 0,
+		Closed:    master.Get("tty_struct.flags")&otherClosed != 0,
 	}
 	if v.Err != nil {
 		return t, 0, fmt.Errorf("failed to read the queues of a terminal: %w", v.Err)
@@ -43,7 +44,8 @@ func (r *Reader) Terminal(fd int) (t Terminal, id uint64, err error) {
 }
 
 func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
-	const maxBuffers, maxBuffer = 1024, 64 << 10                                           // more than the kernel allows
+	// More than the kernel allows.
+	const maxBuffers, maxBuffer = 1024, 64 << 10
 	if tty.Get("tty_struct.disc_data") == 0 || tty.Get("tty_struct.termios.c_line") != 0 { // not N_TTY
 		return q
 	}
@@ -91,7 +93,8 @@ func (r *Reader) WriteErrors(pid int) (failed []int) {
 			continue
 		}
 		if v.Follow(file, "file.f_inode", "inode.i_sb", "super_block.s_magic") == unix.OVERLAYFS_SUPER_MAGIC {
-			// Since Linux 6.13 a struct ovl_file points to the real file. That type is in a module, but f_ref is as new.
+			// Since Linux 6.13 a struct ovl_file points to the real file. That type is in a module, but f_ref is as
+			// new.
 			if file = v.Follow(file, "file.private_data"); v.Has("file.f_ref") {
 				file = v.pointer(file)
 			}

@@ -187,7 +187,8 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 		id := int(int32(binary.NativeEndian.Uint32(b)))
 		count, ok := sets[id]
 		if b = b[4:]; !ok || len(b) < 2*count {
-			err = fmt.Errorf("it uses more than %d semaphore sets, or one of more than %d semaphores", maxSets, maxSetBytes/2)
+			err = fmt.Errorf("it uses more than %d semaphore sets, or one of more than %d semaphores", maxSets,
+				maxSetBytes/2)
 			break
 		}
 		for i := range count {
@@ -245,7 +246,8 @@ func run(program *ebpf.Program, t target) ([]byte, error) {
 	}
 	defer unix.Close(int(link))
 	attr := [2]uint32{uint32(link)}
-	fd, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_ITER_CREATE, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
+	fd, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_ITER_CREATE, uintptr(unsafe.Pointer(&attr)),
+		unsafe.Sizeof(attr))
 	if errno != 0 {
 		return nil, errno
 	}

@@ -53,7 +53,8 @@ func TestAdjustmentsAreThoseOfSemUndo(t *testing.T) {
 	}
 	defer unix.Syscall(unix.SYS_SEMCTL, id, 0, unix.IPC_RMID)
 	ops := [][3]int16{{0, 5, 0}, {0, -2, semUndo}, {1, 1, 0}, {count - 1, 3, semUndo}}
-	if _, _, errno := unix.Syscall(unix.SYS_SEMOP, id, uintptr(unsafe.Pointer(&ops[0])), uintptr(len(ops))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_SEMOP, id, uintptr(unsafe.Pointer(&ops[0])),
+		uintptr(len(ops))); errno != 0 {
 		t.Fatal(errno)
 	}
 	got, err := r.Adjustments(os.Getpid(), map[int]int{int(id): count})

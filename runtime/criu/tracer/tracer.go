@@ -1,5 +1,5 @@
-// Package tracer stops a container's threads without their noticing. It continues the system calls that a freeze, a dump
-// or ptrace has interrupted, and it prepares running processes for write tracking. It does not freeze anything.
+// Package tracer stops a container's threads without their noticing. It continues the system calls that a freeze, a
+// dump or ptrace has interrupted, and it prepares running processes for write tracking. It does not freeze anything.
 //
 // The one rule for callers: the program must run RunHelper when it is started as Tracer.Helper.
 package tracer

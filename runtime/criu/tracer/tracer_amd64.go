@@ -186,10 +186,11 @@ func (t *tracee) save() (restore func() error, err error) {
 		address uint64
 		_       [4]uint32
 	}
-	err = errors.Join(unix.PtraceGetRegs(t.tid, &t.registers), t.ptrace(unix.PTRACE_GETSIGMASK, 8, unsafe.Pointer(&mask)),
+	err = errors.Join(unix.PtraceGetRegs(t.tid, &t.registers),
+		t.ptrace(unix.PTRACE_GETSIGMASK, 8, unsafe.Pointer(&mask)),
 		t.ptrace(unix.PTRACE_GET_RSEQ_CONFIGURATION, unsafe.Sizeof(rseq), unsafe.Pointer(&rseq)))
-	// The kernel clears the pointer to a restartable sequence when the thread runs outside it. Without that pointer, the
-	// interrupted sequence would continue instead of being aborted.
+	// The kernel clears the pointer to a restartable sequence when the thread runs outside it. Without that pointer,
+	// the interrupted sequence would continue instead of being aborted.
 	sequence := make([]byte, 8)
 	ours := []unix.Iovec{{Base: &sequence[0], Len: 8}}
 	theirs := []unix.RemoteIovec{{Base: uintptr(rseq.address) + 8, Len: 8}}
@@ -208,7 +209,8 @@ func (t *tracee) save() (restore func() error, err error) {
 			_, err = unix.ProcessVMWritev(t.tid, ours, theirs, 0)
 		}
 		if err == nil {
-			err = errors.Join(unix.PtraceSetRegs(t.tid, &t.registers), t.ptrace(unix.PTRACE_SETSIGMASK, 8, unsafe.Pointer(&mask)))
+			err = errors.Join(unix.PtraceSetRegs(t.tid, &t.registers),
+				t.ptrace(unix.PTRACE_SETSIGMASK, 8, unsafe.Pointer(&mask)))
 		}
 		if err == nil {
 			err = unix.PtraceDetach(t.tid)
@@ -226,7 +228,8 @@ func (t *tracee) abortSequence(descriptor uint64) error {
 	var cs struct{ _, start, length, abort uint64 } // struct rseq_cs
 	const size = unsafe.Sizeof(cs)
 	ours := []unix.Iovec{{Base: (*byte)(unsafe.Pointer(&cs)), Len: uint64(size)}}
-	if _, err := unix.ProcessVMReadv(t.tid, ours, []unix.RemoteIovec{{Base: uintptr(descriptor), Len: int(size)}}, 0); err != nil {
+	if _, err := unix.ProcessVMReadv(t.tid, ours, []unix.RemoteIovec{{Base: uintptr(descriptor), Len: int(size)}},
+		0); err != nil {
 		return err
 	}
 	if t.registers.Rip-cs.start < cs.length {
@@ -272,10 +275,12 @@ func (t *tracee) borrow() error {
 		return errors.New("it is a 32-bit process")
 	case dispatch[0] != 0:
 		return errors.New("it intercepts its own system calls")
-	case proc.Link(t.tid, "ns/pid") != proc.Link(t.tid, "ns/pid_for_children"): // the exit of a first child would end that namespace
+	// The exit of a first child would end that namespace.
+	case proc.Link(t.tid, "ns/pid") != proc.Link(t.tid, "ns/pid_for_children"):
 		return errors.New("it creates its children in another PID namespace")
 	}
-	const options = unix.PTRACE_O_EXITKILL | unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE | unix.PTRACE_O_SUSPEND_SECCOMP
+	const options = unix.PTRACE_O_EXITKILL | unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE |
+		unix.PTRACE_O_SUSPEND_SECCOMP
 	if err := unix.PtraceSetOptions(t.tid, options); err != nil {
 		return fmt.Errorf("failed to suspend the seccomp filter: %w", err)
 	}
@@ -308,7 +313,8 @@ func (t *tracee) call(number uint64, args ...uint64) (uint64, error) {
 	if err := t.ptrace(unix.PTRACE_GET_SYSCALL_INFO, unsafe.Sizeof(entry), unsafe.Pointer(&entry)); err != nil {
 		return 0, err
 	}
-	if entry.op != unix.PTRACE_SYSCALL_INFO_ENTRY || entry.arch != unix.AUDIT_ARCH_X86_64 || entry.number != number || entry.args != a {
+	if entry.op != unix.PTRACE_SYSCALL_INFO_ENTRY || entry.arch != unix.AUDIT_ARCH_X86_64 || entry.number != number ||
+		entry.args != a {
 		return 0, errors.New("the thread has made another system call") // the next change of the registers cancels it
 	}
 	if err := t.step(); err != nil {

@@ -18,11 +18,13 @@ func coreImage(registers map[protowire.Number]int64) []byte {
 	registers[regCS] = codeSegment64
 	for number := range protowire.Number(29) {
 		if number > 0 {
-			inner = protowire.AppendVarint(protowire.AppendTag(inner, number, protowire.VarintType), uint64(registers[number]))
+			inner = protowire.AppendVarint(protowire.AppendTag(inner, number, protowire.VarintType),
+				uint64(registers[number]))
 		}
 	}
 	info := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 99) // another field
-	message := append([]byte{0x08, 0x01}, imagefile.BytesField(coreX86, append(info, imagefile.BytesField(x86Registers, inner)...))...)
+	message := append([]byte{0x08, 0x01},
+		imagefile.BytesField(coreX86, append(info, imagefile.BytesField(x86Registers, inner)...))...)
 	return imagefile.Core.Encode(message)
 }
 
@@ -60,10 +62,12 @@ func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
 		"frozen before, not recorded": {in(sysRestartSyscall), recordedWait{}, nil},
 		"a call that had an effect":   {in(closeCall), recordedWait{}, nil},
 		"a pending signal":            {withSignal(in(sysPoll), 0), recorded, nil},
-		"a blocked signal":            {withSignal(in(sysPoll), 1<<9), recorded, withSignal(before(sysPoll, 600), 1<<9)},
-		"running":                     {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), recorded, nil},
-		"nonsense":                    {[]byte("nonsense that is long enough"), recorded, nil},
-		"empty":                       {nil, recorded, nil},
+		"a blocked signal": {
+			withSignal(in(sysPoll), 1<<9), recorded, withSignal(before(sysPoll, 600), 1<<9),
+		},
+		"running":  {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), recorded, nil},
+		"nonsense": {[]byte("nonsense that is long enough"), recorded, nil},
+		"empty":    {nil, recorded, nil},
 	} {
 		if got, ok := withWait(tt.image, tt.recorded); ok != (tt.want != nil) || string(got) != string(tt.want) {
 			t.Errorf("%s: got %t\n%x, want\n%x", name, ok, got, tt.want)

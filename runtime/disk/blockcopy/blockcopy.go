@@ -60,9 +60,14 @@ func readHeader(r io.Reader, sizes []int64) (h header, err error) {
 	if err := readFull(r, b[:]); err != nil {
 		return h, err
 	}
-	h = header{b[0], int(binary.BigEndian.Uint16(b[1:])), int(binary.BigEndian.Uint32(b[3:])), int64(binary.BigEndian.Uint64(b[7:]))}
-	if h.kind != kindEnd && (h.disk >= len(sizes) || h.length > batchSize || h.offset < 0 || h.offset > sizes[h.disk]-int64(h.length)) {
-		return h, fmt.Errorf("the stream addresses %d bytes at offset %d of disk %d, which is out of range", h.length, h.offset, h.disk)
+	h = header{
+		b[0], int(binary.BigEndian.Uint16(b[1:])), int(binary.BigEndian.Uint32(b[3:])),
+		int64(binary.BigEndian.Uint64(b[7:])),
+	}
+	if h.kind != kindEnd &&
+		(h.disk >= len(sizes) || h.length > batchSize || h.offset < 0 || h.offset > sizes[h.disk]-int64(h.length)) {
+		return h, fmt.Errorf("the stream addresses %d bytes at offset %d of disk %d, which is out of range", h.length,
+			h.offset, h.disk)
 	}
 	return h, nil
 }
@@ -134,7 +139,8 @@ func batches(extents runtime.Extents, unit, size int64, visit func(batch runtime
 	for _, e := range whole.Merged() {
 		for e.Start < e.End {
 			n := min(e.End-e.Start, batchSize-filled)
-			batch, filled, e.Start = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
+			batch, filled, e.Start =
+				append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
 			if filled == batchSize {
 				if err := visit(batch); err != nil {
 					return err
@@ -150,7 +156,9 @@ func batches(extents runtime.Extents, unit, size int64, visit func(batch runtime
 }
 
 // readBatch calls use with the data of each extent of a batch.
-func readBatch(ctx context.Context, from io.ReaderAt, batch runtime.Extents, use func(offset int64, data []byte) error) error {
+func readBatch(
+	ctx context.Context, from io.ReaderAt, batch runtime.Extents, use func(offset int64, data []byte) error,
+) error {
 	defer takeTurn(ctx)()
 	return withBuffer(batchSize, func(buffer []byte) (err error) {
 		together, ok := from.(runtime.ExtentReader)

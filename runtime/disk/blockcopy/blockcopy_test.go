@@ -139,7 +139,8 @@ func TestLastPassRefusesADiskThatIsStillWritten(t *testing.T) {
 	disk.during = func() { disk.write(0, []byte{disk.data[0] + 1}) }
 	disk.during()
 	to, _ := receiver(t, make([]byte, chunkSize))
-	if err := (Local{NewSender(disk), to}).Pass(t.Context(), true); err == nil || !strings.Contains(err.Error(), "still being written") {
+	if err := (Local{NewSender(disk), to}).Pass(t.Context(), true); err == nil ||
+		!strings.Contains(err.Error(), "still being written") {
 		t.Errorf("the pass ended with %v", err)
 	}
 }
@@ -157,7 +158,9 @@ func TestTruncatedPassIsAnError(t *testing.T) {
 
 // FuzzReceive checks that no stream makes an image larger.
 func FuzzReceive(f *testing.F) {
-	for _, h := range []header{{kindData, 0, 3, 8}, {kindZero, 0, 3, -1}, {kindZero, 1, 1, 0}, {kindZero, 0, 1 << 30, 0}, {9, 0, 1, 0}} {
+	for _, h := range []header{
+		{kindData, 0, 3, 8}, {kindZero, 0, 3, -1}, {kindZero, 1, 1, 0}, {kindZero, 0, 1 << 30, 0}, {9, 0, 1, 0},
+	} {
 		var b bytes.Buffer
 		must(f, h.write(&b, []byte("abc")))
 		f.Add(b.Bytes())
@@ -186,7 +189,8 @@ func TestCopyTreeKeepsHolesAndModes(t *testing.T) {
 	info, _ := f.Stat()
 	data, _ := DataExtents(f)
 	end := make([]byte, 3)
-	if _, err := f.ReadAt(end, 5<<30); err != nil || string(end) != "end" || info.Mode() != 0o640 || len(data) != 1 || data[0].Start != 5<<30 {
+	if _, err := f.ReadAt(end, 5<<30); err != nil || string(end) != "end" || info.Mode() != 0o640 || len(data) != 1 ||
+		data[0].Start != 5<<30 {
 		t.Errorf("the copy ends with %q, has the mode %v and the data %v: %v", end, info.Mode(), data, err)
 	}
 	if _, err := os.Stat(filepath.Join(to, "empty")); err != nil {
@@ -200,7 +204,8 @@ func TestReceiveTreeStaysInItsDirectory(t *testing.T) {
 	must(t, os.Mkdir(dir, 0o700))
 	for _, path := range []string{"../outside", filepath.Join(top, "outside")} {
 		e := `{"path":"` + path + `","dir":true}`
-		if err := ReceiveTree(t.Context(), strings.NewReader(string([]byte{0, byte(len(e))})+e+"\x00\x00"), dir); err == nil {
+		if err := ReceiveTree(t.Context(), strings.NewReader(string([]byte{0, byte(len(e))})+e+"\x00\x00"),
+			dir); err == nil {
 			t.Errorf("%s was accepted", path)
 		}
 	}

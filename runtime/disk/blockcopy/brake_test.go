@@ -34,7 +34,8 @@ func TestBrakeLimitsItsPauses(t *testing.T) {
 			b.engage(t.Context())
 			time.Sleep(test.lasts)
 			if longest, pauses := b.release(); longest != test.longest || pauses > test.most {
-				t.Errorf("%s: %d pauses of up to %v, want at most %d of up to %v", name, pauses, longest, test.most, test.longest)
+				t.Errorf("%s: %d pauses of up to %v, want at most %d of up to %v", name, pauses, longest, test.most,
+					test.longest)
 			}
 		})
 	}

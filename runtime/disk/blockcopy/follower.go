@@ -21,7 +21,8 @@ import (
 type Follower struct {
 	*Sender
 	Pause PauseFunc
-	// Salvage accepts disks that reject writes. Their cached data never becomes durable, so a pass then has only what was.
+	// Salvage accepts disks that reject writes. Their cached data never becomes durable, so a pass then has only what
+	// was.
 	Salvage bool
 
 	compared, toCompare atomic.Int64 // values of bytesRead at the start and at the end of a comparison
@@ -109,7 +110,8 @@ func (f *Follower) flushOrSalvage() error {
 func (f *Follower) compare(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
 	start := f.bytesRead.Load()
 	end := start
-	_ = batches(c.Extents, chunkSize, f.disks[disk].Size(), func(b runtime.Extents) error { end += b.Length(); return nil })
+	_ = batches(c.Extents, chunkSize, f.disks[disk].Size(),
+		func(b runtime.Extents) error { end += b.Length(); return nil })
 	f.compared.Store(start)
 	f.toCompare.Store(end)
 	return f.sendChunks(ctx, w, disk, c)
@@ -125,7 +127,8 @@ func (f *Follower) Progress() (done, total int64) {
 	return now - start, end - start
 }
 
-// sendBlocks sends exactly the blocks that were written. Whole chunks would multiply the scattered writes of a database.
+// sendBlocks sends exactly the blocks that were written. Whole chunks would multiply the scattered writes of a
+// database.
 func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, written runtime.Extents) error {
 	return f.read(ctx, disk, written, alignment, func(offset int64, data []byte) error {
 		for at := offset / chunkSize * chunkSize; at < offset+int64(len(data)); at += chunkSize {

@@ -43,7 +43,8 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 			return readBatch(ctx, &file{File: image.File}, batch, func(offset int64, data []byte) error {
 				for at := 0; at < len(data); at += chunkSize {
 					if sum := hasher.sum(data[at:min(at+chunkSize, len(data))]); sum != (checksum{}) {
-						if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out, sum[:]); err != nil {
+						if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out,
+							sum[:]); err != nil {
 							return err
 						}
 					}
@@ -75,7 +76,9 @@ func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, e
 
 // ReadPass calls write for each record of one pass, after it has checked that the record lies on a disk with one of the
 // given sizes. It returns the number of data bytes in the pass, and reads nothing beyond its end.
-func ReadPass(ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error) (received int64, err error) {
+func ReadPass(
+	ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error,
+) (received int64, err error) {
 	for {
 		h, err := readHeader(in, sizes)
 		if err = errors.Join(err, ctx.Err()); err != nil || h.kind == kindEnd {

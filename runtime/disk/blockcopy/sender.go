@@ -63,7 +63,8 @@ func (s *Sender) Learn(r io.Reader) (err error) {
 			return err
 		}
 		if h.kind != kindChecksum || h.offset%chunkSize != 0 {
-			return fmt.Errorf("the stream has a record of type %d at offset %d where a checksum is expected", h.kind, h.offset)
+			return fmt.Errorf("the stream has a record of type %d at offset %d where a checksum is expected", h.kind,
+				h.offset)
 		}
 		var sum checksum
 		if err := readFull(r, sum[:]); err != nil {
@@ -140,7 +141,9 @@ func (s *Sender) sendChunks(ctx context.Context, w io.Writer, disk int, changes 
 }
 
 // read calls use with the whole units that cover extents of a disk, at most batchSize bytes at a time.
-func (s *Sender) read(ctx context.Context, disk int, extents runtime.Extents, unit int64, use func(int64, []byte) error) error {
+func (s *Sender) read(
+	ctx context.Context, disk int, extents runtime.Extents, unit int64, use func(int64, []byte) error,
+) error {
 	return batches(extents, unit, s.disks[disk].Size(), func(batch runtime.Extents) error {
 		defer s.bytesRead.Add(batch.Length())
 		return readBatch(ctx, s.disks[disk], batch, use)
@@ -154,7 +157,8 @@ func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, data []byte) e
 	var records []header
 	add := func(kind byte, at, length int) {
 		next := header{kind, disk, length, offset + int64(at)}
-		if n := len(records) - 1; n >= 0 && records[n].kind == kind && records[n].offset+int64(records[n].length) == next.offset {
+		if n := len(records) - 1; n >= 0 && records[n].kind == kind &&
+			records[n].offset+int64(records[n].length) == next.offset {
 			records[n].length += length
 		} else {
 			records = append(records, next)

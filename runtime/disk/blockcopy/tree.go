@@ -116,5 +116,6 @@ func CopyTree(ctx context.Context, from, to string) error {
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return err
 	}
-	return pipe(func(w io.Writer) error { return SendTree(ctx, w, from) }, func(r io.Reader) error { return ReceiveTree(ctx, r, to) })
+	return pipe(func(w io.Writer) error { return SendTree(ctx, w, from) },
+		func(r io.Reader) error { return ReceiveTree(ctx, r, to) })
 }

@@ -7,8 +7,8 @@ type TurnFunc func(context.Context) (done func())
 
 type turnKey struct{}
 
-// WithTurns returns a context with which a copy takes a turn for each batch that it reads. A Follower takes none once it
-// may pause the writers. A nil function makes nothing wait.
+// WithTurns returns a context with which a copy takes a turn for each batch that it reads. A Follower takes none once
+// it may pause the writers. A nil function makes nothing wait.
 func WithTurns(ctx context.Context, turn TurnFunc) context.Context {
 	return context.WithValue(ctx, turnKey{}, turn)
 }

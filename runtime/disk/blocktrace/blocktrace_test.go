@@ -46,7 +46,8 @@ func TestWritesAreReportedOnce(t *testing.T) {
 	write(9)
 	write(3)
 	write(4)
-	if c, err := tracker.Changes(); err != nil || c.All || !slices.Equal(c.Extents, runtime.Extents{{Start: 3 * 4096, End: 5 * 4096}, {Start: 9 * 4096, End: 10 * 4096}}) {
+	if c, err := tracker.Changes(); err != nil || c.All ||
+		!slices.Equal(c.Extents, runtime.Extents{{Start: 3 * 4096, End: 5 * 4096}, {Start: 9 * 4096, End: 10 * 4096}}) {
 		t.Errorf("the changes are %+v: %v", c, err)
 	}
 	if c, err := tracker.Changes(); err != nil || c.All || len(c.Extents) > 0 {

@@ -68,7 +68,8 @@ func readTracepoint() (tp tracepoint, err error) {
 		return tp, err
 	}
 	for pattern, to := range map[string]*int{
-		`ID: (\d+)`: &tp.id, ` sector;\s+offset:(\d+);\s+size:8;`: &tp.sector, ` nr_sector;\s+offset:(\d+);\s+size:4;`: &tp.sectors,
+		`ID: (\d+)`: &tp.id, ` sector;\s+offset:(\d+);\s+size:8;`: &tp.sector,
+		` nr_sector;\s+offset:(\d+);\s+size:4;`: &tp.sectors,
 	} {
 		match := regexp.MustCompile(pattern).FindSubmatch(format)
 		if match == nil {
@@ -82,7 +83,8 @@ func readTracepoint() (tp tracepoint, err error) {
 // filter selects the requests that change the device. It leaves out reads, and discards, whose blocks are unused.
 // Inside the kernel a device number has 20 bits for the minor number.
 func filter(device uint64) string {
-	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*") && !(rwbs ~ "D*")`, unix.Major(device)<<20|unix.Minor(device))
+	return fmt.Sprintf(`dev == %d && nr_sector > 0 && !(rwbs ~ "R*") && !(rwbs ~ "D*")`,
+		unix.Major(device)<<20|unix.Minor(device))
 }
 
 // trace is the tracepoint of one device, opened on every CPU.
@@ -193,7 +195,8 @@ func openRing(tp tracepoint, cpu int, filter string) (*ring, error) {
 	r.memory, err = unix.Mmap(fd, 0, os.Getpagesize()+ringSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err == nil {
 		text := append([]byte(filter), 0)
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.PERF_EVENT_IOC_SET_FILTER, uintptr(unsafe.Pointer(&text[0]))); errno != 0 {
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.PERF_EVENT_IOC_SET_FILTER,
+			uintptr(unsafe.Pointer(&text[0]))); errno != 0 {
 			err = errno
 		}
 	}

@@ -84,7 +84,9 @@ func tryAttach(image string, o Options) (*os.File, error) {
 		return nil, err
 	}
 	// Direct I/O keeps the data out of the page cache of the image, where it would be a second copy.
-	config := unix.LoopConfig{Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO}}
+	config := unix.LoopConfig{
+		Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO},
+	}
 	if o.ReadOnly {
 		config.Info.Flags |= unix.LO_FLAGS_READ_ONLY
 	}
@@ -131,7 +133,8 @@ func deviceOf(image *os.File) (*os.File, error) {
 		return nil, ErrInUse
 	}
 	// An open device stays attached, so this answer stays true.
-	if info, err := unix.IoctlLoopGetStatus64(int(dev.Fd())); err != nil || info.Device != st.Dev || info.Inode != st.Ino {
+	if info, err := unix.IoctlLoopGetStatus64(int(dev.Fd())); err != nil || info.Device != st.Dev ||
+		info.Inode != st.Ino {
 		dev.Close()
 		return nil, ErrInUse
 	}
@@ -192,7 +195,8 @@ func Free(minor uint32) bool {
 func Prune() {
 	devices, _ := filepath.Glob("/sys/dev/block/7:?????*") // the pattern is valid
 	for _, d := range devices {
-		if minor, _ := strconv.Atoi(strings.TrimPrefix(filepath.Base(d), "7:")); minor >= FirstMinor && Free(uint32(minor)) {
+		if minor, _ := strconv.Atoi(strings.TrimPrefix(filepath.Base(d), "7:")); minor >= FirstMinor &&
+			Free(uint32(minor)) {
 			_, _ = control(unix.LOOP_CTL_REMOVE, minor/minorsPerDevice()) // fails if the device is open
 		}
 	}

@@ -29,7 +29,8 @@ func OpenRoot(dev *os.File, options string) (*os.File, error) {
 	if err := errors.Join(err, unix.FsconfigCreate(context)); err != nil {
 		return nil, fmt.Errorf("failed to mount %s: %w", dev.Name(), err)
 	}
-	mount, err := unix.Fsmount(context, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOATIME)
+	mount, err := unix.Fsmount(context, unix.FSMOUNT_CLOEXEC,
+		unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOATIME)
 	if err != nil {
 		return nil, fmt.Errorf("failed to mount %s: %w", dev.Name(), err)
 	}

@@ -2,7 +2,8 @@
 // sync, whenever the process or the host dies: a sync is written to a journal first, and the journal is replayed before
 // the images are used. The package owns the copy's directory, and knows nothing of the cluster.
 //
-// The one rule for callers: only Status, Label, Touch and CheckWritable may be called while another call or a Writer uses the same copy.
+// The one rule for callers: only Status, Label, Touch and CheckWritable may be called while another call or a Writer
+// uses the same copy.
 package standby
 
 import (
@@ -114,7 +115,8 @@ func (c Copy) Label(to any) (bool, error) { return c.readJSON(labelFile, to) }
 func (c Copy) SetLabel(value any) error {
 	if _, err := os.Stat(c.Dir); err != nil {
 		parent := filepath.Dir(c.Dir)
-		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent), atomicfile.Sync(filepath.Dir(parent))); err != nil {
+		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent),
+			atomicfile.Sync(filepath.Dir(parent))); err != nil {
 			return err
 		}
 	}
@@ -130,8 +132,8 @@ const (
 	workingSpace = 16 << 20 // bytes
 )
 
-// CheckWritable fails unless the images of a complete copy can be written, and their disk has space and accepts a write.
-// It may be called at any time.
+// CheckWritable fails unless the images of a complete copy can be written, and their disk has space and accepts a
+// write. It may be called at any time.
 func (c Copy) CheckWritable() error {
 	s, _, err := c.load()
 	for _, d := range s.Disks {
@@ -196,7 +198,8 @@ func (c Copy) removeExcept(disks []Disk) error {
 	entries, err := os.ReadDir(c.Dir)
 	for _, e := range entries {
 		name := c.path(e.Name())
-		if e.Name() != labelFile && !slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
+		if e.Name() != labelFile &&
+			!slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
 			err = errors.Join(err, os.RemoveAll(name))
 		}
 	}

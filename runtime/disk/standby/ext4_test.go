@@ -117,13 +117,16 @@ func TestSyncsUnderLoadShowOneInstant(t *testing.T) {
 		name := filepath.Join(dirs[n%2], strconv.FormatInt(n%50, 10))
 		return errors.Join(os.RemoveAll(name), os.WriteFile(name, noise[:n*997%int64(len(noise))], 0o600))
 	})
-	f := &blockcopy.Follower{Sender: from, Pause: func(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
-		start := time.Now()
-		freezer.Lock()
-		defer freezer.Unlock()
-		wait(ctx)
-		return time.Since(start), nil
-	}}
+	f := &blockcopy.Follower{
+		Sender: from,
+		Pause: func(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
+			start := time.Now()
+			freezer.Lock()
+			defer freezer.Unlock()
+			wait(ctx)
+			return time.Since(start), nil
+		},
+	}
 
 	for i := range 8 {
 		before, cached := confirmed.Load(), strconv.Itoa(i+1)

@@ -51,8 +51,8 @@ func seedImage(ctx context.Context, image *os.File, open func() *os.File) error 
 	return copyData(ctx, image, from)
 }
 
-// copyData copies the data of a file into an image, as far as the image reaches. The file may change meanwhile: the result
-// only spares a later comparison of checksums from sending the blocks that are equal.
+// copyData copies the data of a file into an image, as far as the image reaches. The file may change meanwhile: the
+// result only spares a later comparison of checksums from sending the blocks that are equal.
 func copyData(ctx context.Context, image, from *os.File) error {
 	info, err := image.Stat()
 	if err != nil {

@@ -56,7 +56,9 @@ func randomVersion(mebibytes ...int) (v version) {
 func (v version) equal(o version) bool { return slices.EqualFunc(v, o, bytes.Equal) }
 
 // connect opens a session from some disks to a copy.
-func connect(t *testing.T, c Copy, seed func(string) *os.File, disks ...runtime.Disk) (*blockcopy.Sender, *Writer, error) {
+func connect(
+	t *testing.T, c Copy, seed func(string) *os.File, disks ...runtime.Disk,
+) (*blockcopy.Sender, *Writer, error) {
 	from := blockcopy.NewSender(disks...)
 	t.Cleanup(func() { from.Close() })
 	var described []Disk
@@ -151,7 +153,8 @@ func TestCrashAtEveryStepLeavesOneSync(t *testing.T) {
 				want = next
 			}
 			if got := release(t, c); !got.equal(want) {
-				t.Fatalf("%s: step %d, %q: the copy is the old sync: %t, the new one: %t", name, n, crashed, got.equal(old), got.equal(next))
+				t.Fatalf("%s: step %d, %q: the copy is the old sync: %t, the new one: %t", name, n, crashed,
+					got.equal(old), got.equal(next))
 			}
 		}
 		if len(seen) != 7 {

@@ -18,10 +18,12 @@ import (
 
 const (
 	bufferSize = 128 << 10
-	// A sync leaves hostReserve bytes to the host, or a fortieth of a small disk. It checks that every checkEvery bytes.
+	// A sync leaves hostReserve bytes to the host, or a fortieth of a small disk. It checks that every checkEvery
+	// bytes.
 	hostReserve = 512 << 20
 	checkEvery  = 4 << 20
-	// A large sync is written to disk every syncEvery bytes. One fsync of gigabytes would stall the host's other writes.
+	// A large sync is written to disk every syncEvery bytes. One fsync of gigabytes would stall the host's other
+	// writes.
 	syncEvery = 32 << 20
 	// A journal holds a block again each time it is rewritten during the sync. It may take twice the size of the disks,
 	// and journalSlack bytes more.
@@ -84,7 +86,8 @@ type Writer struct {
 // volumes. A new image starts as a copy of the file that seed opens for its volume, unless that is nil.
 func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *os.File) (*Writer, error) {
 	s, st, err := c.recover()
-	if err == nil && st.Complete && !slices.EqualFunc(s.Disks, disks, func(a, b Disk) bool { return a.Volume == b.Volume }) {
+	if err == nil && st.Complete &&
+		!slices.EqualFunc(s.Disks, disks, func(a, b Disk) bool { return a.Volume == b.Volume }) {
 		err = errors.New("the sync has other volumes than the copy")
 	}
 	if err == nil && !st.Complete {
@@ -96,7 +99,10 @@ func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *
 	if err != nil {
 		return nil, err
 	}
-	w := &Writer{copy: c, disks: disks, complete: st.Complete, resized: !slices.Equal(s.Disks, disks), journal: &journal{copy: c, disks: disks}}
+	w := &Writer{
+		copy: c, disks: disks, complete: st.Complete, resized: !slices.Equal(s.Disks, disks),
+		journal: &journal{copy: c, disks: disks},
+	}
 	w.buffer = bufio.NewWriterSize(w.journal, bufferSize)
 	if w.images, err = c.openImages(disks); err != nil {
 		return nil, err
@@ -150,7 +156,9 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 		image := w.images.files[disk].File
 		w.changed = true
 		if total += max(int64(len(data)), 4096); w.complete && total > limit {
-			return errors.New("the sync is larger than twice the disks, because they are rewritten faster than they are copied")
+			return errors.New(
+				"the sync is larger than twice the disks, because they are rewritten faster than they are copied",
+			)
 		}
 		if total-checked >= checkEvery {
 			if checked = total; w.complete || w.thin[disk] {

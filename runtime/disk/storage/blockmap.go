@@ -39,7 +39,9 @@ type fsmapRequest struct {
 // freeExtents returns the unallocated parts of the file system that root lies on.
 func freeExtents(root *os.File) (free runtime.Extents) {
 	const last = math.MaxUint64
-	q := &fsmapRequest{high: fsmapRecord{device: math.MaxUint32, flags: math.MaxUint32, physical: last, owner: last, offset: last}}
+	q := &fsmapRequest{
+		high: fsmapRecord{device: math.MaxUint32, flags: math.MaxUint32, physical: last, owner: last, offset: last},
+	}
 	q.count = uint32(len(q.records))
 	for ioctl(root, fsIocGetFSMap, unsafe.Pointer(q)) == nil && q.entries > 0 {
 		for _, r := range q.records[:q.entries] {
@@ -63,7 +65,10 @@ const maxExcluded = 4096
 // link, and skips files with several names, which may have a name elsewhere.
 func fileExtents(root *os.File, dirs []string) (data runtime.Extents) {
 	open := func(name string, flags int) *os.File {
-		how := unix.OpenHow{Flags: uint64(flags | unix.O_NONBLOCK | unix.O_CLOEXEC), Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS}
+		how := unix.OpenHow{
+			Flags:   uint64(flags | unix.O_NONBLOCK | unix.O_CLOEXEC),
+			Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+		}
 		fd, err := unix.Openat2(int(root.Fd()), name, &how)
 		if err != nil {
 			return nil

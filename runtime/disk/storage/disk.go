@@ -120,7 +120,8 @@ func (d *disk) Unmount() (_ bool, err error) {
 		d.root.Close()
 		d.root = nil
 	}
-	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", filepath.Base(d.device.Name()))); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", filepath.Base(d.device.Name()))); errors.Is(err,
+		fs.ErrNotExist) {
 		return true, nil
 	}
 	d.root, err = loop.OpenRoot(d.device, mountOptions(d.Name()))

@@ -46,7 +46,8 @@ func journalSize(limit runtime.Space) int64 { return min(max(capacity(limit)/128
 
 func checkMinimum(limit runtime.Space) error {
 	if capacity(limit) < runtime.MinDisk {
-		return runtime.UnsupportedError(fmt.Sprintf("a disk needs at least %s; give it a larger size", amount(runtime.MinDisk)))
+		return runtime.UnsupportedError(fmt.Sprintf("a disk needs at least %s; give it a larger size",
+			amount(runtime.MinDisk)))
 	}
 	return nil
 }
@@ -148,7 +149,9 @@ func readSuperblock(image string) (sb superblock, err error) {
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
 	blocks, free, overhead := u32(0x04)|u32(0x150)<<32, u32(0x0c)|u32(0x158)<<32, u32(0x248)
 	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
-	sb.layout = layout{groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174]}
+	sb.layout = layout{
+		groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174],
+	}
 	sb.used = runtime.Space{Bytes: max(0, blocks-free-overhead) * blockSize, Files: u32(0) - u32(0x10)}
 	sb.fileLimit, _ = strconv.ParseInt(string(bytes.TrimRight(b[0x78:0x88], "\x00")), 10, 64) // another label: no limit
 	return sb, nil
@@ -195,12 +198,14 @@ func check(file string) error {
 func run(program string, args ...string) error {
 	cmd := exec.Command(program, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	cmd.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL} // it must not write to an image that the next agent uses
-	goruntime.LockOSThread()                                     // the signal is sent when the parent thread ends
+	// It must not write to an image that the next agent uses.
+	cmd.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL}
+	goruntime.LockOSThread() // the signal is sent when the parent thread ends
 	defer goruntime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
-		return runtime.UnsupportedError(fmt.Sprintf("%s is not installed on this host; run 'vzcluster setup' there", program))
+		return runtime.UnsupportedError(fmt.Sprintf("%s is not installed on this host; run 'vzcluster setup' there",
+			program))
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w: %s", program, err, strings.Join(strings.Fields(string(out)), " "))

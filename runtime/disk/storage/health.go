@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 )
 
-// Health finds mounted images whose writes fail. For a healthy image it reads only counters of the kernel, so it causes no
-// I/O, and it does not block on a disk that has stopped responding. The zero value is ready. It is not safe for
+// Health finds mounted images whose writes fail. For a healthy image it reads only counters of the kernel, so it causes
+// no I/O, and it does not block on a disk that has stopped responding. The zero value is ready. It is not safe for
 // concurrent use.
 type Health struct {
 	watched map[string]*watchedImage // by path
@@ -42,7 +42,8 @@ func (h *Health) Check(images []string) map[string]runtime.DiskFault {
 	h.watched = make(map[string]*watchedImage, len(images))
 	for _, image := range images {
 		w := known[image]
-		if w == nil || w.sequence == "" || w.sequence != readWord("/sys/block", w.device, "diskseq") { // it was attached again
+		// It was attached again.
+		if w == nil || w.sequence == "" || w.sequence != readWord("/sys/block", w.device, "diskseq") {
 			w = watchImage(image, w)
 		}
 		if w == nil {
@@ -55,8 +56,8 @@ func (h *Health) Check(images []string) map[string]runtime.DiskFault {
 	return faults
 }
 
-// watchImage returns nil for an image without a device. It returns old if the kernel does not number the attachments of a
-// device, and the device is the same.
+// watchImage returns nil for an image without a device. It returns old if the kernel does not number the attachments of
+// a device, and the device is the same.
 func watchImage(image string, old *watchedImage) *watchedImage {
 	dev, _ := loop.Find(image)
 	if dev == nil {
@@ -64,7 +65,8 @@ func watchImage(image string, old *watchedImage) *watchedImage {
 	}
 	defer dev.Close()
 	w := &watchedImage{path: image, device: filepath.Base(dev.Name()), messages: "0 0"}
-	if w.sequence = readWord("/sys/block", w.device, "diskseq"); w.sequence == "" && old != nil && old.device == w.device {
+	if w.sequence = readWord("/sys/block", w.device,
+		"diskseq"); w.sequence == "" && old != nil && old.device == w.device {
 		return old
 	}
 	return w
@@ -84,7 +86,8 @@ func (w *watchedImage) check() runtime.DiskFault {
 		w.fault = runtime.DiskFault{}
 	}
 	// A container can cause warnings by itself, and an old error may be on record, so the counts only call for a probe.
-	if messages := errs + " " + readWord("/sys/fs/ext4", w.device, "warning_count"); w.probe == nil && messages != w.messages {
+	if messages := errs + " " + readWord("/sys/fs/ext4", w.device, "warning_count"); w.probe == nil &&
+		messages != w.messages {
 		w.messages, w.probe = messages, make(chan error, 1)
 		go func(result chan<- error) { result <- probeImage(w.path, w.device) }(w.probe)
 	}
@@ -122,7 +125,8 @@ func (w *watchedImage) stalled() time.Duration {
 // returns EROFS if the file system accepts no writes until it is mounted again.
 func probeImage(image, device string) error {
 	options := strings.Fields(readWord("/proc/fs/ext4", device, "options"))
-	if slices.ContainsFunc(options, func(o string) bool { return o == "ro" || o == "emergency_ro" || o == "shutdown" }) {
+	if slices.ContainsFunc(options,
+		func(o string) bool { return o == "ro" || o == "emergency_ro" || o == "shutdown" }) {
 		return unix.EROFS
 	}
 	dev, err := os.Open("/dev/" + device)

@@ -58,7 +58,8 @@ func TestHealth(t *testing.T) {
 	})
 	t.Run("the container is full", func(t *testing.T) {
 		image := filepath.Join(tempDir(t), "layer.img")
-		if err := writeSynced(filepath.Join(mounted(t, s, image, limit(16)), "f"), noise(32*mib)); !runtime.IsDiskFull(err) {
+		if err := writeSynced(filepath.Join(mounted(t, s, image, limit(16)), "f"),
+			noise(32*mib)); !runtime.IsDiskFull(err) {
 			t.Fatalf("the write returned %v", err)
 		}
 		if faults := new(Health).Check([]string{image}); len(faults) > 0 {
@@ -72,7 +73,8 @@ func TestHealth(t *testing.T) {
 		func() {
 			defer command(t, "fsfreeze", "--unfreeze", host)
 			go func() { written <- writeSynced(filepath.Join(dir, "f"), noise(4096)) }()
-			waitForFault(t, h, image, func() {}, func(f runtime.DiskFault) bool { return f.Stalled > 100*time.Millisecond && !f.ReadOnly })
+			waitForFault(t, h, image, func() {},
+				func(f runtime.DiskFault) bool { return f.Stalled > 100*time.Millisecond && !f.ReadOnly })
 		}()
 		must(t, <-written)
 		waitForFault(t, h, image, func() {}, func(f runtime.DiskFault) bool { return f == runtime.DiskFault{} })

@@ -27,7 +27,9 @@ func roundUp(n, to int64) int64  { return divideUp(n, to) * to }
 // newLayout returns the layout of a new image. Without a limit of files, even a partial group gets the inodes of a
 // full one, because the groups that a growth adds get as many as the first.
 func newLayout(limit runtime.Space) layout {
-	l := layout{groupSize: maxGroupSize, groupInodes: maxGroupSize / bytesPerInode, journal: journalSize(limit), packed: 16}
+	l := layout{
+		groupSize: maxGroupSize, groupInodes: maxGroupSize / bytesPerInode, journal: journalSize(limit), packed: 16,
+	}
 	if capacity(limit) >= 128<<30 { // halves the scattered blocks that each copy of the image must read and write
 		l.packed = 64
 	}
@@ -35,7 +37,8 @@ func newLayout(limit runtime.Space) layout {
 		return l
 	}
 	data := capacity(limit) + l.journal
-	groups := max(divideUp(data+limit.Files*inodeSize, maxGroupSize-groupMetadata), divideUp(limit.Files, maxGroupInodes))
+	groups := max(divideUp(data+limit.Files*inodeSize, maxGroupSize-groupMetadata),
+		divideUp(limit.Files, maxGroupInodes))
 	l.groupInodes = roundUp(divideUp(limit.Files, groups), blockSize/inodeSize)
 	if l.groups(limit) < groups { // a group cannot have more inodes, so the groups must be smaller
 		l.groupSize = roundUp(divideUp(data, groups)+l.overhead(), mib)
@@ -62,7 +65,9 @@ func (l layout) size(limit runtime.Space) int64 {
 
 // options returns the options of mkfs.ext4 for the groups.
 func (l layout) options(limit runtime.Space) []string {
-	return []string{"-g", fmt.Sprint(l.groupSize / blockSize), "-N", fmt.Sprint(l.inodes(limit)), "-G", fmt.Sprint(l.packed)}
+	return []string{
+		"-g", fmt.Sprint(l.groupSize / blockSize), "-N", fmt.Sprint(l.inodes(limit)), "-G", fmt.Sprint(l.packed),
+	}
 }
 
 // checkFiles refuses a limit of files that differs from the inodes that the file system has at the size of the limit.

@@ -94,7 +94,8 @@ func available(dir string) (int64, error) {
 func needSpace(image string, bytes int64) error {
 	free, err := available(filepath.Dir(image))
 	if err == nil && bytes > free {
-		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: the container's disk needs %s more and %s is available; "+
+		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: "+
+			"the container's disk needs %s more and %s is available; "+
 			"free some space, or choose a smaller size", amount(bytes), amount(free)))}
 	}
 	return err
@@ -293,7 +294,8 @@ func renew(image string) error {
 	if err := reserveExtents(f, 0, holes); err != nil {
 		return err
 	}
-	if err := reserveExtents(f, unix.FALLOC_FL_UNSHARE_RANGE, shared); !errors.Is(err, unix.EOPNOTSUPP) { // only XFS can
+	// Only XFS can.
+	if err := reserveExtents(f, unix.FALLOC_FL_UNSHARE_RANGE, shared); !errors.Is(err, unix.EOPNOTSUPP) {
 		return err
 	}
 	return nil

@@ -49,7 +49,8 @@ func (r resize) checkUse() error {
 	}
 	u, err := r.Usage(r.image)
 	if err == nil && u.Bytes > capacity(r.limit) {
-		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
+		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; "+
+			"delete files first",
 			amount(u.Bytes), amount(r.limit.Bytes)))
 	}
 	return err
@@ -142,7 +143,8 @@ func (r resize) growMounted(dev, root *os.File) error {
 	blocks := uint64(r.to / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
 	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
-		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
+		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has "+
+			"CAP_SYS_RESOURCE, "+
 			"which it lacks on this host; stop the container first"), f.Truncate(r.from), setCapacity())
 	case err != nil:
 		return fmt.Errorf("failed to grow the file system of %s: %w", r.image, err)

@@ -43,8 +43,10 @@ func withFile(t *testing.T, s Images, image string, l runtime.Space, size int) f
 		var st unix.Statfs_t
 		got, err := os.ReadFile(filepath.Join(dir, "kept"))
 		must(t, errors.Join(err, unix.Statfs(dir, &st), s.Unmount(dir)))
-		if size := int64(st.Blocks) * st.Bsize; !bytes.Equal(got, kept) || size < l.Bytes*99/100 || size > l.Bytes*101/100+2*mib {
-			t.Errorf("with a limit of %d MiB, df shows %d MiB; the file is intact: %v", l.Bytes/mib, size/mib, bytes.Equal(got, kept))
+		if size := int64(st.Blocks) * st.Bsize; !bytes.Equal(got, kept) || size < l.Bytes*99/100 ||
+			size > l.Bytes*101/100+2*mib {
+			t.Errorf("with a limit of %d MiB, df shows %d MiB; the file is intact: %v", l.Bytes/mib, size/mib,
+				bytes.Equal(got, kept))
 		}
 		must(t, run("e2fsck", "-f", "-n", image))
 		return int64(st.Files)
@@ -90,14 +92,16 @@ func TestLayoutPredictsMkfs(t *testing.T) {
 		image := filepath.Join(dir, fmt.Sprint(i))
 		inodes := withFile(t, Images{Thin: true}, image, l, 1)(l)
 		sb, err := readSuperblock(image)
-		if err != nil || sb.layout != newLayout(l) || sb.size != mustSize(t, image) || inodes != sb.layout.inodes(l) || inodes < l.Files*95/100 {
+		if err != nil || sb.layout != newLayout(l) || sb.size != mustSize(t, image) || inodes != sb.layout.inodes(l) ||
+			inodes < l.Files*95/100 {
 			t.Errorf("%+v: %d inodes and %+v, want %+v: %v", l, inodes, sb, newLayout(l), err)
 		}
 	}
 }
 
 func TestCheckFiles(t *testing.T) {
-	usual, dense, sparse := limit(2048), runtime.Space{Bytes: 2 << 30, Files: 1_000_000}, runtime.Space{Bytes: 2 << 30, Files: 5000}
+	usual, dense, sparse :=
+		limit(2048), runtime.Space{Bytes: 2 << 30, Files: 1_000_000}, runtime.Space{Bytes: 2 << 30, Files: 5000}
 	for _, c := range []struct {
 		created, now runtime.Space
 		ok           bool
@@ -165,7 +169,8 @@ func TestInterruptedGrowthLosesNothing(t *testing.T) {
 		f, err := openLocked(image)
 		must(t, err)
 		must(t, guarded(f, func(file string) error {
-			done = run("strace", "-o", "/dev/null", "-e", fmt.Sprint("inject=", call, ":signal=KILL:when=", n), program, "-f", file) == nil
+			done = run("strace", "-o", "/dev/null", "-e", fmt.Sprint("inject=", call, ":signal=KILL:when=", n), program,
+				"-f", file) == nil
 			return run("cp", file, file+".crashed") // as the agent would leave it if it died too
 		}))
 		must(t, errors.Join(f.Close(), os.Rename(image+".crashed", image)))
@@ -212,7 +217,8 @@ func TestCopiedImageIsReservedOnBtrfs(t *testing.T) {
 	}
 	writesOnAFullHost(t, host, image)
 	must(t, os.Remove(filepath.Join(host, "filler")))
-	if must(t, run("btrfs", "subvolume", "snapshot", host, filepath.Join(host, "snapshot"))); Shortfall(host).Shared < 30*mib {
+	if must(t, run("btrfs", "subvolume", "snapshot", host,
+		filepath.Join(host, "snapshot"))); Shortfall(host).Shared < 30*mib {
 		t.Errorf("with a snapshot, the shortfall is %+v", Shortfall(host))
 	}
 }

@@ -69,13 +69,18 @@ func readTogether(fd uintptr, to []byte, extents runtime.Extents, done []bool) {
 	requests := make([]*iocb, len(extents))
 	for i, e := range extents {
 		length := e.End - e.Start
-		requests[i] = &iocb{data: uint64(i), fd: uint32(fd), buffer: uint64(uintptr(unsafe.Pointer(&to[0]))), length: uint64(length), offset: e.Start}
+		requests[i] = &iocb{
+			data: uint64(i), fd: uint32(fd), buffer: uint64(uintptr(unsafe.Pointer(&to[0]))), length: uint64(length),
+			offset: e.Start,
+		}
 		to = to[length:]
 	}
-	pending, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, context, uintptr(len(requests)), uintptr(unsafe.Pointer(&requests[0])))
+	pending, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, context, uintptr(len(requests)),
+		uintptr(unsafe.Pointer(&requests[0])))
 	for events := make([]ioEvent, len(extents)); errno == 0 && pending > 0; {
 		var n uintptr
-		n, _, errno = unix.Syscall6(unix.SYS_IO_GETEVENTS, context, pending, pending, uintptr(unsafe.Pointer(&events[0])), 0, 0)
+		n, _, errno = unix.Syscall6(unix.SYS_IO_GETEVENTS, context, pending, pending,
+			uintptr(unsafe.Pointer(&events[0])), 0, 0)
 		if errors.Is(errno, unix.EINTR) {
 			errno = 0
 		} else if errno == 0 {

@@ -109,7 +109,8 @@ func (s Images) attach(image string, minor uint32) (*os.File, error) {
 	if err := repair(image); errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	} else if err != nil {
-		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", image, "error", err)
+		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", image,
+			"error", err)
 	}
 	return loop.Attach(image, loop.Options{Minor: minor})
 }

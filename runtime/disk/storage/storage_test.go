@@ -111,8 +111,10 @@ func TestResize(t *testing.T) {
 	for _, n := range []int64{300, 40} {
 		must(t, errors.Join(s.Unmount(dir), s.Resize(image, limit(n), false), s.Mount(image, dir, 0, limit(n))))
 		got, err := os.ReadFile(filepath.Join(dir, "kept"))
-		if size, _ := df(t, dir); size < n*mib*95/100 || size > n*mib*110/100 || !bytes.Equal(got, kept) || !fullyReserved(image) {
-			t.Errorf("resized to %d MiB, df shows %d MiB and %+v is not reserved: %v", n, size/mib, shortfall(image), err)
+		if size, _ := df(t, dir); size < n*mib*95/100 || size > n*mib*110/100 || !bytes.Equal(got, kept) ||
+			!fullyReserved(image) {
+			t.Errorf("resized to %d MiB, df shows %d MiB and %+v is not reserved: %v", n, size/mib,
+				shortfall(image), err)
 		}
 	}
 }
@@ -170,7 +172,8 @@ func TestFullHostLosesNoSyncedWrite(t *testing.T) {
 		if err := s.Create(filepath.Join(host, "second"), limit(32)); !runtime.IsDiskFull(err) {
 			t.Errorf("thin=%v: an image was created on a full disk: %v", thin, err)
 		}
-		must(t, errors.Join(s.Unmount(dir), os.Remove(filler), writeSynced(filepath.Join(host, "commit"), nil), s.Mount(image, dir, 0, limit(64))))
+		must(t, errors.Join(s.Unmount(dir), os.Remove(filler), writeSynced(filepath.Join(host, "commit"), nil),
+			s.Mount(image, dir, 0, limit(64))))
 		for name, want := range confirmed {
 			if got, err := os.ReadFile(name); !bytes.Equal(got, want) {
 				t.Errorf("thin=%v: %s was confirmed and is lost: %v", thin, name, err)

@@ -27,7 +27,10 @@ func (g *gates) of(id int) *gate {
 		g.by = map[int]*gate{}
 	}
 	if g.by[id] == nil {
-		g.by[id] = &gate{changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{}, detachedSince: map[string]time.Time{}}
+		g.by[id] = &gate{
+			changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{},
+			detachedSince: map[string]time.Time{},
+		}
 	}
 	return g.by[id]
 }

@@ -158,10 +158,12 @@ func (p process) take(fd int, is func(unix.Stat_t) bool) (*os.File, error) {
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(got, &st); err != nil || !is(st) {
-		return nil, errors.Join(errors.New("the exec helper holds a file descriptor of an unexpected type"), err, unix.Close(got))
+		return nil, errors.Join(errors.New("the exec helper holds a file descriptor of an unexpected type"), err,
+			unix.Close(got))
 	}
 	if err := unix.SetNonblock(got, true); err != nil {
-		return nil, fmt.Errorf("failed to get a file descriptor from the exec helper: %w", errors.Join(err, unix.Close(got)))
+		return nil, fmt.Errorf("failed to get a file descriptor from the exec helper: %w",
+			errors.Join(err, unix.Close(got)))
 	}
 	return os.NewFile(uintptr(got), "session"), nil
 }

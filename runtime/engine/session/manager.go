@@ -144,12 +144,14 @@ func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions
 		defer end.Close()
 		pid, err := m.oci.Spawn(ctx, id, inside, end)
 		if err == nil {
-			go func() { _, _ = procwait.Status(context.Background(), pid) }() // PID 1 cannot exit until our child is reaped
+			// PID 1 cannot exit until our child is reaped.
+			go func() { _, _ = procwait.Status(context.Background(), pid) }()
 		}
 		started <- err
 	}()
 	command, err := awaitReady(ctx, conn)
-	if failed := <-started; failed != nil && err != nil { // if only failed is set, runc was killed after it had done its work
+	// If only failed is set, runc was killed after it had done its work.
+	if failed := <-started; failed != nil && err != nil {
 		return nil, failed
 	}
 	if err != nil {
@@ -174,7 +176,8 @@ func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) 
 		return nil, err
 	}
 	for _, h := range holders(pids) {
-		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) && (o.User != "" || isDefaultUser(init, h.pid)) {
+		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) &&
+			(o.User != "" || isDefaultUser(init, h.pid)) {
 			return m.newSession(id, h.command, o)
 		}
 	}

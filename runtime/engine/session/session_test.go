@@ -47,7 +47,8 @@ func TestSlowClientGetsAllOutput(t *testing.T) {
 			to.Close()
 		}
 		var gates gates
-		s, user := &session{gate: gates.of(101), out: [2]*os.File{from}, files: []*os.File{from}}, &slow{takes: 5 * timeout}
+		s, user := &session{gate: gates.of(101), out: [2]*os.File{from}, files: []*os.File{from}},
+			&slow{takes: 5 * timeout}
 		if err := s.gate.close(t.Context()); err != nil { // as for a snapshot
 			t.Fatal(err)
 		}
@@ -91,7 +92,8 @@ func sleeper(t *testing.T, uid uint32) int {
 	testenv.NeedRoot(t)
 	cmd, ids := exec.Command("sleep", "60"), []syscall.SysProcIDMap{{HostID: 1 << 20, Size: 1 << 16}}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, Credential: &syscall.Credential{Uid: uid, Gid: uid, NoSetGroups: true},
+		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids,
+		Credential: &syscall.Credential{Uid: uid, Gid: uid, NoSetGroups: true},
 	}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

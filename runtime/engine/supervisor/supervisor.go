@@ -43,7 +43,8 @@ func Command(app runtime.Application) []string {
 // that a container with a full disk can start.
 func Install(root *os.Root, owner int) error {
 	err := errors.Join(
-		put(root, programFile, program, 0o755, owner), put(root, StatusFile, "\x00\x00", Writable, owner), makeFIFO(root, owner),
+		put(root, programFile, program, 0o755, owner), put(root, StatusFile, "\x00\x00", Writable, owner),
+		makeFIFO(root, owner),
 	)
 	if err != nil {
 		return fmt.Errorf("failed to install the application's supervisor: %w", err)
@@ -76,7 +77,8 @@ func makeFIFO(root *os.Root, owner int) error {
 	if err := unix.Mkfifoat(int(dev.Fd()), outputFile[len("dev/"):], 0o600); err != nil {
 		return os.NewSyscallError("mkfifo", err)
 	}
-	return errors.Join(root.Lchown(outputFile, owner, owner), root.Chmod(outputFile, 0o666)) // the supervisor may be any user
+	// The supervisor may be any user.
+	return errors.Join(root.Lchown(outputFile, owner, owner), root.Chmod(outputFile, 0o666))
 }
 
 // Remove deletes the files of Install (idempotent).

@@ -236,13 +236,15 @@ func findTable(bridge netlink.Link) (*table, error) {
 
 func createTable() (*table, error) {
 	slots, err := ebpf.NewMap(&ebpf.MapSpec{
-		Name: "vz_leases", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(unsafe.Sizeof(slot{})), MaxEntries: maxLeases, Flags: unix.BPF_F_MMAPABLE,
+		Name: "vz_leases", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(unsafe.Sizeof(slot{})),
+		MaxEntries: maxLeases, Flags: unix.BPF_F_MMAPABLE,
 	})
 	if err != nil {
 		return nil, err
 	}
 	claims, err := ebpf.NewMap(&ebpf.MapSpec{
-		Name: "vz_claims", Type: ebpf.Hash, KeySize: uint32(unsafe.Sizeof(claim{})), ValueSize: 4, MaxEntries: maxClaims, Flags: unix.BPF_F_NO_PREALLOC,
+		Name: "vz_claims", Type: ebpf.Hash, KeySize: uint32(unsafe.Sizeof(claim{})), ValueSize: 4,
+		MaxEntries: maxClaims, Flags: unix.BPF_F_NO_PREALLOC,
 	})
 	if err != nil {
 		return nil, errors.Join(err, slots.Close())
@@ -252,13 +254,15 @@ func createTable() (*table, error) {
 
 // mapTable maps the slots into this process for the rest of its life.
 func mapTable(slots, claims *ebpf.Map) (*table, error) {
-	memory, err := unix.Mmap(slots.FD(), 0, maxLeases*int(unsafe.Sizeof(slot{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	memory, err := unix.Mmap(slots.FD(), 0, maxLeases*int(unsafe.Sizeof(slot{})), unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_SHARED)
 	if err != nil {
 		return nil, errors.Join(err, slots.Close(), claims.Close())
 	}
 	t := &table{
-		slotMap: slots, claims: claims, slots: unsafe.Slice((*slot)(unsafe.Pointer(&memory[0])), maxLeases), offset: clockOffset(),
-		used: map[int]uint32{}, guarded: map[int]int{},
+		slotMap: slots, claims: claims, slots: unsafe.Slice((*slot)(unsafe.Pointer(&memory[0])), maxLeases),
+		offset: clockOffset(),
+		used:   map[int]uint32{}, guarded: map[int]int{},
 	}
 	for n := range t.slots {
 		if id := t.slots[n].id.Load(); id != 0 {

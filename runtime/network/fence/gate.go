@@ -105,7 +105,8 @@ func (g *Gate) Guard(wanted []Place) error {
 	err := g.places(func(map[Place]int64) (err error) {
 		if g.expiries == nil {
 			g.expiries, err = ebpf.NewMap(&ebpf.MapSpec{
-				Name: "vz_floating", Type: ebpf.Hash, KeySize: uint32(binary.Size(claim{})), ValueSize: 8, MaxEntries: maxPlaces, Flags: unix.BPF_F_NO_PREALLOC,
+				Name: "vz_floating", Type: ebpf.Hash, KeySize: uint32(binary.Size(claim{})), ValueSize: 8,
+				MaxEntries: maxPlaces, Flags: unix.BPF_F_NO_PREALLOC,
 			})
 		}
 		table = g.expiries
@@ -170,8 +171,8 @@ func (g *Gate) Keep(wanted []Place) error {
 	return err
 }
 
-// Lease sets the expiry of addresses, as a value of runtime.BootTime. It fails for an address that is not guarded, unless
-// the expiry is 0.
+// Lease sets the expiry of addresses, as a value of runtime.BootTime. It fails for an address that is not guarded,
+// unless the expiry is 0.
 func (g *Gate) Lease(addresses []netip.Addr, expiry time.Duration) error {
 	value := int64(0)
 	if expiry > 0 {
@@ -197,7 +198,8 @@ func (g *Gate) Lease(addresses []netip.Addr, expiry time.Duration) error {
 func gateProgram(expiries *ebpf.Map, direction uint32) asm.Instructions {
 	const ip4Source, ip6Source = 26, 22 // the destinations follow them
 	is := func(etherType uint16, label string) asm.Instruction {
-		return asm.JEq.Imm(asm.R0, int32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, etherType))), label)
+		return asm.JEq.Imm(asm.R0,
+			int32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, etherType))), label)
 	}
 	at := func(label string, code asm.Instructions) asm.Instructions {
 		code[0] = code[0].WithSymbol(label)
@@ -215,7 +217,8 @@ func gateProgram(expiries *ebpf.Map, direction uint32) asm.Instructions {
 	v4, v6 := int32(ip4Source+4), int32(ip6Source+16)
 	if direction == egress {
 		v4, v6 = ip4Source, ip6Source
-		code = slices.Concat(code, asm.Instructions{is(unix.ETH_P_ARP, "arp"), asm.Ja.Label("pass")}, at("arp", copyBytes(arpSender, addressAt+12, 4)))
+		code = slices.Concat(code, asm.Instructions{is(unix.ETH_P_ARP, "arp"), asm.Ja.Label("pass")},
+			at("arp", copyBytes(arpSender, addressAt+12, 4)))
 	} else {
 		code = append(code, asm.Ja.Label("pass"))
 	}

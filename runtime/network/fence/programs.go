@@ -53,7 +53,8 @@ func compareClock() asm.Instructions {
 // lookup leaves in R0 a pointer to the value whose key is on the stack, or 0.
 func lookup(m *ebpf.Map, key int32) asm.Instructions {
 	return asm.Instructions{
-		asm.LoadMapPtr(asm.R1, m.FD()), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, key), asm.FnMapLookupElem.Call(),
+		asm.LoadMapPtr(asm.R1, m.FD()), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, key),
+		asm.FnMapLookupElem.Call(),
 	}
 }
 
@@ -72,7 +73,8 @@ func bridgeProgram(slots, claims *ebpf.Map) asm.Instructions {
 			asm.JEq.Imm(asm.R0, int32(binary.NativeEndian.Uint16([]byte{0x08, 0x06})), "arp"),
 			asm.JNE.Imm(asm.R0, int32(binary.NativeEndian.Uint16([]byte{0x86, 0xdd})), "pass"),
 		},
-		requireByte(ip6Protocol, unix.IPPROTO_ICMPV6), requireByte(icmp6Type, advertisement), copyBytes(ndTarget, addressAt, 16),
+		requireByte(ip6Protocol, unix.IPPROTO_ICMPV6), requireByte(icmp6Type, advertisement),
+		copyBytes(ndTarget, addressAt, 16),
 		asm.Instructions{
 			asm.Ja.Label("claim"),
 			asm.StoreImm(asm.RFP, addressAt, 0, asm.Word).WithSymbol("arp"), // an IPv4-mapped address
@@ -105,7 +107,8 @@ func copyBytes(from, to, length int32) asm.Instructions {
 
 // requireByte lets the frame pass unless it has the value at the offset.
 func requireByte(offset, value int32) asm.Instructions {
-	return append(copyBytes(offset, byteAt, 1), asm.LoadMem(asm.R0, asm.RFP, byteAt, asm.Byte), asm.JNE.Imm(asm.R0, value, "pass"))
+	return append(copyBytes(offset, byteAt, 1), asm.LoadMem(asm.R0, asm.RFP, byteAt, asm.Byte),
+		asm.JNE.Imm(asm.R0, value, "pass"))
 }
 
 // filterID identifies one kind of our filters on an interface.
@@ -122,13 +125,18 @@ const ingress, egress uint32 = netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EG
 
 func (id filterID) filter(link netlink.Link, direction uint32, program int) *netlink.BpfFilter {
 	return &netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{LinkIndex: link.Attrs().Index, Parent: direction, Handle: id.handle, Priority: id.priority, Protocol: unix.ETH_P_ALL},
-		Fd:          program, Name: id.name, DirectAction: true,
+		FilterAttrs: netlink.FilterAttrs{
+			LinkIndex: link.Attrs().Index, Parent: direction, Handle: id.handle, Priority: id.priority,
+			Protocol: unix.ETH_P_ALL,
+		},
+		Fd: program, Name: id.name, DirectAction: true,
 	}
 }
 
 func clsact(link netlink.Link) netlink.Qdisc {
-	return &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}}
+	return &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
+		LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+	}}
 }
 
 // attach makes code the filter of an interface. It replaces an earlier one atomically. The filter outlives the process.
@@ -147,7 +155,8 @@ func (id filterID) attach(link netlink.Link, code asm.Instructions, directions .
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("failed to attach the fence to %s (the kernel needs sch_ingress and cls_bpf, and the interface must have no qdisc named ingress): %w", link.Attrs().Name, err)
+		return fmt.Errorf("failed to attach the fence to %s (the kernel needs sch_ingress and cls_bpf, and the "+
+			"interface must have no qdisc named ingress): %w", link.Attrs().Name, err)
 	}
 	return nil
 }

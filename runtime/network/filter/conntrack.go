@@ -50,27 +50,38 @@ func LimitConntrack() error {
 		return err
 	}
 	priority := *nftables.ChainPriorityConntrack + 1
-	chain := c.AddChain(&nftables.Chain{Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: &priority})
+	chain := c.AddChain(&nftables.Chain{
+		Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting,
+		Priority: &priority,
+	})
 	c.FlushChain(chain)
 	const confirmed, firstNIC = 1 << 3, 0x7a // IPS_CONFIRMED; a container's MAC is 02:76:(firstNIC+index):CTID
 	source := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: etherSource, Len: 6}
 	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(confirmed), Xor: make([]byte, 4)},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(confirmed),
+			Xor: make([]byte, 4),
+		},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: make([]byte, 4)},
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)},
 		source,
 		&expr.Range{
 			Op: expr.CmpOpEq, Register: 1,
-			FromData: []byte{2, 0x76, firstNIC, 0, 0, 0}, ToData: []byte{2, 0x76, firstNIC + runtime.MaxNICs - 1, 0xff, 0xff, 0xff},
+			FromData: []byte{2, 0x76, firstNIC, 0, 0, 0},
+			ToData:   []byte{2, 0x76, firstNIC + runtime.MaxNICs - 1, 0xff, 0xff, 0xff},
 		},
 		source,
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 6, Mask: []byte{0, 0, 0, 0xff, 0xff, 0xff}, Xor: make([]byte, 6)},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: 6, Mask: []byte{0, 0, 0, 0xff, 0xff, 0xff}, Xor: make([]byte, 6),
+		},
 		&expr.Numgen{Register: unix.NFT_REG32_02, Modulus: conntrackLists, Type: unix.NFT_NG_INCREMENTAL},
 		&expr.Dynset{
 			SrcRegKey: 1, SetName: counts.Name, SetID: counts.ID, Operation: unix.NFT_DYNSET_OP_ADD,
-			Exprs: []expr.Any{&expr.Connlimit{Count: max(1, conntrackLimit()/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV}},
+			Exprs: []expr.Any{
+				&expr.Connlimit{Count: max(1, conntrackLimit()/conntrackLists), Flags: expr.NFT_CONNLIMIT_F_INV},
+			},
 		},
 		&expr.Counter{},
 		&expr.Verdict{Kind: expr.VerdictDrop},

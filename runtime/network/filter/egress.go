@@ -35,7 +35,8 @@ func Masquerade(egress []runtime.Egress, lan string, v6 bool) error {
 	var t table
 	for _, e := range egress {
 		bridge := egressBridge(e, lan)
-		out.add(inPool(e.Pool, true, expr.CmpOpEq), inPool(e.Pool, false, expr.CmpOpNeq), notTo(bridge), []expr.Any{&expr.Masq{}})
+		out.add(inPool(e.Pool, true, expr.CmpOpEq), inPool(e.Pool, false, expr.CmpOpNeq), notTo(bridge),
+			[]expr.Any{&expr.Masq{}})
 		if e.VNI != 0 {
 			in.add(goesTo(bridge), notFrom(bridge), drop)
 		}
@@ -62,5 +63,6 @@ func inPool(pool netip.Prefix, source bool, op expr.CmpOp) []expr.Any {
 	if !source {
 		offset += size
 	}
-	return masked(expr.PayloadBaseNetworkHeader, offset, net.CIDRMask(pool.Bits(), int(size)*8), pool.Masked().Addr().AsSlice(), op)
+	return masked(expr.PayloadBaseNetworkHeader, offset, net.CIDRMask(pool.Bits(), int(size)*8),
+		pool.Masked().Addr().AsSlice(), op)
 }

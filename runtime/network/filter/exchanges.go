@@ -44,11 +44,14 @@ func (p *Ports) AllowExchanges(id int, nics []runtime.NIC, all map[string][][]by
 	})
 }
 
-func (p *Ports) forFirewalls(id int, nics []runtime.NIC, do func(*nftables.Conn, runtime.NIC, *nftables.Set) error) (err error) {
+func (p *Ports) forFirewalls(
+	id int, nics []runtime.NIC, do func(*nftables.Conn, runtime.NIC, *nftables.Set) error,
+) (err error) {
 	for _, nic := range nics {
 		if port := naming.Port(id, nic.Index); nic.Firewall != nil {
 			err = errors.Join(err, p.withRules(func(c *nftables.Conn) error {
-				return errors.Join(do(c, nic, udpFlows(guardTable(), port, false)), do(c, nic, udpFlows(guardTable(), port, true)))
+				return errors.Join(do(c, nic, udpFlows(guardTable(), port, false)),
+					do(c, nic, udpFlows(guardTable(), port, true)))
 			}))
 		}
 	}

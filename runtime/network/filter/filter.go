@@ -1,5 +1,6 @@
-// Package filter writes all of our nftables rules on a host: the anti-spoofing guard, firewall and counters of each port,
-// the isolation of projects, NAT, published ports and floating addresses. It creates no interfaces and sets no sysctls.
+// Package filter writes all of our nftables rules on a host: the anti-spoofing guard, firewall and counters of each
+// port, the isolation of projects, NAT, published ports and floating addresses. It creates no interfaces and sets no
+// sysctls.
 //
 // The one rule for callers: call Setup first, and Ports.Install for a port before that port exists.
 package filter
@@ -66,7 +67,8 @@ func (p *Ports) Install(port string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic), addCounters(c, port, nic.Rates.Out))
+	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic),
+		addCounters(c, port, nic.Rates.Out))
 	if err != nil {
 		return err
 	}
@@ -82,7 +84,8 @@ func removeRules(c *nftables.Conn, port string) error {
 	if _, err := c.ListChain(guardTable(), port); isAbsent(err) {
 		return nil
 	}
-	if err := errors.Join(undispatch(c, guardMap, port, port), removeFilter(c, port), removeCounting(c, port)); err != nil {
+	if err := errors.Join(undispatch(c, guardMap, port, port), removeFilter(c, port),
+		removeCounting(c, port)); err != nil {
 		return err
 	}
 	if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {

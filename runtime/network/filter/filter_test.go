@@ -41,7 +41,9 @@ func TestRulesOfAPortAreRemovedCompletely(t *testing.T) {
 		p, port := NewPorts(), naming.Port(101, 0)
 		err := Setup(nil)
 		before := list()
-		nic := runtime.NIC{MAC: "02:76:7a:00:00:65", Rates: runtime.Rates{Out: 1 << 20}, Firewall: &runtime.Firewall{DenyIn: true}}
+		nic := runtime.NIC{
+			MAC: "02:76:7a:00:00:65", Rates: runtime.Rates{Out: 1 << 20}, Firewall: &runtime.Firewall{DenyIn: true},
+		}
 		err = errors.Join(err, p.Install(port, nic))
 		if rate, failed := OutLimit(port); !p.Has(port) || rate != nic.Rates.Out {
 			t.Errorf("the rules exist: %v; the limit is %d: %v", p.Has(port), rate, failed)

@@ -31,8 +31,14 @@ type filterDirection struct {
 func filterDirections() []filterDirection {
 	neighbours := []byte{1, 2, 3, 4, 129, 130, 131, 132, 133, 134, 135, 136, 143}
 	return []filterDirection{
-		{suffix: "-in", ip4: ip4Source, ip6: ip6Source, remote: 0, local: 2, icmp4: []byte{0, 3, 11, 12}, icmp6: neighbours},
-		{out: true, suffix: "-out", ip4: 16, ip6: 24, remote: 2, local: 0, icmp4: []byte{0, 3, 11, 12}, icmp6: neighbours},
+		{
+			suffix: "-in", ip4: ip4Source, ip6: ip6Source, remote: 0, local: 2, icmp4: []byte{0, 3, 11, 12},
+			icmp6: neighbours,
+		},
+		{
+			out: true, suffix: "-out", ip4: 16, ip6: 24, remote: 2, local: 0, icmp4: []byte{0, 3, 11, 12},
+			icmp6: neighbours,
+		},
 	}
 }
 
@@ -48,7 +54,8 @@ func setupFilter() error {
 			return err
 		}
 	}
-	if err := addDispatcher(c, filterMap, "postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityFilter, expr.MetaKeyOIFNAME); err != nil {
+	if err := addDispatcher(c, filterMap, "postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityFilter,
+		expr.MetaKeyOIFNAME); err != nil {
 		return err
 	}
 	return c.Flush()
@@ -56,11 +63,15 @@ func setupFilter() error {
 
 // udpFlows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
 func udpFlows(t *nftables.Table, port string, v6 bool) *nftables.Set {
-	set := &nftables.Set{Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTimeout, Concatenation: true, Size: 1 << 16}
+	set := &nftables.Set{
+		Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTimeout, Concatenation: true,
+		Size: 1 << 16,
+	}
 	set.KeyType = nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService, nftables.TypeInetService)
 	if v6 {
 		set.Name = port + "-flows6"
-		set.KeyType = nftables.MustConcatSetType(nftables.TypeIP6Addr, nftables.TypeInetService, nftables.TypeInetService)
+		set.KeyType = nftables.MustConcatSetType(nftables.TypeIP6Addr, nftables.TypeInetService,
+			nftables.TypeInetService)
 	}
 	return set
 }
@@ -104,7 +115,8 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 		rules = append(rules, join(ether(unix.ETH_P_IP), protocol(unix.IPPROTO_ICMP), transport(0, []byte{m}), accept))
 	}
 	for _, m := range w.icmp6 {
-		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}), accept))
+		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}),
+			accept))
 	}
 	for _, v6 := range []bool{false, true} {
 		key, set := w.flow(v6), udpFlows(guardTable(), port, v6)
@@ -126,7 +138,8 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any {
 	switch v4, v6 := ipVersions()[0], ipVersions()[1]; {
 	case r.Hosts:
-		return append(w.ruleFor(port, r, join(ether(unix.ETH_P_IP), v4.in(w.ip4, hostSet))), w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), v6.in(w.ip6, hostSet)))...)
+		return append(w.ruleFor(port, r, join(ether(unix.ETH_P_IP), v4.in(w.ip4, hostSet))),
+			w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), v6.in(w.ip6, hostSet)))...)
 	case !r.Peer.IsValid():
 		return w.ruleFor(port, r, nil)
 	case r.Peer.Addr().Is4():
@@ -138,20 +151,26 @@ func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any 
 // ruleFor translates a firewall rule for the peers that match.
 func (w filterDirection) ruleFor(port string, r runtime.FirewallRule, match []expr.Any) [][]expr.Any {
 	if r.Deny {
-		return eachProtocol(r, func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictDrop)) })
+		return eachProtocol(r, func(about []expr.Any) []expr.Any {
+			return join(about, match, verdict(expr.VerdictDrop))
+		})
 	}
 	var rules [][]expr.Any
 	if r.Proto == 0 || r.Proto == unix.IPPROTO_UDP {
 		r := r
 		r.Proto = unix.IPPROTO_UDP
 		for _, v6 := range []bool{false, true} {
-			keep := &expr.Dynset{SrcRegKey: 1, SetName: udpFlows(guardTable(), port, v6).Name, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout}
+			keep := &expr.Dynset{
+				SrcRegKey: 1, SetName: udpFlows(guardTable(), port, v6).Name,
+				Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout,
+			}
 			rules = append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any {
 				return join(about, match, w.flow(v6), []expr.Any{keep}, verdict(expr.VerdictAccept))
 			})...)
 		}
 	}
-	return append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictAccept)) })...)
+	return append(rules, eachProtocol(r,
+		func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictAccept)) })...)
 }
 
 // eachProtocol builds a rule for every protocol that r covers. The port range of r applies to the destination port.
@@ -166,7 +185,10 @@ func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any
 	if r.Last > 0 {
 		about = join(about, []expr.Any{
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-			&expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: binaryutil.BigEndian.PutUint16(r.First), ToData: binaryutil.BigEndian.PutUint16(r.Last)},
+			&expr.Range{
+				Op: expr.CmpOpEq, Register: 1, FromData: binaryutil.BigEndian.PutUint16(r.First),
+				ToData: binaryutil.BigEndian.PutUint16(r.Last),
+			},
 		})
 	}
 	return [][]expr.Any{rule(about)}
@@ -187,7 +209,10 @@ func (w filterDirection) flow(v6 bool) []expr.Any {
 
 // ether matches a frame's protocol.
 func ether(kind uint16) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(kind)}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(kind)},
+	}
 }
 
 // within matches an address in a prefix.
@@ -215,7 +240,9 @@ func fragmentOffset6() expr.Any {
 func anyBit(load expr.Any, bits uint16) []expr.Any {
 	return []expr.Any{
 		load,
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 2, Mask: binaryutil.BigEndian.PutUint16(bits), Xor: []byte{0, 0}},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: 2, Mask: binaryutil.BigEndian.PutUint16(bits), Xor: []byte{0, 0},
+		},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0, 0}},
 	}
 }

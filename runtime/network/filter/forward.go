@@ -55,7 +55,8 @@ func Forward(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error
 // receiver would drop the address of another project.
 func keepsAddress(f runtime.Forward, pools []runtime.AddressRange) []expr.Any {
 	v := versionOf(f.To.Addr())
-	match := join(header(v.destination, f.To.Addr().AsSlice()), service(f.Proto, f.To.Port()), inPool(f.Link, true, expr.CmpOpNeq))
+	match := join(header(v.destination, f.To.Addr().AsSlice()), service(f.Proto, f.To.Port()),
+		inPool(f.Link, true, expr.CmpOpNeq))
 	for _, r := range pools {
 		if r.First.Is4() == f.To.Addr().Is4() {
 			match = join(match, v.inRange(v.source, r, expr.CmpOpNeq))
@@ -81,7 +82,10 @@ func wasDNATed() []expr.Any {
 	const destinationNAT = 1 << 5 // IPS_DST_NAT
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(destinationNAT), Xor: make([]byte, 4)},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(destinationNAT),
+			Xor: make([]byte, 4),
+		},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: make([]byte, 4)},
 	}
 }

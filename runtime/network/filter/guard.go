@@ -35,19 +35,25 @@ func guardTable() *nftables.Table {
 
 // portMap returns a map from port names to verdicts in the guard table.
 func portMap(name string) *nftables.Set {
-	return &nftables.Set{Table: guardTable(), Name: name, IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
+	return &nftables.Set{
+		Table: guardTable(), Name: name, IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict,
+	}
 }
 
 // Names of the port maps of the guard and of the firewalls.
 const guardMap, filterMap = "ports", "firewalls"
 
 // addDispatcher adds a port map and a base chain that looks up each frame's interface in it.
-func addDispatcher(c *nftables.Conn, ports, chain string, hook *nftables.ChainHook, priority nftables.ChainPriority, key expr.MetaKey) error {
+func addDispatcher(
+	c *nftables.Conn, ports, chain string, hook *nftables.ChainHook, priority nftables.ChainPriority, key expr.MetaKey,
+) error {
 	t := guardTable()
 	if err := c.AddSet(portMap(ports), nil); err != nil {
 		return err
 	}
-	ch := c.AddChain(&nftables.Chain{Name: chain, Table: t, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority})
+	ch := c.AddChain(&nftables.Chain{
+		Name: chain, Table: t, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority,
+	})
 	c.FlushChain(ch)
 	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
 		&expr.Meta{Key: key, Register: 1},
@@ -76,7 +82,8 @@ func setupGuard() error {
 	}
 	c.AddTable(guardTable())
 	addSharedChains(c)
-	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300, expr.MetaKeyIIFNAME); err != nil {
+	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300,
+		expr.MetaKeyIIFNAME); err != nil {
 		return err
 	}
 	return c.Flush()
@@ -108,7 +115,8 @@ func guardRules(mac net.HardwareAddr, nic runtime.NIC, next []expr.Any) [][]expr
 	for _, p := range nic.Addresses {
 		a := p.Addr().AsSlice()
 		if p.Addr().Is4() {
-			rules = append(rules, join(arp, header(arpSenderAddr, a), accept), join(frameType(unix.ETH_P_IP), header(ip4Source, a), next))
+			rules = append(rules, join(arp, header(arpSenderAddr, a), accept),
+				join(frameType(unix.ETH_P_IP), header(ip4Source, a), next))
 		} else {
 			own6 = append(own6, a)
 		}
@@ -139,7 +147,8 @@ func guardRules6(own [][]byte, next []expr.Any) [][]expr.Any {
 	}
 	for _, a := range own {
 		for _, from := range own {
-			rules = append(rules, join(icmpType(neighbourAdvertisement), transport(8, a), header(ip6Source, from), accept))
+			rules = append(rules, join(icmpType(neighbourAdvertisement), transport(8, a), header(ip6Source, from),
+				accept))
 		}
 	}
 	rules = append(rules, join(icmpType(neighbourAdvertisement), drop))
@@ -155,7 +164,9 @@ func linkLocal(mac net.HardwareAddr) []byte {
 }
 
 func protocol(p byte) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{p}}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{p}},
+	}
 }
 
 // payload compares the bytes at an offset from a header with data.

@@ -101,8 +101,14 @@ type ipVersion struct {
 
 func ipVersions() []ipVersion {
 	return []ipVersion{
-		{"4", nftables.TypeIPAddr, unix.ETH_P_IP, unix.NFPROTO_IPV4, ip4Source, 16, netip.MustParsePrefix("127.0.0.0/8")},
-		{"6", nftables.TypeIP6Addr, unix.ETH_P_IPV6, unix.NFPROTO_IPV6, ip6Source, 24, netip.MustParsePrefix("::1/128")},
+		{
+			"4", nftables.TypeIPAddr, unix.ETH_P_IP, unix.NFPROTO_IPV4, ip4Source, 16,
+			netip.MustParsePrefix("127.0.0.0/8"),
+		},
+		{
+			"6", nftables.TypeIP6Addr, unix.ETH_P_IPV6, unix.NFPROTO_IPV6, ip6Source, 24,
+			netip.MustParsePrefix("::1/128"),
+		},
 	}
 }
 
@@ -125,7 +131,9 @@ func (v ipVersion) set(addrs []netip.Addr) set {
 }
 
 func (v ipVersion) load(offset uint32) []expr.Any {
-	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: v.key.Bytes}}
+	return []expr.Any{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: v.key.Bytes},
+	}
 }
 
 // in matches if the address at an offset is in a set.
@@ -138,7 +146,8 @@ func (v ipVersion) notIn(offset uint32, name string) []expr.Any {
 }
 
 func (v ipVersion) inRange(offset uint32, r runtime.AddressRange, op expr.CmpOp) []expr.Any {
-	return append(v.load(offset), &expr.Range{Op: op, Register: 1, FromData: r.First.AsSlice(), ToData: r.Last.AsSlice()})
+	return append(v.load(offset),
+		&expr.Range{Op: op, Register: 1, FromData: r.First.AsSlice(), ToData: r.Last.AsSlice()})
 }
 
 func (v ipVersion) toLoopback() []expr.Any {
@@ -170,7 +179,9 @@ func frameRules(i runtime.Isolation) (table, error) {
 	t := table{sets: map[string]set{}}
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
 	// This rule protects hosts that have no rules of their own, and acts before NAT makes the sender look like a host.
-	closed := chain{name: "to-hosts", rules: [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), verdict(expr.VerdictReturn))}}
+	closed := chain{
+		name: "to-hosts", rules: [][]expr.Any{join(protocol(unix.IPPROTO_TCP), notSYN(), verdict(expr.VerdictReturn))},
+	}
 	for _, p := range i.ClusterPorts {
 		closed.add(service(p.Proto, p.Number), verdict(expr.VerdictDrop))
 	}
@@ -182,7 +193,9 @@ func frameRules(i runtime.Isolation) (table, error) {
 	}
 	if len(i.Groups) > 0 {
 		byPort := func(key expr.MetaKey, name string) []expr.Any {
-			return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name}}
+			return []expr.Any{
+				&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, IsDestRegSet: true, SetName: name},
+			}
 		}
 		sent.rules = append(sent.rules, byPort(expr.MetaKeyIIFNAME, "sent"))
 		t.chains = append(t.chains, chain{
@@ -212,8 +225,8 @@ func unknownBroadcasts(i runtime.Isolation) [][]expr.Any {
 	}
 }
 
-// addGroups drops what a port exchanges with a container that is neither in its group nor in a peer of it. MAC addresses
-// cover broadcasts and link-local addresses, and IP addresses cover what a router has forwarded.
+// addGroups drops what a port exchanges with a container that is neither in its group nor in a peer of it. MAC
+// addresses cover broadcasts and link-local addresses, and IP addresses cover what a router has forwarded.
 //
 // Both ports check both directions, so it suffices that one of the two hosts knows both containers. The host of the
 // container that was connected later does.
@@ -234,11 +247,14 @@ func (t *table) addGroups(groups []runtime.Group) error {
 		}
 		err = errors.Join(err, t.addMembers(name, allowed))
 		dropOthers := func(load []expr.Any, suffix string) []expr.Any {
-			return join(load, lookup(containerSet+suffix, false), load[len(load)-1:], lookup(name+suffix, true), verdict(expr.VerdictDrop))
+			return join(load, lookup(containerSet+suffix, false), load[len(load)-1:], lookup(name+suffix, true),
+				verdict(expr.VerdictDrop))
 		}
 		toOther := dropOthers(loadMAC(0), "mac") // a bridge floods frames for a MAC that it has not learned
 		sent := chain{name: name + "sent", rules: [][]expr.Any{toOther}}
-		received := chain{name: name + "received", rules: [][]expr.Any{toOther, dropOthers(loadMAC(etherSource), "mac")}}
+		received := chain{
+			name: name + "received", rules: [][]expr.Any{toOther, dropOthers(loadMAC(etherSource), "mac")},
+		}
 		for _, v := range ipVersions() {
 			sent.rules = append(sent.rules, dropOthers(join(ether(v.etherType), v.load(v.destination)), v.suffix))
 			received.rules = append(received.rules, dropOthers(join(ether(v.etherType), v.load(v.source)), v.suffix))
@@ -294,7 +310,8 @@ func inputChains(i runtime.Isolation) []chain {
 		in.add(protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}), accept)
 	}
 	cluster := chain{name: "cluster-ports", rules: [][]expr.Any{
-		join(protocol(unix.IPPROTO_TCP), notSYN(), accept), // a reply to the client of a published port may have any port
+		// A reply to the client of a published port may have any port.
+		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
 		join(fromOverlay(), drop),
 		join(comesFrom(naming.Padded(naming.Router)), drop),
 	}}
@@ -333,7 +350,8 @@ func forwardChains(i runtime.Isolation) []chain {
 	leavesOverlays := join(fromOverlay(), notTo([]byte(naming.OverlayPrefix)))
 	for _, r := range i.Pools {
 		v := versionOf(r.First)
-		unknown := join(v.inRange(v.destination, r, expr.CmpOpEq), v.notIn(v.destination, containerSet), v.notIn(v.destination, hostSet))
+		unknown := join(v.inRange(v.destination, r, expr.CmpOpEq), v.notIn(v.destination, containerSet),
+			v.notIn(v.destination, hostSet))
 		ch.add(leavesOverlays, family(v.family), unknown, notReply(), drop)
 	}
 	return []chain{ch}
@@ -356,10 +374,13 @@ func clientChains(filters []runtime.PortFilter) []chain {
 	for _, v := range ipVersions() {
 		check.add(family(v.family), v.toLoopback(), accept) // the relay's own connection is checked
 		checked := join(family(v.family), v.in(v.source, hostSet))
-		in.rules = append(in.rules, join(checked, v.in(v.destination, hostSet), accept), join(checked, v.in(v.destination, containerSet), accept))
+		in.rules = append(in.rules, join(checked, v.in(v.destination, hostSet), accept),
+			join(checked, v.in(v.destination, containerSet), accept))
 	}
 	in.rules = append(in.rules, goTo(check.name))
-	all := []chain{in, {name: "output", hook: nftables.ChainHookOutput, priority: priority, rules: [][]expr.Any{goTo(check.name)}}}
+	all := []chain{
+		in, {name: "output", hook: nftables.ChainHookOutput, priority: priority, rules: [][]expr.Any{goTo(check.name)}},
+	}
 	for i, f := range filters {
 		clients := chain{name: "clients-" + strconv.Itoa(i)}
 		for _, r := range f.Clients {
@@ -389,5 +410,7 @@ func clientChains(filters []runtime.PortFilter) []chain {
 
 // notReply matches packets in the direction in which their connection was opened.
 func notReply() []expr.Any {
-	return []expr.Any{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{0}}}
+	return []expr.Any{
+		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{0}},
+	}
 }

@@ -117,8 +117,11 @@ func (s *Steering) anchorOpenFlows(r runtime.Routes) error {
 	all, err := flows.List()
 	for _, f := range all {
 		for _, e := range f.Ends {
-			leaves := func(x runtime.Egress) bool { return x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr()) }
-			if _, has := s.anchors[e]; !has && f.Open && f.Translated() && !f.Uses(floating...) && slices.ContainsFunc(gained, leaves) &&
+			leaves := func(x runtime.Egress) bool {
+				return x.Pool.Contains(e.From.Addr()) && !x.Pool.Contains(e.To.Addr())
+			}
+			if _, has := s.anchors[e]; !has && f.Open && f.Translated() && !f.Uses(floating...) &&
+				slices.ContainsFunc(gained, leaves) &&
 				!slices.Contains(r.Self.Addresses, e.To.Addr()) {
 				s.anchors[e] = string(own)
 			}
@@ -171,7 +174,8 @@ func (s *Steering) Replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
 	own := behindGateway(nics)
 	return s.update(func() bool {
 		before := len(s.anchors)
-		maps.DeleteFunc(s.anchors, func(e runtime.FlowEnd, _ string) bool { return slices.Contains(own, e.From.Addr()) })
+		maps.DeleteFunc(s.anchors,
+			func(e runtime.FlowEnd, _ string) bool { return slices.Contains(own, e.From.Addr()) })
 		changed := len(s.anchors) != before
 		for _, a := range anchors {
 			mac, _ := net.ParseMAC(a.Gateway)
@@ -243,7 +247,8 @@ func (s *Steering) AnchorsOf(nics []runtime.NIC, host Gateway) (all []runtime.An
 	return all, nil
 }
 
-// needsAnchor is false for flows that do not pass a gateway, that are steered by their address, or that any host answers.
+// needsAnchor is false for flows that do not pass a gateway, that are steered by their address, or that any host
+// answers.
 func (s *Steering) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.FlowEnd) bool {
 	to := e.To.Addr()
 	if pool.Contains(to) { // with br_netfilter, conntrack sees bridged packets too
@@ -252,11 +257,13 @@ func (s *Steering) needsAnchor(nic runtime.NIC, pool netip.Prefix, e runtime.Flo
 	return !s.steersByAddress(to) && (to != runtime.Resolver(to.Is4()) || e.Proto != unix.IPPROTO_UDP)
 }
 
-// followed returns the floating addresses whose flows an address reaches without anchors: none, unless its pool has an exit.
+// followed returns the floating addresses whose flows an address reaches without anchors: none, unless its pool has an
+// exit.
 func (s *Steering) followed(a netip.Addr, floating []netip.Addr) []netip.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.routes != nil && !slices.ContainsFunc(s.routes.Exits, func(e runtime.Egress) bool { return e.Exit != "" && e.Pool.Contains(a) }) {
+	if s.routes != nil && !slices.ContainsFunc(s.routes.Exits,
+		func(e runtime.Egress) bool { return e.Exit != "" && e.Pool.Contains(a) }) {
 		return nil
 	}
 	return floating
@@ -281,6 +288,7 @@ func parseFlowKey(key []byte) runtime.FlowEnd {
 	to, _ := netip.AddrFromSlice(addresses[len(addresses)/2:])
 	return runtime.FlowEnd{
 		Proto: rest[0],
-		From:  netip.AddrPortFrom(from, binary.BigEndian.Uint16(rest[4:])), To: netip.AddrPortFrom(to, binary.BigEndian.Uint16(rest[8:])),
+		From:  netip.AddrPortFrom(from, binary.BigEndian.Uint16(rest[4:])),
+		To:    netip.AddrPortFrom(to, binary.BigEndian.Uint16(rest[8:])),
 	}
 }

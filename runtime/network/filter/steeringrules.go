@@ -52,14 +52,16 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 			from := join(ether(v.etherType), inPool(e.Pool, true, expr.CmpOpEq))
 			if exit, err := net.ParseMAC(e.Exit); err == nil {
 				resolver := runtime.Resolver(e.Pool.Addr().Is4()).AsSlice()
-				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq), payload(expr.PayloadBaseNetworkHeader, v.destination, resolver, expr.CmpOpNeq))
+				beyond := join(inPool(e.Pool, false, expr.CmpOpNeq),
+					payload(expr.PayloadBaseNetworkHeader, v.destination, resolver, expr.CmpOpNeq))
 				sent.add(from, beyond, []expr.Any{&expr.Immediate{Register: 1, Data: exit}}, readdress())
 			}
 			sent.add(from, goTo(steer.name))
 		}
 		t.sets[hostSet+v.suffix], t.sets[anchorSet+v.suffix] = v.gatewaySet(r), v.anchorSet(anchors)
 		t.sets[fragmentSet+v.suffix] = set{
-			key: nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark), value: nftables.TypeEtherAddr, timeout: 2 * time.Second,
+			key: nftables.MustConcatSetType(v.key, v.key, nftables.TypeMark), value: nftables.TypeEtherAddr,
+			timeout: 2 * time.Second,
 		}
 		t.chains = append(t.chains, steer)
 	}
@@ -74,23 +76,30 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 func (v ipVersion) steer() chain {
 	accept, words := verdict(expr.VerdictAccept), v.key.Bytes/4
 	to := func(name string) []expr.Any {
-		return join([]expr.Any{&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: name + v.suffix}}, readdress())
+		return join([]expr.Any{
+			&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: name + v.suffix},
+		}, readdress())
 	}
 	const first = unix.NFT_REG32_00
 	datagram := []expr.Any{
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: v.source, Len: v.key.Bytes},
-		&expr.Payload{DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: v.destination, Len: v.key.Bytes},
+		&expr.Payload{
+			DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: v.destination, Len: v.key.Bytes,
+		},
 	}
 	later, more := laterFragment6(), anyBit(fragmentOffset6(), 1)
 	var id expr.Any = &expr.Exthdr{DestRegister: first + 2*words, Type: unix.IPPROTO_FRAGMENT, Offset: 4, Len: 4}
 	if v.family == unix.NFPROTO_IPV4 {
-		later, more = laterFragment(), anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
+		later, more = laterFragment(),
+			anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
 		id = &expr.Payload{DestRegister: first + 2*words, Base: expr.PayloadBaseNetworkHeader, Offset: 4, Len: 2}
 	}
 	datagram = append(datagram, id)
 	remember := []expr.Any{
 		&expr.Payload{DestRegister: 4, Base: expr.PayloadBaseLLHeader, Len: 6},
-		&expr.Dynset{SrcRegKey: 1, SrcRegData: 4, SetName: fragmentSet + v.suffix, Operation: unix.NFT_DYNSET_OP_UPDATE},
+		&expr.Dynset{
+			SrcRegKey: 1, SrcRegData: 4, SetName: fragmentSet + v.suffix, Operation: unix.NFT_DYNSET_OP_UPDATE,
+		},
 	}
 	return chain{name: "steer" + v.suffix, rules: [][]expr.Any{
 		join(v.load(v.destination), to(hostSet), accept),
@@ -102,7 +111,9 @@ func (v ipVersion) steer() chain {
 
 // readdress sets the destination MAC of a frame to the first register.
 func readdress() []expr.Any {
-	return []expr.Any{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader, Len: 6}}
+	return []expr.Any{
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader, Len: 6},
+	}
 }
 
 // loadFlow loads the flowKey of a packet's sender, or of its receiver.
@@ -116,7 +127,9 @@ func (v ipVersion) loadFlow(receiver bool) []expr.Any {
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: from, Len: v.key.Bytes},
 		&expr.Payload{DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: to, Len: v.key.Bytes},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: first + 2*words},
-		&expr.Payload{DestRegister: first + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: fromPort, Len: 2},
+		&expr.Payload{
+			DestRegister: first + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: fromPort, Len: 2,
+		},
 		&expr.Payload{DestRegister: first + 2*words + 2, Base: expr.PayloadBaseTransportHeader, Offset: toPort, Len: 2},
 	}
 }
@@ -135,7 +148,8 @@ func (v ipVersion) gatewaySet(r runtime.Routes) set {
 }
 
 func (v ipVersion) anchorSet(anchors map[runtime.FlowEnd]string) set {
-	key := nftables.MustConcatSetType(v.key, v.key, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
+	key := nftables.MustConcatSetType(v.key, v.key, nftables.TypeInetProto, nftables.TypeInetService,
+		nftables.TypeInetService)
 	s := set{key: key, value: nftables.TypeEtherAddr, elements: map[string]string{}}
 	for end, mac := range anchors {
 		if v.has(end.From.Addr()) {
@@ -159,8 +173,8 @@ func (v ipVersion) pick(addrs []netip.Addr) netip.Addr {
 
 // sourceRules returns the inet table. A client of a published port keeps its address only if the container's answers
 // come to this host without a rule: the container is here, the client is no host, and no anchor has the same addresses
-// and ports. Other flows get this host's own address. That includes those that open during a migration's downtime, which
-// its anchors miss.
+// and ports. Other flows get this host's own address. That includes those that open during a migration's downtime,
+// which its anchors miss.
 func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present map[netip.Addr]int) table {
 	t := table{sets: map[string]set{}}
 	priority := *nftables.ChainPriorityNATSource - 1 // before the masquerade of a client in another overlay
@@ -182,11 +196,13 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 			translate = v.translate(expr.NATTypeSourceNAT, netip.AddrPortFrom(own, 0))
 		}
 		for _, e := range exits {
-			into := join(family(v.family), goesTo(naming.Padded(naming.Overlay(e.VNI))), inPool(e.Pool, false, expr.CmpOpEq))
+			into := join(family(v.family), goesTo(naming.Padded(naming.Overlay(e.VNI))),
+				inPool(e.Pool, false, expr.CmpOpEq))
 			if e.Exit == "" {
 				out.add(into, inPool(e.Pool, true, expr.CmpOpNeq), keeps, verdict(expr.VerdictAccept))
 			}
-			out.rules = append(out.rules, join(into, wasDNATed(), translate), join(into, header(v.source, e.Gateway.AsSlice()), translate))
+			out.rules = append(out.rules, join(into, wasDNATed(), translate),
+				join(into, header(v.source, e.Gateway.AsSlice()), translate))
 		}
 		here := set{key: v.key, value: nftables.TypeMark, elements: map[string]string{}}
 		for a, id := range present {
@@ -194,7 +210,8 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 				here.elements[string(a.AsSlice())] = string(binaryutil.NativeEndian.PutUint32(uint32(id)))
 			}
 		}
-		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix], t.sets[hostSet+v.suffix] = here, v.anchorSet(anchors), v.gatewaySet(r)
+		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix], t.sets[hostSet+v.suffix] =
+			here, v.anchorSet(anchors), v.gatewaySet(r)
 	}
 	if len(out.rules) > 0 {
 		t.chains = []chain{out}

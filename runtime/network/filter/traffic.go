@@ -128,10 +128,15 @@ const maxRate = 16 << 30
 func (d direction) rules(c *nftables.Conn, port string, out int64) error {
 	var ch chain
 	if out > 0 && d.hook == nftables.ChainHookPrerouting {
-		ch.add([]expr.Any{&expr.Limit{Type: expr.LimitTypePktBytes, Rate: uint64(min(out, maxRate)), Unit: expr.LimitTimeSecond, Over: true, Burst: MinBurst}}, verdict(expr.VerdictDrop))
+		ch.add([]expr.Any{&expr.Limit{
+			Type: expr.LimitTypePktBytes, Rate: uint64(min(out, maxRate)), Unit: expr.LimitTimeSecond, Over: true,
+			Burst: MinBurst,
+		}}, verdict(expr.VerdictDrop))
 	}
 	counted := func(class string) []expr.Any {
-		return []expr.Any{&expr.Objref{Type: 1, Name: d.counter(port, class).Name}, &expr.Verdict{Kind: expr.VerdictReturn}}
+		return []expr.Any{
+			&expr.Objref{Type: 1, Name: d.counter(port, class).Name}, &expr.Verdict{Kind: expr.VerdictReturn},
+		}
 	}
 	remote := func(v6 bool, offset, size uint32) []expr.Any {
 		return []expr.Any{

@@ -78,7 +78,8 @@ func Tracked(ends []runtime.FlowEnd) (map[runtime.FlowEnd]runtime.Flow, error) {
 func Untrack(all []runtime.Flow) error {
 	return withTable(func(t table) error {
 		for _, f := range all {
-			_, err := t.request(nl.IPCTNL_MSG_CT_DELETE, netlink.Acknowledge, family(f.Ends[0].From.Addr()), tuple(f.Ends[0]))
+			_, err := t.request(nl.IPCTNL_MSG_CT_DELETE, netlink.Acknowledge, family(f.Ends[0].From.Addr()),
+				tuple(f.Ends[0]))
 			if err != nil && !errors.Is(err, unix.ENOENT) {
 				return err
 			}
@@ -92,7 +93,8 @@ type table struct{ conn *netlink.Conn }
 
 // withTable calls do, unless the table is empty. Even then a dump would visit every bucket.
 func withTable(do func(table) error) error {
-	if count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count"); errors.Is(err, os.ErrNotExist) || string(count) == "0\n" {
+	if count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count"); errors.Is(err, os.ErrNotExist) ||
+		string(count) == "0\n" {
 		return nil
 	}
 	return open(do)
@@ -110,16 +112,22 @@ func open(do func(table) error) error {
 	return nil
 }
 
-func (t table) request(kind int, flags netlink.HeaderFlags, family byte, attributes []byte) (all []runtime.Flow, err error) {
+func (t table) request(
+	kind int, flags netlink.HeaderFlags, family byte, attributes []byte,
+) (all []runtime.Flow, err error) {
 	err = t.each(kind, flags, family, attributes, func(f runtime.Flow, _ []byte) { all = append(all, f) })
 	return all, err
 }
 
 // each sends a request, and calls found with each flow of the answer and its attributes.
-func (t table) each(kind int, flags netlink.HeaderFlags, family byte, attributes []byte, found func(runtime.Flow, []byte)) error {
+func (t table) each(
+	kind int, flags netlink.HeaderFlags, family byte, attributes []byte, found func(runtime.Flow, []byte),
+) error {
 	replies, err := t.conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_CTNETLINK<<8 | kind), Flags: netlink.Request | flags},
-		Data:   append([]byte{family, unix.NFNETLINK_V0, 0, 0}, attributes...),
+		Header: netlink.Header{
+			Type: netlink.HeaderType(unix.NFNL_SUBSYS_CTNETLINK<<8 | kind), Flags: netlink.Request | flags,
+		},
+		Data: append([]byte{family, unix.NFNETLINK_V0, 0, 0}, attributes...),
 	})
 	for _, m := range replies {
 		if m.Header.Type != netlink.Error && len(m.Data) > 4 {
@@ -212,7 +220,8 @@ func tuple(e runtime.FlowEnd) []byte {
 	return nested(nl.CTA_TUPLE_ORIG,
 		nested(nl.CTA_TUPLE_IP, attribute(from, e.From.Addr().AsSlice()), attribute(to, e.To.Addr().AsSlice())),
 		nested(nl.CTA_TUPLE_PROTO, attribute(nl.CTA_PROTO_NUM, []byte{e.Proto}),
-			attribute(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(e.From.Port())), attribute(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(e.To.Port()))))
+			attribute(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(e.From.Port())),
+			attribute(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(e.To.Port()))))
 }
 
 // sourceFilter selects the entries whose original or reply tuple has an IPv4 source. The flags of each direction have

@@ -39,6 +39,9 @@ func parseSegment(b []byte) (s segment, ok bool) {
 	from, _ := netip.AddrFromSlice(addresses[:len(addresses)/2])
 	to, _ := netip.AddrFromSlice(addresses[len(addresses)/2:])
 	be := binary.BigEndian
-	end := runtime.FlowEnd{Proto: unix.IPPROTO_TCP, From: netip.AddrPortFrom(from, be.Uint16(tcp)), To: netip.AddrPortFrom(to, be.Uint16(tcp[2:]))}
+	end := runtime.FlowEnd{
+		Proto: unix.IPPROTO_TCP, From: netip.AddrPortFrom(from, be.Uint16(tcp)),
+		To: netip.AddrPortFrom(to, be.Uint16(tcp[2:])),
+	}
 	return segment{end, tcp[13], be.Uint32(tcp[4:]), be.Uint32(tcp[8:])}, true
 }

@@ -44,8 +44,8 @@ const (
 	seenReply, confirmed = 1 << 1, 1 << 3
 )
 
-// recentlyClosed is how long, in seconds, a closed connection may still retransmit its last segments. Older ones are most
-// of a busy host's table.
+// recentlyClosed is how long, in seconds, a closed connection may still retransmit its last segments. Older ones are
+// most of a busy host's table.
 const recentlyClosed = 10
 
 // Export returns the flows that are translated to or from some addresses, for Import. With ended it includes the TCP
@@ -58,9 +58,13 @@ func Export(addresses []netip.Addr, ended bool) ([]byte, error) {
 			if !f.Uses(addresses...) {
 				return
 			}
-			e := entry{Proto: f.Ends[0].Proto, State: uint8(tcpState(b)), Status: uint8(number(find(b, nl.CTA_STATUS))), Timeout: number(find(b, nl.CTA_TIMEOUT))}
+			e := entry{
+				Proto: f.Ends[0].Proto, State: uint8(tcpState(b)), Status: uint8(number(find(b, nl.CTA_STATUS))),
+				Timeout: number(find(b, nl.CTA_TIMEOUT)),
+			}
 			for i, end := range f.Ends {
-				e.Ends[i].From, e.Ends[i].To = endpoint{end.From.Addr().As16(), end.From.Port()}, endpoint{end.To.Addr().As16(), end.To.Port()}
+				e.Ends[i].From, e.Ends[i].To =
+					endpoint{end.From.Addr().As16(), end.From.Port()}, endpoint{end.To.Addr().As16(), end.To.Port()}
 			}
 			if all = append(all, e); e.State == timeWait {
 				newest = max(newest, e.Timeout)
@@ -78,14 +82,17 @@ func Export(addresses []netip.Addr, ended bool) ([]byte, error) {
 // Import replaces the flows of some addresses with a result of Export. It refuses flows of other addresses.
 func Import(addresses []netip.Addr, exported []byte) error {
 	all := make([]entry, len(exported)/binary.Size(entry{}))
-	if n, err := binary.Decode(exported, binary.BigEndian, all); len(exported) > 0 && (err != nil || n != len(exported)) {
+	if n, err := binary.Decode(exported, binary.BigEndian,
+		all); len(exported) > 0 && (err != nil || n != len(exported)) {
 		return fmt.Errorf("%d bytes are no list of connections", len(exported))
 	}
 	if slices.ContainsFunc(all, func(e entry) bool { return !e.flow().Uses(addresses...) }) {
 		return fmt.Errorf("a connection does not use any of the addresses %v", addresses)
 	}
 	old, err := List()
-	if err = errors.Join(err, Untrack(slices.DeleteFunc(old, func(f runtime.Flow) bool { return !f.Uses(addresses...) }))); err != nil || len(all) == 0 {
+	if err = errors.Join(err,
+		Untrack(slices.DeleteFunc(old, func(f runtime.Flow) bool { return !f.Uses(addresses...) }))); err != nil ||
+		len(all) == 0 {
 		return err
 	}
 	return open(func(t table) error {
@@ -123,10 +130,13 @@ func (t table) create(e entry) error {
 		// The window scale is known only from the handshake, so this host cannot check sequence numbers.
 		const liberal = 0x08 // IP_CT_TCP_FLAG_BE_LIBERAL
 		flags := []byte{liberal, liberal}
-		request = append(request, nested(nl.CTA_PROTOINFO, nested(nl.CTA_PROTOINFO_TCP, attribute(nl.CTA_PROTOINFO_TCP_STATE, []byte{e.State}),
-			attribute(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flags), attribute(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, flags)))...)
+		request = append(request, nested(nl.CTA_PROTOINFO,
+			nested(nl.CTA_PROTOINFO_TCP, attribute(nl.CTA_PROTOINFO_TCP_STATE, []byte{e.State}),
+				attribute(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flags),
+				attribute(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, flags)))...)
 	}
-	_, err := t.request(nl.IPCTNL_MSG_CT_NEW, netlink.Acknowledge|netlink.Create|netlink.Excl, family(first.From.Addr()), request)
+	_, err := t.request(nl.IPCTNL_MSG_CT_NEW, netlink.Acknowledge|netlink.Create|netlink.Excl,
+		family(first.From.Addr()), request)
 	return err
 }
 
@@ -136,5 +146,6 @@ func translation(kind int, to netip.AddrPort) []byte {
 	if to.Addr().Is6() {
 		address = 4
 	}
-	return nested(kind, attribute(address, to.Addr().AsSlice()), nested(ports, attribute(firstPort, nl.BEUint16Attr(to.Port()))))
+	return nested(kind, attribute(address, to.Addr().AsSlice()),
+		nested(ports, attribute(firstPort, nl.BEUint16Attr(to.Port()))))
 }

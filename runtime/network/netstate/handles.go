@@ -19,7 +19,10 @@ const maxGaps = 20_000
 // handleOf returns the handle in a message, or 0 if the object has none.
 func handleOf(kind uint16, message []byte) uint64 {
 	const ofSet, ofObject, ofFlowtable = 16, 6, 5
-	at, has := map[uint16]uint16{chains.add: unix.NFTA_CHAIN_HANDLE, rules.add: unix.NFTA_RULE_HANDLE, sets.add: ofSet, objects.add: ofObject, flowtables.add: ofFlowtable}[kind]
+	at, has := map[uint16]uint16{
+		chains.add: unix.NFTA_CHAIN_HANDLE, rules.add: unix.NFTA_RULE_HANDLE, sets.add: ofSet, objects.add: ofObject,
+		flowtables.add: ofFlowtable,
+	}[kind]
 	if b := (statement{Body: message}).get(at); has && len(b) == 8 {
 		return binary.BigEndian.Uint64(b)
 	}
@@ -56,14 +59,16 @@ func withHandles(table []statement) []statement {
 	for _, s := range counted {
 		for ; next < s.Handle; next++ {
 			if out = append(out, filler); filler.Type == chains.add {
-				filler, last = gap(rules.add, unix.NFTA_RULE_CHAIN), append(last, gap(unix.NFT_MSG_DELCHAIN, unix.NFTA_CHAIN_NAME))
+				filler, last = gap(rules.add, unix.NFTA_RULE_CHAIN), append(last,
+					gap(unix.NFT_MSG_DELCHAIN, unix.NFTA_CHAIN_NAME))
 			}
 		}
 		if out, next = append(out, s), next+1; s.Type != sets.add {
 			continue
 		}
 		to := &last // elements may refer to newer chains
-		if flags := s.get(unix.NFTA_SET_FLAGS); len(flags) == 4 && flags[3]&(unix.NFT_SET_ANONYMOUS|unix.NFT_SET_CONSTANT) != 0 {
+		if flags := s.get(unix.NFTA_SET_FLAGS); len(flags) == 4 &&
+			flags[3]&(unix.NFT_SET_ANONYMOUS|unix.NFT_SET_CONSTANT) != 0 {
 			to = &out // the set accepts no elements once a rule uses it
 		}
 		*to = append(*to, members[string(s.get(unix.NFTA_SET_NAME))]...)
@@ -87,7 +92,8 @@ func positioned(table []statement) []statement {
 		for _, s := range chain {
 			for n := len(rising) - 1; n >= 0 && rising[n].Handle > s.Handle; n-- {
 				if rising[n].first = n == 0; n > 0 {
-					rising[n].Body = slices.Concat(rising[n].Body, attr(unix.NFTA_RULE_POSITION, binary.BigEndian.AppendUint64(nil, rising[n-1].Handle)))
+					rising[n].Body = slices.Concat(rising[n].Body,
+						attr(unix.NFTA_RULE_POSITION, binary.BigEndian.AppendUint64(nil, rising[n-1].Handle)))
 				}
 				rising = rising[:n]
 			}

@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
-// Once an uplink is a port, the host sends and receives through the bridge, and firewall rules that select the uplink no
-// longer match. This file finds such rules. A rule is harmless if an equal one selects the bridge.
+// Once an uplink is a port, the host sends and receives through the bridge, and firewall rules that select the uplink
+// no longer match. This file finds such rules. A rule is harmless if an equal one selects the bridge.
 
 // HostRules are the tables of other programs on this host.
 type HostRules struct {
@@ -31,7 +31,8 @@ func ReadHostRules() (h HostRules, err error) {
 	}
 	h.nft = byTable(slices.DeleteFunc(all, func(s statement) bool {
 		family := s.Body[0]
-		return strings.HasPrefix(s.table(), naming.Table) || family == unix.NFPROTO_BRIDGE || family == unix.NFPROTO_NETDEV
+		return strings.HasPrefix(s.table(), naming.Table) || family == unix.NFPROTO_BRIDGE ||
+			family == unix.NFPROTO_NETDEV
 	}))
 	h.legacy, err = readLegacy()
 	return h, err
@@ -90,7 +91,8 @@ func parseTable(all []statement) nftTable {
 		a, _ := parse(s.Body, genLen) // readRuleset has encoded it
 		switch s.Type {
 		case sets.add:
-			intervals[text(a.get(unix.NFTA_SET_NAME))] = bigEndian(a.get(unix.NFTA_SET_FLAGS))&unix.NFT_SET_INTERVAL != 0
+			intervals[text(a.get(unix.NFTA_SET_NAME))] = bigEndian(a.get(unix.NFTA_SET_FLAGS))&
+				unix.NFT_SET_INTERVAL != 0
 		case elements.add:
 			name := text(a.get(unix.NFTA_SET_ELEM_LIST_SET))
 			list, _ := parse(a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS), 0)
@@ -100,7 +102,8 @@ func parseTable(all []statement) nftTable {
 			list, _ := parse(a.get(unix.NFTA_RULE_EXPRESSIONS), 0)
 			for _, item := range list {
 				e := nftExpr{text(attribute(item.Data, unix.NFTA_EXPR_NAME)), attribute(item.Data, unix.NFTA_EXPR_DATA)}
-				if e.name != "counter" && (e.name != "match" || text(attribute(e.data, unix.NFTA_MATCH_NAME)) != "comment") {
+				if e.name != "counter" &&
+					(e.name != "match" || text(attribute(e.data, unix.NFTA_MATCH_NAME)) != "comment") {
 					r.exprs = append(r.exprs, e)
 				}
 			}
@@ -120,7 +123,8 @@ func parseElements(list attributes, intervals bool) (all []setElement) {
 	var ends [][]byte
 	for _, item := range list {
 		a, _ := parse(item.Data, 0)
-		key, last := attribute(a.get(unix.NFTA_SET_ELEM_KEY), unix.NFTA_DATA_VALUE), attribute(a.get(keyEnd), unix.NFTA_DATA_VALUE)
+		key, last := attribute(a.get(unix.NFTA_SET_ELEM_KEY), unix.NFTA_DATA_VALUE), attribute(a.get(keyEnd),
+			unix.NFTA_DATA_VALUE)
 		if bigEndian(a.get(unix.NFTA_SET_ELEM_FLAGS))&unix.NFT_SET_ELEM_INTERVAL_END != 0 {
 			ends = append(ends, key)
 			continue
@@ -193,7 +197,8 @@ func (t nftTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 // matches describes the values of a test that equal a field in a register.
 func (t nftTable) matches(test nftExpr, field []byte, register uint32) (all []string, negated bool) {
 	if test.name == "cmp" {
-		if bytes.HasPrefix(field, attribute(attribute(test.data, unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)) { // shorter: a wildcard
+		// shorter: a wildcard
+		if bytes.HasPrefix(field, attribute(attribute(test.data, unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)) {
 			all = []string{""}
 		}
 		return all, test.number(unix.NFTA_CMP_OP) != unix.NFT_CMP_EQ
@@ -238,16 +243,21 @@ func (e nftExpr) loads(link *netlink.LinkAttrs) (field []byte, direction string)
 	name, index := naming.Padded(link.Name), binary.NativeEndian.AppendUint32(nil, uint32(link.Index))
 	group := binary.NativeEndian.AppendUint32(nil, link.Group)
 	if e.name == "fib" { // its register attribute has the same number as that of meta
-		return map[uint32][]byte{unix.NFT_FIB_RESULT_OIF: index, unix.NFT_FIB_RESULT_OIFNAME: name}[e.number(unix.NFTA_FIB_RESULT)], "route"
+		return map[uint32][]byte{
+			unix.NFT_FIB_RESULT_OIF: index, unix.NFT_FIB_RESULT_OIFNAME: name,
+		}[e.number(unix.NFTA_FIB_RESULT)], "route"
 	}
 	if e.name != "meta" {
 		return nil, ""
 	}
 	key := e.number(unix.NFTA_META_KEY)
-	if in := (map[uint32][]byte{unix.NFT_META_IIFNAME: name, unix.NFT_META_IIF: index, unix.NFT_META_IIFGROUP: group})[key]; in != nil {
+	if in := (map[uint32][]byte{
+		unix.NFT_META_IIFNAME: name, unix.NFT_META_IIF: index, unix.NFT_META_IIFGROUP: group,
+	})[key]; in != nil {
 		return in, "in"
 	}
-	return map[uint32][]byte{unix.NFT_META_OIFNAME: name, unix.NFT_META_OIF: index, unix.NFT_META_OIFGROUP: group}[key], "out"
+	return map[uint32][]byte{unix.NFT_META_OIFNAME: name, unix.NFT_META_OIF: index, unix.NFT_META_OIFGROUP: group}[key],
+		"out"
 }
 
 // registerOffset returns the position of a register in bytes. The registers of 16 and of 4 bytes share their memory.
@@ -267,7 +277,8 @@ func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 	}
 	found, section := map[string]bool{}, 0 // each chain ends with an unconditional entry
 	for rest := t.Entries; len(rest) >= head; {
-		target, next := int(binary.NativeEndian.Uint16(rest[conditions+4:])), int(binary.NativeEndian.Uint16(rest[conditions+6:]))
+		target, next := int(binary.NativeEndian.Uint16(rest[conditions+4:])),
+			int(binary.NativeEndian.Uint16(rest[conditions+6:]))
 		if next < head || next > len(rest) {
 			break
 		}

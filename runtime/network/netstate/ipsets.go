@@ -27,7 +27,8 @@ const (
 )
 
 func ipsetMessage(attrs ...[]byte) []byte {
-	return slices.Concat([]byte{unix.AF_INET, 0, 0, 0}, attr(nl.IPSET_ATTR_PROTOCOL, []byte{ipsetProtocol}), slices.Concat(attrs...))
+	return slices.Concat([]byte{unix.AF_INET, 0, 0, 0}, attr(nl.IPSET_ATTR_PROTOCOL, []byte{ipsetProtocol}),
+		slices.Concat(attrs...))
 }
 
 // readIPSets lists the ipsets of the current network namespace in index order, with or without their members.
@@ -47,10 +48,14 @@ func readIPSets(members bool) (all []ipset, err error) {
 			if err != nil {
 				return err
 			}
-			all = append(all, ipset{Index: binary.BigEndian.Uint16(index), Name: text(a.get(nl.IPSET_ATTR_SETNAME)), Kind: slices.Concat(
-				a.encode(oneOf(nl.IPSET_ATTR_TYPENAME, nl.IPSET_ATTR_REVISION, nl.IPSET_ATTR_FAMILY)),
-				attr(nl.IPSET_ATTR_DATA|unix.NLA_F_NESTED, data.encode(noneOf(nl.IPSET_ATTR_ELEMENTS, nl.IPSET_ATTR_REFERENCES, nl.IPSET_ATTR_MEMSIZE))),
-			)})
+			all = append(all, ipset{
+				Index: binary.BigEndian.Uint16(index), Name: text(a.get(nl.IPSET_ATTR_SETNAME)),
+				Kind: slices.Concat(
+					a.encode(oneOf(nl.IPSET_ATTR_TYPENAME, nl.IPSET_ATTR_REVISION, nl.IPSET_ATTR_FAMILY)),
+					attr(nl.IPSET_ATTR_DATA|unix.NLA_F_NESTED,
+						data.encode(noneOf(nl.IPSET_ATTR_ELEMENTS, nl.IPSET_ATTR_REFERENCES, nl.IPSET_ATTR_MEMSIZE))),
+				),
+			})
 		}
 		if members := a.get(nl.IPSET_ATTR_ADT); len(members) > 0 && len(all) > 0 {
 			all[len(all)-1].Members = append(all[len(all)-1].Members, markByteOrder(members, 2))
@@ -100,7 +105,8 @@ func markByteOrder(b []byte, depth int) []byte {
 }
 
 func (s ipset) execute(command int, attrs ...[]byte) error {
-	err := execute(unix.NETLINK_NETFILTER, ipsets|command, 0, ipsetMessage(attr(nl.IPSET_ATTR_SETNAME, nl.ZeroTerminated(s.Name)), slices.Concat(attrs...)))
+	err := execute(unix.NETLINK_NETFILTER, ipsets|command, 0,
+		ipsetMessage(attr(nl.IPSET_ATTR_SETNAME, nl.ZeroTerminated(s.Name)), slices.Concat(attrs...)))
 	if err != nil {
 		return fmt.Errorf("failed to create ipset %s: %w", s.Name, err)
 	}
@@ -113,8 +119,10 @@ func writeIPSets(all []ipset) (failed error) {
 	if err := checkIPSetSize(all); err != nil {
 		return err
 	}
-	least := slices.Concat(attr(nl.IPSET_ATTR_TYPENAME, nl.ZeroTerminated("hash:ip")), attr(nl.IPSET_ATTR_REVISION, []byte{0}),
-		attr(nl.IPSET_ATTR_FAMILY, []byte{unix.AF_INET}), attr(nl.IPSET_ATTR_DATA|unix.NLA_F_NESTED, ipsetNumber(nl.IPSET_ATTR_HASHSIZE, 64)))
+	least := slices.Concat(attr(nl.IPSET_ATTR_TYPENAME, nl.ZeroTerminated("hash:ip")),
+		attr(nl.IPSET_ATTR_REVISION, []byte{0}),
+		attr(nl.IPSET_ATTR_FAMILY, []byte{unix.AF_INET}),
+		attr(nl.IPSET_ATTR_DATA|unix.NLA_F_NESTED, ipsetNumber(nl.IPSET_ATTR_HASHSIZE, 64)))
 	var gaps []ipset
 	for i, s := range all {
 		for i+len(gaps) < int(s.Index) {
@@ -133,7 +141,8 @@ func writeIPSets(all []ipset) (failed error) {
 	}
 	for _, s := range all { // sets may be members
 		for _, members := range s.Members {
-			failed = cmp.Or(failed, s.execute(nl.IPSET_CMD_ADD, attr(nl.IPSET_ATTR_LINENO, make([]byte, 4)), attr(nl.IPSET_ATTR_ADT|unix.NLA_F_NESTED, members)))
+			failed = cmp.Or(failed, s.execute(nl.IPSET_CMD_ADD, attr(nl.IPSET_ATTR_LINENO, make([]byte, 4)),
+				attr(nl.IPSET_ATTR_ADT|unix.NLA_F_NESTED, members)))
 		}
 	}
 	return failed

@@ -88,7 +88,10 @@ func (t legacyTable) write() error {
 		Chains               [10]uint32
 		Counters             uint32
 		CountersAt           uint64
-	}{t.Info.Name, t.Info.Hooks, t.Info.Entries, uint32(len(t.Entries)), t.Info.Chains, old.Entries, uint64(uintptr(unsafe.Pointer(&counters[0])))})
+	}{
+		t.Info.Name, t.Info.Hooks, t.Info.Entries, uint32(len(t.Entries)), t.Info.Chains, old.Entries,
+		uint64(uintptr(unsafe.Pointer(&counters[0]))),
+	})
 	if err != nil {
 		return err
 	}
@@ -100,7 +103,8 @@ func (t legacyTable) write() error {
 func (t legacyTable) get(option uintptr, to unsafe.Pointer, size int) error {
 	return t.socket(func(fd, level int) error {
 		n := uint32(size)
-		if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), option, uintptr(to), uintptr(unsafe.Pointer(&n)), 0); errno != 0 {
+		if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), option, uintptr(to),
+			uintptr(unsafe.Pointer(&n)), 0); errno != 0 {
 			return errno
 		}
 		return nil

@@ -39,10 +39,15 @@ func kinds() map[string][]uint16 {
 	return map[string][]uint16{
 		"dummy": nil, "veth": nil, "tun": nil,
 		"macvlan": {unix.IFLA_MACVLAN_MODE},
-		"vlan":    {unix.IFLA_VLAN_ID, unix.IFLA_VLAN_PROTOCOL, unix.IFLA_VLAN_FLAGS, unix.IFLA_VLAN_EGRESS_QOS, unix.IFLA_VLAN_INGRESS_QOS},
+		"vlan": {
+			unix.IFLA_VLAN_ID, unix.IFLA_VLAN_PROTOCOL, unix.IFLA_VLAN_FLAGS, unix.IFLA_VLAN_EGRESS_QOS,
+			unix.IFLA_VLAN_INGRESS_QOS,
+		},
 		"bridge": {
-			unix.IFLA_BR_FORWARD_DELAY, unix.IFLA_BR_HELLO_TIME, unix.IFLA_BR_MAX_AGE, unix.IFLA_BR_AGEING_TIME, unix.IFLA_BR_STP_STATE, unix.IFLA_BR_PRIORITY,
-			unix.IFLA_BR_GROUP_FWD_MASK, unix.IFLA_BR_MCAST_SNOOPING, unix.IFLA_BR_MCAST_QUERIER, unix.IFLA_BR_NF_CALL_IPTABLES, unix.IFLA_BR_NF_CALL_IP6TABLES,
+			unix.IFLA_BR_FORWARD_DELAY, unix.IFLA_BR_HELLO_TIME, unix.IFLA_BR_MAX_AGE, unix.IFLA_BR_AGEING_TIME,
+			unix.IFLA_BR_STP_STATE, unix.IFLA_BR_PRIORITY,
+			unix.IFLA_BR_GROUP_FWD_MASK, unix.IFLA_BR_MCAST_SNOOPING, unix.IFLA_BR_MCAST_QUERIER,
+			unix.IFLA_BR_NF_CALL_IPTABLES, unix.IFLA_BR_NF_CALL_IP6TABLES,
 		},
 	}
 }
@@ -67,9 +72,12 @@ func readInterfaces() (all []iface, err error) {
 		}
 		info := a.get(unix.IFLA_LINKINFO)
 		i := iface{
-			Index: native(m[4:]), Flags: native(m[8:]) & settable, Name: text(a.get(unix.IFLA_IFNAME)), MAC: a.get(unix.IFLA_ADDRESS),
-			Master: native(a.get(unix.IFLA_MASTER)), Link: native(a.get(unix.IFLA_LINK)), MTU: native(a.get(unix.IFLA_MTU)),
-			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA), Port: attribute(info, unix.IFLA_INFO_SLAVE_DATA),
+			Index: native(m[4:]), Flags: native(m[8:]) & settable, Name: text(a.get(unix.IFLA_IFNAME)),
+			MAC:    a.get(unix.IFLA_ADDRESS),
+			Master: native(a.get(unix.IFLA_MASTER)), Link: native(a.get(unix.IFLA_LINK)),
+			MTU:  native(a.get(unix.IFLA_MTU)),
+			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA),
+			Port:        attribute(info, unix.IFLA_INFO_SLAVE_DATA),
 			QueueLength: native(a.get(unix.IFLA_TXQLEN)), Carrier: native(m[8:])&unix.IFF_LOWER_UP != 0,
 		}
 		if i.IsNIC = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil; !i.fallback() {
@@ -130,7 +138,8 @@ func (i iface) create(all []iface, here indexMap) error {
 		return err
 	}
 	if flags := reported.get(unix.IFLA_VLAN_FLAGS); i.Kind == "vlan" && len(flags) == 8 {
-		binary.NativeEndian.PutUint32(flags[4:], 0x1f) // the mask: the kernel reports all bits but accepts only defined flags
+		// The mask: the kernel reports all bits but accepts only defined flags.
+		binary.NativeEndian.PutUint32(flags[4:], 0x1f)
 	}
 	m, data := i.describe(here), reported.encode(oneOf(kinds()[i.Kind]...))
 	if i.Kind == "veth" {
@@ -148,7 +157,8 @@ func (i iface) create(all []iface, here indexMap) error {
 	} else if len(data) > 0 {
 		info = append(info, attr(unix.IFLA_INFO_DATA, data)...)
 	}
-	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL, append(m, attr(unix.IFLA_LINKINFO, info)...))
+	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL,
+		append(m, attr(unix.IFLA_LINKINFO, info)...))
 }
 
 func (i iface) describe(here indexMap) []byte {
@@ -165,8 +175,10 @@ func (i iface) setPort(here indexMap) error {
 	if err != nil || len(reported) == 0 {
 		return err
 	}
-	flags := reported.encode(oneOf(unix.IFLA_BRPORT_MODE, unix.IFLA_BRPORT_ISOLATED, unix.IFLA_BRPORT_LEARNING, unix.IFLA_BRPORT_UNICAST_FLOOD, unix.IFLA_BRPORT_GUARD))
-	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, 0, append(linkHead(here[i.Index], 0, 0), attr(unix.IFLA_LINKINFO, attr(unix.IFLA_INFO_SLAVE_DATA, flags))...))
+	flags := reported.encode(oneOf(unix.IFLA_BRPORT_MODE, unix.IFLA_BRPORT_ISOLATED, unix.IFLA_BRPORT_LEARNING,
+		unix.IFLA_BRPORT_UNICAST_FLOOD, unix.IFLA_BRPORT_GUARD))
+	return execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, 0,
+		append(linkHead(here[i.Index], 0, 0), attr(unix.IFLA_LINKINFO, attr(unix.IFLA_INFO_SLAVE_DATA, flags))...))
 }
 
 func linkHead(index, flags, change uint32) []byte {
@@ -186,8 +198,10 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 				continue
 			}
 		}
-		m := slices.Concat(linkHead(here[w.Index], w.Flags, settable), attr(unix.IFLA_MTU, nl.Uint32Attr(w.MTU)), attr(unix.IFLA_MASTER, nl.Uint32Attr(here[w.Master])))
-		if err := cmp.Or(execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, append(m, w.named()...)), w.setPort(here)); err != nil {
+		m := slices.Concat(linkHead(here[w.Index], w.Flags, settable), attr(unix.IFLA_MTU, nl.Uint32Attr(w.MTU)),
+			attr(unix.IFLA_MASTER, nl.Uint32Attr(here[w.Master])))
+		if err := cmp.Or(execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, append(m, w.named()...)),
+			w.setPort(here)); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("failed to configure interface %s: %w", w.Name, err))
 		}
 	}

@@ -31,11 +31,14 @@ func dump(protocol, kind int, request []byte, each func(message []byte) error) e
 	return errors.Join(err, failed)
 }
 
-var errTooLarge = fmt.Errorf("the container's own network configuration is larger than %d MiB and cannot be migrated; reduce it", maxRuleset>>20)
+var errTooLarge = fmt.Errorf(
+	"the container's own network configuration is larger than %d MiB and cannot be migrated; reduce it", maxRuleset>>20,
+)
 
 // unsupported reports whether err means that the kernel lacks the requested feature.
 func unsupported(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT)
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) ||
+		errors.Is(err, unix.ENOENT)
 }
 
 // execute sends a netlink request and waits for the acknowledgement.

@@ -1,6 +1,7 @@
 // Package netstate reads and recreates the network configuration that a container has made itself: interfaces,
 // addresses, routes, sysctls, firewall rules and conntrack entries. A checkpoint lacks it, because a restored container
-// gets a new network namespace. The package also reads the rules that other programs have on a host. It creates no NICs.
+// gets a new network namespace. The package also reads the rules that other programs have on a host. It creates no
+// NICs.
 //
 // The one rule for callers: call everything on a thread in the network namespace that is meant.
 package netstate
@@ -82,7 +83,8 @@ func (f Firewall) Write(pid int) error {
 	failed := writeIPSets(f.IPSets)
 	for _, t := range f.Legacy {
 		if err := t.write(); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("failed to create iptables table %s: %w", text(t.Info.Name[:]), err))
+			failed = errors.Join(failed,
+				fmt.Errorf("failed to create iptables table %s: %w", text(t.Info.Name[:]), err))
 		}
 	}
 	for _, table := range byTable(f.Rules) {
@@ -96,8 +98,8 @@ func (f Firewall) Write(pid int) error {
 	return errors.Join(failed, writeTracked(f.Tracked))
 }
 
-// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends. It retries interrupted
-// netlink dumps, because the container is running.
+// Unmigratable describes what cannot be recreated. ends holds the indexes of the NICs' host ends. It retries
+// interrupted netlink dumps, because the container is running.
 func Unmigratable(ends []uint32) (found []string, err error) {
 	for range 5 {
 		if found, err = findUnmigratable(ends); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
@@ -132,14 +134,18 @@ func findUnmigratable(ends []uint32) (found []string, err error) {
 		what                 string
 		is                   func(message []byte) bool
 	}{
-		{unix.NETLINK_ROUTE, unix.RTM_GETQDISC, nl.SizeofTcMsg, "a tc queueing discipline", func(m []byte) bool { return native(m[8:]) != netlink.HANDLE_NONE }},
+		{
+			unix.NETLINK_ROUTE, unix.RTM_GETQDISC, nl.SizeofTcMsg, "a tc queueing discipline",
+			func(m []byte) bool { return native(m[8:]) != netlink.HANDLE_NONE },
+		},
 		{unix.NETLINK_ROUTE, unix.RTM_GETROUTE, unix.SizeofRtMsg, "a route with nhid or encap", func(m []byte) bool {
 			a, _ := parse(m, unix.SizeofRtMsg)
 			return a.encode(oneOf(routeNexthop, unix.RTA_ENCAP)) != nil
 		}},
 		{unix.NETLINK_XFRM, nl.XFRM_MSG_GETPOLICY, 0, "an IPsec policy", func([]byte) bool { return true }},
 	} {
-		failed := dump(q.protocol, q.kind, make([]byte, q.head), func(m []byte) error { record(q.is(m), q.what); return nil })
+		failed := dump(q.protocol, q.kind, make([]byte, q.head),
+			func(m []byte) error { record(q.is(m), q.what); return nil })
 		if !unsupported(failed) {
 			err = errors.Join(err, failed)
 		}

@@ -39,22 +39,27 @@ const addressProtocol, routeNexthop = 11, 30
 func listings() []listing {
 	inHead := func(head []byte, _ attributes) [][]byte { return [][]byte{head[4:]} }
 	return []listing{{
-		name: "address", get: unix.RTM_GETADDR, add: unix.RTM_NEWADDR, del: unix.RTM_DELADDR, head: unix.SizeofIfAddrmsg,
-		keep:      oneOf(unix.IFA_ADDRESS, unix.IFA_LOCAL, unix.IFA_LABEL, unix.IFA_BROADCAST, unix.IFA_CACHEINFO, unix.IFA_FLAGS, unix.IFA_RT_PRIORITY),
+		name: "address", get: unix.RTM_GETADDR, add: unix.RTM_NEWADDR, del: unix.RTM_DELADDR,
+		head: unix.SizeofIfAddrmsg,
+		keep: oneOf(unix.IFA_ADDRESS, unix.IFA_LOCAL, unix.IFA_LABEL, unix.IFA_BROADCAST, unix.IFA_CACHEINFO,
+			unix.IFA_FLAGS, unix.IFA_RT_PRIORITY),
 		normalize: normalizeAddress, indexes: inHead,
 	}, {
-		name: "neighbour", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
+		name: "neighbour", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH,
+		head: unix.SizeofNdMsg,
 		keep: oneOf(unix.NDA_DST, unix.NDA_LLADDR),
 		normalize: func(head []byte, _ *attributes) bool {
 			return binary.NativeEndian.Uint16(head[8:]) == unix.NUD_PERMANENT
 		}, indexes: inHead,
 	}, {
-		name: "neighbour show proxy", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
+		name: "neighbour show proxy", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH,
+		head:    unix.SizeofNdMsg,
 		request: []byte{10: unix.NTF_PROXY, 11: 0}, keep: oneOf(unix.NDA_DST),
 		normalize: func([]byte, *attributes) bool { return true }, indexes: inHead,
 	}, {
 		name: "route", get: unix.RTM_GETROUTE, add: unix.RTM_NEWROUTE, del: unix.RTM_DELROUTE, head: unix.SizeofRtMsg,
-		keep: oneOf(unix.RTA_DST, unix.RTA_SRC, unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_PRIORITY, unix.RTA_PREFSRC, unix.RTA_METRICS,
+		keep: oneOf(unix.RTA_DST, unix.RTA_SRC, unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_PRIORITY,
+			unix.RTA_PREFSRC, unix.RTA_METRICS,
 			unix.RTA_MULTIPATH, unix.RTA_FLOW, unix.RTA_TABLE, unix.RTA_PREF, unix.RTA_EXPIRES),
 		normalize: normalizeRoute, indexes: routeIndexes,
 	}, {
@@ -65,7 +70,8 @@ func listings() []listing {
 
 func normalizeAddress(head []byte, a *attributes) bool {
 	const loopback, linkLocal = 1, 3
-	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0 // as on a TUN device, which has no MAC address
+	// As on a TUN device, which has no MAC address.
+	random := native(a.get(unix.IFA_FLAGS))&unix.IFA_F_STABLE_PRIVACY != 0
 	if by := a.get(addressProtocol); len(by) == 1 && (by[0] == loopback || by[0] == linkLocal && !random) {
 		return false
 	}
@@ -154,7 +160,8 @@ func (l listing) read() (all [][]byte, err error) {
 		}
 		to, rivals := &all, string(m[:2])+string(a.encode(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
 		switch {
-		case l.get == unix.RTM_GETROUTE && (late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
+		case l.get == unix.RTM_GETROUTE &&
+			(late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
 			to, late[rivals] = &last, true
 		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:
 			to = &last
@@ -180,7 +187,8 @@ func (l listing) renumber(m []byte, here indexMap) ([]byte, error) {
 	head := slices.Clone(m[:l.head])
 	for _, at := range l.indexes(head, a) {
 		if index := native(at); index != 0 {
-			binary.NativeEndian.PutUint32(at, cmp.Or(here[index], math.MaxInt32)) // 0 would leave the choice to the kernel
+			// 0 would leave the choice to the kernel
+			binary.NativeEndian.PutUint32(at, cmp.Or(here[index], math.MaxInt32))
 		}
 	}
 	return append(head, a.encode(l.keep)...), nil
@@ -213,7 +221,8 @@ func (l listing) write(all [][]byte, here indexMap) (failed error) {
 		if among(have, m) {
 			continue
 		}
-		if err := execute(unix.NETLINK_ROUTE, l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m); !errors.Is(err, unix.EEXIST) {
+		if err := execute(unix.NETLINK_ROUTE, l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m); !errors.Is(err,
+			unix.EEXIST) {
 			failed = cmp.Or(failed, err)
 		}
 	}

@@ -28,21 +28,31 @@ type object struct {
 
 // Message types and attributes from linux/netfilter/nf_tables.h.
 var (
-	tables = object{unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, []uint16{unix.NFTA_TABLE_NAME, unix.NFTA_TABLE_FLAGS, tableUserdata}}
+	tables = object{
+		unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE,
+		[]uint16{unix.NFTA_TABLE_NAME, unix.NFTA_TABLE_FLAGS, tableUserdata},
+	}
 	chains = object{unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, []uint16{
-		unix.NFTA_CHAIN_TABLE, unix.NFTA_CHAIN_NAME, unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY, unix.NFTA_CHAIN_TYPE, chainUserdata,
+		unix.NFTA_CHAIN_TABLE, unix.NFTA_CHAIN_NAME, unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY, unix.NFTA_CHAIN_TYPE,
+		chainUserdata,
 	}}
 	sets = object{unix.NFT_MSG_GETSET, unix.NFT_MSG_NEWSET, []uint16{
-		unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME, unix.NFTA_SET_FLAGS, unix.NFTA_SET_KEY_TYPE, unix.NFTA_SET_KEY_LEN, unix.NFTA_SET_DATA_TYPE,
-		unix.NFTA_SET_DATA_LEN, unix.NFTA_SET_POLICY, unix.NFTA_SET_DESC, unix.NFTA_SET_TIMEOUT, unix.NFTA_SET_GC_INTERVAL,
+		unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME, unix.NFTA_SET_FLAGS, unix.NFTA_SET_KEY_TYPE, unix.NFTA_SET_KEY_LEN,
+		unix.NFTA_SET_DATA_TYPE,
+		unix.NFTA_SET_DATA_LEN, unix.NFTA_SET_POLICY, unix.NFTA_SET_DESC, unix.NFTA_SET_TIMEOUT,
+		unix.NFTA_SET_GC_INTERVAL,
 		unix.NFTA_SET_USERDATA, unix.NFTA_SET_OBJ_TYPE, setExpression, setExpressions,
 	}}
 	elements = object{unix.NFT_MSG_GETSETELEM, unix.NFT_MSG_NEWSETELEM, []uint16{
 		unix.NFTA_SET_ELEM_LIST_TABLE, unix.NFTA_SET_ELEM_LIST_SET, unix.NFTA_SET_ELEM_LIST_ELEMENTS,
 	}}
-	objects    = object{unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ, []uint16{unix.NFTA_OBJ_TABLE, unix.NFTA_OBJ_NAME, unix.NFTA_OBJ_TYPE, unix.NFTA_OBJ_DATA, objectUserdata}}
+	objects = object{
+		unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ,
+		[]uint16{unix.NFTA_OBJ_TABLE, unix.NFTA_OBJ_NAME, unix.NFTA_OBJ_TYPE, unix.NFTA_OBJ_DATA, objectUserdata},
+	}
 	flowtables = object{unix.NFT_MSG_GETFLOWTABLE, unix.NFT_MSG_NEWFLOWTABLE, []uint16{
-		nftables.NFTA_FLOWTABLE_TABLE, nftables.NFTA_FLOWTABLE_NAME, nftables.NFTA_FLOWTABLE_HOOK, nftables.NFTA_FLOWTABLE_FLAGS,
+		nftables.NFTA_FLOWTABLE_TABLE, nftables.NFTA_FLOWTABLE_NAME, nftables.NFTA_FLOWTABLE_HOOK,
+		nftables.NFTA_FLOWTABLE_FLAGS,
 	}}
 	rules = object{unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, []uint16{
 		unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN, unix.NFTA_RULE_EXPRESSIONS, unix.NFTA_RULE_USERDATA,
@@ -92,7 +102,8 @@ func readRuleset() (all []statement, err error) {
 		if s.Type != sets.add {
 			continue
 		}
-		name, err := keepAttributes(s.Body, unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME) // a request for elements uses the same attribute numbers
+		// A request for elements uses the same attribute numbers.
+		name, err := keepAttributes(s.Body, unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME)
 		if err != nil {
 			return nil, err
 		}
@@ -131,7 +142,8 @@ func keepAttributes(body []byte, keep ...uint16) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return withAttributes(body, slices.DeleteFunc(attrs, func(a netlink.Attribute) bool { return !slices.Contains(keep, a.Type&typeMask) }))
+	return withAttributes(body,
+		slices.DeleteFunc(attrs, func(a netlink.Attribute) bool { return !slices.Contains(keep, a.Type&typeMask) }))
 }
 
 func withAttributes(body []byte, attrs []netlink.Attribute) ([]byte, error) {
@@ -144,7 +156,8 @@ func (s statement) table() string {
 	if len(s.Body) < genLen {
 		return ""
 	}
-	return strings.TrimRight(string(attribute(s.Body[genLen:], unix.NFTA_TABLE_NAME)), "\x00") // the attribute has this number in all kinds
+	// The attribute has this number in all kinds.
+	return strings.TrimRight(string(attribute(s.Body[genLen:], unix.NFTA_TABLE_NAME)), "\x00")
 }
 
 // byTable groups statements by table, so that an error in one table does not affect the others.
@@ -177,7 +190,9 @@ func writeRuleset(all []statement, pid int) error {
 	}
 	defer c.Close()
 	edge := func(kind netlink.HeaderType) netlink.Message {
-		return netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: []byte{unix.AF_UNSPEC, 0, 0, subsys}}
+		return netlink.Message{
+			Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: []byte{unix.AF_UNSPEC, 0, 0, subsys},
+		}
 	}
 	batch, size := []netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}, 0
 	for i, s := range all {
@@ -185,7 +200,11 @@ func writeRuleset(all []statement, pid int) error {
 		if err != nil {
 			return err
 		}
-		m := netlink.Message{Header: netlink.Header{Type: subsys<<8 | netlink.HeaderType(s.Type), Flags: netlink.Request | netlink.Create | netlink.Append}, Data: body}
+		m := netlink.Message{
+			Header: netlink.Header{
+				Type: subsys<<8 | netlink.HeaderType(s.Type), Flags: netlink.Request | netlink.Create | netlink.Append,
+			}, Data: body,
+		}
 		if s.first {
 			m.Header.Flags &^= netlink.Append
 		}
@@ -231,13 +250,16 @@ func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
 		return err
 	}
 	var fd int
-	if failed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); failed != nil || err != nil {
+	if failed := raw.Control(func(own uintptr) {
+		fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0)
+	}); failed != nil || err != nil {
 		return errors.Join(failed, err)
 	}
 	socket := os.NewFile(uintptr(fd), "nftables")
 	defer socket.Close()
 	var stderr bytes.Buffer
-	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none", "bs="+strconv.Itoa(len(all)))
+	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none",
+		"bs="+strconv.Itoa(len(all)))
 	dd.Stdin, dd.Stdout, dd.Stderr = bytes.NewReader(all), socket, &stderr
 	if err := dd.Run(); err != nil {
 		return fmt.Errorf("nsenter: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
@@ -262,7 +284,9 @@ func (s statement) complete(i int) ([]byte, error) {
 			}
 		}
 	case sets.add:
-		attrs = append(attrs, netlink.Attribute{Type: unix.NFTA_SET_ID, Data: binary.BigEndian.AppendUint32(nil, uint32(i+1))})
+		attrs = append(attrs, netlink.Attribute{
+			Type: unix.NFTA_SET_ID, Data: binary.BigEndian.AppendUint32(nil, uint32(i+1)),
+		})
 	case rules.add:
 		for i, a := range attrs {
 			if a.Type&typeMask != unix.NFTA_RULE_EXPRESSIONS {
@@ -286,7 +310,8 @@ func (s statement) complete(i int) ([]byte, error) {
 // but rejects them.
 func dropZeroTimeouts(expressions []byte) ([]byte, error) {
 	none := func(a netlink.Attribute) bool {
-		return a.Type&typeMask == unix.NFTA_DYNSET_TIMEOUT && !slices.ContainsFunc(a.Data, func(b byte) bool { return b != 0 })
+		return a.Type&typeMask == unix.NFTA_DYNSET_TIMEOUT &&
+			!slices.ContainsFunc(a.Data, func(b byte) bool { return b != 0 })
 	}
 	return mapAttributes(expressions, func(expression []byte) ([]byte, error) {
 		if string(attribute(expression, unix.NFTA_EXPR_NAME)) != "dynset\x00" {
@@ -339,7 +364,8 @@ func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 			}
 		}
 		asked = name == "meta" && number(data, unix.NFTA_META_KEY) == unix.NFT_META_L4PROTO ||
-			name == "payload" && number(data, unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER && number(data, unix.NFTA_PAYLOAD_OFFSET) == 9 && number(data, unix.NFTA_PAYLOAD_LEN) == 1
+			name == "payload" && number(data, unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER &&
+				number(data, unix.NFTA_PAYLOAD_OFFSET) == 9 && number(data, unix.NFTA_PAYLOAD_LEN) == 1
 	}
 	if !extended {
 		return nil, nil

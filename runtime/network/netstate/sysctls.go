@@ -35,7 +35,8 @@ func openSysctls() (*os.File, error) {
 	if err := unix.FsconfigCreate(fs); err != nil {
 		return nil, fmt.Errorf("cannot create a procfs instance: %w", err)
 	}
-	proc, err := unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
+	proc, err := unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC,
+		unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("cannot mount procfs: %w", err)
 	}
@@ -60,7 +61,8 @@ var defaultSysctls = sync.OnceValue(func() map[string]string {
 		}
 		defer sysctls.Close()
 		return fs.WalkDir(os.DirFS(sysctls.Name()), ".", func(name string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) { // Tune owns the neighbour settings
+			// Tune owns the neighbour settings.
+			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) {
 				return fs.SkipDir
 			}
 			if info, err := d.Info(); err != nil || d.IsDir() || info.Mode()&0o600 != 0o600 {
@@ -147,7 +149,8 @@ func writeSysctls(set map[string]string, configure func() error) error {
 	}
 	defer root.Close()
 	perInterface := func(name string) bool {
-		return strings.Contains(name, "/conf/") && !strings.Contains(name, "/conf/all/") && !strings.Contains(name, "/conf/default/")
+		return strings.Contains(name, "/conf/") && !strings.Contains(name, "/conf/all/") &&
+			!strings.Contains(name, "/conf/default/")
 	}
 	// Global settings come first, because they change those of each interface and, for IPv6, its addresses.
 	for _, interfacePass := range []bool{false, true} {

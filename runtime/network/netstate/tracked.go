@@ -166,7 +166,8 @@ func creation(head []byte, entry attributes) []byte {
 	return b
 }
 
-// writeTracked creates conntrack entries in the current network namespace. It continues after errors and returns the first.
+// writeTracked creates conntrack entries in the current network namespace. It continues after errors and returns the
+// first.
 func writeTracked(requests [][]byte) (failed error) {
 	if len(requests) == 0 {
 		return nil

@@ -18,13 +18,15 @@ import (
 
 // trackedEntries describes the conntrack entries of this namespace, without their timeouts and counters.
 func trackedEntries() (all []string, err error) {
-	err = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, make([]byte, genLen), func(m []byte) error {
-		entry, err := parse(m, genLen)
-		const natDone = 3 << 7 // a new entry has these bits for both directions
-		all = append(all, fmt.Sprintf("%x status %x state %x", entry.encode(oneOf(nl.CTA_TUPLE_ORIG, nl.CTA_TUPLE_REPLY, nl.CTA_MARK)),
-			bigEndian(entry.get(nl.CTA_STATUS))&^natDone, attribute(tcpInfo(entry), nl.CTA_PROTOINFO_TCP_STATE)))
-		return err
-	})
+	err = dump(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET,
+		make([]byte, genLen), func(m []byte) error {
+			entry, err := parse(m, genLen)
+			const natDone = 3 << 7 // a new entry has these bits for both directions
+			all = append(all, fmt.Sprintf("%x status %x state %x",
+				entry.encode(oneOf(nl.CTA_TUPLE_ORIG, nl.CTA_TUPLE_REPLY, nl.CTA_MARK)),
+				bigEndian(entry.get(nl.CTA_STATUS))&^natDone, attribute(tcpInfo(entry), nl.CTA_PROTOINFO_TCP_STATE)))
+			return err
+		})
 	slices.Sort(all)
 	return all, err
 }
@@ -49,7 +51,9 @@ func TestConntrackEntriesAreKept(t *testing.T) {
 		}
 		t.Cleanup(func() { l.Close() })
 		for _, protocol := range []string{"tcp", "udp"} {
-			for _, to := range strings.Fields("127.0.0.1:80 127.0.0.1:81 127.0.0.1:5000 [fd01::1]:80 [fd01::1]:81 [fd01::1]:5000") {
+			for _, to := range strings.Fields(
+				"127.0.0.1:80 127.0.0.1:81 127.0.0.1:5000 [fd01::1]:80 [fd01::1]:81 [fd01::1]:5000",
+			) {
 				c, err := net.Dial(protocol, to)
 				if err != nil {
 					return err

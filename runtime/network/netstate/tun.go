@@ -60,7 +60,9 @@ func (t *tunFiles) create(i iface, index uint32) error {
 	if err != nil {
 		return err
 	}
-	for kind, set := range map[uint16]uint{unix.IFLA_TUN_OWNER: unix.TUNSETOWNER, unix.IFLA_TUN_GROUP: unix.TUNSETGROUP} {
+	for kind, set := range map[uint16]uint{
+		unix.IFLA_TUN_OWNER: unix.TUNSETOWNER, unix.IFLA_TUN_GROUP: unix.TUNSETGROUP,
+	} {
 		if id := reported.get(kind); id != nil {
 			err = errors.Join(err, unix.IoctlSetInt(fd, set, int(native(id))))
 		}

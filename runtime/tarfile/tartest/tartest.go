@@ -1,5 +1,6 @@
 // Package tartest builds a directory tree with ACLs and sparse files, packs it with real archivers, and compares copies
-// with it. The one rule for callers: the tests need setfacl, getfacl, GNU tar and bsdtar, which `make machines` installs.
+// with it. The one rule for callers: the tests need setfacl, getfacl, GNU tar and bsdtar, which `make machines`
+// installs.
 package tartest
 
 import (

@@ -128,7 +128,8 @@ func kinds() map[string]func(dir string) error {
 		"terminal":  open("/dev/ptmx"),
 		"secret":    secret,
 		"shm":       sharedMemory,
-		"sealed":    call(unix.SYS_MMAP, 1<<16, 1<<12, unix.PROT_READ|unix.PROT_EXEC, unix.MAP_SHARED|unix.MAP_ANONYMOUS|unix.MAP_FIXED_NOREPLACE, ^uintptr(0), 0),
+		"sealed": call(unix.SYS_MMAP, 1<<16, 1<<12, unix.PROT_READ|unix.PROT_EXEC,
+			unix.MAP_SHARED|unix.MAP_ANONYMOUS|unix.MAP_FIXED_NOREPLACE, ^uintptr(0), 0),
 		"aio":       func(string) error { var id uintptr; return call(unix.SYS_IO_SETUP, 8, address(&id))("") },
 		"lease":     lease,
 		"landlock":  landlock,
@@ -161,7 +162,8 @@ func terminal(inChild bool) error {
 	if err != nil {
 		return err
 	}
-	if _, err := unix.Open(fmt.Sprintf("/dev/pts/%d", n), unix.O_RDWR, 0); err != nil { // this process leads a session, so this becomes its controlling terminal
+	// This process leads a session, so this becomes its controlling terminal.
+	if _, err := unix.Open(fmt.Sprintf("/dev/pts/%d", n), unix.O_RDWR, 0); err != nil {
 		return err
 	}
 	if !inChild {
@@ -208,7 +210,10 @@ func bpfProgram(string) error {
 }
 
 func perf(string) error {
-	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_SOFTWARE, Config: unix.PERF_COUNT_SW_CPU_CLOCK, Size: uint32(unsafe.Sizeof(unix.PerfEventAttr{}))}
+	attr := unix.PerfEventAttr{
+		Type: unix.PERF_TYPE_SOFTWARE, Config: unix.PERF_COUNT_SW_CPU_CLOCK,
+		Size: uint32(unsafe.Sizeof(unix.PerfEventAttr{})),
+	}
 	_, err := unix.PerfEventOpen(&attr, os.Getpid(), -1, -1, 0)
 	return err
 }
@@ -218,7 +223,8 @@ func packetRing(string) error {
 	if err != nil {
 		return err
 	}
-	if err := unix.SetsockoptTpacketReq(fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq{Block_size: 4096, Block_nr: 1, Frame_size: 2048, Frame_nr: 2}); err != nil {
+	if err := unix.SetsockoptTpacketReq(fd, unix.SOL_PACKET, unix.PACKET_RX_RING,
+		&unix.TpacketReq{Block_size: 4096, Block_nr: 1, Frame_size: 2048, Frame_nr: 2}); err != nil {
 		return err
 	}
 	_, err = unix.Mmap(fd, 0, 4096, unix.PROT_READ, unix.MAP_SHARED)

@@ -1,6 +1,6 @@
-// Command load puts load on a server from outside, to detect whether a migration disturbs it. Every connection is opened
-// once and must last, every reply must be right, and no request may fail. It reports on stdout in the format of traffic
-// until its input is closed. Then it checks the server's final state.
+// Command load puts load on a server from outside, to detect whether a migration disturbs it. Every connection is
+// opened once and must last, every reply must be right, and no request may fail. It reports on stdout in the format of
+// traffic until its input is closed. Then it checks the server's final state.
 //
 //	load postgres ADDR N        transactions over N connections, and one transaction open all the time
 //	load count URL              GET over one kept connection: every number is the last one plus one

@@ -87,7 +87,9 @@ func (v visitor) connect(address string) (*once, error) {
 	d := net.Dialer{Timeout: replyTimeout, KeepAlive: -1}
 	if v.slow {
 		d.Control = func(_, _ string, c syscall.RawConn) error {
-			return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 32<<10) })
+			return c.Control(func(fd uintptr) {
+				_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 32<<10)
+			})
 		}
 	}
 	conn, err := d.Dial("tcp", address)

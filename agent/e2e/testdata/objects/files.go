@@ -33,7 +33,8 @@ func deletedFile() func() {
 
 // nameless is a file that never had a name.
 func nameless() func() {
-	return grows(os.NewFile(uintptr(must(unix.Open(".", unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600))), "nameless"))
+	return grows(os.NewFile(uintptr(must(unix.Open(".", unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600))),
+		"nameless"))
 }
 
 func grows(f *os.File) func() {

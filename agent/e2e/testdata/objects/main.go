@@ -97,7 +97,8 @@ func main() {
 func serve(addr string, names []string) error {
 	wanted := objects
 	if len(names) > 0 {
-		wanted = slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return !slices.Contains(names, o.name) })
+		wanted = slices.DeleteFunc(slices.Clone(objects),
+			func(o object) bool { return !slices.Contains(names, o.name) })
 	}
 	type made struct {
 		name  string

@@ -16,7 +16,8 @@ func pseudoTerminal() func() {
 	master := must(os.OpenFile("/dev/ptmx", os.O_RDWR, 0))
 	fd := int(master.Fd())
 	ok(unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
-	slave := must(os.OpenFile(fmt.Sprintf("/dev/pts/%d", must(unix.IoctlGetInt(fd, unix.TIOCGPTN))), os.O_RDWR|unix.O_NOCTTY, 0))
+	slave := must(os.OpenFile(fmt.Sprintf("/dev/pts/%d", must(unix.IoctlGetInt(fd, unix.TIOCGPTN))),
+		os.O_RDWR|unix.O_NOCTTY, 0))
 	ok(unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 33, Col: 111}))
 	mode := must(unix.IoctlGetTermios(int(slave.Fd()), unix.TCGETS))
 	mode.Lflag &^= unix.ECHO

@@ -27,7 +27,8 @@ func timerfd(clock, flags int, value, interval time.Duration) (fd int, set func(
 			ok(unix.ClockGettime(int32(clock), &at))
 			at = unix.NsecToTimespec(at.Nano() + int64(value))
 		}
-		ok(unix.TimerfdSettime(fd, flags, &unix.ItimerSpec{Value: at, Interval: unix.NsecToTimespec(int64(interval))}, nil))
+		ok(unix.TimerfdSettime(fd, flags,
+			&unix.ItimerSpec{Value: at, Interval: unix.NsecToTimespec(int64(interval))}, nil))
 	}
 	set()
 	return fd, set
@@ -133,7 +134,8 @@ func reaches(n *atomic.Int64, want int64) {
 // intervalTimer is setitimer's, which repeats. The signal is SIGALRM.
 func intervalTimer() func() {
 	n := signals(unix.SIGALRM)
-	must(unix.Setitimer(unix.ItimerReal, unix.Itimerval{Interval: unix.NsecToTimeval(int64(period)), Value: unix.NsecToTimeval(int64(period))}))
+	must(unix.Setitimer(unix.ItimerReal,
+		unix.Itimerval{Interval: unix.NsecToTimeval(int64(period)), Value: unix.NsecToTimeval(int64(period))}))
 	return func() { reaches(n, n.Load()+2) }
 }
 
@@ -148,7 +150,9 @@ func posixTimer(s unix.Signal, repeats bool) func() func() {
 		}{signal: int32(s)}
 		ipc(unix.SYS_TIMER_CREATE, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&id)))
 		set := func(value, interval time.Duration) {
-			t := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(value)), Interval: unix.NsecToTimespec(int64(interval))}
+			t := unix.ItimerSpec{
+				Value: unix.NsecToTimespec(int64(value)), Interval: unix.NsecToTimespec(int64(interval)),
+			}
 			ipc(unix.SYS_TIMER_SETTIME, uintptr(id), 0, uintptr(unsafe.Pointer(&t)))
 		}
 		if repeats {

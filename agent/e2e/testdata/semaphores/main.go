@@ -50,7 +50,8 @@ func main() {
 		creator[0]++
 		answer := "ok"
 		if byName := must(os.ReadFile(linkedName))[0]; byName != round || opener[0] != round {
-			answer = fmt.Sprintf("want %d, got %d in the linked and %d in the unlinked semaphore", round, byName, opener[0])
+			answer = fmt.Sprintf("want %d, got %d in the linked and %d in the unlinked semaphore", round, byName,
+				opener[0])
 		}
 		must(0, os.WriteFile("/tmp/answer", []byte(answer), 0o644))
 		round++

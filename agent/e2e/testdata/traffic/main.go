@@ -34,7 +34,8 @@ import (
 const replyTimeout = 60 * time.Second
 
 func main() {
-	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR | take KIND N | count ADDR [REST [N]]")
+	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR " +
+		"| take KIND N | count ADDR [REST [N]]")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])

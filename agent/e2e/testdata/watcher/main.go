@@ -29,9 +29,11 @@ func main() {
 		if err == unix.EINTR {
 			continue
 		}
-		for rest := event[:must(length, err)]; len(rest) > 0; rest = rest[unix.SizeofInotifyEvent+binary.NativeEndian.Uint32(rest[12:]):] {
+		for rest := event[:must(length,
+			err)]; len(rest) > 0; rest = rest[unix.SizeofInotifyEvent+binary.NativeEndian.Uint32(rest[12:]):] {
 			n, _ := open.ReadAt(content, 0) // the file is shorter
-			must(fmt.Fprintln(out, names[int(binary.NativeEndian.Uint32(rest))], must(unix.Getwd()), string(content[:n])))
+			must(fmt.Fprintln(out, names[int(binary.NativeEndian.Uint32(rest))], must(unix.Getwd()),
+				string(content[:n])))
 		}
 	}
 }

@@ -22,14 +22,17 @@ func must[T interface{ StatusCode() int }](res T, err error) T {
 
 func main() {
 	ctx := context.Background()
-	c, err := vz.NewClientWithResponses(os.Getenv("VZCLUSTER_HOST"), vz.WithRequestEditorFn(func(_ context.Context, r *http.Request) error {
-		r.Header.Set("Authorization", "Bearer "+os.Getenv("VZCLUSTER_TOKEN"))
-		return nil
-	}))
+	c, err := vz.NewClientWithResponses(os.Getenv("VZCLUSTER_HOST"),
+		vz.WithRequestEditorFn(func(_ context.Context, r *http.Request) error {
+			r.Header.Set("Authorization", "Bearer "+os.Getenv("VZCLUSTER_TOKEN"))
+			return nil
+		}))
 	if err != nil {
 		log.Fatal(err)
 	}
-	request := vz.CreateRequest{Name: new("web"), Template: new("busybox"), Cpus: new(0.5), State: new(vz.CreateRequestState("running"))}
+	request := vz.CreateRequest{
+		Name: new("web"), Template: new("busybox"), Cpus: new(0.5), State: new(vz.CreateRequestState("running")),
+	}
 	for range 2 {
 		ct := must(c.CreateWithResponse(ctx, &vz.CreateParams{IdempotencyKey: new("one")}, request)).JSON201
 		fmt.Println(ct.Id, ct.State, *ct.Cpus)

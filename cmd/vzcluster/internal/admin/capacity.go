@@ -25,23 +25,27 @@ now, how many fit after any one host fails, and which host's failure costs the m
 
 Example:
   vzcluster capacity --ram 2G --cpus 1 --group web --max-per-zone 10`,
-		Flags: append(flags.For(true, settings...), &cli.BoolFlag{Name: "ha", Usage: "count a standby for each container"}),
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			spec, err := flags.Spec(c, setting.Defaults(), append(settings, setting.Find("ha"))...)
-			if err != nil {
-				return err
-			}
-			capacity, err := cl.Capacity(ctx, api.CreateRequest{Spec: spec})
-			if err != nil {
-				return err
-			}
-			v := view.View{
-				Header: []string{"FIT NOW", "AFTER A HOST FAILURE", "WORST HOST TO LOSE"},
-				Rows:   [][]string{{strconv.Itoa(capacity.Now), strconv.Itoa(capacity.AfterLoss), view.Dash(capacity.Worst)}},
-				Names:  []string{strconv.Itoa(capacity.Now)},
-			}
-			return e.Show(c, capacity, v)
-		}),
+		Flags: append(flags.For(true, settings...),
+			&cli.BoolFlag{Name: "ha", Usage: "count a standby for each container"}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				spec, err := flags.Spec(c, setting.Defaults(), append(settings, setting.Find("ha"))...)
+				if err != nil {
+					return err
+				}
+				capacity, err := cl.Capacity(ctx, api.CreateRequest{Spec: spec})
+				if err != nil {
+					return err
+				}
+				v := view.View{
+					Header: []string{"FIT NOW", "AFTER A HOST FAILURE", "WORST HOST TO LOSE"},
+					Rows: [][]string{
+						{strconv.Itoa(capacity.Now), strconv.Itoa(capacity.AfterLoss), view.Dash(capacity.Worst)},
+					},
+					Names: []string{strconv.Itoa(capacity.Now)},
+				}
+				return e.Show(c, capacity, v)
+			}),
 	}
 }
 
@@ -49,30 +53,32 @@ func whatIfCommand() *cli.Command {
 	return &cli.Command{
 		Name: "whatif", Usage: "predict the effect of a failure without changing anything",
 		Subcommands: []*cli.Command{{
-			Name: "host-dies", Usage: "show what would fail over, stay down or lose its standby if a host failed", ArgsUsage: "HOST",
+			Name: "host-dies", Usage: "show what would fail over, stay down or lose its standby if a host failed",
+			ArgsUsage: "HOST",
 			Description: `DATA LOST is the current lag of the standby. For a container without --ha, the reason names a
 host with capacity to create it again. The exit code is 4 if there is no such host, unless the
 container has a negative priority.
 
 Example:
   vzcluster whatif host-dies host2`,
-			Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				w, err := cl.WhatIf(ctx, c.Args().First())
-				if err != nil {
-					return err
-				}
-				if w.Homes == nil {
-					w.Homes = []cluster.Move{}
-				}
-				if err := e.Show(c, w, whatIfView(w)); err != nil {
-					return err
-				}
-				e.Progressf("%s", whatIfSummary(w))
-				if len(w.Unplaced) > 0 {
-					return api.Errorf(api.CodeNoFit, "", "%s", w.Why)
-				}
-				return nil
-			}),
+			Action: command.WithClient(1,
+				1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					w, err := cl.WhatIf(ctx, c.Args().First())
+					if err != nil {
+						return err
+					}
+					if w.Homes == nil {
+						w.Homes = []cluster.Move{}
+					}
+					if err := e.Show(c, w, whatIfView(w)); err != nil {
+						return err
+					}
+					e.Progressf("%s", whatIfSummary(w))
+					if len(w.Unplaced) > 0 {
+						return api.Errorf(api.CodeNoFit, "", "%s", w.Why)
+					}
+					return nil
+				}),
 		}},
 	}
 }
@@ -91,7 +97,11 @@ func whatIfView(w api.WhatIfReply) view.View {
 		if o.LostMS == nil && o.What == api.FailsOver {
 			lost = "unknown"
 		}
-		v.Rows = append(v.Rows, []string{fmt.Sprintf("%s (%d)", o.Name, o.Container), o.What, view.Dash(o.Host), lost, view.Dash(o.Why + capacity[o.Container])})
+		v.Rows = append(v.Rows,
+			[]string{
+				fmt.Sprintf("%s (%d)", o.Name, o.Container), o.What, view.Dash(o.Host), lost,
+				view.Dash(o.Why + capacity[o.Container]),
+			})
 		v.Names = append(v.Names, o.Name)
 	}
 	return v
@@ -106,7 +116,8 @@ func whatIfSummary(w api.WhatIfReply) string {
 	if !w.Quorum {
 		quorum = "THE QUORUM WOULD BE LOST"
 	}
-	text := fmt.Sprintf("without %s %s; %s would fail over, and %d would stay down", w.Host, quorum, view.Count(count[api.FailsOver], "container"), count[api.StaysDown])
+	text := fmt.Sprintf("without %s %s; %s would fail over, and %d would stay down", w.Host, quorum,
+		view.Count(count[api.FailsOver], "container"), count[api.StaysDown])
 	if n := count[api.IsFenced]; n > 0 {
 		text += fmt.Sprintf("; %d on other hosts would be fenced", n)
 	}

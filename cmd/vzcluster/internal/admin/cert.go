@@ -19,14 +19,20 @@ func certCommand() *cli.Command {
 	return &cli.Command{
 		Name: "cert", Usage: "manage the cluster's CA and TLS certificates",
 		Subcommands: []*cli.Command{
-			{Name: "status", Usage: "show the CA and the certificate of each host", Action: command.WithClient(0, 0, certStatus)},
+			{
+				Name: "status", Usage: "show the CA and the certificate of each host",
+				Action: command.WithClient(0, 0, certStatus),
+			},
 			{Name: "ca", Usage: "print the CA certificate in PEM form", Action: command.WithClient(0, 0, printCA)},
 			{Name: "rotate", Usage: "replace the CA and the gossip key", Action: command.WithClient(0, 0, rotateCA)},
 			{
 				Name: "install", Usage: "install your own certificate for users and browsers", ArgsUsage: "CERT KEY",
 				Action: command.WithClient(2, 2, installCert),
 			},
-			{Name: "uninstall", Usage: "remove the installed certificate", Action: command.WithClient(0, 0, uninstallCert)},
+			{
+				Name: "uninstall", Usage: "remove the installed certificate",
+				Action: command.WithClient(0, 0, uninstallCert),
+			},
 		},
 	}
 }
@@ -62,10 +68,16 @@ func showCertificates(e *command.Env, c *cli.Context, st api.CertificateStatus, 
 		case !h.Current:
 			state = "down; updates when it is back"
 		}
-		hosts.Rows = append(hosts.Rows, []string{h.Host, fmt.Sprintf("%.12s", h.Key), fmt.Sprintf("%.12s", view.Dash(h.CA)), view.Time(h.Expires), state})
+		hosts.Rows = append(hosts.Rows,
+			[]string{
+				h.Host, fmt.Sprintf("%.12s", h.Key), fmt.Sprintf("%.12s", view.Dash(h.CA)), view.Time(h.Expires), state,
+			})
 	}
 	return e.Show(c, st, view.View{Names: []string{st.CA.Fingerprint}, Parts: []view.View{
-		{Fields: []string{"CA fingerprint:", st.CA.Fingerprint, "CA expires:", view.Time(st.CA.Expires), "Rotation:", rotation, "Installed:", installed}},
+		{Fields: []string{
+			"CA fingerprint:", st.CA.Fingerprint, "CA expires:", view.Time(st.CA.Expires), "Rotation:", rotation,
+			"Installed:", installed,
+		}},
 		hosts,
 		{Text: advice},
 	}})
@@ -99,7 +111,8 @@ func reportRemoval(e *command.Env, host string) {
 }
 
 func warnOfRotation(e *command.Env) {
-	e.Progressf("warning: the cluster replaces its CA after the removal of a host.\n%s\nRun 'vzcluster cert status' on a host to get the new fingerprint.", rotationAdvice("FINGERPRINT"))
+	e.Progressf("warning: the cluster replaces its CA after the removal of a host.\n%s\nRun 'vzcluster cert status' "+
+		"on a host to get the new fingerprint.", rotationAdvice("FINGERPRINT"))
 }
 
 func installCert(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

@@ -26,23 +26,29 @@ program.`,
 			&cli.BoolFlag{Name: "witness", Usage: "only vote, and run no containers on this host"},
 			uplinkFlag(),
 		},
-		Action: command.WithHostClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			if c.String("token") == "" {
-				return command.Usagef(c, "missing flag --token; run 'vzcluster token create' on a cluster host to get one")
-			}
-			if err := command.CheckToken(c.String("token")); err != nil {
-				return command.Usagef(c, "--token: %v", err)
-			}
-			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token"), Witness: c.Bool("witness"), Uplink: c.String("uplink")})
-			if err != nil {
-				return err
-			}
-			e.Progressf("%s joined the cluster, which now has %s", st.Host, view.Count(len(st.Hosts), "host"))
-			if classes := view.CPUClasses(st.Hosts, st.Host); classes != "" {
-				e.Progressf("%s", classes)
-			}
-			return showStatus(e, c, st)
-		}),
+		Action: command.WithHostClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				if c.String("token") == "" {
+					return command.Usagef(c,
+						"missing flag --token; run 'vzcluster token create' on a cluster host to get one")
+				}
+				if err := command.CheckToken(c.String("token")); err != nil {
+					return command.Usagef(c, "--token: %v", err)
+				}
+				st, err := cl.Join(ctx,
+					api.JoinRequest{
+						Address: c.Args().First(), Token: c.String("token"), Witness: c.Bool("witness"),
+						Uplink: c.String("uplink"),
+					})
+				if err != nil {
+					return err
+				}
+				e.Progressf("%s joined the cluster, which now has %s", st.Host, view.Count(len(st.Hosts), "host"))
+				if classes := view.CPUClasses(st.Hosts, st.Host); classes != "" {
+					e.Progressf("%s", classes)
+				}
+				return showStatus(e, c, st)
+			}),
 	}
 }
 
@@ -52,28 +58,33 @@ func tokenCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "create a single-use token that lets one host join",
-				Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "1h", Usage: "expire the token after `DURATION`"}},
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "ttl", Value: "1h", Usage: "expire the token after `DURATION`"},
+				},
 				Action: command.WithClient(0, 0, createToken),
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list tokens (secrets are not shown)",
-				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					ts, err := cl.Tokens(ctx)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, ts, tokenView(ts))
-				}),
+				Action: command.WithClient(0,
+					0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						ts, err := cl.Tokens(ctx)
+						if err != nil {
+							return err
+						}
+						return e.Show(c, ts, tokenView(ts))
+					}),
 			},
 			{
 				Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke a token", ArgsUsage: "ID",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					id := c.Args().First()
-					if err := cl.RevokeToken(ctx, id); err != nil {
-						return err
-					}
-					return e.Show(c, map[string]string{"revoked": id}, view.View{Names: []string{id}, Text: "revoked " + id + "\n"})
-				}),
+				Action: command.WithClient(1,
+					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						id := c.Args().First()
+						if err := cl.RevokeToken(ctx, id); err != nil {
+							return err
+						}
+						return e.Show(c, map[string]string{"revoked": id},
+							view.View{Names: []string{id}, Text: "revoked " + id + "\n"})
+					}),
 			},
 		},
 	}
@@ -91,7 +102,8 @@ func createToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err != nil {
 		return err
 	}
-	e.Progressf("the token is valid for one host until %s; on that host, run: vzcluster join ADDR --token TOKEN", view.Time(t.Expires))
+	e.Progressf("the token is valid for one host until %s; on that host, run: vzcluster join ADDR --token TOKEN",
+		view.Time(t.Expires))
 	return e.Show(c, t, view.View{Names: []string{t.Token}, Text: t.Token + "\n"})
 }
 

@@ -13,10 +13,13 @@ func TestJoinTokens(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts()}
 	f := newAgent(t, map[api.Route]any{
 		api.RouteJoin: st, api.RouteTokenCreate: api.TokenReply{Token: "vz1.a.b.c", ID: "a", Expires: clitest.At(9)},
-		api.RouteTokenRevoke: struct{}{}, api.RouteTokens: []api.Token{{ID: "a", Created: clitest.At(1), Expires: clitest.At(9), UsedBy: "host2"}},
+		api.RouteTokenRevoke: struct{}{},
+		api.RouteTokens:      []api.Token{{ID: "a", Created: clitest.At(1), Expires: clitest.At(9), UsedBy: "host2"}},
 	})
 	token := "vz1." + strings.Repeat("a", 8) + "." + strings.Repeat("b", 32) + "." + strings.Repeat("c", 64)
-	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 || f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
+	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 ||
+		f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` ||
+		!strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
 		t.Errorf("join: %+v, sent %s", r, f.LastBody())
 	}
 	classes := "host1 has CPU class amd-x86-64-v3-5f0c2a; a container needs a restart to migrate between classes:\n" +
@@ -28,7 +31,8 @@ func TestJoinTokens(t *testing.T) {
 	if r := f.Run("token", "create", "--ttl", "90"); r.Stdout != "vz1.a.b.c\n" || f.LastBody() != `{"ttl":"1m30s"}` {
 		t.Errorf("token create: %+v, sent %s", r, f.LastBody())
 	}
-	if r := f.Run("token", "list"); r.Stdout != "ID  CREATED               EXPIRES               USED BY\na   2026-03-01T12:00:01Z  2026-03-01T12:00:09Z  host2\n" {
+	if r := f.Run("token", "list"); r.Stdout != "ID  CREATED               EXPIRES               USED BY\na   "+
+		"2026-03-01T12:00:01Z  2026-03-01T12:00:09Z  host2\n" {
 		t.Errorf("token list: %+v", r)
 	}
 	if r := f.Run("token", "revoke", "a"); r.Stdout != "revoked a\n" {
@@ -37,8 +41,16 @@ func TestJoinTokens(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
-	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(), Containers: []api.Container{clitest.Web(), clitest.DB()}}
-	st.Operations = []api.Operation{{Operation: cluster.Operation{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1"}, Started: clitest.At(0)}}}
+	st := api.Status{
+		Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(),
+		Containers: []api.Container{clitest.Web(), clitest.DB()},
+	}
+	st.Operations = []api.Operation{
+		{Operation: cluster.Operation{
+			ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2",
+			Migration: cluster.Migration{To: "host1"}, Started: clitest.At(0),
+		}},
+	}
 	f := newAgent(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
 	want := `leader host1, quorum, 2 hosts (1 down)
 2 containers (1 running), reported by host1
@@ -62,7 +74,8 @@ op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 		t.Errorf("status:\n%s\nwant\n%s", r.Stdout, want)
 	}
 	st.Quorum, st.Leader = false, ""
-	if r := f.Run("status"); !strings.HasPrefix(r.Stdout, "no leader, NO QUORUM: the cluster is read-only until more hosts are up, ") {
+	if r := f.Run("status"); !strings.HasPrefix(r.Stdout,
+		"no leader, NO QUORUM: the cluster is read-only until more hosts are up, ") {
 		t.Errorf("without quorum: %s", r.Stdout)
 	}
 	st.Full = []string{"host1"}
@@ -70,11 +83,13 @@ op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 		t.Errorf("with a full disk: %s", r.Stdout)
 	}
 	st.Quorum, st.Leader = true, "host1"
-	if r := f.Run("status"); !strings.HasPrefix(r.Stdout, "leader host1, DISK FULL: only changes that free space are accepted until there is disk space on host1, ") {
+	if r := f.Run("status"); !strings.HasPrefix(r.Stdout,
+		"leader host1, DISK FULL: only changes that free space are accepted until there is disk space on host1, ") {
 		t.Errorf("with a full disk under the only vote: %s", r.Stdout)
 	}
 	st = api.Status{Host: "host9"}
-	if r := f.Run("status"); r.Stdout != "host9 is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n" {
+	if r := f.Run("status"); r.Stdout !=
+		"host9 is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n" {
 		t.Errorf("not joined: %s", r.Stdout)
 	}
 }

@@ -22,10 +22,15 @@ func hostCommand() *cli.Command {
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts and their reserved resources",
 				ArgsUsage: "[HOST...]",
-				Flags:     []cli.Flag{&cli.BoolFlag{Name: "usage", Usage: "show the CPU usage of each host's containers, and the pressure"}},
-				Action:    command.WithClient(0, -1, listHosts),
+				Flags: []cli.Flag{&cli.BoolFlag{
+					Name: "usage", Usage: "show the CPU usage of each host's containers, and the pressure",
+				}},
+				Action: command.WithClient(0, -1, listHosts),
 			},
-			{Name: "show", Usage: "show a host, its health and its reserved resources", ArgsUsage: "HOST", Action: command.WithClient(1, 1, showHost)},
+			{
+				Name: "show", Usage: "show a host, its health and its reserved resources", ArgsUsage: "HOST",
+				Action: command.WithClient(1, 1, showHost),
+			},
 			{
 				Name: "cordon", Usage: "stop placing new containers on a host", ArgsUsage: "HOST",
 				Action: command.WithClient(1, 1, setHostState(cluster.HostCordoned)),
@@ -42,7 +47,8 @@ func hostCommand() *cli.Command {
 				Action: command.WithClient(1, 1, drain),
 			},
 			{
-				Name: "reconnect", Usage: "find the other hosts again after their addresses changed", ArgsUsage: "ADDR...",
+				Name: "reconnect", Usage: "find the other hosts again after their addresses changed",
+				ArgsUsage: "ADDR...",
 				Description: `Hosts find each other without this command as long as one can still reach another. If all
 addresses changed at once, run it on one host, with the new addresses of the other hosts. ADDR is
 an address or a name, with an optional port. The command needs no leader.`,
@@ -83,7 +89,8 @@ func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 			failed = err
 			continue
 		}
-		found, v.Rows, v.Names = append(found, reply), append(v.Rows, []string{reply.Host, reply.Address}), append(v.Names, reply.Host)
+		found, v.Rows, v.Names =
+			append(found, reply), append(v.Rows, []string{reply.Host, reply.Address}), append(v.Names, reply.Host)
 	}
 	if len(found) == 0 {
 		return failed

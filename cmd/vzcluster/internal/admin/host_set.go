@@ -19,13 +19,14 @@ import (
 // hostSettingCommands returns the subcommands that configure, power and remove a host.
 func hostSettingCommands() []*cli.Command {
 	power := func(on bool) cli.ActionFunc {
-		return command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			h, err := cl.Power(ctx, c.Args().First(), on)
-			if err != nil {
-				return err
-			}
-			return e.Show(c, h, view.Hosts([]api.Host{h}))
-		})
+		return command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				h, err := cl.Power(ctx, c.Args().First(), on)
+				if err != nil {
+					return err
+				}
+				return e.Show(c, h, view.Hosts([]api.Host{h}))
+			})
 	}
 	return []*cli.Command{
 		{
@@ -41,17 +42,29 @@ Examples:
   vzcluster host set host2 --power ipmi --power-address 10.0.0.2 \
     --power-user admin --power-password bmc.secret`,
 			Flags: []cli.Flag{
-				&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE`, or remove it with KEY=; the label zone names the failure domain (repeatable)"},
+				&cli.StringSliceFlag{
+					Name: "label",
+					Usage: "set the label `KEY=VALUE`, or remove it with KEY=; " +
+						"the label zone names the failure domain (repeatable)",
+				},
 				&cli.StringFlag{Name: "reserve-ram", Usage: "reserve `SIZE` of memory for the host itself"},
 				&cli.StringFlag{Name: "reserve-cpus", Usage: "reserve `CORES` for the host itself"},
 				&cli.StringFlag{Name: "reserve-disk", Usage: "reserve `SIZE` of disk space for the host itself"},
 				&cli.IntFlag{Name: "max-containers", Usage: "allow at most `N` containers (0: unlimited)"},
-				&cli.IntFlag{Name: "watts", Usage: "the host draws `N` watts while it is on; pack and consolidate minimize the sum (0: not given)"},
+				&cli.IntFlag{
+					Name: "watts",
+					Usage: "the host draws `N` watts while it is on; pack and consolidate minimize the sum (0: " +
+						"not given)",
+				},
 				&cli.StringFlag{Name: "power", Usage: "power control `METHOD`: command, ipmi, wol or none"},
 				&cli.StringFlag{Name: "power-hook", Usage: "`NAME` of the hook (for command)"},
-				&cli.StringFlag{Name: "power-address", Usage: "`ADDR` of the BMC (for ipmi) or destination of the packet (for wol)"},
+				&cli.StringFlag{
+					Name: "power-address", Usage: "`ADDR` of the BMC (for ipmi) or destination of the packet (for wol)",
+				},
 				&cli.StringFlag{Name: "power-user", Usage: "user `NAME` (for ipmi)"},
-				&cli.StringFlag{Name: "power-password", Usage: "`FILE` in hooks_dir that contains the password (for ipmi)"},
+				&cli.StringFlag{
+					Name: "power-password", Usage: "`FILE` in hooks_dir that contains the password (for ipmi)",
+				},
 				&cli.StringFlag{Name: "power-mac", Usage: "`MAC` address of the host's network interface (for wol)"},
 			},
 			Action: command.WithClient(1, 1, setHost),
@@ -63,7 +76,8 @@ Examples:
 		},
 		{Name: "wake", Usage: "power on a parked host", ArgsUsage: "HOST", Action: power(true)},
 		{
-			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "remove a host from the cluster", ArgsUsage: "HOST",
+			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "remove a host from the cluster",
+			ArgsUsage: "HOST",
 			Description: `The command drains the host, removes it from the cluster and revokes its certificate. The
 host can join again later. The cluster then replaces its CA, so users who pinned it must
 log in again with the fingerprint that 'vzcluster cert status' shows.
@@ -74,7 +88,10 @@ volumes that are removed with the host, and asks for confirmation.
 Examples:
   vzcluster host leave host3
   vzcluster host leave host4 --force`,
-			Flags:  append(planFlags(), &cli.BoolFlag{Name: "force", Usage: "remove a host that is permanently down, together with its containers"}),
+			Flags: append(planFlags(),
+				&cli.BoolFlag{
+					Name: "force", Usage: "remove a host that is permanently down, together with its containers",
+				}),
 			Action: command.WithClient(1, 1, leave),
 		},
 	}
@@ -101,7 +118,8 @@ func leave(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	}
 	for _, flag := range []string{"save", "offline", "parallel"} {
 		if c.IsSet(flag) {
-			return command.Usagef(c, "--force cannot be used with --%s: it removes the host without migrating anything", flag)
+			return command.Usagef(c,
+				"--force cannot be used with --%s: it removes the host without migrating anything", flag)
 		}
 	}
 	return removeHost(ctx, e, c, cl, host)
@@ -148,7 +166,8 @@ func lossView(host string, loss api.RemovedHost) view.View {
 		if ct.InTrash() {
 			state = "in the trash"
 		}
-		v.Rows = append(v.Rows, []string{"container", ct.Name, strconv.Itoa(ct.ID), state, view.Dash(strings.Join(ct.Addresses, ","))})
+		v.Rows = append(v.Rows,
+			[]string{"container", ct.Name, strconv.Itoa(ct.ID), state, view.Dash(strings.Join(ct.Addresses, ","))})
 	}
 	for _, vol := range loss.Volumes {
 		v.Rows = append(v.Rows, []string{"volume", vol.Name, "-", "-", "-"})
@@ -156,7 +175,8 @@ func lossView(host string, loss api.RemovedHost) view.View {
 	return view.View{Names: []string{host}, Parts: []view.View{
 		{Prose: "The following will be removed together with " + host + ":\n"},
 		v,
-		{Prose: "Make sure that " + host + " is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
+		{Prose: "Make sure that " + host +
+			" is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
 			"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n"},
 	}}
 }
@@ -180,16 +200,21 @@ func setHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	if err != nil {
 		return err
 	}
-	return e.Show(c, h, view.View{Names: []string{h.Name}, Prose: view.Changes(h.Name, hostSettings(old), hostSettings(h))})
+	return e.Show(c, h, view.View{
+		Names: []string{h.Name}, Prose: view.Changes(h.Name, hostSettings(old), hostSettings(h)),
+	})
 }
 
 // hostSettings returns what 'host set' can change, by flag.
 func hostSettings(h api.Host) map[string]string {
 	m := map[string]string{
-		"reserve-ram": setting.ExactSize(h.Reserve.RAM), "reserve-disk": setting.ExactSize(h.Reserve.Disk), "reserve-cpus": cluster.Cores(h.Reserve.MilliCPU),
-		"max-containers": strconv.FormatInt(h.MaxContainers, 10), "power": string(h.Power.Method), "power-hook": h.Power.Hook,
-		"power-address": h.Power.Address, "power-user": h.Power.User, "power-password": h.Power.Password, "power-mac": h.Power.MAC,
-		"watts": strconv.FormatInt(h.Watts, 10),
+		"reserve-ram": setting.ExactSize(h.Reserve.RAM), "reserve-disk": setting.ExactSize(h.Reserve.Disk),
+		"reserve-cpus":   cluster.Cores(h.Reserve.MilliCPU),
+		"max-containers": strconv.FormatInt(h.MaxContainers, 10), "power": string(h.Power.Method),
+		"power-hook":    h.Power.Hook,
+		"power-address": h.Power.Address, "power-user": h.Power.User, "power-password": h.Power.Password,
+		"power-mac": h.Power.MAC,
+		"watts":     strconv.FormatInt(h.Watts, 10),
 	}
 	for key, value := range h.Labels {
 		m["label "+key] = value
@@ -210,8 +235,9 @@ func hostRequest(c *cli.Context) (r api.HostSetRequest, err error) {
 	}
 	if m := c.String("power"); m != "" {
 		r.Power = &cluster.Power{
-			Method: cluster.PowerMethod(strings.TrimSpace(flags.EmptyIfNone(m))), Hook: c.String("power-hook"), Address: c.String("power-address"),
-			User: c.String("power-user"), Password: c.String("power-password"), MAC: c.String("power-mac"),
+			Method: cluster.PowerMethod(strings.TrimSpace(flags.EmptyIfNone(m))), Hook: c.String("power-hook"),
+			Address: c.String("power-address"),
+			User:    c.String("power-user"), Password: c.String("power-password"), MAC: c.String("power-mac"),
 		}
 	} else if c.IsSet("power-hook") || c.IsSet("power-address") || c.IsSet("power-mac") {
 		return r, command.Usagef(c, "missing flag --power, which selects the power control method")

@@ -45,8 +45,9 @@ func uplinkFlag() cli.Flag {
 
 func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	req := api.InitRequest{
-		Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"), Gateway: c.String("gateway"),
-		NAT: c.Bool("nat"), Uplink: c.String("uplink"),
+		Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"),
+		Gateway: c.String("gateway"),
+		NAT:     c.Bool("nat"), Uplink: c.String("uplink"),
 	}
 	p, err := cl.ProposeNetwork(ctx, req)
 	if err != nil {
@@ -58,7 +59,8 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 			return err
 		}
 	}
-	req.NAT, req.Pool, req.PoolFirst, req.PoolLast, req.Gateway = p.NAT, p.Pool.Prefix, p.Pool.First, p.Pool.Last, p.Pool.Gateway
+	req.NAT, req.Pool, req.PoolFirst, req.PoolLast, req.Gateway =
+		p.NAT, p.Pool.Prefix, p.Pool.First, p.Pool.Last, p.Pool.Gateway
 	st, err := cl.Init(ctx, req)
 	if err != nil {
 		return err
@@ -76,12 +78,14 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 func describeProposal(p api.NetworkProposal) string {
 	kind, host := "the LAN", "uses the bridge "+p.Bridge
 	if p.NAT {
-		kind, host = "private, with NAT; reachable through published ports", "keeps its interfaces; IP forwarding is turned on"
+		kind, host = "private, with NAT; reachable through published ports",
+			"keeps its interfaces; IP forwarding is turned on"
 	}
 	if p.Uplink != "" {
 		host = fmt.Sprintf("%s and its addresses move into the bridge %s", p.Uplink, p.Bridge)
 	}
-	text := fmt.Sprintf("Network for containers:\n  type       %s\n  subnet     %s\n  addresses  %s to %s\n  gateway    %s\n  this host  %s\n",
+	text := fmt.Sprintf("Network for containers:\n  type       %s\n  subnet     %s\n  addresses  %s to %s\n  "+
+		"gateway    %s\n  this host  %s\n",
 		kind, p.Pool.Prefix, p.Pool.First, p.Pool.Last, view.Dash(p.Pool.Gateway), host)
 	if p.NAT {
 		return text + "Traffic between containers on different hosts is not encrypted.\n" +
@@ -112,12 +116,15 @@ func nextSteps(ctx context.Context, e *command.Env, cl *client.Client, st api.St
 	var b strings.Builder
 	b.WriteString("\nRun a container:\n  vzcluster run web\n")
 	if link, err := cl.LoginLink(ctx, api.LoginLinkRequest{}); err == nil {
-		fmt.Fprintf(&b, "\nOpen the dashboard (the link logs you in once; 'vzcluster ui' prints another):\n  %s\n", link.URL)
+		fmt.Fprintf(&b, "\nOpen the dashboard (the link logs you in once; 'vzcluster ui' prints another):\n  %s\n",
+			link.URL)
 	} else {
 		fmt.Fprintf(&b, "\nOpen the dashboard ('vzcluster ui' prints a login link):\n  https://%s/\n", address)
 	}
 	if t, err := cl.CreateToken(ctx, time.Hour); err == nil {
-		fmt.Fprintf(&b, "\nAdd a host within an hour ('vzcluster token create' admits further hosts):\n  vzcluster join %s --token %s\n", address, t.Token)
+		fmt.Fprintf(&b,
+			"\nAdd a host within an hour ('vzcluster token create' admits further hosts):\n  vzcluster join %s "+
+				"--token %s\n", address, t.Token)
 	} else {
 		e.Progressf("failed to create a join token; to add a host, run 'vzcluster token create': %v", err)
 	}

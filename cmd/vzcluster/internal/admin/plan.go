@@ -16,16 +16,17 @@ func planCommand() *cli.Command {
 	act := func(verb, usage, more string) *cli.Command {
 		return &cli.Command{
 			Name: verb, Usage: usage, ArgsUsage: "ID", Description: more,
-			Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				op, err := cl.ActOnPlan(ctx, c.Args().First(), verb)
-				if err != nil {
-					return err
-				}
-				if op.Leave && verb == "approve" {
-					warnOfRotation(e)
-				}
-				return e.Show(c, op, view.Operation(op))
-			}),
+			Action: command.WithClient(1,
+				1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					op, err := cl.ActOnPlan(ctx, c.Args().First(), verb)
+					if err != nil {
+						return err
+					}
+					if op.Leave && verb == "approve" {
+						warnOfRotation(e)
+					}
+					return e.Show(c, op, view.Operation(op))
+				}),
 		}
 	}
 	return &cli.Command{
@@ -40,31 +41,36 @@ Example:
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list plans by start time",
-				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					ops, err := cl.Operations(ctx)
-					if err != nil {
-						return err
-					}
-					plans := []api.Operation{}
-					for _, op := range ops {
-						if op.IsPlan() {
-							plans = append(plans, op)
+				Action: command.WithClient(0,
+					0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						ops, err := cl.Operations(ctx)
+						if err != nil {
+							return err
 						}
-					}
-					return e.Show(c, plans, view.Operations(plans))
-				}),
+						plans := []api.Operation{}
+						for _, op := range ops {
+							if op.IsPlan() {
+								plans = append(plans, op)
+							}
+						}
+						return e.Show(c, plans, view.Operations(plans))
+					}),
 			},
 			{
 				Name: "show", Usage: "show a plan's migrations and their reasons", ArgsUsage: "ID",
 				Action: command.WithClient(1, 1, operation.Show),
 			},
-			{Name: "watch", Usage: "show the progress of a plan until it finishes", ArgsUsage: "ID", Action: command.WithClient(1, 1, operation.Watch)},
+			{
+				Name: "watch", Usage: "show the progress of a plan until it finishes", ArgsUsage: "ID",
+				Action: command.WithClient(1, 1, operation.Watch),
+			},
 			act("approve", "run a saved plan",
 				"Each migration is checked again before it starts, and is withdrawn if it is no longer valid."),
 			act("reject", "discard a saved plan", ""),
 			act("pause", "pause a plan after the migrations in progress", ""),
 			act("resume", "resume a paused plan", ""),
-			act("stop", "stop a running plan", "Migrations in progress are completed. The remaining ones are withdrawn."),
+			act("stop", "stop a running plan",
+				"Migrations in progress are completed. The remaining ones are withdrawn."),
 		},
 	}
 }
@@ -77,44 +83,51 @@ until hosts differ by at most --imbalance. Use it to fill a host that has just j
 
 Example:
   vzcluster rebalance --dry-run`,
-		Flags: append(planFlags(), &cli.IntFlag{Name: "imbalance", Value: 10, Usage: "tolerate a difference of `N` percentage points between hosts"}),
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			points := c.Int("imbalance")
-			if points < 1 || points > 100 {
-				return command.Usagef(c, "--imbalance must be between 1 and 100")
-			}
-			return runPlan(ctx, e, c, planRun{
-				cl: cl, name: "rebalancing", emptyText: "the hosts are already balanced",
-				start: func(dry bool) (api.Operation, error) {
-					r := planRequest(c, dry)
-					r.Imbalance = points
-					return cl.Rebalance(ctx, r)
-				},
-			})
-		}),
+		Flags: append(planFlags(),
+			&cli.IntFlag{
+				Name: "imbalance", Value: 10, Usage: "tolerate a difference of `N` percentage points between hosts",
+			}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				points := c.Int("imbalance")
+				if points < 1 || points > 100 {
+					return command.Usagef(c, "--imbalance must be between 1 and 100")
+				}
+				return runPlan(ctx, e, c, planRun{
+					cl: cl, name: "rebalancing", emptyText: "the hosts are already balanced",
+					start: func(dry bool) (api.Operation, error) {
+						r := planRequest(c, dry)
+						r.Imbalance = points
+						return cl.Rebalance(ctx, r)
+					},
+				})
+			}),
 	}
 }
 
 func maintainCommand() *cli.Command {
 	return &cli.Command{
-		Name: "maintain", Usage: "do rolling maintenance: drain each host, run a hook on it and refill it", ArgsUsage: "[HOST...]",
+		Name: "maintain", Usage: "do rolling maintenance: drain each host, run a hook on it and refill it",
+		ArgsUsage: "[HOST...]",
 		Description: `Without HOST, all hosts are maintained, one at a time. The hook is a program in the host's
 hooks_dir. If it reboots the host, the plan waits for the host to return. Without a hook,
 the plan pauses whenever a host is empty; continue it with 'vzcluster plan resume'.
 
 Example:
   vzcluster maintain host2 host3 --hook upgrade`,
-		Flags: append(planFlags(), &cli.StringFlag{Name: "hook", Usage: "run '`NAME` maintain HOST' from hooks_dir on each drained host"}),
-		Action: command.WithClient(0, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			return runPlan(ctx, e, c, planRun{
-				cl: cl, name: "maintenance", emptyText: "there is nothing to maintain",
-				start: func(dry bool) (api.Operation, error) {
-					r := planRequest(c, dry)
-					r.Hosts, r.Hook = c.Args().Slice(), c.String("hook")
-					return cl.Maintain(ctx, r)
-				},
-			})
-		}),
+		Flags: append(planFlags(),
+			&cli.StringFlag{Name: "hook", Usage: "run '`NAME` maintain HOST' from hooks_dir on each drained host"}),
+		Action: command.WithClient(0,
+			-1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				return runPlan(ctx, e, c, planRun{
+					cl: cl, name: "maintenance", emptyText: "there is nothing to maintain",
+					start: func(dry bool) (api.Operation, error) {
+						r := planRequest(c, dry)
+						r.Hosts, r.Hook = c.Args().Slice(), c.String("hook")
+						return cl.Maintain(ctx, r)
+					},
+				})
+			}),
 	}
 }
 
@@ -127,25 +140,29 @@ func consolidateCommand() *cli.Command {
 It shows the plan before it starts. You can save the plan with --dry-run -o json and run it
 later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
 		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts (0: as many as possible)"},
-			&cli.BoolFlag{Name: "park", Usage: "power off the freed hosts, and wake parked hosts that cost less (see 'host set --power')"},
+			&cli.BoolFlag{
+				Name:  "park",
+				Usage: "power off the freed hosts, and wake parked hosts that cost less (see 'host set --power')",
+			},
 			&cli.StringFlag{Name: "plan", Usage: "run the plan saved in `FILE`"}),
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			limit := c.Int("max")
-			if limit < 0 {
-				return command.Usagef(c, "--max must not be negative")
-			}
-			steps, err := readPlan(c.String("plan"))
-			if err != nil {
-				return err
-			}
-			return runPlan(ctx, e, c, planRun{
-				cl: cl, name: "consolidation", emptyText: "no host can be freed",
-				start: func(dry bool) (api.Operation, error) {
-					r := planRequest(c, dry)
-					r.Max, r.Steps, r.Park = limit, steps, c.Bool("park")
-					return cl.Consolidate(ctx, r)
-				},
-			})
-		}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				limit := c.Int("max")
+				if limit < 0 {
+					return command.Usagef(c, "--max must not be negative")
+				}
+				steps, err := readPlan(c.String("plan"))
+				if err != nil {
+					return err
+				}
+				return runPlan(ctx, e, c, planRun{
+					cl: cl, name: "consolidation", emptyText: "no host can be freed",
+					start: func(dry bool) (api.Operation, error) {
+						r := planRequest(c, dry)
+						r.Max, r.Steps, r.Park = limit, steps, c.Bool("park")
+						return cl.Consolidate(ctx, r)
+					},
+				})
+			}),
 	}
 }

@@ -43,7 +43,10 @@ func planFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "save", Usage: "save the plan for 'vzcluster plan approve' instead of running it"},
 		&cli.BoolFlag{Name: "partial", Usage: "skip containers that cannot be migrated instead of refusing the plan"},
 		&cli.BoolFlag{Name: "offline", Usage: "stop, copy and restart containers that cannot be live-migrated"},
-		&cli.IntFlag{Name: "parallel", Value: api.DefaultParallel, Usage: fmt.Sprintf("run `N` migrations concurrently, 1 to %d", api.MaxParallel)},
+		&cli.IntFlag{
+			Name: "parallel", Value: api.DefaultParallel,
+			Usage: fmt.Sprintf("run `N` migrations concurrently, 1 to %d", api.MaxParallel),
+		},
 		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 	}
 }
@@ -143,12 +146,16 @@ func showPlan(e *command.Env, c *cli.Context, op api.Operation, p planRun, refus
 
 // planRequest reads the flags that all plans have.
 func planRequest(c *cli.Context, dry bool) api.PlanRequest {
-	return api.PlanRequest{DryRun: dry, Save: c.Bool("save"), Partial: c.Bool("partial"), Offline: c.Bool("offline"), Parallel: c.Int("parallel")}
+	return api.PlanRequest{
+		DryRun: dry, Save: c.Bool("save"), Partial: c.Bool("partial"), Offline: c.Bool("offline"),
+		Parallel: c.Int("parallel"),
+	}
 }
 
 // showSavedPlan prints a saved plan and how to approve it.
 func showSavedPlan(e *command.Env, c *cli.Context, op api.Operation) error {
-	e.Progressf("saved plan %[1]s; review it with 'vzcluster plan show %[1]s' and run it with 'vzcluster plan approve %[1]s'", op.ID)
+	e.Progressf("saved plan %[1]s; "+
+		"review it with 'vzcluster plan show %[1]s' and run it with 'vzcluster plan approve %[1]s'", op.ID)
 	v := view.Plan(op)
 	if c.Bool("explain") {
 		v = view.ExplainedPlan(op)

@@ -12,10 +12,22 @@ import (
 )
 
 func TestPlansAreSavedAndActedOn(t *testing.T) {
-	op := api.Operation{Operation: cluster.Operation{ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed, Plan: cluster.Plan{Steps: []cluster.Move{{Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn, Reason: "web is on h3 now"}}}}}
-	f := newAgent(t, map[api.Route]any{api.RouteRebalance: op, api.RoutePlanAction: op, api.RouteOperations: []api.Operation{op, {Operation: cluster.Operation{ID: "m", Kind: cluster.OpMigrate}}}})
+	op := api.Operation{Operation: cluster.Operation{
+		ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed,
+		Plan: cluster.Plan{
+			Steps: []cluster.Move{{
+				Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn,
+				Reason: "web is on h3 now",
+			}},
+		},
+	}}
+	f := newAgent(t, map[api.Route]any{
+		api.RouteRebalance: op, api.RoutePlanAction: op,
+		api.RouteOperations: []api.Operation{op, {Operation: cluster.Operation{ID: "m", Kind: cluster.OpMigrate}}},
+	})
 	r := f.Run("rebalance", "--save", "--partial", "--imbalance", "7")
-	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"save":true,"partial":true,"imbalance":7`) || !strings.Contains(r.Stderr, "plan approve p1") {
+	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"save":true,"partial":true,"imbalance":7`) ||
+		!strings.Contains(r.Stderr, "plan approve p1") {
 		t.Errorf("exit %d: %s\n%s", r.Code, got, r.Stderr)
 	}
 	if r := f.Run("plan", "ls", "-o", "name"); r.Stdout != "p1\n" {
@@ -23,7 +35,8 @@ func TestPlansAreSavedAndActedOn(t *testing.T) {
 	}
 	for _, verb := range []string{"approve", "reject", "pause", "resume", "stop"} {
 		r := f.Run("plan", verb, "p1")
-		if got := f.Requests[len(f.Requests)-1]; r.Code != 0 || got != "POST /v1/plans/p1/"+verb || !strings.Contains(r.Stdout, "web is on h3 now") {
+		if got := f.Requests[len(f.Requests)-1]; r.Code != 0 || got != "POST /v1/plans/p1/"+verb ||
+			!strings.Contains(r.Stdout, "web is on h3 now") {
 			t.Errorf("%s: exit %d, asked %s: %s", verb, r.Code, got, r.Stdout)
 		}
 	}
@@ -33,10 +46,13 @@ func TestPlansAreSavedAndActedOn(t *testing.T) {
 }
 
 func TestSettingsChangeOnlyGivenFlags(t *testing.T) {
-	s := api.Settings{Policy: cluster.Policy{Placement: cluster.Pack}, Automation: cluster.Automation{Rebalance: true, Spare: 9}}
+	s := api.Settings{
+		Policy: cluster.Policy{Placement: cluster.Pack}, Automation: cluster.Automation{Rebalance: true, Spare: 9},
+	}
 	f := newAgent(t, map[api.Route]any{api.RouteSettings: s, api.RouteSettingsUpdate: s})
 	r := f.Run("settings", "set", "--rebalance=false", "--consolidate", "--hold", "30s", "--window", "22:00-04:00")
-	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"placement":"pack"`) || !strings.Contains(got, `"automation":{"consolidate":true,"window":{"from":1320,"to":240},"hold_ms":30000,"spare":9}`) {
+	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"placement":"pack"`) || !strings.Contains(got,
+		`"automation":{"consolidate":true,"window":{"from":1320,"to":240},"hold_ms":30000,"spare":9}`) {
 		t.Errorf("exit %d: %s%s", r.Code, got, r.Stderr)
 	}
 	if r := f.Run("settings", "set"); r.Code != 2 {
@@ -48,9 +64,12 @@ func TestSettingsChangeOnlyGivenFlags(t *testing.T) {
 }
 
 func TestConsolidate(t *testing.T) {
-	nothing := api.Operation{Operation: cluster.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}}
+	nothing := api.Operation{
+		Operation: cluster.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"},
+	}
 	f := newAgent(t, map[api.Route]any{api.RouteConsolidate: func() any { return nothing }})
-	if r := f.RunWith(clitest.OnTerminal, "", "consolidate", "--max", "2"); r != (clitest.Result{Stdout: "no host can be freed: none has containers\n"}) {
+	if r := f.RunWith(clitest.OnTerminal, "", "consolidate", "--max",
+		"2"); r != (clitest.Result{Stdout: "no host can be freed: none has containers\n"}) {
 		t.Errorf("nothing to do: %+v", r)
 	}
 	if f.LastBody() != `{"dry_run":false,"max":2,"parallel":2}` {
@@ -58,8 +77,12 @@ func TestConsolidate(t *testing.T) {
 	}
 	failed := clitest.Plan(cluster.OpFailed, "done", "failed")
 	failed.Error = "db cannot be moved"
-	f = newAgent(t, map[api.Route]any{api.RouteConsolidate: clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), failed), api.RouteOperation: api.Errorf(api.CodeNotFound, "", "gone")})
-	if r := f.Run("consolidate"); r.Code != 1 || !strings.Contains(r.Stderr, "consolidation failed: db cannot be moved") || !strings.Contains(r.Stdout, "failed") {
+	f = newAgent(t, map[api.Route]any{
+		api.RouteConsolidate: clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), failed),
+		api.RouteOperation:   api.Errorf(api.CodeNotFound, "", "gone"),
+	})
+	if r := f.Run("consolidate"); r.Code != 1 || !strings.Contains(r.Stderr,
+		"consolidation failed: db cannot be moved") || !strings.Contains(r.Stdout, "failed") {
 		t.Errorf("failed: %+v", r)
 	}
 }
@@ -72,7 +95,9 @@ func TestReadPlan(t *testing.T) {
 	if _, err := readPlan(file); api.CodeOf(err) != api.CodeUsage {
 		t.Errorf("a file that is not there: %v", err)
 	}
-	for body, want := range map[string]int{`{"steps":[{"container":101,"from":"host1","to":"host2"}]}`: 1, `{"steps":[]}`: 0, `no JSON`: 0} {
+	for body, want := range map[string]int{
+		`{"steps":[{"container":101,"from":"host1","to":"host2"}]}`: 1, `{"steps":[]}`: 0, `no JSON`: 0,
+	} {
 		if err := os.WriteFile(file, []byte(body), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,14 @@ func projectCommand() *cli.Command {
 	return &cli.Command{
 		Name: "project", Usage: "manage projects and their quotas",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list projects with their usage and quotas", Action: command.WithClient(0, 0, listProjects)},
-			{Name: "show", Usage: "show the usage and quotas of a project", ArgsUsage: "[NAME]", Action: command.WithClient(0, 1, showProject)},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list projects with their usage and quotas",
+				Action: command.WithClient(0, 0, listProjects),
+			},
+			{
+				Name: "show", Usage: "show the usage and quotas of a project", ArgsUsage: "[NAME]",
+				Action: command.WithClient(0, 1, showProject),
+			},
 			{
 				Name: "create", Usage: "create a project", ArgsUsage: "NAME", Flags: quotaFlags(),
 				Description: `A project has its own containers, volumes, templates and networks. Select it with --project.
@@ -42,7 +48,10 @@ Example:
   vzcluster project set acme --ram 32G --addresses 0`,
 				Action: command.WithClient(1, 1, setProject),
 			},
-			{Name: "rm", Usage: "delete a project that has no objects and no users", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeProject)},
+			{
+				Name: "rm", Usage: "delete a project that has no objects and no users", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, removeProject),
+			},
 		},
 	}
 }
@@ -52,10 +61,20 @@ func quotaFlags() []cli.Flag {
 		&cli.StringFlag{Name: "containers", Usage: "allow `N` containers (0: no quota)"},
 		&cli.StringFlag{Name: "cpus", Usage: "allow CPU limits of `N` cores in total (0: no quota)"},
 		&cli.StringFlag{Name: "ram", Usage: "allow memory and swap limits of `SIZE` in total (0: no quota)"},
-		&cli.StringFlag{Name: "disk", Usage: "allow `SIZE` for disks, volumes, snapshots, suspended memory, templates and the trash (0: no quota)"},
-		&cli.StringFlag{Name: "backups", Usage: "let the project's users make backups of `SIZE` in each target (0: three times --disk)"},
+		&cli.StringFlag{
+			Name: "disk",
+			Usage: "allow `SIZE` for disks, volumes, snapshots, suspended memory, templates and the trash (0: " +
+				"no quota)",
+		},
+		&cli.StringFlag{
+			Name:  "backups",
+			Usage: "let the project's users make backups of `SIZE` in each target (0: three times --disk)",
+		},
 		&cli.StringFlag{Name: "addresses", Usage: "allow `N` IP addresses (0: no quota)"},
-		&cli.StringFlag{Name: "ports", Usage: "let the project's users publish the hosts' ports `FIRST-LAST` (empty: none, the default)"},
+		&cli.StringFlag{
+			Name:  "ports",
+			Usage: "let the project's users publish the hosts' ports `FIRST-LAST` (empty: none, the default)",
+		},
 	}
 }
 
@@ -168,10 +187,12 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		return err
 	}
 	if n := p.Usage.NoCPULimit; n > 0 && p.MilliCPU > 0 {
-		e.Progressf("warning: the CPU quota does not cover %s without a limit; set one with 'vzcluster set CT --cpus N'", view.Count(int(n), "container"))
+		e.Progressf("warning: the CPU quota does not cover %s without a limit; "+
+			"set one with 'vzcluster set CT --cpus N'", view.Count(int(n), "container"))
 	}
 	if n := p.Usage.NoDiskLimit; n > 0 && p.Disk > 0 {
-		e.Progressf("warning: the disk quota does not cover %s without a limit; set one with 'vzcluster set CT --disk SIZE' or 'vzcluster volume resize'", view.Count(int(n), "disk"))
+		e.Progressf("warning: the disk quota does not cover %s without a limit; "+
+			"set one with 'vzcluster set CT --disk SIZE' or 'vzcluster volume resize'", view.Count(int(n), "disk"))
 	}
 	return e.Show(c, p, view.View{Names: []string{p.Name}, Prose: view.Changes(p.Name, quotas(old), quotas(p))})
 }
@@ -179,8 +200,10 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 // quotas returns what 'project set' can change, by flag. It omits the quotas that are not set.
 func quotas(p api.Project) map[string]string {
 	m := map[string]string{
-		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)), "ram": setting.ExactSize(p.RAM),
-		"disk": setting.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10), "backups": setting.ExactSize(p.Backups),
+		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)),
+		"ram":  setting.ExactSize(p.RAM),
+		"disk": setting.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10),
+		"backups": setting.ExactSize(p.Backups),
 	}
 	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
 	m["ports"] = string(p.Ports)
@@ -192,7 +215,8 @@ func removeProject(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err := cl.DeleteProject(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
 }
 
 // projectsView shows each usage, and after a slash its quota if there is one.
@@ -204,12 +228,15 @@ func projectsView(ps ...api.Project) view.View {
 		}
 		return format(used) + "/" + format(quota)
 	}
-	v := view.View{Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}, Optional: []string{"ADDRESSES"}}
+	v := view.View{
+		Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}, Optional: []string{"ADDRESSES"},
+	}
 	for _, p := range ps {
 		u, q := p.Usage, p.Amounts
 		v.Names = append(v.Names, p.Name)
 		v.Rows = append(v.Rows, []string{
-			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, int64(u.MilliCPU), int64(q.MilliCPU)), cell(cluster.Bytes, u.RAM, q.RAM),
+			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, int64(u.MilliCPU), int64(q.MilliCPU)),
+			cell(cluster.Bytes, u.RAM, q.RAM),
 			cell(cluster.Bytes, u.Disk, q.Disk), cell(count, u.Addresses, q.Addresses),
 		})
 	}

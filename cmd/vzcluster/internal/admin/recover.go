@@ -28,17 +28,20 @@ the unreachable hosts lost, and starts a new cluster epoch. The reachable hosts 
 their containers. The lost hosts must stay off. If one returns, it fences its containers until
 you run 'vzcluster recover --rejoin' on it.`,
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "keep", Usage: "do not declare the unreachable `HOST` lost; it follows when it returns"},
+			&cli.StringSliceFlag{
+				Name: "keep", Usage: "do not declare the unreachable `HOST` lost; it follows when it returns",
+			},
 			&cli.BoolFlag{Name: "rejoin", Usage: "bring this host back after the cluster was recovered without it"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 		},
-		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			if c.Bool("rejoin") {
-				return rejoin(ctx, e, c, cl)
-			}
-			return recoverCluster(ctx, e, c, cl)
-		}),
+		Action: command.WithHostClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				if c.Bool("rejoin") {
+					return rejoin(ctx, e, c, cl)
+				}
+				return recoverCluster(ctx, e, c, cl)
+			}),
 	}
 }
 
@@ -57,7 +60,8 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	e.Preview(c, recoverView(p))
 	question := "start the new cluster epoch?"
 	if off := slices.Concat(p.Lost, p.Kept); len(off) > 0 {
-		question = fmt.Sprintf("confirm that these hosts are powered off: %s. Start the new cluster epoch?", strings.Join(off, ", "))
+		question = fmt.Sprintf("confirm that these hosts are powered off: %s. Start the new cluster epoch?",
+			strings.Join(off, ", "))
 	}
 	if err := e.Confirm(c, "%s", question); err != nil {
 		return err
@@ -67,7 +71,8 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	err = waitForStatus(ctx, cl, "not all survivors have followed", func(st api.Status) bool {
-		return st.Epoch == p.Epoch && !slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive && slices.Contains(p.Survivors, h.Name) })
+		return st.Epoch == p.Epoch && !slices.ContainsFunc(st.Hosts,
+			func(h api.Host) bool { return !h.Alive && slices.Contains(p.Survivors, h.Name) })
 	})
 	if err != nil {
 		return err
@@ -82,7 +87,8 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 // recoverView describes a plan.
 func recoverView(p api.RecoverPlan) view.View {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s starts cluster epoch %d from the raft log of %s, which ends at index %d.\n", p.Host, p.Epoch, p.Source, p.Index)
+	fmt.Fprintf(&b, "%s starts cluster epoch %d from the raft log of %s, which ends at index %d.\n", p.Host, p.Epoch,
+		p.Source, p.Index)
 	if p.Outdated {
 		b.WriteString("WARNING: the cluster had later changes, which no reachable host has. They will be lost.\n")
 	}
@@ -115,7 +121,8 @@ func rejoin(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 		return err
 	}
 	if before.Fenced { // otherwise the agent refuses and says why
-		if err := e.Confirm(c, "kill the fenced containers of %s and rejoin? Their files are kept.", before.Host); err != nil {
+		if err := e.Confirm(c, "kill the fenced containers of %s and rejoin? Their files are kept.",
+			before.Host); err != nil {
 			return err
 		}
 	}
@@ -123,7 +130,8 @@ func rejoin(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 		return err
 	}
 	var now api.Status
-	err = waitForStatus(ctx, cl, before.Host+" has not reached the leader", func(st api.Status) bool { now = st; return true })
+	err = waitForStatus(ctx, cl, before.Host+" has not reached the leader",
+		func(st api.Status) bool { now = st; return true })
 	if err != nil {
 		return err
 	}
@@ -144,7 +152,8 @@ func waitForStatus(ctx context.Context, cl *client.Client, otherwise string, don
 			return nil
 		}
 		if wait.Sleep(ctx, 100*time.Millisecond) != nil {
-			return api.Errorf(api.CodeTimeout, "see 'vzcluster status'", "this host has entered the new cluster epoch, but %s within %s", otherwise, recoverWait)
+			return api.Errorf(api.CodeTimeout, "see 'vzcluster status'",
+				"this host has entered the new cluster epoch, but %s within %s", otherwise, recoverWait)
 		}
 	}
 }

@@ -18,15 +18,17 @@ import (
 )
 
 func settingsCommand() *cli.Command {
-	show := command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-		s, err := cl.Settings(ctx)
-		if err != nil {
-			return err
-		}
-		return e.Show(c, s, settingsView(s))
-	})
+	show := command.WithClient(0,
+		0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			s, err := cl.Settings(ctx)
+			if err != nil {
+				return err
+			}
+			return e.Show(c, s, settingsView(s))
+		})
 	return &cli.Command{
-		Name: "settings", Usage: "show and change the cluster's placement, automation and isolation settings", Action: show,
+		Name: "settings", Usage: "show and change the cluster's placement, automation and isolation settings",
+		Action: show,
 		Subcommands: []*cli.Command{
 			{Name: "show", Usage: "show the settings (the default)", Action: show},
 			{
@@ -38,27 +40,80 @@ Examples:
   vzcluster settings set --rebalance=false`,
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "placement", Usage: "default placement `POLICY`: spread, pack or balanced"},
-					&cli.IntFlag{Name: "cpu-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's cores"},
-					&cli.IntFlag{Name: "ram-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's memory"},
-					&cli.IntFlag{Name: "disk-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's disk space"},
-					&cli.BoolFlag{Name: "survive", Usage: "keep enough spare capacity to survive the failure of any one host"},
+					&cli.IntFlag{
+						Name: "cpu-percent", DefaultText: "unchanged",
+						Usage: "allocate up to `N` percent of each host's cores",
+					},
+					&cli.IntFlag{
+						Name: "ram-percent", DefaultText: "unchanged",
+						Usage: "allocate up to `N` percent of each host's memory",
+					},
+					&cli.IntFlag{
+						Name: "disk-percent", DefaultText: "unchanged",
+						Usage: "allocate up to `N` percent of each host's disk space",
+					},
+					&cli.BoolFlag{
+						Name: "survive", Usage: "keep enough spare capacity to survive the failure of any one host",
+					},
 					&cli.BoolFlag{Name: "rebalance", Usage: "rebalance hosts automatically"},
 					&cli.BoolFlag{Name: "consolidate", Usage: "consolidate automatically, freeing one host at a time"},
-					&cli.BoolFlag{Name: "park", Usage: "power off empty hosts, and power them on when capacity runs low"},
-					&cli.BoolFlag{Name: "post-copy", Usage: "let 'migrate --max-downtime' choose post-copy, which puts the container's memory at risk until it is transferred"},
-					&cli.StringFlag{Name: "window", Usage: "start automatic plans only during `WINDOW` (UTC), such as \"sat,sun 22:00-04:00\" (always: any time)"},
-					&cli.IntFlag{Name: "imbalance", DefaultText: "unchanged", Usage: "rebalance when hosts differ by `N` percentage points"},
-					&cli.IntFlag{Name: "spare", DefaultText: "unchanged", Usage: "keep `N` percent of the capacity free when powering off a host"},
-					&cli.StringFlag{Name: "hold", Usage: "start an automatic plan only after its cause has lasted for `DURATION`"},
-					&cli.IntFlag{Name: "migrations-per-host", DefaultText: "unchanged", Usage: "let plans run at most `N` concurrent migrations per host (0: unlimited)"},
-					&cli.StringFlag{Name: "host-migration-rate", Usage: "limit migration traffic from each host, and plan traffic to each host, to `RATE`, such as 500mbit (0: unlimited)"},
-					&cli.StringFlag{Name: "migration-rate", Usage: "limit the total migration traffic of plans, and that of any single host, to `RATE` (0: unlimited)"},
-					&cli.IntFlag{Name: "min-gain", DefaultText: "unchanged", Usage: "migrate only if it improves the balance by `N` percentage points after subtracting its cost"},
-					&cli.StringFlag{Name: "rest", Usage: "exclude newly arrived containers and hosts from automatic plans for `DURATION`"},
+					&cli.BoolFlag{
+						Name: "park", Usage: "power off empty hosts, and power them on when capacity runs low",
+					},
+					&cli.BoolFlag{
+						Name: "post-copy",
+						Usage: "let 'migrate --max-downtime' choose post-copy, which puts the container's memory at " +
+							"risk until it is transferred",
+					},
+					&cli.StringFlag{
+						Name: "window",
+						Usage: "start automatic plans only during `WINDOW` (UTC), such as \"sat,sun 22:00-04:00\" " +
+							"(always: any time)",
+					},
+					&cli.IntFlag{
+						Name: "imbalance", DefaultText: "unchanged",
+						Usage: "rebalance when hosts differ by `N` percentage points",
+					},
+					&cli.IntFlag{
+						Name: "spare", DefaultText: "unchanged",
+						Usage: "keep `N` percent of the capacity free when powering off a host",
+					},
+					&cli.StringFlag{
+						Name: "hold", Usage: "start an automatic plan only after its cause has lasted for `DURATION`",
+					},
+					&cli.IntFlag{
+						Name: "migrations-per-host", DefaultText: "unchanged",
+						Usage: "let plans run at most `N` concurrent migrations per host (0: unlimited)",
+					},
+					&cli.StringFlag{
+						Name: "host-migration-rate",
+						Usage: "limit migration traffic from each host, and plan traffic to each host, to `RATE`, " +
+							"such as 500mbit (0: unlimited)",
+					},
+					&cli.StringFlag{
+						Name: "migration-rate",
+						Usage: "limit the total migration traffic of plans, and that of any single host, to `RATE` " +
+							"(0: unlimited)",
+					},
+					&cli.IntFlag{
+						Name: "min-gain", DefaultText: "unchanged",
+						Usage: "migrate only if it improves the balance by `N` percentage points after subtracting " +
+							"its cost",
+					},
+					&cli.StringFlag{
+						Name:  "rest",
+						Usage: "exclude newly arrived containers and hosts from automatic plans for `DURATION`",
+					},
 					&cli.StringFlag{Name: "cool-down", Usage: "wait `DURATION` between automatic plans"},
 					&cli.StringFlag{Name: "idle", Usage: "power off a host after it has been empty for `DURATION`"},
-					&cli.StringFlag{Name: "project-links", Usage: "let the containers of these `PAIRS` of projects reach each other, such as \"shop:db,default:*\" (none: no pairs)"},
-					&cli.BoolFlag{Name: "container-api-access", Usage: "let containers reach the API port of the hosts"},
+					&cli.StringFlag{
+						Name: "project-links",
+						Usage: "let the containers of these `PAIRS` of projects reach each other, such as " +
+							"\"shop:db,default:*\" (none: no pairs)",
+					},
+					&cli.BoolFlag{
+						Name: "container-api-access", Usage: "let containers reach the API port of the hosts",
+					},
 				},
 				Action: command.WithClient(0, 0, setSettings),
 			},
@@ -97,25 +152,32 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	if c.IsSet("placement") {
 		p.Placement = cluster.Placement(c.String("placement"))
 	}
-	for name, to := range map[string]*int64{"cpu-percent": &p.CPUPercent, "ram-percent": &p.RAMPercent, "disk-percent": &p.DiskPercent} {
+	for name, to := range map[string]*int64{
+		"cpu-percent": &p.CPUPercent, "ram-percent": &p.RAMPercent, "disk-percent": &p.DiskPercent,
+	} {
 		if c.IsSet(name) {
 			*to = int64(c.Int(name))
 		}
 	}
 	for name, to := range map[string]*bool{
-		"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park, "post-copy": &a.PostCopy,
+		"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park,
+		"post-copy":            &a.PostCopy,
 		"container-api-access": &p.ContainerAPIAccess,
 	} {
 		if c.IsSet(name) {
 			*to = c.Bool(name)
 		}
 	}
-	for name, to := range map[string]*int{"imbalance": &a.Imbalance, "spare": &a.Spare, "min-gain": &a.MinGain, "migrations-per-host": &p.MovesPerHost} {
+	for name, to := range map[string]*int{
+		"imbalance": &a.Imbalance, "spare": &a.Spare, "min-gain": &a.MinGain, "migrations-per-host": &p.MovesPerHost,
+	} {
 		if c.IsSet(name) {
 			*to = c.Int(name)
 		}
 	}
-	for name, to := range map[string]*int64{"hold": &a.HoldMS, "cool-down": &a.CoolDownMS, "idle": &a.IdleMS, "rest": &a.RestMS} {
+	for name, to := range map[string]*int64{
+		"hold": &a.HoldMS, "cool-down": &a.CoolDownMS, "idle": &a.IdleMS, "rest": &a.RestMS,
+	} {
 		if c.IsSet(name) {
 			d, err := flags.Value(c, name, cluster.ParseDuration)
 			if err != nil {
@@ -124,7 +186,9 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			*to = d.Milliseconds()
 		}
 	}
-	for name, to := range map[string]*cluster.BitRate{"host-migration-rate": &p.HostMoveRate, "migration-rate": &p.MoveRate} {
+	for name, to := range map[string]*cluster.BitRate{
+		"host-migration-rate": &p.HostMoveRate, "migration-rate": &p.MoveRate,
+	} {
 		if c.IsSet(name) {
 			if *to, err = flags.Value(c, name, cluster.ParseRate); err != nil {
 				return err
@@ -155,13 +219,19 @@ func settingsView(s api.Settings) view.View {
 		placement = string(cluster.Spread)
 	}
 	return view.View{Fields: []string{
-		"placement", placement, "cpu percent", percent(p.CPUPercent), "ram percent", percent(p.RAMPercent), "disk percent", percent(p.DiskPercent),
-		"survive", view.YesNo(p.Survive), "rebalance", view.YesNo(a.Rebalance), "consolidate", view.YesNo(a.Consolidate), "park", view.YesNo(a.Park), "post-copy", view.YesNo(a.PostCopy), "window", a.Window.String(),
+		"placement", placement, "cpu percent", percent(p.CPUPercent), "ram percent", percent(p.RAMPercent),
+		"disk percent", percent(p.DiskPercent),
+		"survive", view.YesNo(p.Survive), "rebalance", view.YesNo(a.Rebalance), "consolidate",
+		view.YesNo(a.Consolidate), "park", view.YesNo(a.Park), "post-copy", view.YesNo(a.PostCopy), "window",
+		a.Window.String(),
 		"imbalance", strconv.Itoa(a.Imbalance), "spare", strconv.Itoa(a.Spare),
-		"hold", view.Duration(float64(a.HoldMS)), "cool-down", view.Duration(float64(a.CoolDownMS)), "idle", view.Duration(float64(a.IdleMS)), "rest", view.Duration(float64(a.RestMS)), "min gain", strconv.Itoa(a.MinGain),
-		"migrations per host", orUnlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "host migration rate", orUnlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
+		"hold", view.Duration(float64(a.HoldMS)), "cool-down", view.Duration(float64(a.CoolDownMS)), "idle",
+		view.Duration(float64(a.IdleMS)), "rest", view.Duration(float64(a.RestMS)), "min gain", strconv.Itoa(a.MinGain),
+		"migrations per host", orUnlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "host migration rate",
+		orUnlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
 		"migration rate", orUnlimited(int(p.MoveRate), p.MoveRate.String()),
-		"project links", cmp.Or(string(p.ProjectLinks), "none"), "container API access", view.YesNo(p.ContainerAPIAccess),
+		"project links", cmp.Or(string(p.ProjectLinks), "none"), "container API access",
+		view.YesNo(p.ContainerAPIAccess),
 	}}
 }
 

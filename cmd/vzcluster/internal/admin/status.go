@@ -14,13 +14,14 @@ import (
 func statusCommand() *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show an overview of the cluster",
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			st, err := cl.Status(ctx)
-			if err != nil {
-				return err
-			}
-			return showStatus(e, c, st)
-		}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				st, err := cl.Status(ctx)
+				if err != nil {
+					return err
+				}
+				return showStatus(e, c, st)
+			}),
 	}
 }
 

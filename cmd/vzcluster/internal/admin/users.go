@@ -26,17 +26,21 @@ func userCommand() *cli.Command {
 	return &cli.Command{
 		Name: "user", Usage: "manage users and their API tokens",
 		Subcommands: []*cli.Command{
-			{Name: "create", Usage: "create a user", ArgsUsage: "NAME", Flags: rights(), Action: command.WithClient(1, 1, createUser)},
+			{
+				Name: "create", Usage: "create a user", ArgsUsage: "NAME", Flags: rights(),
+				Action: command.WithClient(1, 1, createUser),
+			},
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list users", Action: command.WithClient(0, 0, listUsers)},
 			{
 				Name: "show", Usage: "show the role and the project of a user", ArgsUsage: "NAME",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					u, err := findUser(ctx, cl, c.Args().First())
-					if err != nil {
-						return err
-					}
-					return showUser(e, c, u)
-				}),
+				Action: command.WithClient(1,
+					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						u, err := findUser(ctx, cl, c.Args().First())
+						if err != nil {
+							return err
+						}
+						return showUser(e, c, u)
+					}),
 			},
 			{
 				Name: "set", Usage: "change the role or the project of a user", ArgsUsage: "NAME",
@@ -44,22 +48,27 @@ func userCommand() *cli.Command {
 				Action: command.WithClient(1, 1, setUser),
 			},
 			{
-				Name: "remove", Aliases: []string{"rm"}, Usage: "delete a user and revoke the user's API tokens", ArgsUsage: "NAME",
-				Action: command.WithClient(1, 1, removeUser),
+				Name: "remove", Aliases: []string{"rm"}, Usage: "delete a user and revoke the user's API tokens",
+				ArgsUsage: "NAME",
+				Action:    command.WithClient(1, 1, removeUser),
 			},
 			{Name: "token", Usage: "manage API tokens", Subcommands: []*cli.Command{
 				{
 					Name: "create", Usage: "create an API token for a user and print it", ArgsUsage: "NAME",
-					Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "90d", Usage: "expire the token after `DURATION`"}},
+					Flags: []cli.Flag{
+						&cli.StringFlag{Name: "ttl", Value: "90d", Usage: "expire the token after `DURATION`"},
+					},
 					Action: command.WithClient(1, 1, createAPIToken),
 				},
 				{
-					Name: "list", Aliases: []string{"ls"}, Usage: "list API tokens (secrets are not shown)", ArgsUsage: "[NAME]",
-					Action: command.WithClient(0, 1, listAPITokens),
+					Name: "list", Aliases: []string{"ls"}, Usage: "list API tokens (secrets are not shown)",
+					ArgsUsage: "[NAME]",
+					Action:    command.WithClient(0, 1, listAPITokens),
 				},
 				{
-					Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke an API token and end its sessions", ArgsUsage: "ID",
-					Action: command.WithClient(1, 1, revokeAPIToken),
+					Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke an API token and end its sessions",
+					ArgsUsage: "ID",
+					Action:    command.WithClient(1, 1, revokeAPIToken),
 				},
 			}},
 		},
@@ -69,17 +78,18 @@ func userCommand() *cli.Command {
 func whoAmICommand() *cli.Command {
 	return &cli.Command{
 		Name: "whoami", Usage: "show your user, role and project",
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			id, err := cl.WhoAmI(ctx)
-			if err != nil {
-				return err
-			}
-			text := describeUser(id.User, id.Role, id.Project)
-			if id.TokenID != "" {
-				text += fmt.Sprintf("API token %s expires at %s\n", id.TokenID, view.Time(id.Expires))
-			}
-			return e.Show(c, id, view.View{Names: []string{id.User}, Text: text})
-		}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				id, err := cl.WhoAmI(ctx)
+				if err != nil {
+					return err
+				}
+				text := describeUser(id.User, id.Role, id.Project)
+				if id.TokenID != "" {
+					text += fmt.Sprintf("API token %s expires at %s\n", id.TokenID, view.Time(id.Expires))
+				}
+				return e.Show(c, id, view.View{Names: []string{id.User}, Text: text})
+			}),
 	}
 }
 
@@ -111,7 +121,8 @@ func createUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if c.String("role") == "" {
 		return command.Usagef(c, "--role is required: admin, operator or viewer")
 	}
-	u, err := cl.CreateUser(ctx, api.UserRequest{Name: c.Args().First(), Role: cluster.Role(c.String("role")), Project: project})
+	u, err := cl.CreateUser(ctx,
+		api.UserRequest{Name: c.Args().First(), Role: cluster.Role(c.String("role")), Project: project})
 	if err != nil {
 		return err
 	}
@@ -180,7 +191,8 @@ func removeUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err := cl.DeleteUser(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
 }
 
 func createAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

@@ -21,7 +21,9 @@ func saved() api.Backup {
 }
 
 func done(kind cluster.OperationKind, job cluster.BackupJob) api.Operation {
-	return api.Operation{Operation: cluster.Operation{ID: "op1", Kind: kind, Status: cluster.OpDone, Container: 101, From: "host1", Backup: &job}}
+	return api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: kind, Status: cluster.OpDone, Container: 101, From: "host1", Backup: &job,
+	}}
 }
 
 func posted(f *clitest.Agent) string {
@@ -32,10 +34,13 @@ func posted(f *clitest.Agent) string {
 }
 
 func TestPasswordIsShownOnceInEveryFormat(t *testing.T) {
-	f := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupTargetAdd: api.BackupTarget{Name: "nas", New: true, Password: "generated"}}, Commands)
+	f := clitest.NewAgent(t,
+		map[api.Route]any{api.RouteBackupTargetAdd: api.BackupTarget{Name: "nas", New: true, Password: "generated"}},
+		Commands)
 	for _, format := range []string{"table", "json", "yaml", "name"} {
 		r := f.Run("backup", "target", "add", "nas", "/mnt/nas/", "-o", format)
-		if r.Code != 0 || strings.Count(r.Stdout+r.Stderr, "generated") != 1 || !strings.Contains(r.Stderr, "outside the cluster") {
+		if r.Code != 0 || strings.Count(r.Stdout+r.Stderr, "generated") != 1 ||
+			!strings.Contains(r.Stderr, "outside the cluster") {
 			t.Errorf("%s: %+v", format, r)
 		}
 	}
@@ -44,7 +49,8 @@ func TestPasswordIsShownOnceInEveryFormat(t *testing.T) {
 func TestTargetListShowsDamage(t *testing.T) {
 	targets := []api.BackupTarget{{Name: "nas", Damaged: time.Unix(1e9, 0)}, {Name: "vault"}}
 	r := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupTargets: targets}, Commands).Run("backup", "target", "ls")
-	if nas, vault, _ := strings.Cut(r.Stdout, "vault"); !strings.Contains(nas, "FOUND") || strings.Contains(vault, "FOUND") {
+	if nas, vault, _ := strings.Cut(r.Stdout, "vault"); !strings.Contains(nas, "FOUND") ||
+		strings.Contains(vault, "FOUND") {
 		t.Errorf("%+v", r)
 	}
 }
@@ -58,14 +64,18 @@ func TestSecretsComeFromInputAndEnvironment(t *testing.T) {
 	for _, c := range []struct{ args, stdin, want string }{
 		{"/mnt --password-file -", "pass\n", `"url":"/mnt","password":"pass"}`},
 		{"s3:h/b", "", `"access_key":"id","secret_key":"key"}`},
-		{"s3:h/b --password-file - --secret-key-file -", "pass\nother", `"password":"pass","access_key":"id","secret_key":"other"}`},
+		{
+			"s3:h/b --password-file - --secret-key-file -", "pass\nother",
+			`"password":"pass","access_key":"id","secret_key":"other"}`,
+		},
 		{"/mnt --password-file -", "\n", ""},
 		{"/mnt --password-file /does/not/exist", "", ""},
 		{"/mnt --password pass", "", ""},
 	} {
 		f := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupTargetAdd: api.BackupTarget{}}, Commands)
 		r := f.RunWith(aws, c.stdin, strings.Fields("backup target add t "+c.args)...)
-		if refused := c.want == ""; refused != (r.Code == 2) || refused != (posted(f) == "") || !strings.HasSuffix(posted(f), c.want) {
+		if refused := c.want == ""; refused != (r.Code == 2) || refused != (posted(f) == "") ||
+			!strings.HasSuffix(posted(f), c.want) {
 			t.Errorf("%s: %+v after %q, want %q", c.args, r, posted(f), c.want)
 		}
 	}
@@ -93,14 +103,16 @@ func TestDestructiveStepsNeedConsent(t *testing.T) {
 	} {
 		f := clitest.NewAgent(t, map[api.Route]any{
 			api.RouteBackup: saved(), api.RouteContainer: clitest.Web(), api.RouteBackupTargetDelete: "{}",
-			api.RouteBackupRestore: done(cluster.OpRestore, cluster.BackupJob{}), api.RouteBackupRemove: done(cluster.OpPrune, cluster.BackupJob{}),
+			api.RouteBackupRestore: done(cluster.OpRestore, cluster.BackupJob{}),
+			api.RouteBackupRemove:  done(cluster.OpPrune, cluster.BackupJob{}),
 		}, Commands)
 		terminal := clitest.OnTerminal
 		if c.answer == "" {
 			terminal = nil
 		}
 		r := f.RunWith(terminal, c.answer, strings.Fields("backup "+c.line)...)
-		if refused := c.want == ""; refused != (r.Code != 0) || refused != (posted(f) == "") || !strings.Contains(posted(f), c.want) {
+		if refused := c.want == ""; refused != (r.Code != 0) || refused != (posted(f) == "") ||
+			!strings.Contains(posted(f), c.want) {
 			t.Errorf("%s with the answer %q: %+v after %q, want %q", c.line, c.answer, r, posted(f), c.want)
 		}
 	}
@@ -108,31 +120,41 @@ func TestDestructiveStepsNeedConsent(t *testing.T) {
 
 func TestRestoreFailsIfTheContainerDoesNotStart(t *testing.T) {
 	starting, failed := clitest.Web(), clitest.Web()
-	starting.State, starting.Desired, failed.State, failed.Detail = cluster.Starting, cluster.WantRunning, cluster.Failed, "no init"
+	starting.State, starting.Desired, failed.State, failed.Detail =
+		cluster.Starting, cluster.WantRunning, cluster.Failed, "no init"
 	f := clitest.NewAgent(t, map[api.Route]any{
-		api.RouteBackup: saved(), api.RouteContainer: clitest.Sequence(starting, failed), api.RouteBackupRestore: done(cluster.OpRestore, cluster.BackupJob{}),
+		api.RouteBackup: saved(), api.RouteContainer: clitest.Sequence(starting, failed),
+		api.RouteBackupRestore: done(cluster.OpRestore, cluster.BackupJob{}),
 	}, Commands)
-	if r := f.Run("backup", "restore", "3fa8", "--replace"); r.Code != 1 || !strings.Contains(r.Stderr, "has not started: no init") {
+	if r := f.Run("backup", "restore", "3fa8", "--replace"); r.Code != 1 ||
+		!strings.Contains(r.Stderr, "has not started: no init") {
 		t.Errorf("%+v", r)
 	}
 }
 
 func TestCreateShowsProgressAndEveryResult(t *testing.T) {
-	end := done(cluster.OpBackup, cluster.BackupJob{Name: "web", Target: "nas", ID: "3fa81c02aa", Notes: []string{"its snapshots are not included"}})
+	end := done(cluster.OpBackup,
+		cluster.BackupJob{
+			Name: "web", Target: "nas", ID: "3fa81c02aa", Notes: []string{"its snapshots are not included"},
+		})
 	running := end
-	running.Status, running.Progress = cluster.OpRunning, &cluster.Progress{Stages: []cluster.Stage{{Name: "storing", Bytes: 1 << 20, Of: 4 << 20}}}
+	running.Status, running.Progress =
+		cluster.OpRunning, &cluster.Progress{Stages: []cluster.Stage{{Name: "storing", Bytes: 1 << 20, Of: 4 << 20}}}
 	f := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupCreate: running, api.RouteOperation: end}, Commands)
 	r := f.RunWith(clitest.OnTerminal, "", "backup", "create", "web")
-	if r.Code != 0 || !strings.Contains(r.Stderr, "storing, 1 MiB of 4 MiB") || !strings.Contains(r.Stderr, "snapshots") || !strings.Contains(r.Stdout, "as 3fa81c02:") {
+	if r.Code != 0 || !strings.Contains(r.Stderr, "storing, 1 MiB of 4 MiB") ||
+		!strings.Contains(r.Stderr, "snapshots") || !strings.Contains(r.Stdout, "as 3fa81c02:") {
 		t.Errorf("%+v", r)
 	}
 
 	many := done(cluster.OpBackupMany, cluster.BackupJob{Items: []cluster.BackupItem{
-		{Name: "web", Status: cluster.OpDone, Backup: "3fa81c02aa"}, {Name: "db", Status: cluster.OpFailed, Error: "the target is full"},
+		{Name: "web", Status: cluster.OpDone, Backup: "3fa81c02aa"},
+		{Name: "db", Status: cluster.OpFailed, Error: "the target is full"},
 	}})
 	many.Status, many.Error = cluster.OpFailed, "1 of 2 failed"
 	f = clitest.NewAgent(t, map[api.Route]any{api.RouteBackupCreate: many}, Commands)
-	if r := f.Run("backup", "create", "--all"); r.Code != 1 || !strings.Contains(r.Stdout, "3fa81c02") || !strings.Contains(r.Stdout, "the target is full") {
+	if r := f.Run("backup", "create", "--all"); r.Code != 1 || !strings.Contains(r.Stdout, "3fa81c02") ||
+		!strings.Contains(r.Stdout, "the target is full") {
 		t.Errorf("%+v", r)
 	}
 }
@@ -150,8 +172,10 @@ func TestExportKeepsTheOldFileUnlessTheNewOneIsComplete(t *testing.T) {
 		answer any
 		want   string
 	}{
-		"refused":         {api.Errorf(api.CodeNotFound, "", "no such container"), "old"},
-		"late error":      {send(func(w http.ResponseWriter) { w.Header().Set(api.TrailerError, "disk error") }), "old"},
+		"refused": {api.Errorf(api.CodeNotFound, "", "no such container"), "old"},
+		"late error": {
+			send(func(w http.ResponseWriter) { w.Header().Set(api.TrailerError, "disk error") }), "old",
+		},
 		"lost connection": {send(func(http.ResponseWriter) { panic(http.ErrAbortHandler) }), "old"},
 		"complete":        {send(func(http.ResponseWriter) {}), "new"},
 	} {
@@ -160,7 +184,8 @@ func TestExportKeepsTheOldFileUnlessTheNewOneIsComplete(t *testing.T) {
 		if os.WriteFile(file, []byte("old"), 0o644) != nil || os.Symlink(file, link) != nil {
 			t.Fatal("cannot create the files")
 		}
-		r := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupExport: c.answer}, Commands).Run("backup", "export", "web", link)
+		r := clitest.NewAgent(t, map[api.Route]any{api.RouteBackupExport: c.answer}, Commands).Run("backup", "export",
+			"web", link)
 		got, _ := os.ReadFile(file)
 		entries, _ := os.ReadDir(dir)
 		if string(got) != c.want || (r.Code == 0) != (c.want == "new") || len(entries) != 2 {
@@ -178,10 +203,12 @@ func TestScheduleWithoutContainersIsNotOK(t *testing.T) {
 	for label, idle := range map[string]bool{"tier=web": false, "tier=typo": true} {
 		s := api.BackupSchedule{Name: "s", Labels: []string{label}, Succeeded: time.Now()}
 		f := clitest.NewAgent(t, map[api.Route]any{
-			api.RouteBackupScheduleAdd: s, api.RouteBackupSchedules: []api.BackupSchedule{s}, api.RouteContainers: []api.Container{web},
+			api.RouteBackupScheduleAdd: s, api.RouteBackupSchedules: []api.BackupSchedule{s},
+			api.RouteContainers: []api.Container{web},
 		}, Commands)
 		added, listed := f.Run("backup", "schedule", "add", "s", "-l", label), f.Run("backup", "schedule", "ls")
-		if strings.Contains(added.Stderr, "selects no container") != idle || strings.Contains(listed.Stdout, "no container matches") != idle {
+		if strings.Contains(added.Stderr, "selects no container") != idle ||
+			strings.Contains(listed.Stdout, "no container matches") != idle {
 			t.Errorf("%s: %+v, %+v", label, added, listed)
 		}
 	}

@@ -58,14 +58,17 @@ Examples:
   vzcluster backup create -l tier=db
   vzcluster backup create --all --target offsite`,
 		Flags: append(command.SelectorFlags(), targetFlag("the only one"),
-			&cli.BoolFlag{Name: "cluster", Usage: "back up the cluster's state: projects, networks, users and settings"}),
+			&cli.BoolFlag{
+				Name: "cluster", Usage: "back up the cluster's state: projects, networks, users and settings",
+			}),
 		Action: command.WithClient(0, -1, create),
 	}
 }
 
 func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	r := api.BackupRequest{
-		Target: c.String("target"), Containers: c.Args().Slice(), Labels: c.StringSlice("selector"), All: c.Bool("all"), Cluster: c.Bool("cluster"),
+		Target: c.String("target"), Containers: c.Args().Slice(), Labels: c.StringSlice("selector"), All: c.Bool("all"),
+		Cluster: c.Bool("cluster"),
 	}
 	switch {
 	case c.Args().Present() && command.HasSelector(c):
@@ -111,26 +114,29 @@ func listCommand() *cli.Command {
 		Description: `The list is read from the targets, so it includes the backups of containers and clusters
 that no longer exist.`,
 		Flags: []cli.Flag{targetFlag("all")},
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			list, err := cl.Backups().List(ctx, c.String("target"), c.Args().First())
-			if err != nil {
-				return err
-			}
-			return e.Show(c, list, view.Backups(list))
-		}),
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				list, err := cl.Backups().List(ctx, c.String("target"), c.Args().First())
+				if err != nil {
+					return err
+				}
+				return e.Show(c, list, view.Backups(list))
+			}),
 	}
 }
 
 func showCommand() *cli.Command {
 	return &cli.Command{
-		Name: "show", Usage: "show a backup", ArgsUsage: "ID", Flags: []cli.Flag{targetFlag("the one that has the backup")},
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			b, err := cl.Backups().Get(ctx, c.String("target"), c.Args().First())
-			if err != nil {
-				return err
-			}
-			return e.Show(c, b, view.Backup(b))
-		}),
+		Name: "show", Usage: "show a backup", ArgsUsage: "ID",
+		Flags: []cli.Flag{targetFlag("the one that has the backup")},
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				b, err := cl.Backups().Get(ctx, c.String("target"), c.Args().First())
+				if err != nil {
+					return err
+				}
+				return e.Show(c, b, view.Backup(b))
+			}),
 	}
 }
 
@@ -175,13 +181,15 @@ restores wait until it has finished.`,
 			targetFlag("the only one"),
 			&cli.BoolFlag{Name: "quick", Usage: "check only that no data is missing, without reading it"},
 		},
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			op, err := cl.Backups().Verify(ctx, api.BackupVerifyRequest{Target: c.String("target"), ReadData: !c.Bool("quick")})
-			if err != nil {
-				return err
-			}
-			return finish(ctx, e, c, cl, op)
-		}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				op, err := cl.Backups().Verify(ctx,
+					api.BackupVerifyRequest{Target: c.String("target"), ReadData: !c.Bool("quick")})
+				if err != nil {
+					return err
+				}
+				return finish(ctx, e, c, cl, op)
+			}),
 	}
 }
 
@@ -194,5 +202,6 @@ func describe(b api.Backup) string {
 }
 
 func showRemoved(e *command.Env, c *cli.Context, name, rest string) error {
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Prose: "removed " + name + "; " + rest + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Prose: "removed " + name + "; " + rest + "\n"})
 }

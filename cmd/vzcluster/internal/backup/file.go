@@ -51,7 +51,8 @@ func export(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	info, err := os.Stat(name)
 	switch {
 	case err == nil && info.IsDir() || name == "" || os.IsPathSeparator(name[len(name)-1]):
-		return command.Usagef(c, "%q is not the name of a file; use for example %s", name, filepath.Join(name, filepath.Base(ct)+".vzbackup"))
+		return command.Usagef(c, "%q is not the name of a file; use for example %s", name,
+			filepath.Join(name, filepath.Base(ct)+".vzbackup"))
 	case err == nil && !info.Mode().IsRegular():
 		return writeStream(name, write)
 	}
@@ -108,8 +109,11 @@ Examples:
   vzcluster backup import web.vzbackup
   vzcluster backup import web.vzbackup --name web2 --start`,
 		Flags: append(containerFlags(),
-			&cli.BoolFlag{Name: "trust", Usage: "accept the file's action scripts, host directories, devices and networks"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Hidden: true}), // as in a restore, but only --replace replaces
+			&cli.BoolFlag{
+				Name: "trust", Usage: "accept the file's action scripts, host directories, devices and networks",
+			},
+			// As in a restore, but only --replace replaces.
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Hidden: true}),
 		Action: command.WithClient(1, 1, importFile),
 	}
 }

@@ -27,9 +27,17 @@ import (
 func containerFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "name", Usage: "restore a copy named `NEW`, with a new CTID and new addresses"},
-		&cli.StringFlag{Name: "host", Usage: "restore on `HOST` (default: that of the replaced container, or the best one)"},
-		&cli.BoolFlag{Name: "replace", Usage: "replace a container of the same name without asking; it goes to the trash"},
-		&cli.BoolFlag{Name: "start", Usage: "start the container, or with --start=false leave it stopped (default: start it if it was running, unless it is a copy)"},
+		&cli.StringFlag{
+			Name: "host", Usage: "restore on `HOST` (default: that of the replaced container, or the best one)",
+		},
+		&cli.BoolFlag{
+			Name: "replace", Usage: "replace a container of the same name without asking; it goes to the trash",
+		},
+		&cli.BoolFlag{
+			Name: "start",
+			Usage: "start the container, or with --start=false leave it stopped (default: " +
+				"start it if it was running, unless it is a copy)",
+		},
 		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` instead of its former one"},
 		&cli.StringFlag{Name: "ip", Usage: "give eth0 the address `ADDRESS`"},
 		&cli.StringSliceFlag{Name: "unbind", Usage: "leave out the volume or host directory at `PATH` (repeatable)"},
@@ -40,7 +48,8 @@ func containerFlags() []cli.Flag {
 func restoreOptions(c *cli.Context) cluster.RestoreOptions {
 	o := cluster.RestoreOptions{
 		Name: c.String("name"), Host: c.String("host"), Network: c.String("network"), IP: c.String("ip"),
-		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"), Trust: c.Bool("trust"),
+		Unbind: flags.Paths(c, "unbind"), Replace: c.Bool("replace"), NoScripts: c.Bool("no-scripts"),
+		Trust: c.Bool("trust"),
 	}
 	if c.IsSet("start") {
 		o.Start = new(c.Bool("start"))
@@ -80,7 +89,9 @@ Examples:
   vzcluster backup restore --cluster`,
 		Flags: append(containerFlags(),
 			&cli.StringSliceFlag{Name: "path", Usage: "restore only the file or directory `PATH` (repeatable)"},
-			&cli.StringFlag{Name: "to", Usage: "copy the files to `DEST`: a local path, CT:PATH, or - for a tar archive"},
+			&cli.StringFlag{
+				Name: "to", Usage: "copy the files to `DEST`: a local path, CT:PATH, or - for a tar archive",
+			},
 			&cli.BoolFlag{Name: "cluster", Usage: "restore a whole cluster onto this one"},
 			targetFlag("the one that has the backup"), yesFlag()),
 		Action: command.WithClient(0, 1, restore),
@@ -98,7 +109,8 @@ func checkRestoreFlags(c *cli.Context) error {
 	}
 	for _, f := range containerFlags() {
 		if name := f.Names()[0]; c.IsSet(name) && (c.IsSet("path") || c.Bool("cluster")) {
-			return command.Usagef(c, "--%s applies to one whole container, so it cannot be combined with --path or --cluster", name)
+			return command.Usagef(c,
+				"--%s applies to one whole container, so it cannot be combined with --path or --cluster", name)
 		}
 	}
 	return checkNotEmpty(c, "name", "to")
@@ -109,7 +121,8 @@ func restore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		return err
 	}
 	if c.Bool("cluster") {
-		op, err := cl.Backups().RestoreCluster(ctx, api.ClusterRestoreRequest{Target: c.String("target"), ID: c.Args().First()})
+		op, err := cl.Backups().RestoreCluster(ctx,
+			api.ClusterRestoreRequest{Target: c.String("target"), ID: c.Args().First()})
 		if err != nil {
 			return err
 		}
@@ -140,16 +153,20 @@ func restore(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 }
 
 // confirmReplace reports whether the named container exists, and fails unless the user agrees to replace it.
-func confirmReplace(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, name string) (bool, error) {
+func confirmReplace(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, name string,
+) (bool, error) {
 	ct, err := cl.Container(ctx, name)
-	if failure := (*api.Error)(nil); errors.As(err, &failure) && failure.Code == api.CodeNotFound || err == nil && ct.InTrash() {
+	if failure := (*api.Error)(nil); errors.As(err, &failure) && failure.Code == api.CodeNotFound ||
+		err == nil && ct.InTrash() {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
 	if !c.Bool("yes") && !e.IsTerminal(e.Stdin) {
-		return false, command.Usagef(c, "%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy", ct.Name)
+		return false, command.Usagef(c,
+			"%s exists; use -y to replace it and move it to the trash, or --name NEW to restore a copy", ct.Name)
 	}
 	return true, e.Confirm(c, "replace %s (%d) with %s, and move it to the trash?", ct.Name, ct.ID, describe(b))
 }
@@ -161,7 +178,8 @@ func finishRestore(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		return err
 	}
 	var failure error
-	for _, item := range slices.Concat(op.Backup.Items, []cluster.BackupItem{{Container: op.Container, Operation: op.ID, Status: op.Status}}) {
+	for _, item := range slices.Concat(op.Backup.Items,
+		[]cluster.BackupItem{{Container: op.Container, Operation: op.ID, Status: op.Status}}) {
 		if item.Status == cluster.OpDone && item.Container != 0 && item.Operation != "" {
 			failure = cmp.Or(failure, waitForStart(ctx, e, cl, item.Container))
 		}
@@ -169,7 +187,9 @@ func finishRestore(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	return cmp.Or(report(e, c, op), failure)
 }
 
-func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, original string) error {
+func restoreFiles(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, original string,
+) error {
 	paths, to := flags.Paths(c, "path"), c.String("to")
 	for _, p := range paths {
 		if !path.IsAbs(p) || p != path.Clean(p) {
@@ -182,13 +202,15 @@ func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	case len(paths) > 1 && to != "":
 		to = strings.TrimSuffix(to, "/") + "/" // it must be a directory, or each path would replace the previous one
 	case to == "":
-		if err := e.Confirm(c, "overwrite %s in %s with the files of %s?", strings.Join(paths, ", "), b.Name, describe(b)); err != nil {
+		if err := e.Confirm(c, "overwrite %s in %s with the files of %s?", strings.Join(paths, ", "), b.Name,
+			describe(b)); err != nil {
 			return err
 		}
 	}
 	for _, p := range paths {
 		download := func(read func(io.Reader) error) error { return cl.Backups().Files(ctx, b.Target, b.ID, p, read) }
-		if err := session.Receive(ctx, e, c, cl, download, cmp.Or(to, original+":"+strings.TrimSuffix(path.Dir(p), "/")+"/")); err != nil {
+		if err := session.Receive(ctx, e, c, cl, download,
+			cmp.Or(to, original+":"+strings.TrimSuffix(path.Dir(p), "/")+"/")); err != nil {
 			return err
 		}
 	}
@@ -196,7 +218,8 @@ func restoreFiles(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		return nil
 	}
 	to = cmp.Or(to, b.Name)
-	return e.Show(c, map[string]any{"restored": paths, "to": to}, view.View{Names: paths, Prose: "restored " + strings.Join(paths, ", ") + " to " + to + "\n"})
+	return e.Show(c, map[string]any{"restored": paths, "to": to},
+		view.View{Names: paths, Prose: "restored " + strings.Join(paths, ", ") + " to " + to + "\n"})
 }
 
 // waitForStart waits while a container is about to start. It fails if the start does.
@@ -208,7 +231,8 @@ func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, id int
 		case err != nil:
 			return err
 		case ct.State == cluster.Failed || ct.State == cluster.Pending || waited > limit:
-			return api.Errorf(api.CodeFailed, "see 'vzcluster show "+ct.Key()+"'", "%s was restored, but has not started: %s", ct.Name, cmp.Or(ct.Detail, string(ct.State)))
+			return api.Errorf(api.CodeFailed, "see 'vzcluster show "+ct.Key()+"'",
+				"%s was restored, but has not started: %s", ct.Name, cmp.Or(ct.Detail, string(ct.State)))
 		case ct.Desired != cluster.WantRunning || ct.State != cluster.Stopped && ct.State != cluster.Starting:
 			return nil
 		}

@@ -34,29 +34,45 @@ Examples:
   vzcluster backup target add vault sftp:backup@vault:/srv/vz --ssh-key key
   vzcluster backup target add old /mnt/nas/backups --password-file -`,
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "password-file", Usage: "read the repository's password from `FILE`, or ask for it with -"},
+					&cli.StringFlag{
+						Name:  "password-file",
+						Usage: "read the repository's password from `FILE`, or ask for it with -",
+					},
 					&cli.StringFlag{Name: "access-key", Usage: "use the S3 access key `ID`"},
-					&cli.StringFlag{Name: "secret-key-file", Usage: "read the S3 secret key from `FILE`, or ask for it with -"},
-					&cli.StringFlag{Name: "region", Usage: "use the S3 region `REGION` (default: AWS_REGION or AWS_DEFAULT_REGION)"},
+					&cli.StringFlag{
+						Name: "secret-key-file", Usage: "read the S3 secret key from `FILE`, or ask for it with -",
+					},
+					&cli.StringFlag{
+						Name: "region", Usage: "use the S3 region `REGION` (default: AWS_REGION or AWS_DEFAULT_REGION)",
+					},
 					&cli.StringFlag{Name: "ca-cert", Usage: "trust the S3 server's CA certificate in `FILE`"},
-					&cli.StringFlag{Name: "ssh-key", Usage: "log in to the SFTP server with the private key in `FILE` (default: root's keys on each host)"},
-					&cli.StringFlag{Name: "known-hosts", Usage: "trust the SFTP server's host key in `FILE` (default: root's known_hosts on each host)"},
+					&cli.StringFlag{
+						Name: "ssh-key",
+						Usage: "log in to the SFTP server with the private key in `FILE` (default: " +
+							"root's keys on each host)",
+					},
+					&cli.StringFlag{
+						Name:  "known-hosts",
+						Usage: "trust the SFTP server's host key in `FILE` (default: root's known_hosts on each host)",
+					},
 				},
 				Action: command.WithClient(2, 2, addTarget),
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list backup targets",
-				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					list, err := cl.Backups().Targets(ctx)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, list, view.BackupTargets(list))
-				}),
+				Action: command.WithClient(0,
+					0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						list, err := cl.Backups().Targets(ctx)
+						if err != nil {
+							return err
+						}
+						return e.Show(c, list, view.BackupTargets(list))
+					}),
 			},
 			{
-				Name: "rm", Usage: "remove a backup target and its password from the cluster (its backups are kept)", ArgsUsage: "NAME",
-				Flags: []cli.Flag{yesFlag()}, Action: command.WithClient(1, 1, removeTarget),
+				Name: "rm", Usage: "remove a backup target and its password from the cluster (its backups are kept)",
+				ArgsUsage: "NAME",
+				Flags:     []cli.Flag{yesFlag()}, Action: command.WithClient(1, 1, removeTarget),
 			},
 		},
 	}
@@ -91,7 +107,10 @@ func addTarget(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 }
 
 func targetRequest(ctx context.Context, e *command.Env, c *cli.Context) (r api.BackupTargetRequest, err error) {
-	r = api.BackupTargetRequest{Name: c.Args().First(), URL: setting.CleanPath(c.Args().Get(1)), AccessKey: c.String("access-key"), Region: c.String("region")}
+	r = api.BackupTargetRequest{
+		Name: c.Args().First(), URL: setting.CleanPath(c.Args().Get(1)), AccessKey: c.String("access-key"),
+		Region: c.String("region"),
+	}
 	for _, f := range []struct {
 		flag, prompt string // only a secret of one line has a prompt
 		value        *string
@@ -118,7 +137,8 @@ func targetRequest(ctx context.Context, e *command.Env, c *cli.Context) (r api.B
 		}
 	}
 	if strings.HasPrefix(r.URL, "s3:") {
-		r.AccessKey, r.SecretKey = cmp.Or(r.AccessKey, e.Getenv("AWS_ACCESS_KEY_ID")), cmp.Or(r.SecretKey, e.Getenv("AWS_SECRET_ACCESS_KEY"))
+		r.AccessKey, r.SecretKey =
+			cmp.Or(r.AccessKey, e.Getenv("AWS_ACCESS_KEY_ID")), cmp.Or(r.SecretKey, e.Getenv("AWS_SECRET_ACCESS_KEY"))
 		r.Region = cmp.Or(r.Region, e.Getenv("AWS_REGION"), e.Getenv("AWS_DEFAULT_REGION"))
 	}
 	return r, nil
@@ -140,7 +160,9 @@ func readSmallFile(name string) (string, error) {
 
 func removeTarget(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
-	if err := e.Confirm(c, "The cluster forgets the password of %s. Without your own copy, its backups are lost.\nRemove the target?", name); err != nil {
+	if err := e.Confirm(c,
+		"The cluster forgets the password of %s. Without your own copy, its backups are lost.\nRemove the target?",
+		name); err != nil {
 		return err
 	}
 	if err := cl.Backups().DeleteTarget(ctx, name); err != nil {

@@ -48,7 +48,8 @@ func NewAgent(t *testing.T, answers map[api.Route]any, commands ...func() []*cli
 	}
 	mux := http.NewServeMux()
 	if containers, ok := answers[api.RouteContainers]; ok { // the agent derives the short list from the containers
-		mux.HandleFunc(string(api.RouteList), func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, listed(containers)) })
+		mux.HandleFunc(string(api.RouteList),
+			func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, listed(containers)) })
 	}
 	for route, answer := range answers {
 		mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, answer) })

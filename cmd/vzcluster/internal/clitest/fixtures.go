@@ -27,20 +27,27 @@ func Web() api.Container {
 			Limits:   cluster.Limits{RAM: 512 << 20, MilliCPU: 1500, CPUUnits: 1024, Disk: 2 << 30},
 			Hostname: "web", Addresses: []string{"10.77.0.5/16"},
 			Labels: map[string]string{"tier": "front"},
-		}, Status: cluster.Status{Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Digest: "sha256:abc", MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20, Created: At(0), Placement: "host2 has the most room"},
+		}, Status: cluster.Status{
+			Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Digest: "sha256:abc",
+			MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20, Created: At(0), Placement: "host2 has the most room",
+		},
 	}
 }
 
 func DB() api.Container {
-	return api.Container{ID: 102, Spec: cluster.Spec{Name: "db", Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}}, Status: cluster.Status{Host: "host1", Generation: 1, State: cluster.Stopped}}
+	return api.Container{
+		ID: 102, Spec: cluster.Spec{Name: "db", Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}},
+		Status: cluster.Status{Host: "host1", Generation: 1, State: cluster.Stopped},
+	}
 }
 
 func Hosts() []api.Host {
 	capacity := cluster.Resources{MilliCPU: 4000, RAM: 8 << 30, Disk: 100 << 30}
 	return []api.Host{
 		{
-			Name: "host1", Address: "10.0.0.1:7443", Gossip: "10.0.0.1:7946", State: cluster.HostActive, Voter: true, Capacity: capacity,
-			Leader: true, Alive: true, Reserved: cluster.Resources{RAM: 2 << 30}, OfferedCPU: 4000, Containers: 1,
+			Name: "host1", Address: "10.0.0.1:7443", Gossip: "10.0.0.1:7946", State: cluster.HostActive, Voter: true,
+			Capacity: capacity,
+			Leader:   true, Alive: true, Reserved: cluster.Resources{RAM: 2 << 30}, OfferedCPU: 4000, Containers: 1,
 			OfferedRAM: capacity.RAM, OfferedDisk: capacity.Disk, CPUClass: "amd-x86-64-v3-5f0c2a",
 		},
 		{
@@ -63,9 +70,13 @@ func MigrationResult() *cluster.MoveResult {
 }
 
 func Plan(status cluster.OperationStatus, steps ...string) api.Operation {
-	op := api.Operation{Operation: cluster.Operation{ID: "op9", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "host2"}, Status: status, Started: At(0)}}
+	op := api.Operation{Operation: cluster.Operation{
+		ID: "op9", Kind: cluster.OpDrain, Plan: cluster.Plan{Host: "host2"}, Status: status, Started: At(0),
+	}}
 	for i, s := range steps {
-		m := cluster.Move{Container: 101 + i, Name: []string{"web", "db"}[i], From: "host2", To: "host1", Why: "room", Status: s}
+		m := cluster.Move{
+			Container: 101 + i, Name: []string{"web", "db"}[i], From: "host2", To: "host1", Why: "room", Status: s,
+		}
 		if s == "done" {
 			m.Operation = "mig"
 		}

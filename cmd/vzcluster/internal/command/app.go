@@ -34,10 +34,23 @@ func (e *Env) App(commands []*cli.Command) *cli.App {
 the arguments. To try vzcluster on one machine, run 'vzcluster demo'. For the OpenVZ commands, run
 'vzcluster vzctl --help'.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
-			&cli.StringFlag{Name: "context", Usage: "use the login `CONTEXT`", DefaultText: "the current context, or else this host's agent"},
-			&cli.StringFlag{Name: "project", EnvVars: []string{"VZCLUSTER_PROJECT"}, Usage: "work only in the project `NAME` (default: list all projects, and find and create in the project default)"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},
+			&cli.StringFlag{
+				Name: "host", Aliases: []string{"H"}, EnvVars: []string{"VZCLUSTER_HOST"},
+				Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)",
+			},
+			&cli.StringFlag{
+				Name: "context", Usage: "use the login `CONTEXT`",
+				DefaultText: "the current context, or else this host's agent",
+			},
+			&cli.StringFlag{
+				Name: "project", EnvVars: []string{"VZCLUSTER_PROJECT"},
+				Usage: "work only in the project `NAME` (default: " +
+					"list all projects, and find and create in the project default)",
+			},
+			&cli.StringFlag{
+				Name: "output", Aliases: []string{"o"}, Value: "table",
+				Usage: "output `FORMAT`: table, wide, json, yaml or name",
+			},
 		},
 		Commands:                  commands,
 		Metadata:                  map[string]any{envKey: e},
@@ -62,7 +75,8 @@ func walk(cs []*cli.Command, f func(*cli.Command)) {
 	}
 }
 
-// Run executes the command line args, which starts with the program name. It prints any error and returns the exit code.
+// Run executes the command line args, which starts with the program name. It prints any error and returns the exit
+// code.
 func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) int {
 	err := e.execute(ctx, e.App(commands), args)
 	var exit cli.ExitCoder

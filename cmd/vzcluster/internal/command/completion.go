@@ -84,7 +84,8 @@ func (p *permuter) expect(last string) expectation {
 				return expectValue(f)
 			}
 		}
-		if p.rest[0] == "--" || p.next() != nil || len(p.args) >= passThroughAfter(p.path) && passThroughAfter(p.path) > 0 {
+		if p.rest[0] == "--" || p.next() != nil ||
+			len(p.args) >= passThroughAfter(p.path) && passThroughAfter(p.path) > 0 {
 			return expectation{}
 		}
 	}
@@ -125,13 +126,17 @@ func (p *permuter) flagChoices() []string {
 }
 
 // valueList matches the values that a flag's help lists after its placeholder, as in "FORMAT: table, wide or json".
-var valueList = regexp.MustCompile(`[A-Z](?::| is| for [a-z ]+:) ((?:[a-z-]+(?: \(default\))?, )*[a-z-]+(?: \(default\))? or [a-z-]+)(?:$| \()`)
+var valueList = regexp.MustCompile(
+	`[A-Z](?::| is| for [a-z ]+:) ((?:[a-z-]+(?: \(default\))?, )*[a-z-]+(?: \(default\))? or [a-z-]+)(?:$| \()`,
+)
 
 // expectValue derives the values of a flag from its name and its help.
 func expectValue(from cli.Flag) expectation {
 	f := help.DescribeFlag(from)
 	if m := valueList.FindStringSubmatch(f.Text); m != nil {
-		return expectation{choices: strings.Fields(strings.NewReplacer(",", "", " or ", " ", "(default)", "").Replace(m[1]))}
+		return expectation{
+			choices: strings.Fields(strings.NewReplacer(",", "", " or ", " ", "(default)", "").Replace(m[1])),
+		}
 	}
 	if strings.HasPrefix(f.Value, "NAME") { // as in --template NAME
 		return expectation{kind: strings.ToUpper(f.Name)}

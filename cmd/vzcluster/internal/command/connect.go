@@ -31,8 +31,8 @@ func (e *Env) Client(c *cli.Context) (*client.Client, error) {
 	return cl, nil
 }
 
-// WithHostClient is like WithClient for commands that act on the host that they run on. They ignore the current context,
-// and refuse a remote agent.
+// WithHostClient is like WithClient for commands that act on the host that they run on. They ignore the current
+// context, and refuse a remote agent.
 func WithHostClient(least, most int, do Action) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := CheckArgs(c, least, most); err != nil {
@@ -58,5 +58,6 @@ func WithHostClient(least, most int, do Action) cli.ActionFunc {
 
 // HostOnly returns the error of a command that cannot work over the network.
 func HostOnly(command string) error {
-	return api.Errorf(api.CodeUsage, "run it on that host, with the agent's socket", "'%s' works only on a host of a cluster", command)
+	return api.Errorf(api.CodeUsage, "run it on that host, with the agent's socket",
+		"'%s' works only on a host of a cluster", command)
 }

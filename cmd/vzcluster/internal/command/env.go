@@ -33,7 +33,10 @@ type Env struct {
 
 // NewEnv returns an Env with the given streams and the real environment, terminal and clock.
 func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
-	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Columns: columns, Sleep: wait.Sleep}
+	return &Env{
+		Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Columns: columns,
+		Sleep: wait.Sleep,
+	}
 }
 
 // Progressf prints a line to standard error, with control characters escaped.

@@ -12,7 +12,8 @@ import (
 
 // OnUsageError converts a flag parsing error of urfave/cli to a usage error.
 func OnUsageError(c *cli.Context, err error, _ bool) error {
-	bad := regexp.MustCompile(`^invalid (boolean )?value "(.*)" for (?:flag )?-([^:]*):`).FindStringSubmatch(err.Error())
+	bad := regexp.MustCompile(`^invalid (boolean )?value "(.*)" for (?:flag )?-([^:]*):`).
+		FindStringSubmatch(err.Error())
 	switch {
 	case bad == nil:
 		return Usagef(c, "%v", err)

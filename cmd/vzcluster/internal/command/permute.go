@@ -116,7 +116,8 @@ func (p *permuter) pop() string {
 func (p *permuter) next() error {
 	word := p.pop()
 	switch {
-	case word == "--" && p.command != nil && findFlag(p.command.Flags, "command") != nil: // as in "run web -- nginx -g ..."
+	// As in "run web -- nginx -g ...".
+	case word == "--" && p.command != nil && findFlag(p.command.Flags, "command") != nil:
 		for len(p.rest) > 0 {
 			p.flags = append(p.flags, "--command="+p.pop())
 		}
@@ -148,7 +149,8 @@ func (p *permuter) next() error {
 
 // flagsFollow reports whether flags stand between the container and the command of exec, as in "exec web -it -- sh".
 func (p *permuter) flagsFollow() bool {
-	return p.path == "vzcluster exec" && !p.has("selector") && !p.has("all") && slices.Index(p.rest, "--") > 0 && strings.HasPrefix(p.rest[0], "-")
+	return p.path == "vzcluster exec" && !p.has("selector") && !p.has("all") && slices.Index(p.rest, "--") > 0 &&
+		strings.HasPrefix(p.rest[0], "-")
 }
 
 func (p *permuter) lookUp(word string) *cli.Command {
@@ -208,8 +210,10 @@ func (p *permuter) findNested(word string) string {
 // flag parses --name, --name=value, -n value, -nvalue or combined short flags.
 func (p *permuter) flag(word string) error {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	if hostname, _ := p.find("hostname"); name == "h" && hostname != nil && (hasValue || len(p.rest) > 0 && !strings.HasPrefix(p.rest[0], "-")) {
-		return api.Errorf(api.CodeUsage, "use --hostname NAME, or --help for the help", "flag -h takes no value") // it does in Docker
+	if hostname, _ := p.find("hostname"); name == "h" && hostname != nil &&
+		(hasValue || len(p.rest) > 0 && !strings.HasPrefix(p.rest[0], "-")) {
+		// It does in Docker.
+		return api.Errorf(api.CodeUsage, "use --hostname NAME, or --help for the help", "flag -h takes no value")
 	}
 	if name == "h" || name == "help" {
 		p.help = true

@@ -14,7 +14,10 @@ import (
 // SelectorFlags returns the flags that select containers instead of naming them.
 func SelectorFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select containers by label, as `KEY[=VALUE]`; if repeated, all must match"},
+		&cli.StringSliceFlag{
+			Name: "selector", Aliases: []string{"l"},
+			Usage: "select containers by label, as `KEY[=VALUE]`; if repeated, all must match",
+		},
 		&cli.BoolFlag{Name: "all", Usage: "select all containers"},
 	}
 }
@@ -80,7 +83,8 @@ func Pick(cl *client.Client, cs []api.Container, names []string) ([]api.Containe
 	}
 	missing := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return known[n] })
 	if len(missing) > 0 {
-		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s not found", strings.Join(missing, ", "))
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s not found",
+			strings.Join(missing, ", "))
 	}
 	return picked, nil
 }

@@ -68,7 +68,9 @@ func (p *permuter) translateArgs() error {
 			p.args[i], _ = cutKind(p.args[i], "node|nodes")
 		}
 	case isHost && p.typed == "delete":
-		return api.Errorf(api.CodeUsage, "remove a host with 'vzcluster host leave', or a container with 'vzcluster destroy'", "cannot run 'delete %s'", first)
+		return api.Errorf(api.CodeUsage,
+			"remove a host with 'vzcluster host leave', or a container with 'vzcluster destroy'",
+			"cannot run 'delete %s'", first)
 	case p.path == "vzcluster destroy" && p.has("force") && isFile(first):
 		return api.Errorf(api.CodeUsage, destroyFromFile, "-f means --force here, and %q looks like a file", first)
 	case p.typed == "info" && len(p.args) == 0:
@@ -79,14 +81,16 @@ func (p *permuter) translateArgs() error {
 	for _, m := range misuses() {
 		for _, name := range []string{p.typed, strings.Join(p.words, " ")} {
 			if isOneOf(m.command, name) && m.applies(p.args) {
-				return api.Errorf(api.CodeUsage, m.advice, "cannot run '%s'", strings.Join(append([]string{name}, p.args...), " "))
+				return api.Errorf(api.CodeUsage, m.advice, "cannot run '%s'",
+					strings.Join(append([]string{name}, p.args...), " "))
 			}
 		}
 	}
 	return nil
 }
 
-// dropKinds turns kubectl's pod/NAME into NAME where the command takes a container, and node/NAME where it takes a host.
+// dropKinds turns kubectl's pod/NAME into NAME where the command takes a container, and node/NAME where it takes a
+// host.
 func (p *permuter) dropKinds() {
 	if p.command == nil {
 		return
@@ -115,7 +119,8 @@ func cutKind(arg, kinds string) (string, bool) {
 
 // isFile reports whether an argument looks like a manifest or a directory of them.
 func isFile(arg string) bool {
-	return isOneOf(".yaml|.yml|.json", path.Ext(arg)) || arg == "-" || strings.HasSuffix(arg, "/") || strings.IndexAny(arg, "./") == 0
+	return isOneOf(".yaml|.yml|.json", path.Ext(arg)) || arg == "-" || strings.HasSuffix(arg, "/") ||
+		strings.IndexAny(arg, "./") == 0
 }
 
 // findForeign returns the entry for a flag that the command does not have.
@@ -125,7 +130,8 @@ func (p *permuter) findForeign(name string) (foreignFlag, bool) {
 			continue
 		}
 		own, _, _ := strings.Cut(f.means, "=")
-		if target, _ := p.find(own); f.commands == "" && target != nil || f.commands != "" && isOneOf(f.commands, strings.Join(p.words, " ")) {
+		if target, _ := p.find(own); f.commands == "" && target != nil ||
+			f.commands != "" && isOneOf(f.commands, strings.Join(p.words, " ")) {
 			return f, true
 		}
 	}

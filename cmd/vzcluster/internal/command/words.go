@@ -90,17 +90,38 @@ func foreignWords() []word {
 
 		{typed: "pull|load", advice: "import an image with 'vzcluster template import NAME FILE|docker://IMAGE'"},
 		{typed: "template pull|load|copy", advice: "use 'vzcluster template import NAME FILE|docker://IMAGE'"},
-		{typed: "template prune", advice: "'vzcluster template gc' deletes unused copies, and 'vzcluster template rm' a template"},
+		{
+			typed:  "template prune",
+			advice: "'vzcluster template gc' deletes unused copies, and 'vzcluster template rm' a template",
+		},
 		{typed: "build", advice: "'vzcluster template build' builds a template from distribution packages"},
-		{typed: "commit|publish", advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'"},
+		{
+			typed:  "commit|publish",
+			advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'",
+		},
 		{typed: "save", advice: "write a container to a file with 'vzcluster backup export CT FILE'"},
-		{typed: "dump|vzdump", advice: "use 'vzcluster backup create CT', or 'vzcluster backup export CT FILE' for a file"},
-		{typed: "vzrestore", advice: "use 'vzcluster backup restore ID', or 'vzcluster import FILE' for a vzdump archive"},
+		{
+			typed:  "dump|vzdump",
+			advice: "use 'vzcluster backup create CT', or 'vzcluster backup export CT FILE' for a file",
+		},
+		{
+			typed:  "vzrestore",
+			advice: "use 'vzcluster backup restore ID', or 'vzcluster import FILE' for a vzdump archive",
+		},
 		{typed: "backup init", advice: "'vzcluster backup target add NAME URL' creates a repository"},
-		{typed: "backup prune", advice: "'vzcluster backup rm' and the --keep flags of a schedule free the space of backups"},
+		{
+			typed:  "backup prune",
+			advice: "'vzcluster backup rm' and the --keep flags of a schedule free the space of backups",
+		},
 		{typed: "checkpoint", advice: "use 'vzcluster snapshot create CT --memory'"},
-		{typed: "config|edit|patch", advice: "use 'vzcluster set CT FLAGS', or 'vzcluster export' and 'vzcluster apply'"},
-		{typed: "get deployment|deployments|deploy|service|services|svc", advice: "'vzcluster ls' lists the containers and their published ports"},
+		{
+			typed:  "config|edit|patch",
+			advice: "use 'vzcluster set CT FLAGS', or 'vzcluster export' and 'vzcluster apply'",
+		},
+		{
+			typed:  "get deployment|deployments|deploy|service|services|svc",
+			advice: "'vzcluster ls' lists the containers and their published ports",
+		},
 		{typed: "replace", advice: "use 'vzcluster apply -f FILE'"},
 		{typed: "resize", advice: "use 'vzcluster set CT --ram SIZE --disk SIZE' or 'vzcluster volume resize'"},
 		{typed: "annotate", advice: "use 'vzcluster label' or 'vzcluster set CT --description TEXT'"},
@@ -110,8 +131,14 @@ func foreignWords() []word {
 		{typed: "wait", advice: "wait for a boot with 'vzcluster start CT --wait'"},
 		{typed: "storage", advice: "see 'vzcluster volume ls' and 'vzcluster df'"},
 		{typed: "taint", advice: "use 'vzcluster host cordon', or host labels with 'vzcluster set CT --constraint'"},
-		{typed: "delete node|nodes", advice: "remove a host with 'vzcluster host leave', or a container with 'vzcluster destroy'"},
-		{typed: "host restore", advice: "use 'vzcluster host activate', and then 'vzcluster rebalance' to migrate containers to it"},
+		{
+			typed:  "delete node|nodes",
+			advice: "remove a host with 'vzcluster host leave', or a container with 'vzcluster destroy'",
+		},
+		{
+			typed:  "host restore",
+			advice: "use 'vzcluster host activate', and then 'vzcluster rebalance' to migrate containers to it",
+		},
 		{typed: "host deactivate|disable", advice: "'vzcluster host cordon' stops placing containers on a host"},
 		{typed: "host add|join", advice: "run 'vzcluster token create' here, and 'vzcluster join' on the new host"},
 		{typed: "context add|create", advice: "use 'vzcluster login URL'"},
@@ -138,7 +165,8 @@ func sameVerbs() [][]string {
 func findWord(line []string, least int) (found word, n int) {
 	for _, w := range foreignWords() {
 		patterns := strings.Fields(w.typed)
-		if len(patterns) >= max(least, n+1) && len(patterns) <= len(line) && slices.EqualFunc(patterns, line[:len(patterns)], isOneOf) {
+		if len(patterns) >= max(least, n+1) && len(patterns) <= len(line) &&
+			slices.EqualFunc(patterns, line[:len(patterns)], isOneOf) {
 			found, n = w, len(patterns)
 		}
 	}
@@ -157,10 +185,14 @@ type misuse struct {
 func misuses() []misuse {
 	moreThan := func(n int) func([]string) bool { return func(args []string) bool { return len(args) > n } }
 	hasSetting := func(args []string) bool {
-		return slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "=") || strings.HasPrefix(arg, "limits.") })
+		return slices.ContainsFunc(args,
+			func(arg string) bool { return strings.Contains(arg, "=") || strings.HasPrefix(arg, "limits.") })
 	}
 	return []misuse{
-		{"describe", moreThan(1), "it only shows one container; set a description with 'vzcluster set CT --description TEXT'"},
+		{
+			"describe", moreThan(1),
+			"it only shows one container; set a description with 'vzcluster set CT --description TEXT'",
+		},
 		{
 			"restore", func(args []string) bool { return len(args) < 2 },
 			"use 'vzcluster snapshot restore CT NAME' for a snapshot, 'vzcluster backup restore ID' for a backup, " +
@@ -168,9 +200,13 @@ func misuses() []misuse {
 		},
 		{
 			"run|create", moreThan(1),
-			"a container runs its template's init; use 'vzcluster run NAME --template TEMPLATE', and 'vzcluster exec' for a command",
+			"a container runs its template's init; " +
+				"use 'vzcluster run NAME --template TEMPLATE', and 'vzcluster exec' for a command",
 		},
-		{"init", moreThan(0), "it creates a cluster; create a container with 'vzcluster create NAME --template TEMPLATE'"},
+		{
+			"init", moreThan(0),
+			"it creates a cluster; create a container with 'vzcluster create NAME --template TEMPLATE'",
+		},
 		{"status", moreThan(0), "it shows the whole cluster; use 'vzcluster show CT' for a container"},
 		{"shutdown", moreThan(0), "it is for this whole host; shut down a container with 'vzcluster stop CT'"},
 		{"set", hasSetting, "settings are flags, as in 'vzcluster set CT --ram 2G --cpus 2'"},
@@ -185,7 +221,8 @@ type foreignFlag struct {
 	advice   string
 }
 
-const destroyFromFile = "name the containers, as in 'vzcluster destroy web db', or select them by label with -l KEY=VALUE"
+const destroyFromFile = "name the containers, as in 'vzcluster destroy web db', or select them by label with -l " +
+	"KEY=VALUE"
 
 // Special values of foreignFlag.means.
 const (
@@ -238,31 +275,58 @@ func foreignFlags() []foreignFlag {
 		{commands: "stats", typed: "no-stream", means: ignored},
 		{commands: "host drain", typed: "ignore-daemonsets|delete-emptydir-data", means: ignored},
 
-		{commands: create, typed: "i|t|it|ti|interactive|tty|console", advice: "open a shell afterwards with 'vzcluster enter CT'"},
+		{
+			commands: create, typed: "i|t|it|ti|interactive|tty|console",
+			advice: "open a shell afterwards with 'vzcluster enter CT'",
+		},
 		{commands: create, typed: "rm|ephemeral", advice: "a container stays until you run 'vzcluster destroy'"},
-		{commands: create, typed: "f|file|filename", advice: "create containers from a file with 'vzcluster apply -f FILE'"},
+		{
+			commands: create, typed: "f|file|filename",
+			advice: "create containers from a file with 'vzcluster apply -f FILE'",
+		},
 		{commands: "destroy", typed: "file|filename", advice: destroyFromFile},
-		{commands: "show", typed: "f|file|filename", advice: "choose a format with -o, or compare a file with 'vzcluster diff -f FILE'"},
+		{
+			commands: "show", typed: "f|file|filename",
+			advice: "choose a format with -o, or compare a file with 'vzcluster diff -f FILE'",
+		},
 		{commands: create, typed: "n", advice: "use --name, --network or --project"},
 		{commands: settings, typed: "c|config", advice: "each setting has a flag, such as --ram or --cpus"},
 		{commands: settings, typed: "P|port|expose|publish-all", advice: "use --publish HOSTPORT:CTPORT"},
-		{commands: settings, typed: "privileged|cap-add|device", advice: "enable single abilities and devices with --feature"},
+		{
+			commands: settings, typed: "privileged|cap-add|device",
+			advice: "enable single abilities and devices with --feature",
+		},
 		{commands: settings, typed: "mount", advice: "use --volume NAME:PATH or --bind DIR:PATH"},
 		{commands: settings, typed: "memory-swap", advice: "use --swap, which does not include --ram"},
 		{commands: settings, typed: "memory-reservation", advice: "use --guarantee or --ram-soft"},
 		{commands: settings, typed: "size", advice: "use --disk or --ram"},
 		{commands: "set", typed: "enable|enabled", advice: "use --disabled=false"},
-		{commands: "ls", typed: "f|filter|field-selector", advice: "filter with -l KEY=VALUE or --on HOST, and choose a format with -o"},
+		{
+			commands: "ls", typed: "f|filter|field-selector",
+			advice: "filter with -l KEY=VALUE or --on HOST, and choose a format with -o",
+		},
 		{commands: "ls", typed: "w|watch", advice: "use 'vzcluster events --follow' or 'vzcluster top'"},
 		{commands: "ls", typed: "show-labels", advice: "use --columns name,labels"},
-		{commands: "logs", typed: "since|until|t|timestamps", advice: "use --tail N, or 'vzcluster exec CT -- journalctl'"},
-		{commands: "exec", typed: "d|detach", advice: "start a service instead, as in 'vzcluster exec CT -- systemd-run CMD'"},
+		{
+			commands: "logs", typed: "since|until|t|timestamps",
+			advice: "use --tail N, or 'vzcluster exec CT -- journalctl'",
+		},
+		{
+			commands: "exec", typed: "d|detach",
+			advice: "start a service instead, as in 'vzcluster exec CT -- systemd-run CMD'",
+		},
 		{commands: "stop", typed: "stateful", advice: "use 'vzcluster suspend'"},
 		{commands: "stop", typed: "s|signal", advice: "signal a process with 'vzcluster exec CT -- kill'"},
 		{commands: "restart", typed: "f|force", advice: "use --grace 0"},
 		{commands: "destroy", typed: "v|volumes", advice: "volumes are kept; delete one with 'vzcluster volume rm'"},
-		{commands: "backup target add", typed: "password", advice: "other users can read arguments; use --password-file FILE, or - to be asked"},
-		{commands: "backup target add", typed: "secret-key", advice: "other users can read arguments; use --secret-key-file or AWS_SECRET_ACCESS_KEY"},
+		{
+			commands: "backup target add", typed: "password",
+			advice: "other users can read arguments; use --password-file FILE, or - to be asked",
+		},
+		{
+			commands: "backup target add", typed: "secret-key",
+			advice: "other users can read arguments; use --secret-key-file or AWS_SECRET_ACCESS_KEY",
+		},
 		{commands: "volume rm|backup rm|backup target rm", typed: "f|force", advice: "-y skips the confirmation"},
 	}
 }

@@ -20,9 +20,14 @@ func cloneCommand() *cli.Command {
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the clone, unique in the cluster (default: ct<CTID>)"},
 			&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the clone's name)"},
 			&cli.StringFlag{Name: "ip", Value: "auto", Usage: "`ADDR` from the address pool, or auto or none"},
-			&cli.StringSliceFlag{Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)"},
+			&cli.StringSliceFlag{
+				Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)",
+			},
 			&cli.StringFlag{Name: "snapshot", Usage: "clone the snapshot `NAME` instead of the current state"},
-			&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume instead of the original's mount at PATH, as `NAME:PATH[:ro]` (repeatable)"},
+			&cli.StringSliceFlag{
+				Name:  "volume",
+				Usage: "mount a volume instead of the original's mount at PATH, as `NAME:PATH[:ro]` (repeatable)",
+			},
 			&cli.StringSliceFlag{Name: "unbind", Usage: "omit the original's mount at `PATH` (repeatable)"},
 			&cli.BoolFlag{Name: "start", Usage: "start the clone"}, taskTimeoutFlag(),
 		},
@@ -36,22 +41,26 @@ Examples:
   vzcluster clone web web2 --start
   vzcluster clone db db2 --volume data:/var/lib/postgresql:ro
   vzcluster clone db db2 --unbind /var/lib/postgresql`,
-		Action: command.WithClient(1, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			r, err := cloneRequest(c)
-			if err != nil {
-				return err
-			}
-			ct, err := cl.Clone(ctx, c.Args().First(), r)
-			if err != nil {
-				return err
-			}
-			return e.ShowContainer(c, ct)
-		}),
+		Action: command.WithClient(1,
+			2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				r, err := cloneRequest(c)
+				if err != nil {
+					return err
+				}
+				ct, err := cl.Clone(ctx, c.Args().First(), r)
+				if err != nil {
+					return err
+				}
+				return e.ShowContainer(c, ct)
+			}),
 	}
 }
 
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
-	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: flags.Paths(c, "unbind")}
+	r = api.CloneRequest{
+		Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"),
+		MountDel: flags.Paths(c, "unbind"),
+	}
 	if r.Volume, err = setting.ParseVolumes(c.StringSlice("volume")); err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
@@ -72,7 +81,9 @@ func reinstallCommand() *cli.Command {
 	return &cli.Command{
 		Name: "reinstall", Usage: "reset a container's files to its template or another one", ArgsUsage: "CT",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the newest version of its own template)"},
+			&cli.StringFlag{
+				Name: "template", Usage: "use the template `NAME` (default: the newest version of its own template)",
+			},
 			&cli.StringSliceFlag{Name: "keep", Usage: "keep the file or directory `PATH` (repeatable)"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, taskTimeoutFlag(),
 		},
@@ -81,24 +92,28 @@ only the files that the container itself wrote are preserved.
 
 Example:
   vzcluster reinstall -y web --keep /var/www --keep /etc/nginx`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			task, err := taskRequest(c)
-			if err != nil {
-				return err
-			}
-			keep := flags.Paths(c, "keep")
-			what := "all its files"
-			if len(keep) > 0 {
-				what = "all its files except " + strings.Join(keep, ", ")
-			}
-			if err := e.Confirm(c, "reinstall %s and delete %s?", c.Args().First(), what); err != nil {
-				return err
-			}
-			ct, err := cl.Reinstall(ctx, c.Args().First(), api.ReinstallRequest{TaskRequest: task, Template: flags.TemplateName(c.String("template")), Keep: keep})
-			if err != nil {
-				return err
-			}
-			return e.ShowContainer(c, ct)
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				task, err := taskRequest(c)
+				if err != nil {
+					return err
+				}
+				keep := flags.Paths(c, "keep")
+				what := "all its files"
+				if len(keep) > 0 {
+					what = "all its files except " + strings.Join(keep, ", ")
+				}
+				if err := e.Confirm(c, "reinstall %s and delete %s?", c.Args().First(), what); err != nil {
+					return err
+				}
+				ct, err := cl.Reinstall(ctx, c.Args().First(),
+					api.ReinstallRequest{
+						TaskRequest: task, Template: flags.TemplateName(c.String("template")), Keep: keep,
+					})
+				if err != nil {
+					return err
+				}
+				return e.ShowContainer(c, ct)
+			}),
 	}
 }

@@ -19,28 +19,33 @@ import (
 
 func createCommand() *cli.Command {
 	return &cli.Command{
-		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]", Flags: append(flags.Create(), flags.Provision()...),
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			r, err := flags.CreateRequest(ctx, c, cl)
-			if err != nil {
-				return err
-			}
-			if r.Count > 1 {
-				return createMany(ctx, e, c, cl, r)
-			}
-			ct, err := create(ctx, e, c, cl, r)
-			if err != nil {
-				return err
-			}
-			return e.ShowContainer(c, ct)
-		}),
+		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]",
+		Flags: append(flags.Create(), flags.Provision()...),
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				r, err := flags.CreateRequest(ctx, c, cl)
+				if err != nil {
+					return err
+				}
+				if r.Count > 1 {
+					return createMany(ctx, e, c, cl, r)
+				}
+				ct, err := create(ctx, e, c, cl, r)
+				if err != nil {
+					return err
+				}
+				return e.ShowContainer(c, ct)
+			}),
 	}
 }
 
 func runCommand() *cli.Command {
-	timeout := &cli.StringFlag{Name: "timeout", Value: "2m", Usage: "wait at most `DURATION` for the container to start"}
+	timeout := &cli.StringFlag{
+		Name: "timeout", Value: "2m", Usage: "wait at most `DURATION` for the container to start",
+	}
 	return &cli.Command{
-		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]", Flags: append(append(flags.Create(), flags.Provision()...), waitFlag(), timeout),
+		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME] [-- COMMAND...]",
+		Flags: append(append(flags.Create(), flags.Provision()...), waitFlag(), timeout),
 		Description: `Every setting has a default. Most can be changed later with 'set', even while the container
 is running. A template from an OCI image runs the image's entry point. COMMAND replaces the
 image's command, or the init system of any other template.
@@ -50,40 +55,43 @@ Examples:
   vzcluster run web --template debian-12 --ram 1G --publish 8080:80
   vzcluster run cache --template redis -e TZ=UTC -- redis-server --save 60 1
   vzcluster run --name node --count 3`,
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
-			if err != nil {
-				return err
-			}
-			r, err := flags.CreateRequest(ctx, c, cl)
-			if err != nil {
-				return err
-			}
-			r.Start = true
-			if r.Count > 1 {
-				return createMany(ctx, e, c, cl, r)
-			}
-			ct, err := create(ctx, e, c, cl, r)
-			if err != nil {
-				return err
-			}
-			if ct.Waiting() {
-				return e.ShowContainer(c, ct)
-			}
-			if ct, err = WaitRunning(ctx, e, cl, ct, wait); err != nil {
-				return err
-			}
-			if c.Bool("wait") {
-				if err := WaitBooted(ctx, e, cl, cl.NameOf(ct.Project, ct.Name), wait); err != nil {
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				wait, err := flags.Value(c, "timeout", cluster.ParseDuration)
+				if err != nil {
 					return err
 				}
-			}
-			return e.ShowContainer(c, ct)
-		}),
+				r, err := flags.CreateRequest(ctx, c, cl)
+				if err != nil {
+					return err
+				}
+				r.Start = true
+				if r.Count > 1 {
+					return createMany(ctx, e, c, cl, r)
+				}
+				ct, err := create(ctx, e, c, cl, r)
+				if err != nil {
+					return err
+				}
+				if ct.Waiting() {
+					return e.ShowContainer(c, ct)
+				}
+				if ct, err = WaitRunning(ctx, e, cl, ct, wait); err != nil {
+					return err
+				}
+				if c.Bool("wait") {
+					if err := WaitBooted(ctx, e, cl, cl.NameOf(ct.Project, ct.Name), wait); err != nil {
+						return err
+					}
+				}
+				return e.ShowContainer(c, ct)
+			}),
 	}
 }
 
-func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.CreateRequest) (ct api.Container, err error) {
+func create(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.CreateRequest,
+) (ct api.Container, err error) {
 	err = createAndProvision(ctx, e, c, cl, &r, func() ([]int, error) {
 		ct, err = cl.Create(ctx, r)
 		return []int{ct.ID}, err
@@ -105,7 +113,9 @@ func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 }
 
 // WaitRunning polls until the container is running, has finished or has failed, for at most wait.
-func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.Container, wait time.Duration) (api.Container, error) {
+func WaitRunning(
+	ctx context.Context, e *command.Env, cl *client.Client, ct api.Container, wait time.Duration,
+) (api.Container, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for ct.State != cluster.Running && !cluster.Finished(ct.State, ct.Detail) {
@@ -134,28 +144,30 @@ func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.
 func placeCommand() *cli.Command {
 	why := &cli.BoolFlag{Name: "why", Usage: "list every host with its score and the reason"}
 	return &cli.Command{
-		Name: "place", Usage: "show where a container would be placed, without creating it", ArgsUsage: "[CTID|NAME]", Flags: append(flags.Create(), why),
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			r, err := flags.CreateRequest(ctx, c, cl)
-			if err != nil {
-				return err
-			}
-			p, err := cl.Place(ctx, r)
-			if err != nil {
-				return err
-			}
-			if err := e.Show(c, p, placeView(p, c.Bool("why"))); err != nil {
-				return err
-			}
-			if p.CapacityOn != "" {
-				return showPreemption(e, p)
-			}
-			if p.Host == "" {
-				return api.Errorf(api.CodeNoFit, "", "%s", p.Why)
-			}
-			e.Progressf("%s", p.Why)
-			return nil
-		}),
+		Name: "place", Usage: "show where a container would be placed, without creating it", ArgsUsage: "[CTID|NAME]",
+		Flags: append(flags.Create(), why),
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				r, err := flags.CreateRequest(ctx, c, cl)
+				if err != nil {
+					return err
+				}
+				p, err := cl.Place(ctx, r)
+				if err != nil {
+					return err
+				}
+				if err := e.Show(c, p, placeView(p, c.Bool("why"))); err != nil {
+					return err
+				}
+				if p.CapacityOn != "" {
+					return showPreemption(e, p)
+				}
+				if p.Host == "" {
+					return api.Errorf(api.CodeNoFit, "", "%s", p.Why)
+				}
+				e.Progressf("%s", p.Why)
+				return nil
+			}),
 	}
 }
 
@@ -170,7 +182,10 @@ func showPreemption(e *command.Env, p api.PlaceReply) error {
 }
 
 func placeView(p api.PlaceReply, why bool) view.View {
-	v := view.View{Header: []string{"HOST", "FITS", "SCORE", "FREE RAM", "FREE CPUS", "FREE DISK", "REASON"}, Optional: []string{"FREE DISK", "FREE CPUS", "FREE RAM"}}
+	v := view.View{
+		Header:   []string{"HOST", "FITS", "SCORE", "FREE RAM", "FREE CPUS", "FREE DISK", "REASON"},
+		Optional: []string{"FREE DISK", "FREE CPUS", "FREE RAM"},
+	}
 	if p.Host != "" {
 		v.Names = []string{p.Host}
 	}
@@ -183,7 +198,8 @@ func placeView(p api.PlaceReply, why bool) view.View {
 			name += " *"
 		}
 		v.Rows = append(v.Rows, []string{
-			name, view.YesNo(h.Fits), strconv.FormatFloat(h.Score, 'f', 3, 64), cluster.Bytes(h.Free.RAM), cluster.Cores(h.Free.MilliCPU), cluster.Bytes(h.Free.Disk), h.Reason,
+			name, view.YesNo(h.Fits), strconv.FormatFloat(h.Score, 'f', 3, 64), cluster.Bytes(h.Free.RAM),
+			cluster.Cores(h.Free.MilliCPU), cluster.Bytes(h.Free.Disk), h.Reason,
 		})
 	}
 	return v
@@ -191,7 +207,10 @@ func placeView(p api.PlaceReply, why bool) view.View {
 
 // createAndProvision calls create and then sets the requested passwords, SSH keys and time zone. The containers start
 // only after that. If provisioning fails, they are destroyed.
-func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r *api.CreateRequest, create func() ([]int, error)) error {
+func createAndProvision(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r *api.CreateRequest,
+	create func() ([]int, error),
+) error {
 	inside, files, err := flags.ProvisionRequest(e, c)
 	if err != nil {
 		return err

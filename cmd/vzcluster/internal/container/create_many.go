@@ -18,7 +18,8 @@ import (
 func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.CreateRequest) error {
 	var made []api.Created
 	err := createAndProvision(ctx, e, c, cl, &r, func() (ids []int, err error) {
-		made, err = cl.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForCapacity: r.WaitForCapacity})
+		made, err = cl.CreateMany(ctx,
+			api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForCapacity: r.WaitForCapacity})
 		for _, m := range made {
 			ids = append(ids, m.ID)
 		}
@@ -60,7 +61,10 @@ func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		if m.Host == "" {
 			continue
 		}
-		ct := api.Container{ID: m.ID, Spec: cluster.Spec{Name: m.Name}, Project: m.Project, Status: cluster.Status{Host: m.Host, State: m.State}}
+		ct := api.Container{
+			ID: m.ID, Spec: cluster.Spec{Name: m.Name}, Project: m.Project,
+			Status: cluster.Status{Host: m.Host, State: m.State},
+		}
 		now, err := WaitRunning(ctx, e, cl, ct, wait)
 		if err != nil {
 			return err
@@ -83,7 +87,8 @@ func createdView(made []api.Created) view.View {
 			address = m.Addresses[0]
 		}
 		v.Names = append(v.Names, cluster.Qualify(m.Project, m.Name))
-		v.Rows = append(v.Rows, []string{strconv.Itoa(m.ID), m.Name, view.Dash(m.Host), string(m.State), view.Dash(address), m.Why})
+		v.Rows = append(v.Rows,
+			[]string{strconv.Itoa(m.ID), m.Name, view.Dash(m.Host), string(m.State), view.Dash(address), m.Why})
 	}
 	return v.WithProjects()
 }

@@ -19,7 +19,9 @@ func failoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "failover", Usage: "restart a highly available container on its standby", ArgsUsage: "CT",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "force", Usage: "fail over even if the standby is beyond the maximum lag, or the last sync fails"},
+			&cli.BoolFlag{
+				Name: "force", Usage: "fail over even if the standby is beyond the maximum lag, or the last sync fails",
+			},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, taskTimeoutFlag(),
 		},
 		Description: `Use this for a drill, for a stopped container whose host is down, or for a container that
@@ -48,10 +50,12 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		return err
 	}
 	if !old.HighlyAvailable() {
-		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Key()+" --ha'", "%s (%d) has no standby", old.Key(), old.ID)
+		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Key()+" --ha'",
+			"%s (%d) has no standby", old.Key(), old.ID)
 	}
 	loses := "its memory and snapshots"
-	unsynced := old.State == cluster.Unknown || old.State == cluster.Failed || strings.Contains(old.HA.Error, cluster.UnsyncedLost)
+	unsynced := old.State == cluster.Unknown || old.State == cluster.Failed ||
+		strings.Contains(old.HA.Error, cluster.UnsyncedLost)
 	if c.Bool("force") || unsynced {
 		loses = "its memory, its snapshots and " + unsyncedWrites(old.HA)
 	}
@@ -63,9 +67,11 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if err != nil {
 		return err
 	}
-	e.Progressf("%s failed over from %s to %s in %s", ct.Name, old.Host, ct.Host, time.Since(started).Round(100*time.Millisecond))
+	e.Progressf("%s failed over from %s to %s in %s", ct.Name, old.Host, ct.Host,
+		time.Since(started).Round(100*time.Millisecond))
 	if left := ct.HA.Left; left.LossMS > 0 {
-		e.Progressf("up to %s of writes stayed behind on %s; see 'vzcluster show %s'", cluster.Seconds(time.Duration(left.LossMS)*time.Millisecond), left.Host, ct.Key())
+		e.Progressf("up to %s of writes stayed behind on %s; see 'vzcluster show %s'",
+			cluster.Seconds(time.Duration(left.LossMS)*time.Millisecond), left.Host, ct.Key())
 	}
 	return e.ShowContainer(c, ct)
 }
@@ -75,5 +81,6 @@ func unsyncedWrites(h api.HA) string {
 	if h.LagMS == nil {
 		return "the writes since the last sync"
 	}
-	return fmt.Sprintf("the writes since %s (up to %s)", view.Time(h.SyncedAt), cluster.Seconds(time.Duration(*h.LagMS)*time.Millisecond))
+	return fmt.Sprintf("the writes since %s (up to %s)", view.Time(h.SyncedAt),
+		cluster.Seconds(time.Duration(*h.LagMS)*time.Millisecond))
 }

@@ -10,7 +10,10 @@ import (
 
 func TestFirewallFlag(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: clitest.Web()})
-	for _, bad := range []string{"", "tcp/80", "permit tcp/80", "allow", "allow tcp/0", "allow tcp/80 nobody", "deny else 10.0.0.0/8", "allow out"} {
+	for _, bad := range []string{
+		"", "tcp/80", "permit tcp/80", "allow", "allow tcp/0", "allow tcp/80 nobody", "deny else 10.0.0.0/8",
+		"allow out",
+	} {
 		if r := f.Run("set", "web", "--firewall", bad); r.Code != 2 || len(f.Requests) > 0 {
 			t.Errorf("%q: %+v after %v", bad, r, f.Requests)
 		}
@@ -21,7 +24,9 @@ func TestFirewallFlag(t *testing.T) {
 }
 
 func TestResolverFlags(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainer: clitest.Web(), api.RouteSet: api.Container{}, api.RouteCreate: api.Container{},
+	})
 	for args, want := range map[string]string{
 		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"nameserver":["10.0.0.1","10.0.0.2"]}`,
 		"set web --searchdomain a.org --searchdomain b.org":    `{"searchdomain":["a.org","b.org"]}`,
@@ -43,7 +48,9 @@ func TestResolverFlags(t *testing.T) {
 }
 
 func TestTemplateAsArgument(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteTemplates: []api.Template{{Name: "alpine"}, {Name: "debian-12"}}, api.RouteCreate: clitest.Web()})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteTemplates: []api.Template{{Name: "alpine"}, {Name: "debian-12"}}, api.RouteCreate: clitest.Web(),
+	})
 	for args, want := range map[string]string{
 		"create --name web alpine":              `{"name":"web","template":"alpine"`,
 		"create busybox:latest":                 `{"template":"busybox"`,

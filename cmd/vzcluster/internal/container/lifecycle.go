@@ -23,12 +23,16 @@ func forceFlag() cli.Flag {
 }
 
 func graceFlag() cli.Flag {
-	return &cli.StringFlag{Name: "grace", Value: "30s", Usage: "kill the container if it has not shut down after `DURATION`"}
+	return &cli.StringFlag{
+		Name: "grace", Value: "30s", Usage: "kill the container if it has not shut down after `DURATION`",
+	}
 }
 
 // forSelected calls do for each selected container and prints the results. It serves commands of the form CT [ARG],
 // where a selector replaces CT.
-func forSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, do func(name string) (api.Container, error)) error {
+func forSelected(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, do func(name string) (api.Container, error),
+) error {
 	names, err := command.Select(ctx, c, cl, c.Args().Tail())
 	if err != nil {
 		return err
@@ -42,7 +46,8 @@ func forSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 
 func startCommand() *cli.Command {
 	return &cli.Command{
-		Name: "start", Usage: "start stopped or suspended containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), waitFlag(), flags.Timeout()),
+		Name: "start", Usage: "start stopped or suspended containers", ArgsUsage: "CT...",
+		Flags: append(command.SelectorFlags(), waitFlag(), flags.Timeout()),
 		Description: `With --wait, the command returns when the boot has finished: systemd reports running or
 degraded, or sysvinit, OpenRC or Upstart has completed its runlevel.
 
@@ -114,12 +119,14 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
 			return nil
 		case err == nil && state == "degraded":
-			e.Progressf("%s has booted, but some services failed; list them with 'vzcluster exec %s systemctl --failed'", name, name)
+			e.Progressf("%s has booted, but some services failed; "+
+				"list them with 'vzcluster exec %s systemctl --failed'", name, name)
 			return nil
 		case api.CodeOf(err).DeniesAccess():
 			return err
 		case waiting.Err() != nil && ctx.Err() == nil:
-			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name, view.Dash(state), wait)
+			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name,
+				view.Dash(state), wait)
 		}
 		if err := e.Sleep(waiting, 200*time.Millisecond); err != nil && ctx.Err() != nil {
 			return err
@@ -129,7 +136,8 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 
 func stopCommand() *cli.Command {
 	return &cli.Command{
-		Name: "stop", Usage: "shut down containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), forceFlag(), graceFlag(), flags.Timeout()),
+		Name: "stop", Usage: "shut down containers", ArgsUsage: "CT...",
+		Flags: append(command.SelectorFlags(), forceFlag(), graceFlag(), flags.Timeout()),
 		Description: `The container's init process is asked to shut down, and is killed after the grace period.
 Stopping a suspended container requires --force and discards its saved memory.
 
@@ -141,16 +149,21 @@ Example:
 
 func restartCommand() *cli.Command {
 	return &cli.Command{
-		Name: "restart", Usage: "restart containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), graceFlag(), flags.Timeout()),
+		Name: "restart", Usage: "restart containers", ArgsUsage: "CT...",
+		Flags:  append(command.SelectorFlags(), graceFlag(), flags.Timeout()),
 		Action: command.WithClient(0, -1, lifecycleAction("restart")),
 	}
 }
 
 func suspendCommand() *cli.Command {
-	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "terminate processes that were started from outside, as by nsenter"}
+	force := &cli.BoolFlag{
+		Name: "force", Aliases: []string{"f"},
+		Usage: "terminate processes that were started from outside, as by nsenter",
+	}
 	return &cli.Command{
-		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "save the memory of containers to disk and stop them", ArgsUsage: "CT...",
-		Flags: append(command.SelectorFlags(), force, flags.Timeout()),
+		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "save the memory of containers to disk and stop them",
+		ArgsUsage: "CT...",
+		Flags:     append(command.SelectorFlags(), force, flags.Timeout()),
 		Description: `'resume' or 'start' continues the container where it stopped, even after the host reboots. A
 container that cannot be suspended keeps running, and the command reports why.
 
@@ -162,7 +175,8 @@ Example:
 
 func resumeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "resume", Usage: "resume suspended containers (same as start)", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), flags.Timeout()),
+		Name: "resume", Usage: "resume suspended containers (same as start)", ArgsUsage: "CT...",
+		Flags:  append(command.SelectorFlags(), flags.Timeout()),
 		Action: command.WithClient(0, -1, lifecycleAction("resume")),
 	}
 }
@@ -171,7 +185,8 @@ func destroyCommand() *cli.Command {
 	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 	return &cli.Command{
 		Name: "destroy", Aliases: []string{"rm"}, Usage: "destroy containers and their data", ArgsUsage: "CT...",
-		Flags: append(command.SelectorFlags(), yes, forceFlag(), flags.Timeout(), &cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"}),
+		Flags: append(command.SelectorFlags(), yes, forceFlag(), flags.Timeout(),
+			&cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"}),
 		Description: `Destroyed containers stay in the trash for one day (trash.hours in agent.yaml). Use
 'vzcluster trash ls' and 'vzcluster trash restore' to recover them.
 
@@ -202,7 +217,8 @@ func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 			if err != nil {
 				return err
 			}
-			if err := e.Ask("destroy %s (%d, %s on %s) and all its data?", cl.NameOf(ct.Project, ct.Name), ct.ID, ct.State, ct.Host); err != nil {
+			if err := e.Ask("destroy %s (%d, %s on %s) and all its data?", cl.NameOf(ct.Project, ct.Name), ct.ID,
+				ct.State, ct.Host); err != nil {
 				return err
 			}
 		}
@@ -230,7 +246,8 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if err != nil {
 		return err
 	}
-	done, failed := forEach(ctx, e, names, func(name string) (api.Container, error) { return cl.Action(ctx, name, what, r) })
+	done, failed := forEach(ctx, e, names,
+		func(name string) (api.Container, error) { return cl.Action(ctx, name, what, r) })
 	if len(done) == 0 {
 		return failed
 	}
@@ -251,7 +268,9 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 
 // forEach calls do for each name in order. With several names it prints each failure and continues; the first failure
 // determines the exit code.
-func forEach(ctx context.Context, e *command.Env, names []string, do func(name string) (api.Container, error)) (done []api.Container, failed error) {
+func forEach(
+	ctx context.Context, e *command.Env, names []string, do func(name string) (api.Container, error),
+) (done []api.Container, failed error) {
 	for _, name := range names {
 		ct, err := do(name)
 		switch {

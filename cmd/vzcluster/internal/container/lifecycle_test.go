@@ -24,32 +24,47 @@ func TestFailoverRefusesBeforeItAsks(t *testing.T) {
 }
 
 func TestCreate(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteCreate: clitest.Web(), api.RouteTemplates: []api.Template{{Name: "only"}}})
-	base := api.CreateRequest{Spec: cluster.Spec{Template: "only", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}}
+	f := newAgent(t, map[api.Route]any{
+		api.RouteCreate: clitest.Web(), api.RouteTemplates: []api.Template{{Name: "only"}},
+	})
+	base := api.CreateRequest{Spec: cluster.Spec{
+		Template: "only", Limits: cluster.Limits{
+			RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096,
+		},
+	}}
 	for args, change := range map[string]func(*api.CreateRequest){
-		"create":                              func(*api.CreateRequest) {},
-		"create 105":                          func(r *api.CreateRequest) { r.ID = 105 },
-		"create web":                          func(r *api.CreateRequest) { r.Name = "web" },
-		"create 105 --name web":               func(r *api.CreateRequest) { r.ID, r.Name = 105, "web" },
-		"create web --name web":               func(r *api.CreateRequest) { r.Name = "web" },
-		"create 105 --ram 1G":                 func(r *api.CreateRequest) { r.ID, r.Limits.RAM = 105, 1<<30 },
-		"create --template debian-12":         func(r *api.CreateRequest) { r.Template = "debian-12" },
-		"create --swap 1G --cpus .5":          func(r *api.CreateRequest) { r.Limits.Swap, r.Limits.MilliCPU = 1<<30, 500 },
-		"create --cpuunits 10 --disk 1.5T":    func(r *api.CreateRequest) { r.Limits.CPUUnits, r.Limits.Disk = 10, 3<<39 },
-		"create --ip none --host host3":       func(r *api.CreateRequest) { r.Addresses, r.Host = []string{"none"}, "host3" },
-		"create --label a=b,c --label d=":     func(r *api.CreateRequest) { r.Labels = map[string]string{"a": "b,c"} },
-		"create --hostname h --ip 10.77.0.99": func(r *api.CreateRequest) { r.Hostname, r.Addresses = "h", []string{"10.77.0.99"} },
+		"create":                      func(*api.CreateRequest) {},
+		"create 105":                  func(r *api.CreateRequest) { r.ID = 105 },
+		"create web":                  func(r *api.CreateRequest) { r.Name = "web" },
+		"create 105 --name web":       func(r *api.CreateRequest) { r.ID, r.Name = 105, "web" },
+		"create web --name web":       func(r *api.CreateRequest) { r.Name = "web" },
+		"create 105 --ram 1G":         func(r *api.CreateRequest) { r.ID, r.Limits.RAM = 105, 1<<30 },
+		"create --template debian-12": func(r *api.CreateRequest) { r.Template = "debian-12" },
+		"create --swap 1G --cpus .5": func(r *api.CreateRequest) {
+			r.Limits.Swap, r.Limits.MilliCPU = 1<<30, 500
+		},
+		"create --cpuunits 10 --disk 1.5T": func(r *api.CreateRequest) { r.Limits.CPUUnits, r.Limits.Disk = 10, 3<<39 },
+		"create --ip none --host host3": func(r *api.CreateRequest) {
+			r.Addresses, r.Host = []string{"none"}, "host3"
+		},
+		"create --label a=b,c --label d=": func(r *api.CreateRequest) { r.Labels = map[string]string{"a": "b,c"} },
+		"create --hostname h --ip 10.77.0.99": func(r *api.CreateRequest) {
+			r.Hostname, r.Addresses = "h", []string{"10.77.0.99"}
+		},
 		"create --cpu-mask 0-3 --numa 0 --pids 0": func(r *api.CreateRequest) {
 			r.Limits.CPUMask, r.Limits.NUMANodes, r.Limits.PIDs = "0-3", "0", 0
 		},
 		"create --net-in 100mbit --net-out 1M/s --ram-soft 400M": func(r *api.CreateRequest) {
 			r.Limits.NetIn, r.Limits.NetOut, r.Limits.SoftRAM = 100_000_000, 8<<20, 400<<20
 		},
-		"create --io-weight 300 --read-rate 10M --write-rate 5M --read-iops 100 --write-iops 50": func(r *api.CreateRequest) {
-			r.Limits.IOWeight, r.Limits.ReadRate, r.Limits.WriteRate, r.Limits.ReadIOPS, r.Limits.WriteIOPS = 300, 10<<20, 5<<20, 100, 50
+		"create --io-weight 300 --read-rate 10M --write-rate 5M " +
+			"--read-iops 100 --write-iops 50": func(r *api.CreateRequest) {
+			r.Limits.IOWeight, r.Limits.ReadRate, r.Limits.WriteRate, r.Limits.ReadIOPS, r.Limits.WriteIOPS =
+				300, 10<<20, 5<<20, 100, 50
 		},
 		"create --publish 8080:80 --firewall none": func(r *api.CreateRequest) {
-			r.Ports, r.Firewall = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}, &cluster.Firewall{}
+			r.Ports, r.Firewall = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
+				&cluster.Firewall{}
 		},
 		"run web": func(r *api.CreateRequest) { r.Name, r.Start = "web", true },
 	} {
@@ -68,17 +83,23 @@ func TestCreate(t *testing.T) {
 
 func TestRunWaits(t *testing.T) {
 	pending, starting, failed := clitest.Web(), clitest.Web(), clitest.Web()
-	pending.State, starting.State, failed.State, failed.Detail = cluster.Pending, cluster.Starting, cluster.Failed, "no such init"
-	f := newAgent(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: clitest.Sequence(pending, starting, clitest.Web())})
-	if r := f.Run("run", "web", "--template", "x"); r.Code != 0 || !strings.Contains(r.Stdout, "running") || len(f.Requests) != 4 {
+	pending.State, starting.State, failed.State, failed.Detail =
+		cluster.Pending, cluster.Starting, cluster.Failed, "no such init"
+	f := newAgent(t, map[api.Route]any{
+		api.RouteCreate: pending, api.RouteContainer: clitest.Sequence(pending, starting, clitest.Web()),
+	})
+	if r := f.Run("run", "web", "--template", "x"); r.Code != 0 || !strings.Contains(r.Stdout, "running") ||
+		len(f.Requests) != 4 {
 		t.Errorf("%+v after %v", r, f.Requests)
 	}
 	f = newAgent(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: clitest.Sequence(pending, failed)})
-	if r := f.Run("run", "web", "--template", "x"); r.Code != 1 || !strings.Contains(r.Stderr, "web (101) failed to start on host2: no such init; see 'vzcluster logs web'") {
+	if r := f.Run("run", "web", "--template", "x"); r.Code != 1 ||
+		!strings.Contains(r.Stderr, "web (101) failed to start on host2: no such init; see 'vzcluster logs web'") {
 		t.Errorf("failed: %+v", r)
 	}
 	f = newAgent(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: pending})
-	if r := f.Run("run", "web", "--template", "x", "--timeout", "50ms"); r.Code != 6 || !strings.Contains(r.Stderr, "web (101) is still pending after 50ms") {
+	if r := f.Run("run", "web", "--template", "x", "--timeout", "50ms"); r.Code != 6 ||
+		!strings.Contains(r.Stderr, "web (101) is still pending after 50ms") {
 		t.Errorf("too slow: %+v", r)
 	}
 }
@@ -86,14 +107,18 @@ func TestRunWaits(t *testing.T) {
 func TestPlace(t *testing.T) {
 	p := api.PlaceReply{Host: "host2", Why: "host2 has the most room", Hosts: []api.PlaceHost{
 		{Host: "host1", Reason: "is cordoned", Free: cluster.Resources{RAM: 1 << 30}},
-		{Host: "host2", Fits: true, Score: .75, Free: cluster.Resources{RAM: 2 << 30, MilliCPU: 500, Disk: 1 << 40}, Reason: "75% free"},
+		{
+			Host: "host2", Fits: true, Score: .75, Free: cluster.Resources{RAM: 2 << 30, MilliCPU: 500, Disk: 1 << 40},
+			Reason: "75% free",
+		},
 	}}
 	f := newAgent(t, map[api.Route]any{api.RoutePlace: func() any { return p }})
 	want := `HOST     FITS  SCORE  FREE RAM  FREE CPUS  FREE DISK  REASON
 host1    no    0.000  1G        0          0          is cordoned
 host2 *  yes   0.750  2G        0.5        1T         75% free
 `
-	if r := f.Run("place", "--why", "--template", "x", "--ram", "1G"); r.Code != 0 || r.Stdout != want || r.Stderr != "host2 has the most room\n" {
+	if r := f.Run("place", "--why", "--template", "x", "--ram", "1G"); r.Code != 0 || r.Stdout != want ||
+		r.Stderr != "host2 has the most room\n" {
 		t.Errorf("%+v\nwant\n%s", r, want)
 	}
 	if r := f.Run("place", "--template", "x"); r.Stdout != "host2\n" {
@@ -101,19 +126,25 @@ host2 *  yes   0.750  2G        0.5        1T         75% free
 	}
 	p.Host, p.Why, p.CapacityOn = "", "no host can take it; 1 move makes room on host1", "host1"
 	p.Moves = []cluster.Move{{Name: "web", From: "host1", To: "host2", Why: "its priority is 0"}}
-	wantStderr := "no host can take it; 1 move makes room on host1\n[1/1] web: host1 -> host2, its priority is 0\nthe container would then be placed on host1\n"
-	if r := f.Run("place", "--template", "x", "--priority", "5", "--preempt", "offline"); r.Code != 0 || r.Stderr != wantStderr || !strings.Contains(f.Requests[len(f.Requests)-1], `"preempt":"offline"`) {
+	wantStderr := "no host can take it; 1 move makes room on host1\n[1/1] web: " +
+		"host1 -> host2, its priority is 0\nthe container would then be placed on host1\n"
+	if r := f.Run("place", "--template", "x", "--priority", "5", "--preempt", "offline"); r.Code != 0 ||
+		r.Stderr != wantStderr || !strings.Contains(f.Requests[len(f.Requests)-1], `"preempt":"offline"`) {
 		t.Errorf("after migrations: %+v", r)
 	}
 	p.CapacityOn, p.Moves = "", nil
 	p.Host, p.Why = "", "no host can take it: host1 is cordoned"
-	if r := f.Run("place", "--template", "x"); r.Code != 4 || r.Stderr != "vzcluster: no host can take it: host1 is cordoned\n" || !strings.Contains(r.Stdout, "is cordoned") {
+	if r := f.Run("place", "--template", "x"); r.Code != 4 || r.Stderr !=
+		"vzcluster: no host can take it: host1 is cordoned\n" || !strings.Contains(r.Stdout, "is cordoned") {
 		t.Errorf("nowhere: %+v", r)
 	}
 }
 
 func TestLifecycle(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(),
+		api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()},
+	})
 	for args, want := range map[string]string{
 		"start web":                   `POST /v1/containers/web/start {"timeout":"1m0s","force":false}`,
 		"stop web -f":                 `POST /v1/containers/web/stop {"timeout":"1m0s","force":true}`,
@@ -144,13 +175,18 @@ func TestLifecycleOfSeveral(t *testing.T) {
 	all := []api.Container{clitest.Web(), clitest.DB()}
 	f := newAgent(t, map[api.Route]any{api.RouteAction: clitest.Web(), api.RouteContainers: all})
 	r := f.Run("stop", "web", "nosuch", "101", "typo")
-	if want := "vzcluster: container nosuch, typo not found; see 'vzcluster ls'\n"; r.Code != 3 || r.Stdout != "" || r.Stderr != want || len(f.Requests) != 1 {
+	if want := "vzcluster: container nosuch, typo not found; see 'vzcluster ls'\n"; r.Code != 3 || r.Stdout != "" ||
+		r.Stderr != want || len(f.Requests) != 1 {
 		t.Errorf("%+v after %v, want %s", r, f.Requests, want)
 	}
 	refused := api.Errorf(api.CodeTimeout, "", "it did not stop")
-	f = newAgent(t, map[api.Route]any{api.RouteAction: clitest.Sequence(refused, clitest.Web(), api.Errorf(api.CodeLocked, "", "it moves")), api.RouteContainers: all})
+	f = newAgent(t, map[api.Route]any{
+		api.RouteAction:     clitest.Sequence(refused, clitest.Web(), api.Errorf(api.CodeLocked, "", "it moves")),
+		api.RouteContainers: all,
+	})
 	r = f.Run("stop", "102", "web", "db", "-o", "name")
-	if r.Code != 6 || r.Stdout != "web\n" || r.Stderr != "vzcluster: 102: it did not stop\nvzcluster: db: it moves\n" || len(f.Requests) != 4 {
+	if r.Code != 6 || r.Stdout != "web\n" || r.Stderr != "vzcluster: 102: it did not stop\nvzcluster: db: it moves\n" ||
+		len(f.Requests) != 4 {
 		t.Errorf("%+v after %v", r, f.Requests)
 	}
 }
@@ -158,7 +194,9 @@ func TestLifecycleOfSeveral(t *testing.T) {
 func TestDestroyAsks(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web()})
 	question := "destroy web (101, running on host2) and all its data? [y/N] "
-	for answer, yes := range map[string]bool{"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yo\n": false} {
+	for answer, yes := range map[string]bool{
+		"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yo\n": false,
+	} {
 		f.Requests = nil
 		r := f.RunWith(clitest.OnTerminal, answer, "destroy", "101")
 		if !strings.HasPrefix(r.Stderr, question) {
@@ -187,7 +225,8 @@ func TestStartWaits(t *testing.T) {
 		systemd bool
 		says    []string
 	}{
-		"systemd": {true, []string{"starting", "", "running"}}, "sysvinit": {false, []string{"starting", "starting", ""}}, "one program": {false, []string{""}},
+		"systemd":  {true, []string{"starting", "", "running"}},
+		"sysvinit": {false, []string{"starting", "starting", ""}}, "one program": {false, []string{""}},
 	} {
 		var asked atomic.Int64
 		session := func(w http.ResponseWriter, r *http.Request) {
@@ -200,7 +239,9 @@ func TestStartWaits(t *testing.T) {
 			_, _, err = ws.Read(r.Context())
 			n := int(asked.Add(1)) - 1
 			exit, _ := json.Marshal(api.ExecExit{})
-			for _, msg := range [][]byte{append([]byte{api.ExecStdout}, c.says[min(n, len(c.says)-1)]...), append([]byte{api.ExecDone}, exit...)} {
+			for _, msg := range [][]byte{
+				append([]byte{api.ExecStdout}, c.says[min(n, len(c.says)-1)]...), append([]byte{api.ExecDone}, exit...),
+			} {
 				err = errors.Join(err, ws.Write(r.Context(), websocket.MessageBinary, msg))
 			}
 			if err != nil {
@@ -209,7 +250,8 @@ func TestStartWaits(t *testing.T) {
 			_, _, _ = ws.Read(r.Context())
 		}
 		f := newAgent(t, map[api.Route]any{
-			api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(), api.RouteTemplate: api.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
+			api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(),
+			api.RouteTemplate: api.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
 		})
 		if r := f.Run("start", "web", "--wait"); r.Code != 0 || int(asked.Load()) != len(c.says) {
 			t.Errorf("%s: it was asked %d times, %+v", name, asked.Load(), r)

@@ -19,11 +19,18 @@ func lsCommand() *cli.Command {
 		Name: "ls", Aliases: []string{"list", "ps"}, Usage: "list containers", ArgsUsage: "[CT...]",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only CTIDs"},
-			&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "filter by label, as `KEY[=VALUE]`; if repeated, all must match"},
+			&cli.StringSliceFlag{
+				Name: "selector", Aliases: []string{"l"},
+				Usage: "filter by label, as `KEY[=VALUE]`; if repeated, all must match",
+			},
 			&cli.StringFlag{Name: "on", Usage: "list only the containers on `HOST`"},
-			&cli.StringFlag{Name: "sort", Usage: "sort by the comma-separated `COLUMNS`; a leading - reverses the order"},
+			&cli.StringFlag{
+				Name: "sort", Usage: "sort by the comma-separated `COLUMNS`; a leading - reverses the order",
+			},
 			&cli.StringFlag{Name: "columns", Aliases: []string{"c"}, Usage: "show only the comma-separated `COLUMNS`"},
-			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped containers are always listed"},
+			&cli.BoolFlag{
+				Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped containers are always listed",
+			},
 		},
 		Description: view.View{Prose: "The columns are " + strings.Join(view.ContainerColumns(), ", ") + "."}.Render(view.Layout{Width: 76}) + `
 Examples:
@@ -73,24 +80,27 @@ func fetchListed(ctx context.Context, c *cli.Context, cl *client.Client) ([]api.
 		return cs, err
 	}
 	cs, err := cl.Containers(ctx)
-	if err == nil && c.IsSet("on") && (host == "" || !slices.ContainsFunc(cs, func(ct api.Container) bool { return ct.Host == host })) {
+	if err == nil && c.IsSet("on") &&
+		(host == "" || !slices.ContainsFunc(cs, func(ct api.Container) bool { return ct.Host == host })) {
 		_, err = command.FindHost(ctx, cl, host)
 	}
 	if err == nil && len(names) > 0 {
 		cs, err = command.Pick(cl, cs, names)
 	}
-	return slices.DeleteFunc(cs, func(ct api.Container) bool { return !command.MatchLabels(ct, labels) || host != "" && ct.Host != host }), err
+	return slices.DeleteFunc(cs,
+		func(ct api.Container) bool { return !command.MatchLabels(ct, labels) || host != "" && ct.Host != host }), err
 }
 
 func showCommand() *cli.Command {
 	return &cli.Command{
 		Name: "show", Usage: "show the details of a container", ArgsUsage: "CT",
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			ct, err := cl.Container(ctx, c.Args().First())
-			if err != nil {
-				return err
-			}
-			return e.Show(c, ct, view.Container(ct, c.String("output") == "wide"))
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				ct, err := cl.Container(ctx, c.Args().First())
+				if err != nil {
+					return err
+				}
+				return e.Show(c, ct, view.Container(ct, c.String("output") == "wide"))
+			}),
 	}
 }

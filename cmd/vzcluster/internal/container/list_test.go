@@ -26,7 +26,8 @@ func TestLs(t *testing.T) {
 			t.Errorf("%s: code %d, %s\n%s\nwant\n%s", format, r.Code, r.Stderr, r.Stdout, want)
 		}
 	}
-	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n") || !strings.Contains(r.Stdout, "  ram: 536870912\n") {
+	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n") ||
+		!strings.Contains(r.Stdout, "  ram: 536870912\n") {
 		t.Errorf("yaml:\n%s", r.Stdout)
 	}
 }
@@ -41,14 +42,17 @@ func TestLsFilters(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", args, r, want)
 		}
 	}
-	if r := f.Run("ls", "web", "nosuch"); r.Code != 3 || r.Stdout != "" || !strings.Contains(r.Stderr, "container nosuch not found") {
+	if r := f.Run("ls", "web", "nosuch"); r.Code != 3 || r.Stdout != "" ||
+		!strings.Contains(r.Stderr, "container nosuch not found") {
 		t.Errorf("a name that is none: %+v", r)
 	}
 }
 
 func TestShowAndSet(t *testing.T) {
 	c := clitest.Web()
-	c.LastMove = &cluster.MoveResult{From: "host1", To: "host2", Mode: "live", DowntimeMS: 143.2, TotalMS: 2100, Bytes: 3 << 20}
+	c.LastMove = &cluster.MoveResult{
+		From: "host1", To: "host2", Mode: "live", DowntimeMS: 143.2, TotalMS: 2100, Bytes: 3 << 20,
+	}
 	f := newAgent(t, map[api.Route]any{api.RouteContainer: c, api.RouteSet: clitest.Web()})
 	want := `id              101
 name            web

@@ -40,11 +40,24 @@ settings set --post-copy' allows it.
 Example:
   vzcluster migrate web host2 --max-downtime 300ms`,
 		Flags: append(command.SelectorFlags(),
-			&cli.StringFlag{Name: "mode", DefaultText: "live", Usage: "migration `MODE`: live, post-copy, near-live, offline or auto"},
+			&cli.StringFlag{
+				Name: "mode", DefaultText: "live",
+				Usage: "migration `MODE`: live, post-copy, near-live, offline or auto",
+			},
 			&cli.BoolFlag{Name: "offline", Usage: "same as --mode offline"},
-			&cli.StringFlag{Name: "max-downtime", Usage: "do not migrate if the predicted downtime exceeds `DURATION`, such as 300ms; abort if it is exceeded before the commit"},
-			&cli.BoolFlag{Name: "force", Usage: "terminate processes that were started from outside, as by nsenter; they exit with code 129 (137 if killed)"},
-			&cli.BoolFlag{Name: "check-only", Usage: "only check whether a live migration is possible, and list what blocks it"},
+			&cli.StringFlag{
+				Name: "max-downtime",
+				Usage: "do not migrate if the predicted downtime exceeds `DURATION`, such as 300ms; " +
+					"abort if it is exceeded before the commit",
+			},
+			&cli.BoolFlag{
+				Name: "force",
+				Usage: "terminate processes that were started from outside, as by nsenter; " +
+					"they exit with code 129 (137 if killed)",
+			},
+			&cli.BoolFlag{
+				Name: "check-only", Usage: "only check whether a live migration is possible, and list what blocks it",
+			},
 		),
 		Action: command.WithClient(0, 2, migrate),
 	}
@@ -79,7 +92,9 @@ func migrate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 // runMigration migrates a container and waits for the result. If the user left the mode open and pre-copy cannot meet
 // the downtime limit, it retries with post-copy where the settings allow that; the target has cached the layer. In mode
 // auto it retries a failed dump or restore as a near-live migration.
-func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (api.Operation, error) {
+func runMigration(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest,
+) (api.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
 		op, err = operation.FollowMigration(ctx, e, c, cl, ct, op)
@@ -101,9 +116,12 @@ func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 }
 
 // migrateSelected skips containers that are already on the target, so that repeating the command migrates the rest.
-func migrateSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.MigrateRequest) error {
+func migrateSelected(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.MigrateRequest,
+) error {
 	if c.Bool("check-only") {
-		return command.Usagef(c, "--check-only takes a single container; 'vzcluster ls -o wide' shows the result for all")
+		return command.Usagef(c,
+			"--check-only takes a single container; 'vzcluster ls -o wide' shows the result for all")
 	}
 	r.To = c.Args().First()
 	return forSelected(ctx, e, c, cl, func(name string) (api.Container, error) {
@@ -153,7 +171,8 @@ func migrationError(ct string, op api.Operation) error {
 		if strings.Contains(op.Error, "criu: ") {
 			hint = "see the CRIU log with 'vzcluster operation log " + op.ID + "'"
 		}
-		return api.Errorf(api.CodeFailed, hint, "migration of %s was rolled back; it is still on %s: %s", ct, op.From, view.Dash(op.Error))
+		return api.Errorf(api.CodeFailed, hint, "migration of %s was rolled back; it is still on %s: %s", ct, op.From,
+			view.Dash(op.Error))
 	}
 	return operation.Err(op, "migration of "+ct)
 }
@@ -174,7 +193,8 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 		e.Progressf("%s lost its memory in a failure and was restarted from its disk on %s", ct, r.To)
 	}
 	if r.OOMKills > 0 {
-		e.Progressf("warning: the OOM killer killed %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
+		e.Progressf("warning: the OOM killer killed %d of the processes in %s during the migration; check its services",
+			r.OOMKills, ct)
 	}
 	if r.DroppedDatagrams > 0 {
 		e.Progressf("dropped %d of the datagrams that %s had received but not read", r.DroppedDatagrams, ct)
@@ -197,7 +217,8 @@ func migrationSummary(ct string, r cluster.MoveResult) string {
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
 		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", view.Millis(float64(r.MaxDowntimeMS)))
 	}
-	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Millis(r.DowntimeMS), over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
+	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Millis(r.DowntimeMS),
+		over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
 }
 
 // showPreflight prints a preflight result. It returns a refusal if the container cannot be live-migrated.
@@ -223,7 +244,8 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 		return err
 	}
 	if !v.OK {
-		return api.Errorf(api.CodeRefused, "", "%s cannot be live-migrated: %s", ct, view.Count(len(v.Blockers), "blocker"))
+		return api.Errorf(api.CodeRefused, "", "%s cannot be live-migrated: %s", ct,
+			view.Count(len(v.Blockers), "blocker"))
 	}
 	return nil
 }

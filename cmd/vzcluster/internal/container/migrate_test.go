@@ -14,7 +14,10 @@ import (
 )
 
 func TestMigrate(t *testing.T) {
-	op := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0)}}
+	op := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2",
+		Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0),
+	}}
 	committed, done := op, op
 	committed.Status, done.Status, done.Result = cluster.OpCommitted, cluster.OpDone, clitest.MigrationResult()
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: clitest.Sequence(op, committed, done)})
@@ -22,13 +25,17 @@ func TestMigrate(t *testing.T) {
 	if r := f.Run("migrate", "web", "host1"); r != want {
 		t.Errorf("got\n%+v\nwant\n%+v", r, want)
 	}
-	if f.Requests[0] != `POST /v1/containers/web/migrate {"to":"host1"}` || f.Requests[1] != "GET /v1/operations/op1?progress=1&wait=0.25" {
+	if f.Requests[0] != `POST /v1/containers/web/migrate {"to":"host1"}` ||
+		f.Requests[1] != "GET /v1/operations/op1?progress=1&wait=0.25" {
 		t.Errorf("asked %v", f.Requests)
 	}
 }
 
 func TestMigrateWide(t *testing.T) {
-	op := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}}}
+	op := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2",
+		Migration: cluster.Migration{To: "host1", Mode: "live"},
+	}}
 	done := op
 	done.Status, done.Result = cluster.OpDone, clitest.MigrationResult()
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: done})
@@ -46,10 +53,18 @@ dump       80 ms
 
 // stagedMigration returns a migration that advances one stage per poll.
 func stagedMigration() (started api.Operation, seen func() any) {
-	started = api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0)}}
+	started = api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2",
+		Migration: cluster.Migration{To: "host1", Mode: "live"}, Started: clitest.At(0),
+	}}
 	done := started
 	done.Status, done.Result, done.Ended = cluster.OpDone, clitest.MigrationResult(), clitest.At(2)
-	stages := []cluster.Stage{{Name: "copying the layer", Bytes: 120 << 20, Of: 480 << 20}, {Name: "copying the memory, round 2", Bytes: 5}, {Name: "frozen, the rest is sent"}, {Name: "on host1, clearing up"}}
+	stages := []cluster.Stage{
+		{Name: "copying the layer", Bytes: 120 << 20, Of: 480 << 20},
+		{Name: "copying the memory, round 2", Bytes: 5},
+		{Name: "frozen, the rest is sent"},
+		{Name: "on host1, clearing up"},
+	}
 	upTo := func(op api.Operation, n int) api.Operation {
 		op.Progress = &cluster.Progress{Stages: stages[:n]}
 		return op
@@ -67,8 +82,16 @@ func TestMigrateShowsItsProgress(t *testing.T) {
 		env                  func(*command.Env)
 		args                 []string
 	}{
-		{"pipe", summary, "web: host2 -> host1, copying the layer\nweb: host2 -> host1, copying the memory, round 2\nweb: host2 -> host1, frozen, the rest is sent\nweb: host2 -> host1, on host1, clearing up\n", nil, nil},
-		{"terminal", summary, "\rweb: host2 -> host1, copying the layer, 120 MiB of 480 MiB\x1b[K\rweb: host2 -> host1, copying the memory, round 2, 1 MiB\x1b[K\r\x1b[K", clitest.OnTerminal, nil},
+		{
+			"pipe", summary,
+			"web: host2 -> host1, copying the layer\nweb: host2 -> host1, copying the memory, round 2\nweb: " +
+				"host2 -> host1, frozen, the rest is sent\nweb: host2 -> host1, on host1, clearing up\n", nil, nil,
+		},
+		{
+			"terminal", summary,
+			"\rweb: host2 -> host1, copying the layer, 120 MiB of 480 MiB\x1b[K\rweb: " +
+				"host2 -> host1, copying the memory, round 2, 1 MiB\x1b[K\r\x1b[K", clitest.OnTerminal, nil,
+		},
 		{"program", "host1\n", "", clitest.OnTerminal, []string{"-o", "name"}},
 	} {
 		started, seen := stagedMigration()
@@ -85,13 +108,16 @@ func TestMigrateShowsItsProgress(t *testing.T) {
 
 func TestWatch(t *testing.T) {
 	started, seen := stagedMigration()
-	f := newAgent(t, map[api.Route]any{api.RouteOperation: clitest.Sequence(started, seen(), seen(), seen(), seen(), seen())})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteOperation: clitest.Sequence(started, seen(), seen(), seen(), seen(), seen()),
+	})
 	r := f.Run("operation", "watch", "op1")
 	if r.Code != 0 || strings.Count(r.Stderr, "101: host2 -> host1, ") != 4 || !strings.Contains(r.Stdout, "done") {
 		t.Errorf("%+v", r)
 	}
 	ct := clitest.Web()
-	ct.State, ct.Progress = cluster.Migrating, &cluster.Progress{Stages: []cluster.Stage{{Name: "copying the layer", Bytes: 1 << 20, Of: 4 << 20}}}
+	ct.State, ct.Progress = cluster.Migrating,
+		&cluster.Progress{Stages: []cluster.Stage{{Name: "copying the layer", Bytes: 1 << 20, Of: 4 << 20}}}
 	started.Progress = ct.Progress
 	f = newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: started})
 	for _, args := range [][]string{{"ls"}, {"operation", "show", "op1"}} {
@@ -102,7 +128,10 @@ func TestWatch(t *testing.T) {
 }
 
 func TestMigrateStopped(t *testing.T) {
-	done := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", Migration: cluster.Migration{To: "host2", Mode: "offline", Result: clitest.MigrationResult()}}}
+	done := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Status: cluster.OpDone, From: "host1",
+		Migration: cluster.Migration{To: "host2", Mode: "offline", Result: clitest.MigrationResult()},
+	}}
 	done.Result.To, done.Result.DowntimeMS = "host2", 0
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: done})
 	if r := f.Run("migrate", "bx"); r != (clitest.Result{Stdout: "bx was migrated to host2 (not running)\n"}) {
@@ -111,7 +140,10 @@ func TestMigrateStopped(t *testing.T) {
 }
 
 func TestMigrateJSON(t *testing.T) {
-	done := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", Migration: cluster.Migration{To: "host1", Mode: "offline", Result: clitest.MigrationResult()}}}
+	done := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Status: cluster.OpDone, From: "host2",
+		Migration: cluster.Migration{To: "host1", Mode: "offline", Result: clitest.MigrationResult()},
+	}}
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: done})
 	fields := func(text string) []string {
 		var m map[string]any
@@ -121,7 +153,9 @@ func TestMigrateJSON(t *testing.T) {
 		return slices.Sorted(maps.Keys(m))
 	}
 	r := f.Run("migrate", "web", "--offline", "-o", "json")
-	if want := []string{"bytes", "downtime_ms", "from", "mode", "phases", "to", "total_ms"}; !slices.Equal(fields(r.Stdout), want) {
+	if want := []string{
+		"bytes", "downtime_ms", "from", "mode", "phases", "to", "total_ms",
+	}; !slices.Equal(fields(r.Stdout), want) {
 		t.Errorf("fields %v, want %v", fields(r.Stdout), want)
 	}
 	if f.LastBody() != `{"mode":"offline"}` {
@@ -130,27 +164,36 @@ func TestMigrateJSON(t *testing.T) {
 	done.Result.Restarted, done.Result.Phases = true, nil
 	f = newAgent(t, map[api.Route]any{api.RouteMigrate: done})
 	r = f.Run("migrate", "web", "-o", "json")
-	if !strings.Contains(r.Stdout, `"restarted": true`) || !strings.Contains(r.Stdout, `"phases": []`) || !strings.Contains(r.Stderr, "lost its memory in a failure") {
+	if !strings.Contains(r.Stdout, `"restarted": true`) || !strings.Contains(r.Stdout, `"phases": []`) ||
+		!strings.Contains(r.Stderr, "lost its memory in a failure") {
 		t.Errorf("restarted: %+v", r)
 	}
 }
 
 func TestMigrateFails(t *testing.T) {
-	aborted := api.Operation{Operation: cluster.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", Migration: cluster.Migration{To: "host1"}, Error: "criu was killed"}}
+	aborted := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Status: cluster.OpAborted, From: "host2", Migration: cluster.Migration{To: "host1"},
+		Error: "criu was killed",
+	}}
 	f := newAgent(t, map[api.Route]any{api.RouteMigrate: aborted})
-	if r := f.Run("migrate", "web"); r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, "migration of web was rolled back; it is still on host2: criu was killed") {
+	if r := f.Run("migrate", "web"); r.Code != 1 || r.Stdout != "" ||
+		!strings.Contains(r.Stderr, "migration of web was rolled back; it is still on host2: criu was killed") {
 		t.Errorf("aborted: %+v", r)
 	}
 	running := aborted
 	running.Status = cluster.OpRunning
-	f = newAgent(t, map[api.Route]any{api.RouteMigrate: running, api.RouteOperation: api.Errorf(api.CodeNoQuorum, "", "there is no leader")})
-	if r := f.Run("migrate", "web"); r.Code != 5 || !strings.Contains(r.Stderr, "continues in the background; see 'vzcluster operation show op1'") {
+	f = newAgent(t, map[api.Route]any{
+		api.RouteMigrate: running, api.RouteOperation: api.Errorf(api.CodeNoQuorum, "", "there is no leader"),
+	})
+	if r := f.Run("migrate", "web"); r.Code != 5 ||
+		!strings.Contains(r.Stderr, "continues in the background; see 'vzcluster operation show op1'") {
 		t.Errorf("lost sight: %+v", r)
 	}
 }
 
 func TestMigrateCheck(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteMigrate: clitest.Sequence(api.PreflightResult{OK: true, To: "host1"}, api.PreflightResult{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
+	f := newAgent(t, map[api.Route]any{api.RouteMigrate: clitest.Sequence(api.PreflightResult{OK: true, To: "host1"},
+		api.PreflightResult{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
 	if r := f.Run("migrate", "web", "--check-only"); r.Code != 0 || r.Stdout != "web can be live-migrated to host1\n" {
 		t.Errorf("can: %+v", r)
 	}
@@ -158,25 +201,37 @@ func TestMigrateCheck(t *testing.T) {
 		t.Errorf("sent %s", f.LastBody())
 	}
 	r := f.Run("migrate", "web", "--check-only")
-	if r.Code != 7 || r.Stdout != "process 1234 dockerd: mounts; stop it\n" || r.Stderr != "vzcluster: web cannot be live-migrated: 1 blocker\n" {
+	if r.Code != 7 || r.Stdout != "process 1234 dockerd: mounts; stop it\n" ||
+		r.Stderr != "vzcluster: web cannot be live-migrated: 1 blocker\n" {
 		t.Errorf("cannot: %+v", r)
 	}
 	r = f.Run("migrate", "web", "--check-only", "-o", "wide")
 	if r.Code != 7 || r.Stdout != "PROCESS       UNIT  BLOCKER    FIX\n1234 dockerd  -     it mounts  stop it\n" {
 		t.Errorf("wide: %+v", r)
 	}
-	exec := api.Blocker{Process: "5 sleep", Unit: "x.service", What: "it was started from outside by exec and would be lost", Remedy: "end that session first"}
-	if got := blockerText(exec); got != "process 5 sleep (x.service): started from outside by exec and would be lost; end that session first\n" {
+	exec := api.Blocker{
+		Process: "5 sleep", Unit: "x.service", What: "it was started from outside by exec and would be lost",
+		Remedy: "end that session first",
+	}
+	if got := blockerText(exec); got !=
+		"process 5 sleep (x.service): started from outside by exec and would be lost; end that session first\n" {
 		t.Errorf("exec: %q", got)
 	}
-	if got := blockerText(api.Blocker{What: "a fuse file system is mounted on /x", Remedy: "unmount it"}); got != "a fuse file system is mounted on /x; unmount it\n" {
+	if got := blockerText(api.Blocker{What: "a fuse file system is mounted on /x", Remedy: "unmount it"}); got !=
+		"a fuse file system is mounted on /x; unmount it\n" {
 		t.Errorf("mount: %q", got)
 	}
 }
 
 func TestMigrateFallsBackToPostCopy(t *testing.T) {
-	refused := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, Migration: cluster.Migration{To: "host1", Mode: cluster.ModeLive}}}
-	done := api.Operation{Operation: cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Migration: cluster.Migration{Mode: cluster.ModePostCopy, Result: clitest.MigrationResult()}}}
+	refused := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true,
+		Migration: cluster.Migration{To: "host1", Mode: cluster.ModeLive},
+	}}
+	done := api.Operation{Operation: cluster.Operation{
+		ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone,
+		Migration: cluster.Migration{Mode: cluster.ModePostCopy, Result: clitest.MigrationResult()},
+	}}
 	for _, c := range []struct {
 		mode    string
 		allowed bool
@@ -187,7 +242,8 @@ func TestMigrateFallsBackToPostCopy(t *testing.T) {
 			api.RouteSettings: api.Settings{Automation: cluster.Automation{PostCopy: c.allowed}},
 		})
 		r := f.Run(strings.Fields("migrate web --max-downtime 300ms " + c.mode)...)
-		if tried := strings.Contains(strings.Join(f.Requests, " "), `"mode":"post-copy"`); r.Code != c.code || tried != (c.code == 0) {
+		if tried := strings.Contains(strings.Join(f.Requests, " "), `"mode":"post-copy"`); r.Code != c.code ||
+			tried != (c.code == 0) {
 			t.Errorf("%+v: %+v after %q", c, r, f.Requests)
 		}
 	}

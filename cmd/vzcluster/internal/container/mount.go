@@ -19,18 +19,21 @@ container unmounts it automatically, unless the mount is busy.
 
 Example:
   vzcluster mount web`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			return mount(ctx, e, c, cl, "")
-		}),
+		Action: command.WithClient(1, 1,
+			func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				return mount(ctx, e, c, cl, "")
+			}),
 	}
 }
 
 func umountCommand() *cli.Command {
 	return &cli.Command{
-		Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a container's root file system from its host", ArgsUsage: "CT",
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			return cl.Unmount(ctx, c.Args().First(), "")
-		}),
+		Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a container's root file system from its host",
+		ArgsUsage: "CT",
+		Action: command.WithClient(1, 1,
+			func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				return cl.Unmount(ctx, c.Args().First(), "")
+			}),
 	}
 }
 
@@ -42,15 +45,17 @@ func snapshotMountCommands() []*cli.Command {
 
 Example:
   vzcluster snapshot mount web before-upgrade`,
-			Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				return mount(ctx, e, c, cl, c.Args().Get(1))
-			}),
+			Action: command.WithClient(2, 2,
+				func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					return mount(ctx, e, c, cl, c.Args().Get(1))
+				}),
 		},
 		{
 			Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a snapshot", ArgsUsage: "CT NAME",
-			Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				return cl.Unmount(ctx, c.Args().First(), c.Args().Get(1))
-			}),
+			Action: command.WithClient(2, 2,
+				func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					return cl.Unmount(ctx, c.Args().First(), c.Args().Get(1))
+				}),
 		},
 	}
 }

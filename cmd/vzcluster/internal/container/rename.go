@@ -15,13 +15,15 @@ import (
 
 // updateAction returns an action that sends the given request for one container.
 func updateAction(least, most int, request func(c *cli.Context) (api.SetRequest, error)) cli.ActionFunc {
-	return command.WithClient(least, most, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-		r, err := request(c)
-		if err != nil {
-			return err
-		}
-		return change(ctx, e, c, cl, c.Args().Slice()[:1], nil, func(name string) (api.Container, error) { return cl.Set(ctx, name, r) })
-	})
+	return command.WithClient(least,
+		most, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			r, err := request(c)
+			if err != nil {
+				return err
+			}
+			return change(ctx, e, c, cl, c.Args().Slice()[:1], nil,
+				func(name string) (api.Container, error) { return cl.Set(ctx, name, r) })
+		})
 }
 
 func renameCommand() *cli.Command {

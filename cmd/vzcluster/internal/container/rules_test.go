@@ -16,11 +16,15 @@ func TestCreateManyWithRules(t *testing.T) {
 			{ID: 102, Name: "web-2", Why: "no host can take it"},
 		},
 	})
-	r := f.Run("create", "web", "--count", "2", "--wait-for-room", "--constraint", "zone=a,b", "--constraint", "!slow", "--affinity", "ssd:20",
-		"--group", "web", "--max-per-host", "1", "--priority", "7", "--policy", "pack", "--pin", "h1", "--guarantee", "64M", "--stay", "--window", "sat 22:00-04:00")
+	r := f.Run("create", "web", "--count", "2", "--wait-for-room", "--constraint", "zone=a,b", "--constraint", "!slow",
+		"--affinity", "ssd:20",
+		"--group", "web", "--max-per-host", "1", "--priority", "7", "--policy", "pack", "--pin", "h1", "--guarantee",
+		"64M", "--stay", "--window", "sat 22:00-04:00")
 	for _, part := range []string{
-		`"name":"web"`, `"count":2`, `"wait_for_capacity":true`, `{"key":"zone","op":"in","values":["a","b"]}`, `{"key":"slow","op":"absent"}`,
-		`"weight":20`, `"group":"web"`, `"max_per_host":1`, `"priority":7`, `"policy":"pack"`, `"pin":"h1"`, `"guarantee":67108864`, `"stay":true`, `"from":1320`,
+		`"name":"web"`, `"count":2`, `"wait_for_capacity":true`, `{"key":"zone","op":"in","values":["a","b"]}`,
+		`{"key":"slow","op":"absent"}`,
+		`"weight":20`, `"group":"web"`, `"max_per_host":1`, `"priority":7`, `"policy":"pack"`, `"pin":"h1"`,
+		`"guarantee":67108864`, `"stay":true`, `"from":1320`,
 	} {
 		if !strings.Contains(f.LastBody(), part) {
 			t.Errorf("the request lacks %s: %s", part, f.LastBody())
@@ -46,7 +50,8 @@ func TestCreateManyWithRules(t *testing.T) {
 // `set` changes only the given rules, and removes those set to none.
 func TestSetRules(t *testing.T) {
 	old := api.Container{ID: 101, Spec: cluster.Spec{Name: "web", Rules: cluster.Rules{
-		Group: "web", MaxPerHost: 2, Pinned: "h1", Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
+		Group: "web", MaxPerHost: 2, Pinned: "h1",
+		Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
 	}}}
 	f := newAgent(t, map[api.Route]any{api.RouteContainer: old, api.RouteSet: old})
 	if r := f.Run("set", "web", "--max-per-host", "1", "--constraint", "none", "--pin", "none"); r.Code != 0 {
@@ -55,7 +60,8 @@ func TestSetRules(t *testing.T) {
 	if got := f.LastBody(); got != `{"constraint":[],"max_per_host":1,"pin":""}` {
 		t.Errorf("the request is %s", got)
 	}
-	if r := f.Run("show", "web"); !strings.Contains(r.Stdout, "pinned to h1") || !strings.Contains(r.Stdout, "at most 2 containers of its group per host") {
+	if r := f.Run("show", "web"); !strings.Contains(r.Stdout, "pinned to h1") ||
+		!strings.Contains(r.Stdout, "at most 2 containers of its group per host") {
 		t.Errorf("show says %s", r.Stdout)
 	}
 }

@@ -22,10 +22,13 @@ import (
 
 func scriptCommand() *cli.Command {
 	return &cli.Command{
-		Name: "script", Usage: "manage action scripts, which run when a container starts, stops or migrates", Subcommands: []*cli.Command{
+		Name: "script", Usage: "manage action scripts, which run when a container starts, stops or migrates",
+		Subcommands: []*cli.Command{
 			{
 				Name: "set", Usage: "set an action script", ArgsUsage: "CT EVENT FILE",
-				Flags: []cli.Flag{&cli.StringFlag{Name: "timeout", Value: "1m", Usage: "kill the script after `DURATION`"}},
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "timeout", Value: "1m", Usage: "kill the script after `DURATION`"},
+				},
 				Description: "EVENT is one of " + strings.Join(cluster.ScriptEvents(), ", ") + `.
 The start and stop scripts run in the container. The others run as root on its host, and
 only root can set them. FILE is read on this machine (- for standard input).
@@ -36,10 +39,11 @@ Example:
 			},
 			{
 				Name: "rm", Usage: "remove an action script", ArgsUsage: "CT EVENT",
-				Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					_, err := cl.SetScript(ctx, c.Args().First(), c.Args().Get(1), cluster.Script{})
-					return err
-				}),
+				Action: command.WithClient(2, 2,
+					func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						_, err := cl.SetScript(ctx, c.Args().First(), c.Args().Get(1), cluster.Script{})
+						return err
+					}),
 			},
 			{
 				Name: "show", Usage: "list a container's action scripts, or print one", ArgsUsage: "CT [EVENT]",
@@ -73,7 +77,8 @@ func setScript(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if err != nil || len(text) == 0 {
 		return command.Usagef(c, "the script is empty or cannot be read")
 	}
-	_, err = cl.SetScript(ctx, c.Args().First(), c.Args().Get(1), cluster.Script{Text: string(text), TimeMS: limit.Milliseconds()})
+	_, err = cl.SetScript(ctx, c.Args().First(), c.Args().Get(1),
+		cluster.Script{Text: string(text), TimeMS: limit.Milliseconds()})
 	return err
 }
 

@@ -13,7 +13,10 @@ import (
 
 func TestSelectors(t *testing.T) {
 	all := []api.Container{clitest.Web(), clitest.DB()}
-	migration := api.Operation{Operation: cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Migration: cluster.Migration{Result: clitest.MigrationResult()}}}
+	migration := api.Operation{Operation: cluster.Operation{
+		ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone,
+		Migration: cluster.Migration{Result: clitest.MigrationResult()},
+	}}
 	for args, want := range map[string]string{
 		"stop --all":                            "web db",
 		"stop -l tier=front":                    "web",
@@ -25,7 +28,8 @@ func TestSelectors(t *testing.T) {
 		"restart -l tier=front -l tier":         "web",
 	} {
 		f := newAgent(t, map[api.Route]any{
-			api.RouteAction: clitest.Web(), api.RouteContainers: all, api.RouteContainer: clitest.Web(), api.RouteSnapshotCreate: clitest.Web(), api.RouteMigrate: migration, api.RouteOperation: migration,
+			api.RouteAction: clitest.Web(), api.RouteContainers: all, api.RouteContainer: clitest.Web(),
+			api.RouteSnapshotCreate: clitest.Web(), api.RouteMigrate: migration, api.RouteOperation: migration,
 		})
 		r := f.Run(strings.Fields(args)...)
 		var names []string
@@ -39,7 +43,9 @@ func TestSelectors(t *testing.T) {
 		}
 	}
 	f := newAgent(t, map[api.Route]any{api.RouteAction: clitest.Web(), api.RouteContainers: all})
-	for args, code := range map[string]int{"stop": 2, "migrate": 2, "migrate --all web host1": 2, "stop web --all": 2, "start -l none=x": 3} {
+	for args, code := range map[string]int{
+		"stop": 2, "migrate": 2, "migrate --all web host1": 2, "stop web --all": 2, "start -l none=x": 3,
+	} {
 		if r := f.Run(strings.Fields(args)...); r.Code != code || r.Stdout != "" {
 			t.Errorf("%s: %+v", args, r)
 		}
@@ -55,9 +61,12 @@ func TestSetSeveral(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(clitest.Web())
 	}
-	f := newAgent(t, map[api.Route]any{api.RouteSet: http.HandlerFunc(refuse), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteSet: http.HandlerFunc(refuse), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()},
+	})
 	r := f.Run("set", "db", "web", "--ram", "2G", "-o", "name")
-	if r.Code != 4 || r.Stdout != "web\n" || r.Stderr != "vzcluster: db: there is no room\nchanged 1 of 2 containers\n" {
+	if r.Code != 4 || r.Stdout != "web\n" ||
+		r.Stderr != "vzcluster: db: there is no room\nchanged 1 of 2 containers\n" {
 		t.Errorf("%+v", r)
 	}
 	if r := f.Run("set", "-l", "tier=front", "--ram", "2G", "-o", "name"); r != (clitest.Result{Stdout: "web\n"}) {

@@ -78,7 +78,10 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 }
 
 // change calls update for each container and prints what it changed. also describes changes to the containers' files.
-func change(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, names, also []string, update func(name string) (api.Container, error)) error {
+func change(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, names, also []string,
+	update func(name string) (api.Container, error),
+) error {
 	var v view.View
 	done, failed := forEach(ctx, e, names, func(name string) (before api.Container, err error) {
 		if command.HumanOutput(c) {

@@ -15,7 +15,9 @@ import (
 
 // taskTimeoutFlag returns the --timeout flag of commands that copy a disk.
 func taskTimeoutFlag() cli.Flag {
-	return &cli.StringFlag{Name: "timeout", Value: "10m", Usage: "wait at most `DURATION`; the operation continues after a timeout"}
+	return &cli.StringFlag{
+		Name: "timeout", Value: "10m", Usage: "wait at most `DURATION`; the operation continues after a timeout",
+	}
 }
 
 func taskRequest(c *cli.Context) (api.TaskRequest, error) {
@@ -30,7 +32,9 @@ func snapshotCommand() *cli.Command {
 			{
 				Name: "create", Usage: "create a snapshot of a container", ArgsUsage: "CT [NAME]",
 				Flags: append(command.SelectorFlags(),
-					&cli.BoolFlag{Name: "memory", Usage: "include memory, so that a restore resumes the running processes"},
+					&cli.BoolFlag{
+						Name: "memory", Usage: "include memory, so that a restore resumes the running processes",
+					},
 					&cli.StringFlag{Name: "description", Usage: "describe the snapshot with `TEXT`"}, taskTimeoutFlag(),
 				),
 				Description: `The private layer is copied while the container runs. The container is frozen only for the
@@ -43,19 +47,23 @@ Example:
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the snapshots of a container", ArgsUsage: "CT",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					ct, err := cl.Container(ctx, c.Args().First())
-					if err != nil {
-						return err
-					}
-					return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
-				}),
+				Action: command.WithClient(1,
+					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						ct, err := cl.Container(ctx, c.Args().First())
+						if err != nil {
+							return err
+						}
+						return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
+					}),
 			},
 			{
-				Name: "switch", Aliases: []string{"restore"}, Usage: "restore a container to a snapshot", ArgsUsage: "CT NAME",
+				Name: "switch", Aliases: []string{"restore"}, Usage: "restore a container to a snapshot",
+				ArgsUsage: "CT NAME",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
-					&cli.BoolFlag{Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory"}, taskTimeoutFlag(),
+					&cli.BoolFlag{
+						Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory",
+					}, taskTimeoutFlag(),
 				},
 				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
 where they were. Otherwise the container boots if it was running. Its template, command,
@@ -67,19 +75,23 @@ Example:
 			},
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation on a terminal"}},
-				Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					if e.IsTerminal(e.Stdin) {
-						if err := e.Confirm(c, "permanently delete snapshot %s of %s?", c.Args().Get(1), c.Args().First()); err != nil {
+				Flags: []cli.Flag{&cli.BoolFlag{
+					Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation on a terminal",
+				}},
+				Action: command.WithClient(2,
+					2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						if e.IsTerminal(e.Stdin) {
+							if err := e.Confirm(c, "permanently delete snapshot %s of %s?", c.Args().Get(1),
+								c.Args().First()); err != nil {
+								return err
+							}
+						}
+						ct, err := cl.DeleteSnapshot(ctx, c.Args().First(), c.Args().Get(1))
+						if err != nil {
 							return err
 						}
-					}
-					ct, err := cl.DeleteSnapshot(ctx, c.Args().First(), c.Args().Get(1))
-					if err != nil {
-						return err
-					}
-					return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
-				}),
+						return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
+					}),
 			},
 		}...),
 	}
@@ -90,7 +102,9 @@ func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err != nil {
 		return err
 	}
-	r := api.SnapshotRequest{TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description")}
+	r := api.SnapshotRequest{
+		TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description"),
+	}
 	create := func(name string) (api.Container, error) {
 		ct, err := cl.Snapshot(ctx, name, r)
 		warnAboutMounts(e, ct, "is not in the snapshot")
@@ -116,10 +130,13 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	name, snapshot := c.Args().First(), c.Args().Get(1)
-	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state, except in volumes and host directories?", name, snapshot); err != nil {
+	if err := e.Confirm(c,
+		"restore %s to snapshot %s and discard its current state, except in volumes and host directories?", name,
+		snapshot); err != nil {
 		return err
 	}
-	ct, err := cl.SwitchSnapshot(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
+	ct, err := cl.SwitchSnapshot(ctx, name, snapshot,
+		api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
 	if err != nil {
 		return err
 	}
@@ -141,10 +158,13 @@ func warnAboutMounts(e *command.Env, ct api.Container, what string) {
 }
 
 func snapshotView(ss []api.Snapshot) view.View {
-	v := view.View{Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}, Optional: []string{"DESCRIPTION"}}
+	v := view.View{
+		Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}, Optional: []string{"DESCRIPTION"},
+	}
 	for _, s := range ss {
 		v.Names = append(v.Names, s.Name)
-		v.Rows = append(v.Rows, []string{s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory), view.Dash(s.Text)})
+		v.Rows = append(v.Rows,
+			[]string{s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory), view.Dash(s.Text)})
 	}
 	return v
 }

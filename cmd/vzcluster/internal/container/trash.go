@@ -20,18 +20,22 @@ func trashCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list destroyed containers",
-				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					cs, err := cl.Trash(ctx)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, cs, trashView(cs))
-				}),
+				Action: command.WithClient(0,
+					0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						cs, err := cl.Trash(ctx)
+						if err != nil {
+							return err
+						}
+						return e.Show(c, cs, trashView(cs))
+					}),
 			},
 			restoreSubcommand("restore"),
 			{
 				Name: "empty", Usage: "permanently delete all or some containers in the trash", ArgsUsage: "[CTID...]",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, flags.Timeout()},
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+					flags.Timeout(),
+				},
 				Description: `Example:
   vzcluster trash empty -y 105`,
 				Action: command.WithClient(0, -1, emptyTrash),
@@ -50,13 +54,14 @@ func restoreSubcommand(name string) *cli.Command {
 
 Example:
   vzcluster trash restore web`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
-			if err != nil {
-				return err
-			}
-			return e.ShowContainer(c, ct)
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
+				if err != nil {
+					return err
+				}
+				return e.ShowContainer(c, ct)
+			}),
 	}
 }
 
@@ -83,7 +88,8 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	}
 	text := ""
 	for _, ct := range cs {
-		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy", api.ActionRequest{Wait: api.Duration(wait), Now: true}); err != nil {
+		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy",
+			api.ActionRequest{Wait: api.Duration(wait), Now: true}); err != nil {
 			return err
 		}
 		text += "deleted " + cl.NameOf(ct.Project, ct.Name) + "\n"
@@ -92,10 +98,17 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 }
 
 func trashView(cs []api.Container) view.View {
-	v := view.View{Header: []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"}, Optional: []string{"TEMPLATE", "DISK", "STATE"}}
+	v := view.View{
+		Header:   []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"},
+		Optional: []string{"TEMPLATE", "DISK", "STATE"},
+	}
 	for _, c := range cs {
 		v.Names = append(v.Names, c.Key())
-		v.Rows = append(v.Rows, []string{strconv.Itoa(c.ID), c.Name, c.Host, view.Time(c.Trashed), string(c.State), view.Size(c.Limits.Disk), c.Template})
+		v.Rows = append(v.Rows,
+			[]string{
+				strconv.Itoa(c.ID), c.Name, c.Host, view.Time(c.Trashed), string(c.State), view.Size(c.Limits.Disk),
+				c.Template,
+			})
 	}
 	return v.WithProjects()
 }

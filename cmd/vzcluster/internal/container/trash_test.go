@@ -11,7 +11,9 @@ import (
 func TestTrash(t *testing.T) {
 	gone := clitest.Web()
 	gone.Trashed = clitest.At(5)
-	f := newAgent(t, map[api.Route]any{api.RouteTrash: []api.Container{gone}, api.RouteTrashRestore: clitest.Web(), api.RouteAction: gone})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteTrash: []api.Container{gone}, api.RouteTrashRestore: clitest.Web(), api.RouteAction: gone,
+	})
 	if r := f.Run("trash", "ls"); r.Code != 0 || !strings.Contains(r.Stdout, "2026-03-01T12:00:05Z") {
 		t.Errorf("%+v", r)
 	}

@@ -24,7 +24,8 @@ func (s Store) Choose(name, endpoint string) (*client.Client, error) {
 	case name == "" && endpoint != "":
 		return s.chooseURL(endpoint)
 	case name == "" && s.Getenv("VZCLUSTER_TOKEN") != "": // the command would run with the rights of another user
-		return nil, api.Errorf(api.CodeUsage, "set VZCLUSTER_HOST to the URL of its cluster", "VZCLUSTER_TOKEN is set, but VZCLUSTER_HOST is not")
+		return nil, api.Errorf(api.CodeUsage, "set VZCLUSTER_HOST to the URL of its cluster",
+			"VZCLUSTER_TOKEN is set, but VZCLUSTER_HOST is not")
 	}
 	f, err := s.Load()
 	if err != nil {
@@ -74,14 +75,18 @@ func (s Store) chooseURL(endpoint string) (*client.Client, error) {
 		}
 		return client.NewRemote(r)
 	case len(names) == 0:
-		return nil, api.Errorf(api.CodeDenied, fmt.Sprintf("run 'vzcluster login %s', or set VZCLUSTER_HOST and VZCLUSTER_TOKEN", url), "not logged in to %s", url)
+		return nil, api.Errorf(api.CodeDenied,
+			fmt.Sprintf("run 'vzcluster login %s', or set VZCLUSTER_HOST and VZCLUSTER_TOKEN", url),
+			"not logged in to %s", url)
 	case len(names) > 1 && names[0] != f.Current:
-		return nil, api.Errorf(api.CodeUsage, "choose one with --context", "the contexts %s all have the URL %s", strings.Join(names, ", "), url)
+		return nil, api.Errorf(api.CodeUsage, "choose one with --context", "the contexts %s all have the URL %s",
+			strings.Join(names, ", "), url)
 	}
 	return s.connect(names[0], f.Contexts[names[0]])
 }
 
-const envHint = "set VZCLUSTER_CA to a file with the cluster's current CA, which 'vzcluster context ca' prints after a login"
+const envHint = "set VZCLUSTER_CA to a file with the cluster's current CA, which 'vzcluster context ca' prints after " +
+	"a login"
 
 // CAFromEnv returns the PEM certificates that VZCLUSTER_CA holds or names, or nothing if it is not set.
 func (s Store) CAFromEnv() ([]byte, error) {
@@ -91,7 +96,8 @@ func (s Store) CAFromEnv() ([]byte, error) {
 	}
 	ca, err := os.ReadFile(value)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "set it to a file with a PEM certificate", "cannot read VZCLUSTER_CA: %v", err)
+		return nil, api.Errorf(api.CodeUsage, "set it to a file with a PEM certificate",
+			"cannot read VZCLUSTER_CA: %v", err)
 	}
 	return ca, nil
 }
@@ -113,7 +119,8 @@ func (f File) WithURL(url string) (names []string) {
 func (s Store) connect(name string, c Context) (*client.Client, error) {
 	login := fmt.Sprintf("vzcluster login %s --name %s", c.URL, name)
 	if c.Token == "" {
-		return nil, api.Errorf(api.CodeDenied, fmt.Sprintf("run '%s', or switch with 'vzcluster context use'", login), "not logged in to context %s", name)
+		return nil, api.Errorf(api.CodeDenied, fmt.Sprintf("run '%s', or switch with 'vzcluster context use'", login),
+			"not logged in to context %s", name)
 	}
 	return client.NewRemote(client.Remote{
 		URL: c.URL, Token: c.Token, CA: []byte(c.CA),
@@ -123,6 +130,8 @@ func (s Store) connect(name string, c Context) (*client.Client, error) {
 			}
 			return nil
 		},
-		UntrustedHint: fmt.Sprintf("the cluster replaces its CA when it removes a host or an administrator rotates it; ask an administrator for the fingerprint that 'vzcluster status' shows, and run '%s --ca-fingerprint FINGERPRINT'", login),
+		UntrustedHint: fmt.Sprintf("the cluster replaces its CA when it removes a host or an administrator rotates "+
+			"it; ask an administrator for the fingerprint that 'vzcluster status' shows, and run '%s "+
+			"--ca-fingerprint FINGERPRINT'", login),
 	})
 }

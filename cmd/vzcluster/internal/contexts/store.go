@@ -72,14 +72,16 @@ func (s Store) Load() (File, error) {
 	var f File
 	path := s.Path()
 	// A process that has changed its user often keeps a HOME that it cannot enter.
-	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.ENOTDIR) {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) &&
+		!errors.Is(err, syscall.ENOTDIR) {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			return f, fmt.Errorf("failed to read the contexts: %w", err)
 		}
 		if err := yaml.UnmarshalWithOptions(text, &f, yaml.Strict()); err != nil {
 			// The library's own message quotes the lines, which hold tokens.
-			return f, api.Errorf(api.CodeFailed, "repair or delete the file", "invalid contexts in %s: %s", path, yaml.FormatError(err, false, false))
+			return f, api.Errorf(api.CodeFailed, "repair or delete the file", "invalid contexts in %s: %s", path,
+				yaml.FormatError(err, false, false))
 		}
 	}
 	if f.Contexts == nil {
@@ -92,7 +94,8 @@ func (s Store) Load() (File, error) {
 func (s Store) Update(change func(*File) error) error {
 	path := s.Path()
 	if path == "" {
-		return api.Errorf(api.CodeUsage, "set VZCLUSTER_CONFIG to the name of a file", "cannot store contexts, because HOME is not set")
+		return api.Errorf(api.CodeUsage, "set VZCLUSTER_CONFIG to the name of a file",
+			"cannot store contexts, because HOME is not set")
 	}
 	unlock, err := lockDir(filepath.Dir(path))
 	if err != nil {

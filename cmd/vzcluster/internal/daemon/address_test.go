@@ -9,7 +9,9 @@ import (
 )
 
 func TestWatchAddress(t *testing.T) {
-	for detected, want := range map[string]error{"a,a,a": nil, "a,,,,a": nil, "b,a,b,c": nil, "a,,b,b": errAddressChanged} {
+	for detected, want := range map[string]error{
+		"a,a,a": nil, "a,,,,a": nil, "b,a,b,c": nil, "a,,b,b": errAddressChanged,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

@@ -60,8 +60,13 @@ func agentCommand() *cli.Command {
 		Name: "agent", Usage: "run the agent on this host",
 		Description: "The agent runs until it receives SIGTERM or SIGINT. Containers keep running when it exits.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "read the configuration from `FILE` (the default file is optional)"},
-			&cli.StringFlag{Name: "fault-dir", Hidden: true, Usage: "for tests: inject the faults that the files in `DIR` describe"},
+			&cli.StringFlag{
+				Name: "config", Aliases: []string{"c"}, Value: defaultConfig,
+				Usage: "read the configuration from `FILE` (the default file is optional)",
+			},
+			&cli.StringFlag{
+				Name: "fault-dir", Hidden: true, Usage: "for tests: inject the faults that the files in `DIR` describe",
+			},
 			&cli.BoolFlag{Name: "print-config", Usage: "print a commented configuration with all defaults and exit"},
 		},
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
@@ -84,7 +89,8 @@ func agentCommand() *cli.Command {
 				}
 				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"), notifier)
 				if stop(nil); errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
-					cfg.Log.Logger().Warn("restarted the agent because this host's address changed", "was", cfg.Advertise)
+					cfg.Log.Logger().Warn("restarted the agent because this host's address changed", "was",
+						cfg.Advertise)
 					if cfg, err = agentConfig(c); err == nil {
 						continue
 					}
@@ -175,7 +181,8 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	go new(reaper.Reaper).Run(ctx)
 	go func() {
 		if err := priority.Keep(ctx); err != nil {
-			log.Warn("failed to raise the agent's priority, so other programs can delay its lease renewals", "error", err)
+			log.Warn("failed to raise the agent's priority, so other programs can delay its lease renewals",
+				"error", err)
 		}
 	}()
 	go renewReservations(ctx, cfg.ContainersDir(), log)
@@ -184,7 +191,9 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 }
 
 // agentDeps returns the agent's real dependencies. The fault injector is nil outside tests.
-func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (agent.Deps, error) {
+func agentDeps(
+	cfg config.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector,
+) (agent.Deps, error) {
 	// Container users must be able to traverse the directory to reach their root file systems.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
 		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
@@ -215,7 +224,9 @@ func hostDeps(
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts})
+	cgroups, err := cgroup.New(cgroup.Config{
+		Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts,
+	})
 	if err != nil {
 		return agent.Deps{}, err
 	}
@@ -234,9 +245,10 @@ func hostDeps(
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
-		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
-		CPU:      class,
+		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci,
+		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+		CPU:         class,
 	}
 	deps := agent.Deps{Connector: nics, Images: images, Resolver: resolver(cfg, log), CPUClass: class.Name()}
 	var hook migrate.Hook
@@ -289,7 +301,8 @@ func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	var err, previous error
 	for {
 		if err, previous = storage.RenewReservations(dir), err; err != nil && previous == nil {
-			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up", "error", err)
+			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up",
+				"error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -323,7 +336,10 @@ func resolver(cfg config.Config, log *slog.Logger) agent.Resolver {
 		defer servers.Wait()
 		for _, at := range []string{host, runtime.Resolver(true).String(), runtime.Resolver(false).String()} {
 			servers.Go(func() {
-				err := network.ServeDNS(ctx, network.DNS{Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone})
+				err := network.ServeDNS(ctx,
+					network.DNS{
+						Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone,
+					})
 				if err != nil && !errors.Is(err, syscall.EAFNOSUPPORT) { // a host may have no IPv6
 					log.Error("failed to serve DNS for containers", "address", at, "error", err)
 				}

@@ -25,7 +25,8 @@ func TestAgentRefusesABadConfiguration(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := newAgent(t, nil).Run("agent", "--config", file)
-	if want := `unknown key "lables" in line 3`; r.Code != 2 || !strings.Contains(r.Stderr, want) || strings.Count(r.Stderr, "\n") != 1 {
+	if want := `unknown key "lables" in line 3`; r.Code != 2 || !strings.Contains(r.Stderr, want) ||
+		strings.Count(r.Stderr, "\n") != 1 {
 		t.Errorf("%+v, want exit code 2 and one line with %q", r, want)
 	}
 	absent := filepath.Join(t.TempDir(), "absent.yaml")

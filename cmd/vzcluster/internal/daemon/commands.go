@@ -9,7 +9,8 @@ import "github.com/urfave/cli/v2"
 // Commands returns the commands of this package in the order of the help. The setup command runs setupScript.
 func Commands(setupScript string) []*cli.Command {
 	return []*cli.Command{
-		setupCommand(setupScript), agentCommand(), shutdownCommand(), doctorCommand(), memoryGuardCommand(), procFSCommand(),
+		setupCommand(setupScript), agentCommand(), shutdownCommand(), doctorCommand(), memoryGuardCommand(),
+		procFSCommand(),
 		tracerCommand(),
 	}
 }

@@ -31,7 +31,10 @@ func doctorCommand() *cli.Command {
 The exit code is 1 if a requirement for containers or live migration is missing. Warnings do
 not affect the exit code.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "check against the configuration in `FILE` (the default file is optional)"},
+			&cli.StringFlag{
+				Name: "config", Aliases: []string{"c"}, Value: defaultConfig,
+				Usage: "check against the configuration in `FILE` (the default file is optional)",
+			},
 			&cli.BoolFlag{Name: "witness", Usage: "check only what a witness needs (the default on a witness)"},
 		},
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
@@ -65,7 +68,8 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 	cfg, err := agentConfig(c)
 	if err != nil {
 		file := api.Finding{
-			Name: "configuration", Found: err.Error(), Impact: "the agent cannot start; the checks below assume the default configuration",
+			Name: "configuration", Found: err.Error(),
+			Impact: "the agent cannot start; the checks below assume the default configuration",
 			Remedy: "correct " + c.String("config"),
 		}
 		cfg, _ = config.Default().Resolve()
@@ -81,7 +85,8 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU, Restic: cfg.Runtime.Restic,
 		Storage: doctor.Storage{
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
-			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,
+			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) },
+			Tracing:   blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
 		NAT:     cfg.Network.NAT, Group: cfg.Group,

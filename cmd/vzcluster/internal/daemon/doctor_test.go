@@ -53,7 +53,8 @@ func TestDoctorWithoutAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stdout, stderr bytes.Buffer
-	code := clitest.NewEnv(&stdout, &stderr).Run(t.Context(), Commands(""), []string{"vzcluster", "doctor", "-o", "json", "--config", file})
+	code := clitest.NewEnv(&stdout, &stderr).Run(t.Context(), Commands(""),
+		[]string{"vzcluster", "doctor", "-o", "json", "--config", file})
 	var found []api.Finding
 	if err := json.Unmarshal(stdout.Bytes(), &found); err != nil {
 		t.Fatalf("%v: %s", err, stderr.String())

@@ -16,17 +16,20 @@ import (
 
 // memoryGuardCommand is started by the agent while a container's memory is incomplete after a post-copy migration.
 func memoryGuardCommand() *cli.Command {
-	return &cli.Command{Name: "memory-guard", Hidden: true, ArgsUsage: "CGROUP CTID", Action: func(c *cli.Context) error {
-		id, err := strconv.Atoi(c.Args().Get(1))
-		if err != nil {
-			return fmt.Errorf("invalid CTID: %w", err)
-		}
-		groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
-		if err != nil {
-			return err
-		}
-		return memory.RunGuard(func() error { return killContainer(groups, id) })
-	}}
+	return &cli.Command{
+		Name: "memory-guard", Hidden: true, ArgsUsage: "CGROUP CTID",
+		Action: func(c *cli.Context) error {
+			id, err := strconv.Atoi(c.Args().Get(1))
+			if err != nil {
+				return fmt.Errorf("invalid CTID: %w", err)
+			}
+			groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
+			if err != nil {
+				return err
+			}
+			return memory.RunGuard(func() error { return killContainer(groups, id) })
+		},
+	}
 }
 
 // killAttempts limits the attempts to kill a container. Its processes block on missing pages meanwhile.

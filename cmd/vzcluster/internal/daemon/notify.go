@@ -18,7 +18,8 @@ type supervised interface {
 // checksPerTimeout is how often the agent is checked within WatchdogSec. systemd restarts it only if all checks fail.
 const checksPerTimeout = 6
 
-// notifier reports to systemd for the agents that this process runs one after the other. Without systemd it does nothing.
+// notifier reports to systemd for the agents that this process runs one after the other. Without systemd it does
+// nothing.
 type notifier struct {
 	log   *slog.Logger
 	ready atomic.Pointer[supervised] // the last agent that became ready

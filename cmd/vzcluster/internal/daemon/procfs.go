@@ -36,7 +36,8 @@ func newProcFS(cfg config.Config, e *engine.Inspector, log *slog.Logger) *procfs
 			if err != nil {
 				return err
 			}
-			path := "/" + cfg.Runtime.CgroupParent + "/figures" // outside the agent's cgroup, which systemd kills with the agent
+			// outside the agent's cgroup, which systemd kills with the agent
+			path := "/" + cfg.Runtime.CgroupParent + "/figures"
 			return errors.Join(tree.Create(path), tree.Add(path, pid))
 		},
 		Processes: e.AllPIDs,

@@ -14,12 +14,17 @@ import (
 
 func setupCommand(setupScript string) *cli.Command {
 	return &cli.Command{
-		Name: "setup", Usage: "enable post-copy, or prepare a host without the .deb package", ArgsUsage: "[install|remove]",
+		Name: "setup", Usage: "enable post-copy, or prepare a host without the .deb package",
+		ArgsUsage: "[install|remove]",
 		Description: `Installs the Debian packages, the group and the sysctls that a host needs,
 and prints each change. The .deb package does that by itself, except for
 what the flags add. 'setup remove' undoes the changes.`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "post-copy", Usage: "with install: also set vm.unprivileged_userfaultfd, which post-copy migration needs; this lets any local user stall the kernel on page faults"},
+			&cli.BoolFlag{
+				Name: "post-copy",
+				Usage: "with install: also set vm.unprivileged_userfaultfd, which post-copy migration needs; " +
+					"this lets any local user stall the kernel on page faults",
+			},
 			&cli.BoolFlag{Name: "machines", Usage: "with install: also install QEMU, which 'vzcluster lab vm' needs"},
 		},
 		Action: command.WithEnv(0, 1, func(e *command.Env, c *cli.Context) error {

@@ -24,25 +24,26 @@ If the last sync of a container with --ha fails, the containers are still shut d
 but the command fails and names it.
 Connections through this host's NAT get network.drain_seconds to close, and are then reset.
 The unit vzcluster-shutdown.service runs this command.`,
-		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			var r api.ShutdownRequest
-			switch {
-			case c.Bool("stop") && c.Bool("suspend"):
-				return command.Usagef(c, "--stop cannot be used with --suspend")
-			case c.Bool("stop"):
-				r.How = "stop"
-			case c.Bool("suspend"):
-				r.How = "suspend"
-			}
-			done, err := cl.Shutdown(ctx, r)
-			if err != nil {
-				return err
-			}
-			text := "shut down " + view.Count(done.Containers, "container")
-			if done.Reset > 0 {
-				text += ", and reset " + view.Count(done.Reset, "connection") + " through NAT"
-			}
-			return e.Show(c, done, view.View{Text: text + "\n"})
-		}),
+		Action: command.WithHostClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				var r api.ShutdownRequest
+				switch {
+				case c.Bool("stop") && c.Bool("suspend"):
+					return command.Usagef(c, "--stop cannot be used with --suspend")
+				case c.Bool("stop"):
+					r.How = "stop"
+				case c.Bool("suspend"):
+					r.How = "suspend"
+				}
+				done, err := cl.Shutdown(ctx, r)
+				if err != nil {
+					return err
+				}
+				text := "shut down " + view.Count(done.Containers, "container")
+				if done.Reset > 0 {
+					text += ", and reset " + view.Count(done.Reset, "connection") + " through NAT"
+				}
+				return e.Show(c, done, view.View{Text: text + "\n"})
+			}),
 	}
 }

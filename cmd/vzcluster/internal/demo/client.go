@@ -26,8 +26,15 @@ func demoClientCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo-client", Hidden: true, Usage: "run the demo's external clients",
 		Subcommands: []*cli.Command{
-			{Name: "count", Usage: "increment a redis counter until standard input closes; print a report for each input line", ArgsUsage: "HOST:PORT", Action: command.WithEnv(1, 1, runCounter)},
-			{Name: "http", Usage: "wait until every address serves a page", ArgsUsage: "ADDR...", Action: command.WithEnv(1, -1, waitForHTTP)},
+			{
+				Name:      "count",
+				Usage:     "increment a redis counter until standard input closes; print a report for each input line",
+				ArgsUsage: "HOST:PORT", Action: command.WithEnv(1, 1, runCounter),
+			},
+			{
+				Name: "http", Usage: "wait until every address serves a page", ArgsUsage: "ADDR...",
+				Action: command.WithEnv(1, -1, waitForHTTP),
+			},
 		},
 	}
 }

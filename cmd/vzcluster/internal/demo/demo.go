@@ -91,7 +91,10 @@ func (d *demo) steps() []step {
 		{"Start three hosts and form a cluster", d.labUp},
 		{"Build a Debian 12 template (systemd, sshd, redis, nginx) and upload it", d.template},
 		{"Create nine containers and let the cluster place them", d.createAll},
-		{"Connect an external client: one TCP connection increments a redis counter, and an ssh session stays open", d.connect},
+		{
+			"Connect an external client: one TCP connection increments a redis counter, and an ssh session stays open",
+			d.connect,
+		},
 		{"Migrate the container while both connections are in use", d.firstMigration},
 		{"Kill the agent on the container's new host with SIGKILL", d.killAgent},
 		{"Migrate the container again", d.secondMigration},
@@ -109,7 +112,8 @@ func (d *demo) run(ctx context.Context) (err error) {
 		return api.Errorf(api.CodeDenied, "run it with sudo", "the demo needs root")
 	}
 	if missing := missingPrograms("criu", "runc", "nft", "ip", "ssh", "ssh-keygen"); len(missing) > 0 {
-		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first, or 'make setup' in a checkout", "missing programs: %s", strings.Join(missing, ", "))
+		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first, or 'make setup' in a checkout",
+			"missing programs: %s", strings.Join(missing, ", "))
 	}
 	one, err := net.Listen("unix", "@vzcluster-demo") // a lock that is released on exit
 	if err != nil {
@@ -162,8 +166,10 @@ func (d *demo) labUp(ctx context.Context) error {
 		return err
 	}
 	d.result.LabSeconds = time.Since(start).Seconds()
-	d.log.line("%s formed a cluster of voters with %s as the leader in %.1f s", joinNames(l.Hosts()), st.Leader, d.result.LabSeconds)
-	d.log.line("each host offers %d cores and %s to containers; the hosts share a LAN but no files", hostCPUs, view.Size(hostRAM))
+	d.log.line("%s formed a cluster of voters with %s as the leader in %.1f s", joinNames(l.Hosts()), st.Leader,
+		d.result.LabSeconds)
+	d.log.line("each host offers %d cores and %s to containers; the hosts share a LAN but no files", hostCPUs,
+		view.Size(hostRAM))
 	d.log.line("the containers get the network that init proposes: private addresses behind NAT, with published ports")
 	return nil
 }
@@ -178,7 +184,8 @@ func (d *demo) labDown(ctx context.Context, failed error) error {
 	}
 	fmt.Fprintln(d.e.Stderr)
 	if d.keep {
-		d.log.line("the lab is still up; use it with eval \"$(vzcluster lab env --name %s)\" and remove it with 'vzcluster lab down --name %s'", labName, labName)
+		d.log.line("the lab is still up; use it with eval \"$(vzcluster lab env --name %s)\" and remove it with "+
+			"'vzcluster lab down --name %s'", labName, labName)
 		return nil
 	}
 	d.log.line("removing the lab")
@@ -225,7 +232,9 @@ func (d *demo) runOutside(ctx context.Context, args ...string) (string, error) {
 }
 
 // startOutside starts a command on the external machine. ended receives its result and is then closed.
-func (d *demo) startOutside(ctx context.Context, stdin io.Reader, stdout io.Writer, args ...string) (ended <-chan error) {
+func (d *demo) startOutside(
+	ctx context.Context, stdin io.Reader, stdout io.Writer, args ...string,
+) (ended <-chan error) {
 	done := make(chan error, 1)
 	go func() {
 		defer close(done)

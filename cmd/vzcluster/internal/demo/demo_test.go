@@ -57,7 +57,8 @@ func TestTallyGap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, c := range []struct{ now, want int }{{110, 100}, {111, 2}, {411, 302}} { // the second: what is under way counts
+	// The second: what is under way counts.
+	for _, c := range []struct{ now, want int }{{110, 100}, {111, 2}, {411, 302}} {
 		if got := b.lap(msAt(c.now)); got != time.Duration(c.want)*time.Millisecond {
 			t.Errorf("lap at %d ms: gap %v, want %d ms", c.now, got, c.want)
 		}
@@ -96,7 +97,8 @@ func TestLineCheck(t *testing.T) {
 					}
 				}
 				lines, ended, err := l.state()
-				if lines != c.lines || ended != c.ended || fmt.Sprint(err) != "<nil>" != (c.wrong != "") || err != nil && !strings.Contains(err.Error(), c.wrong) {
+				if lines != c.lines || ended != c.ended || fmt.Sprint(err) != "<nil>" != (c.wrong != "") ||
+					err != nil && !strings.Contains(err.Error(), c.wrong) {
 					t.Errorf("pieces of %d: %d lines, ended %v, error %v", piece, lines, ended, err)
 				}
 			}
@@ -157,7 +159,8 @@ func countUntil(t *testing.T, addr string, atLeast int64) countReport {
 	out, stdout := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		code <- command.NewEnv(stdin, stdout, os.Stderr).Run(t.Context(), Commands(), []string{"vzcluster", "demo-client", "count", addr})
+		code <- command.NewEnv(stdin, stdout, os.Stderr).Run(t.Context(), Commands(),
+			[]string{"vzcluster", "demo-client", "count", addr})
 		stdout.Close()
 	}()
 	reports := json.NewDecoder(out)
@@ -197,7 +200,9 @@ func TestCounter(t *testing.T) {
 }
 
 func TestCounterDetectsErrors(t *testing.T) {
-	for n, want := range map[int64]string{2: "increment 50 is 51: 1 counted twice", 0: "increment 50 is 49: 1 were lost"} {
+	for n, want := range map[int64]string{
+		2: "increment 50 is 51: 1 counted twice", 0: "increment 50 is 49: 1 were lost",
+	} {
 		addr, _ := fakeRedis(t, func(i int) int64 {
 			if i == 50 {
 				return n
@@ -243,7 +248,9 @@ func TestDemoHTTP(t *testing.T) {
 
 func TestPickHalf(t *testing.T) {
 	var cts []api.Container
-	for name, host := range map[string]string{"a": "h1", "b": "h1", "keep": "h1", "c": "h2", "d": "h2", "e": "h3", "f": "h3", "g": "h3", "h": "h3"} {
+	for name, host := range map[string]string{
+		"a": "h1", "b": "h1", "keep": "h1", "c": "h2", "d": "h2", "e": "h3", "f": "h3", "g": "h3", "h": "h3",
+	} {
 		cts = append(cts, api.Container{Spec: cluster.Spec{Name: name}, Status: cluster.Status{Host: host}})
 	}
 	slices.SortFunc(cts, func(a, b api.Container) int { return strings.Compare(a.Name, b.Name) })
@@ -270,10 +277,12 @@ func TestMedian(t *testing.T) {
 func TestDemoTable(t *testing.T) {
 	r := result{
 		LabSeconds: 3.04, TotalSeconds: 61,
-		Template:   templateResult{Bytes: 160 << 20, AgeSeconds: 3 * 3600, SendSeconds: 4},
-		Create:     createResult{Containers: 9, RunningS: 12, MedianS: 7.25, ServingS: 15},
-		Migrations: []migrationResult{{From: "host1", To: "host2", Downtime: 151, ClientGap: 207, Bytes: 12 << 20, Total: 1500}},
-		Count:      countReport{Sent: 5, Acked: 5, Counter: 5}, SSHLines: 7,
+		Template: templateResult{Bytes: 160 << 20, AgeSeconds: 3 * 3600, SendSeconds: 4},
+		Create:   createResult{Containers: 9, RunningS: 12, MedianS: 7.25, ServingS: 15},
+		Migrations: []migrationResult{
+			{From: "host1", To: "host2", Downtime: 151, ClientGap: 207, Bytes: 12 << 20, Total: 1500},
+		},
+		Count: countReport{Sent: 5, Acked: 5, Counter: 5}, SSHLines: 7,
 		Agent:     faultResult{Host: "host2", Seconds: 1, Containers: 1},
 		Leader:    faultResult{Host: "host1", Successor: "host3", Seconds: 2, Containers: 3},
 		Destroyed: 5, Consolidated: []migrationResult{{Downtime: 140}, {Downtime: 9.5}}, Freed: []string{"host3"},
@@ -281,7 +290,8 @@ func TestDemoTable(t *testing.T) {
 	}
 	got := strings.Join(strings.Fields(r.view().Table()), " ")
 	for _, want := range []string{
-		"lab with three hosts started 3.0 s", "template, 160M", "cached, built 3 hours ago, uploaded in 4.0 s", "12.0 s total, median 7.2 s",
+		"lab with three hosts started 3.0 s", "template, 160M", "cached, built 3 hours ago, uploaded in 4.0 s",
+		"12.0 s total, median 7.2 s",
 		"migration 1, host1 -> host2 downtime 151 ms, longest client wait 207 ms, 12M sent, 1500 ms total",
 		"5 sent, 5 acknowledged, 5 in redis: 0 lost, 0 duplicated", "restarted in 1.0 s, 1 container kept running",
 		"host3 freed by 2 migrations, downtime 140 ms, 9.5 ms", "61.0 s",
@@ -351,7 +361,9 @@ func TestCounterSessionErrors(t *testing.T) {
 			t.Fatal("no error")
 		}
 	}
-	s = &counterSession{in: in, out: json.NewDecoder(strings.NewReader(`{"acknowledged": 7, "error": "i/o timeout"}`)), ended: ended}
+	s = &counterSession{
+		in: in, out: json.NewDecoder(strings.NewReader(`{"acknowledged": 7, "error": "i/o timeout"}`)), ended: ended,
+	}
 	if _, err := s.read(nil); err == nil || !strings.Contains(err.Error(), "after 7 increments: i/o timeout") {
 		t.Errorf("error %v", err)
 	}

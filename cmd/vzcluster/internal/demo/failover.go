@@ -35,7 +35,8 @@ func (d *demo) failOver(ctx context.Context) error {
 	if err := d.lab.Start(ctx, old.Host); err != nil {
 		return err
 	}
-	now, err := d.waitForContainer(ctx, name, "a new standby", func(ct api.Container) bool { return ct.State == cluster.Running && ct.HA.Ready })
+	now, err := d.waitForContainer(ctx, name, "a new standby",
+		func(ct api.Container) bool { return ct.State == cluster.Running && ct.HA.Ready })
 	if err != nil {
 		return err
 	}
@@ -44,7 +45,8 @@ func (d *demo) failOver(ctx context.Context) error {
 		return err
 	}
 	if now.Host != old.HA.Standby || now.MAC != old.MAC || !slices.Equal(now.Addresses, old.Addresses) || got != text {
-		return fmt.Errorf("%s runs on %s with %s and %v, and %s contains %q", name, now.Host, now.MAC, now.Addresses, file, got)
+		return fmt.Errorf("%s runs on %s with %s and %v, and %s contains %q", name, now.Host, now.MAC, now.Addresses,
+			file, got)
 	}
 	d.log.line("%s runs on %s with the same addresses, MAC and files", name, now.Host)
 	d.log.line("powered %s on; the new standby is on %s", old.Host, now.HA.Standby)
@@ -62,13 +64,16 @@ func (d *demo) protect(ctx context.Context, name string) (api.Container, error) 
 	}
 	ct, err := d.waitForContainer(ctx, name, "the first sync", func(ct api.Container) bool { return ct.HA.Ready })
 	if err == nil {
-		d.log.line("set %s --ha: it runs on %s, and %s has a complete copy after %.1f s", name, ct.Host, ct.HA.Standby, time.Since(start).Seconds())
+		d.log.line("set %s --ha: it runs on %s, and %s has a complete copy after %.1f s", name, ct.Host, ct.HA.Standby,
+			time.Since(start).Seconds())
 	}
 	return ct, err
 }
 
 // waitForContainer waits until a container meets a condition, and returns it.
-func (d *demo) waitForContainer(ctx context.Context, name, what string, met func(api.Container) bool) (ct api.Container, err error) {
+func (d *demo) waitForContainer(
+	ctx context.Context, name, what string, met func(api.Container) bool,
+) (ct api.Container, err error) {
 	err = d.withClient(d.lab.Hosts()[0], func(cl *client.Client) error {
 		return d.waitUntil(ctx, what, func(ctx context.Context) (_ bool, err error) {
 			ct, err = cl.Container(ctx, name)

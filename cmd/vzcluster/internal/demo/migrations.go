@@ -83,7 +83,8 @@ func (d *demo) migrateCounter(ctx context.Context, to string) error {
 	m.ClientGap, m.Counted = max(after.GapMS, back.GapMS), after.Acked-before.Acked
 	d.result.Migrations = append(d.result.Migrations, m)
 	d.log.line("%s", m)
-	d.log.line("the client waited at most %s for a reply; the counter is at %d, with %d increments during the migration", view.Millis(m.ClientGap), back.Acked, m.Counted)
+	d.log.line("the client waited at most %s for a reply; the counter is at %d, with %d increments during the "+
+		"migration", view.Millis(m.ClientGap), back.Acked, m.Counted)
 	d.log.line("the ssh session is at line %d", lines)
 	return nil
 }
@@ -157,7 +158,8 @@ func (d *demo) checkNotRestarted(ctx context.Context, host string, born map[stri
 		return err
 	}
 	if !maps.Equal(born, now) {
-		return fmt.Errorf("containers on %s were restarted: the start times of PID 1 changed from %v to %v", host, born, now)
+		return fmt.Errorf("containers on %s were restarted: the start times of PID 1 changed from %v to %v", host,
+			born, now)
 	}
 	return nil
 }
@@ -187,7 +189,8 @@ func (d *demo) killLeader(ctx context.Context) error {
 		return err
 	}
 	d.result.Leader.Successor = st.Leader
-	d.log.line("%s is the new leader; after %.1f s the cluster created %s on %s", st.Leader, d.result.Leader.Seconds, ct.Name, ct.Host)
+	d.log.line("%s is the new leader; after %.1f s the cluster created %s on %s", st.Leader, d.result.Leader.Seconds,
+		ct.Name, ct.Host)
 	if err := d.withClient(rest[0], func(cl *client.Client) error {
 		_, err := cl.Action(ctx, ct.Name, "start", api.ActionRequest{})
 		return err
@@ -263,7 +266,8 @@ func (d *demo) destroyHalf(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	d.containers = slices.DeleteFunc(d.containers, func(ct api.Container) bool { return slices.Contains(gone, ct.Name) })
+	d.containers = slices.DeleteFunc(d.containers,
+		func(ct api.Container) bool { return slices.Contains(gone, ct.Name) })
 	d.result.Destroyed = len(gone)
 	d.log.line("destroyed %s", joinNames(gone))
 	return d.waitUntil(ctx, "the containers to be destroyed", func(ctx context.Context) (bool, error) {

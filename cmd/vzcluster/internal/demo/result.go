@@ -50,15 +50,19 @@ type migrationResult struct {
 	Total     float64 `json:"total_ms"`
 	Bytes     int64   `json:"bytes"`
 	ClientGap float64 `json:"client_gap_ms,omitempty"` // the longest wait for one reply
-	Counted   int64   `json:"counted,omitempty"`       // increments acknowledged from the request to the end of the move
+	// increments acknowledged from the request to the end of the move
+	Counted int64 `json:"counted,omitempty"`
 }
 
 func newMigrationResult(ct string, r cluster.MoveResult) migrationResult {
-	return migrationResult{Container: ct, From: r.From, To: r.To, Downtime: r.DowntimeMS, Total: r.TotalMS, Bytes: r.Bytes}
+	return migrationResult{
+		Container: ct, From: r.From, To: r.To, Downtime: r.DowntimeMS, Total: r.TotalMS, Bytes: r.Bytes,
+	}
 }
 
 func (m migrationResult) String() string {
-	return fmt.Sprintf("%s -> %s: downtime %s, %s sent, %s total", m.From, m.To, view.Millis(m.Downtime), cluster.Bytes(m.Bytes), view.Millis(m.Total))
+	return fmt.Sprintf("%s -> %s: downtime %s, %s sent, %s total", m.From, m.To, view.Millis(m.Downtime),
+		cluster.Bytes(m.Bytes), view.Millis(m.Total))
 }
 
 type faultResult struct {
@@ -86,16 +90,19 @@ func (r result) view() view.View {
 	}
 	add("lab with three hosts started", "%.1f s", r.LabSeconds)
 	add("template, "+cluster.Bytes(r.Template.Bytes), "%s, uploaded in %.1f s", built, r.Template.SendSeconds)
-	add(view.Count(r.Create.Containers, "container")+" created and running", "%.1f s total, median %.1f s", r.Create.RunningS, r.Create.MedianS)
+	add(view.Count(r.Create.Containers, "container")+" created and running", "%.1f s total, median %.1f s",
+		r.Create.RunningS, r.Create.MedianS)
 	add("  all serving HTTP", "after %.1f s", r.Create.ServingS)
 	for i, m := range r.Migrations {
-		add(fmt.Sprintf("migration %d, %s -> %s", i+1, m.From, m.To), "downtime %s, longest client wait %s, %s sent, %s total",
+		add(fmt.Sprintf("migration %d, %s -> %s", i+1, m.From, m.To),
+			"downtime %s, longest client wait %s, %s sent, %s total",
 			view.Millis(m.Downtime), view.Millis(m.ClientGap), cluster.Bytes(m.Bytes), view.Millis(m.Total))
 	}
 	add("increments, one connection", "%d sent, %d acknowledged, %d in redis: %d lost, %d duplicated",
 		r.Count.Sent, r.Count.Acked, r.Count.Counter, r.Count.Lost, r.Count.Duplicated)
 	add("ssh session", "%d lines, complete and in order, longest gap %s", r.SSHLines, view.Millis(r.SSHGapMS))
-	add("agent of "+r.Agent.Host+" killed", "restarted in %.1f s, %s kept running", r.Agent.Seconds, view.Count(r.Agent.Containers, "container"))
+	add("agent of "+r.Agent.Host+" killed", "restarted in %.1f s, %s kept running", r.Agent.Seconds,
+		view.Count(r.Agent.Containers, "container"))
 	add("leader "+r.Leader.Host+" killed", "%s took over, container created after %.1f s, %s kept running",
 		r.Leader.Successor, r.Leader.Seconds, view.Count(r.Leader.Containers, "container"))
 	var downtimes []string
@@ -104,7 +111,8 @@ func (r result) view() view.View {
 	}
 	add("consolidation after destroying "+view.Count(r.Destroyed, "container"), "%s freed by %s, downtime %s",
 		joinNames(r.Freed), view.Migrations(len(r.Consolidated)), strings.Join(downtimes, ", "))
-	add(r.Failover.From+" powered off", "the container served HTTP on %s after %.1f s", r.Failover.To, r.Failover.Seconds)
+	add(r.Failover.From+" powered off", "the container served HTTP on %s after %.1f s", r.Failover.To,
+		r.Failover.Seconds)
 	add("total, including lab removal", "%.1f s", r.TotalSeconds)
 	return v
 }

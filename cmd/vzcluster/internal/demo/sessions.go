@@ -26,7 +26,8 @@ func (d *demo) startCounter(ctx context.Context, addr string) (*counterSession, 
 	}
 	out, theirOut := io.Pipe()
 	s := &counterSession{in: in, out: json.NewDecoder(out)}
-	ended := d.startOutside(ctx, theirIn, theirOut, "vzcluster", "demo-client", "count", fmt.Sprint(addr, ":", redisPort))
+	ended := d.startOutside(ctx, theirIn, theirOut, "vzcluster", "demo-client", "count",
+		fmt.Sprint(addr, ":", redisPort))
 	outcome := make(chan error, 1)
 	s.ended = outcome
 	go func() {
@@ -96,7 +97,8 @@ const shellStopFile = "/run/demo-end" // in the container
 func (d *demo) startShell(ctx context.Context, key, addr string) *shellSession {
 	const loop = "i=0; while [ ! -e " + shellStopFile + " ]; do i=$((i+1)); echo $i; sleep 0.02; done; echo end"
 	s := &shellSession{lines: newLineChecker(time.Now)}
-	s.ended = d.startOutside(ctx, nil, s.lines, "ssh", "-T", "-p", fmt.Sprint(sshPort), "-i", key, "-o", "BatchMode=yes", "-o", "LogLevel=ERROR",
+	s.ended = d.startOutside(ctx, nil, s.lines, "ssh", "-T", "-p", fmt.Sprint(sshPort), "-i", key, "-o",
+		"BatchMode=yes", "-o", "LogLevel=ERROR",
 		"-o", "StrictHostKeyChecking=accept-new", "-o", "UserKnownHostsFile="+key+".hosts", "root@"+addr, loop)
 	return s
 }

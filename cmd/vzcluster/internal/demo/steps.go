@@ -99,7 +99,8 @@ func (d *demo) template(ctx context.Context) error {
 	start = time.Now()
 	var t api.Template
 	err = d.withClient(host, func(cl *client.Client) (err error) {
-		t, err = cl.PutTemplate(ctx, recipe, url.Values{"systemd": {"auto"}, "source": {"built from " + recipe}}, archive)
+		t, err = cl.PutTemplate(ctx, recipe, url.Values{"systemd": {"auto"}, "source": {"built from " + recipe}},
+			archive)
 		return err
 	})
 	if err != nil {
@@ -130,7 +131,8 @@ func createRequest(name string) api.CreateRequest {
 	number := slices.Index(append(containerNames(), lateName), name)
 	ports := []cluster.PublishedPort{{Host: uint16(firstHTTPPort + number), Container: 80, Proto: "tcp"}}
 	if number == 0 {
-		ports = append(ports, cluster.PublishedPort{Host: redisPort, Container: 6379, Proto: "tcp"}, cluster.PublishedPort{Host: sshPort, Container: 22, Proto: "tcp"})
+		ports = append(ports, cluster.PublishedPort{Host: redisPort, Container: 6379, Proto: "tcp"},
+			cluster.PublishedPort{Host: sshPort, Container: 22, Proto: "tcp"})
 	}
 	return api.CreateRequest{
 		Spec: cluster.Spec{
@@ -159,7 +161,8 @@ func (d *demo) createAll(ctx context.Context) error {
 	r.Containers, r.RunningS, r.MedianS = len(names), time.Since(start).Seconds(), median(times)
 	v := view.View{Header: []string{"CONTAINER", "HOST", "ADDRESS", "STARTED AFTER", "PLACEMENT"}}
 	for i, ct := range d.containers {
-		v.Rows = append(v.Rows, []string{ct.Name, ct.Host, address(ct), fmt.Sprintf("%.1f s", times[i].Seconds()), view.Dash(ct.Placement)})
+		v.Rows = append(v.Rows,
+			[]string{ct.Name, ct.Host, address(ct), fmt.Sprintf("%.1f s", times[i].Seconds()), view.Dash(ct.Placement)})
 	}
 	d.log.line("all %d are running; hosts without the template fetched it from a peer", len(names))
 	d.log.block(v.Table())
@@ -241,7 +244,8 @@ func (d *demo) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.log.line("%s -> %s:%d (%s on %s): sending INCR and checking each reply; %d so far", r.Client, at, redisPort, ct.Name, ct.Host, r.Acked)
+	d.log.line("%s -> %s:%d (%s on %s): sending INCR and checking each reply; %d so far", r.Client, at, redisPort,
+		ct.Name, ct.Host, r.Acked)
 	d.log.line("ssh -p %d root@%s prints a numbered line every 20 ms; %d so far", sshPort, at, lines)
 	return nil
 }
@@ -253,7 +257,8 @@ func (d *demo) verifySessions(ctx context.Context) error {
 		return err
 	}
 	d.result.Count = r
-	d.log.line("increments: %d sent, %d acknowledged, a new connection reads %d: %d lost, %d duplicated", r.Sent, r.Acked, r.Counter, r.Lost, r.Duplicated)
+	d.log.line("increments: %d sent, %d acknowledged, a new connection reads %d: %d lost, %d duplicated", r.Sent,
+		r.Acked, r.Counter, r.Lost, r.Duplicated)
 	if r.Lost != 0 || r.Duplicated != 0 || r.Counter != r.Acked || r.Sent != r.Acked {
 		return fmt.Errorf("the counter is %d, but %d increments were acknowledged", r.Counter, r.Acked)
 	}

@@ -23,9 +23,17 @@ func CreateSettings() []*setting.Setting {
 // Create returns the flags that describe a new container.
 func Create() []cli.Flag {
 	return append(For(true, CreateSettings()...), envFileFlag(), userDataFlag(),
-		&cli.StringFlag{Name: "host", Usage: "create the container on `HOST` (default: chosen automatically); use -H to select the agent"},
-		&cli.IntFlag{Name: "count", Value: 1, Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created"},
-		&cli.BoolFlag{Name: "wait-for-capacity", Usage: "if no host has enough capacity, queue the container instead of failing"},
+		&cli.StringFlag{
+			Name:  "host",
+			Usage: "create the container on `HOST` (default: chosen automatically); use -H to select the agent",
+		},
+		&cli.IntFlag{
+			Name: "count", Value: 1,
+			Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created",
+		},
+		&cli.BoolFlag{
+			Name: "wait-for-capacity", Usage: "if no host has enough capacity, queue the container instead of failing",
+		},
 	)
 }
 
@@ -55,7 +63,8 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, err
 	}
 	word := c.Args().First()
-	if _, err := strconv.Atoi(word); err != nil && r.Template == "" && (isImage(word) || r.Name != "" && word != r.Name) {
+	if _, err := strconv.Atoi(word); err != nil && r.Template == "" &&
+		(isImage(word) || r.Name != "" && word != r.Name) {
 		r.Template, word = word, "" // as in 'docker run --name NAME IMAGE'
 	}
 	r.Template = TemplateName(r.Template)
@@ -96,5 +105,6 @@ func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name
 	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == usual }):
 		return usual, nil
 	}
-	return "", command.Usagef(c, "missing flag --template; choose one of: %s", strings.Join(view.Templates(ts).Names, ", "))
+	return "", command.Usagef(c, "missing flag --template; choose one of: %s",
+		strings.Join(view.Templates(ts).Names, ", "))
 }

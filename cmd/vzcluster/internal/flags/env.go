@@ -13,7 +13,9 @@ import (
 )
 
 func envFileFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "env-file", Usage: "read environment variables from `FILE`, one KEY=VALUE per line (repeatable)"}
+	return &cli.StringSliceFlag{
+		Name: "env-file", Usage: "read environment variables from `FILE`, one KEY=VALUE per line (repeatable)",
+	}
 }
 
 // readEnvFiles returns the variables of the files that --env-file names, as KEY=VALUE.

@@ -22,10 +22,13 @@ func TemplateName(word string) string {
 		return word
 	}
 	if alias, is := strings.CutPrefix(word, "images:"); is {
-		return RemotePrefix + regexp.MustCompile(`[^a-z0-9.]`).ReplaceAllString(strings.ToLower(strings.TrimSuffix(alias, "/default")), "-")
+		return RemotePrefix + regexp.MustCompile(`[^a-z0-9.]`).ReplaceAllString(
+			strings.ToLower(strings.TrimSuffix(alias, "/default")), "-",
+		)
 	}
 	const name, tag = `([a-z0-9-]+)`, `([a-z0-9.-]+)`
-	m := regexp.MustCompile(`^(?:docker://)?(?:docker\.io/)?(?:library/)?` + name + `(?::` + tag + `)?$`).FindStringSubmatch(word)
+	m := regexp.MustCompile(`^(?:docker://)?(?:docker\.io/)?(?:library/)?` + name + `(?::` + tag + `)?$`).
+		FindStringSubmatch(word)
 	switch {
 	case m == nil:
 		return word
@@ -33,7 +36,8 @@ func TemplateName(word string) string {
 		return m[1]
 	}
 	versions := map[string]string{
-		"debian-bookworm": "debian-12", "debian-trixie": "debian-13", "ubuntu-jammy": "ubuntu-22.04", "ubuntu-noble": "ubuntu-24.04",
+		"debian-bookworm": "debian-12", "debian-trixie": "debian-13", "ubuntu-jammy": "ubuntu-22.04",
+		"ubuntu-noble": "ubuntu-24.04",
 	}
 	return cmp.Or(versions[m[1]+"-"+m[2]], m[1]+"-"+m[2])
 }

@@ -20,8 +20,8 @@ func Value[T any](c *cli.Context, name string, parse func(string) (T, error)) (T
 	return v, nil
 }
 
-// SizeChange parses a flag that takes a size, or a delta such as +5G or -1G. value is nil for a delta, and if the flag is
-// not set.
+// SizeChange parses a flag that takes a size, or a delta such as +5G or -1G. value is nil for a delta, and if the flag
+// is not set.
 func SizeChange(c *cli.Context, name string) (value *int64, delta int64, err error) {
 	if !c.IsSet(name) {
 		return nil, 0, nil

@@ -15,8 +15,15 @@ import (
 // Provision returns the flags that edit files in the container. The cluster does not store their values.
 func Provision() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "password", Usage: "set a password, as `USER:PASSWORD`, or - to read such lines from standard input; only the hash is sent (repeatable)"},
-		&cli.StringSliceFlag{Name: "ssh-key", Usage: "add the public keys in FILE to the user's authorized keys, as `USER:FILE` (repeatable)"},
+		&cli.StringSliceFlag{
+			Name: "password",
+			Usage: "set a password, as `USER:PASSWORD`, or - to read such lines from standard input; " +
+				"only the hash is sent (repeatable)",
+		},
+		&cli.StringSliceFlag{
+			Name:  "ssh-key",
+			Usage: "add the public keys in FILE to the user's authorized keys, as `USER:FILE` (repeatable)",
+		},
 		&cli.StringFlag{Name: "timezone", Usage: "set the time `ZONE`, for example Europe/Berlin"},
 	}
 }
@@ -42,7 +49,8 @@ func ProvisionRequest(e *command.Env, c *cli.Context) (r api.CustomizeRequest, a
 	for _, line := range lines {
 		user, password, ok := strings.Cut(line, ":")
 		if !ok || user == "" || password == "" {
-			return r, false, command.Usagef(c, "--password: invalid value; use USER:PASSWORD") // never echo the password
+			// never echo the password
+			return r, false, command.Usagef(c, "--password: invalid value; use USER:PASSWORD")
 		}
 		hash, err := HashPassword(password)
 		if err != nil {

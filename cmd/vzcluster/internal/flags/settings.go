@@ -83,7 +83,8 @@ func Spec(c *cli.Context, base cluster.Spec, settings ...*setting.Setting) (clus
 	case err != nil:
 		return base, err
 	case p[setting.DeltaKey] != nil:
-		return base, command.Usagef(c, "a new container has no size to add to or subtract from; give sizes without + or -")
+		return base, command.Usagef(c,
+			"a new container has no size to add to or subtract from; give sizes without + or -")
 	case p["rpo"] != nil && p["ha"] != true:
 		return base, command.Usagef(c, "--rpo applies only to a highly available container; add --ha")
 	}

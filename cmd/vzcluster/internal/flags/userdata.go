@@ -19,7 +19,8 @@ import (
 func userDataFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "user-data", TakesFile: true,
-		Usage: "let cloud-init apply `FILE` (- for standard input) at the first boot; the default template is then " + cloudTemplate,
+		Usage: "let cloud-init apply `FILE` (- for standard input) at the first boot; the default template is then " +
+			cloudTemplate,
 	}
 }
 
@@ -54,8 +55,8 @@ func ReadUserDataFile(file string) (string, error) {
 	return ReadUserData(f)
 }
 
-// ReadUserData reads and checks user data. It also checks the syntax of a cloud-config, because cloud-init boots without
-// one that it cannot parse. An error never quotes the data.
+// ReadUserData reads and checks user data. It also checks the syntax of a cloud-config, because cloud-init boots
+// without one that it cannot parse. An error never quotes the data.
 func ReadUserData(r io.Reader) (string, error) {
 	b, err := io.ReadAll(io.LimitReader(r, cluster.MaxUserData+1))
 	if err != nil {

@@ -61,16 +61,25 @@ func FlagGroups(command string) []Selection {
 	case "ls":
 		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}
 	case "migrate":
-		return []Selection{selection("Method", "mode offline max-downtime"), selection("Checks", "check-only force"), selection("Selecting containers", "selector all")}
+		return []Selection{
+			selection("Method", "mode offline max-downtime"), selection("Checks", "check-only force"),
+			selection("Selecting containers", "selector all"),
+		}
 	case "backup restore":
-		return []Selection{selection("A container", "name host replace start network ip unbind no-scripts"), selection("Single files", "path to")}
+		return []Selection{
+			selection("A container", "name host replace start network ip unbind no-scripts"),
+			selection("Single files", "path to"),
+		}
 	case "host set":
 		return []Selection{
 			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers watts"),
 			selection("Power control", "power power-hook power-address power-user power-password power-mac"),
 		}
 	case "network create":
-		return []Selection{selection("Kind of network", "overlay nat vni vlan bridge routed"), selection("Addresses", "pool first last gateway")}
+		return []Selection{
+			selection("Kind of network", "overlay nat vni vlan bridge routed"),
+			selection("Addresses", "pool first last gateway"),
+		}
 	case "settings set":
 		return []Selection{
 			selection("Placement", "placement cpu-percent ram-percent disk-percent survive"),

@@ -21,14 +21,17 @@ func TestAnyTextFits(t *testing.T) {
 		screen := describeOne(&cli.Command{
 			Name: "x", Usage: text.Draw(t, "summary"), ArgsUsage: text.Draw(t, "arguments"),
 			Description: text.Draw(t, "paragraph") + "\n  " + text.Draw(t, "indented"),
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: rapid.StringMatching(`[a-z]{2,90}`).Draw(t, "name"), Usage: usage}},
+			Flags: []cli.Flag{
+				&cli.BoolFlag{Name: rapid.StringMatching(`[a-z]{2,90}`).Draw(t, "name"), Usage: usage},
+			},
 		}).Text()
 		for line := range strings.SplitSeq(screen, "\n") {
 			if columns(line) > Width {
 				t.Fatalf("too wide: %q", line)
 			}
 		}
-		if letters := strings.NewReplacer(" ", "", "\n", "").Replace; !strings.Contains(letters(screen), letters(usage)) {
+		if letters := strings.NewReplacer(" ", "", "\n", "").Replace; !strings.Contains(letters(screen),
+			letters(usage)) {
 			t.Fatalf("the flag's text is incomplete:\n%s", screen)
 		}
 	})
@@ -64,7 +67,8 @@ func TestBrokenExampleMeansTheSame(t *testing.T) {
 	}
 	want := run(command)
 	for width := 20; width < len(command); width += 7 {
-		if script := strings.Join(breakCommands([]string{command}, width), "\n"); run(script) != want || !strings.Contains(script, "\n") {
+		if script := strings.Join(breakCommands([]string{command}, width), "\n"); run(script) != want ||
+			!strings.Contains(script, "\n") {
 			t.Errorf("at %d columns:\n%s", width, script)
 		}
 	}
@@ -73,12 +77,17 @@ func TestBrokenExampleMeansTheSame(t *testing.T) {
 func TestMarkupIsEscaped(t *testing.T) {
 	c := describeOne(&cli.Command{
 		Name: "x", Description: ".profile has a \\n",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "in", Usage: "read `A|B` as ct<ID>; see 'vzcluster ls' or the host's *.log"}},
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "in", Usage: "read `A|B` as ct<ID>; see 'vzcluster ls' or the host's *.log"},
+		},
 	})
-	if got, want := c.Markdown(), "| `--in A\\|B` | read A\\|B as ct\\<ID>; see `vzcluster ls` or the host's \\*.log |"; !strings.Contains(got, want) {
+	if got, want := c.Markdown(),
+		"| `--in A\\|B` | read A\\|B as ct\\<ID>; see `vzcluster ls` or the host's \\*.log |"; !strings.Contains(got,
+		want) {
 		t.Errorf("got:\n%s\nwant %s", got, want)
 	}
-	if got, want := c.ManPages("1", time.Time{})["vzcluster-x.1"], "\n\\&.profile has a \\en\n"; !strings.Contains(got, want) {
+	if got, want := c.ManPages("1", time.Time{})["vzcluster-x.1"], "\n\\&.profile has a \\en\n"; !strings.Contains(got,
+		want) {
 		t.Errorf("got:\n%s\nwant %s", got, want)
 	}
 }

@@ -76,7 +76,8 @@ func (c *Command) man() string {
 	return b.String()
 }
 
-var roffEscapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`)
+var roffEscapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`,
+	"^", `\(ha`)
 
 // roff escapes one line of text, so that it is printed with the ASCII characters that a shell needs.
 func roff(text string) string {

@@ -54,7 +54,9 @@ func (f Flag) Label() string {
 
 // Describe returns the model of an application.
 func Describe(app *cli.App) *Command {
-	root := &Command{Path: app.Name, Name: app.Name, Summary: app.Usage, Synopsis: app.Name + " COMMAND [FLAGS] [ARGUMENTS]"}
+	root := &Command{
+		Path: app.Name, Name: app.Name, Summary: app.Usage, Synopsis: app.Name + " COMMAND [FLAGS] [ARGUMENTS]",
+	}
 	root.Description, root.Examples = parseDescription(app.Description)
 	root.Groups = []Group{{"Global flags", describeFlags(app.Flags)}}
 	root.addCommands(app.Commands)
@@ -66,7 +68,10 @@ func (c *Command) addCommands(commands []*cli.Command) {
 		if from.Hidden {
 			continue
 		}
-		sub := &Command{Path: c.Path + " " + from.Name, Name: from.Name, Aliases: from.Aliases, Category: sentence(strings.ToLower(from.Category)), Summary: from.Usage, Parent: c}
+		sub := &Command{
+			Path: c.Path + " " + from.Name, Name: from.Name, Aliases: from.Aliases,
+			Category: sentence(strings.ToLower(from.Category)), Summary: from.Usage, Parent: c,
+		}
 		sub.Description, sub.Examples = parseDescription(from.Description)
 		if len(sub.Examples) == 0 {
 			sub.Examples = examples(sub.words())

@@ -142,7 +142,8 @@ func fitLines(block []string, width int) (lines []string) {
 			continue
 		}
 		head := beforeLastColumn.FindString(line)
-		lines = append(lines, wrap(head, strings.Repeat(" ", max(columns(head), len(indent))), line[len(head):], width)...)
+		lines = append(lines, wrap(head, strings.Repeat(" ", max(columns(head), len(indent))), line[len(head):],
+			width)...)
 	}
 	return lines
 }

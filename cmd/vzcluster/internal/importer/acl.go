@@ -23,8 +23,8 @@ func accountFiles() map[string]string {
 
 var namedEntry = regexp.MustCompile(`(?m)^(user|group):[^:\n]*[^:\n0-9][^:\n]*:[rwx-]+$`)
 
-// number replaces the names whose IDs are known in the ACLs of an entry, and reports whether others remain. With debian,
-// the archive was made on Debian.
+// number replaces the names whose IDs are known in the ACLs of an entry, and reports whether others remain. With
+// debian, the archive was made on Debian.
 func (a aclNames) number(h *tar.Header, debian bool) (named bool) {
 	for _, kind := range []string{"access", "default"} {
 		key := "SCHILY.acl." + kind
@@ -50,12 +50,15 @@ func (a aclNames) number(h *tar.Header, debian bool) (named bool) {
 
 // debianID returns the ID that a user or group has on every Debian system, or "".
 func debianID(kind, name string) string {
-	fixed := " root:0 daemon:1 bin:2 sys:3 lp:7 mail:8 news:9 uucp:10 proxy:13 www-data:33 backup:34 list:38 irc:39 gnats:41"
+	fixed := " root:0 daemon:1 bin:2 sys:3 lp:7 mail:8 news:9 uucp:10 proxy:13 www-data:33 backup:34 list:38 irc:39 " +
+		"gnats:41"
 	if kind == "user" {
 		fixed += " sync:4 games:5 man:6 nobody:65534"
 	} else {
-		fixed += " adm:4 tty:5 disk:6 man:12 kmem:15 dialout:20 fax:21 voice:22 cdrom:24 floppy:25 tape:26 sudo:27 audio:29 dip:30" +
-			" operator:37 src:40 shadow:42 utmp:43 video:44 sasl:45 plugdev:46 staff:50 games:60 users:100 nogroup:65534"
+		fixed += " adm:4 tty:5 disk:6 man:12 kmem:15 dialout:20 fax:21 voice:22 cdrom:24 floppy:25 tape:26 sudo:27 " +
+			"audio:29 dip:30" +
+			" operator:37 src:40 shadow:42 utmp:43 video:44 sasl:45 plugdev:46 staff:50 games:60 users:100 " +
+			"nogroup:65534"
 	}
 	_, rest, _ := strings.Cut(fixed, " "+name+":")
 	id, _, _ := strings.Cut(rest, " ")
@@ -72,5 +75,6 @@ func (a aclNames) check() error {
 		return nil
 	}
 	return fmt.Errorf("its ACLs, such as that of %s, name accounts that the container lacks; "+
-		"look up their IDs on the host that made the archive, and add --acl-id %s=ID", a.named[unknown[0]], strings.Join(unknown, "=ID --acl-id "))
+		"look up their IDs on the host that made the archive, and add --acl-id %s=ID", a.named[unknown[0]],
+		strings.Join(unknown, "=ID --acl-id "))
 }

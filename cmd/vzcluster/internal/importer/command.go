@@ -28,7 +28,8 @@ func Commands() []*cli.Command {
 		return !slices.Contains([]string{"hostname", "host", "feature", "label"}, f.Names()[0])
 	})
 	return []*cli.Command{{
-		Name: "import", Usage: "create a container from an Incus, LXD, Proxmox or OpenVZ archive", ArgsUsage: "FILE|- [CTID|NAME]",
+		Name: "import", Usage: "create a container from an Incus, LXD, Proxmox or OpenVZ archive",
+		ArgsUsage: "FILE|- [CTID|NAME]",
 		Description: `FILE is the output of 'incus export', 'lxc export' or vzdump. The container gets its files,
 name, limits and addresses; flags override them. The command lists every setting and all
 data that it could not import.
@@ -38,10 +39,19 @@ Examples:
   vzcluster import vzdump-lxc-105.tar.zst --name db --ip auto`,
 		Flags: slices.Concat(flags.For(false, setting.In(cluster.Limits{})...), shared, []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "container `NAME` (default: its old name)"},
-			&cli.StringFlag{Name: "ip", Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)"},
-			&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)"},
+			&cli.StringFlag{
+				Name:  "ip",
+				Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)",
+			},
+			&cli.StringFlag{
+				Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)",
+			},
 			&cli.StringFlag{Name: "config", Usage: "read the settings from the OpenVZ or Proxmox configuration `FILE`"},
-			&cli.StringSliceFlag{Name: "acl-id", Usage: "give the ID of an account of the old host in ACLs, as `user:NAME=ID` or group:NAME=ID (repeatable)"},
+			&cli.StringSliceFlag{
+				Name: "acl-id",
+				Usage: "give the ID of an account of the old host in ACLs, as `user:NAME=ID` or group:NAME=ID " +
+					"(repeatable)",
+			},
 			&cli.BoolFlag{Name: "start", Usage: "start the container"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "check the archive and show its settings, but change nothing"},
 		}),
@@ -107,8 +117,10 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 	if err != nil {
 		return err
 	}
-	r.ID, r.Name, r.Hostname, r.Host = id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
-	r.Spec, err = flags.Spec(c, r.Spec, append(setting.In(cluster.Limits{}), setting.Find("ip"), setting.Find("feature"), setting.Find("labels"))...)
+	r.ID, r.Name, r.Hostname, r.Host =
+		id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
+	r.Spec, err = flags.Spec(c, r.Spec,
+		append(setting.In(cluster.Limits{}), setting.Find("ip"), setting.Find("feature"), setting.Find("labels"))...)
 	return err
 }
 
@@ -117,9 +129,12 @@ func showPlan(e *command.Env, c *cli.Context, p *plan) error {
 		e.Progressf("%s", note)
 	}
 	r, l := p.request, p.request.Limits
-	return e.Show(c, map[string]any{"container": r, "notes": p.notes}, view.View{Names: []string{r.Name}, Fields: []string{
-		"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus", cluster.Cores(int64(l.MilliCPU)),
-		"disk", cluster.Bytes(l.Disk), "data", cluster.Bytes(p.dump.bytes), "network", cmp.Or(r.Network, cluster.DefaultNetwork),
-		"ip", cmp.Or(r.IP(), "auto"), "features", strings.Join(r.Features, ", "),
-	}})
+	return e.Show(c, map[string]any{"container": r, "notes": p.notes},
+		view.View{Names: []string{r.Name}, Fields: []string{
+			"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus",
+			cluster.Cores(int64(l.MilliCPU)),
+			"disk", cluster.Bytes(l.Disk), "data", cluster.Bytes(p.dump.bytes), "network",
+			cmp.Or(r.Network, cluster.DefaultNetwork),
+			"ip", cmp.Or(r.IP(), "auto"), "features", strings.Join(r.Features, ", "),
+		}})
 }

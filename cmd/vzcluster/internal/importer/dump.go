@@ -91,9 +91,11 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	case vzdump:
 		return d.visitVzdump(name, h, in)
 	case path.Base(name) == "DiskDescriptor.xml" && strings.HasPrefix(name, "root.hdd/"):
-		return errors.New("it holds a ploop image; mount the container on a host with ploop ('vzctl mount'), and import /vz/root/CTID")
+		return errors.New("it holds a ploop image; " +
+			"mount the container on a host with ploop ('vzctl mount'), and import /vz/root/CTID")
 	case !validOwner(h.Uid) || !validOwner(h.Gid):
-		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; change its owner and export the container again",
+		return fmt.Errorf("/%s has the owner %d:%d, but the IDs in a container must be 0 to %d; "+
+			"change its owner and export the container again",
 			name, h.Uid, h.Gid, maxID)
 	case !d.policy.Admit(tarfile.Files, path.Join("/", name), h):
 		d.omitted[entry] = true
@@ -151,7 +153,8 @@ func (d *dump) visitVzdump(name string, h *tar.Header, in *tarfile.Reader) (err 
 // checkACLs records the ACL entries that may not arrive as they were.
 func (d *dump) checkACLs(name string, h *tar.Header) {
 	if named := d.acls.number(h, d.proxmox != nil); named {
-		d.lose("the IDs of the accounts that their ACLs name; the container's accounts with those names are used unless --acl-id is given", name)
+		d.lose("the IDs of the accounts that their ACLs name; "+
+			"the container's accounts with those names are used unless --acl-id is given", name)
 	}
 }
 

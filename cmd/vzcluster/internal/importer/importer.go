@@ -31,7 +31,8 @@ type Options struct {
 	Config  string            // an OpenVZ or Proxmox configuration file that replaces the one in Source
 	Network string            // of eth0; empty: the one that fits the old settings
 	ACLIDs  map[string]string // the IDs of the accounts that ACLs name, by user:NAME or group:NAME
-	// Change overrides the imported settings. A limit that is zero afterwards gets its default, unless Unlimited names it.
+	// Change overrides the imported settings. A limit that is zero afterwards gets its default, unless Unlimited names
+	// it.
 	Change    func(*api.CreateRequest) error
 	Unlimited func(flag string) bool // nil: none
 	// ExactAddresses makes the import fail if an old address is not available. Otherwise the container gets a new one.
@@ -89,7 +90,8 @@ func newPlan(ctx context.Context, cl *client.Client, o Options) (*plan, error) {
 		p.oldID = 0
 	}
 	p.request.ID = cmp.Or(p.request.ID, p.oldID)
-	p.completeLimits(p.dump, p.request.Limits.Disk == old.Limits.Disk, func(flag string) bool { return o.Unlimited != nil && o.Unlimited(flag) })
+	p.completeLimits(p.dump, p.request.Limits.Disk == old.Limits.Disk,
+		func(flag string) bool { return o.Unlimited != nil && o.Unlimited(flag) })
 	return p, nil
 }
 
@@ -132,8 +134,11 @@ func (p *plan) run(ctx context.Context, cl *client.Client) (api.Container, error
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
-		if _, left := cl.Action(ctx, id, "destroy", api.ActionRequest{Force: true, Now: true}); left != nil && api.CodeOf(left) != api.CodeNotFound {
-			err = errors.Join(err, fmt.Errorf("the incomplete container remains; remove it with 'vzcluster destroy --now %s': %w", id, left))
+		if _, left := cl.Action(ctx, id, "destroy",
+			api.ActionRequest{Force: true, Now: true}); left != nil && api.CodeOf(left) != api.CodeNotFound {
+			err = errors.Join(err,
+				fmt.Errorf("the incomplete container remains; remove it with 'vzcluster destroy --now %s': %w",
+					id, left))
 		}
 		return api.Container{}, err
 	}
@@ -161,7 +166,8 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
 			refusal.Message += " with --name"
 			return ct, refusal
-		case refusal.Code == api.CodeDenied && (p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message)):
+		case refusal.Code == api.CodeDenied &&
+			(p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message)):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err
 		}

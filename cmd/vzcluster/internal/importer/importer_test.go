@@ -52,7 +52,11 @@ func newAgent(t *testing.T) *agent {
 	}
 	a.Agent = clitest.NewAgent(t, map[api.Route]any{
 		api.RouteNetworks: []api.Network{
-			{Name: "default", Pools: []cluster.AddressPool{{Prefix: "10.77.0.0/16", Gateway: "10.77.0.1"}, {Prefix: "fd00::/64"}}},
+			{
+				Name: "default", Pools: []cluster.AddressPool{
+					{Prefix: "10.77.0.0/16", Gateway: "10.77.0.1"}, {Prefix: "fd00::/64"},
+				},
+			},
 			{Name: "dmz", VLAN: 20, Pools: []cluster.AddressPool{{Prefix: "192.0.2.0/24"}}},
 		},
 		api.RouteImport:  locked(a.create),
@@ -79,7 +83,8 @@ func (a *agent) create(r *http.Request) any {
 	case req.ID == 101:
 		return api.Errorf(api.CodeConflict, "", "the CTID is taken by container 101")
 	case strings.Contains(req.IP(), "10.77.0.9"):
-		return api.Errorf(api.CodeConflict, "", "the address 10.77.0.9 is taken by container 101; choose another address, or auto")
+		return api.Errorf(api.CodeConflict, "",
+			"the address 10.77.0.9 is taken by container 101; choose another address, or auto")
 	}
 	a.created = &req
 	return api.Container{ID: 102, Spec: cluster.Spec{Name: req.Name}}
@@ -130,10 +135,13 @@ func TestIncusAndLXDExports(t *testing.T) {
 		a := newAgent(t)
 		a.expect(t, api.CreateRequest{
 			Spec: cluster.Spec{
-				Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, Addresses: []string{"10.77.0.50"}, OnBoot: cluster.BootYes,
+				Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, Addresses: []string{"10.77.0.50"},
+				OnBoot:   cluster.BootYes,
 				Features: cluster.Features{"nesting", "tun"}, Labels: map[string]string{"team": "shop"},
 				Application: cluster.Application{Env: map[string]string{"MODE": "live"}},
-				Limits:      cluster.Limits{RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6},
+				Limits: cluster.Limits{
+					RAM: 256 << 20, MilliCPU: 500, CPUCount: 2, CPUUnits: 1024, Disk: 3 << 30, PIDs: 300, NetOut: 10e6,
+				},
 			},
 		}, []string{
 			"the snapshots before", "snapshots.schedule=@daily", "the device data", "the device http",
@@ -208,16 +216,20 @@ func TestProxmoxDumps(t *testing.T) {
 			a := newAgent(t)
 			a.expect(t, api.CreateRequest{
 				ID: 105, Spec: cluster.Spec{
-					Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database", OnBoot: cluster.BootYes,
-					Addresses: []string{"10.77.0.5,fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}}, Features: cluster.Features{"nesting"},
+					Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database",
+					OnBoot:    cluster.BootYes,
+					Addresses: []string{"10.77.0.5,fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}},
+					Features:    cluster.Features{"nesting"},
 					NameServers: []string{"10.77.0.2", "10.77.0.3"}, SearchDomains: []string{"example.com"},
 					Labels: map[string]string{"prod": "true", "shop": "true"},
 					Limits: cluster.Limits{
-						RAM: 2 << 30, Swap: 512 << 20, MilliCPU: 1500, CPUCount: 4, CPUUnits: 2048, Disk: 12 << 30, PIDs: 4096, NetIn: 8 << 20, NetOut: 8 << 20,
+						RAM: 2 << 30, Swap: 512 << 20, MilliCPU: 1500, CPUCount: 4, CPUUnits: 2048, Disk: 12 << 30,
+						PIDs: 4096, NetIn: 8 << 20, NetOut: 8 << 20,
 					},
 				},
 			}, []string{
-				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the feature fuse", "the mount point /var/lib/db", "mp1=", "mp2=", "net1 mtu=9000",
+				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the feature fuse", "the mount point /var/lib/db",
+				"mp1=", "mp2=", "net1 mtu=9000",
 				"lxc.apparmor.profile", "[before]", "/etc/vzdump/pct.fw: the firewall", "/etc/vzdump/pct.conf: other",
 				"the MAC address BC:24:11:00:00:01", "the interface eth2 198.51.100.4/24",
 			}, vzdump(t, "vzdump-lxc-105."+name, filter, map[string]string{"pct.conf": pctConf, "pct.fw": "[RULES]\n"}))
@@ -241,15 +253,21 @@ IP_ADDRESS="10.77.0.9 fd00::9 203.0.113.1"
 `})
 	want := api.CreateRequest{
 		Spec: cluster.Spec{
-			Name: "old-mail", Hostname: "mail.example.com", Template: cluster.ImportedSysV, Addresses: []string{"auto4,fd00::9"},
-			Limits: cluster.Limits{RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096},
+			Name: "old-mail", Hostname: "mail.example.com", Template: cluster.ImportedSysV,
+			Addresses: []string{"auto4,fd00::9"},
+			Limits: cluster.Limits{
+				RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096,
+			},
 		},
 	}
 	always := []string{"KMEMSIZE", "DEVNODES=/dev/sda", "the name Old_Mail", "/etc/vzdump/vps.mount"}
-	newAgent(t).expect(t, want, append(always, "CTID 101", "the disk size 10M", "the address 10.77.0.9", "the address 203.0.113.1"), file)
+	newAgent(t).expect(t, want,
+		append(always, "CTID 101", "the disk size 10M", "the address 10.77.0.9", "the address 203.0.113.1"), file)
 
-	want.ID, want.Name, want.Addresses, want.Network, want.Limits.Disk, want.Limits.PIDs = 300, "mail", []string{"192.0.2.7"}, "dmz", 5<<30, 0
-	newAgent(t).expect(t, want, always, file, "300", "--name", "mail", "--ip", "192.0.2.7", "--network", "dmz", "--disk", "5G", "--pids", "0")
+	want.ID, want.Name, want.Addresses, want.Network, want.Limits.Disk, want.Limits.PIDs =
+		300, "mail", []string{"192.0.2.7"}, "dmz", 5<<30, 0
+	newAgent(t).expect(t, want, always, file, "300", "--name", "mail", "--ip", "192.0.2.7", "--network", "dmz",
+		"--disk", "5G", "--pids", "0")
 }
 
 // archive writes a tar archive of files and returns its path.
@@ -291,9 +309,10 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		archive(t, "backup/index.yaml", "name: c\n"):                                 "no root file system",
 		archive(t, "root.hdd/DiskDescriptor.xml", "x"):                               "ploop",
 		archive(t, "bin/sh", "x"):                                                    "no /sbin/init",
-		archive(t, "sbin/init", "x", "home/far", "x"):                                "/home/far has the owner 1048576:0",
-		archive(t, "sbin/init", "x", "etc/vzdump/vps.conf", "DISKSPACE=much"):        "line 1",
-		vzdump(t, "vzdump-qemu-100.vma.zst", "printf 'VMA\\0' | zstd", nil):          "virtual machine",
+		archive(t, "sbin/init", "x", "home/far",
+			"x"): "/home/far has the owner 1048576:0",
+		archive(t, "sbin/init", "x", "etc/vzdump/vps.conf", "DISKSPACE=much"): "line 1",
+		vzdump(t, "vzdump-qemu-100.vma.zst", "printf 'VMA\\0' | zstd", nil):   "virtual machine",
 		write(t, "hello"):                                "not a tar archive",
 		write(t, ""):                                     "empty",
 		foreign + "unified.tar.xz":                       "template import",
@@ -330,14 +349,17 @@ func TestSettingsOfOperatorsAreDropped(t *testing.T) {
 	a.mu.Lock()
 	a.confined = true
 	a.mu.Unlock()
-	args := []string{"import", foreign + "incus-export.tar.gz", "--config", write(t, "BOOTORDER=5\nDISABLED=yes\nCPUMASK=0\n")}
+	args := []string{
+		"import", foreign + "incus-export.tar.gz", "--config", write(t, "BOOTORDER=5\nDISABLED=yes\nCPUMASK=0\n"),
+	}
 	r := a.Run(args...)
 	for _, setting := range []string{"the boot order", "DISABLED", "the CPU mask"} {
 		if r.Code != 0 || !strings.Contains(r.Stderr, notMapped+setting) {
 			t.Errorf("%s: %+v", setting, r)
 		}
 	}
-	if r := a.Run(append(args, "--cpu-mask", "1")...); r.Code == 0 || !strings.Contains(r.Stderr, "may not set a CPU mask") {
+	if r := a.Run(append(args, "--cpu-mask", "1")...); r.Code == 0 ||
+		!strings.Contains(r.Stderr, "may not set a CPU mask") {
 		t.Errorf("a flag was dropped: %+v", r)
 	}
 }
@@ -348,7 +370,8 @@ func TestDryRunFromStandardInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := newAgent(t)
-	if r := a.RunWith(nil, string(export), "import", "-", "--dry-run"); !strings.Contains(r.Stdout, "10.77.0.50") || a.created != nil {
+	if r := a.RunWith(nil, string(export), "import", "-", "--dry-run"); !strings.Contains(r.Stdout, "10.77.0.50") ||
+		a.created != nil {
 		t.Errorf("%+v", r)
 	}
 }
@@ -367,7 +390,9 @@ func TestIncusValues(t *testing.T) {
 		"limits.processes=-1":            {},
 	} {
 		key, value, _ := strings.Cut(setting, "=")
-		s := readIncus(&incusIndex{Name: "c", Config: incusBackup{Instance: &incusInstance{Config: map[string]string{key: value}}}})
+		s := readIncus(&incusIndex{
+			Name: "c", Config: incusBackup{Instance: &incusInstance{Config: map[string]string{key: value}}},
+		})
 		noted := want == cluster.Limits{} || strings.Contains(value, "-")
 		if want.CPUUnits = 1024; s.request.Limits != want || noted != (len(s.notes) == 1) {
 			t.Errorf("%s: %+v, %q", setting, s.request.Limits, s.notes)
@@ -379,10 +404,14 @@ func TestACLNamesOfTheProxmoxHost(t *testing.T) {
 	const key = "SCHILY.acl.access"
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
-	for _, f := range [][2]string{{"etc/vzdump/pct.conf", "memory: 64"}, {"etc/passwd", "bob:x:1001:1001"}, {"sbin/init", ""}} {
+	for _, f := range [][2]string{
+		{"etc/vzdump/pct.conf", "memory: 64"}, {"etc/passwd", "bob:x:1001:1001"}, {"sbin/init", ""},
+	} {
 		h := &tar.Header{Name: f[0], Size: int64(len(f[1]))}
 		if f[0] == "sbin/init" {
-			h.PAXRecords = map[string]string{key: "user::rwx\nuser:www-data:r--\nuser:ann:r--\nuser:bob:r--\nuser:7:r--\ngroup:users:rw-\n"}
+			h.PAXRecords = map[string]string{
+				key: "user::rwx\nuser:www-data:r--\nuser:ann:r--\nuser:bob:r--\nuser:7:r--\ngroup:users:rw-\n",
+			}
 		}
 		_ = w.WriteHeader(h)
 		_, _ = io.WriteString(w, f[1])
@@ -398,7 +427,8 @@ func TestACLNamesOfTheProxmoxHost(t *testing.T) {
 	if r.Code != 0 || !strings.Contains(r.Stderr, notMapped+"/sbin/init") {
 		t.Fatalf("%+v", r)
 	}
-	if got := a.files["sbin/init"].PAXRecords[key]; got != "user::rwx\nuser:33:r--\nuser:1000:r--\nuser:bob:r--\nuser:7:r--\ngroup:100:rw-\n" {
+	if got := a.files["sbin/init"].PAXRecords[key]; got !=
+		"user::rwx\nuser:33:r--\nuser:1000:r--\nuser:bob:r--\nuser:7:r--\ngroup:100:rw-\n" {
 		t.Errorf("the ACL is %q", got)
 	}
 }

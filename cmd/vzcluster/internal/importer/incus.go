@@ -86,7 +86,8 @@ func (i *incusIndex) check() error {
 	case i.Type != "container" && i.Type != "":
 		return fmt.Errorf("it is the export of a storage volume or bucket (type %s), not of a container", i.Type)
 	case i.Optimized:
-		return errors.New("it is an optimized export, which only its storage driver can read; export the container without --optimized-storage")
+		return errors.New("it is an optimized export, which only its storage driver can read; " +
+			"export the container without --optimized-storage")
 	}
 	return nil
 }
@@ -293,7 +294,8 @@ func (s *settings) addIncusNIC(name string, device, config map[string]string) {
 	l := &s.request.Limits
 	n := nic{
 		name: cmp.Or(device["name"], config["volatile."+name+".name"], name), dynamic: true,
-		link: cmp.Or(device["network"], device["parent"]), mac: cmp.Or(device["hwaddr"], config["volatile."+name+".hwaddr"]),
+		link: cmp.Or(device["network"], device["parent"]),
+		mac:  cmp.Or(device["hwaddr"], config["volatile."+name+".hwaddr"]),
 	}
 	s.eachProperty(name, device, func(key, value string) (err error) {
 		switch key {

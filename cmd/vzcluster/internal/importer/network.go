@@ -24,7 +24,8 @@ type nic struct {
 
 // usableNetworks returns the networks that a container of a project can name without their project.
 func usableNetworks(all []api.Network, project string) []api.Network {
-	return slices.DeleteFunc(all, func(n api.Network) bool { return cluster.StoredProject(n.Project) != "" && n.Project != project })
+	return slices.DeleteFunc(all,
+		func(n api.Network) bool { return cluster.StoredProject(n.Project) != "" && n.Project != project })
 }
 
 func bare(address string) string {
@@ -77,23 +78,27 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 			continue
 		}
 		if n.mac != "" {
-			s.unmapped("the MAC address "+n.mac+" of "+n.name, "MAC addresses follow from the CTID; update DHCP reservations and filters that use it")
+			s.unmapped("the MAC address "+n.mac+" of "+n.name,
+				"MAC addresses follow from the CTID; update DHCP reservations and filters that use it")
 		}
 		if i > 0 {
 			addresses, about := n.request(w, false)
-			r.NICs, s.notes = append(r.NICs, cluster.NIC{Name: n.name, Network: w.Name, Addresses: addresses}), append(s.notes, about...)
+			r.NICs, s.notes = append(r.NICs,
+				cluster.NIC{Name: n.name, Network: w.Name, Addresses: addresses}), append(s.notes, about...)
 			continue
 		}
 		if !found || chosen != "" {
 			w = api.Network{Name: cmp.Or(chosen, cluster.DefaultNetwork)}
-			if at := slices.IndexFunc(all, func(o api.Network) bool { return o.Name == w.Name || o.Project+"/"+o.Name == w.Name }); at >= 0 {
+			if at := slices.IndexFunc(all,
+				func(o api.Network) bool { return o.Name == w.Name || o.Project+"/"+o.Name == w.Name }); at >= 0 {
 				w = all[at]
 			}
 		} else if w.Name != cluster.DefaultNetwork {
 			r.Network = w.Name
 		}
 		if n.vlan != 0 && w.VLAN != n.vlan && chosen == "" {
-			s.unmapped(fmt.Sprintf("VLAN %d of %s", n.vlan, n.name), "no network has it, so eth0 is on the network "+w.Name)
+			s.unmapped(fmt.Sprintf("VLAN %d of %s", n.vlan, n.name),
+				"no network has it, so eth0 is on the network "+w.Name)
 		}
 		if n.name != "eth0" && n.name != "" {
 			s.unmapped("the interface name "+n.name, "the first interface is eth0")
@@ -123,11 +128,13 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 	}
 	for _, gateway := range n.gateways {
 		if !slices.ContainsFunc(w.Pools, func(p cluster.AddressPool) bool { return p.Gateway == gateway }) {
-			notes = append(notes, fmt.Sprintf("%sthe gateway %s: the network %s decides the gateway", notMapped, gateway, w.Name))
+			notes = append(notes, fmt.Sprintf("%sthe gateway %s: the network %s decides the gateway", notMapped,
+				gateway, w.Name))
 		}
 	}
 	if n.dynamic {
-		notes = append(notes, "the archive has no static IPv4 address for "+cmp.Or(n.name, "eth0")+", so it gets a new one; choose it with --ip")
+		notes = append(notes, "the archive has no static IPv4 address for "+cmp.Or(n.name, "eth0")+
+			", so it gets a new one; choose it with --ip")
 	}
 	isIPv4 := func(a string) bool { return !strings.Contains(a, ":") }
 	hasPool := slices.ContainsFunc(w.Pools, func(p cluster.AddressPool) bool { return isIPv4(p.Prefix) })

@@ -113,7 +113,8 @@ func (s *settings) setProxmox(key, value string) error {
 			if key != "order" || err != nil || order < 0 {
 				return errNoEquivalent
 			}
-			r.BootOrder = max(cluster.MaxBootOrder-order, 1) // Proxmox starts low numbers first, and containers without one last
+			// Proxmox starts low numbers first, and containers without one last.
+			r.BootOrder = max(cluster.MaxBootOrder-order, 1)
 			return nil
 		})
 	case "nameserver":

@@ -24,8 +24,12 @@ var (
 	errNoEquivalent  = errors.New("vzcluster has no such setting")
 	errPrivileged    = errors.New("every container is unprivileged")
 	errOneRate       = errors.New("only the bandwidth limit of the first interface is kept")
-	errHostDirectory = errors.New("its data is not in the archive; mount a directory of a host with 'vzcluster set --bind'")
-	errVolume        = errors.New("its data is not in the archive; create a volume with 'vzcluster volume create', and copy the data")
+	errHostDirectory = errors.New(
+		"its data is not in the archive; mount a directory of a host with 'vzcluster set --bind'",
+	)
+	errVolume = errors.New(
+		"its data is not in the archive; create a volume with 'vzcluster volume create', and copy the data",
+	)
 )
 
 // settings is the configuration of a container, translated from another system.
@@ -37,7 +41,11 @@ type settings struct {
 }
 
 func newSettings() *settings {
-	return &settings{request: api.CreateRequest{Spec: cluster.Spec{Limits: cluster.Limits{CPUUnits: setting.Defaults().Limits.CPUUnits}, Labels: map[string]string{}}}}
+	return &settings{
+		request: api.CreateRequest{Spec: cluster.Spec{
+			Limits: cluster.Limits{CPUUnits: setting.Defaults().Limits.CPUUnits}, Labels: map[string]string{},
+		}},
+	}
 }
 
 func (s *settings) notef(format string, args ...any) {
@@ -59,7 +67,8 @@ func (s *settings) try(key, value string, set func() error) {
 		return
 	}
 	s.request.Limits = before
-	if secret := regexp.MustCompile(`^(env|.*environment|.*-data$|user\.|.*credential)`); secret.MatchString(key) || strings.Contains(value, "\n") {
+	if secret := regexp.MustCompile(`^(env|.*environment|.*-data$|user\.|.*credential)`); secret.MatchString(key) ||
+		strings.Contains(value, "\n") {
 		s.unmapped(key, err.Error())
 	} else {
 		s.unmapped(key+"="+value, err.Error())
@@ -145,7 +154,8 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	need := max(d.bytes+d.bytes/8+(64<<20), d.entries*perInode*9/8)
 	ample := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
 	if mayGrow && l.Disk > 0 && l.Disk < need && !chosen("disk") {
-		s.unmapped("the disk size "+cluster.Bytes(l.Disk), "it is too small for the files, so the size is "+cluster.Bytes(ample))
+		s.unmapped("the disk size "+cluster.Bytes(l.Disk),
+			"it is too small for the files, so the size is "+cluster.Bytes(ample))
 		l.Disk = ample
 	}
 	var given []string

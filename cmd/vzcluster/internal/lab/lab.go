@@ -22,7 +22,9 @@ import (
 )
 
 func labCommand() *cli.Command {
-	name := &cli.StringFlag{Name: "name", Value: lab.DefaultName, Usage: "`NAME` of the lab; several labs can run at once"}
+	name := &cli.StringFlag{
+		Name: "name", Value: lab.DefaultName, Usage: "`NAME` of the lab; several labs can run at once",
+	}
 	cmd := func(verb, usage, args string, do cli.ActionFunc, flags ...cli.Flag) *cli.Command {
 		return &cli.Command{Name: verb, Usage: usage, ArgsUsage: args, Action: do, Flags: append(flags, name)}
 	}
@@ -33,32 +35,49 @@ the containers, but runs no agent.`,
 		Subcommands: []*cli.Command{
 			cmd("up", "create a lab and form its cluster", "", command.WithEnv(0, 0, up),
 				&cli.IntFlag{Name: "hosts", Aliases: []string{"n"}, Value: 3, Usage: "create `N` hosts"},
-				&cli.StringFlag{Name: "host-cpus", Value: "0", Usage: "`CORES` that each host offers (0: an equal share of this machine)"},
-				&cli.StringFlag{Name: "host-ram", Value: "0", Usage: "memory `SIZE` that each host offers (0: an equal share)"},
-				&cli.StringFlag{Name: "host-disk", Value: "0", Usage: "disk `SIZE` that each host offers (0: an equal share)"},
-				&cli.BoolFlag{Name: "reserve-disk", Usage: "reserve each container's --disk on this machine's disk, as real hosts do"},
+				&cli.StringFlag{
+					Name: "host-cpus", Value: "0",
+					Usage: "`CORES` that each host offers (0: an equal share of this machine)",
+				},
+				&cli.StringFlag{
+					Name: "host-ram", Value: "0", Usage: "memory `SIZE` that each host offers (0: an equal share)",
+				},
+				&cli.StringFlag{
+					Name: "host-disk", Value: "0", Usage: "disk `SIZE` that each host offers (0: an equal share)",
+				},
+				&cli.BoolFlag{
+					Name:  "reserve-disk",
+					Usage: "reserve each container's --disk on this machine's disk, as real hosts do",
+				},
 			),
 			cmd("down", "remove the lab and everything in it", "", command.WithEnv(0, 0, down)),
 			cmd("status", "show the state of the lab's machines", "", withLab(0, status)),
 			vmCommand(),
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list running labs", Action: command.WithEnv(0, 0, list)},
-			cmd("exec", "run a command on a lab machine (put --name before HOST)", "HOST [--] CMD...", withLab(-2, execute)),
-			cmd("kill", "kill a host's agent with SIGKILL", "HOST", withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
-				return l.Kill(ctx, c.Args().First(), c.Bool("stay"))
-			}), &cli.BoolFlag{Name: "stay", Usage: "do not restart the agent until 'lab start'"}),
-			cmd("start", "power on a machine or restart its agent", "HOST", withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
-				return l.Start(ctx, c.Args().First())
-			})),
-			cmd("poweroff", "power off a machine abruptly", "HOST", withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
-				return l.PowerOff(ctx, c.Args().First())
-			})),
-			cmd("partition", "isolate a group of machines from the rest of the network", "HOST...", withLab(-1, func(_ context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
-				return l.Partition(c.Args().Slice()...)
-			})),
-			cmd("heal", "remove the network partition", "", withLab(0, func(_ context.Context, _ *command.Env, _ *cli.Context, l *lab.Lab) error {
-				return l.Heal()
-			})),
-			cmd("env", "print the shell command that connects vzcluster to the lab", "[HOST]", command.WithEnv(0, 1, printEnv)),
+			cmd("exec", "run a command on a lab machine (put --name before HOST)", "HOST [--] CMD...",
+				withLab(-2, execute)),
+			cmd("kill", "kill a host's agent with SIGKILL", "HOST",
+				withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
+					return l.Kill(ctx, c.Args().First(), c.Bool("stay"))
+				}), &cli.BoolFlag{Name: "stay", Usage: "do not restart the agent until 'lab start'"}),
+			cmd("start", "power on a machine or restart its agent", "HOST",
+				withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
+					return l.Start(ctx, c.Args().First())
+				})),
+			cmd("poweroff", "power off a machine abruptly", "HOST",
+				withLab(1, func(ctx context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
+					return l.PowerOff(ctx, c.Args().First())
+				})),
+			cmd("partition", "isolate a group of machines from the rest of the network", "HOST...",
+				withLab(-1, func(_ context.Context, _ *command.Env, c *cli.Context, l *lab.Lab) error {
+					return l.Partition(c.Args().Slice()...)
+				})),
+			cmd("heal", "remove the network partition", "",
+				withLab(0, func(_ context.Context, _ *command.Env, _ *cli.Context, l *lab.Lab) error {
+					return l.Heal()
+				})),
+			cmd("env", "print the shell command that connects vzcluster to the lab", "[HOST]",
+				command.WithEnv(0, 1, printEnv)),
 			cmd("logs", "print a host's agent log", "HOST", withLab(1, logs),
 				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"}),
 		},
@@ -67,7 +86,9 @@ the containers, but runs no agent.`,
 
 // labInitCommand is the init process of a lab machine. It must run on the main goroutine.
 func labInitCommand() *cli.Command {
-	return &cli.Command{Name: "lab-init", Hidden: true, Action: func(c *cli.Context) error { return lab.Init(c.Args().Slice()) }}
+	return &cli.Command{
+		Name: "lab-init", Hidden: true, Action: func(c *cli.Context) error { return lab.Init(c.Args().Slice()) },
+	}
 }
 
 // withLab checks the number of arguments (-n: n or more), finds the lab and acts.
@@ -181,7 +202,8 @@ func Running() []string { return lab.List(lab.DefaultDir) }
 // AddHint extends an error about an unreachable local agent with the command that selects a running lab.
 func AddHint(err error, running func() []string) error {
 	var a *api.Error
-	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") || strings.Contains(a.Message, "https://") || strings.Contains(a.Message, lab.DefaultDir) {
+	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") ||
+		strings.Contains(a.Message, "https://") || strings.Contains(a.Message, lab.DefaultDir) {
 		return err
 	}
 	names := running()
@@ -211,7 +233,8 @@ func status(_ context.Context, e *command.Env, c *cli.Context, l *lab.Lab) error
 				agent = "pid " + strconv.Itoa(m.Agent)
 			}
 		}
-		v.Rows = append(v.Rows, []string{m.Name, m.Address, power, agent, lan, cmp.Or(m.Dashboard, "-"), strconv.Itoa(m.Init)})
+		v.Rows = append(v.Rows,
+			[]string{m.Name, m.Address, power, agent, lan, cmp.Or(m.Dashboard, "-"), strconv.Itoa(m.Init)})
 		v.Names = append(v.Names, m.Name)
 	}
 	return e.Show(c, all, v)
@@ -242,7 +265,8 @@ func printEnv(e *command.Env, c *cli.Context) error {
 		host = l.Hosts()[0]
 	}
 	if l.Address(host) == "" || host == lab.Outside {
-		return api.Errorf(api.CodeNotFound, "", "host %s not found in the lab; its hosts are %s", host, strings.Join(l.Hosts(), ", "))
+		return api.Errorf(api.CodeNotFound, "", "host %s not found in the lab; its hosts are %s", host,
+			strings.Join(l.Hosts(), ", "))
 	}
 	_, err = fmt.Fprintf(e.Stdout, "export VZCLUSTER_HOST=%s\n", l.Endpoint(host))
 	return err

@@ -48,7 +48,8 @@ func runVMs(e *command.Env, c *cli.Context) error {
 	}
 	e.Progressf("lab: ready in %.0f s; to use it, run one of these in another shell:", time.Since(start).Seconds())
 	for _, m := range l.Machines() {
-		if _, err := fmt.Fprintf(e.Stdout, "export VZCLUSTER_HOST=unix://%s   # %s; for a shell: %s\n", m.Socket(), m.Name, m.Shell()); err != nil {
+		if _, err := fmt.Fprintf(e.Stdout, "export VZCLUSTER_HOST=unix://%s   # %s; for a shell: %s\n", m.Socket(),
+			m.Name, m.Shell()); err != nil {
 			return err
 		}
 	}

@@ -29,11 +29,18 @@ func contextCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list the contexts", Action: command.WithEnv(0, 0, list)},
 			{
-				Name: "use", Usage: "make a context the current one", ArgsUsage: "CONTEXT", Action: command.WithEnv(1, 1, use),
+				Name: "use", Usage: "make a context the current one", ArgsUsage: "CONTEXT",
+				Action:      command.WithEnv(1, 1, use),
 				Description: `The context "local" is the socket of this host's agent.`,
 			},
-			{Name: "remove", Aliases: []string{"rm"}, Usage: "delete a context", ArgsUsage: "CONTEXT", Action: command.WithEnv(1, 1, remove)},
-			{Name: "ca", Usage: "print the CA certificate that a context has pinned", ArgsUsage: "[CONTEXT]", Action: command.WithEnv(0, 1, printCA)},
+			{
+				Name: "remove", Aliases: []string{"rm"}, Usage: "delete a context", ArgsUsage: "CONTEXT",
+				Action: command.WithEnv(1, 1, remove),
+			},
+			{
+				Name: "ca", Usage: "print the CA certificate that a context has pinned", ArgsUsage: "[CONTEXT]",
+				Action: command.WithEnv(0, 1, printCA),
+			},
 		},
 	}
 }
@@ -42,7 +49,8 @@ func contextCommand() *cli.Command {
 func named(c *cli.Context, f contexts.File) (string, contexts.Context, error) {
 	name := cmp.Or(c.Args().First(), c.String("context"), f.Current, contexts.Local)
 	if name == contexts.Local {
-		return "", contexts.Context{}, api.Errorf(api.CodeUsage, "name another one; see 'vzcluster context ls'", "the context %s is built in and has no login", name)
+		return "", contexts.Context{}, api.Errorf(api.CodeUsage, "name another one; see 'vzcluster context ls'",
+			"the context %s is built in and has no login", name)
 	}
 	stored, err := f.Get(name)
 	return name, stored, err
@@ -104,7 +112,8 @@ func printCA(e *command.Env, c *cli.Context) error {
 		return err
 	}
 	if stored.CA == "" {
-		return api.Errorf(api.CodeNotFound, "", "the context %s has no CA, because this machine trusts the certificate of its server", name)
+		return api.Errorf(api.CodeNotFound, "",
+			"the context %s has no CA, because this machine trusts the certificate of its server", name)
 	}
 	_, err = io.WriteString(e.Stdout, stored.CA)
 	return err
@@ -135,7 +144,8 @@ func list(e *command.Env, c *cli.Context) error {
 		if x.Current {
 			current = "*"
 		}
-		v.Names, v.Rows = append(v.Names, x.Name), append(v.Rows, []string{x.Name, current, x.URL, x.User, x.CAFingerprint})
+		v.Names, v.Rows = append(v.Names, x.Name), append(v.Rows,
+			[]string{x.Name, current, x.URL, x.User, x.CAFingerprint})
 	}
 	warnOverridden(e)
 	return e.Show(c, all, v)

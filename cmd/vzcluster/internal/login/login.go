@@ -31,9 +31,14 @@ func loginCommand() *cli.Command {
 cluster's CA from an administrator. The command verifies the server first, and then reads
 the token from standard input. An empty token keeps the one that the context has.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "token", Usage: "use the API token `TOKEN`; other users of this machine can see it in the process list"},
+			&cli.StringFlag{
+				Name:  "token",
+				Usage: "use the API token `TOKEN`; other users of this machine can see it in the process list",
+			},
 			&cli.StringFlag{Name: "name", Usage: "store the login as `CONTEXT`", DefaultText: "the address in URL"},
-			&cli.StringFlag{Name: "ca-fingerprint", Usage: "trust the CA with the SHA-256 `FINGERPRINT` instead of asking"},
+			&cli.StringFlag{
+				Name: "ca-fingerprint", Usage: "trust the CA with the SHA-256 `FINGERPRINT` instead of asking",
+			},
 		},
 		Action: command.WithEnv(1, 1, login),
 	}
@@ -46,7 +51,8 @@ func login(e *command.Env, c *cli.Context) error {
 	}
 	name := cmp.Or(c.String("name"), strings.TrimSuffix(strings.TrimPrefix(url, "https://"), ":"+client.DefaultPort))
 	if name == contexts.Local || !regexp.MustCompile(`^[\w\[][\w.:@\]-]*$`).MatchString(name) {
-		return command.Usagef(c, "--name: invalid context name %q; use letters, digits, '.', '-' and '_', and not %q", name, contexts.Local)
+		return command.Usagef(c, "--name: invalid context name %q; use letters, digits, '.', '-' and '_', and not %q",
+			name, contexts.Local)
 	}
 	store := e.Contexts()
 	f, err := store.Load()
@@ -117,13 +123,17 @@ func trustServer(e *command.Env, c *cli.Context, f contexts.File, url string) ([
 		return nil, err
 	}
 	if pinned {
-		e.Progressf("warning: the CA of %s has changed since your last login; either an administrator replaced it, or this is another server", url)
+		e.Progressf("warning: the CA of %s has changed since your last login; "+
+			"either an administrator replaced it, or this is another server", url)
 	}
 	if !e.IsTerminal(e.Stdin) {
-		return nil, api.Errorf(api.CodeUsage, "compare it with the one that 'vzcluster status' shows on a host, and pass it with --ca-fingerprint",
-			"cannot ask without a terminal whether to trust %s, whose CA has the fingerprint %s", url, client.Fingerprint(ca))
+		return nil, api.Errorf(api.CodeUsage,
+			"compare it with the one that 'vzcluster status' shows on a host, and pass it with --ca-fingerprint",
+			"cannot ask without a terminal whether to trust %s, whose CA has the fingerprint %s", url,
+			client.Fingerprint(ca))
 	}
-	return ca, e.Ask("The CA of %s has the fingerprint\n  %s\nIs this the fingerprint that your administrator gave you?", url, client.Fingerprint(ca))
+	return ca, e.Ask("The CA of %s has the fingerprint\n  %s\nIs this the fingerprint that your administrator gave "+
+		"you?", url, client.Fingerprint(ca))
 }
 
 // whoami checks the token and returns the name of its user.
@@ -141,6 +151,7 @@ func whoami(ctx context.Context, r client.Remote) (string, error) {
 
 func warnOverridden(e *command.Env) {
 	if host := e.Getenv("VZCLUSTER_HOST"); host != "" {
-		e.Progressf("warning: commands use VZCLUSTER_HOST (%s) instead of the current context; unset it, or pass --context", host)
+		e.Progressf("warning: commands use VZCLUSTER_HOST (%s) instead of the current context; "+
+			"unset it, or pass --context", host)
 	}
 }

@@ -139,7 +139,8 @@ func (l *laptop) run(stdin, line string, code int, want string) string {
 		fmt.Fprintf(e.Stdout, "I am %s", id.User)
 		return err
 	}
-	all := append(Commands(), &cli.Command{Name: "me", Action: command.WithClient(0, 0, me)}, &cli.Command{Name: "here", Action: command.WithHostClient(0, 0, me)})
+	all := append(Commands(), &cli.Command{Name: "me", Action: command.WithClient(0, 0, me)},
+		&cli.Command{Name: "here", Action: command.WithHostClient(0, 0, me)})
 	got := e.Run(l.Context(), all, strings.Fields("vzcluster "+line))
 	if got != code || !strings.Contains(out.String(), want) || strings.Contains(out.String(), "of-") {
 		l.Errorf("%s: exit code %d, printed %q\nwant %d, %q and no token", line, got, out.String(), code, want)
@@ -149,7 +150,8 @@ func (l *laptop) run(stdin, line string, code int, want string) string {
 
 func (l *laptop) login(s *server, ca signer, user string) {
 	l.Helper()
-	l.run("of-"+user+"\n", fmt.Sprintf("login %s --name %s --ca-fingerprint %s", s.URL, user, ca.fingerprint()), 0, "as "+user)
+	l.run("of-"+user+"\n", fmt.Sprintf("login %s --name %s --ca-fingerprint %s", s.URL, user, ca.fingerprint()), 0,
+		"as "+user)
 }
 
 func TestNoTokenReachesAnUnverifiedServer(t *testing.T) {
@@ -295,7 +297,8 @@ func TestMain(m *testing.M) {
 	f, err := os.CreateTemp("", "vzcluster-roots-")
 	if err == nil {
 		defer os.Remove(f.Name())
-		err = errors.Join(pem.Encode(f, &pem.Block{Type: "CERTIFICATE", Bytes: publicCA.cert.Raw}), f.Close(), os.Setenv("SSL_CERT_FILE", f.Name()))
+		err = errors.Join(pem.Encode(f, &pem.Block{Type: "CERTIFICATE", Bytes: publicCA.cert.Raw}), f.Close(),
+			os.Setenv("SSL_CERT_FILE", f.Name()))
 	}
 	if err != nil {
 		panic(err)

@@ -24,7 +24,8 @@ up to 12 hours.`,
 }
 
 func printLink(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	if c.IsSet("user") && c.String("user") == "" { // an unset variable in a script must not give away the caller's rights
+	// An unset variable in a script must not give away the caller's rights.
+	if c.IsSet("user") && c.String("user") == "" {
 		return command.Usagef(c, "--user must not be empty")
 	}
 	link, err := cl.LoginLink(ctx, api.LoginLinkRequest{User: c.String("user")})

@@ -52,7 +52,9 @@ Example:
 func applyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "apply", Usage: "create and update containers from a YAML file",
-		Flags:       []cli.Flag{fileFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "show the changes without making them"}, flags.Timeout()},
+		Flags: []cli.Flag{
+			fileFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "show the changes without making them"}, flags.Timeout(),
+		},
 		Description: applyHelp + "apply -f web.yaml",
 		Action:      command.WithClient(0, 0, apply),
 	}
@@ -60,23 +62,27 @@ func applyCommand() *cli.Command {
 
 func diffCommand() *cli.Command {
 	return &cli.Command{
-		Name: "diff", Usage: "show what apply would change (exit code 1 if there are changes)", Flags: []cli.Flag{fileFlag(), flags.Timeout()},
+		Name: "diff", Usage: "show what apply would change (exit code 1 if there are changes)",
+		Flags:       []cli.Flag{fileFlag(), flags.Timeout()},
 		Description: applyHelp + "diff -f web.yaml",
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			cs, err := planChanges(ctx, e, c, cl)
-			if err != nil {
-				return err
-			}
-			if err := e.Show(c, cs, changeView(cs)); err != nil || len(cs) == 0 {
-				return err
-			}
-			return command.ExitCode(1)
-		}),
+		Action: command.WithClient(0,
+			0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				cs, err := planChanges(ctx, e, c, cl)
+				if err != nil {
+					return err
+				}
+				if err := e.Show(c, cs, changeView(cs)); err != nil || len(cs) == 0 {
+					return err
+				}
+				return command.ExitCode(1)
+			}),
 	}
 }
 
 func fileFlag() cli.Flag {
-	return &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Required: true, Usage: "read `FILE` (- for standard input)"}
+	return &cli.StringFlag{
+		Name: "file", Aliases: []string{"f"}, Required: true, Usage: "read `FILE` (- for standard input)",
+	}
 }
 
 func changeView(cs []change) view.View {
@@ -146,8 +152,10 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
 	}
-	if old != nil && d.userData != "" && old.UserDataDigest != api.HiddenDigest && old.UserDataDigest != cluster.UserDataDigest(d.userData) {
-		return nil, errors.New("user-data: it differs from what the container was created with, and cloud-init runs it only once; " +
+	if old != nil && d.userData != "" && old.UserDataDigest != api.HiddenDigest &&
+		old.UserDataDigest != cluster.UserDataDigest(d.userData) {
+		return nil, errors.New("user-data: " +
+			"it differs from what the container was created with, and cloud-init runs it only once; " +
 			"destroy the container first, or remove the key")
 	}
 	left := maps.Clone(d.settings)
@@ -223,9 +231,11 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 		was, want := strings.Join(has[key], ", "), strings.Join(wanted[key], ", ")
 		switch key {
 		case "template":
-			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'", was)
+			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'",
+				was)
 		case "network":
-			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; use the key nic to add an interface in another network", was)
+			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; "+
+				"use the key nic to add an interface in another network", was)
 		}
 		differs, err := diffKey(setting.Find(key), has[key], wanted[key], changes)
 		if err != nil {

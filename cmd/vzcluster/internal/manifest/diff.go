@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
-// diffKey adds to changes, by key, the words of the patch that turns the current words of a setting into the wanted ones.
-// It reports whether there is a difference.
+// diffKey adds to changes, by key, the words of the patch that turns the current words of a setting into the wanted
+// ones. It reports whether there is a difference.
 func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]string) (differs bool, err error) {
 	if s.Remove == nil {
 		b, err := parseKey(s, wanted)
@@ -79,9 +79,11 @@ func satisfies(has, wanted setting.Patch) bool {
 	if ip, ok := wanted["ip"].(string); ok {
 		return addressesMatch(strings.Split(setting.Get[string](has, "ip"), ","), strings.Split(ip, ","))
 	}
-	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 && len(b) == 1 {
+	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 &&
+		len(b) == 1 {
 		a, b := a[0], b[0]
-		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) && (len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
+		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) &&
+			(len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
 	}
 	return reflect.DeepEqual(has, wanted)
 }
@@ -90,12 +92,15 @@ func satisfies(has, wanted setting.Patch) bool {
 func addressesMatch(has, wanted []string) bool {
 	have, named := parseAddresses(has), parseAddresses(wanted)
 	chosen := len(named) < len(wanted) && !slices.Contains(wanted, "none")
-	for word, is := range map[string]func(netip.Addr) bool{"auto": netip.Addr.IsValid, "auto4": netip.Addr.Is4, "auto6": netip.Addr.Is6} {
+	for word, is := range map[string]func(netip.Addr) bool{
+		"auto": netip.Addr.IsValid, "auto4": netip.Addr.Is4, "auto6": netip.Addr.Is6,
+	} {
 		if slices.Contains(wanted, word) && !slices.ContainsFunc(have, is) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(named, func(a netip.Addr) bool { return !slices.Contains(have, a) }) && (chosen || len(have) == len(named))
+	return !slices.ContainsFunc(named, func(a netip.Addr) bool { return !slices.Contains(have, a) }) &&
+		(chosen || len(have) == len(named))
 }
 
 // parseAddresses returns the values that are addresses and skips keywords.

@@ -154,7 +154,9 @@ func scalarText(n ast.Node) (string, error) {
 func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
 	project := ""
-	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host, "user-data": &d.userData}
+	own := map[string]*string{
+		"name": &d.name, "project": &project, "state": &d.state, "host": &d.host, "user-data": &d.userData,
+	}
 	known := slices.Sorted(maps.Keys(view.Settings(cluster.Spec{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {
 		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling

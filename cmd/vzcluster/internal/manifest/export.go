@@ -23,43 +23,45 @@ import (
 
 func exportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...", Flags: command.SelectorFlags(),
+		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...",
+		Flags: command.SelectorFlags(),
 		Description: `Settings that have their default value are omitted. Files, user data, action scripts and
 snapshots are not exported. 'vzcluster backup export' includes the files.
 
 Example:
   vzcluster export --all > site.yaml`,
-		Action: command.WithClient(0, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			names, err := command.SelectArgs(ctx, c, cl)
-			if err != nil {
-				return err
-			}
-			v, all := view.View{}, []json.RawMessage{}
-			var documents []string
-			for _, name := range names {
-				ct, err := cl.Container(ctx, name)
+		Action: command.WithClient(0,
+			-1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				names, err := command.SelectArgs(ctx, c, cl)
 				if err != nil {
 					return err
 				}
-				if name = cl.NameOf(ct.Project, ct.Name); name == ct.Name {
-					ct.Project = "" // the file can then be applied to any project
+				v, all := view.View{}, []json.RawMessage{}
+				var documents []string
+				for _, name := range names {
+					ct, err := cl.Container(ctx, name)
+					if err != nil {
+						return err
+					}
+					if name = cl.NameOf(ct.Project, ct.Name); name == ct.Name {
+						ct.Project = "" // the file can then be applied to any project
+					}
+					text, err := yaml.Marshal(exportDocument(ct))
+					var same []byte
+					if err == nil {
+						same, err = yaml.YAMLToJSON(text)
+					}
+					if err != nil {
+						return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
+					}
+					documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, name)
 				}
-				text, err := yaml.Marshal(exportDocument(ct))
-				var same []byte
-				if err == nil {
-					same, err = yaml.YAMLToJSON(text)
+				if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
+					return e.PrintVerbatim(v.Text)
 				}
-				if err != nil {
-					return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
-				}
-				documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, name)
-			}
-			if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
-				return e.PrintVerbatim(v.Text)
-			}
-			v.Verbatim = true
-			return e.Show(c, all, v)
-		}),
+				v.Verbatim = true
+				return e.Show(c, all, v)
+			}),
 	}
 }
 

@@ -27,7 +27,8 @@ func TestEveryFlagHasAKey(t *testing.T) {
 	}
 	for _, f := range slices.Concat(flags.Create(), flags.Set()) {
 		name := f.Names()[0]
-		if slices.ContainsFunc(setting.All(), func(s *setting.Setting) bool { return s.Flag() == name }) == (reasons[name] != "") {
+		if slices.ContainsFunc(setting.All(),
+			func(s *setting.Setting) bool { return s.Flag() == name }) == (reasons[name] != "") {
 			t.Errorf("--%s needs a row in the table of settings, or a reason why it has none", name)
 		}
 	}
@@ -54,24 +55,38 @@ func fullContainer() api.Container {
 	fill(reflect.ValueOf(&ct.Limits).Elem())
 	fill(reflect.ValueOf(&ct.Rules).Elem())
 	ct.Limits.NetIn, ct.Limits.NetOut, ct.Limits.MilliCPU = 8*12345678, 1_001_003, 1250
-	ct.Rules.Constraints = []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a", "b"}}, {Key: "ssd", Op: cluster.OpAbsent}}
-	ct.Rules.Affinities = []cluster.Affinity{{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: -50}}
+	ct.Rules.Constraints = []cluster.Constraint{
+		{Key: "zone", Op: cluster.OpIn, Values: []string{"a", "b"}}, {Key: "ssd", Op: cluster.OpAbsent},
+	}
+	ct.Rules.Affinities = []cluster.Affinity{
+		{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: -50},
+	}
 	ct.Rules.Window = cluster.Window{Days: []string{"sat"}, From: 60, To: 120}
-	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled = "www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
+	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled =
+		"www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
 	ct.Restart = cluster.RestartNo
 	ct.Addresses, ct.Network = []string{"10.9.0.5/24", "fd00::5/64"}, "inner"
-	ct.NICs = []cluster.NIC{{Index: 1, Name: "eth1", Addresses: []string{"10.77.0.6/16"}}, {Index: 2, Name: "eth2", Network: "outer"}}
-	ct.Ports = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 53, Container: 53, Proto: "udp"}}
+	ct.NICs = []cluster.NIC{
+		{Index: 1, Name: "eth1", Addresses: []string{"10.77.0.6/16"}}, {Index: 2, Name: "eth2", Network: "outer"},
+	}
+	ct.Ports = []cluster.PublishedPort{
+		{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 53, Container: 53, Proto: "udp"},
+	}
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Out: cluster.Allow, Rules: []cluster.FirewallRule{
-		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
+		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80},
+		{Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
 	}}
 	ct.RPOMS, ct.MaxLagMS, ct.HA.RPOMS = 1500, 90_000, 1500
 	ct.Application = cluster.Application{
-		Entrypoint: []string{"sh", "-c"}, Command: []string{" a, b ", "", "80"}, Env: map[string]string{"A": " x,y=z ", "EMPTY": "", "N": "1.10"},
+		Entrypoint: []string{"sh", "-c"}, Command: []string{" a, b ", "", "80"},
+		Env:  map[string]string{"A": " x,y=z ", "EMPTY": "", "N": "1.10"},
 		User: "app:mail", WorkDir: "/srv", StopSignal: "SIGQUIT",
 	}
 	ct.NameServers, ct.SearchDomains = []string{"10.0.0.53"}, []string{"example.org"}
-	ct.Mounts = []cluster.Mount{{Source: "/srv/site", Path: "/srv", ReadOnly: true, Shared: true}, {Volume: "data", Source: "/x", Path: "/data", Size: 5}}
+	ct.Mounts = []cluster.Mount{
+		{Source: "/srv/site", Path: "/srv", ReadOnly: true, Shared: true},
+		{Volume: "data", Source: "/x", Path: "/data", Size: 5},
+	}
 	ct.Features, ct.Labels = cluster.Features{"/dev/ttyUSB0", "tun"}, map[string]string{"tier": "front", "zone": "1"}
 	return ct
 }
@@ -97,7 +112,10 @@ func TestSettingsRoundTrip(t *testing.T) {
 
 func TestExport(t *testing.T) {
 	full := fullContainer()
-	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full, api.RouteNetworks: []api.Network{{Name: "outer"}}})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full,
+		api.RouteNetworks: []api.Network{{Name: "outer"}},
+	})
 	file := f.Run("export", "web")
 	if file.Code != 0 {
 		t.Fatalf("%+v", file)
@@ -113,16 +131,23 @@ func TestExport(t *testing.T) {
 		}
 	}
 	for change, want := range map[string]string{
-		"ram: 1G": `{"ram":1073741824}`, "io-weight: 50": `{"io_weight":50}`, "net-out: 100mbit": `{"net_out":100000000}`,
-		"publish: [8080:80/tcp, 443]": `{"publish":[{"host":443,"container":443,"proto":"tcp"}],"unpublish":[{"host":53,"container":53,"proto":"udp"}]}`,
-		"labels: {tier: back}":        `{"labels":{"tier":"back","zone":""}}`, "labels: {tier: 1.10, zone: 0123}": `{"labels":{"tier":"1.10","zone":"0123"}}`, "labels: {}": `{"labels":{"tier":"","zone":""}}`, "feature: [tun, fuse=off]": `{"feature":["/dev/ttyUSB0=off"]}`,
-		"bind: [/srv/site:/srv:shared]": `{"bind":[{"source":"/srv/site","path":"/srv","shared":true}],"unbind":["/srv"]}`,
-		"volume: []":                    `{"unbind":["/data"]}`, "nameserver: []": `{"nameserver":[]}`,
+		"ram: 1G": `{"ram":1073741824}`, "io-weight: 50": `{"io_weight":50}`,
+		"net-out: 100mbit":                 `{"net_out":100000000}`,
+		"publish: [8080:80/tcp, 443]":      `{"publish":[{"host":443,"container":443,"proto":"tcp"}],"unpublish":[{"host":53,"container":53,"proto":"udp"}]}`,
+		"labels: {tier: back}":             `{"labels":{"tier":"back","zone":""}}`,
+		"labels: {tier: 1.10, zone: 0123}": `{"labels":{"tier":"1.10","zone":"0123"}}`,
+		"labels: {}":                       `{"labels":{"tier":"","zone":""}}`,
+		"feature: [tun, fuse=off]":         `{"feature":["/dev/ttyUSB0=off"]}`,
+		"bind: [/srv/site:/srv:shared]":    `{"bind":[{"source":"/srv/site","path":"/srv","shared":true}],"unbind":["/srv"]}`,
+		"volume: []":                       `{"unbind":["/data"]}`, "nameserver: []": `{"nameserver":[]}`,
 		"nic: [eth1, \"eth2,network=outer,ip=auto\"]": `{"nic":[{"index":0,"name":"eth2","network":"outer","mac":"","addresses":["auto"]}],"nic_del":["eth2"]}`,
-		"firewall: []": `{"firewall":{}}`, "firewall: [allow tcp/80, deny out udp/1-9 10.77.0.0/16, deny else, allow out else]": "",
+		"firewall: []": `{"firewall":{}}`,
+		"firewall: [allow tcp/80, deny out udp/1-9 10.77.0.0/16, deny else, allow out else]": "",
 		"firewall: [deny out else]": `{"firewall":{"out":"deny"}}`,
-		"ip: auto":                  "", "ip: [fd00::5, 10.9.0.5]": "", "ip: 10.9.0.5": `{"ip":"10.9.0.5"}`, "stay: false": `"stay":false`, "constraint: []": `{"constraint":[]}`,
-		"onboot: yes": `{"onboot":"yes"}`, "bootorder: 7": `{"bootorder":7}`, "description:": `{"description":""}`, "cpu-mask: [0, 2-3]": `{"cpu_mask":"0,2-3"}`,
+		"ip: auto":                  "", "ip: [fd00::5, 10.9.0.5]": "", "ip: 10.9.0.5": `{"ip":"10.9.0.5"}`,
+		"stay: false": `"stay":false`, "constraint: []": `{"constraint":[]}`,
+		"onboot: yes": `{"onboot":"yes"}`, "bootorder: 7": `{"bootorder":7}`, "description:": `{"description":""}`,
+		"cpu-mask: [0, 2-3]": `{"cpu_mask":"0,2-3"}`,
 	} {
 		f.Requests = nil
 		r := f.RunWith(nil, "name: web\n"+change+"\n", "apply", "-f", "-")
@@ -140,8 +165,12 @@ func TestDocumentedExample(t *testing.T) {
 	_, section, _ := strings.Cut(string(text), "## Write the file")
 	_, file, _ := strings.Cut(section, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
-	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{}, api.RouteNetworks: []api.Network{{Name: "inner"}}, api.RouteVolumes: []api.Volume{{Name: "data"}}})
-	if r := f.RunWith(nil, file, "diff", "-f", "-"); r.Code != 1 || !strings.Contains(r.Stdout, "web        create from debian-12\n") {
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainers: []api.Container{}, api.RouteNetworks: []api.Network{{Name: "inner"}},
+		api.RouteVolumes: []api.Volume{{Name: "data"}},
+	})
+	if r := f.RunWith(nil, file, "diff", "-f", "-"); r.Code != 1 ||
+		!strings.Contains(r.Stdout, "web        create from debian-12\n") {
 		t.Errorf("%+v", r)
 	}
 }

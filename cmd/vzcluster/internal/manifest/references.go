@@ -70,7 +70,8 @@ func checkReferences(ctx context.Context, cl *client.Client, all []reference) er
 			}
 			known[r.kind] = names
 		}
-		if !slices.ContainsFunc(r.candidates(cl.SelectedProject()), func(name string) bool { return slices.Contains(known[r.kind], name) }) {
+		if !slices.ContainsFunc(r.candidates(cl.SelectedProject()),
+			func(name string) bool { return slices.Contains(known[r.kind], name) }) {
 			hint := "nothing was changed; see 'vzcluster " + r.kind + " ls'"
 			switch r.kind {
 			case "host":
@@ -85,7 +86,8 @@ func checkReferences(ctx context.Context, cl *client.Client, all []reference) er
 	return nil
 }
 
-// candidates returns the qualified names that r can mean. Templates and networks of the default project serve every project.
+// candidates returns the qualified names that r can mean. Templates and networks of the default project serve every
+// project.
 func (r reference) candidates(selected string) []string {
 	if r.kind == "host" || r.kind == "project" {
 		return []string{r.name}

@@ -27,7 +27,8 @@ func mustJSON(t *testing.T, v any) []byte {
 // TestOneVocabulary ties the keys of a manifest to GET, POST and PATCH. TestEveryFlagHasAKey ties them to the flags.
 func TestOneVocabulary(t *testing.T) {
 	ct := fullContainer()
-	ct.Rules.Preempt, ct.Rules.Policy, ct.Desired, ct.State = cluster.PreemptNever, cluster.Pack, cluster.WantStopped, cluster.Stopped
+	ct.Rules.Preempt, ct.Rules.Policy, ct.Desired, ct.State =
+		cluster.PreemptNever, cluster.Pack, cluster.WantStopped, cluster.Stopped
 	var get map[string]json.RawMessage
 	if err := json.Unmarshal(mustJSON(t, ct), &get); err != nil {
 		t.Fatal(err)

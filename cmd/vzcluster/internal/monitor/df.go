@@ -20,18 +20,23 @@ func dfCommand() *cli.Command {
 		Description: `LAYER is the data that the container has written, which counts against its limit. SNAPSHOTS
 is the additional space that its snapshots use. VOLUMES counts the volumes that migrate with
 it. Templates are shared between containers and are not counted.`,
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			all, err := cl.Disk(ctx, c.Args().First())
-			if err != nil {
-				return err
-			}
-			return e.Show(c, all, diskView(all))
-		}),
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				all, err := cl.Disk(ctx, c.Args().First())
+				if err != nil {
+					return err
+				}
+				return e.Show(c, all, diskView(all))
+			}),
 	}
 }
 
 func diskView(all []api.Disk) view.View {
-	v := view.View{Header: []string{"ID", "NAME", "HOST", "LIMIT", "LAYER", "USE", "FILES", "SNAPSHOTS", "MEMORY", "VOLUMES", "TOTAL"}, Optional: []string{"FILES", "MEMORY", "HOST", "VOLUMES", "SNAPSHOTS"}}
+	v := view.View{
+		Header: []string{
+			"ID", "NAME", "HOST", "LIMIT", "LAYER", "USE", "FILES", "SNAPSHOTS", "MEMORY", "VOLUMES", "TOTAL",
+		}, Optional: []string{"FILES", "MEMORY", "HOST", "VOLUMES", "SNAPSHOTS"},
+	}
 	for _, d := range all {
 		use := "-"
 		if d.Limit > 0 {
@@ -39,7 +44,9 @@ func diskView(all []api.Disk) view.View {
 		}
 		v.Names = append(v.Names, cluster.Qualify(d.Project, d.Name))
 		v.Rows = append(v.Rows, []string{
-			strconv.Itoa(d.ID), d.Name, d.Host, view.Size(d.Limit), cluster.Bytes(d.Layer), use, strconv.FormatInt(d.Files, 10), view.Size(d.Snapshots), view.Size(d.Memory), view.Size(d.Volumes), cluster.Bytes(d.Total),
+			strconv.Itoa(d.ID), d.Name, d.Host, view.Size(d.Limit), cluster.Bytes(d.Layer), use,
+			strconv.FormatInt(d.Files, 10), view.Size(d.Snapshots), view.Size(d.Memory), view.Size(d.Volumes),
+			cluster.Bytes(d.Total),
 		})
 	}
 	return v.WithProjects()

@@ -30,7 +30,9 @@ Examples:
   vzcluster events --type request --user alice
   vzcluster events -f web`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "since", Usage: "show only events since `TIME`, such as 30m, 1d or 2026-03-01T12:00:00Z"},
+			&cli.StringFlag{
+				Name: "since", Usage: "show only events since `TIME`, such as 30m, 1d or 2026-03-01T12:00:00Z",
+			},
 			&cli.StringSliceFlag{Name: "type", Usage: "show only events of this `TYPE` or group (repeatable)"},
 			&cli.StringFlag{Name: "user", Usage: "show only the requests of the user `NAME`"},
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events"},
@@ -79,8 +81,12 @@ func printEvent(e *command.Env, c *cli.Context, ev api.Event) error {
 
 // eventsView sorts by time, because a request is recorded after the events that it has caused.
 func eventsView(events []api.Event) view.View {
-	v := view.View{Header: []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"}, WideColumns: 3, Optional: []string{"PROJECT", "TYPE"}}
-	for _, ev := range slices.SortedStableFunc(slices.Values(events), func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
+	v := view.View{
+		Header:      []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"},
+		WideColumns: 3, Optional: []string{"PROJECT", "TYPE"},
+	}
+	for _, ev := range slices.SortedStableFunc(slices.Values(events),
+		func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
 		id, container, user := strconv.FormatUint(ev.ID, 10), "-", cmp.Or(ev.User, "-")
 		if ev.Container != 0 {
 			container = fmt.Sprintf("%s (%d)", ev.Name, ev.Container)
@@ -90,7 +96,8 @@ func eventsView(events []api.Event) view.View {
 		}
 		v.Names = append(v.Names, id)
 		v.Rows = append(v.Rows, []string{
-			view.Time(ev.Time), string(ev.Type), cmp.Or(ev.Project, "-"), container, user, eventText(ev), cmp.Or(ev.Host, "-"), cmp.Or(ev.Request, "-"), id,
+			view.Time(ev.Time), string(ev.Type), cmp.Or(ev.Project, "-"), container, user, eventText(ev),
+			cmp.Or(ev.Host, "-"), cmp.Or(ev.Request, "-"), id,
 		})
 	}
 	return v

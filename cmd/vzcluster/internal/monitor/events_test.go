@@ -10,10 +10,19 @@ import (
 func TestEvents(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteEvents: api.EventPage{Events: []api.Event{
-			{ID: 7, Time: clitest.At(5), Type: "limit.hit", Project: "default", Container: 101, Name: "web", Message: "it hit its limit of 40 processes", Count: 3},
-			{ID: 8, Time: clitest.At(1), Type: "request.change", User: "alice", Address: "192.0.2.7", Message: "drain", Detail: "host=host2", Count: 1},
+			{
+				ID: 7, Time: clitest.At(5), Type: "limit.hit", Project: "default", Container: 101, Name: "web",
+				Message: "it hit its limit of 40 processes", Count: 3,
+			},
+			{
+				ID: 8, Time: clitest.At(1), Type: "request.change", User: "alice", Address: "192.0.2.7",
+				Message: "drain", Detail: "host=host2", Count: 1,
+			},
 		}},
-		api.RouteBeancounters: []api.Beancounter{{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3}, {Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1}},
+		api.RouteBeancounters: []api.Beancounter{
+			{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3},
+			{Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1},
+		},
 	})
 	want := `TIME                  TYPE            PROJECT  CONTAINER  USER               EVENT
 2026-03-01T12:00:01Z  request.change  -        -          alice (192.0.2.7)  drain; host=host2

@@ -35,44 +35,47 @@ Example:
 			&cli.BoolFlag{Name: "net", Usage: "show network traffic"},
 			&cli.StringFlag{Name: "interval", Value: "1s", Usage: "measure CPU usage over `DURATION`"},
 			&cli.BoolFlag{Name: "watch", Usage: "repeat until interrupted"},
-			&cli.BoolFlag{Name: "history", Usage: "show one container's usage over the last day (the last hour per minute)"},
+			&cli.BoolFlag{
+				Name: "history", Usage: "show one container's usage over the last day (the last hour per minute)",
+			},
 		},
-		Action: command.WithClient(0, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			if c.Bool("history") {
-				return showHistory(ctx, e, c, cl)
-			}
-			interval, err := flags.Value(c, "interval", cluster.ParseDuration)
-			if err != nil {
-				return err
-			}
-			if interval < 100*time.Millisecond {
-				return command.Usagef(c, "--interval must be at least 100ms")
-			}
-			before, err := fetchStats(ctx, cl, c.Args().Slice())
-			if err != nil {
-				return err
-			}
-			if c.Bool("net") && !c.Bool("watch") {
-				return e.Show(c, before, trafficView(before))
-			}
-			for {
-				if err := e.Sleep(ctx, interval); err != nil {
-					return err
+		Action: command.WithClient(0,
+			-1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				if c.Bool("history") {
+					return showHistory(ctx, e, c, cl)
 				}
-				now, err := fetchStats(ctx, cl, c.Args().Slice())
+				interval, err := flags.Value(c, "interval", cluster.ParseDuration)
 				if err != nil {
 					return err
 				}
-				v := statsView(before, now)
-				if c.Bool("net") {
-					v = trafficView(now)
+				if interval < 100*time.Millisecond {
+					return command.Usagef(c, "--interval must be at least 100ms")
 				}
-				if err := e.Show(c, now, v); err != nil || !c.Bool("watch") {
+				before, err := fetchStats(ctx, cl, c.Args().Slice())
+				if err != nil {
 					return err
 				}
-				before = now
-			}
-		}),
+				if c.Bool("net") && !c.Bool("watch") {
+					return e.Show(c, before, trafficView(before))
+				}
+				for {
+					if err := e.Sleep(ctx, interval); err != nil {
+						return err
+					}
+					now, err := fetchStats(ctx, cl, c.Args().Slice())
+					if err != nil {
+						return err
+					}
+					v := statsView(before, now)
+					if c.Bool("net") {
+						v = trafficView(now)
+					}
+					if err := e.Show(c, now, v); err != nil || !c.Bool("watch") {
+						return err
+					}
+					before = now
+				}
+			}),
 	}
 }
 
@@ -84,9 +87,11 @@ func fetchStats(ctx context.Context, cl *client.Client, names []string) ([]api.S
 	}
 	out := []api.Stats{}
 	for _, name := range names {
-		i := slices.IndexFunc(all, func(s api.Stats) bool { return slices.Contains(cl.Refs(s.ID, s.Project, s.Name), name) })
+		i := slices.IndexFunc(all,
+			func(s api.Stats) bool { return slices.Contains(cl.Refs(s.ID, s.Project, s.Name), name) })
 		if i < 0 {
-			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s is not running on a reachable host", name)
+			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'",
+				"container %s is not running on a reachable host", name)
 		}
 		out = append(out, all[i])
 	}
@@ -101,7 +106,8 @@ func statsView(before, now []api.Stats) view.View {
 	for _, s := range now {
 		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, append([]string{
-			strconv.Itoa(s.ID), s.Name, s.Host, cpuPercent(before, s), view.Cores(s.MilliCPU), cluster.Bytes(s.RAM), view.Size(s.RAMLimit),
+			strconv.Itoa(s.ID), s.Name, s.Host, cpuPercent(before, s), view.Cores(s.MilliCPU), cluster.Bytes(s.RAM),
+			view.Size(s.RAMLimit),
 			strconv.FormatInt(s.PIDs, 10), strconv.FormatInt(s.OOMKills, 10),
 		}, wideColumns(before, s)...))
 	}
@@ -109,12 +115,16 @@ func statsView(before, now []api.Stats) view.View {
 }
 
 func trafficView(now []api.Stats) view.View {
-	v := view.View{Header: []string{"CTID", "NAME", "HOST", "LOCAL IN", "LOCAL OUT", "OUTSIDE IN", "OUTSIDE OUT"}, Optional: []string{"HOST", "CTID"}}
+	v := view.View{
+		Header:   []string{"CTID", "NAME", "HOST", "LOCAL IN", "LOCAL OUT", "OUTSIDE IN", "OUTSIDE OUT"},
+		Optional: []string{"HOST", "CTID"},
+	}
 	for _, s := range now {
 		t := s.Traffic
 		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, []string{
-			strconv.Itoa(s.ID), s.Name, s.Host, cluster.Bytes(t.LocalIn), cluster.Bytes(t.LocalOut), cluster.Bytes(t.OutsideIn), cluster.Bytes(t.OutsideOut),
+			strconv.Itoa(s.ID), s.Name, s.Host, cluster.Bytes(t.LocalIn), cluster.Bytes(t.LocalOut),
+			cluster.Bytes(t.OutsideIn), cluster.Bytes(t.OutsideOut),
 		})
 	}
 	return v.WithProjects()
@@ -124,7 +134,9 @@ func trafficView(now []api.Stats) view.View {
 func wideColumns(before []api.Stats, now api.Stats) []string {
 	out := []string{"-", "-", "-", "-", "-", percent(now.UsualCPU), percent(now.PeakCPU), view.Size(now.PeakRAM)}
 	if was, took := previousSample(before, now); took > 0 {
-		for i, n := range []int64{now.Read - was.Read, now.Written - was.Written, now.Received - was.Received, now.Sent - was.Sent} {
+		for i, n := range []int64{
+			now.Read - was.Read, now.Written - was.Written, now.Received - was.Received, now.Sent - was.Sent,
+		} {
 			out[i] = cluster.Bytes(int64(float64(max(n, 0)) / took.Seconds()))
 		}
 		out[4] = view.Pressure(api.PressureOver(took, was.Waited, now.Waited))
@@ -168,7 +180,12 @@ func showHistory(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 
 // historyView shows the last hour per minute and the day before it per quarter hour.
 func historyView(h api.UsageHistory) view.View {
-	v := view.View{Header: []string{"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}, WideColumns: 1, Optional: []string{"PERIOD"}}
+	v := view.View{
+		Header: []string{
+			"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE",
+		},
+		WideColumns: 1, Optional: []string{"PERIOD"},
+	}
 	points := h.Minutes
 	if len(h.Minutes) > 0 {
 		first := h.Minutes[0].End
@@ -177,8 +194,10 @@ func historyView(h api.UsageHistory) view.View {
 	}
 	for _, p := range points {
 		v.Rows = append(v.Rows, []string{
-			view.Time(p.End), (time.Duration(p.Seconds) * time.Second).String(), percent(p.MilliCPU), cluster.Bytes(p.RAM),
-			cluster.Bytes(p.Read), cluster.Bytes(p.Written), cluster.Bytes(p.Received), cluster.Bytes(p.Sent), view.Pressure(p.Pressure),
+			view.Time(p.End), (time.Duration(p.Seconds) * time.Second).String(), percent(p.MilliCPU),
+			cluster.Bytes(p.RAM),
+			cluster.Bytes(p.Read), cluster.Bytes(p.Written), cluster.Bytes(p.Received), cluster.Bytes(p.Sent),
+			view.Pressure(p.Pressure),
 		})
 	}
 	if len(v.Rows) == 0 {

@@ -10,9 +10,13 @@ import (
 )
 
 func TestStats(t *testing.T) {
-	web := api.Stats{ID: 101, Name: "web", Host: "host1", At: clitest.At(0), CPUUsec: 1000, RAM: 64 << 20, RAMLimit: 1 << 30, MilliCPU: 1500, PIDs: 7, Waited: &api.StallTime{}}
+	web := api.Stats{
+		ID: 101, Name: "web", Host: "host1", At: clitest.At(0), CPUUsec: 1000, RAM: 64 << 20, RAMLimit: 1 << 30,
+		MilliCPU: 1500, PIDs: 7, Waited: &api.StallTime{},
+	}
 	later := web
-	later.At, later.CPUUsec, later.Written, later.Waited = clitest.At(1), 1000+250_000, 1<<20, &api.StallTime{CPU: 50_000, IO: 200_000}
+	later.At, later.CPUUsec, later.Written, later.Waited =
+		clitest.At(1), 1000+250_000, 1<<20, &api.StallTime{CPU: 50_000, IO: 200_000}
 	migrated := api.Stats{ID: 102, Name: "db", Host: "host2", At: clitest.At(1), RAM: 1 << 20, OOMKills: 2}
 	answer := func() func() any { return clitest.Sequence([]api.Stats{web}, []api.Stats{later, migrated}) }
 	f := newAgent(t, map[api.Route]any{api.RouteStats: answer()})
@@ -38,7 +42,8 @@ func TestStats(t *testing.T) {
 	if r := f.Run("stats", "none"); r.Code != 3 || !strings.Contains(r.Stderr, "container none is not running") {
 		t.Errorf("none: %+v", r)
 	}
-	if r := newAgent(t, map[api.Route]any{api.RouteStats: answer()}).Run("stats", "-o", "wide"); !strings.Contains(r.Stdout, "cpu 5% ram 0% io 20%") || !strings.Contains(r.Stdout, "  1M ") {
+	if r := newAgent(t, map[api.Route]any{api.RouteStats: answer()}).Run("stats", "-o",
+		"wide"); !strings.Contains(r.Stdout, "cpu 5% ram 0% io 20%") || !strings.Contains(r.Stdout, "  1M ") {
 		t.Errorf("wide: %+v", r)
 	}
 	if r := f.Run("stats", "--interval", "1ms"); r.Code != 2 {
@@ -48,20 +53,26 @@ func TestStats(t *testing.T) {
 
 func TestStatsHistory(t *testing.T) {
 	h := api.UsageHistory{
-		Host:    "host1",
-		Day:     []api.UsagePoint{{End: clitest.At(0), Seconds: 900, MilliCPU: 1500, RAM: 1 << 30}, {End: clitest.At(900), Seconds: 900}},
-		Minutes: []api.UsagePoint{{End: clitest.At(840), Seconds: 60, MilliCPU: 20, RAM: 64 << 20, Sent: 2048, Pressure: &api.Pressure{IO: 12}}},
+		Host: "host1",
+		Day: []api.UsagePoint{
+			{End: clitest.At(0), Seconds: 900, MilliCPU: 1500, RAM: 1 << 30}, {End: clitest.At(900), Seconds: 900},
+		},
+		Minutes: []api.UsagePoint{{
+			End: clitest.At(840), Seconds: 60, MilliCPU: 20, RAM: 64 << 20, Sent: 2048, Pressure: &api.Pressure{IO: 12},
+		}},
 	}
 	f := newAgent(t, map[api.Route]any{api.RouteUsageHistory: h})
 	r := f.Run("stats", "web", "--history", "-o", "wide")
 	lines := strings.Split(strings.TrimSpace(r.Stdout), "\n")
-	if r.Code != 0 || len(lines) != 3 || !strings.Contains(lines[1], "15m0s   150.0  1G") || !strings.Contains(lines[2], "cpu 0% ram 0% io 12%") {
+	if r.Code != 0 || len(lines) != 3 || !strings.Contains(lines[1], "15m0s   150.0  1G") ||
+		!strings.Contains(lines[2], "cpu 0% ram 0% io 12%") {
 		t.Errorf("%+v", r)
 	}
 	if r := f.Run("stats", "--history"); r.Code != 2 {
 		t.Errorf("of no container: %+v", r)
 	}
-	if r := newAgent(t, map[api.Route]any{api.RouteUsageHistory: api.UsageHistory{}}).Run("stats", "web", "--history"); !strings.Contains(r.Stdout, "no history yet") {
+	if r := newAgent(t, map[api.Route]any{api.RouteUsageHistory: api.UsageHistory{}}).Run("stats", "web",
+		"--history"); !strings.Contains(r.Stdout, "no history yet") {
 		t.Errorf("of a new one: %+v", r)
 	}
 }

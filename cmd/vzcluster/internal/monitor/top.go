@@ -31,42 +31,45 @@ Example:
   vzcluster top web --once -o json`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "once", Usage: "print once and exit (the default without a terminal)"},
-			&cli.DurationFlag{Name: "delay", Aliases: []string{"d"}, Value: 2 * time.Second, Usage: "refresh every `DURATION`"},
+			&cli.DurationFlag{
+				Name: "delay", Aliases: []string{"d"}, Value: 2 * time.Second, Usage: "refresh every `DURATION`",
+			},
 		},
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			delay := c.Duration("delay")
-			if delay <= 0 {
-				return command.Usagef(c, "--delay must be greater than 0")
-			}
-			if c.NArg() == 0 {
-				return topContainers(ctx, e, c, cl, delay)
-			}
-			before, err := cl.Processes(ctx, c.Args().First())
-			if err != nil {
-				return err
-			}
-			began, live := time.Now(), command.HumanOutput(c) && e.IsTerminal(e.Stdout) && !c.Bool("once")
-			if !command.HumanOutput(c) {
-				return e.Show(c, before, topView(before, nil, 0))
-			}
-			for {
-				if err := e.Sleep(ctx, delay); err != nil {
-					return nil
+		Action: command.WithClient(0,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				delay := c.Duration("delay")
+				if delay <= 0 {
+					return command.Usagef(c, "--delay must be greater than 0")
 				}
-				now, err := cl.Processes(ctx, c.Args().First())
+				if c.NArg() == 0 {
+					return topContainers(ctx, e, c, cl, delay)
+				}
+				before, err := cl.Processes(ctx, c.Args().First())
 				if err != nil {
 					return err
 				}
-				if live {
-					fmt.Fprint(e.Stdout, clearScreen)
+				began, live := time.Now(), command.HumanOutput(c) && e.IsTerminal(e.Stdout) && !c.Bool("once")
+				if !command.HumanOutput(c) {
+					return e.Show(c, before, topView(before, nil, 0))
 				}
-				at := time.Now()
-				if err := e.Show(c, now, topView(now, before, at.Sub(began))); err != nil || !live {
-					return err
+				for {
+					if err := e.Sleep(ctx, delay); err != nil {
+						return nil
+					}
+					now, err := cl.Processes(ctx, c.Args().First())
+					if err != nil {
+						return err
+					}
+					if live {
+						fmt.Fprint(e.Stdout, clearScreen)
+					}
+					at := time.Now()
+					if err := e.Show(c, now, topView(now, before, at.Sub(began))); err != nil || !live {
+						return err
+					}
+					before, began = now, at
 				}
-				before, began = now, at
-			}
-		}),
+			}),
 	}
 }
 
@@ -92,7 +95,8 @@ func topContainers(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 			}
 			return s.CPUUsec - was.CPUUsec
 		}
-		slices.SortStableFunc(now, func(a, b api.Stats) int { return cmp.Or(cmp.Compare(used(b), used(a)), cmp.Compare(b.RAM, a.RAM)) })
+		slices.SortStableFunc(now,
+			func(a, b api.Stats) int { return cmp.Or(cmp.Compare(used(b), used(a)), cmp.Compare(b.RAM, a.RAM)) })
 		if live {
 			fmt.Fprint(e.Stdout, clearScreen)
 		}
@@ -133,24 +137,29 @@ func topView(now, before []api.Process, took time.Duration) view.View {
 
 func pidCommand() *cli.Command {
 	return &cli.Command{
-		Name: "pid", Aliases: []string{"which"}, Usage: "find the container that a host process belongs to", ArgsUsage: "PID",
+		Name: "pid", Aliases: []string{"which"}, Usage: "find the container that a host process belongs to",
+		ArgsUsage: "PID",
 		Description: `PID is a process ID on the agent's host: this host, or the one that -H selects.
 
 Example:
   vzcluster pid 4711`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			pid, err := strconv.Atoi(c.Args().First())
-			if err != nil || pid <= 0 {
-				return command.Usagef(c, "invalid PID %q", c.Args().First())
-			}
-			w, err := cl.ProcessOwner(ctx, pid)
-			if err != nil {
-				return err
-			}
-			return e.Show(c, w, view.View{
-				Header: []string{"PID", "CTID", "NAME", "CT PID", "COMMAND"}, Names: []string{w.Name},
-				Rows: [][]string{{strconv.Itoa(pid), strconv.Itoa(w.Container), w.Name, strconv.Itoa(w.Process.Inside), w.Process.Command}},
-			})
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				pid, err := strconv.Atoi(c.Args().First())
+				if err != nil || pid <= 0 {
+					return command.Usagef(c, "invalid PID %q", c.Args().First())
+				}
+				w, err := cl.ProcessOwner(ctx, pid)
+				if err != nil {
+					return err
+				}
+				return e.Show(c, w, view.View{
+					Header: []string{"PID", "CTID", "NAME", "CT PID", "COMMAND"}, Names: []string{w.Name},
+					Rows: [][]string{{
+						strconv.Itoa(pid), strconv.Itoa(w.Container), w.Name, strconv.Itoa(w.Process.Inside),
+						w.Process.Command,
+					}},
+				})
+			}),
 	}
 }

@@ -29,15 +29,25 @@ Example:
 	return &cli.Command{
 		Name: "firewall", Usage: "manage container firewalls (changes apply immediately)",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT", Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				ct, err := cl.Container(ctx, c.Args().First())
-				if err != nil {
-					return err
-				}
-				return showFirewall(e, c, ct)
-			})},
-			{Name: "allow", Usage: "add a rule that allows traffic", ArgsUsage: "CT TRAFFIC", Description: about, Flags: ruleFlags, Action: command.WithClient(2, 2, addRule(cluster.Allow))},
-			{Name: "deny", Usage: "add a rule that drops traffic", ArgsUsage: "CT TRAFFIC", Description: about, Flags: ruleFlags, Action: command.WithClient(2, 2, addRule(cluster.Deny))},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT",
+				Action: command.WithClient(1,
+					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						ct, err := cl.Container(ctx, c.Args().First())
+						if err != nil {
+							return err
+						}
+						return showFirewall(e, c, ct)
+					}),
+			},
+			{
+				Name: "allow", Usage: "add a rule that allows traffic", ArgsUsage: "CT TRAFFIC", Description: about,
+				Flags: ruleFlags, Action: command.WithClient(2, 2, addRule(cluster.Allow)),
+			},
+			{
+				Name: "deny", Usage: "add a rule that drops traffic", ArgsUsage: "CT TRAFFIC", Description: about,
+				Flags: ruleFlags, Action: command.WithClient(2, 2, addRule(cluster.Deny)),
+			},
 			{
 				Name: "policy", Usage: "set the default action for traffic that matches no rule", ArgsUsage: "CT",
 				Flags: []cli.Flag{
@@ -48,16 +58,26 @@ Example:
   vzcluster firewall policy web --in deny`,
 				Action: command.WithClient(1, 1, setPolicies),
 			},
-			{Name: "rm", Usage: "remove a rule by its number", ArgsUsage: "CT NUMBER", Action: command.WithClient(2, 2, removeRule)},
-			{Name: "clear", Usage: "remove all rules and allow all traffic", ArgsUsage: "CT", Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				return changeFirewall(ctx, e, c, cl, func(f *cluster.Firewall) error { *f = cluster.Firewall{}; return nil })
-			})},
+			{
+				Name: "rm", Usage: "remove a rule by its number", ArgsUsage: "CT NUMBER",
+				Action: command.WithClient(2, 2, removeRule),
+			},
+			{
+				Name: "clear", Usage: "remove all rules and allow all traffic", ArgsUsage: "CT",
+				Action: command.WithClient(1, 1,
+					func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						return changeFirewall(ctx, e, c, cl,
+							func(f *cluster.Firewall) error { *f = cluster.Firewall{}; return nil })
+					}),
+			},
 		},
 	}
 }
 
 // changeFirewall reads a container's firewall, changes it and sends it back.
-func changeFirewall(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, change func(f *cluster.Firewall) error) error {
+func changeFirewall(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, change func(f *cluster.Firewall) error,
+) error {
 	ct, err := cl.Container(ctx, c.Args().First())
 	if err != nil {
 		return err
@@ -85,7 +105,8 @@ func addRule(action string) command.Action {
 		r.Action, r.Out, r.Peer = action, c.Bool("out"), c.String("peer")
 		if r.Peer != "" {
 			if _, err := netip.ParsePrefix(r.Peer); err != nil {
-				return command.Usagef(c, "--peer: invalid network %q; use CIDR notation, for example 10.77.0.0/16", r.Peer)
+				return command.Usagef(c,
+					"--peer: invalid network %q; use CIDR notation, for example 10.77.0.0/16", r.Peer)
 			}
 		}
 		return changeFirewall(ctx, e, c, cl, func(f *cluster.Firewall) error {
@@ -94,7 +115,8 @@ func addRule(action string) command.Action {
 				at = c.Int("at") - 1
 			}
 			if at < 0 || at > len(f.Rules) {
-				return command.Usagef(c, "--at: rule %d does not exist; the firewall has %s", at+1, view.Count(len(f.Rules), "rule"))
+				return command.Usagef(c, "--at: rule %d does not exist; the firewall has %s", at+1,
+					view.Count(len(f.Rules), "rule"))
 			}
 			f.Rules = slices.Insert(f.Rules, at, r)
 			return nil
@@ -125,7 +147,8 @@ func removeRule(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	return changeFirewall(ctx, e, c, cl, func(f *cluster.Firewall) error {
 		n, err := strconv.Atoi(c.Args().Get(1))
 		if err != nil || n < 1 || n > len(f.Rules) {
-			return command.Usagef(c, "rule %s does not exist; the firewall has %s", c.Args().Get(1), view.Count(len(f.Rules), "rule"))
+			return command.Usagef(c, "rule %s does not exist; the firewall has %s", c.Args().Get(1),
+				view.Count(len(f.Rules), "rule"))
 		}
 		f.Rules = slices.Delete(f.Rules, n-1, n)
 		return nil

@@ -18,26 +18,45 @@ import (
 
 func networkCommand() *cli.Command {
 	poolFlags := []cli.Flag{
-		&cli.StringFlag{Name: "first", Usage: "first `ADDR` that containers may use (default: the middle of the pool, or its start in a routed network)"},
+		&cli.StringFlag{
+			Name: "first",
+			Usage: "first `ADDR` that containers may use (default: " +
+				"the middle of the pool, or its start in a routed network)",
+		},
 		&cli.StringFlag{Name: "last", Usage: "last `ADDR` that containers may use (default: the end of the pool)"},
 		&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 	}
-	floating := &cli.StringFlag{Name: "floating", Usage: "with NAT: the floating `ADDR` on the hosts' LAN, or one of each address family, separated by a comma"}
+	floating := &cli.StringFlag{
+		Name:  "floating",
+		Usage: "with NAT: the floating `ADDR` on the hosts' LAN, or one of each address family, separated by a comma",
+	}
 	return &cli.Command{
 		Name: "network", Usage: "manage container networks and address pools",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list networks", Action: command.WithClient(0, 0, listNetworks)},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list networks",
+				Action: command.WithClient(0, 0, listNetworks),
+			},
 			{Name: "show", Usage: "show a network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, showNetwork)},
 			{
 				Name: "create", Usage: "create a network", ArgsUsage: "NAME",
 				Flags: append([]cli.Flag{
 					&cli.BoolFlag{Name: "overlay", Usage: "create a VXLAN overlay; the hosts do not need a shared LAN"},
-					&cli.BoolFlag{Name: "nat", Usage: "give an overlay outbound access: each host is the gateway for its containers and masquerades them"},
+					&cli.BoolFlag{
+						Name: "nat",
+						Usage: "give an overlay outbound access: " +
+							"each host is the gateway for its containers and masquerades them",
+					},
 					&cli.IntFlag{Name: "vni", Usage: "VXLAN network identifier `NUMBER` (default: a free one)"},
 					&cli.IntFlag{Name: "vlan", Usage: "use VLAN `NUMBER` on the hosts' uplinks"},
 					&cli.StringFlag{Name: "bridge", Usage: "use the bridge `NAME`, which must exist on every host"},
-					&cli.BoolFlag{Name: "routed", Usage: "route individual addresses through each container's host, like OpenVZ venet"},
-					&cli.StringFlag{Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)"},
+					&cli.BoolFlag{
+						Name:  "routed",
+						Usage: "route individual addresses through each container's host, like OpenVZ venet",
+					},
+					&cli.StringFlag{
+						Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)",
+					},
 					floating,
 				}, poolFlags...),
 				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed.
@@ -47,7 +66,8 @@ Example:
 				Action: command.WithClient(1, 1, createNetwork),
 			},
 			{
-				Name: "set", Usage: "set or remove the floating address of a NAT network", ArgsUsage: "NAME", Flags: []cli.Flag{floating},
+				Name: "set", Usage: "set or remove the floating address of a NAT network", ArgsUsage: "NAME",
+				Flags: []cli.Flag{floating},
 				Description: `Published ports answer at the floating address, and outgoing connections come from it.
 It moves with its connections when its host is drained or fails. '--floating none' removes it.
 
@@ -55,9 +75,13 @@ Example:
   vzcluster network set default --floating 192.168.1.50`,
 				Action: command.WithClient(1, 1, setNetwork),
 			},
-			{Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeNetwork)},
 			{
-				Name: "add-pool", Usage: "add an IPv4 or IPv6 address pool to a network", ArgsUsage: "NAME CIDR", Flags: poolFlags,
+				Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, removeNetwork),
+			},
+			{
+				Name: "add-pool", Usage: "add an IPv4 or IPv6 address pool to a network", ArgsUsage: "NAME CIDR",
+				Flags: poolFlags,
 				Description: `A network can have one pool per address family.
 
 Example:
@@ -83,7 +107,8 @@ func showNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	}
 	name := c.Args().First()
 	for _, n := range ns {
-		if slices.Contains(cl.Refs(0, n.Project, n.Name)[1:], name) || n.Name == name && name == cluster.DefaultNetwork {
+		if slices.Contains(cl.Refs(0, n.Project, n.Name)[1:], name) ||
+			n.Name == name && name == cluster.DefaultNetwork {
 			return e.Show(c, n, networkView([]api.Network{n}).AsFields())
 		}
 	}
@@ -91,10 +116,13 @@ func showNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 }
 
 func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	n := api.Network{Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat")}
+	n := api.Network{
+		Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat"),
+	}
 	kinds := 0
 	for kind, given := range map[cluster.NetworkKind]bool{
-		cluster.NetworkOverlay: c.Bool("overlay") || c.IsSet("vni"), cluster.NetworkVLAN: c.IsSet("vlan"), cluster.NetworkBridge: c.IsSet("bridge"),
+		cluster.NetworkOverlay: c.Bool("overlay") || c.IsSet("vni"), cluster.NetworkVLAN: c.IsSet("vlan"),
+		cluster.NetworkBridge: c.IsSet("bridge"),
 		cluster.NetworkRouted: c.Bool("routed"),
 	} {
 		if given {
@@ -103,10 +131,13 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		}
 	}
 	if kinds != 1 {
-		return command.Usagef(c, "give exactly one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
+		return command.Usagef(c,
+			"give exactly one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
 	}
 	if c.IsSet("pool") {
-		n.Pools = []cluster.AddressPool{{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")}}
+		n.Pools = []cluster.AddressPool{
+			{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")},
+		}
 	}
 	if addresses := floatingAddresses(c); addresses != nil {
 		n.Floating = &api.Floating{Addresses: addresses}
@@ -141,7 +172,8 @@ func removeNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err := cl.DeleteNetwork(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
 }
 
 func addPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -155,7 +187,10 @@ func addPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 }
 
 func networkView(ns []api.Network) view.View {
-	v := view.View{Header: []string{"NAME", "KIND", "ID", "POOLS", "GATEWAYS", "NAT", "ADDRESSES"}, WideColumns: 1, Optional: []string{"ID", "GATEWAYS"}}
+	v := view.View{
+		Header: []string{"NAME", "KIND", "ID", "POOLS", "GATEWAYS", "NAT", "ADDRESSES"}, WideColumns: 1,
+		Optional: []string{"ID", "GATEWAYS"},
+	}
 	floating := slices.ContainsFunc(ns, func(n api.Network) bool { return n.Floating != nil })
 	if floating {
 		v.Header = slices.Insert(v.Header, len(v.Header)-1, "FLOATING", "HOST", "STANDBY")
@@ -171,7 +206,8 @@ func networkView(ns []api.Network) view.View {
 		}
 		v.Names = append(v.Names, cluster.Qualify(n.Project, n.Name))
 		row := []string{
-			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
+			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")),
+			view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
 		}
 		if f := cmp.Or(n.Floating, &api.Floating{}); floating {
 			row = append(row, view.Dash(strings.Join(f.Addresses, ",")), view.Dash(f.Host), view.Dash(f.Standby))

@@ -11,11 +11,16 @@ import (
 
 func TestNetworkCommands(t *testing.T) {
 	ct := clitest.Web()
-	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}}}
+	ct.Firewall = &cluster.Firewall{
+		In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}},
+	}
 	f := newAgent(t, map[api.Route]any{
 		api.RouteContainer: ct, api.RouteSet: ct,
-		api.RouteNetworks: []api.Network{{Name: "default", Kind: cluster.NetworkLAN}}, api.RouteNetworkAddPool: api.Network{Name: "default"},
-		api.RouteNetworkFloating: api.Network{Name: "default", Floating: &api.Floating{Addresses: []string{"192.0.2.9"}, Host: "host2"}},
+		api.RouteNetworks:       []api.Network{{Name: "default", Kind: cluster.NetworkLAN}},
+		api.RouteNetworkAddPool: api.Network{Name: "default"},
+		api.RouteNetworkFloating: api.Network{
+			Name: "default", Floating: &api.Floating{Addresses: []string{"192.0.2.9"}, Host: "host2"},
+		},
 	})
 	for args, want := range map[string]string{
 		"network add-pool default fd00::/64":               `{"prefix":"fd00::/64","first":"","last":""}`,
@@ -35,17 +40,20 @@ func TestNetworkCommands(t *testing.T) {
 	}
 	asked := len(f.Requests)
 	for _, args := range []string{
-		"set web --ip nonsense", "set web --ip-add none", "firewall allow web sctp/5", "firewall allow web tcp/0", "firewall policy web",
+		"set web --ip nonsense", "set web --ip-add none", "firewall allow web sctp/5", "firewall allow web tcp/0",
+		"firewall policy web",
 		"firewall policy web --in maybe", "firewall allow web tcp/80 --peer x", "network set default",
 	} {
 		if r := f.Run(strings.Fields(args)...); r.Code != 2 || len(f.Requests) != asked {
 			t.Errorf("%s: %+v, want it refused before the cluster is asked", args, r)
 		}
 	}
-	if r := f.Run("network", "set", "default", "--floating", "192.0.2.9"); !strings.Contains(r.Stdout, "192.0.2.9  host2") {
+	if r := f.Run("network", "set", "default", "--floating", "192.0.2.9"); !strings.Contains(r.Stdout,
+		"192.0.2.9  host2") {
 		t.Errorf("network set shows %s", r.Stdout)
 	}
-	if r := f.Run("firewall", "ls", "web"); !strings.Contains(r.Stdout, "tcp/80") || !strings.Contains(r.Stdout, "default") {
+	if r := f.Run("firewall", "ls", "web"); !strings.Contains(r.Stdout, "tcp/80") ||
+		!strings.Contains(r.Stdout, "default") {
 		t.Errorf("firewall ls shows %s", r.Stdout)
 	}
 	if r := f.Run("firewall", "rm", "web", "2"); r.Code != 2 {

@@ -15,7 +15,9 @@ import (
 )
 
 // FollowBackup is like FollowMigration for an operation on backups. It also prints a line for each item that ends.
-func FollowBackup(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, op api.Operation) (api.Operation, error) {
+func FollowBackup(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, op api.Operation,
+) (api.Operation, error) {
 	line := &progressLine{e: e, label: view.BackupTitle(op), live: e.IsTerminal(e.Stderr)}
 	ended := map[int]bool{}
 	return line.follow(ctx, c, cl, op, func(op api.Operation) {

@@ -18,12 +18,16 @@ import (
 const pollInterval = 250 * time.Millisecond
 
 // Follow waits for an operation to finish and calls saw for every state it observes, including the last.
-func Follow(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
+func Follow(
+	ctx context.Context, e *command.Env, cl *client.Client, op api.Operation, saw func(api.Operation),
+) (api.Operation, error) {
 	ask := func() (api.Operation, error) { return cl.Operation(ctx, op.ID, time.Second) }
 	return poll(ctx, e, op, ask, saw)
 }
 
-func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api.Operation, error), saw func(api.Operation)) (api.Operation, error) {
+func poll(
+	ctx context.Context, e *command.Env, op api.Operation, ask func() (api.Operation, error), saw func(api.Operation),
+) (api.Operation, error) {
 	now := op
 	for {
 		saw(now)
@@ -46,13 +50,17 @@ func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api
 
 // FollowMigration waits for a migration and prints its progress: as one updating line on a terminal, otherwise as one
 // line per stage. It prints nothing for machine-readable formats.
-func FollowMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation) (api.Operation, error) {
+func FollowMigration(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation,
+) (api.Operation, error) {
 	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.IsTerminal(e.Stderr)}
 	return m.follow(ctx, c, cl, op, m.show)
 }
 
 // follow waits for an operation, calls saw unless the format is machine-readable, and erases the line at the end.
-func (m *progressLine) follow(ctx context.Context, c *cli.Context, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
+func (m *progressLine) follow(
+	ctx context.Context, c *cli.Context, cl *client.Client, op api.Operation, saw func(api.Operation),
+) (api.Operation, error) {
 	if !command.HumanOutput(c) {
 		saw = func(api.Operation) {}
 	}
@@ -151,7 +159,8 @@ func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.O
 			seen[i] = s.Status
 			result := ""
 			if s.Status == string(cluster.OpDone) && s.Operation != "" {
-				if m, err := cl.Operation(ctx, s.Operation, 0); err == nil && m.Result != nil && view.HadDowntime(*m.Result) {
+				if m, err := cl.Operation(ctx, s.Operation,
+					0); err == nil && m.Result != nil && view.HadDowntime(*m.Result) {
 					result = ", downtime " + view.Millis(m.Result.DowntimeMS)
 				}
 			}

@@ -33,9 +33,10 @@ func consoleCommand() *cli.Command {
 		Description: `Press Ctrl-] to detach. Programs on the console keep running, and the next 'console'
 attaches to them again. If the container is not running, the command waits for it to start.
 For a shell without a password, use 'enter'.`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			return Console(ctx, e, cl, c.Args().First())
-		}),
+		Action: command.WithClient(1, 1,
+			func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				return Console(ctx, e, cl, c.Args().First())
+			}),
 	}
 }
 

@@ -18,7 +18,8 @@ import (
 
 func cpCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cp", Usage: "copy files and directories to or from a container", ArgsUsage: "CT:SOURCE DEST | SOURCE CT:DEST",
+		Name: "cp", Usage: "copy files and directories to or from a container",
+		ArgsUsage: "CT:SOURCE DEST | SOURCE CT:DEST",
 		Description: `The container may be running or stopped. If DEST is an existing directory, SOURCE is copied
 into it. Otherwise DEST is the name of the copy. Use - to read a tar archive from standard
 input or to write one to standard output.
@@ -29,21 +30,32 @@ links are copied as links and never resolve to a path outside the container. POS
 
 Example:
   vzcluster cp ./site web:/var/www`,
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "preserve numeric owners (always on for an archive from standard input)"}},
-		Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			from, to := c.Args().Get(0), c.Args().Get(1)
-			ct, path, out := splitContainerPath(from)
-			ct2, path2, in := splitContainerPath(to)
-			switch {
-			case out && !in:
-				return copyOut(e, c, func(read func(io.Reader) error) error { return cl.Files(ctx, ct, path, read) }, to)
-			case in && !out:
-				return copyIn(ctx, e, c, cl, from, ct2, path2)
-			case in:
-				return command.Usagef(c, "cannot copy directly from %s to %s; use a pipe: vzcluster cp %s - | vzcluster cp - %s", from, to, from, to)
-			}
-			return command.Usagef(c, "neither %s nor %s is a container path; use CT:PATH, for example web:/etc/hosts", from, to)
-		}),
+		Flags: []cli.Flag{&cli.BoolFlag{
+			Name: "archive", Aliases: []string{"a"},
+			Usage: "preserve numeric owners (always on for an archive from standard input)",
+		}},
+		Action: command.WithClient(2,
+			2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				from, to := c.Args().Get(0), c.Args().Get(1)
+				ct, path, out := splitContainerPath(from)
+				ct2, path2, in := splitContainerPath(to)
+				switch {
+				case out && !in:
+					return copyOut(e, c, func(read func(io.Reader) error) error {
+						return cl.Files(ctx, ct, path, read)
+					},
+						to)
+				case in && !out:
+					return copyIn(ctx, e, c, cl, from, ct2, path2)
+				case in:
+					return command.Usagef(c,
+						"cannot copy directly from %s to %s; use a pipe: vzcluster cp %s - | vzcluster cp - %s", from,
+						to, from, to)
+				}
+				return command.Usagef(c,
+					"neither %s nor %s is a container path; use CT:PATH, for example web:/etc/hosts",
+					from, to)
+			}),
 	}
 }
 
@@ -52,7 +64,8 @@ Example:
 func splitContainerPath(arg string) (ct, path string, is bool) {
 	ct, path, is = strings.Cut(arg, ":")
 	project, name, slash := strings.Cut(ct, "/")
-	qualified := cluster.CheckName("project", project) == nil && cluster.CheckName("container", name) == nil && strings.HasPrefix(path, "/")
+	qualified := cluster.CheckName("project", project) == nil && cluster.CheckName("container", name) == nil &&
+		strings.HasPrefix(path, "/")
 	if !is || ct == "" || slash && !qualified {
 		return "", "", false
 	}
@@ -67,7 +80,9 @@ type Download func(read func(archive io.Reader) error) error
 
 // Receive unpacks a download at a destination as cp does: a local path, CT:PATH or "-". In a container, the files keep
 // their owners.
-func Receive(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, download Download, to string) error {
+func Receive(
+	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, download Download, to string,
+) error {
 	if ct, path, in := splitContainerPath(to); in {
 		return download(func(archive io.Reader) error {
 			return put(ctx, e, cl, ct, path, io.NopCloser(archive), true, false)

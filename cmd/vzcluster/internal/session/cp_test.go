@@ -44,18 +44,19 @@ func archiveOf(t *testing.T, entries ...string) []byte {
 func TestCopyIn(t *testing.T) {
 	var query string
 	var names []string
-	f := newAgent(t, map[api.Route]any{api.RouteFilesPut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		query, names = r.URL.RawQuery, nil
-		for tr := tar.NewReader(r.Body); ; {
-			h, err := tr.Next()
-			if err != nil {
-				break
+	f := newAgent(t,
+		map[api.Route]any{api.RouteFilesPut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			query, names = r.URL.RawQuery, nil
+			for tr := tar.NewReader(r.Body); ; {
+				h, err := tr.Next()
+				if err != nil {
+					break
+				}
+				b, _ := io.ReadAll(tr)
+				names = append(names, h.Name+"="+string(b)+h.Linkname)
 			}
-			b, _ := io.ReadAll(tr)
-			names = append(names, h.Name+"="+string(b)+h.Linkname)
-		}
-		_, _ = io.WriteString(w, "{}")
-	})})
+			_, _ = io.WriteString(w, "{}")
+		})})
 	dir := t.TempDir()
 	clitest.WriteFile(t, filepath.Join(dir, "site/index"), "hello")
 	if err := os.Symlink("index", filepath.Join(dir, "site/link")); err != nil {
@@ -64,16 +65,24 @@ func TestCopyIn(t *testing.T) {
 	if r := f.Run("cp", filepath.Join(dir, "site"), "web:/var/www"); r.Code != 0 {
 		t.Fatal(r)
 	}
-	if got := strings.Join(names, " "); got != "site/= site/index=hello site/link=index" || query != "path=%2Fvar%2Fwww&rename=1&root=1" {
+	if got := strings.Join(names, " "); got != "site/= site/index=hello site/link=index" ||
+		query != "path=%2Fvar%2Fwww&rename=1&root=1" {
 		t.Errorf("sent %q with %s", got, query)
 	}
-	if r := f.Run("cp", "-a", filepath.Join(dir, "site/index"), "web:/x"); r.Code != 0 || query != "path=%2Fx&rename=1" {
+	if r := f.Run("cp", "-a", filepath.Join(dir, "site/index"), "web:/x"); r.Code != 0 ||
+		query != "path=%2Fx&rename=1" {
 		t.Errorf("%+v with %s", r, query)
 	}
-	if r := f.RunWith(nil, string(archiveOf(t, "a", "b")), "cp", "-", "web:/x"); r.Code != 0 || query != "path=%2Fx" || names[0] != "a=b" {
+	if r := f.RunWith(nil, string(archiveOf(t, "a", "b")), "cp", "-", "web:/x"); r.Code != 0 || query != "path=%2Fx" ||
+		names[0] != "a=b" {
 		t.Errorf("%+v with %s: %v", r, query, names)
 	}
-	for _, bad := range [][]string{{"cp", "a", "b"}, {"cp", "a:/b", "b:/c"}, {"cp", filepath.Join(dir, "nothing"), "web:/"}, {"cp", "web:/x", filepath.Join(dir, "no") + "/"}} {
+	for _, bad := range [][]string{
+		{"cp", "a", "b"},
+		{"cp", "a:/b", "b:/c"},
+		{"cp", filepath.Join(dir, "nothing"), "web:/"},
+		{"cp", "web:/x", filepath.Join(dir, "no") + "/"},
+	} {
 		if r := f.Run(bad...); r.Code != 2 {
 			t.Errorf("%v: %+v", bad, r)
 		}
@@ -108,7 +117,12 @@ func TestCopyOut(t *testing.T) {
 	}
 	// An archive from a container cannot escape the destination directory.
 	clitest.WriteFile(t, filepath.Join(dir, "victim"), "whole")
-	for _, evil := range [][]string{{"../victim", "broken"}, {"/victim", "broken"}, {"d", "->..", "d/victim", "broken"}, {"d", "->" + dir, "d/victim", "broken"}} {
+	for _, evil := range [][]string{
+		{"../victim", "broken"},
+		{"/victim", "broken"},
+		{"d", "->..", "d/victim", "broken"},
+		{"d", "->" + dir, "d/victim", "broken"},
+	} {
 		archive = archiveOf(t, evil...)
 		into := filepath.Join(dir, "into")
 		if err := os.MkdirAll(into, 0o755); err != nil {
@@ -129,7 +143,9 @@ func TestCopyOut(t *testing.T) {
 	whole := archiveOf(t, "copy/", "", "copy/hosts", strings.Repeat("two", 1000))
 	archive, said = whole[:len(whole)/2], "the disk is broken"
 	r := f.Run("cp", "web:/copy", dir)
-	if entries, err := os.ReadDir(filepath.Join(dir, "copy")); err != nil || r.Code != 1 || read("copy/hosts") != "one" || len(entries) != 1 {
-		t.Errorf("a copy that was cut off: %+v, there are %v, and the old file has %.20q", r, entries, read("copy/hosts"))
+	if entries, err := os.ReadDir(filepath.Join(dir, "copy")); err != nil || r.Code != 1 ||
+		read("copy/hosts") != "one" || len(entries) != 1 {
+		t.Errorf("a copy that was cut off: %+v, there are %v, and the old file has %.20q", r, entries,
+			read("copy/hosts"))
 	}
 }

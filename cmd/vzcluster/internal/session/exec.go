@@ -35,12 +35,22 @@ Examples:
   vzcluster exec web,db -- uptime
   vzcluster exec -l tier=front -- uptime`,
 		Flags: append(command.SelectorFlags(),
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal even if input or output is redirected"},
+			&cli.BoolFlag{
+				Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal even if input or output is redirected",
+			},
 			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "never allocate a terminal"},
 			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "always forward standard input"},
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: the application's user, or root)"},
-			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the application's, or the user's home directory)"},
+			&cli.StringSliceFlag{
+				Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)",
+			},
+			&cli.StringFlag{
+				Name: "user", Aliases: []string{"u"},
+				Usage: "run as `USER[:GROUP]`, by name or ID (default: the application's user, or root)",
+			},
+			&cli.StringFlag{
+				Name: "workdir", Aliases: []string{"w"},
+				Usage: "run in the directory `DIR` (default: the application's, or the user's home directory)",
+			},
 		),
 		Action: command.WithClient(1, -1, runExec),
 	}
@@ -54,7 +64,10 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	if c.Bool("tty") && c.Bool("no-tty") {
 		return command.Usagef(c, "--tty cannot be combined with --no-tty")
 	}
-	x := api.Exec{Args: c.Args().Tail(), Env: c.StringSlice("env"), TTY: c.Bool("tty"), User: c.String("user"), Dir: c.String("workdir")}
+	x := api.Exec{
+		Args: c.Args().Tail(), Env: c.StringSlice("env"), TTY: c.Bool("tty"), User: c.String("user"),
+		Dir: c.String("workdir"),
+	}
 	for _, kv := range x.Env {
 		if k, _, ok := strings.Cut(kv, "="); !ok || k == "" {
 			return command.Usagef(c, "--env: invalid variable %q; use KEY=VALUE, for example LANG=C", kv)
@@ -78,7 +91,8 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		case asksForInput:
 			return command.Usagef(c, "--tty and --interactive cannot be used with several containers")
 		default:
-			return api.Errorf(api.CodeUsage, "open a shell in one with 'vzcluster enter "+names[0]+"', or give a command with -c",
+			return api.Errorf(api.CodeUsage,
+				"open a shell in one with 'vzcluster enter "+names[0]+"', or give a command with -c",
 				"%s would exit at once, because a command in %d containers gets no input", x.Args[0], len(names))
 		}
 	}
@@ -98,7 +112,8 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 // isBareShell reports whether args start a shell that reads its commands from standard input.
 func isBareShell(args []string) bool {
 	return slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh", "fish"}, path.Base(args[0])) &&
-		!slices.ContainsFunc(args[1:], func(arg string) bool { return !strings.HasPrefix(arg, "-") || arg == "--version" || arg == "--help" })
+		!slices.ContainsFunc(args[1:],
+			func(arg string) bool { return !strings.HasPrefix(arg, "-") || arg == "--version" || arg == "--help" })
 }
 
 // Run runs a command in a container with the streams of e and returns its exit code.
@@ -139,7 +154,8 @@ const maxInterrupts = 3
 func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	in, out := make(chan os.Signal, 8), make(chan os.Signal, 8)
-	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1,
+		syscall.SIGUSR2)
 	go func() {
 		for ends := 0; ends < maxInterrupts; {
 			select {
@@ -166,49 +182,62 @@ const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l)`
 func enterCommand() *cli.Command {
 	return &cli.Command{
 		Name: "enter", Aliases: []string{"shell"}, Usage: "open a shell in a container", ArgsUsage: "CT",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the shell as `USER` (default: the application's user, or root)"}},
+		Flags: []cli.Flag{&cli.StringFlag{
+			Name: "user", Aliases: []string{"u"},
+			Usage: "run the shell as `USER` (default: the application's user, or root)",
+		}},
 		Description: `The shell is bash if the container has it, and sh otherwise.
 
 Example:
   vzcluster enter web`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			code, err := Run(ctx, e, cl, c.Args().First(), api.Exec{Args: []string{"/bin/sh", "-c", "exec " + loginShell}, TTY: e.IsTerminal(e.Stdin), User: c.String("user")}, true)
-			if err == nil && code != 0 {
-				err = command.ExitCode(code)
-			}
-			return err
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				code, err := Run(ctx, e, cl, c.Args().First(),
+					api.Exec{
+						Args: []string{"/bin/sh", "-c", "exec " + loginShell}, TTY: e.IsTerminal(e.Stdin),
+						User: c.String("user"),
+					}, true)
+				if err == nil && code != 0 {
+					err = command.ExitCode(code)
+				}
+				return err
+			}),
 	}
 }
 
 func runScriptCommand() *cli.Command {
 	return &cli.Command{
 		Name: "runscript", Usage: "run a local shell script in a container", ArgsUsage: "CT FILE [ARG...]",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the script as `USER` (default: the application's user, or root)"}},
+		Flags: []cli.Flag{&cli.StringFlag{
+			Name: "user", Aliases: []string{"u"},
+			Usage: "run the script as `USER` (default: the application's user, or root)",
+		}},
 		Description: `FILE is read on this machine (- for standard input) and run by /bin/sh in the container.
 
 Example:
   vzcluster runscript web ./upgrade.sh --quick`,
-		Action: command.WithClient(2, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			var script io.Reader = e.Stdin
-			if name := c.Args().Get(1); name != "-" {
-				f, err := os.Open(name)
-				if err != nil {
-					return api.Errorf(api.CodeUsage, "", "cannot read the script: %v", err)
+		Action: command.WithClient(2,
+			-1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				var script io.Reader = e.Stdin
+				if name := c.Args().Get(1); name != "-" {
+					f, err := os.Open(name)
+					if err != nil {
+						return api.Errorf(api.CodeUsage, "", "cannot read the script: %v", err)
+					}
+					defer f.Close()
+					script = f
 				}
-				defer f.Close()
-				script = f
-			}
-			args := append([]string{"/bin/sh", "-s", "--"}, c.Args().Slice()[2:]...)
-			ctx, signals, stop := forwardSignals(ctx)
-			defer stop()
-			code, err := cl.Exec(ctx, c.Args().First(), api.Exec{Args: args, User: c.String("user")}, client.Streams{
-				Stdin: script, Stdout: e.Stdout, Stderr: e.Stderr, Signals: signals,
-			})
-			if err == nil && code != 0 {
-				err = command.ExitCode(code)
-			}
-			return err
-		}),
+				args := append([]string{"/bin/sh", "-s", "--"}, c.Args().Slice()[2:]...)
+				ctx, signals, stop := forwardSignals(ctx)
+				defer stop()
+				code, err := cl.Exec(ctx, c.Args().First(), api.Exec{Args: args, User: c.String("user")},
+					client.Streams{
+						Stdin: script, Stdout: e.Stdout, Stderr: e.Stderr, Signals: signals,
+					})
+				if err == nil && code != 0 {
+					err = command.ExitCode(code)
+				}
+				return err
+			}),
 	}
 }

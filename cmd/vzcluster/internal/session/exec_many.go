@@ -27,7 +27,8 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 	var writing sync.Mutex
 	for i, name := range names {
 		all.Go(func() error {
-			out, errs := &prefixWriter{w: e.Stdout, name: name, mu: &writing}, &prefixWriter{w: e.Stderr, name: name, mu: &writing}
+			out, errs := &prefixWriter{w: e.Stdout, name: name, mu: &writing},
+				&prefixWriter{w: e.Stderr, name: name, mu: &writing}
 			code, err := cl.Exec(ctx, name, x, client.Streams{Stdout: out, Stderr: errs})
 			out.flush()
 			errs.flush()
@@ -55,12 +56,14 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 		failed = append(failed, fmt.Sprintf("%s (%d)", names[i], code))
 	}
 	if first == 0 {
-		if e.IsTerminal(e.Stdin) && e.IsTerminal(e.Stderr) { // a program that waits for input, such as python, has exited silently
+		// A program that waits for input, such as python, has exited silently.
+		if e.IsTerminal(e.Stdin) && e.IsTerminal(e.Stderr) {
 			e.Progressf("%s ran without input and has ended in %s", x.Args[0], view.Count(len(names), "container"))
 		}
 		return nil
 	}
-	e.Progressf("vzcluster: the command failed in %d of %d containers: %s", len(failed), len(names), strings.Join(failed, ", "))
+	e.Progressf("vzcluster: the command failed in %d of %d containers: %s", len(failed), len(names),
+		strings.Join(failed, ", "))
 	return command.ExitCode(first)
 }
 

@@ -26,7 +26,8 @@ func TestExec(t *testing.T) {
 	}
 	// -t allocates a terminal even if the client has none.
 	term := func(e *command.Env) { e.Getenv = func(string) string { return "xterm" } }
-	if r := f.RunWith(term, "x", "exec", "-t", "web", "sh"); r.Code != 42 || !got.TTY || !slices.Equal(got.Env, []string{"TERM=xterm"}) {
+	if r := f.RunWith(term, "x", "exec", "-t", "web", "sh"); r.Code != 42 || !got.TTY ||
+		!slices.Equal(got.Env, []string{"TERM=xterm"}) {
 		t.Errorf("with -t: %+v, sent %+v", r, got)
 	}
 	f = newAgent(t, map[api.Route]any{api.RouteExec: clitest.ExecServer(t, 0, &got)})
@@ -56,7 +57,8 @@ func TestRunScript(t *testing.T) {
 	if r := f.Run("enter", "-u", "www", "web"); r.Code != 5 || got.User != "www" || got.TTY {
 		t.Errorf("%+v, %+v", r, got)
 	}
-	if r := f.Run("exec", "-u", "www:web", "-w", "/srv", "web", "true"); r.Code != 5 || got.User != "www:web" || got.Dir != "/srv" {
+	if r := f.Run("exec", "-u", "www:web", "-w", "/srv", "web", "true"); r.Code != 5 || got.User != "www:web" ||
+		got.Dir != "/srv" {
 		t.Errorf("%+v, %+v", r, got)
 	}
 }
@@ -78,10 +80,16 @@ func TestExecInSeveral(t *testing.T) {
 		defer lock.Unlock()
 		got = mine
 	}
-	f := newAgent(t, map[api.Route]any{api.RouteExec: http.HandlerFunc(answer), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}})
+	f := newAgent(t, map[api.Route]any{
+		api.RouteExec: http.HandlerFunc(answer), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()},
+	})
 	for args, want := range map[string]clitest.Result{
-		"exec web,db -- ls -l":        {Code: 5, Stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n"},
-		"exec --all ls -l":            {Code: 5, Stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n"},
+		"exec web,db -- ls -l": {
+			Code: 5, Stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n",
+		},
+		"exec --all ls -l": {
+			Code: 5, Stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n",
+		},
 		"exec -l tier=front -- ls -l": {Stderr: "web: bye\n"},
 	} {
 		r := f.Run(strings.Fields(args)...)
@@ -94,7 +102,10 @@ func TestExecInSeveral(t *testing.T) {
 		}
 		lock.Unlock()
 	}
-	for args, code := range map[string]int{"exec -t --all sh": 2, "exec --all sh": 2, "exec web,db -- /bin/bash -l": 2, "exec --all": 2, "exec web": 2, "exec web,none true": 3, "exec -l tier=none true": 3} {
+	for args, code := range map[string]int{
+		"exec -t --all sh": 2, "exec --all sh": 2, "exec web,db -- /bin/bash -l": 2, "exec --all": 2, "exec web": 2,
+		"exec web,none true": 3, "exec -l tier=none true": 3,
+	} {
 		if r := f.Run(strings.Fields(args)...); r.Code != code || r.Stdout != "" {
 			t.Errorf("%s: %+v", args, r)
 		}

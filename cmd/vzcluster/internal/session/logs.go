@@ -22,16 +22,18 @@ func logsCommand() *cli.Command {
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Value: "all", Usage: "start with the last `N` lines"},
 			&cli.BoolFlag{Name: "raw", Usage: "keep the syslog priority prefixes, such as <30>"},
 		},
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			lines, err := strconv.Atoi(strings.Replace(c.String("tail"), "all", "-1", 1))
-			if err != nil || lines < -1 {
-				return command.Usagef(c, "--tail: invalid number of lines %q; use for example 20, or all", c.String("tail"))
-			}
-			if c.Bool("raw") {
-				return cl.TailLogs(ctx, c.Args().First(), lines, c.Bool("follow"), e.Stdout)
-			}
-			return plainLogs(ctx, e, cl, c.Args().First(), lines, c.Bool("follow"))
-		}),
+		Action: command.WithClient(1,
+			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+				lines, err := strconv.Atoi(strings.Replace(c.String("tail"), "all", "-1", 1))
+				if err != nil || lines < -1 {
+					return command.Usagef(c, "--tail: invalid number of lines %q; use for example 20, or all",
+						c.String("tail"))
+				}
+				if c.Bool("raw") {
+					return cl.TailLogs(ctx, c.Args().First(), lines, c.Bool("follow"), e.Stdout)
+				}
+				return plainLogs(ctx, e, cl, c.Args().First(), lines, c.Bool("follow"))
+			}),
 	}
 }
 

@@ -43,7 +43,8 @@ func openPTY(t *testing.T) (master, slave *os.File) {
 func TestRawTerminal(t *testing.T) {
 	master, slave := openPTY(t)
 	resize := func(rows, cols uint16) {
-		if err := unix.IoctlSetWinsize(int(master.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: rows, Col: cols}); err != nil {
+		if err := unix.IoctlSetWinsize(int(master.Fd()), unix.TIOCSWINSZ,
+			&unix.Winsize{Row: rows, Col: cols}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,24 +103,28 @@ func TestExecOnATerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 		requests := make(chan api.Exec, 1)
-		f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}, api.RouteExec: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			ws, err := websocket.Accept(w, r, nil)
-			if err != nil {
-				return
-			}
-			defer ws.CloseNow()
-			var x api.Exec
-			_ = wsjson.Read(r.Context(), ws, &x) // a failure shows in x
-			requests <- x
-			code := 0
-			if _, input, _ := ws.Read(r.Context()); strings.Contains(string(input), "typed") {
-				code = 1
-			}
-			_ = ws.Write(r.Context(), websocket.MessageBinary, fmt.Appendf([]byte{api.ExecDone}, `{"code":%d}`, code))
-			for err == nil {
-				_, _, err = ws.Read(r.Context())
-			}
-		})})
+		f := newAgent(t, map[api.Route]any{
+			api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()},
+			api.RouteExec: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				ws, err := websocket.Accept(w, r, nil)
+				if err != nil {
+					return
+				}
+				defer ws.CloseNow()
+				var x api.Exec
+				_ = wsjson.Read(r.Context(), ws, &x) // a failure shows in x
+				requests <- x
+				code := 0
+				if _, input, _ := ws.Read(r.Context()); strings.Contains(string(input), "typed") {
+					code = 1
+				}
+				_ = ws.Write(r.Context(), websocket.MessageBinary,
+					fmt.Appendf([]byte{api.ExecDone}, `{"code":%d}`, code))
+				for err == nil {
+					_, _, err = ws.Read(r.Context())
+				}
+			}),
+		})
 		r := f.RunWith(func(e *command.Env) {
 			e.IsTerminal = command.NewEnv(nil, nil, nil).IsTerminal
 			if !c.pipeIn {

@@ -102,7 +102,8 @@ func (s Server) Images(ctx context.Context) ([]Image, error) {
 		}
 	}
 	slices.SortFunc(all, func(a, b Image) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Architecture, b.Architecture), cmp.Compare(b.Version, a.Version))
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Architecture, b.Architecture),
+			cmp.Compare(b.Version, a.Version))
 	})
 	return all, nil
 }
@@ -116,7 +117,8 @@ func (p product) newest() (Image, bool) {
 	image := Image{
 		Name: slices.MinFunc(aliases, func(a, b string) int { return len(a) - len(b) }), Aliases: aliases,
 		Architecture: cmp.Or(map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[p.Arch], p.Arch),
-		Description:  strings.TrimSpace(p.OS + " " + cmp.Or(p.Title, p.Release) + " " + strings.TrimSuffix(p.Variant, "default")),
+		Description: strings.TrimSpace(p.OS + " " + cmp.Or(p.Title, p.Release) + " " + strings.TrimSuffix(p.Variant,
+			"default")),
 	}
 	for _, version := range slices.Backward(slices.Sorted(maps.Keys(p.Versions))) {
 		// An archive comes before squashfs, which has no ACLs and needs another program.

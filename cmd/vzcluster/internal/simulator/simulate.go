@@ -34,15 +34,30 @@ described in docs/simulate.md.
 Example:
   vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone][,watts][,cpu_class]", Required: true},
-			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib; optional columns are disk_mib, group, max_per_host, host, arrive_s and depart_s", Required: true},
-			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
-			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},
+			&cli.StringFlag{
+				Name:     "hosts",
+				Usage:    "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone][,watts][,cpu_class]",
+				Required: true,
+			},
+			&cli.StringFlag{
+				Name: "containers",
+				Usage: "read containers from `FILE`: name,cpu_milli,memory_mib; " +
+					"optional columns are disk_mib, group, max_per_host, host, arrive_s and depart_s", Required: true,
+			},
+			&cli.StringFlag{
+				Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "),
+				Value: simulate.Place,
+			},
+			&cli.StringFlag{
+				Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack),
+			},
 			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
 			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},
 			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "with replay: allow `FRACTION` migrations per arrival"},
 			&cli.StringFlag{Name: "moves", Usage: "write the migrations to `FILE`: step,container,from,to"},
-			&cli.StringFlag{Name: "placement", Usage: "write container,host to `FILE`; consolidate reads the file instead"},
+			&cli.StringFlag{
+				Name: "placement", Usage: "write container,host to `FILE`; consolidate reads the file instead",
+			},
 		},
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
 			r, err := run(e, c)
@@ -68,7 +83,8 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 	}
 	switch {
 	case !slices.Contains(simulate.Plans(), o.Plan):
-		return nil, command.Usagef(c, "--plan: invalid plan %q; use one of: %s", o.Plan, strings.Join(simulate.Plans(), ", "))
+		return nil, command.Usagef(c, "--plan: invalid plan %q; use one of: %s", o.Plan,
+			strings.Join(simulate.Plans(), ", "))
 	case !slices.Contains(cluster.Placements(), o.Policy):
 		return nil, command.Usagef(c, "--policy: invalid policy %q; use spread, pack or balanced", o.Policy)
 	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || math.IsNaN(o.MovesPerArrival) || math.IsInf(o.MovesPerArrival, 0):
@@ -134,13 +150,15 @@ func writeFile(name string, write func(io.Writer) error) error {
 func resultView(r *simulate.Result) view.View {
 	row := func(name, value string) []string { return []string{name, value} }
 	v := view.View{Header: []string{"METRIC", "VALUE"}, Names: []string{strconv.Itoa(r.HostsUsed)}, Rows: [][]string{
-		row("hosts used", strconv.Itoa(r.HostsUsed)), row("placed", strconv.Itoa(r.Placed)), row("unplaced", strconv.Itoa(r.Unplaced)),
+		row("hosts used", strconv.Itoa(r.HostsUsed)), row("placed", strconv.Itoa(r.Placed)),
+		row("unplaced", strconv.Itoa(r.Unplaced)),
 		row("moves", strconv.Itoa(r.Moves)), row("host seconds", strconv.FormatInt(r.HostSeconds, 10)),
 		row("lower bound", strconv.FormatInt(r.LowerBound, 10)), row("seconds", fmt.Sprintf("%.3f", r.Seconds)),
 		row("placements/s", fmt.Sprintf("%.0f", r.PerSecond)),
 	}}
 	if r.Watts > 0 {
-		v.Rows = append(v.Rows, row("watts", strconv.FormatInt(r.Watts, 10)), row("watt seconds", strconv.FormatInt(r.WattSeconds, 10)))
+		v.Rows = append(v.Rows, row("watts", strconv.FormatInt(r.Watts, 10)),
+			row("watt seconds", strconv.FormatInt(r.WattSeconds, 10)))
 	}
 	return v
 }

@@ -34,7 +34,9 @@ func TestSimulate(t *testing.T) {
 	if err := json.Unmarshal([]byte(r.Stdout), &keys); err != nil || r.Code != 0 {
 		t.Fatalf("%v: %+v", err, r)
 	}
-	for _, k := range []string{"hosts_used", "placed", "unplaced", "moves", "host_seconds", "lower_bound", "seconds", "placements_per_s"} {
+	for _, k := range []string{
+		"hosts_used", "placed", "unplaced", "moves", "host_seconds", "lower_bound", "seconds", "placements_per_s",
+	} {
 		if _, ok := keys[k]; !ok {
 			t.Errorf("the result has no %s: %s", k, r.Stdout)
 		}
@@ -42,8 +44,10 @@ func TestSimulate(t *testing.T) {
 	if keys["hosts_used"] != 3.0 || keys["lower_bound"] != 2.0 {
 		t.Errorf("spread: %s", r.Stdout)
 	}
-	r = f.Run(append(args, "--plan", "consolidate", "--placement", in("P.csv"), "--moves", in("M.csv"), "--max-moves", "1")...)
-	if m, err := os.ReadFile(in("M.csv")); r.Code != 0 || err != nil || strings.Count(string(m), "\n") > 2 || !strings.HasPrefix(string(m), "step,container,from,to\n") {
+	r = f.Run(append(args, "--plan", "consolidate", "--placement", in("P.csv"), "--moves", in("M.csv"), "--max-moves",
+		"1")...)
+	if m, err := os.ReadFile(in("M.csv")); r.Code != 0 || err != nil || strings.Count(string(m), "\n") > 2 ||
+		!strings.HasPrefix(string(m), "step,container,from,to\n") {
 		t.Errorf("consolidate: %+v, moves %q, %v", r, m, err)
 	}
 	r = f.Run(append(args, "--plan", "replay", "--moves-per-arrival", "1", "--policy", "pack")...)
@@ -68,18 +72,28 @@ func TestSimulateRefuses(t *testing.T) {
 		args                         []string
 		want                         string
 	}{
-		"column":      {hostsCSV, head + ",colour\n", "", nil, "C.csv:1: column 4"},
-		"twice":       {head + "\nh,1,1\nh,1,1\n", containersCSV, "", nil, "H.csv:3: column name"},
-		"negative":    {hostsCSV, head + "\na,-1,1\n", "", nil, "C.csv:2: column cpu_milli"},
-		"overflow":    {hostsCSV, head + "\na,1,99999999999999999999\n", "", nil, "C.csv:2: column memory_mib"},
-		"too early":   {hostsCSV, head + ",arrive_s,depart_s\na,1,1,9,8\n", "", nil, "C.csv:2: column depart_s"},
-		"host":        {hostsCSV, head + ",host\na,1,1,h9\n", "", nil, "C.csv:2: column host"},
-		"no capacity": {hostsCSV, head + "\na,3000,1\nb,3000,1\n", "container,host\na,h1\nb,h1\n", []string{"--plan", "consolidate"}, "P.csv:3: column host"},
-		"container":   {hostsCSV, head + "\na,3000,1\n", "container,host\nx,h1\n", []string{"--plan", "consolidate"}, "P.csv:2: column container"},
-		"plan":        {hostsCSV, containersCSV, "", []string{"--plan", "dance"}, "dance"},
-		"policy":      {hostsCSV, containersCSV, "", []string{"--policy", "dance"}, "dance"},
-		"max-moves":   {hostsCSV, containersCSV, "", []string{"--plan", "replay", "--max-moves", "-1"}, "max-moves"},
-		"per arrival": {hostsCSV, containersCSV, "", []string{"--plan", "replay", "--moves-per-arrival", "-1"}, "moves-per-arrival"},
+		"column":    {hostsCSV, head + ",colour\n", "", nil, "C.csv:1: column 4"},
+		"twice":     {head + "\nh,1,1\nh,1,1\n", containersCSV, "", nil, "H.csv:3: column name"},
+		"negative":  {hostsCSV, head + "\na,-1,1\n", "", nil, "C.csv:2: column cpu_milli"},
+		"overflow":  {hostsCSV, head + "\na,1,99999999999999999999\n", "", nil, "C.csv:2: column memory_mib"},
+		"too early": {hostsCSV, head + ",arrive_s,depart_s\na,1,1,9,8\n", "", nil, "C.csv:2: column depart_s"},
+		"host":      {hostsCSV, head + ",host\na,1,1,h9\n", "", nil, "C.csv:2: column host"},
+		"no capacity": {
+			hostsCSV, head + "\na,3000,1\nb,3000,1\n", "container,host\na,h1\nb,h1\n",
+			[]string{"--plan", "consolidate"},
+			"P.csv:3: column host",
+		},
+		"container": {
+			hostsCSV, head + "\na,3000,1\n", "container,host\nx,h1\n",
+			[]string{"--plan", "consolidate"},
+			"P.csv:2: column container",
+		},
+		"plan":      {hostsCSV, containersCSV, "", []string{"--plan", "dance"}, "dance"},
+		"policy":    {hostsCSV, containersCSV, "", []string{"--policy", "dance"}, "dance"},
+		"max-moves": {hostsCSV, containersCSV, "", []string{"--plan", "replay", "--max-moves", "-1"}, "max-moves"},
+		"per arrival": {
+			hostsCSV, containersCSV, "", []string{"--plan", "replay", "--moves-per-arrival", "-1"}, "moves-per-arrival",
+		},
 	} {
 		in := writeFiles(t, map[string]string{"H.csv": c.hosts, "C.csv": c.containers, "P.csv": c.placement})
 		args := []string{"simulate", "--hosts", in("H.csv"), "--containers", in("C.csv"), "--moves", in("M.csv")}

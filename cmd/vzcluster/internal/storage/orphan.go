@@ -34,9 +34,13 @@ ORPHAN is an orphan's ID, or its former name or CTID if that is unique.`,
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "name", Usage: "use `NAME` instead of its former name"},
 					&cli.IntFlag{Name: "id", Usage: "use `CTID` (default: its former CTID, if free)"},
-					&cli.StringFlag{Name: "template", Usage: "the `TEMPLATE` of an orphan that has no ownership record"},
+					&cli.StringFlag{
+						Name: "template", Usage: "the `TEMPLATE` of an orphan that has no ownership record",
+					},
 					&cli.StringSliceFlag{Name: "unbind", Usage: "omit the mount at `PATH` (repeatable)"},
-					&cli.BoolFlag{Name: "discard-memory", Usage: "discard the saved memory of the container and its snapshots"},
+					&cli.BoolFlag{
+						Name: "discard-memory", Usage: "discard the saved memory of the container and its snapshots",
+					},
 				},
 				Description: `A container is restored on the same host, stopped or suspended, with its settings,
 snapshots, volumes and template.
@@ -48,7 +52,9 @@ Examples:
 			},
 			{
 				Name: "rm", Aliases: []string{"remove"}, Usage: "delete orphans permanently", ArgsUsage: "ORPHAN...",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}},
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+				},
 				Description: `Example:
   vzcluster orphan rm web-3fa81c02`,
 				Action: command.WithClient(1, -1, removeOrphans),
@@ -157,7 +163,12 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 }
 
 func orphanView(all []api.Orphan) view.View {
-	v := view.View{Header: []string{"ID", "KIND", "NAME", "HOST", "SIZE", "EXPIRES", "REASON", "CTID", "SINCE", "CLUSTER", "PATH"}, WideColumns: 4, Optional: []string{"NAME", "REASON"}}
+	v := view.View{
+		Header: []string{
+			"ID", "KIND", "NAME", "HOST", "SIZE", "EXPIRES", "REASON", "CTID", "SINCE", "CLUSTER", "PATH",
+		},
+		WideColumns: 4, Optional: []string{"NAME", "REASON"},
+	}
 	for _, o := range all {
 		kind, ctid := "container", strconv.Itoa(o.Record.Container)
 		if o.IsVolume() {
@@ -172,7 +183,8 @@ func orphanView(all []api.Orphan) view.View {
 		}
 		v.Names = append(v.Names, o.ID)
 		v.Rows = append(v.Rows, []string{
-			o.ID, kind, o.Key(), o.Host, cluster.Bytes(o.Bytes), expires, o.Reason, ctid, view.Time(o.Since), view.Dash(o.Record.Cluster), o.Path,
+			o.ID, kind, o.Key(), o.Host, cluster.Bytes(o.Bytes), expires, o.Reason, ctid, view.Time(o.Since),
+			view.Dash(o.Record.Cluster), o.Path,
 		})
 	}
 	return v

@@ -31,7 +31,8 @@ func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 			t.Errorf("rm %v: %+v, requests %v", args, r, f.Requests)
 		}
 	}
-	if r := f.Run("orphan", "rm", "-y", "web-2"); r.Code != 0 || !slices.Contains(f.Requests, "DELETE /v1/orphans/h2/web-2") {
+	if r := f.Run("orphan", "rm", "-y", "web-2"); r.Code != 0 ||
+		!slices.Contains(f.Requests, "DELETE /v1/orphans/h2/web-2") {
 		t.Errorf("rm: %+v, requests %v", r, f.Requests)
 	}
 }

@@ -26,7 +26,8 @@ func templateCommand() *cli.Command {
 		Name: "template", Usage: "manage templates, the root file systems that containers are created from",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list templates, or the images of an image server", ArgsUsage: "[FILTER]",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list templates, or the images of an image server",
+				ArgsUsage: "[FILTER]",
 				Description: "With --remote, it lists the images whose names contain FILTER. The server is\n" +
 					simplestreams.DefaultServer + " unless " + serverVariable + " names another.",
 				Flags: []cli.Flag{&cli.BoolFlag{Name: "remote", Usage: "list the images of the image server"}},
@@ -38,17 +39,20 @@ func templateCommand() *cli.Command {
 				},
 			},
 			{
-				Name: "show", Usage: "show a template and the changes that prepared it for migration", ArgsUsage: "NAME",
-				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					t, err := cl.Template(ctx, c.Args().First())
-					if err != nil {
-						return err
-					}
-					return e.Show(c, t, view.Template(t))
-				}),
+				Name: "show", Usage: "show a template and the changes that prepared it for migration",
+				ArgsUsage: "NAME",
+				Action: command.WithClient(1,
+					1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+						t, err := cl.Template(ctx, c.Args().First())
+						if err != nil {
+							return err
+						}
+						return e.Show(c, t, view.Template(t))
+					}),
 			},
 			{
-				Name: "import", Usage: "import a template from an archive, a directory or an image", ArgsUsage: "NAME SOURCE [ROOTFS]",
+				Name: "import", Usage: "import a template from an archive, a directory or an image",
+				ArgsUsage: "NAME SOURCE [ROOTFS]",
 				Description: `The source can be:
   - a tar archive of a root file system (plain, gz, xz or zst), such as an OpenVZ template
   - a directory that contains a root file system
@@ -60,8 +64,13 @@ func templateCommand() *cli.Command {
 Example:
   vzcluster template import alpine docker://docker.io/library/alpine:3.22`,
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "keyring", Usage: "require a signature by a key in `FILE` (from gpg --export)"},
-					&cli.StringFlag{Name: "signature", Usage: "read the detached signature from `FILE` (default: the archive's name plus .asc)"},
+					&cli.StringFlag{
+						Name: "keyring", Usage: "require a signature by a key in `FILE` (from gpg --export)",
+					},
+					&cli.StringFlag{
+						Name:  "signature",
+						Usage: "read the detached signature from `FILE` (default: the archive's name plus .asc)",
+					},
 					&cli.BoolFlag{Name: "files-only", Usage: "accept the dump of a container, and ignore its settings"},
 				},
 				Action: command.WithClient(2, 3, importTemplate),
@@ -78,7 +87,8 @@ Example:
 				Action: command.WithClient(1, 1, buildTemplate),
 			},
 			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a template that no container uses", ArgsUsage: "NAME",
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a template that no container uses",
+				ArgsUsage:   "NAME",
 				Description: "A template is also in use while a snapshot or a container in the trash depends on it.",
 				Action:      command.WithClient(1, 1, removeTemplate),
 			},
@@ -100,7 +110,8 @@ func removeTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err := cl.DeleteTemplate(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
 }
 
 func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -152,7 +163,8 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
 	for _, file := range []string{s.path, signature, keyring} {
 		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
-			return command.Usagef(c, "%q is not a regular file; a signed import needs the archive, --signature and --keyring as files", file)
+			return command.Usagef(c,
+				"%q is not a regular file; a signed import needs the archive, --signature and --keyring as files", file)
 		}
 	}
 	archive, err := os.Open(s.path)

@@ -25,7 +25,9 @@ also lists the copies that are kept.
 Example:
   vzcluster template gc --older 24h --dry-run`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "older", Value: "720h", Usage: "delete only copies that have been unused for `DURATION`"},
+			&cli.StringFlag{
+				Name: "older", Value: "720h", Usage: "delete only copies that have been unused for `DURATION`",
+			},
 			&cli.BoolFlag{Name: "dry-run", Usage: "list the copies without deleting them"},
 		},
 		Action: command.WithClient(0, 0, collectTemplates),
@@ -41,14 +43,16 @@ func collectTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *c
 	if err != nil {
 		return err
 	}
-	if err := e.Show(c, res, collectView(res, c.Bool("dry-run"), c.String("output") == "wide")); err != nil || len(res.Failed) == 0 {
+	if err := e.Show(c, res, collectView(res, c.Bool("dry-run"), c.String("output") == "wide")); err != nil ||
+		len(res.Failed) == 0 {
 		return err
 	}
 	var failed []string
 	for _, f := range res.Failed {
 		failed = append(failed, f.Host+": "+f.Error)
 	}
-	return api.Errorf(api.CodeFailed, "retry when these hosts are up", "cleanup failed on %s", strings.Join(failed, "; "))
+	return api.Errorf(api.CodeFailed, "retry when these hosts are up", "cleanup failed on %s",
+		strings.Join(failed, "; "))
 }
 
 // collectView lists the deleted copies, and also the kept ones if all is set.
@@ -72,7 +76,10 @@ func collectView(res api.CollectResult, dry, all bool) view.View {
 		}
 		v.Rows = append(v.Rows, []string{t.Host, name, cluster.Bytes(t.Bytes), view.Time(t.Used), what})
 	}
-	total := view.View{Names: v.Names, Prose: fmt.Sprintf("%d of %d copies %s, about %s\n", n, len(res.Copies), word, cluster.Bytes(bytes))}
+	total := view.View{
+		Names: v.Names, Prose: fmt.Sprintf("%d of %d copies %s, about %s\n", n, len(res.Copies), word,
+			cluster.Bytes(bytes)),
+	}
 	if len(v.Rows) == 0 {
 		return total
 	}

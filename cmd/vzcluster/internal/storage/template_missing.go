@@ -15,7 +15,9 @@ import (
 
 // WithTemplate calls create, which sends r. If that fails because the cluster lacks a template that has a recipe or
 // stands for a remote image, it builds or downloads the template on this machine, uploads it and calls create again.
-func WithTemplate(ctx context.Context, e *command.Env, cl *client.Client, r api.CreateRequest, create func() error) error {
+func WithTemplate(
+	ctx context.Context, e *command.Env, cl *client.Client, r api.CreateRequest, create func() error,
+) error {
 	err := create()
 	if api.CodeOf(err) != api.CodeNotFound || !HasRecipe(r.Template) {
 		return err
@@ -41,11 +43,15 @@ func WithTemplate(ctx context.Context, e *command.Env, cl *client.Client, r api.
 		build = "'vzcluster template import " + r.Template + " images:NAME'"
 	}
 	if !me.Role.Includes(least) {
-		return api.Errorf(api.CodeNotFound, "ask an administrator to run "+build+", or choose one from 'vzcluster template ls'",
+		return api.Errorf(api.CodeNotFound,
+			"ask an administrator to run "+build+", or choose one from 'vzcluster template ls'",
 			"template %q not found, and %s may not upload templates", r.Template, me.User)
 	}
 	if remote {
-		if _, err := upload(ctx, e, cl, templateSource{name: r.Template, path: remotePrefix + strings.TrimPrefix(r.Template, flags.RemotePrefix)}); err != nil {
+		if _, err := upload(ctx, e, cl,
+			templateSource{
+				name: r.Template, path: remotePrefix + strings.TrimPrefix(r.Template, flags.RemotePrefix),
+			}); err != nil {
 			return err
 		}
 		return create()
@@ -53,7 +59,8 @@ func WithTemplate(ctx context.Context, e *command.Env, cl *client.Client, r api.
 	e.Progressf("the cluster has no template %s yet; building it, which can take a few minutes", r.Template)
 	file, err := image.Build(ctx, r.Template, buildOptions(e))
 	if err != nil && ctx.Err() == nil {
-		return api.Errorf(api.CodeFailed, "run "+build+" as root on a host, or use 'vzcluster template import'", "%v", err)
+		return api.Errorf(api.CodeFailed, "run "+build+" as root on a host, or use 'vzcluster template import'",
+			"%v", err)
 	}
 	if err == nil && !exists() { // a concurrent command may have been faster
 		_, err = upload(ctx, e, cl, templateSource{name: r.Template, path: file, origin: "built from " + r.Template})

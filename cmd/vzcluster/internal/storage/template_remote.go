@@ -60,7 +60,8 @@ func listRemote(e *command.Env, c *cli.Context) error {
 			name += "/" + i.Architecture
 		}
 		v.Names = append(v.Names, name)
-		v.Rows = append(v.Rows, []string{name, i.Description, cluster.Bytes(i.Root.Size), i.Version, strings.Join(i.Aliases, ",")})
+		v.Rows = append(v.Rows,
+			[]string{name, i.Description, cluster.Bytes(i.Root.Size), i.Version, strings.Join(i.Aliases, ",")})
 	}
 	return e.Show(c, images, v)
 }
@@ -71,7 +72,8 @@ func openRemote(ctx context.Context, e *command.Env, s templateSource) (io.ReadC
 	server := imageServer(e)
 	images, err := server.Images(ctx)
 	if err != nil {
-		return nil, api.Errorf(api.CodeFailed, "check the network, or name another server in "+serverVariable, "%v", err)
+		return nil, api.Errorf(api.CodeFailed, "check the network, or name another server in "+serverVariable,
+			"%v", err)
 	}
 	same := func(ref string) bool { return flags.TemplateName(remotePrefix+ref) == flags.TemplateName(s.path) }
 	at := slices.IndexFunc(images, func(i simplestreams.Image) bool { return slices.ContainsFunc(references(i), same) })
@@ -80,7 +82,8 @@ func openRemote(ctx context.Context, e *command.Env, s templateSource) (io.ReadC
 			"the image server %s has no container image for %s", server, flags.TemplateName(s.path))
 	}
 	found := images[at]
-	e.Progressf("downloading %s%s %s (%s) from %s", remotePrefix, found.Name, found.Version, cluster.Bytes(found.Root.Size), server)
+	e.Progressf("downloading %s%s %s (%s) from %s", remotePrefix, found.Name, found.Version,
+		cluster.Bytes(found.Root.Size), server)
 	f, err := os.CreateTemp("", "vzcluster-image-")
 	if err != nil {
 		return nil, fmt.Errorf("%w; set TMPDIR to use another directory", err)

@@ -21,17 +21,22 @@ func TestRemoteImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	item := func(kind, path string) string {
-		return fmt.Sprintf(`{"items": {"x": {"ftype": %q, "path": %q, "size": %d, "sha256": "%x"}}}`, kind, path, len(unified), sha256.Sum256(unified))
+		return fmt.Sprintf(`{"items": {"x": {"ftype": %q, "path": %q, "size": %d, "sha256": "%x"}}}`, kind, path,
+			len(unified), sha256.Sum256(unified))
 	}
 	product := func(aliases, arch, versions string) string {
-		return fmt.Sprintf(`%q: {"aliases": %q, "arch": %q, "os": "Tiny", "release": "one", "versions": {%s}}`, aliases+arch, aliases, arch, versions)
+		return fmt.Sprintf(`%q: {"aliases": %q, "arch": %q, "os": "Tiny", "release": "one", "versions": {%s}}`,
+			aliases+arch, aliases, arch, versions)
 	}
 	const combined = "incus_combined.tar.gz"
 	server := httptest.NewServer(http.FileServerFS(fstest.MapFS{
-		"streams/v1/index.json": {Data: []byte(`{"index": {"images": {"datatype": "image-downloads", "path": "streams/v1/images.json"}}}`)},
+		"streams/v1/index.json": {
+			Data: []byte(`{"index": {"images": {"datatype": "image-downloads", "path": "streams/v1/images.json"}}}`),
+		},
 		"streams/v1/images.json": {Data: []byte(`{"products": {` + strings.Join([]string{
 			product("tiny/one/default,tiny/1", runtime.GOARCH,
-				`"20250101": `+item(combined, "gone")+`, "20250102": `+item(combined, "good")+`, "20250103": `+item("disk-kvm.img", "gone")),
+				`"20250101": `+item(combined, "gone")+`, "20250102": `+item(combined, "good")+`, "20250103": `+
+					item("disk-kvm.img", "gone")),
 			product("tiny/1", "s390x", `"20250101": `+item(combined, "good")),
 			product("tiny/changed", runtime.GOARCH, `"20250101": `+item(combined, "changed")),
 			product("tiny/gone", runtime.GOARCH, `"20250101": `+item(combined, "gone")),
@@ -59,7 +64,8 @@ func TestRemoteImages(t *testing.T) {
 		t.Setenv("TMPDIR", temp)
 		r := f.RunWith(withServer, "", strings.Fields("template "+args)...)
 		uploaded := len(f.Requests) == 1 && strings.Contains(f.Requests[0], "usr/sbin/init")
-		if !strings.Contains(r.Stdout+r.Stderr, want) || uploaded != (want == "uploading t") || (r.Code == 0) != (uploaded || args[0] == 'l') {
+		if !strings.Contains(r.Stdout+r.Stderr, want) || uploaded != (want == "uploading t") ||
+			(r.Code == 0) != (uploaded || args[0] == 'l') {
 			t.Errorf("%s: %+v", args, r)
 		}
 	}

@@ -25,37 +25,47 @@ func TestSignedTemplate(t *testing.T) {
 		"root.tar.gz --signature root.tar.gz.asc":                        2,
 	} {
 		var source atomic.Value
-		f := newAgent(t, map[api.Route]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			source.Store(r.URL.Query().Get("source"))
-			_ = json.NewEncoder(w).Encode(api.Template{Name: "signed"})
-		})})
+		f := newAgent(t,
+			map[api.Route]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				source.Store(r.URL.Query().Get("source"))
+				_ = json.NewEncoder(w).Encode(api.Template{Name: "signed"})
+			})})
 		r := f.Run(strings.Fields("template import signed " + args)...)
 		says, sent := source.Load().(string)
-		if r.Code != code || sent != (code == 0) || sent && !regexp.MustCompile(`signed by [0-9A-F]{40}$`).MatchString(says) {
+		if r.Code != code || sent != (code == 0) ||
+			sent && !regexp.MustCompile(`signed by [0-9A-F]{40}$`).MatchString(says) {
 			t.Errorf("%s: %+v, and the agent was told %q", args, r, says)
 		}
 	}
 }
 
 func TestTemplates(t *testing.T) {
-	tpl := api.Template{Name: "x", Digest: "sha256:ab", Size: 5 << 20, Init: []string{"/sbin/init"}, Systemd: true, Prepared: []string{"getty masked", "udev masked"}, Hosts: []string{"host1"}, Created: clitest.At(0)}
+	tpl := api.Template{
+		Name: "x", Digest: "sha256:ab", Size: 5 << 20, Init: []string{"/sbin/init"}, Systemd: true,
+		Prepared: []string{"getty masked", "udev masked"}, Hosts: []string{"host1"}, Created: clitest.At(0),
+	}
 	f := newAgent(t, map[api.Route]any{
-		api.RouteTemplates: []api.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl, api.RouteTemplateDelete: struct{}{},
+		api.RouteTemplates: []api.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl,
+		api.RouteTemplateDelete: struct{}{},
 	})
-	if r := f.Run("template", "list"); r.Stdout != "NAME  SIZE  SYSTEMD  HOSTS  CREATED\nx     5M    yes      host1  2026-03-01T12:00:00Z\n" {
+	if r := f.Run("template",
+		"list"); r.Stdout != "NAME  SIZE  SYSTEMD  HOSTS  CREATED\nx     5M    yes      host1  2026-03-01T12:00:00Z\n" {
 		t.Errorf("list: %+v", r)
 	}
-	if r := f.Run("template", "show", "x"); !strings.HasSuffix(r.Stdout, "prepared    - getty masked\n            - udev masked\n") {
+	if r := f.Run("template", "show", "x"); !strings.HasSuffix(r.Stdout,
+		"prepared    - getty masked\n            - udev masked\n") {
 		t.Errorf("show: %s", r.Stdout)
 	}
 	file := filepath.Join(t.TempDir(), "x.tar")
 	if err := os.WriteFile(file, []byte("TAR"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := f.Run("template", "import", "x", file); r.Code != 0 || !strings.HasSuffix(f.Requests[len(f.Requests)-1], "systemd=auto TAR") || !strings.Contains(r.Stderr, "prepared: getty masked") {
+	if r := f.Run("template", "import", "x", file); r.Code != 0 || !strings.HasSuffix(f.Requests[len(f.Requests)-1],
+		"systemd=auto TAR") || !strings.Contains(r.Stderr, "prepared: getty masked") {
 		t.Errorf("import: %+v, asked %v", r, f.Requests)
 	}
-	if r := f.RunWith(nil, "STDIN", "template", "import", "x", "-"); r.Code != 0 || !strings.HasSuffix(f.Requests[len(f.Requests)-1], " STDIN") {
+	if r := f.RunWith(nil, "STDIN", "template", "import", "x", "-"); r.Code != 0 ||
+		!strings.HasSuffix(f.Requests[len(f.Requests)-1], " STDIN") {
 		t.Errorf("import of stdin: %+v, asked %v", r, f.Requests)
 	}
 	if r := f.Run("template", "rm", "x"); r.Stdout != "removed x\n" {

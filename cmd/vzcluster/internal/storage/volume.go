@@ -21,14 +21,25 @@ func volumeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "volume", Usage: "manage volumes: directories that outlive containers",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list volumes and the containers that use them", Action: command.WithClient(0, 0, listVolumes)},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list volumes and the containers that use them",
+				Action: command.WithClient(0, 0, listVolumes),
+			},
 			{Name: "show", Usage: "show a volume", ArgsUsage: "NAME", Action: command.WithClient(1, 1, showVolume)},
 			{
 				Name: "create", Usage: "create a volume", ArgsUsage: "NAME [DIR]",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "on", Usage: "DIR exists only on `HOST`; containers that use the volume stay there"},
-					&cli.BoolFlag{Name: "shared", Usage: "DIR is shared storage that all hosts mount; migrations do not copy it"},
-					&cli.StringFlag{Name: "size", Usage: "limit a volume without DIR to `SIZE` and reserve that space (default: up to 1T, not reserved)"},
+					&cli.StringFlag{
+						Name: "on", Usage: "DIR exists only on `HOST`; containers that use the volume stay there",
+					},
+					&cli.BoolFlag{
+						Name: "shared", Usage: "DIR is shared storage that all hosts mount; migrations do not copy it",
+					},
+					&cli.StringFlag{
+						Name: "size",
+						Usage: "limit a volume without DIR to `SIZE` and reserve that space (default: " +
+							"up to 1T, not reserved)",
+					},
 					&cli.BoolFlag{Name: "many", Usage: "allow several containers to write (default: only one)"},
 				},
 				Description: `Without DIR, vzcluster stores the files and migrates them with the container. With DIR, the
@@ -50,7 +61,8 @@ Examples:
 				Action: command.WithClient(2, 2, resizeVolume),
 			},
 			{
-				Name: "release", Usage: "unlock a volume that a container on a removed host may still write to", ArgsUsage: "NAME",
+				Name: "release", Usage: "unlock a volume that a container on a removed host may still write to",
+				ArgsUsage: "NAME",
 				Description: `After 'host leave HOST --force', the host's containers may still be running. Release their
 volumes only when you are sure that the host is powered off, because two writers can corrupt
 the files. If the host comes back, it stops its containers and releases the volumes
@@ -58,8 +70,11 @@ automatically.`,
 				Action: command.WithClient(1, 1, releaseVolume),
 			},
 			{
-				Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)", ArgsUsage: "NAME",
-				Flags:  []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}},
+				Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)",
+				ArgsUsage: "NAME",
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+				},
 				Action: command.WithClient(1, 1, removeVolume),
 			},
 		},
@@ -67,9 +82,13 @@ automatically.`,
 }
 
 func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	v := api.VolumeRequest{Name: c.Args().First(), Source: setting.CleanPath(c.Args().Get(1)), Host: c.String("on"), MultiWriter: c.Bool("many")}
+	v := api.VolumeRequest{
+		Name: c.Args().First(), Source: setting.CleanPath(c.Args().Get(1)), Host: c.String("on"),
+		MultiWriter: c.Bool("many"),
+	}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
-		return command.Usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
+		return command.Usagef(c,
+			"--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}
 	if v.Source != "" && (v.Host != "") == c.Bool("shared") {
 		return command.Usagef(c, "with DIR, give exactly one of --on HOST and --shared")
@@ -109,7 +128,9 @@ func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		return err
 	}
 	sizes := func(v api.Volume) map[string]string { return map[string]string{"size": setting.ExactSize(v.Size)} }
-	return e.Show(c, v, view.View{Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v), "size")})
+	return e.Show(c, v, view.View{
+		Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v), "size"),
+	})
 }
 
 func findVolume(ctx context.Context, cl *client.Client, name string) (api.Volume, error) {
@@ -154,7 +175,8 @@ func releaseVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err := cl.ReleaseVolume(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"released": name}, view.View{Names: []string{name}, Text: "released " + name + "\n"})
+	return e.Show(c, map[string]string{"released": name},
+		view.View{Names: []string{name}, Text: "released " + name + "\n"})
 }
 
 func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -173,7 +195,8 @@ func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if err := cl.DeleteVolume(ctx, name); err != nil {
 		return err
 	}
-	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+	return e.Show(c, map[string]string{"removed": name},
+		view.View{Names: []string{name}, Text: "removed " + name + "\n"})
 }
 
 func volumeView(vs []api.Volume, cs []api.Container) view.View {
@@ -188,7 +211,8 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 		}
 		var users []string
 		for _, ct := range cs {
-			if ct.Project == vol.Project && slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {
+			if ct.Project == vol.Project &&
+				slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {
 				users = append(users, ct.Name)
 			}
 		}

@@ -67,7 +67,9 @@ func (b *bundle) write(w io.Writer, dir string, now time.Time) error {
 	archive := tar.NewWriter(compressed)
 	for _, name := range slices.Sorted(maps.Keys(b.files)) {
 		data := b.files[name]
-		if err := archive.WriteHeader(&tar.Header{Name: dir + "/" + name, Mode: 0o600, Size: int64(len(data)), ModTime: now}); err != nil {
+		if err := archive.WriteHeader(&tar.Header{
+			Name: dir + "/" + name, Mode: 0o600, Size: int64(len(data)), ModTime: now,
+		}); err != nil {
 			return err
 		}
 		if _, err := archive.Write(data); err != nil {

@@ -49,7 +49,8 @@ func (co *collector) run(ctx context.Context) (answered bool) {
 	case status.Project != "":
 		co.bundle.note("the hosts and other projects", errors.New("the user belongs to a project"))
 	case status.Stale:
-		co.bundle.note("the leader's state", errors.New("there is no leader, so the files show the last known state of "+status.Host))
+		co.bundle.note("the leader's state",
+			errors.New("there is no leader, so the files show the last known state of "+status.Host))
 	}
 
 	var parts errgroup.Group

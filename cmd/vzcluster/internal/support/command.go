@@ -40,7 +40,10 @@ state of the cluster, and the log, configuration and metrics of each host.
 It also works without a leader or an agent, and lists what it cannot collect.
 The archive contains names and addresses, so read it before you publish it.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "if the agent is down, read its configuration from `FILE`"},
+			&cli.StringFlag{
+				Name: "config", Aliases: []string{"c"},
+				Usage: "if the agent is down, read its configuration from `FILE`",
+			},
 		},
 		Action: command.WithEnv(0, 1, func(e *command.Env, c *cli.Context) error {
 			now := time.Now().UTC()
@@ -66,7 +69,8 @@ The archive contains names and addresses, so read it before you publish it.`,
 func create(path string, fill func(*os.File) error) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return api.Errorf(api.CodeConflict, "choose another file name", "cannot write the support bundle: %s already exists", path)
+		return api.Errorf(api.CodeConflict, "choose another file name",
+			"cannot write the support bundle: %s already exists", path)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to create the support bundle: %w", err)

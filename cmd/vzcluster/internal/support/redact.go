@@ -80,7 +80,8 @@ func redactTree(value any, allowed bool) any {
 
 // credentials matches API tokens, join tokens, their bare secrets and PEM blocks. The agent logs none of them, but a
 // message may quote one that a user gave in the wrong place. It also matches digests, so that they can be kept.
-var credentials = regexp.MustCompile(`sha256:[0-9a-f]{64}|` + api.APITokenPrefix + `\w+|vz1\.[\w.-]+|[0-9a-f]{32,}|(?s:-----BEGIN.*)`)
+var credentials = regexp.MustCompile(`sha256:[0-9a-f]{64}|` + api.APITokenPrefix +
+	`\w+|vz1\.[\w.-]+|[0-9a-f]{32,}|(?s:-----BEGIN.*)`)
 
 // redactMessage removes credentials and the output of hooks and action scripts from one message.
 func redactMessage(text string) string {

@@ -17,21 +17,28 @@ import (
 
 func TestBundle(t *testing.T) {
 	secret := strings.Repeat("5ec2e7", 11)
-	hosts := []api.Host{{Name: "up", Labels: map[string]string{"name": "hush"}, Power: cluster.Power{User: "hush"}}, {Name: "down"}}
+	hosts := []api.Host{
+		{Name: "up", Labels: map[string]string{"name": "hush"}, Power: cluster.Power{User: "hush"}}, {Name: "down"},
+	}
 	web := api.Container{
 		Spec: cluster.Spec{
 			Application: cluster.Application{Env: map[string]string{"name": "hush"}, Command: []string{"hush"}},
 			Name:        "web", Text: "hush", Labels: map[string]string{"hush": "hush"},
 		}, Scripts: cluster.Scripts{"start": {Text: "hush"}},
-		Status: cluster.Status{Detail: "the start script failed" + api.OutputMarker + "hush\nhush"}, Snapshots: []api.Snapshot{{Name: "monday", Text: "hush"}},
+		Status:    cluster.Status{Detail: "the start script failed" + api.OutputMarker + "hush\nhush"},
+		Snapshots: []api.Snapshot{{Name: "monday", Text: "hush"}},
 	}
 	agent := clitest.NewAgent(t, map[api.Route]any{
 		api.RouteStatus: api.Status{Host: "up", Joined: true, Hosts: hosts, Containers: []api.Container{web}},
 		api.RouteHosts:  hosts, api.RouteContainers: []api.Container{web},
 		api.RouteTemplates: []api.Template{{Name: "tiny", Init: []string{"env", "KEY=hush"}}},
-		api.RouteSettings:  map[string]any{"a_future_field": "hush", "a_future_list": []string{"hush"}, "a_future_number": 4711},
+		api.RouteSettings: map[string]any{
+			"a_future_field": "hush", "a_future_list": []string{"hush"}, "a_future_number": 4711,
+		},
 		api.RouteOperations: []api.Operation{
-			{Operation: cluster.Operation{ID: "bad", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Task: &cluster.Task{Text: "hush"}}},
+			{Operation: cluster.Operation{
+				ID: "bad", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Task: &cluster.Task{Text: "hush"},
+			}},
 			{Operation: cluster.Operation{ID: "good", Kind: cluster.OpMigrate, Status: cluster.OpDone}},
 		},
 		api.RouteOperationLog: "Error (criu/cr-dump.c)",
@@ -41,14 +48,17 @@ func TestBundle(t *testing.T) {
 		),
 		api.RouteDiagnostics.With("down"): api.Errorf(api.CodeFailed, "", "no route to host"),
 		api.RouteDiagnostics.With("up"): api.Diagnostics{
-			Config: map[string]any{"listen": ":7443", "labels": map[string]any{"name": "hush"}, "power_command": "hush"},
-			Log:    "a" + api.OutputMarker + "hush\nvzu_hush vz1.hush.hush " + secret + "\nthe last line\n",
+			Config: map[string]any{
+				"listen": ":7443", "labels": map[string]any{"name": "hush"}, "power_command": "hush",
+			},
+			Log: "a" + api.OutputMarker + "hush\nvzu_hush vz1.hush.hush " + secret + "\nthe last line\n",
 		},
 	}, func() []*cli.Command {
 		return Commands(func(*cli.Context) (*api.Diagnostics, []error) { return &api.Diagnostics{}, nil })
 	})
 	path := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	if r := agent.Run("support-bundle", path); r.Code != 0 || r.Stdout != path+"\n" || !strings.Contains(r.Stderr, "hosts/down") {
+	if r := agent.Run("support-bundle", path); r.Code != 0 || r.Stdout != path+"\n" ||
+		!strings.Contains(r.Stderr, "hosts/down") {
 		t.Fatalf("got %+v", r)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
@@ -59,7 +69,8 @@ func TestBundle(t *testing.T) {
 	}
 	archive := unpack(t, path)
 	for _, want := range []string{
-		"monday", "the start script failed", "tiny", "4711", "criu/bad.log", "cr-dump.c", "first page", "last page", ":7443", "the last line",
+		"monday", "the start script failed", "tiny", "4711", "criu/bad.log", "cr-dump.c", "first page", "last page",
+		":7443", "the last line",
 		"hosts/down: no route to host",
 	} {
 		if !strings.Contains(archive, want) {

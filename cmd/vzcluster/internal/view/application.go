@@ -12,7 +12,8 @@ import (
 // applicationPairs returns the fields for the values that an application has.
 func applicationPairs(a cluster.Application) []string {
 	return []string{
-		"entry point", commandLine(a.Entrypoint), "command", commandLine(a.Command), "user", a.User, "working directory", a.WorkDir,
+		"entry point", commandLine(a.Entrypoint), "command", commandLine(a.Command), "user", a.User,
+		"working directory", a.WorkDir,
 		"stop signal", a.StopSignal, "environment", strings.Join(Strings(a.Environment(), quoteIfNeeded), "\n"),
 	}
 }

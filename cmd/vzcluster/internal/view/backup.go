@@ -25,10 +25,17 @@ func backupOf(b api.Backup) string {
 }
 
 func Backups(list []api.Backup) View {
-	v := View{Header: []string{"ID", "NAME", "CTID", "TIME", "SIZE", "TARGET", "SCHEDULE", "HOST"}, WideColumns: 1, Optional: []string{"SCHEDULE", "TARGET"}}
+	v := View{
+		Header: []string{"ID", "NAME", "CTID", "TIME", "SIZE", "TARGET", "SCHEDULE", "HOST"}, WideColumns: 1,
+		Optional: []string{"SCHEDULE", "TARGET"},
+	}
 	for _, b := range list {
 		v.Names = append(v.Names, b.ID)
-		v.Rows = append(v.Rows, []string{shortID(b.ID), backupOf(b), Dash(backupCTID(b)), Time(b.Time), Size(b.Bytes), b.Target, Dash(b.Schedule), Dash(b.Host)})
+		v.Rows = append(v.Rows,
+			[]string{
+				shortID(b.ID), backupOf(b), Dash(backupCTID(b)), Time(b.Time), Size(b.Bytes), b.Target,
+				Dash(b.Schedule), Dash(b.Host),
+			})
 	}
 	return v
 }
@@ -42,13 +49,16 @@ func backupCTID(b api.Backup) string {
 
 func Backup(b api.Backup) View {
 	return View{Names: []string{b.ID}, Fields: []string{
-		"id", b.ID, "kind", string(b.Kind), "name", b.Name, "project", b.Project, "ctid", backupCTID(b), "host", b.Host, "time", Time(b.Time),
+		"id", b.ID, "kind", string(b.Kind), "name", b.Name, "project", b.Project, "ctid", backupCTID(b), "host", b.Host,
+		"time", Time(b.Time),
 		"size", Size(b.Bytes), "target", b.Target, "schedule", b.Schedule, "cluster", b.Cluster,
 	}}
 }
 
 func BackupTargets(list []api.BackupTarget) View {
-	v := View{Header: []string{"NAME", "URL", "ADDED", "DAMAGE", "REPOSITORY"}, WideColumns: 1, Optional: []string{"ADDED"}}
+	v := View{
+		Header: []string{"NAME", "URL", "ADDED", "DAMAGE", "REPOSITORY"}, WideColumns: 1, Optional: []string{"ADDED"},
+	}
 	for _, t := range list {
 		v.Names = append(v.Names, t.Name)
 		damage := "-"
@@ -73,7 +83,8 @@ func BackupSchedules(list []api.BackupSchedule, idle map[string]bool) View {
 		}
 		v.Names = append(v.Names, s.Name)
 		v.Rows = append(v.Rows, []string{
-			s.Name, s.Target, cmp.Or(strings.Join(selected, ", "), "all"), interval(s), retention(s.Keep), Time(s.Next), scheduleStatus(s, idle[s.Name]), Time(s.Succeeded),
+			s.Name, s.Target, cmp.Or(strings.Join(selected, ", "), "all"), interval(s), retention(s.Keep), Time(s.Next),
+			scheduleStatus(s, idle[s.Name]), Time(s.Succeeded),
 		})
 	}
 	return v
@@ -96,7 +107,8 @@ func retention(k cluster.Retention) string {
 	var parts []string
 	for i, n := range []int{k.Last, k.Hourly, k.Daily, k.Weekly, k.Monthly, k.Yearly} {
 		if n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, []string{"last", "hourly", "daily", "weekly", "monthly", "yearly"}[i]))
+			parts = append(parts, fmt.Sprintf("%d %s", n,
+				[]string{"last", "hourly", "daily", "weekly", "monthly", "yearly"}[i]))
 		}
 	}
 	return cmp.Or(strings.Join(parts, ", "), "all")
@@ -153,7 +165,8 @@ func BackupNotes(op api.Operation) []string {
 	job := op.Backup
 	notes := Strings(job.Notes, func(note string) string { return cmp.Or(job.Name, "note") + ": " + note })
 	for _, item := range job.Items {
-		notes = append(notes, Strings(item.Notes, func(note string) string { return BackupSubject(item.Name) + ": " + note })...)
+		notes = append(notes, Strings(item.Notes,
+			func(note string) string { return BackupSubject(item.Name) + ": " + note })...)
 	}
 	return notes
 }
@@ -183,9 +196,11 @@ func BackupResult(op api.Operation) View {
 	case op.Kind == cluster.OpPrune:
 		return say(job.Remove, "deleted %s in %s", Count(r.Backups, "backup"), job.Target)
 	case op.Kind == cluster.OpVerify && job.ReadData:
-		return say([]string{job.Target}, "verified %s in %s: all data is intact", Count(r.Backups, "backup"), job.Target)
+		return say([]string{job.Target}, "verified %s in %s: all data is intact", Count(r.Backups, "backup"),
+			job.Target)
 	case op.Kind == cluster.OpVerify:
-		return say([]string{job.Target}, "verified %s in %s: no data is missing; its contents were not read", Count(r.Backups, "backup"), job.Target)
+		return say([]string{job.Target}, "verified %s in %s: no data is missing; its contents were not read",
+			Count(r.Backups, "backup"), job.Target)
 	}
 	return say(nil, "there was nothing to back up")
 }

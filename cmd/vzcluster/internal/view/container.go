@@ -44,7 +44,8 @@ func networkFault(c api.Container) string {
 	if c.NetworkFault == "" {
 		return ""
 	}
-	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() + "' configures it again"
+	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() +
+		"' configures it again"
 }
 
 // migratable returns "yes", "no: " with the reason, or "-" if unknown.
@@ -71,7 +72,8 @@ func blockers(c api.Container) string {
 		lines = append(lines, b.String())
 	}
 	if c.Preflight.More > 0 {
-		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Preflight.More, c.Key()))
+		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Preflight.More,
+			c.Key()))
 	}
 	return strings.Join(lines, "\n")
 }
@@ -83,9 +85,11 @@ func Container(c api.Container, wide bool) View {
 	}
 	last := ""
 	if m := c.LastMove; m != nil {
-		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Millis(m.DowntimeMS), Millis(m.TotalMS), cluster.Bytes(m.Bytes))
+		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Millis(m.DowntimeMS),
+			Millis(m.TotalMS), cluster.Bytes(m.Bytes))
 		if !HadDowntime(*m) {
-			last = fmt.Sprintf("%s -> %s, %s, while stopped, total %s, %s", m.From, m.To, m.Mode, Millis(m.TotalMS), cluster.Bytes(m.Bytes))
+			last = fmt.Sprintf("%s -> %s, %s, while stopped, total %s, %s", m.From, m.To, m.Mode, Millis(m.TotalMS),
+				cluster.Bytes(m.Bytes))
 		}
 	}
 	restarted := ""
@@ -93,12 +97,22 @@ func Container(c api.Container, wide bool) View {
 		restarted = strconv.Itoa(c.Restarted)
 	}
 	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
-		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
-		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update", templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
-		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
+		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state",
+		containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
+		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update",
+		templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot",
+		string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c),
+		"destroyed", trashedAt(c),
+		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network",
+		c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",
+		strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c),
+		"features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],
-		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last, "last backup", lastBackup(c.Backup),
+		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart",
+		string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement,
+		"history", history(c.History), "migratable", blockers(c), "last migration", last, "last backup",
+		lastBackup(c.Backup),
 	})}
 }
 

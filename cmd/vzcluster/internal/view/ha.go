@@ -81,7 +81,8 @@ func haWarnings(st api.Status) string {
 		}
 	}
 	voters := slices.DeleteFunc(slices.Clone(st.Hosts), func(h api.Host) bool { return !h.Voter })
-	if st.Project == "" && len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HighlyAvailable() }) {
+	if st.Project == "" && len(voters) < 3 &&
+		slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HighlyAvailable() }) {
 		b.WriteString("warning: " + api.FewVoters + "\n")
 	}
 	return b.String()

@@ -12,14 +12,22 @@ import (
 )
 
 func Hosts(hs []api.Host) View {
-	v := View{Header: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, WideColumns: 5, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "RAM"}}
+	v := View{
+		Header: []string{
+			"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP",
+			"VERSION", "LABELS",
+		}, WideColumns: 5, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "RAM"},
+	}
 	for _, h := range hs {
 		r, c := h.Reserved, h.Capacity
 		v.Names = append(v.Names, h.Name)
 		v.Rows = append(v.Rows, []string{
-			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers), cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU),
-			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), h.Address,
-			cluster.Cores(h.UsedCPU / 10 * 10), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
+			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers),
+			cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU),
+			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk),
+			h.Address,
+			cluster.Cores(h.UsedCPU / 10 * 10), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version),
+			Dash(labels(h.Labels)),
 		})
 		if h.Witness {
 			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
@@ -35,7 +43,8 @@ func Hosts(hs []api.Host) View {
 	} else {
 		v.Optional = append(v.Optional, "CPU CLASS")
 	}
-	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) { // the last column of the narrow table
+	// The last column of the narrow table.
+	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) {
 		at := len(v.Header) - v.WideColumns
 		v.Header = slices.Insert(v.Header, at, "REASON")
 		for i, h := range hs {
@@ -96,9 +105,12 @@ func Host(h api.Host) View {
 	}
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
-		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "cpu class", h.CPUClass, "containers", strconv.Itoa(h.Containers),
-		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram", cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
-		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined", Time(h.Joined),
+		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "cpu class", h.CPUClass, "containers",
+		strconv.Itoa(h.Containers),
+		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
+		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
+		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined",
+		Time(h.Joined),
 	}}
 }
 

@@ -50,7 +50,8 @@ func (v View) table(l Layout) string {
 	}
 	columns := make([]column, count)
 	for i := range columns {
-		columns[i] = newColumn(append([]string{v.Header[i]}, Strings(v.Rows, func(row []string) string { return api.Printable(row[i]) })...))
+		columns[i] = newColumn(append([]string{v.Header[i]},
+			Strings(v.Rows, func(row []string) string { return api.Printable(row[i]) })...))
 	}
 	if l.Width > 0 {
 		columns = v.fit(columns, l.Width)
@@ -82,8 +83,8 @@ func (v View) table(l Layout) string {
 	return b.String()
 }
 
-// fit makes a table at most width wide. It wraps lists and sentences, then omits optional columns, and breaks words only
-// if that is not enough.
+// fit makes a table at most width wide. It wraps lists and sentences, then omits optional columns, and breaks words
+// only if that is not enough.
 func (v View) fit(columns []column, width int) []column {
 	total := func(of func(column) int) int {
 		sum := -gap

@@ -52,7 +52,10 @@ func containerColumns() []containerColumn {
 		{"migratable", func(c ct) string { return migratable(*c) }, nil},
 		{"detail", func(c ct) string { return cmp.Or(c.Detail, c.HA.Warning) }, nil},
 		{"labels", func(c ct) string { return labels(c.Labels) }, nil},
-		{"created", func(c ct) string { return Time(c.Created) }, func(a, b ct) int { return a.Created.Compare(b.Created) }},
+		{
+			"created", func(c ct) string { return Time(c.Created) },
+			func(a, b ct) int { return a.Created.Compare(b.Created) },
+		},
 		{"description", func(c ct) string { return c.Text }, nil},
 	}
 }
@@ -73,7 +76,8 @@ func findColumn(name string) (containerColumn, error) {
 			return c, nil
 		}
 	}
-	return containerColumn{}, fmt.Errorf("unknown column %q; use one of: %s", name, strings.Join(ContainerColumns(), ", "))
+	return containerColumn{}, fmt.Errorf("unknown column %q; use one of: %s", name,
+		strings.Join(ContainerColumns(), ", "))
 }
 
 // ContainerTable returns a table with exactly the named columns. It fails if a name is unknown.

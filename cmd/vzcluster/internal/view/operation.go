@@ -14,8 +14,10 @@ import (
 
 func Operation(o api.Operation) View {
 	parts := []View{{Fields: []string{
-		"id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode, "part of", o.Parent,
-		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why, "current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error,
+		"id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode,
+		"part of", o.Parent,
+		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why,
+		"current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error,
 	}}}
 	if !o.Empty() {
 		parts = append(parts, ExplainedPlan(o), View{Prose: Skipped(o)})
@@ -58,14 +60,22 @@ func maintenanceProgress(o api.Operation) string {
 	if o.Maintenance == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s, %d of %s: %s", o.Maintenance.Hosts[o.Maintenance.CurrentHost], o.Maintenance.CurrentHost+1, Count(len(o.Maintenance.Hosts), "host"), o.Maintenance.Stage)
+	return fmt.Sprintf("%s, %d of %s: %s", o.Maintenance.Hosts[o.Maintenance.CurrentHost], o.Maintenance.CurrentHost+1,
+		Count(len(o.Maintenance.Hosts), "host"), o.Maintenance.Stage)
 }
 
 func Operations(ops []api.Operation) View {
-	v := View{Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "ERROR", "DURATION"}, WideColumns: 1, Optional: []string{"STARTED"}, CutLast: true}
+	v := View{
+		Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "ERROR", "DURATION"}, WideColumns: 1,
+		Optional: []string{"STARTED"}, CutLast: true,
+	}
 	for _, o := range ops {
 		v.Names = append(v.Names, o.ID)
-		v.Rows = append(v.Rows, []string{o.ID, string(o.Kind), string(o.Status), operationTarget(o), Time(o.Started), Dash(o.Error), operationDuration(o)})
+		v.Rows = append(v.Rows,
+			[]string{
+				o.ID, string(o.Kind), string(o.Status), operationTarget(o), Time(o.Started), Dash(o.Error),
+				operationDuration(o),
+			})
 	}
 	return v
 }

@@ -25,8 +25,8 @@ func Settings(spec cluster.Spec) map[string][]string {
 
 func orNone(s string) string { return cmp.Or(s, "none") }
 
-// Changes returns a line for each setting of subject that differs between before and after, such as "web: ram 1G -> 2G",
-// or one line that says that nothing changed. The settings in atNextStart are marked as not yet in effect.
+// Changes returns a line for each setting of subject that differs between before and after, such as "web: ram 1G ->
+// 2G", or one line that says that nothing changed. The settings in atNextStart are marked as not yet in effect.
 func Changes(subject string, before, after map[string]string, atNextStart ...string) string {
 	both := maps.Clone(before)
 	maps.Copy(both, after)

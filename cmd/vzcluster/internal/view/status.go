@@ -109,7 +109,8 @@ func headline(st api.Status) string {
 	if st.Stale {
 		source = "STALE: the last known state of " + st.Host
 	}
-	return fmt.Sprintf("%s, %s, %s\n%s (%d running), %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, source)
+	return fmt.Sprintf("%s, %s, %s\n%s (%d running), %s\n", leader, quorum, hosts,
+		Count(len(st.Containers), "container"), running, source)
 }
 
 // hostBars shows what the containers of each host have reserved. The bar, the numbers and the overcommit ratio all
@@ -118,15 +119,20 @@ func hostBars(hs []api.Host) View {
 	v := View{Header: []string{"HOST", "STATE", "", "RESERVED", "", "OVERCOMMIT"}}
 	for _, h := range hs {
 		if h.Witness {
-			v.Rows = append(v.Rows, []string{h.Name, hostState(h), "", "-", "", "-"}, []string{"", role(h), "", "", "", ""})
+			v.Rows = append(v.Rows, []string{h.Name, hostState(h), "", "-", "", "-"},
+				[]string{"", role(h), "", "", "", ""})
 			continue
 		}
-		row := func(name, state, resource string, format func(int64) string, reserved, capacity, offered int64) []string {
+		row := func(
+			name, state, resource string, format func(int64) string, reserved, capacity, offered int64,
+		) []string {
 			overcommit := "-"
 			if capacity > 0 {
 				overcommit = ratio(reserved, capacity) + ", max " + ratio(offered, capacity)
 			}
-			return []string{name, state, resource, bar(reserved, capacity), format(reserved) + "/" + format(capacity), overcommit}
+			return []string{
+				name, state, resource, bar(reserved, capacity), format(reserved) + "/" + format(capacity), overcommit,
+			}
 		}
 		r, c := h.Reserved, h.Capacity
 		v.Rows = append(v.Rows,

@@ -11,7 +11,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// View is the human-readable form of a value. The first of Text, Prose, Fields, Parts and the table that is set is shown.
+// View is the human-readable form of a value. The first of Text, Prose, Fields, Parts and the table that is set is
+// shown.
 type View struct {
 	Text     string   // is never wrapped, so it suits tokens and commands that the user copies
 	Verbatim bool     // Text is the content of a file, so its control characters are escaped only on a terminal

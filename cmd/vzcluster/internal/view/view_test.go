@@ -11,17 +11,24 @@ import (
 
 // The view shows whether a container can migrate live.
 func TestMigratable(t *testing.T) {
-	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{
+		{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"},
+		{What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"},
+	})
 	for want, c := range map[string]api.Container{
 		"-":   {Status: cluster.Status{State: cluster.Stopped, Preflight: &verdict}},
 		"yes": {Status: cluster.Status{State: cluster.Running, Preflight: &cluster.PreflightResult{}}},
-		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {Status: cluster.Status{State: cluster.Running, Preflight: &verdict}},
+		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {
+			Status: cluster.Status{State: cluster.Running, Preflight: &verdict},
+		},
 	} {
 		if got := migratable(c); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := blockers(api.Container{Status: cluster.Status{State: cluster.Running, Preflight: &verdict}}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
+	if got := blockers(api.Container{
+		Status: cluster.Status{State: cluster.Running, Preflight: &verdict},
+	}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
 		t.Errorf("show says %q", got)
 	}
 }
@@ -31,7 +38,8 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	if got, want := v.Table(), "A        B\n"+`\x1b[2J  é\nrow\r\u009b\u202e\xff`+"\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got, want := (View{Fields: []string{"text", "a\a\nhost  b"}}).Table(), "text  a\\a\n      host  b\n"; got != want {
+	if got, want := (View{Fields: []string{"text", "a\a\nhost  b"}}).Table(),
+		"text  a\\a\n      host  b\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -40,7 +48,8 @@ func TestOutdatedTemplate(t *testing.T) {
 	for _, outdated := range []bool{false, true} {
 		c := api.Container{Spec: cluster.Spec{Name: "web", Template: "base"}, TemplateOutdated: outdated}
 		list, details := Containers([]api.Container{c}).Rows[0], strings.Join(Container(c, false).Fields, "\n")
-		if slices.Contains(list, "base (outdated)") != outdated || strings.Contains(details, "reinstall web") != outdated {
+		if slices.Contains(list, "base (outdated)") != outdated ||
+			strings.Contains(details, "reinstall web") != outdated {
 			t.Errorf("outdated: %v, but the list has %q and the details have %q", outdated, list, details)
 		}
 	}

@@ -218,7 +218,7 @@ func TestProxmoxDumps(t *testing.T) {
 				ID: 105, Spec: cluster.Spec{
 					Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database",
 					OnBoot:    cluster.BootYes,
-					Addresses: []string{"10.77.0.5,fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}},
+					Addresses: []string{"10.77.0.5", "fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}},
 					Features:    cluster.Features{"nesting"},
 					NameServers: []string{"10.77.0.2", "10.77.0.3"}, SearchDomains: []string{"example.com"},
 					Labels: map[string]string{"prod": "true", "shop": "true"},
@@ -254,7 +254,7 @@ IP_ADDRESS="10.77.0.9 fd00::9 203.0.113.1"
 	want := api.CreateRequest{
 		Spec: cluster.Spec{
 			Name: "old-mail", Hostname: "mail.example.com", Template: cluster.ImportedSysV,
-			Addresses: []string{"auto4,fd00::9"},
+			Addresses: []string{"auto4", "fd00::9"},
 			Limits: cluster.Limits{
 				RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096,
 			},

@@ -39,6 +39,7 @@ func TestBadRequests(t *testing.T) {
 		`{"memory":1}`:                   `unknown field "memory"`,
 		`{"ram":"lots"}`:                 `ram: `,
 		`{"pids":"many"}`:                `pids: invalid number "many"`,
+		`{"command":"a b"}`:              `"command" cannot be a JSON string`,
 		`{"pids":true}`:                  `"pids" cannot be a JSON bool`,
 		`{"ip_add":["auto"]}`:            `unknown field "ip_add"`,
 		`{"mounts":[]}`:                  `unknown field "mounts"`,

@@ -173,6 +173,7 @@ func (k Kind) Decode(raw json.RawMessage) (any, error) {
 	d.DisallowUnknownFields()
 	err := d.Decode(to.Interface())
 	words, isText := wordsOf(raw)
+	isText = isText && (raw[0] == '[' || !k.Verbatim) // a command line in one string would become a single word
 	isString := k.Type.Kind() == reflect.String
 	if isText && (err != nil && (isString || k.List || raw[0] == '"') || isString && string(raw) != `""`) {
 		return k.parse(words)

@@ -106,12 +106,16 @@ func TestReturningHostKeepsItsOldCopy(t *testing.T) {
 
 	expiry := *sweeper.Expiry
 	expiry.Retention = 2 * time.Minute
-	for _, want := range []int{2, 2, 0} {
+	tick := func(want int) error {
 		agenttest.Must(t, expiry.Tick(ctx))
 		if ids, err := expiry.Guard.Store.OrphanIDs(); err != nil || len(ids) != want {
-			t.Fatalf("the orphans are %v, want %d: %v", ids, want, err)
+			return fmt.Errorf("the orphans are %v, want %d: %v", ids, want, err)
 		}
+		return nil
 	}
+	agenttest.Must(t, errors.Join(tick(2), tick(2)))
+	// An expired orphan stays until the new owner has proven its copy.
+	agenttest.Eventually(t, "the old copy expires", func() error { return tick(0) })
 }
 
 // The failover's old copy has expired, but the new owner is down.

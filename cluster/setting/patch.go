@@ -135,5 +135,10 @@ func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
 			lag.Duration(), rpo.Duration())
 	}
 	values["rpo"], values["max_lag"] = rpo, lag
+	for _, key := range []string{"rpo", "max_lag"} {
+		if values[key] == old.Value(key) { // writing it back could undo a concurrent change
+			delete(values, key)
+		}
+	}
 	return nil
 }

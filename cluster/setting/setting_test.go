@@ -93,3 +93,20 @@ func TestApply(t *testing.T) {
 		}
 	}
 }
+
+// A value that the patch does not change must not be written back, because another request may have changed it since.
+func TestValuesOmitUnchangedHA(t *testing.T) {
+	old := cluster.Spec{RPOMS: 2000, MaxLagMS: 9000}
+	for _, c := range []struct {
+		patch Patch
+		want  cluster.Values
+	}{
+		{Patch{"ha": true}, cluster.Values{}},
+		{Patch{"max_lag": cluster.Millis(8000)}, cluster.Values{"max_lag": cluster.Millis(8000)}},
+		{Patch{"rpo": cluster.Millis(3000)}, cluster.Values{"rpo": cluster.Millis(3000)}},
+	} {
+		if got, err := c.patch.Values(&old); err != nil || !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%v gives %v, want %v: %v", c.patch, got, c.want, err)
+		}
+	}
+}

@@ -73,7 +73,7 @@ func dumpRestoreRaw(ctx context.Context, o step) error {
 }
 
 // restoreRaw restores a bare process as soon as its PID is free. The PID is taken until init has reaped the process,
-// and the kernel frees it a moment after /proc stops showing it.
+// and on a busy machine CRIU has found it taken even after /proc had stopped showing it.
 func restoreRaw(ctx context.Context, dir, pid string) error {
 	restore := []string{"restore", "-d", "-D", dir, "-o", "restore.log", "--tcp-established", "--network-lock", "skip"}
 	for attempts := 0; ctx.Err() == nil; time.Sleep(time.Millisecond) {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The downtimes were measured, and divided by the slowness of the machine; see docs/performance.md.
+// The downtimes with connections and with threads were measured, and divided by the slowness of the machine; see
+// docs/performance.md. The other two are estimates that were scaled from measurements of earlier builds.
 func TestFixedMatchesMeasurements(t *testing.T) {
 	for name, c := range map[string]struct {
 		Container

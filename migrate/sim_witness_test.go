@@ -207,6 +207,7 @@ func (s *sim) breakLate() {
 			s.late--
 			s.faulted = time.Now()
 			s.breakAll()
+			synctest.Wait() // or the next event depends on how fast the agents react
 		}
 	}
 }

@@ -90,11 +90,14 @@ test-unit: need-go $(NODE_MODULES) ## run the unit tests; needs neither root nor
 	cd $(WEB) && npm test --silent
 
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
-# cannot see. The architecture tests only read files, and `make check` runs them.
+# cannot see. The architecture tests only read files, and `make check` runs them. Packages without goroutines, locks or
+# agents of their own are skipped too.
+CONCURRENT = grep -rlE --include='*.go' --exclude-dir=testdata --exclude-dir=e2e \
+	'^\s*go \S+\(|\.Go\(|sync\.(RW)?Mutex|/agenttest"' . | xargs dirname | sort -u
 test-race: need-go ## run the unit tests with the race detector (needs a C compiler)
 	@command -v "$$($(GO) env CC)" >/dev/null || sh cmd/vzcluster/setup.sh packages gcc libc6-dev
 	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m \
-		-skip '^TestSimulation(Replays)?$$|^TestArchitecture' ./...
+		-skip '^TestSimulation(Replays)?$$|^TestArchitecture' $$($(CONCURRENT))
 
 # The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that
 # mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.

@@ -103,14 +103,18 @@ func Host(h api.Host) View {
 	if !h.Alive {
 		health = "down"
 	}
+	bandwidth := ""
+	if c.Network > 0 {
+		bandwidth = r.Network.String() + "/" + c.Network.String()
+	}
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
 		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "cpu class", h.CPUClass, "containers",
 		strconv.Itoa(h.Containers),
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
 		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
-		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined",
-		Time(h.Joined),
+		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,
+		"labels", labels(h.Labels), "joined", Time(h.Joined),
 	}}
 }
 

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -43,7 +44,7 @@ type Writer struct {
 	// MadeParent, if not nil, is called for each directory that is created without a header of its own.
 	MadeParent func(name string, dir *os.File) error
 	// Personal makes ordinary files for a user. They get no extended attributes except ACLs, and no setuid, setgid or
-	// sticky bit. Directories stay writable. Special files are omitted.
+	// sticky bit. Directories stay writable. Devices are omitted.
 	Personal bool
 
 	filling []dirTimes // the directories that may get more entries
@@ -88,7 +89,9 @@ func (w *Writer) Write(h *tar.Header, content func(*os.File) error) error {
 	case h.Typeflag == tar.TypeDir:
 		w.filling = append(w.filling, dirTimes{strings.Clone(name), h.AccessTime, h.ModTime})
 		return w.directory(parent, name, h)
-	case w.Personal && h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink && h.Typeflag != tar.TypeLink:
+	case w.Personal && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock):
+		return nil
+	case h.Typeflag == tar.TypeFifo && runtime.GOOS != "linux": // only Linux creates one relative to a directory
 		return nil
 	case w.Mode == Merge:
 		return Replace(parent, base, func(tmp string) error { return w.create(parent, tmp, h, content) })
@@ -264,14 +267,15 @@ func NotThere(err error) bool {
 }
 
 // Unpack writes an archive into the directory dir, as cp does. Names that point outside are taken relative to dir. A
-// name that is not empty replaces their first element. Admit may change each header, or return ErrOmit.
+// rename that is not empty replaces the name of the top entry, which may be ".". Admit may change each header, or
+// return ErrOmit.
 func (w *Writer) Unpack(archive io.Reader, dir, rename string, admit func(*tar.Header) error) error {
+	fromRoot := false // the top entry is ".", so the other names do not begin with it
 	place := func(name string) string {
-		if name = Clean(name); rename != "" {
-			_, rest, _ := strings.Cut(name, "/")
-			name = path.Join(rename, rest)
+		if name = Clean(name); rename != "" && !fromRoot {
+			_, name, _ = strings.Cut(name, "/")
 		}
-		return path.Join(dir, name)
+		return path.Join(dir, rename, name)
 	}
 	for in := tarfile.NewReader(archive); ; {
 		h, err := in.Next()
@@ -282,7 +286,9 @@ func (w *Writer) Unpack(archive io.Reader, dir, rename string, admit func(*tar.H
 			return fmt.Errorf("failed to read the archive: %w", err)
 		}
 		if Clean(h.Name) == "." {
-			continue
+			if fromRoot = true; rename == "" {
+				continue
+			}
 		}
 		shown := place(h.Name)
 		if h.Name = Clean(shown); h.Typeflag == tar.TypeLink {

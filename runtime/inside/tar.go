@@ -38,7 +38,7 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	top.Name = path.Base(at)
 	out, in := tarfile.NewWriter(w), fstree.Reader{Live: true}
 	err = in.Read(context.Background(), top, func(e *fstree.Entry, h *tar.Header) error {
-		if e.Name == "." || e.IsDevice() {
+		if e.IsDevice() {
 			return nil
 		}
 		if err := r.ids.ToContainer(h); err != nil {

@@ -35,7 +35,7 @@ func (p *Packer) Pack(ctx context.Context, dir, file string) error {
 
 func (p *Packer) pack(e *fstree.Entry, h *tar.Header) error {
 	switch {
-	case e.Name == ".":
+	case e.Name == "." && !p.Alone:
 		return nil
 	case slices.Contains(p.Omitted, e.Name), p.Alone && e.IsDevice():
 		return fstree.ErrOmit

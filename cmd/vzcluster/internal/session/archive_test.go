@@ -1,6 +1,7 @@
 package session
 
 import (
+	"archive/tar"
 	"bytes"
 	"os"
 	"path/filepath"
@@ -24,4 +25,35 @@ func TestCpKeepsACLsAndHoles(t *testing.T) {
 		t.Fatal(err)
 	}
 	tartest.Compare(t, source, filepath.Join(to, "copy"))
+}
+
+// The archive of a container's root has the top entry ".".
+func TestCpOfTheRootKeepsDirectoriesAndFIFOs(t *testing.T) {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	for _, h := range []*tar.Header{
+		{Name: "./", Typeflag: tar.TypeDir, Mode: 0o755},
+		{Name: "etc/", Typeflag: tar.TypeDir, Mode: 0o755},
+		{Name: "etc/same", Typeflag: tar.TypeReg, Mode: 0o644},
+		{Name: "run/", Typeflag: tar.TypeDir, Mode: 0o755},
+		{Name: "run/same", Typeflag: tar.TypeFifo, Mode: 0o644},
+	} {
+		if err := w.WriteHeader(h); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.Close()
+	root, err := os.OpenRoot(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	if err := unpackTree(root, "copy", &archive, false); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]os.FileMode{"copy/etc/same": 0, "copy/run/same": os.ModeNamedPipe} {
+		if st, err := root.Lstat(name); err != nil || st.Mode().Type() != want {
+			t.Errorf("%s: %v, %v", name, st, err)
+		}
+	}
 }

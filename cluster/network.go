@@ -19,6 +19,16 @@ func (c *Container) AllNICs() []NIC {
 	return append([]NIC{{Name: "eth0", Network: c.Network, MAC: c.MAC, Addresses: c.Addresses}}, c.NICs...)
 }
 
+// NICAt returns the NIC that has an index, if there is one.
+func (c *Container) NICAt(index int) (NIC, bool) {
+	for _, nic := range c.AllNICs() {
+		if nic.Index == index {
+			return nic, true
+		}
+	}
+	return NIC{}, false
+}
+
 // NetworkKind says how a network spans the hosts.
 type NetworkKind string
 

@@ -35,6 +35,8 @@ type Spec struct {
 	NameServers   []string        `json:"nameserver,omitempty"`   // empty: the cluster's
 	SearchDomains []string        `json:"searchdomain,omitempty"` // empty: the cluster's
 
+	FilterExceptions
+
 	OnBoot    OnBoot        `json:"onboot,omitempty"`    // what to do when its host boots
 	BootOrder int           `json:"bootorder,omitempty"` // higher values start first
 	Restart   RestartPolicy `json:"restart,omitempty"`   // what to do when its init exits; empty: on-failure

@@ -13,6 +13,8 @@ type Isolation struct {
 	// unknown addresses in them. It is empty if that is not needed.
 	Pools             []AddressRange
 	FirstMAC, LastMAC string // the range of all containers' MAC addresses; empty: none
+	// Unfiltered holds the NICs that may send from any MAC address. Only ID and Index are set.
+	Unfiltered []Member
 
 	Hosts        []netip.Addr // all addresses of all hosts
 	ClusterPorts []Port       // containers cannot reach these on any host

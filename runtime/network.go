@@ -22,6 +22,40 @@ type NIC struct {
 	Firewall  *Firewall // nil: all traffic is allowed
 
 	ServesDHCP bool `json:",omitempty"` // it may act as a DHCP server or relay
+	// Sources holds further source addresses of its IP packets. Claims holds those of them for which it may also
+	// answer ARP and neighbour solicitations.
+	Sources, Claims []netip.Prefix `json:",omitempty"`
+	Unfiltered      bool           `json:",omitempty"` // it has no source filter, so it may send any frame
+}
+
+// HasOwnAddresses reports whether the container may give the NIC addresses that the cluster does not know.
+func (n NIC) HasOwnAddresses() bool { return n.Unfiltered || len(n.Claims) > 0 }
+
+// MayClaim reports whether an address is among the Claims.
+func (n NIC) MayClaim(a netip.Addr) bool {
+	return slices.ContainsFunc(n.Claims, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// DropReason says why the source filter drops a frame.
+type DropReason string
+
+// The reasons.
+const (
+	DropMAC        DropReason = "mac"         // it has another source MAC address
+	DropSource     DropReason = "source"      // it has another source IP address
+	DropClaim      DropReason = "claim"       // it is an ARP frame or a neighbour advertisement for another address
+	DropDHCPServer DropReason = "dhcp-server" // it is from a DHCP server or relay
+	DropRouter     DropReason = "router"      // it is an IPv6 router advertisement or redirect
+	DropProtocol   DropReason = "protocol"    // it has a VLAN tag, is neither IP nor ARP, or lacks a header
+)
+
+// Drop counts the frames of a NIC that the source filter has dropped for one reason since the container arrived on this
+// host.
+type Drop struct {
+	Index   int // of the NIC
+	Reason  DropReason
+	Frames  int64
+	Address netip.Addr // for DropSource and DropClaim: that of a recent frame; zero: unknown
 }
 
 // Segment is a network that connects NICs across hosts. The zero value is the host's configured bridge.
@@ -138,6 +172,8 @@ type HostNetwork interface {
 	BeforeConnect(f func() error)
 	// Traffic returns the traffic counters of a container.
 	Traffic(id int) (Traffic, error)
+	// Drops returns what the source filter has dropped, by CTID. It omits counts of zero.
+	Drops() (map[int][]Drop, error)
 }
 
 // Ports connects the network interfaces of containers to the host.
@@ -149,6 +185,9 @@ type Ports interface {
 	Plug(id, pid int, nics []NIC, hold bool) error
 	// Open adds held ports to the bridge and announces their addresses to the neighbours.
 	Open(id int, nics []NIC) error
+	// AnnounceOwn announces the addresses that the container with process pid has given its open NICs, if
+	// NIC.HasOwnAddresses allows them. Open does not know those. A failure is only logged.
+	AnnounceOwn(id, pid int, nics []NIC)
 	// Close removes the ports from the bridge, so that no traffic passes (idempotent).
 	Close(id int) error
 	// Change adds, removes and updates the NICs of a running container with open ports to match nics (idempotent). It
@@ -160,7 +199,7 @@ type Ports interface {
 	Shape(id int, r Rates) (old Rates, err error)
 	// Unplug removes the NICs (idempotent). Their traffic counters remain until Forget.
 	Unplug(id int) error
-	// Forget resets the traffic counters of a container that has left (idempotent).
+	// Forget resets the traffic and drop counters of a container that has left (idempotent).
 	Forget(id int) error
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -512,6 +513,17 @@ func (e *Engine) CPUTime(id int) (cpu int64, err error) {
 func (e *Engine) Pressure() *runtime.Pressure { return nil }
 
 func (e *Engine) Traffic(int) (runtime.Traffic, error) { return runtime.Traffic{LocalIn: 7}, nil }
+
+// Drops implements worker.Stats. Each container has sent three frames from 192.0.2.7 on eth0.
+func (e *Engine) Drops() (map[int][]runtime.Drop, error) {
+	all := map[int][]runtime.Drop{}
+	e.With(func(e *Engine) {
+		for id := range e.cts {
+			all[id] = []runtime.Drop{{Reason: runtime.DropSource, Frames: 3, Address: netip.MustParseAddr("192.0.2.7")}}
+		}
+	})
+	return all, nil
+}
 
 // Limits returns the limits that the kernel has for a container.
 func (e *Engine) Limits(id int) (l runtime.Limits) {

@@ -27,6 +27,7 @@ type Container struct {
 	// messages for the user about this request, one sentence each
 	Notes    []string          `json:"notes,omitempty"`
 	Progress *cluster.Progress `json:"progress,omitempty"` // of the running migration, if any
+	Dropped  []Drop            `json:"dropped,omitempty"`  // with ?dropped=1, if it runs and its host answers
 }
 
 // NewContainer converts a stored container.

@@ -475,7 +475,7 @@ func Routes() []RouteInfo {
 			CreateRequest{},
 			Container{},
 		},
-		{RouteContainer, "Get a container", ByLeader, ProjectViewer, nil, Container{}},
+		{RouteContainer, "Get a container (?dropped=1)", ByLeader, ProjectViewer, nil, Container{}},
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{

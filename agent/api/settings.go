@@ -29,7 +29,7 @@ type Setting struct {
 	Group   string `json:"group"`
 	Edit    bool   `json:"edit,omitempty"` // it adds to or removes from another setting, and only PATCH takes it
 
-	Scope  setting.Scope  `json:"scope"`            // where a user needs the role of an operator to change it
+	Scope  setting.Scope  `json:"scope"`            // where an operator may change it; admin: nowhere
 	Effect setting.Effect `json:"effect,omitempty"` // when a change takes effect; omitted: at once
 }
 

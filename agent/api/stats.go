@@ -32,6 +32,19 @@ type Stats struct {
 
 	// total since its creation, across hosts and restarts; a host reboot loses that host's part
 	Traffic cluster.Traffic `json:"traffic"`
+	Dropped []Drop          `json:"dropped,omitempty"`
+}
+
+// Drop counts the frames of an interface that the source filter has dropped for one reason, since the container arrived
+// on its host.
+type Drop struct {
+	Interface string `json:"interface"`
+	Reason    string `json:"reason"` // mac, source, claim, dhcp-server, router or protocol
+	Frames    int64  `json:"frames"`
+	Address   string `json:"address,omitempty"` // for source and claim: that of a recent frame, if known
+	// the flags of 'vzcluster set' that would allow such frames; empty: they are allowed by now, or see refusal
+	AllowWith string `json:"allow_with,omitempty"`
+	Refusal   string `json:"refusal,omitempty"` // why the cluster would refuse those flags
 }
 
 // StallTime is the total time that some process has waited for a resource, in microseconds.

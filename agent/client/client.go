@@ -299,6 +299,11 @@ func (c *Client) Container(ctx context.Context, ct string) (api.Container, error
 	return call[api.Container](ctx, c, api.RouteContainer.With(ct), nil)
 }
 
+// ContainerWithDrops is like Container, but also asks the container's host for the dropped frames.
+func (c *Client) ContainerWithDrops(ctx context.Context, ct string) (api.Container, error) {
+	return call[api.Container](ctx, c, api.RouteContainer.With(ct).Query(url.Values{"dropped": {"1"}}), nil)
+}
+
 // Create creates a container, and starts it if r.Start is set. It returns after the commit, without waiting for the
 // start.
 func (c *Client) Create(ctx context.Context, r api.CreateRequest) (api.Container, error) {

@@ -13,6 +13,7 @@ var recipes = map[string]struct{ suite, packages string }{
 	debian:    {debian, "redis-server,nginx"},
 	debian13:  {debian13, "mariadb-server"},
 	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
+	routers:   {debian, "dnsmasq-base,keepalived,openvpn"},
 	everyday: {
 		debian,
 		"busybox,iputils-ping,less,openssh-client,openvpn,screen,sudo,tmux,vim-tiny,wireguard-go,wireguard-tools",

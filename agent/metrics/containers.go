@@ -90,6 +90,14 @@ func (cs containerScrape) usage(u monitor.Sample) {
 	cs.value("container_disk_written_bytes_total", "Bytes written to disk.", float64(u.Written))
 	cs.value("container_network_received_bytes_total", "Bytes received on all network interfaces.", float64(u.Received))
 	cs.value("container_network_sent_bytes_total", "Bytes sent on all network interfaces.", float64(u.Sent))
+	for _, d := range u.Drops {
+		if nic, exists := cs.c.NICAt(d.Index); exists {
+			cs.emit(metric{
+				"container_network_dropped_frames_total", containerLabels + " interface reason setting",
+				"Frames that the source filter has dropped; the label setting names what would allow them.",
+			}, float64(d.Frames), append(cs.labels, nic.Name, string(d.Reason), monitor.SettingFor(d.Reason))...)
+		}
+	}
 	if u.Disk != nil {
 		cs.value("container_disk_used_bytes", "Used space of the private layer.", float64(u.Disk.Used))
 		cs.value("container_disk_available_bytes", "Space that the container can still use in its private layer.",

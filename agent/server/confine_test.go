@@ -196,3 +196,35 @@ func TestProjectUsersSeeNothingElse(t *testing.T) {
 		t.Errorf("a lack of capacity describes the hosts: %s", text)
 	}
 }
+
+func TestOnlyAdministratorsRelaxTheSourceFilter(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	const granted = `"allow_source":["10.8.0.0/24"],"filter_off":["eth0"]`
+	plain, router := createIn(hc.customer, "acme", "plain", `"state":"running"`),
+		createIn(hc.admin, "acme", "router", granted)
+	for _, u := range []*agenttest.User{hc.customer, hc.operator} {
+		for _, setting := range []string{`"allow_source":["10.9.0.0/24"]`, `"filter_off":["eth0"]`} {
+			u.Want(http.StatusForbidden, api.RouteCreate+"?project=acme", small("bad", setting))
+			u.Want(http.StatusForbidden, api.RouteCreateMany+"?project=acme",
+				`{"containers":[`+small("bad", setting)+`]}`)
+			u.Want(http.StatusForbidden, api.RouteSet.With(plain.ID), "{"+setting+"}")
+		}
+		u.Want(http.StatusForbidden, api.RouteSet.With(router.ID), `{"allow_source":["0.0.0.0/0"]}`)
+		if text := u.Want(http.StatusOK, api.RouteSet.With(router.ID),
+			"{"+granted+"}"); !strings.Contains(text, "10.8.") {
+			t.Errorf("repeating the settings left %s", text)
+		}
+	}
+	hc.customer.Want(http.StatusForbidden, api.RouteSet.With(plain.ID), `{"feature":["dhcp-server"]}`)
+	if text := hc.customer.Want(http.StatusOK, api.RouteClone.With(router.ID),
+		`{"name":"copy"}`); strings.Contains(text, "allow_source") || strings.Contains(text, "filter_off") {
+		t.Errorf("the clone is %s", text)
+	}
+
+	hc.admin.Want(http.StatusOK, api.RouteSet.With(plain.ID), `{"allow_source":["10.8.0.0/24"]}`)
+	if text := hc.customer.Want(http.StatusOK, api.RouteContainer.With(plain.ID)+"?dropped=1",
+		""); !strings.Contains(text, `"--allow-source 10.8.0.0/24 --allow-source 192.0.2.7"`) {
+		t.Errorf("the dropped frames have no remedy: %s", text)
+	}
+}

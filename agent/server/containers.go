@@ -160,7 +160,11 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0], nil
+	v := ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0]
+	if r.URL.Query().Get("dropped") == "1" && v.State == cluster.Running {
+		v.Dropped = ca.dropsOf(r.Context(), c)
+	}
+	return v, nil
 }
 
 // chooseProject sets the project of a request for new containers, in its stored form.

@@ -32,6 +32,20 @@ func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 	return out, nil
 }
 
+// dropsWait limits how long a slow host delays the description of its container.
+const dropsWait = 2 * time.Second
+
+// dropsOf returns the dropped frames of a container, or nil if its host does not answer.
+func (ca *containerAPI) dropsOf(ctx context.Context, c *cluster.Container) []api.Drop {
+	ctx, cancel := context.WithTimeout(ctx, dropsWait)
+	defer cancel()
+	route := api.RoutePeerStats.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
+	for _, st := range peer.FanOut[api.Stats](ctx, ca.Peers, []*cluster.Host{ca.Store.State().Host(c.Host)}, route) {
+		return st.Dropped
+	}
+	return nil
+}
+
 // hostsToAsk returns all hosts. With ?ct=, it returns that container's host, and the route for that container alone.
 func (ca *containerAPI) hostsToAsk(r *http.Request, route api.Route) ([]*cluster.Host, api.Route, error) {
 	ct := r.URL.Query().Get("ct")

@@ -29,6 +29,9 @@ func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 	for _, c := range s.Containers() {
 		var all []netip.Addr
 		for _, n := range c.AllNICs() {
+			if slices.Contains(c.FilterOff, n.Name) {
+				i.Unfiltered = append(i.Unfiltered, runtime.Member{ID: c.ID, Index: n.Index})
+			}
 			m := runtime.Member{ID: c.ID, Index: n.Index, MAC: n.MAC}
 			if !isClosed(s.Network(n.Network)) { // a closed overlay may reuse the addresses of other machines
 				m.Addresses = addrs(n.Addresses)

@@ -213,6 +213,8 @@ type Stats interface {
 	Pressure() *runtime.Pressure
 	// Traffic returns the network traffic since the container arrived on this host.
 	Traffic(id int) (runtime.Traffic, error)
+	// Drops returns what the source filter has dropped of all containers, by CTID.
+	Drops() (map[int][]runtime.Drop, error)
 	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.
 	Beans(id int) ([]runtime.Bean, error)
 	// OpenFiles counts the file descriptors of all processes, and the sockets among them.

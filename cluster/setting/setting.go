@@ -43,7 +43,7 @@ type Setting struct {
 // Access says who, other than an administrator, may change a setting. The zero value admits nobody.
 type Access struct {
 	Scope  Scope
-	Action string // for ClusterScope: completes "user NAME may not ..."
+	Action string // except for ProjectScope: completes "user NAME may not ..."
 }
 
 // Scope is where a user must have the role of an operator.
@@ -53,6 +53,7 @@ type Scope string
 const (
 	ProjectScope Scope = "project" // in the container's project, or in the whole cluster
 	ClusterScope Scope = "cluster"
+	AdminScope   Scope = "admin" // nowhere: only an administrator of the cluster may change the setting
 )
 
 // Ceiling bounds a number for the users of a project. They may keep a higher value that the container has.

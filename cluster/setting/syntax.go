@@ -34,6 +34,12 @@ func ParseIP(s string) (string, error) {
 	return s, nil
 }
 
+// parseSource checks the syntax of an allowed source, and returns the form that the cluster stores.
+func parseSource(word string) (string, error) {
+	a, err := cluster.ParseAllowedSource(word)
+	return a.String(), err
+}
+
 // CleanPath removes trailing and repeated slashes and "." from an absolute path. It leaves other paths and those with
 // ".." unchanged, because a symbolic link can change their meaning.
 func CleanPath(p string) string {

@@ -205,6 +205,18 @@ var table = sync.OnceValue(func() []*Setting {
 				"10.77.0.0/16\"; \"deny else\" drops unmatched traffic; none allows everything (repeatable)",
 		},
 		{
+			Key: "allow_source", Kind: each("list", parseSource, func(word string) string { return word }),
+			Group: Network, Access: Access{AdminScope, "change the allowed sources of a container"},
+			Help: "let the container also send from these addresses and subnets, each as `[NIC=]ADDR[/BITS]`; none " +
+				"clears the list (repeatable)",
+		},
+		{
+			Key: "filter_off", Kind: words(false, "none"), Group: Network,
+			Access: Access{AdminScope, "turn the source filter of a container off or on"},
+			Help: "let these interfaces send from any MAC and IP address; `NIC` is a name such as eth0, and none " +
+				"clears the list (repeatable)",
+		},
+		{
 			Key: "nameserver", Kind: words(false, cluster.DefaultDNS), Group: Network, Access: project,
 			Help: "use the DNS server `ADDR`; repeat for up to three (default: the cluster's)",
 		},

@@ -159,6 +159,9 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 			return err
 		}
 	}
+	if err := s.setExceptions(nil, ct); err != nil {
+		return err
+	}
 	return SetContainer{Publish: publish}.setPorts(s, ct)
 }
 

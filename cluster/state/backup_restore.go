@@ -32,6 +32,7 @@ func grantsOf(c *cluster.Container) string {
 	kept := cluster.Container{
 		Spec: cluster.Spec{
 			Features: c.Features, Limits: c.Limits, Rules: c.Rules, Firewall: c.Firewall, BootOrder: c.BootOrder,
+			FilterExceptions: c.FilterExceptions,
 		}, Scripts: c.Scripts,
 	}
 	kept.Rules.Pinned = ""
@@ -152,7 +153,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	}
 	c.addTemplate(s, &ct)
 	ports, ip := ct.Ports, c.requestAddresses(r, &ct, original)
-	ct.Ports = nil
+	ct.Ports, ct.FilterExceptions = nil, cluster.FilterExceptions{}
 	// Capacity and quotas are checked as they will be afterwards, so that a full host or project can restore in place.
 	after := s.withTrashed(original, op.Started)
 	if err := cmp.Or(ct.Scripts.Check(), s.MountVolumes(&ct), after.checkFits(ct.Host, &ct),
@@ -167,6 +168,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	if original == nil {
 		c.compare(r, &placed, ports)
 	}
+	c.setExceptions(r, &placed, original)
 	s.assignVolumes(&placed)
 	s.putContainer(&placed)
 	if op.Parent == "" { // a restored project may have been above its quota
@@ -633,7 +635,7 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 			}
 			if trashed := s.Container(had.ID); trashed != nil {
 				replaced := *trashed
-				replaced.Replaced = true
+				replaced.Replaced, replaced.FilterExceptions = true, cluster.FilterExceptions{}
 				s.putContainer(&replaced)
 				r.note("the replaced container is in the trash with CTID %d", had.ID)
 			}

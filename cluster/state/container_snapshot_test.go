@@ -22,7 +22,7 @@ var switchClasses = map[string]string{
 		"FormerSpace SavedMemory SavedCPUClass",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
 		"Scripts " +
-		"Firewall Disabled",
+		"Firewall FilterExceptions Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",
 	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM " +
 		"Limits.Swap Limits.MilliCPU " +

@@ -89,6 +89,9 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 			ct.State = cluster.Stopped
 		}
 		err := s.create(&ct, item.IP, item.Waits)
+		if err == nil && slices.Contains(ct.Features, cluster.FeatureDHCPServer) {
+			err = s.CheckDHCPServer(&ct)
+		}
 		if err == nil && item.Standby != "" {
 			_, err = AssignStandby{ID: ct.ID, Host: item.Standby}.apply(s)
 		}

@@ -156,6 +156,8 @@ func (a *adopter) container() error {
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
 	}
+	granted := old
+	ct.FilterExceptions = cluster.FilterExceptions{}
 	if live := s.containers.get(old.ID); live != nil &&
 		(!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
@@ -165,6 +167,9 @@ func (a *adopter) container() error {
 		}
 		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot",
 			live.Ref())
+		if granted = new(cluster.Container); old.HasExceptions() {
+			a.addNote("as a copy, it does not get %s", old.ExceptionFlags())
+		}
 	}
 	if other := s.containers.named(ct.Project, ct.Name); other != nil {
 		return cluster.Refuse(cluster.ErrConflict,
@@ -186,7 +191,9 @@ func (a *adopter) container() error {
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
 		return err
 	}
-	return a.finish(old, ct)
+	adopted := ct // the state has stored ct
+	s.inheritExceptions(granted, &adopted, a.addNote)
+	return a.finish(old, adopted)
 }
 
 // finish restores what the creation of a container allocates or resets.

@@ -66,6 +66,14 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if err := c.setNetwork(s, &ct); err != nil {
 		return nil, err
 	}
+	if err := s.setExceptions(old, &ct); err != nil {
+		return nil, err
+	}
+	if c.Features[cluster.FeatureDHCPServer] && !slices.Contains(old.Features, cluster.FeatureDHCPServer) {
+		if err := s.CheckDHCPServer(&ct); err != nil {
+			return nil, err
+		}
+	}
 	ct.Scripts = old.Scripts.With(c.Scripts)
 	if err := errors.Join(c.setFeatures(&ct), ct.Scripts.Check()); err != nil {
 		return nil, err

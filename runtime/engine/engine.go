@@ -102,7 +102,7 @@ func New(c Config) (e Engine) {
 	dir, waits := dataDir(c.Dir), new(sync.Map)
 	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
 	c.Cgroups = freezer
-	e.Fencer = &Fencer{leases: c.Leases, oci: c.OCI, freezer: freezer}
+	e.Fencer = &Fencer{leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}
 	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks, network: c.Network}
 	e.Stats = &Stats{cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}

@@ -17,6 +17,7 @@ import (
 // Fencer enforces leases and pauses the containers whose lease has expired. Its calls may overlap with any other.
 type Fencer struct {
 	leases  runtime.Leases
+	network runtime.Ports
 	oci     runtime.OCI
 	freezer *sharedFreezer
 }
@@ -44,6 +45,7 @@ func (f *Fencer) Pause(ctx context.Context, id int) error {
 
 // Unpause announces the addresses of a container and ends its pause. It is idempotent.
 func (f *Fencer) Unpause(ctx context.Context, s runtime.Spec) error {
+	announceOwn(f.oci, f.network, s)
 	if err := errors.Join(f.leases.Announce(s.ID, s.NICs), f.freezer.unpause(ctx, s.ID)); err != nil {
 		return fmt.Errorf("failed to unpause container %d: %w", s.ID, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -85,11 +86,22 @@ func (r *restorer) Resume(ctx context.Context, s runtime.Spec, opened func()) er
 	if err := r.network.Open(s.ID, s.NICs); err != nil {
 		return err
 	}
+	announceOwn(r.oci, r.network, s)
 	opened()
 	if err := r.cgroups.Thaw(ctx, s.ID); err != nil {
 		return err
 	}
 	return r.cgroups.Update(s.ID, s.Limits)
+}
+
+// announceOwn announces the addresses that a running container has given itself.
+func announceOwn(oci runtime.OCI, network runtime.Ports, s runtime.Spec) {
+	if !slices.ContainsFunc(s.NICs, runtime.NIC.HasOwnAddresses) {
+		return
+	}
+	if st, err := oci.Status(s.ID); err == nil && st.Running {
+		network.AnnounceOwn(s.ID, st.PID, s.NICs)
+	}
 }
 
 // oomKills returns 0 for a container without a cgroup.

@@ -17,6 +17,9 @@ type Stats struct {
 // Traffic returns the traffic of a container since it arrived on this host.
 func (s *Stats) Traffic(id int) (runtime.Traffic, error) { return s.network.Traffic(id) }
 
+// Drops returns what the source filter has dropped, by CTID.
+func (s *Stats) Drops() (map[int][]runtime.Drop, error) { return s.network.Drops() }
+
 // Usage returns the current resource usage of a container.
 func (s *Stats) Usage(id int) (u runtime.Usage, err error) {
 	if u, err = s.cgroups.Usage(id); err != nil {

@@ -86,12 +86,8 @@ func pinToOneCPU(t *testing.T) {
 	}
 }
 
-func TestDHCPServersAreDropped(t *testing.T) {
-	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newContainer(t, 1), newContainer(t, 2)
-	a.nic.Addresses = append(a.nic.Addresses, netip.MustParsePrefix("fd00:77::1/64"))
-	plug(t, n, 101, a, false)
-	plug(t, n, 102, b, false)
+// watchFrames returns a function that sends a frame from a, and reports whether b receives it.
+func watchFrames(t *testing.T, a, b testContainer) (passes func(frame []byte) bool) {
 	from, to, f := a.packetSocket(t), b.packetSocket(t), frames{a}
 	pinToOneCPU(t)
 	for _, name := range []string{"iptables", "ip6tables"} { // br_netfilter would keep fragments until all have arrived
@@ -101,7 +97,7 @@ func TestDHCPServersAreDropped(t *testing.T) {
 		}
 	}
 	// Frames arrive in order, so one that is missing before a later one was dropped.
-	passes := func(frame []byte) (passed bool) {
+	return func(frame []byte) (passed bool) {
 		last := f.ip4(0, nil, datagram(9, 9, []byte("last")...))
 		for _, frame := range [][]byte{frame, last} {
 			if _, err := unix.Write(from, frame); err != nil {
@@ -121,6 +117,15 @@ func TestDHCPServersAreDropped(t *testing.T) {
 			passed = passed || bytes.HasSuffix(buf[:got], frame[18:]) // the receiver removes a VLAN tag
 		}
 	}
+}
+
+func TestDHCPServersAreDropped(t *testing.T) {
+	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
+	a, b := newContainer(t, 1), newContainer(t, 2)
+	a.nic.Addresses = append(a.nic.Addresses, netip.MustParsePrefix("fd00:77::1/64"))
+	plug(t, n, 101, a, false)
+	plug(t, n, 102, b, false)
+	f, passes := frames{a}, watchFrames(t, a, b)
 
 	const udp, options, fragment, more = unix.IPPROTO_UDP, unix.IPPROTO_DSTOPTS, unix.IPPROTO_FRAGMENT, 0x2000
 	padding := func(next byte) []byte { return []byte{next, 0, 1, 4, 0, 0, 0, 0} }

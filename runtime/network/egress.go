@@ -101,5 +101,5 @@ func setGatewayAddresses(name string, addrs, pools []netip.Prefix) error {
 		0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return setAddresses(&netlink.Handle{}, bridge, addrs)
+	return setAddresses(&netlink.Handle{}, bridge, runtime.NIC{Addresses: addrs})
 }

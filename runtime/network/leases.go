@@ -31,7 +31,7 @@ func (l leases) Announce(id int, nics []runtime.NIC) (err error) {
 
 func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
 	port, err := find(naming.Port(id, nic.Index))
-	if port == nil || port.Attrs().MasterIndex == 0 {
+	if port == nil || port.Attrs().MasterIndex == 0 || nic.Unfiltered { // as in open
 		return err
 	}
 	if nic.Segment.Routed {

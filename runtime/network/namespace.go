@@ -63,7 +63,7 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	if err != nil {
 		return fmt.Errorf("NIC %s: %w", name, err)
 	}
-	if err := setAddresses(h, link, nic.Addresses); err != nil {
+	if err := setAddresses(h, link, nic); err != nil {
 		return err
 	}
 	if err := h.LinkSetUp(link); err != nil {
@@ -82,14 +82,16 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	return nil
 }
 
-// setAddresses gives an interface exactly these addresses, apart from link-scoped ones.
-func setAddresses(h *netlink.Handle, link netlink.Link, wanted []netip.Prefix) error {
+// setAddresses gives an interface exactly the addresses of a NIC, apart from link-scoped ones and those that it may
+// claim.
+func setAddresses(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
+	wanted := nic.Addresses
 	have, err := h.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("cannot read the addresses of %s: %w", link.Attrs().Name, err)
 	}
 	for _, a := range have {
-		if a.Scope == int(netlink.SCOPE_LINK) ||
+		if ip, _ := netip.AddrFromSlice(a.IP); a.Scope == int(netlink.SCOPE_LINK) || nic.MayClaim(ip.Unmap()) ||
 			slices.ContainsFunc(wanted, func(p netip.Prefix) bool { return ipNet(p).String() == a.IPNet.String() }) {
 			continue
 		}

@@ -152,6 +152,7 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	if hold {
 		return nil
 	}
+	defer n.AnnounceOwn(id, pid, nics)
 	return n.Open(id, nics)
 }
 
@@ -272,7 +273,7 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 		return isolatePort(port, mac)
 	}
 	// The bridge learned the MAC on its uplink while the container was on another host.
-	if err := learn(port, mac); err != nil {
+	if err := learn(port, mac); err != nil || nic.Unfiltered { // only AnnounceOwn knows the MAC of such a NIC
 		return err
 	}
 	return n.announce(id, nic.Segment, bridge, mac, nic.Addresses)
@@ -326,7 +327,8 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	if err := configureIfChanged(id, pid, nics); err != nil {
 		return fmt.Errorf("cannot change the network of container %d: %w", id, err)
 	}
-	return n.Open(id, nics)
+	defer n.AnnounceOwn(id, pid, nics)
+	return errors.Join(n.Open(id, nics), n.rules.ForgetDroppedAddresses(id))
 }
 
 // changePort updates the rules of a NIC and creates the NIC if it is missing.

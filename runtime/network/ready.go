@@ -43,6 +43,9 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 					return fmt.Sprintf("it has the container's address %s itself", a.Addr()), nil
 				}
 			}
+			if nic.Unfiltered { // the container itself may answer from any MAC
+				continue
+			}
 			if mac := otherUser(ctx, bridge, a.Addr(), nic.MAC); mac != "" {
 				return fmt.Sprintf("another machine on its network has the container's address %s (%s)", a.Addr(),
 					mac), nil

@@ -56,7 +56,7 @@ func (n *Network) SaveState(id, pid int, nics []runtime.NIC) (own runtime.Networ
 	var f netstate.Firewall
 	err = InNamespace(pid, func() (err error) {
 		l.Neighbours, err = readNeighbours()
-		return errors.Join(f.Read(), l.Read(), err)
+		return errors.Join(f.Read(), l.Read(nics), err)
 	})
 	if err != nil {
 		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)

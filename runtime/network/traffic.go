@@ -17,7 +17,12 @@ import (
 func (n *Network) Traffic(id int) (runtime.Traffic, error) { return n.rules.Traffic(id) }
 
 // Forget implements runtime.Network.
-func (n *Network) Forget(id int) error { return n.rules.Forget(id) }
+func (n *Network) Forget(id int) error {
+	return errors.Join(n.rules.Forget(id), n.rules.ForgetDrops(id))
+}
+
+// Drops implements runtime.Network.
+func (n *Network) Drops() (map[int][]runtime.Drop, error) { return n.rules.Drops() }
 
 // Shape implements runtime.Network. The same rates apply to each NIC of a container separately.
 func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) {

@@ -36,6 +36,8 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	for i := range nics {
 		nics[i].Network = cluster.ExactNetwork(nics[i].Network)
 	}
+	settings := c.Spec
+	settings.FilterExceptions = base.FilterExceptions // the state ignores those of the backup
 	var err error
 	switch {
 	case begin.Operation.Backup.Target != "" && reachesHost(c): // the caller could not read its files before
@@ -56,7 +58,7 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports),
 		p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
-		p.checkSpec(base.Spec, c.Spec),
+		p.checkSpec(base.Spec, settings),
 		p.checkSize("template's description",
 			len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared,
 				begin.Manifest.Template.Image)), 0, 256<<10),

@@ -106,6 +106,10 @@ func (p *policy) checkSet(patch setting.Patch) error {
 				return err
 			}
 		}
+		// checkSpec admits a repeated value. Writing it back could undo an administrator's concurrent change.
+		if s.Access.Scope == setting.AdminScope {
+			delete(patch, s.Key)
+		}
 	}
 	added := slices.DeleteFunc(slices.Clone(next.Ports),
 		func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
@@ -129,6 +133,7 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	}
 	inherited := c.Spec
 	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0
+	inherited.FilterExceptions = cluster.FilterExceptions{}
 	err = cmp.Or(
 		p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited),
 		p.checkNetworks(c.Project, []cluster.NIC{{Network: cluster.ExactNetwork(c.Network)}}),

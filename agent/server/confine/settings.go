@@ -28,7 +28,7 @@ func (p *policy) checkSetting(s *setting.Setting, old, now any) error {
 	case s.Access.Scope == setting.ProjectScope:
 		return cmp.Or(p.checkFields(now, reflect.Zero(s.Kind.Type).Interface()), p.checkCeiling(s.Ceiling, old, now))
 	case s.Access.Scope != setting.ClusterScope:
-		return p.deny("set " + s.Name())
+		return p.deny(cmp.Or(s.Access.Action, "set "+s.Name()))
 	case p.caller.Confined:
 		return p.deny(s.Access.Action)
 	}

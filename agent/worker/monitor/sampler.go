@@ -21,7 +21,8 @@ const (
 // Sample is the usage of a running container at one time.
 type Sample struct {
 	runtime.Usage
-	Disk *runtime.LayerSpace // nil if it could not be measured
+	Disk  *runtime.LayerSpace // nil if it could not be measured
+	Drops []runtime.Drop
 
 	at                time.Time
 	generation, epoch uint64
@@ -99,10 +100,18 @@ func (s *Sampler) pass(ctx context.Context) {
 	for _, c := range s.containers() {
 		measured[c.ID] = ctx.Err() == nil && s.measure(c)
 	}
+	drops, err := s.stats.Drops()
 	s.next = time.Now().Add(min(samplePause*time.Since(start), idleSampleAge))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.samples, func(id int, _ Sample) bool { return !measured[id] })
+	if err != nil { // the previous counts stay
+		return
+	}
+	for id, sample := range s.samples {
+		sample.Drops = drops[id]
+		s.samples[id] = sample
+	}
 }
 
 // measure updates the sample of c, and reports whether c runs. It asks the kernel and not the record, which is out of
@@ -117,6 +126,9 @@ func (s *Sampler) measure(c *cluster.Container) bool {
 		return true
 	}
 	sample := Sample{at: time.Now(), generation: c.Generation, epoch: c.Epoch}
+	if old.describes(c) {
+		sample.Drops = old.Drops // until the end of the pass
+	}
 	if sample.Usage, err = s.stats.Usage(c.ID); err != nil {
 		return false
 	}

@@ -26,6 +26,8 @@ func (k *slowKernel) Usage(int) (runtime.Usage, error) {
 	return runtime.Usage{CPUUsec: k.cpu.Load()}, nil
 }
 
+func (k *slowKernel) Drops() (map[int][]runtime.Drop, error) { return nil, nil }
+
 func (k *slowKernel) LayerSpace(int) (runtime.LayerSpace, error) { return runtime.LayerSpace{}, nil }
 
 func TestSamplerBoundsTheWaitAndTheWork(t *testing.T) {

@@ -226,8 +226,12 @@ func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 // handleStats measures the running containers of this host.
 func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 	only := r.URL.Query().Get("ct")
-	out := []api.Stats{}
-	for _, c := range ut.Store.State().On(ut.Host) {
+	out, s := []api.Stats{}, ut.Store.State()
+	drops, err := ut.Stats.Drops()
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range s.On(ut.Host) {
 		if c.State != cluster.Running || only != "" && only != strconv.Itoa(c.ID) {
 			continue
 		}
@@ -246,7 +250,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 			RAM: u.RAM, RAMLimit: c.Limits.RAM, PIDs: u.PIDs, OOMKills: u.OOMKills,
 			Read: u.Read, Written: u.Written, Received: u.Received, Sent: u.Sent, Waited: (*api.StallTime)(u.Pressure),
 			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,
-			Traffic: c.Traffic.Plus(cluster.Traffic(traffic)),
+			Traffic: c.Traffic.Plus(cluster.Traffic(traffic)), Dropped: describeDrops(s, c, drops[c.ID]),
 		})
 	}
 	return out, nil

@@ -5,6 +5,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Chains that all ports share. They drop a frame or return to the port's chain. VLAN tags need no rules here, because
@@ -30,7 +32,7 @@ func addSharedChains(c *nftables.Conn) {
 // headerRules drop an IPv6 packet that is, or starts with, a fragment without the UDP or ICMPv6 header, as RFC 7112
 // permits. No rule could tell what that packet is. The first fragment of an IPv4 packet always has the header.
 func headerRules() [][]expr.Any {
-	pass, drop := verdict(expr.VerdictReturn), verdict(expr.VerdictDrop)
+	pass, drop := verdict(expr.VerdictReturn), dropFor(runtime.DropProtocol)
 	knownProtocol := []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}}
 	return [][]expr.Any{
 		join(hasTransportByte(udpHeaderSize-1), protocol(unix.IPPROTO_UDP), pass),
@@ -50,7 +52,7 @@ func dhcpRules() [][]expr.Any {
 		bootRequest  = 1
 		relayAddress = udpHeaderSize + 24 // giaddr
 	)
-	pass, drop := verdict(expr.VerdictReturn), verdict(expr.VerdictDrop)
+	pass, drop := verdict(expr.VerdictReturn), dropFor(runtime.DropDHCPServer)
 	to := func(family, port uint16) []expr.Any {
 		return join(transport(2, binaryutil.BigEndian.PutUint16(port)), frameType(family))
 	}

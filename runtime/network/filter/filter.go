@@ -63,7 +63,7 @@ func (p *Ports) Install(port string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	c, err := nftables.New()
+	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package filter
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,6 +25,7 @@ const (
 	arpSenderAddr = 14
 	ip4Source     = 12
 	ip6Source     = 8
+	ndTarget      = 8
 )
 
 // guardTable returns the bridge table of the anti-spoofing guard. A map dispatches the frames of each port to that
@@ -76,11 +78,14 @@ func hasTable(family nftables.TableFamily, name string) (bool, error) {
 }
 
 func setupGuard() error {
-	c, err := nftables.New()
+	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
 	if err != nil {
 		return err
 	}
 	c.AddTable(guardTable())
+	if err := addDropChains(c); err != nil {
+		return err
+	}
 	addSharedChains(c)
 	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300,
 		expr.MetaKeyIIFNAME); err != nil {
@@ -103,29 +108,38 @@ func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, nic runtime.N
 
 // guardRules passes frames to next if their source is the container's MAC and one of its addresses, including the IPv6
 // link-local address of that MAC. A container cannot claim another address or advertise itself as a router, nor
-// as a DHCP server unless the NIC allows that.
+// as a DHCP server, unless the NIC allows that.
 func guardRules(mac net.HardwareAddr, nic runtime.NIC, next []expr.Any) [][]expr.Any {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
-	rules := [][]expr.Any{join(link(etherSource, mac, expr.CmpOpNeq), drop)}
+	if nic.Unfiltered {
+		return [][]expr.Any{next}
+	}
+	accept := verdict(expr.VerdictAccept)
+	rules := [][]expr.Any{join(link(etherSource, mac, expr.CmpOpNeq), dropFor(runtime.DropMAC))}
 	if !nic.ServesDHCP {
 		rules = append(rules, join(protocol(unix.IPPROTO_UDP), jump(dhcpChain)))
 	}
-	arp := join(frameType(unix.ETH_P_ARP), header(arpSenderMAC, mac))
-	var own6 [][]byte
+	var own []netip.Prefix
 	for _, p := range nic.Addresses {
-		a := p.Addr().AsSlice()
-		if p.Addr().Is4() {
-			rules = append(rules, join(arp, header(arpSenderAddr, a), accept),
-				join(frameType(unix.ETH_P_IP), header(ip4Source, a), next))
-		} else {
-			own6 = append(own6, a)
-		}
+		own = append(own, single(p.Addr()))
 	}
-	if len(own6) > 0 {
-		rules = append(rules, guardRules6(append(own6, linkLocal(mac)), next)...)
+	if runtime.HasIPv6(nic.Addresses) || runtime.HasIPv6(nic.Sources) {
+		own = append(own, single(netip.AddrFrom16([16]byte(linkLocal(mac)))))
 	}
-	probe := join(arp, header(arpSenderAddr, make([]byte, 4)), accept) // an ARP probe claims no address
-	return append(rules, probe, drop)
+	sources4, sources6 := byVersion(slices.Concat(own, nic.Sources))
+	claims4, claims6 := byVersion(slices.Concat(own, nic.Claims))
+	for _, p := range sources4 {
+		rules = append(rules, join(frameType(unix.ETH_P_IP), inPrefix(networkHeader, ip4Source, p), next))
+	}
+	arp := join(frameType(unix.ETH_P_ARP), header(arpSenderMAC, mac))
+	for _, p := range append(claims4, single(netip.IPv4Unspecified())) { // an ARP probe claims no address
+		rules = append(rules, join(arp, inPrefix(networkHeader, arpSenderAddr, p), accept))
+	}
+	if len(sources6) > 0 {
+		_, own6 := byVersion(own)
+		rules = append(rules, guardRules6(own6, sources6, claims6, next)...)
+	}
+	return append(rules, join(frameType(unix.ETH_P_ARP), payload(networkHeader, arpSenderMAC, mac, expr.CmpOpNeq),
+		dropFor(runtime.DropMAC)), goTo(unmatchedChain))
 }
 
 // ICMPv6 types that change the routes or neighbour tables of others.
@@ -136,26 +150,69 @@ const (
 	redirect6              = 137
 )
 
-func guardRules6(own [][]byte, next []expr.Any) [][]expr.Any {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
+// icmp6 matches an ICMPv6 message of a type.
+func icmp6(message byte) []expr.Any {
+	return join(frameType(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}))
+}
+
+func guardRules6(own, sources, claims []netip.Prefix, next []expr.Any) [][]expr.Any {
+	const routerSolicitation = 133
 	v6 := frameType(unix.ETH_P_IPV6)
-	icmpType := func(message byte) []expr.Any {
-		return join(v6, protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}))
-	}
 	rules := [][]expr.Any{
-		join(v6, jump(headersChain)), join(icmpType(routerAdvertisement), drop), join(icmpType(redirect6), drop),
+		join(v6, jump(headersChain)),
+		join(icmp6(routerAdvertisement), dropFor(runtime.DropRouter)),
+		join(icmp6(redirect6), dropFor(runtime.DropRouter)),
 	}
-	for _, a := range own {
-		for _, from := range own {
-			rules = append(rules, join(icmpType(neighbourAdvertisement), transport(8, a), header(ip6Source, from),
-				accept))
+	for _, p := range claims {
+		target := inPrefix(expr.PayloadBaseTransportHeader, ndTarget, p)
+		// An advertisement comes from its target, or from an address that the cluster has given the NIC.
+		senders := own
+		if !slices.Contains(own, p) {
+			senders = append(slices.Clone(own), p)
+		}
+		for _, from := range senders {
+			rules = append(rules, join(icmp6(neighbourAdvertisement), target, inPrefix(networkHeader, ip6Source, from),
+				verdict(expr.VerdictAccept)))
 		}
 	}
-	rules = append(rules, join(icmpType(neighbourAdvertisement), drop))
-	for _, a := range append(own, make([]byte, 16)) { // duplicate address detection uses the unspecified address
-		rules = append(rules, join(v6, header(ip6Source, a), next))
+	rules = append(rules, join(icmp6(neighbourAdvertisement), dropFor(runtime.DropClaim)))
+	for _, p := range append(slices.Clone(claims), single(netip.IPv6Unspecified())) { // as in duplicate detection
+		rules = append(rules, join(v6, inPrefix(networkHeader, ip6Source, p), next))
+	}
+	if len(sources) > len(claims) { // the receiver of a solicitation learns a MAC address for its source
+		rules = append(rules, join(icmp6(neighbourSolicitation), dropFor(runtime.DropClaim)),
+			join(icmp6(routerSolicitation), dropFor(runtime.DropClaim)))
+	}
+	for _, p := range sources {
+		if !slices.Contains(claims, p) {
+			rules = append(rules, join(v6, inPrefix(networkHeader, ip6Source, p), next))
+		}
 	}
 	return rules
+}
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+func byVersion(all []netip.Prefix) (v4, v6 []netip.Prefix) {
+	for _, p := range all {
+		if p.Addr().Is4() {
+			v4 = append(v4, p)
+		} else {
+			v6 = append(v6, p)
+		}
+	}
+	return v4, v6
+}
+
+const networkHeader = expr.PayloadBaseNetworkHeader
+
+// inPrefix matches if the address at an offset from a header is in a prefix.
+func inPrefix(base expr.PayloadBase, offset uint32, p netip.Prefix) []expr.Any {
+	a := p.Masked().Addr()
+	if p.IsSingleIP() {
+		return payload(base, offset, a.AsSlice(), expr.CmpOpEq)
+	}
+	return masked(base, offset, net.CIDRMask(p.Bits(), a.BitLen()), a.AsSlice(), expr.CmpOpEq)
 }
 
 // linkLocal returns the link-local address that the kernel derives from a MAC.

@@ -190,6 +190,10 @@ func frameRules(i runtime.Isolation) (table, error) {
 		if from := fromContainerMAC(i); from != nil {
 			sent.add(ether(v.etherType), from, v.in(v.destination, hostSet), jump(closed.name))
 		}
+		for _, m := range i.Unfiltered {
+			from := comesFrom(naming.Padded(naming.Port(m.ID, m.Index)))
+			sent.add(ether(v.etherType), from, v.in(v.destination, hostSet), jump(closed.name))
+		}
 	}
 	if len(i.Groups) > 0 {
 		byPort := func(key expr.MetaKey, name string) []expr.Any {

@@ -36,6 +36,12 @@ func Port(id, index int) string {
 	return fmt.Sprintf("vz%d.%d", id, index)
 }
 
+// ParsePort is the inverse of Port.
+func ParsePort(name string) (id, index int, ok bool) {
+	_, _ = fmt.Sscanf(name, "vz%d.%d", &id, &index) // the name of the first NIC ends early
+	return id, index, Port(id, index) == name
+}
+
 // Ports returns all possible port names of a container.
 func Ports(id int) []string {
 	names := make([]string, runtime.MaxNICs)

@@ -25,6 +25,7 @@ type iface struct {
 	Data          []byte // IFLA_INFO_DATA
 	Port          []byte // IFLA_INFO_SLAVE_DATA, for a bridge port
 	IsNIC         bool   // a veth whose peer is in another namespace
+	ChangedMAC    bool   // a NIC to which the container has given another MAC
 }
 
 // settable are the interface flags that user space controls.
@@ -185,8 +186,8 @@ func linkHead(index, flags, change uint32) []byte {
 	return (&nl.IfInfomsg{IfInfomsg: unix.IfInfomsg{Index: int32(index), Flags: flags, Change: change}}).Serialize()
 }
 
-// configureInterfaces restores the name, flags, bridge and MTU of each interface. A NIC stays up, and its MTU is capped
-// at that of this host's network.
+// configureInterfaces restores the name, flags, bridge, MTU and changed MAC of each interface. A NIC stays up, and its
+// MTU is capped at that of this host's network.
 func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 	for _, w := range want {
 		if at := slices.IndexFunc(have, func(h iface) bool { return h.Index == here[w.Index] }); at >= 0 {
@@ -194,12 +195,15 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 			if w.IsNIC {
 				w.Flags, w.MTU = w.Flags|unix.IFF_UP, min(w.MTU, h.MTU)
 			}
-			if w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name && w.Master == 0 {
+			if w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name && w.Master == 0 && !w.ChangedMAC {
 				continue
 			}
 		}
 		m := slices.Concat(linkHead(here[w.Index], w.Flags, settable), attr(unix.IFLA_MTU, nl.Uint32Attr(w.MTU)),
 			attr(unix.IFLA_MASTER, nl.Uint32Attr(here[w.Master])))
+		if w.ChangedMAC {
+			m = append(m, attr(unix.IFLA_ADDRESS, w.MAC[:min(len(w.MAC), 6)])...)
+		}
 		if err := cmp.Or(execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, append(m, w.named()...)),
 			w.setPort(here)); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("failed to configure interface %s: %w", w.Name, err))

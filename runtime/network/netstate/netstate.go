@@ -14,6 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Layout is a container's network state except for sysctls and its firewall.
@@ -30,11 +32,15 @@ type Firewall struct {
 	Tracked [][]byte // requests that create its conntrack entries
 }
 
-// Read reads the layout.
-func (l *Layout) Read() (err error) {
+// Read reads the layout of a namespace that was given these NICs.
+func (l *Layout) Read(nics []runtime.NIC) (err error) {
 	l.Listed = map[string][][]byte{}
 	if l.Interfaces, err = readInterfaces(); err != nil {
 		return err
+	}
+	for at, i := range l.Interfaces {
+		given := func(nic runtime.NIC) bool { return nic.MAC == i.MAC.String() }
+		l.Interfaces[at].ChangedMAC = i.IsNIC && !slices.ContainsFunc(nics, given)
 	}
 	for _, kind := range listings() {
 		if l.Listed[kind.name], err = kind.read(); err != nil {

@@ -96,7 +96,7 @@ func showCommand() *cli.Command {
 		Name: "show", Usage: "show the details of a container", ArgsUsage: "CT",
 		Action: command.WithClient(1,
 			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				ct, err := cl.Container(ctx, c.Args().First())
+				ct, err := cl.ContainerWithDrops(ctx, c.Args().First())
 				if err != nil {
 					return err
 				}

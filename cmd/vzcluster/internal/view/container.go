@@ -106,6 +106,8 @@ func Container(c api.Container, wide bool) View {
 		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network",
 		c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",
 		strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c),
+		"allowed sources", strings.Join(c.AllowedSources, ", "), "filter off", strings.Join(c.FilterOff, ", "),
+		"dropped frames", droppedFrames(c),
 		"features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, applicationPairs(c.Application), haPairs(&c), limitPairs(&c.Spec), []string{
 		"user data", map[bool]string{true: "yes"}[c.UserDataDigest != ""],

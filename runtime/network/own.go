@@ -1,0 +1,95 @@
+package network
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
+)
+
+// maxOwnAddresses limits the time that the announcements of one NIC add to the downtime.
+const maxOwnAddresses = 256
+
+// AnnounceOwn implements runtime.Network. It sends from inside the container. The frames therefore get the VLAN tag of
+// their interface, pass the fence and the guard like any other, and teach the host's bridge their MAC.
+func (n *Network) AnnounceOwn(id, pid int, nics []runtime.NIC) {
+	for _, nic := range nics {
+		if !nic.HasOwnAddresses() {
+			continue
+		}
+		port, err := find(naming.Port(id, nic.Index))
+		if port != nil {
+			// The peer's index identifies the NIC even if the container has changed its name and its MAC.
+			err = InNamespace(pid, func() error { return announceOwn(port.Attrs().ParentIndex, nic) })
+		}
+		if err != nil {
+			n.log.Warn("failed to announce the addresses that a container has given itself", "container", id,
+				"interface", naming.Inside(nic), "error", err)
+		}
+	}
+}
+
+// announceOwn announces the addresses of the NIC that has an index in the current network namespace, and those of the
+// interfaces on top of it. An interface without an address stays silent, such as that of a VRRP backup, which has the
+// same MAC as the master's.
+func announceOwn(index int, nic runtime.NIC) error {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return err
+	}
+	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil {
+		return err
+	}
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer closeAsync(fd)
+	given, _ := net.ParseMAC(nic.MAC)
+	senders, sent := stackedOn(index, links), 0
+	for _, a := range addrs {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		ip, l := ip.Unmap(), senders[a.LinkIndex]
+		if l == nil || !ip.IsGlobalUnicast() || l.Flags&net.FlagUp == 0 || l.RawFlags&unix.IFF_NOARP != 0 ||
+			!nic.Unfiltered && !(nic.MayClaim(ip) && bytes.Equal(l.HardwareAddr, given)) {
+			continue
+		}
+		if sent++; sent > maxOwnAddresses {
+			break
+		}
+		for _, frame := range announcements(l.HardwareAddr, []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}) {
+			to := &unix.SockaddrLinklayer{Ifindex: l.Index, Protocol: htons(uint16(frame[12])<<8 | uint16(frame[13]))}
+			if failed := unix.Sendto(fd, frame, 0, to); !errors.Is(failed, unix.ENOBUFS) { // the container's rules
+				err = errors.Join(err, failed)
+			}
+		}
+	}
+	return err
+}
+
+// stackedOn returns, by index, an interface and those that send through it: its bridge, macvlans and VLANs.
+func stackedOn(index int, links []netlink.Link) map[int]*netlink.LinkAttrs {
+	found, next := map[int]*netlink.LinkAttrs{}, []int{index}
+	for ; len(next) > 0; next = next[1:] {
+		for _, l := range links {
+			switch a := l.Attrs(); {
+			case found[a.Index] != nil || len(a.HardwareAddr) != 6:
+			case a.Index == next[0]:
+				if found[a.Index] = a; a.MasterIndex != 0 {
+					next = append(next, a.MasterIndex)
+				}
+			case a.ParentIndex == next[0] && slices.Contains([]string{"macvlan", "vlan"}, l.Type()):
+				found[a.Index], next = a, append(next, a.Index)
+			}
+		}
+	}
+	return found
+}

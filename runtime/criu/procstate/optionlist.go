@@ -139,7 +139,11 @@ type interfaceOption struct {
 	bigEndian     bool
 }
 
+// multicastInterface takes a struct ip_mreqn, of which getsockopt returns only the address.
+var multicastInterface = interfaceOption{"IP_MULTICAST_IF", unix.SOL_IP, unix.IP_MULTICAST_IF, false}
+
 var interfaceOptions = []interfaceOption{
+	multicastInterface,
 	{"IP_UNICAST_IF", unix.SOL_IP, unix.IP_UNICAST_IF, true},
 	{"IPV6_UNICAST_IF", unix.SOL_IPV6, unix.IPV6_UNICAST_IF, true},
 	{"IPV6_MULTICAST_IF", unix.SOL_IPV6, unix.IPV6_MULTICAST_IF, false},

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 )
 
 // maxOptionSize is the size of the longest value, an IPv6 extension header, in bytes.
@@ -160,16 +161,45 @@ func (o interfaceOption) order() binary.ByteOrder {
 	return binary.NativeEndian
 }
 
+// index returns the interface index that a socket has for the option, or 0.
+func (o interfaceOption) index(fd int) (uint32, error) {
+	if o == multicastInterface {
+		kernel, err := taskinfo.Open()
+		if err != nil {
+			return 0, err
+		}
+		v := kernel.View()
+		index := v.Follow(v.Socket(fd), "inet_sock.mc_index")
+		return uint32(index), v.Err
+	}
+	if value, err := getOption(fd, o.level, o.number, make([]byte, 4)); err == nil && len(value) == 4 {
+		return o.order().Uint32(value), nil
+	}
+	return 0, nil // this kind of socket lacks the option
+}
+
+// value returns the argument of setsockopt for an interface index.
+func (o interfaceOption) value(index uint32, f file) []byte {
+	if o == multicastInterface {
+		request := make([]byte, 8)
+		copy(request[4:], f.Options[o.name])
+		return binary.NativeEndian.AppendUint32(request, index)
+	}
+	value := make([]byte, 4)
+	o.order().PutUint32(value, index)
+	return value
+}
+
 // readInterfaceOptions returns interface names, because an index can change in a restore.
 func readInterfaceOptions(fd int) (map[string]string, error) {
 	out := map[string]string{}
 	for _, o := range interfaceOptions {
-		value, err := getOption(fd, o.level, o.number, make([]byte, 4))
-		if err != nil || len(value) != 4 || o.order().Uint32(value) == 0 {
-			continue
+		var name string
+		index, err := o.index(fd)
+		if err == nil && index != 0 {
+			name, err = interfaceName(fd, index)
 		}
-		name, err := interfaceName(fd, o.order().Uint32(value))
-		if err == unix.ENODEV {
+		if err == unix.ENODEV || err == nil && index == 0 {
 			continue
 		}
 		if err != nil {
@@ -241,9 +271,7 @@ func applyOptions(fd int, f file) error {
 		}
 		index, err := interfaceIndex(fd, name)
 		if err == nil {
-			value := make([]byte, 4)
-			o.order().PutUint32(value, index)
-			err = setOption(fd, o.level, o.number, value)
+			err = setOption(fd, o.level, o.number, o.value(index, f))
 		}
 		if err != nil {
 			return fmt.Errorf("failed to set %s: %w", o.name, err)

@@ -20,7 +20,7 @@ import (
 var structures = []string{
 	"task_struct", "nsproxy", "files_struct", "fdtable", "file", "inode", "page", "pipe_inode_info", "pipe_buffer",
 	"socket", "sock_common", "sock", "sock_reuseport", "inet_connection_sock", "tcp_sock", "udp_sock", "packet_sock",
-	"request_sock", "inet_request_sock", "tcp_request_sock", "inet_timewait_sock", "tcp_timewait_sock",
+	"inet_sock", "request_sock", "inet_request_sock", "tcp_request_sock", "inet_timewait_sock", "tcp_timewait_sock",
 	"sk_buff", "skb_shared_info", "tcp_skb_cb", "rb_node",
 	"mm_struct", "kioctx_table", "kioctx", "aio_kiocb", "percpu_ref", "percpu_ref_data",
 	"tty_file_private", "tty_struct", "n_tty_data", "tty_port", "tty_buffer",

@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Snapshot is a saved state of a container. It is stored next to the private layer and migrates with it.
 type Snapshot struct {
@@ -13,6 +16,8 @@ type Snapshot struct {
 	Settings *FileSettings `json:"settings,omitempty"` // may hold secrets; nil: only the digest is known
 	// FormerSpace is that of the container when the snapshot was created.
 	FormerSpace int64 `json:"former_space,omitempty"`
+	// Volumes has one mount for each volume that the snapshot holds. Its Source identifies the volume.
+	Volumes []Mount `json:"volumes,omitempty"`
 }
 
 // FileSettings are the settings of a container that belong to its files, because other values may not work with them.
@@ -37,6 +42,55 @@ func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 		ct.Limits.SoftDisk, ct.Limits.SoftFiles = f.SoftDisk, f.SoftFiles
 	}
 	return &ct
+}
+
+// WrittenVolumes returns one mount for each managed volume that the container may write to. Snapshots and clones copy
+// these volumes.
+func (c *Container) WrittenVolumes() (volumes []Mount) {
+	for _, m := range c.Mounts {
+		if m.Managed() && !m.ReadOnly && !slices.ContainsFunc(volumes, m.SameSource) {
+			volumes = append(volumes, m)
+		}
+	}
+	return volumes
+}
+
+// MountsAt returns the mounts that belong to the files of the named snapshot: its volumes, and the current mounts that
+// no snapshot holds. Without such a snapshot, it returns a copy of the current mounts.
+func (c *Container) MountsAt(snapshot string) []Mount {
+	snap := c.Snapshot(snapshot)
+	if snap == nil {
+		return slices.Clone(c.Mounts)
+	}
+	mounts := slices.Clone(snap.Volumes)
+	for _, m := range c.Mounts {
+		covered := slices.ContainsFunc(snap.Volumes, func(v Mount) bool { return v.Path == m.Path })
+		addedSince := slices.ContainsFunc(c.WrittenVolumes(), m.SameSource) &&
+			!slices.ContainsFunc(snap.Volumes, m.SameSource)
+		if !covered && !addedSince {
+			mounts = append(mounts, m)
+		}
+	}
+	return mounts
+}
+
+// RestoredVolumes returns the volumes that a switch to the snapshot restores.
+func (s *Snapshot) RestoredVolumes(t *Task) []Mount {
+	return slices.DeleteFunc(slices.Clone(s.Volumes),
+		func(m Mount) bool { return slices.Contains(t.SkipVolumes, m.Volume) })
+}
+
+// AfterSwitch returns a copy of the container with the settings and the sizes of volumes that a switch restores.
+func (c *Container) AfterSwitch(t *Task) *Container {
+	snap := c.Snapshot(t.Snapshot)
+	ct, restored := c.AtSnapshot(snap), snap.RestoredVolumes(t)
+	ct.Mounts = slices.Clone(ct.Mounts)
+	for i, m := range ct.Mounts {
+		if j := slices.IndexFunc(restored, m.SameSource); j >= 0 {
+			ct.Mounts[i].Size = restored[j].Size
+		}
+	}
+	return ct
 }
 
 // MaxSnapshots limits the snapshots of one container.

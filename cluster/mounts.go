@@ -63,6 +63,9 @@ func (m Mount) Check() error {
 // Managed reports whether the mount is a managed volume.
 func (m Mount) Managed() bool { return m.Volume != "" && !path.IsAbs(m.Source) }
 
+// SameSource reports whether both mounts show the same directory or managed volume.
+func (m Mount) SameSource(o Mount) bool { return m.Source == o.Source }
+
 // LocalMount returns a mount of a directory that only the container's host has, or nil.
 func (c *Container) LocalMount() *Mount {
 	if i := slices.IndexFunc(c.Mounts, func(m Mount) bool { return !m.Shared && !m.Managed() }); i >= 0 {

@@ -4,10 +4,10 @@ import "slices"
 
 // The kinds of task. A task is an operation that a container's host runs alone while the container is locked.
 const (
-	OpSnapshot     OperationKind = "snapshot"      // save the layer, and optionally the memory
+	OpSnapshot     OperationKind = "snapshot"      // save the layer and volumes, and optionally the memory
 	OpSwitch       OperationKind = "switch"        // restore a snapshot
 	OpDropSnapshot OperationKind = "drop-snapshot" // delete a snapshot
-	OpClone        OperationKind = "clone"         // copy the layer to a new container on the same host
+	OpClone        OperationKind = "clone"         // copy the layer and volumes to a new container on the same host
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
 )
 
@@ -28,7 +28,7 @@ type Task struct {
 	Snapshot string `json:"snapshot,omitempty"`    // snapshot name; clone: copy it instead of the current layer
 	Text     string `json:"description,omitempty"` // snapshot: description
 	Memory   bool   `json:"memory,omitempty"`      // snapshot: include the memory
-	// snapshot, backup: expected size; switch: growth of the disk; counts against the disk quota meanwhile
+	// snapshot, backup: expected size; switch: growth of the disks; counts against the disk quota meanwhile
 	Bytes    int64    `json:"bytes,omitempty"`
 	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
 	Digest   string   `json:"digest,omitempty"`   // reinstall: digest of the template
@@ -36,4 +36,8 @@ type Task struct {
 	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths to keep
 
 	DiscardMemory bool `json:"discard_memory,omitempty"` // switch: use only the snapshot's disk
+
+	SkipVolumes []string `json:"skip_volumes,omitempty"` // switch: names of the snapshot's volumes not to restore
+	// clone: the source of each new volume, by the source of the volume that it is a copy of
+	Copies map[string]string `json:"copies,omitempty"`
 }

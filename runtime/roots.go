@@ -36,30 +36,37 @@ type Roots interface {
 }
 
 // Layers copies and replaces private layers. A copy without memory leaves out the files that a boot deletes.
+//
+// The next layer is built beside the layer and then replaces it. It may bring next images for some of the volumes.
 type Layers interface {
 	// Layer mounts the layer, until Roots.Unmount, and returns the overlay's upper directory. It returns fs.ErrNotExist
 	// for a container without a layer.
 	Layer(id int) (string, error)
-	// CopyLayer starts a copy of the layer to a new image.
-	CopyLayer(spec Spec, to string, withMemory bool) (LayerCopy, error)
+	// CopyLayer starts a copy of the layer and of volumes to new images. All copies get the state of one instant.
+	CopyLayer(spec Spec, to string, withMemory bool, volumes ...VolumeCopy) (LayerCopy, error)
 	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.
 	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]Disk, error)
 	// WriteDisks opens the same images for writing, with the given sizes in bytes. It keeps what they contain.
 	WriteDisks(spec Spec, volumes []string, sizes []int64) ([]RawImage, error)
 	// NextLayer creates the next layer as a copy of an image, or empty if from is "". It returns the upper directory.
-	NextLayer(ctx context.Context, spec Spec, from string) (upper string, err error)
+	// The given copies are copied to the next images of their volumes.
+	NextLayer(ctx context.Context, spec Spec, from string, volumes ...VolumeCopy) (upper string, err error)
 	// NextImage deletes the next layer and returns the name that its image must have.
 	NextImage(id int) (string, error)
-	// DropNextLayer deletes the next layer (idempotent).
+	// NextVolumeImage returns the name that the next image of a volume must have. Create the next layer's image first.
+	NextVolumeImage(id int, source string) string
+	// DropNextLayer deletes the next layer and its volumes (idempotent).
 	DropNextLayer(id int) error
 	// HasNextLayer reports whether the image of a next layer exists.
 	HasNextLayer(id int) (bool, error)
-	// ReserveLayer reserves the space of an unmounted layer. With spec.OnNextLayer, it releases the unwritten space of
-	// the layer and reserves that of the next one.
-	ReserveLayer(spec Spec) error
+	// ReserveLayer reserves the space of a layer and of the named volumes, which must be unmounted. With
+	// spec.OnNextLayer, it releases their unwritten space and reserves that of the next images.
+	ReserveLayer(spec Spec, volumes ...string) error
 	// ExchangeLayer unmounts the root of a stopped container and replaces its layer with the next one. With
 	// spec.OnNextLayer, the root is mounted from the next layer and stays so. A crash leaves one of the two layers.
 	ExchangeLayer(spec Spec) error
+	// ExchangeVolumes must follow ExchangeLayer. It replaces the volumes that have next images (idempotent).
+	ExchangeVolumes(spec Spec) error
 }
 
 // Identities reads and reserves the device numbers of containers.

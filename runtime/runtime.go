@@ -88,7 +88,7 @@ type Spec struct {
 	Mounts   []DirMount // volumes and host directories
 	Devices  []string   // paths of the allowed host devices, the same inside and outside
 	Nesting  bool       // it may run containers itself
-	// OnNextLayer mounts the root from the next layer (see Layers), so that a restore leaves the layer unchanged.
+	// OnNextLayer mounts the next layer and its volumes (see Layers), so that a restore changes no current disk.
 	OnNextLayer bool `json:"-"`
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.

@@ -17,6 +17,15 @@ const (
 	LayerImage   = "layer.img"
 )
 
+// SnapshotVolumeImage returns the name, next to LayerImage, of the copy of a snapshot's volume with this index.
+func SnapshotVolumeImage(index int) string { return "volume-" + strconv.Itoa(index) + ".img" }
+
+// VolumeCopy is a disk image that holds, or is to hold, the files of a volume.
+type VolumeCopy struct {
+	Source string // DirMount.Source of the volume
+	Image  string // path of the copy
+}
+
 // StashedImage returns the name, in the containers' directory, of the layer that a migration has left there.
 func StashedImage(id int) string { return ".parked-" + strconv.Itoa(id) + ".img" }
 
@@ -159,7 +168,7 @@ type RawImage struct {
 	Release func() error
 }
 
-// LayerCopy copies a private layer to another image of the same host, in passes.
+// LayerCopy copies a private layer and volumes to other images of the same host, in passes.
 type LayerCopy interface {
 	// Pass copies what has changed since the previous pass. In the last pass the container must be frozen or stopped.
 	Pass(ctx context.Context, last bool) error

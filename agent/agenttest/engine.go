@@ -58,8 +58,8 @@ type Engine struct {
 	FlowsErr    error             // from the list of tracked connections
 	DiskFault   runtime.DiskFault // of all images; with ReadOnly, starts fail too
 
-	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged" and "replaced" of a
-	// switch to a snapshot. It returns the step's error.
+	// Fault is called at the steps "copy", "check", "reserve", "restore", "exchange", "exchanged", "volumes" and
+	// "replaced" of a switch to a snapshot. It returns the step's error.
 	Fault func(ctx context.Context, step string) error
 	// OnStart is called before a container starts, while the engine is locked.
 	OnStart func(id int)

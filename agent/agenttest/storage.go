@@ -70,7 +70,9 @@ func (e *Engine) HasNextLayer(id int) (bool, error) {
 	return missing == "", err
 }
 
-func (e *Engine) ReserveLayer(runtime.Spec) error { return e.at(context.Background(), "reserve") }
+func (e *Engine) ReserveLayer(runtime.Spec, ...string) error {
+	return e.at(context.Background(), "reserve")
+}
 
 func (e *Engine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
 
@@ -81,33 +83,71 @@ func (e *Engine) Layer(id int) (string, error) {
 
 func (e *Engine) WhileFrozen(_ context.Context, _ int, do func() error) error { return do() }
 
-// fakeCopy copies a directory that stands for an image.
-type fakeCopy struct{ from, to string }
+// fakeCopy copies directories that stand for images. It maps each destination to its source.
+type fakeCopy map[string]string
 
-func (c fakeCopy) Pass(context.Context, bool) error {
-	return errors.Join(os.RemoveAll(c.to), os.CopyFS(c.to, os.DirFS(c.from)))
+func (c fakeCopy) Pass(context.Context, bool) (err error) {
+	for to, from := range c {
+		err = errors.Join(err, os.RemoveAll(to), os.CopyFS(to, os.DirFS(from)))
+	}
+	return err
 }
 
 func (fakeCopy) Finish() error { return nil }
 func (fakeCopy) Close() error  { return nil }
 
-func (e *Engine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.LayerCopy, error) {
+// VolumeFiles returns the directory that stands for the image of a volume.
+func (e *Engine) VolumeFiles(source string) string {
+	return filepath.Join(e.Dir, "volumes", source, "files")
+}
+
+func (e *Engine) CopyLayer(
+	spec runtime.Spec, to string, _ bool, volumes ...runtime.VolumeCopy,
+) (runtime.LayerCopy, error) {
 	from, err := e.Layer(spec.ID)
-	return fakeCopy{from, to}, err
+	c := fakeCopy{to: from}
+	for _, v := range volumes {
+		c[v.Image], err = e.VolumeFiles(v.Source), errors.Join(err, os.MkdirAll(e.VolumeFiles(v.Source), 0o755))
+	}
+	return c, err
 }
 
 func (e *Engine) next(id int) string { return filepath.Join(e.Dir, fmt.Sprint(id), "layer.new") }
 
 func (e *Engine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }
 
-func (e *Engine) NextLayer(ctx context.Context, spec runtime.Spec, from string) (string, error) {
-	if from != "" {
-		return e.next(spec.ID), errors.Join(fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true), e.at(ctx, "copy"))
-	}
-	return e.next(spec.ID), errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
+func (e *Engine) NextVolumeImage(id int, source string) string {
+	return filepath.Join(e.Dir, fmt.Sprint(id), "volumes.new", source)
 }
 
-func (e *Engine) DropNextLayer(id int) error { return os.RemoveAll(e.next(id)) }
+func (e *Engine) NextLayer(
+	ctx context.Context, spec runtime.Spec, from string, volumes ...runtime.VolumeCopy,
+) (string, error) {
+	next, err := e.NextImage(spec.ID)
+	if from == "" {
+		return next, errors.Join(err, os.MkdirAll(next, 0o755))
+	}
+	c := fakeCopy{next: from}
+	for _, v := range volumes {
+		c[e.NextVolumeImage(spec.ID, v.Source)] = v.Image
+	}
+	return next, errors.Join(err, c.Pass(ctx, true), e.at(ctx, "copy"))
+}
+
+func (e *Engine) DropNextLayer(id int) error {
+	return errors.Join(os.RemoveAll(e.NextVolumeImage(id, "")), os.RemoveAll(e.next(id)))
+}
+
+func (e *Engine) ExchangeVolumes(spec runtime.Spec) error {
+	err := e.at(context.Background(), "volumes")
+	for _, f := range spec.Mounts {
+		next, files := e.NextVolumeImage(spec.ID, f.Source), e.VolumeFiles(f.Source)
+		if missing, _ := absent(next); err == nil && missing == "" {
+			err = errors.Join(os.MkdirAll(files, 0o755), os.RemoveAll(files), os.Rename(next, files))
+		}
+	}
+	return err
+}
 
 func (e *Engine) ExchangeLayer(spec runtime.Spec) error {
 	id := spec.ID

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -14,12 +15,17 @@ type Snapshot struct {
 	Bytes   int64     `json:"bytes"`
 	Digest  string    `json:"digest"` // of the layer's template
 	Created time.Time `json:"created"`
+	Volumes []string  `json:"volumes,omitempty"` // names of the volumes that it holds
 }
 
 // newSnapshots omits the settings of the snapshots, which hold the values of environment variables.
 func newSnapshots(stored []cluster.Snapshot) (all []Snapshot) {
 	for _, s := range stored {
-		all = append(all, Snapshot{s.Name, s.Text, s.Memory, s.Bytes, s.Digest, s.Created})
+		var volumes []string
+		for _, m := range s.Volumes {
+			volumes = append(volumes, m.Volume)
+		}
+		all = append(all, Snapshot{s.Name, s.Text, s.Memory, s.Bytes, s.Digest, s.Created, volumes})
 	}
 	return all
 }
@@ -34,6 +40,8 @@ type TaskRequest struct {
 type SwitchRequest struct {
 	TaskRequest
 	DiscardMemory bool `json:"discard_memory,omitempty"` // use only the snapshot's disk
+	// names of the snapshot's volumes that keep their current files
+	SkipVolumes []string `json:"skip_volumes,omitempty"`
 }
 
 // SnapshotRequest creates a snapshot.
@@ -44,7 +52,7 @@ type SnapshotRequest struct {
 	Memory bool   `json:"memory,omitempty"` // include the memory of the running container
 }
 
-// CloneRequest copies a container to a new one on the same host.
+// CloneRequest copies a container to a new one on the same host. The managed volumes that it writes to are copied too.
 type CloneRequest struct {
 	TaskRequest
 	ID          int               `json:"id,omitempty"`   // 0: the next free one
@@ -56,6 +64,14 @@ type CloneRequest struct {
 	Start       bool              `json:"start,omitempty"`
 	MountFields                   // added to the original's, replacing those with the same path
 	MountDel    []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
+}
+
+// Inherited returns the mounts that the clone takes from the original, or from its snapshot.
+func (r CloneRequest) Inherited(original *cluster.Container) []cluster.Mount {
+	return slices.DeleteFunc(original.MountsAt(r.Snapshot), func(m cluster.Mount) bool {
+		return slices.Contains(r.MountDel, m.Path) ||
+			slices.ContainsFunc(r.Mounts(), func(o cluster.Mount) bool { return o.Path == m.Path })
+	})
 }
 
 // ReinstallRequest resets a container's files to a template.

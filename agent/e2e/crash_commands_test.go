@@ -352,7 +352,7 @@ func (c *crashLab) checkConsistent(v commandCase) error {
 func (c *crashLab) checkNoLeftovers(ct api.Container) error {
 	dir := c.hostPath(ct.Host, fmt.Sprintf("/var/lib/vzcluster/containers/%d", ct.ID))
 	var left []string
-	for _, pattern := range []string{"next.img", "*.img.new", "*/*.new", "*/*/*.new", "*/*.switch", "../.removed-*"} {
+	for _, pattern := range []string{"next*.img", "*.img.new", "*/*.new", "*/*/*.new", "*/*.switch", "../.removed-*"} {
 		found, _ := filepath.Glob(filepath.Join(dir, pattern))
 		left = append(left, found...)
 	}

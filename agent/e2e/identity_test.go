@@ -43,8 +43,9 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	k.vz("restart", "db")
 	k.vz("snapshot", "switch", "-y", "db", "s")
 	db.Check("a switch to a snapshot")
-	// The check has committed to the databases in the volume, which the snapshot does not hold.
-	k.mustFail(1, []string{"have changed since", "/data/", "--discard-memory"}, "snapshot", "switch", "-y", "db", "s")
+	// The check has committed to the databases in the volume, so the memory does not match them any more.
+	k.mustFail(1, []string{"have changed since", "/data/", "--discard-memory"},
+		"snapshot", "switch", "-y", "db", "s", "--skip-volume", "data")
 	db.Check("a refused switch")
 
 	k.vz("suspend", "db")
@@ -65,6 +66,6 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	db.Check("a reboot of the host")
 
 	k.inside("db", "echo new >/data/later; echo new >/later")
-	k.vz("snapshot", "switch", "-y", "--discard-memory", "db", "s")
+	k.vz("snapshot", "switch", "-y", "--discard-memory", "db", "s", "--skip-volume", "data")
 	k.inside("db", "test -e /data/later && test ! -e /later")
 }

@@ -9,17 +9,21 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// A switch to a snapshot with memory leaves the files, the processes and the settings all as they were, or all as in
-// the snapshot.
+// A switch to a snapshot with memory leaves the files, the volumes, the processes and the settings all as they were, or
+// all as in the snapshot.
 func TestSwitchIsAllOrNothing(t *testing.T) {
 	testenv.NeedLong(t)
 	c := newCrashLab(t, "switch", 1)
-	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--hostname", "old")
-	c.inside(victim, "echo old > /root/note; hostname old-memory")
+	c.vz("volume", "create", "one", "--size", "16M")
+	c.vz("volume", "create", "two")
+	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--hostname", "old",
+		"--volume", "one:/one", "--volume", "two:/two")
+	const notes = "/root/note /one/note /two/note"
+	c.inside(victim, "echo old | tee "+notes+"; hostname old-memory; sleep 3600 </one/note >/dev/null 2>&1 &")
 	c.vz("snapshot", "create", victim, "old", "--memory")
 	change := func() {
 		c.vz("set", victim, "--hostname", "new", "--disk", "20M")
-		c.inside(victim, "echo new > /root/note; hostname new-memory")
+		c.inside(victim, "echo new | tee "+notes+"; hostname new-memory")
 	}
 	want := func(what, state string, disk int64) {
 		t.Helper()
@@ -28,24 +32,36 @@ func TestSwitchIsAllOrNothing(t *testing.T) {
 			if err != nil || ct.Operation != "" {
 				return fmt.Errorf("the operation has not ended: %w", err)
 			}
-			r := c.try("exec", victim, "--", "sh", "-c", "cat /root/note; hostname")
+			r := c.try("exec", victim, "--", "sh", "-c", "sort -u "+notes+"; hostname")
 			if r.stdout != state+"\n"+state+"-memory\n" || ct.Hostname != state || ct.Limits.Disk != disk {
 				return fmt.Errorf("it has the hostname %s, a disk of %d bytes, and %v", ct.Hostname, ct.Limits.Disk, r)
 			}
 			return c.checkNoLeftovers(*ct)
 		})
 	}
-	switchWith := func(point string, action fault.Action) result {
+	switchWith := func(point string, action fault.Action, flags ...string) result {
 		c.arm(roles{localRole: c.entryHost()}, injection{role: localRole, point: point, action: action})
 		defer c.disarm()
-		return c.try("snapshot", "switch", "-y", victim, "old")
+		return c.try(append([]string{"snapshot", "switch", "-y", victim, "old"}, flags...)...)
 	}
 	for point, action := range map[string]fault.Action{
 		"runc.adopt": fault.Kill, "roots.exchange": fault.Kill, "cgroup.kill": fault.Fail,
+		"roots.next": fault.Kill, "roots.volumes": fault.Kill,
 	} {
 		change()
 		switchWith(point, action)
 		want(fmt.Sprint(action, " at ", point), "old", 24<<20)
+	}
+
+	for _, action := range []fault.Action{fault.Kill, fault.Fail} { // between the layer and the volumes
+		change()
+		switchWith("roots.exchange", action, "--discard-memory")
+		c.waitFor("the boot", recoveryTimeout, func() error {
+			if r := c.try("exec", victim, "--", "sh", "-c", "sort -u "+notes); r.stdout != "old\n" {
+				return fmt.Errorf("after %s it has %v", action, r)
+			}
+			return nil
+		})
 	}
 
 	change()

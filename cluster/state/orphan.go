@@ -200,6 +200,7 @@ func (a *adopter) container() error {
 func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 	s := a.s
 	ct.HasLayer, ct.AdoptedFrom, ct.Snapshots = true, a.Orphan.ID, slices.Clone(old.Snapshots)
+	followMounts(&ct, old.Mounts)
 	if _, used := s.containers.uids.get(uint32Key(old.UIDBase)); !used && old.UIDBase >= cluster.FirstUID {
 		ct.UIDBase = old.UIDBase
 	}

@@ -88,7 +88,7 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 			return errDisabled(ct)
 		}
 		if kind == cluster.OpSwitch {
-			t.Bytes, err = s.checkSwitch(ct, snap)
+			t.Bytes, err = s.checkSwitch(ct, t)
 		}
 	case cluster.OpReinstall:
 		for _, p := range t.Keep {
@@ -123,6 +123,9 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 		as = *as.AtSnapshot(snap)
 		as.Hostname = hostname
 	}
+	if err := s.addCopies(from, &as, op); err != nil {
+		return err
+	}
 	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
 	if err != nil {
 		return err
@@ -137,7 +140,7 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 }
 
 // EndTask finishes a local operation, unlocks the container, and returns the *Operation. It is idempotent. A failed
-// clone is destroyed.
+// clone is destroyed, and so are its new volumes.
 type EndTask struct {
 	Operation string    `json:"operation"`
 	Error     string    `json:"error"`
@@ -174,6 +177,9 @@ func (c EndTask) apply(s *State) (any, error) {
 		if snap := ct.Snapshot(op.Task.Snapshot); snap != nil {
 			digests = append(digests, snap.Digest)
 		}
+		if op.Kind == cluster.OpSwitch {
+			s.restoreVolumeSizes(ct, op.Task)
+		}
 		applyTask(ct, &op, c)
 	})
 	if created := s.containers.get(op.Task.Clone); op.Kind == cluster.OpClone && created != nil &&
@@ -183,6 +189,7 @@ func (c EndTask) apply(s *State) (any, error) {
 		if c.Error != "" {
 			ct.Desired = cluster.WantDestroyed // discard the partial copy
 			ct.Epoch++
+			s.dropCopies(&ct, op.Task)
 		}
 		s.putContainer(&ct)
 	}
@@ -201,14 +208,14 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		c.Snapshots = append(slices.Clone(c.Snapshots), cluster.Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
 			Settings:    fileSettingsOf(c),
-			FormerSpace: c.FormerSpace,
+			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(),
 		})
 	case cluster.OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots),
 			func(s cluster.Snapshot) bool { return s.Name == t.Snapshot })
 	case cluster.OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
-		*c = *c.AtSnapshot(snap)
+		*c = *c.AfterSwitch(t)
 		c.FormerSpace = snap.FormerSpace
 		resetAfterLayerChange(c, snap.Memory && !t.DiscardMemory)
 	case cluster.OpReinstall:
@@ -242,22 +249,26 @@ func fileSettingsOf(c *cluster.Container) *cluster.FileSettings {
 	}
 }
 
-// checkSwitch checks that the hosts and the project of a container have capacity for the disk size of a snapshot. It
-// returns the bytes by which the disk grows.
-func (s *State) checkSwitch(old *cluster.Container, snap *cluster.Snapshot) (growth int64, err error) {
-	ct := old.AtSnapshot(snap)
+// checkSwitch checks that the volumes of a snapshot can be restored, and that the hosts and the project of a container
+// have capacity for the sizes of its disks. It returns the bytes by which the disks grow together.
+func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int64, err error) {
+	if err := s.checkRestoredVolumes(old, t); err != nil {
+		return 0, err
+	}
+	ct := old.AfterSwitch(t)
 	more := ct.Need().Sub(old.Need()).Positive()
 	if why := s.Free(ct.Host).Positive().Lacks(more); why != "" {
 		return 0, cluster.Refuse(cluster.ErrNoFit,
-			"snapshot %q of %s has a disk of %s, for which host %q lacks capacity: %s; "+
-				"migrate the container first", snap.Name, ct.Ref(), cluster.Bytes(ct.Limits.Disk), ct.Host, why)
+			"snapshot %q of %s has disks of %s, for which host %q lacks capacity: %s; "+
+				"migrate the container first", t.Snapshot, ct.Ref(), cluster.Bytes(ct.Need().Disk), ct.Host, why)
 	}
 	if err := s.checkStandbyChange(old, ct); err != nil {
 		return 0, err
 	}
 	if p := s.Project(ct.Project); p != nil && p.Quota != (cluster.Quota{}) {
-		before := s.Usage(ct.Project)
-		err = p.Admit(before, before.Plus(old.Usage(), -1).Plus(ct.Usage(), 1))
+		after := *s
+		after.restoreVolumeSizes(old, t)
+		err = p.Admit(s.Usage(ct.Project), after.Usage(ct.Project).Plus(old.Usage(), -1).Plus(ct.Usage(), 1))
 	}
 	return more.Disk, err
 }

@@ -297,6 +297,8 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 		switch {
 		case o == nil:
 			stays = ""
+		case s.replacesVolume(o, v):
+			return s.checkUnlocked(o)
 		case o.HighlyAvailable() && !o.InTrash():
 			return cluster.Refuse(cluster.ErrConflict,
 				"volume %s fails over with %s, so no other container can mount it; "+

@@ -68,16 +68,20 @@ type layers struct {
 	in *Injector
 }
 
-func (l layers) CopyLayer(s runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error) {
-	c, err := l.Layers.CopyLayer(s, to, withMemory)
+func (l layers) CopyLayer(
+	s runtime.Spec, to string, withMemory bool, volumes ...runtime.VolumeCopy,
+) (runtime.LayerCopy, error) {
+	c, err := l.Layers.CopyLayer(s, to, withMemory, volumes...)
 	if err != nil {
 		return nil, err
 	}
 	return layerCopy{c, l.in}, nil
 }
 
-func (l layers) NextLayer(ctx context.Context, s runtime.Spec, from string) (string, error) {
-	upper, err := l.Layers.NextLayer(ctx, s, from)
+func (l layers) NextLayer(
+	ctx context.Context, s runtime.Spec, from string, volumes ...runtime.VolumeCopy,
+) (string, error) {
+	upper, err := l.Layers.NextLayer(ctx, s, from, volumes...)
 	return upper, l.in.done("roots.next", err)
 }
 
@@ -90,6 +94,10 @@ func (l layers) ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]
 
 func (l layers) ExchangeLayer(s runtime.Spec) error {
 	return l.in.done("roots.exchange", l.Layers.ExchangeLayer(s))
+}
+
+func (l layers) ExchangeVolumes(s runtime.Spec) error {
+	return l.in.done("roots.volumes", l.Layers.ExchangeVolumes(s))
 }
 
 type layerCopy struct {

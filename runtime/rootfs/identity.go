@@ -23,7 +23,7 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 		return id, err
 	}
 	for _, f := range spec.Mounts {
-		if minor := r.storage.Device(r.volumes.image(f.Source)); f.IsLocalVolume() && minor != 0 {
+		if minor := r.storage.Device(r.volumeImage(spec, f.Source)); f.IsLocalVolume() && minor != 0 {
 			id.Volumes[f.Source] = minor
 		}
 	}

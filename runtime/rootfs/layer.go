@@ -190,13 +190,20 @@ func (l *Layers) NextImage(id int) (string, error) {
 }
 
 // NextLayer implements runtime.Layers.
-func (l *Layers) NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error) {
+func (l *Layers) NextLayer(
+	ctx context.Context, spec runtime.Spec, from string, volumes ...runtime.VolumeCopy,
+) (upper string, err error) {
 	id := spec.ID
 	image, err := l.NextImage(id)
 	if err == nil && from == "" {
 		err = l.storage.Create(image, spec.Limits.Disk)
 	} else if err == nil {
 		err = l.copyIdle(ctx, from, image)
+	}
+	for _, v := range volumes {
+		if err == nil {
+			err = l.copyIdle(ctx, v.Image, l.NextVolumeImage(id, v.Source))
+		}
 	}
 	if err == nil {
 		err = l.roots.mountImage(image, l.roots.path(id, nextDir), runtime.Space{})
@@ -210,6 +217,9 @@ func (l *Layers) NextLayer(ctx context.Context, spec runtime.Spec, from string) 
 
 // DropNextLayer implements runtime.Layers.
 func (l *Layers) DropNextLayer(id int) error {
+	if err := l.dropNextVolumes(id); err != nil {
+		return err
+	}
 	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(l.roots.path(id, nextImage)))
 }
 
@@ -220,13 +230,21 @@ func (l *Layers) HasNextLayer(id int) (bool, error) {
 }
 
 // ReserveLayer implements runtime.Layers.
-func (l *Layers) ReserveLayer(spec runtime.Spec) (err error) {
-	image := l.roots.path(spec.ID, runtime.LayerImage)
-	if spec.OnNextLayer {
-		image, err = l.roots.path(spec.ID, nextImage), l.storage.Unreserve(image)
+func (l *Layers) ReserveLayer(spec runtime.Spec, volumes ...string) error {
+	reserve := func(image, next string, limit runtime.Space) error {
+		if !spec.OnNextLayer {
+			return l.reserve(image, limit)
+		}
+		if err := l.storage.Unreserve(image); err != nil {
+			return err
+		}
+		return l.reserve(next, limit)
 	}
-	if err == nil {
-		err = l.reserve(image, spec.Limits.Disk)
+	err := reserve(l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage), spec.Limits.Disk)
+	for _, source := range volumes {
+		if err == nil {
+			err = reserve(l.volumes.image(source), l.NextVolumeImage(spec.ID, source), volumeLimit(spec, source))
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("failed to reserve the disk of container %d: %w", spec.ID, err)
@@ -250,13 +268,7 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
 	}
-	// The space of a layer that exists becomes free only with the rename, so the new one reserves its own afterwards.
-	_, missing := os.Lstat(layer)
-	first := runtime.Space{}
-	if missing != nil {
-		first = spec.Limits.Disk
-	}
-	if err := l.reserve(next, first); err != nil {
+	if err := errors.Join(l.prepareNext(layer, next, spec.Limits.Disk), l.prepareNextVolumes(spec)); err != nil {
 		return err
 	}
 	if err := errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID))); err != nil {
@@ -266,6 +278,15 @@ func (l *Layers) exchange(spec runtime.Spec) error {
 		l.log.Warn("failed to reserve the space of a new layer", "container", spec.ID, "error", err)
 	}
 	return nil
+}
+
+// prepareNext writes the image that is to replace another one to disk. The space of an image that exists becomes free
+// only with the rename, so the next one must then reserve its own afterwards.
+func (l *Layers) prepareNext(image, next string, limit runtime.Space) error {
+	if _, missing := os.Lstat(image); missing == nil {
+		limit = runtime.Space{}
+	}
+	return l.reserve(next, limit)
 }
 
 // reserve waits until an image is unmounted, reserves its space if it has a limit, and writes it to disk.

@@ -133,7 +133,7 @@ func (r *Roots) unmountDirs(id int) error {
 // mountVolume mounts a volume for a container (idempotent).
 func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) error {
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
-		if minor, _ := minorOf(to); err == nil && minor != r.storage.Device(r.volumes.image(f.Source)) {
+		if minor, _ := minorOf(to); err == nil && minor != r.storage.Device(r.volumeImage(spec, f.Source)) {
 			return mountsChanged(f)
 		}
 		return err
@@ -168,7 +168,7 @@ const (
 func volumeMinor(index int) uint32 { return uint32(loop.FirstMinor + loop.MinorStep*index) }
 
 func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at string) error {
-	image, limit := r.volumes.image(f.Source), runtime.Space{Bytes: f.Size}
+	image, limit := r.volumeImage(spec, f.Source), runtime.Space{Bytes: f.Size}
 	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
 	minor, required := volumeMinor(f.DeviceIndex%allocatedMinors), false
 	if r.devices.Shared() { // the other clusters of this kernel allocate the same numbers

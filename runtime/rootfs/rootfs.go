@@ -60,7 +60,7 @@ type Roots struct {
 
 var _ runtime.Roots = (*Roots)(nil)
 
-// New opens or creates the directory of roots and deletes what an interrupted Remove left behind.
+// New opens or creates the directory of roots. It completes an interrupted Remove or exchange of volumes.
 func New(c Config) (*Roots, error) {
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {
@@ -85,6 +85,12 @@ func New(c Config) (*Roots, error) {
 		return nil, fmt.Errorf("failed to list container roots: %w", err)
 	}
 	for _, e := range entries {
+		// The task does that too, unless the container has failed over meanwhile and left its disks here as orphans.
+		if id, err := strconv.Atoi(e.Name()); err == nil {
+			if _, err := r.exchangeVolumes(id); err != nil {
+				log.Warn("failed to complete an exchange of volumes", "container", id, "error", err)
+			}
+		}
 		if !strings.HasPrefix(e.Name(), removedPrefix) {
 			continue
 		}

@@ -77,7 +77,7 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	c, err := l.beginCopy(disk, to)
+	c, err := l.beginCopy([]runtime.Disk{disk}, []string{to})
 	if err != nil {
 		return err
 	}
@@ -87,42 +87,63 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	return errors.Join(err, c.Close())
 }
 
-// beginCopy takes ownership of the disk, even if it fails.
-func (l *Layers) beginCopy(from runtime.Disk, to string) (blockcopy.Local, error) {
-	image, err := l.storage.Write(to, from.Size(), runtime.Space{})
-	if err != nil {
-		return blockcopy.Local{}, errors.Join(err, from.Close())
+// beginCopy opens one image for each disk. It takes ownership of the disks, even if it fails.
+func (l *Layers) beginCopy(from []runtime.Disk, to []string) (blockcopy.Local, error) {
+	sender := blockcopy.NewSender(from...)
+	var images []runtime.RawImage
+	for i, size := range sender.Sizes() {
+		image, err := l.storage.Write(to[i], size, runtime.Space{})
+		if err != nil {
+			return blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), images...).Close(),
+				sender.Close())
+		}
+		images = append(images, image)
 	}
-	return blockcopy.Local{From: blockcopy.NewSender(from), To: blockcopy.NewReceiver([]int64{from.Size()}, image)}, nil
+	return blockcopy.Local{From: sender, To: blockcopy.NewReceiver(sender.Sizes(), images...)}, nil
 }
 
 // layerCopy implements runtime.LayerCopy.
 type layerCopy struct {
 	blockcopy.Local
 	storage runtime.Storage
-	image   string
-	exclude []string
+	images  []string // of the layer, and then of the volumes
+	exclude []string // of the layer
 }
 
 // CopyLayer implements runtime.Layers.
-func (l *Layers) CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error) {
-	disks, err := l.ReadDisks(spec, nil, withMemory)
+func (l *Layers) CopyLayer(
+	spec runtime.Spec, to string, withMemory bool, volumes ...runtime.VolumeCopy,
+) (runtime.LayerCopy, error) {
+	sources, images := []string{}, []string{to}
+	for _, v := range volumes {
+		sources, images = append(sources, v.Source), append(images, v.Image)
+	}
+	disks, err := l.ReadDisks(spec, sources, withMemory)
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.beginCopy(disks[0], to)
+	c, err := l.beginCopy(disks, images)
 	if err != nil {
-		return nil, fmt.Errorf("failed to copy the layer of container %d: %w", spec.ID, err)
+		return nil, fmt.Errorf("failed to copy the disks of container %d: %w", spec.ID, err)
 	}
-	return layerCopy{c, l.storage, to, l.excluded(withMemory)}, nil
+	return layerCopy{c, l.storage, images, l.excluded(withMemory)}, nil
 }
 
-// Finish mounts the copy once. That replays its journal and proves that it can be mounted.
+// Finish mounts each copy once. That replays its journal and proves that it can be mounted.
 func (c layerCopy) Finish() error {
 	if err := errors.Join(c.To.Sync(), c.Close()); err != nil {
 		return err
 	}
-	root, err := c.storage.Open(c.image)
+	for _, image := range c.images[1:] {
+		root, err := c.storage.Open(image)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(root.Sync(), root.Close()); err != nil {
+			return err
+		}
+	}
+	root, err := c.storage.Open(c.images[0])
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,10 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -10,30 +12,41 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// measureLayer returns the bytes in a container's private layer, or its limit if the host does not tell.
-func (cc *Controller) measureLayer(ctx context.Context, c *cluster.Container) int64 {
+// measure returns the bytes in a container's private layer and in the volumes that migrate with it, or their limits if
+// the host does not tell.
+func (cc *Controller) measure(ctx context.Context, c *cluster.Container) (layer, volumes int64) {
 	if c.Waiting() {
-		return 0
+		return 0, 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 	defer cancel()
 	var disks []api.Disk
 	route := api.RoutePeerDisk.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
 	if cc.Peers.Down(ctx, c.Host) || cc.Peers.Call(ctx, c.Host, route, nil, &disks) != nil || len(disks) != 1 {
-		return c.Limits.Disk
+		return c.Limits.Disk, c.BackupSpace() - c.LayerSpace()
 	}
-	return disks[0].Layer
+	return disks[0].Layer, disks[0].Volumes
 }
 
-// snapshotSize estimates the bytes of a new snapshot, if the container's project has a disk quota.
-func (cc *Controller) snapshotSize(ctx context.Context, c *cluster.Container, memory bool) int64 {
-	switch {
-	case !cc.Store.State().HasDiskQuota(c.Project):
+// SnapshotSize estimates the bytes of a new snapshot, if the container's project has a disk quota.
+func (cc *Controller) SnapshotSize(ctx context.Context, c *cluster.Container, memory bool) int64 {
+	s := cc.Store.State()
+	if !s.HasDiskQuota(c.Project) {
 		return 0
-	case memory:
-		return cc.measureLayer(ctx, c) + c.Limits.RAM
 	}
-	return cc.measureLayer(ctx, c)
+	bytes, measured := cc.measure(ctx, c)
+	var limits, shared int64
+	for _, m := range c.WrittenVolumes() {
+		if slices.Contains(s.MigratingVolumes(c), m.Source) {
+			limits += cmp.Or(m.Size, measured)
+		} else {
+			shared += m.Size
+		}
+	}
+	if bytes += min(measured, limits) + shared; memory {
+		bytes += c.Limits.RAM
+	}
+	return bytes
 }
 
 // checkDiskShrink refuses a disk limit below the data that the container has or can get back from a snapshot. The
@@ -42,9 +55,11 @@ func (cc *Controller) checkDiskShrink(ctx context.Context, c *cluster.Container,
 	if limit == 0 || limit >= c.Limits.Disk || !cc.Store.State().HasDiskQuota(c.Project) {
 		return nil
 	}
-	need := cc.measureLayer(ctx, c)
+	need, _ := cc.measure(ctx, c)
 	for _, snap := range c.Snapshots {
-		need = max(need, snap.Bytes)
+		if len(snap.Volumes) == 0 { // otherwise the size of its layer is unknown, and only the switch checks the quota
+			need = max(need, snap.Bytes)
+		}
 	}
 	if need > limit {
 		return api.Errorf(api.CodeQuota, "delete files or snapshots first",

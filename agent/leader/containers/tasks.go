@@ -35,7 +35,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 		}
 	}
 	task := cluster.Task{
-		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory),
+		Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.SnapshotSize(ctx, c, req.Memory),
 	}
 	return cc.runTask(ctx, c, cluster.OpSnapshot, task, state.BeginTask{}, req.Wait)
 }
@@ -51,7 +51,7 @@ func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.Switc
 			return nil, err
 		}
 	}
-	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory}
+	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory, SkipVolumes: req.SkipVolumes}
 	return cc.runTask(ctx, c, cluster.OpSwitch, task, state.BeginTask{}, req.Wait)
 }
 
@@ -95,28 +95,32 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 		state.BeginTask{Clone: as, IP: req.IP}, req.Wait)
 }
 
-// cloneMounts returns the mounts of old with the changes in req applied.
-func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
+// cloneMounts returns the mounts of old with the changes in req applied. The state copies the managed volumes that old
+// writes to, if a mount has their source.
+func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) ([]cluster.Mount, error) {
 	for _, path := range req.MountDel {
-		if !slices.ContainsFunc(old.Mounts, func(m cluster.Mount) bool { return m.Path == path }) {
+		if !slices.ContainsFunc(slices.Concat(old.Mounts, old.MountsAt(req.Snapshot)),
+			func(m cluster.Mount) bool { return m.Path == path }) {
 			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Key()+"' lists its mounts",
 				"%s has no directory mounted on %q", old.Ref(), path)
 		}
 	}
-	for _, m := range old.Mounts {
-		if slices.Contains(req.MountDel, m.Path) ||
-			slices.ContainsFunc(req.Mounts(), func(o cluster.Mount) bool { return o.Path == m.Path }) {
-			continue
-		}
-		if v := s.VolumeOf(old, m); v != nil && !v.MultiWriter && !m.ReadOnly {
+	mounts := req.Inherited(old)
+	for _, m := range mounts {
+		if v := s.VolumeOf(old, m); v != nil && !m.Managed() && !v.MultiWriter && !m.ReadOnly {
 			return nil, api.Errorf(api.CodeConflict,
 				"clone it with --volume "+v.Name+":"+m.Path+
 					":ro, with another volume, or without any: --unbind "+m.Path,
 				"%s writes to volume %s, which allows only one writer", old.Ref(), v.Name)
 		}
+	}
+	for _, m := range req.Mounts() {
+		if m.Volume != "" {
+			m.Source = "" // the clone mounts that volume itself
+		}
 		mounts = append(mounts, m)
 	}
-	return append(mounts, req.Mounts()...), nil
+	return mounts, nil
 }
 
 // Reinstall resets a container's files to a template, except for the paths in req.Keep.

@@ -52,7 +52,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
 		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},
 		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory"},
-		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory"},
+		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory SkipVolumes"},
 		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},
 		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check"},
 		reflect.TypeFor[api.CloneRequest](): {

@@ -42,6 +42,10 @@ func (p *policy) CheckRequest(body any) error {
 		if err := p.checkSize("description", len(req.Text), 0, maxText); err != nil {
 			return err
 		}
+	case *api.SwitchRequest:
+		if err := p.checkSize("list of volumes", len(strings.Join(req.SkipVolumes, " ")), 0, maxText); err != nil {
+			return err
+		}
 	case *api.ReinstallRequest:
 		if err := p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText); err != nil {
 			return err
@@ -130,6 +134,11 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.Mounts()),
 		p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
 		return err
+	}
+	for _, m := range req.Inherited(c) {
+		if p.caller.Confined && m.Managed() && !m.ReadOnly && m.Size == 0 {
+			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
+		}
 	}
 	inherited := c.Spec
 	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0

@@ -4,8 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -16,18 +19,26 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// switchCase is a running container whose files and template have changed since its snapshot "old", which has memory.
+// switchCase is a running container whose files, volume and template have changed since its snapshot "old", which has
+// memory.
 type switchCase struct {
 	*agenttest.Host
 	id     int
 	starts int
+	volume string // path of a file in the volume
 }
 
 func newSwitchCase(t *testing.T) switchCase {
 	h, c := agenttest.OneHost(t)
 	secret := map[string]string{"KEY": "hush"}
-	_, err := h.Node().Store.Commit(t.Context(), state.SetContainer{ID: c.ID, Env: secret})
+	v, err := h.CreateVolume(t.Context(), api.VolumeRequest{Name: "data"})
 	agenttest.Must(t, err)
+	_, err = h.Node().Store.Commit(t.Context(),
+		state.SetContainer{ID: c.ID, Env: secret, MountAdd: []cluster.Mount{{Volume: "data", Path: "/data"}}})
+	agenttest.Must(t, err)
+	h.Act("web", "restart", api.ActionRequest{})
+	volume := filepath.Join(h.Engine.VolumeFiles(v.Source), "motd")
+	agenttest.Must(t, errors.Join(os.MkdirAll(filepath.Dir(volume), 0o755), os.WriteFile(volume, []byte("old"), 0o600)))
 	writeLayerFile(h, c.ID, "motd", "old")
 	now, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "old", Memory: true})
 	agenttest.Must(t, err)
@@ -39,7 +50,8 @@ func newSwitchCase(t *testing.T) switchCase {
 	_, err = h.Reinstall(t.Context(), "web", api.ReinstallRequest{Template: "other"})
 	agenttest.Must(t, err)
 	writeLayerFile(h, c.ID, "motd", "new")
-	return switchCase{h, c.ID, h.Engine.StartCount()}
+	agenttest.Must(t, os.WriteFile(volume, []byte("new"), 0o600))
+	return switchCase{h, c.ID, h.Engine.StartCount(), volume}
 }
 
 func (c switchCase) failAt(step string, err error) {
@@ -60,6 +72,9 @@ func (c switchCase) want(files, template, processes string) {
 	motd := readLayerFile(c.Host, c.id, "motd")
 	if motd != files || now.Template != template || got != processes || now.State != cluster.Running {
 		c.T.Errorf("it is %s with the %s files, the template %s and %s processes", now.State, motd, now.Template, got)
+	}
+	if inVolume, err := os.ReadFile(c.volume); string(inVolume) != files {
+		c.T.Errorf("the layer has the %s files, and the volume has %q (%v)", motd, inVolume, err)
 	}
 	if left, _ := c.Engine.HasNextLayer(c.id); left {
 		c.T.Error("the next layer is left")
@@ -117,6 +132,43 @@ func TestSwitchCompletesAfterExchange(t *testing.T) {
 		_, err := c.SwitchSnapshot(t.Context(), "web", "old", api.SwitchRequest{})
 		agenttest.Must(t, err)
 		c.want("old", "tiny", "resumed")
+	}
+}
+
+func TestSwitchRepeatsExchangeOfVolumes(t *testing.T) {
+	t.Parallel()
+	c := newSwitchCase(t)
+	var failed atomic.Bool
+	c.Engine.With(func(e *agenttest.Engine) {
+		e.Fault = func(_ context.Context, at string) error {
+			if at == "volumes" && !failed.Swap(true) {
+				return errors.New("injected")
+			}
+			return nil
+		}
+	})
+	_, err := c.SwitchSnapshot(t.Context(), "web", "old", api.SwitchRequest{})
+	agenttest.Must(t, err)
+	c.want("old", "tiny", "resumed")
+}
+
+// The files that the saved processes have open may have changed only in the volumes that the switch restores.
+func TestSwitchChecksSkippedVolumes(t *testing.T) {
+	t.Parallel()
+	c := newSwitchCase(t)
+	c.Engine.With(func(e *agenttest.Engine) {
+		e.Fault = func(_ context.Context, at string) error {
+			return map[string]error{"check": runtime.ChangedFilesError{"/data/db"}}[at]
+		}
+	})
+	_, err := c.SwitchSnapshot(t.Context(), "web", "old", api.SwitchRequest{SkipVolumes: []string{"data"}})
+	agenttest.WantError(t, err, api.CodeFailed, "/data/db", "--discard-memory")
+	c.want("new", "other", "untouched")
+	_, err = c.SwitchSnapshot(t.Context(), "web", "old",
+		api.SwitchRequest{SkipVolumes: []string{"data"}, DiscardMemory: true})
+	agenttest.Must(t, err)
+	if inVolume, err := os.ReadFile(c.volume); string(inVolume) != "new" {
+		t.Errorf("the skipped volume has %q (%v)", inVolume, err)
 	}
 }
 

@@ -21,8 +21,8 @@ var ErrUnfinished = errors.New("the task is unfinished")
 // ErrProcessesEnded marks the failure of a task that has kept the files of a container, but not its processes.
 var ErrProcessesEnded = errors.New(cluster.ProcessesEnded)
 
-// replacement replaces the layer of a container, for a switch or a reinstall, completely or not at all. The rename of
-// the next layer decides: before it every failure is undone, and after it the task can only be completed.
+// replacement replaces the layer of a container, and the volumes that a switch restores, completely or not at all. The
+// rename of the next layer decides: before it every failure is undone, and after it the task can only be completed.
 //
 // A marker file holds the ID of the operation from when its next layer is complete. If the marker exists and the next
 // layer does not, the rename has happened.
@@ -46,6 +46,16 @@ func (r replacement) images() string {
 // withMemory reports whether the container continues with the memory of a snapshot.
 func (r replacement) withMemory() bool {
 	return r.op.Kind == cluster.OpSwitch && r.old.Snapshot(r.op.Task.Snapshot).Memory && !r.op.Task.DiscardMemory
+}
+
+// volumes returns the sources of the volumes that are replaced with the layer.
+func (r replacement) volumes() (sources []string) {
+	if r.op.Kind == cluster.OpSwitch {
+		for _, m := range r.old.Snapshot(r.op.Task.Snapshot).RestoredVolumes(r.op.Task) {
+			sources = append(sources, m.Source)
+		}
+	}
+	return sources
 }
 
 // run calls attempt, which ends with exchange, unless an earlier run has exchanged the layers. It then completes or
@@ -124,7 +134,7 @@ func (r replacement) exchangeWithMemory(ctx context.Context, current, next runti
 		return err
 	}
 	next.OnNextLayer = true
-	if err := r.runner.Layers.ReserveLayer(next); err != nil {
+	if err := r.runner.Layers.ReserveLayer(next, r.volumes()...); err != nil {
 		return err
 	}
 	if err := r.runner.Suspender.RestoreHeld(ctx, next, r.images()); err != nil {
@@ -155,8 +165,17 @@ func (r replacement) suspend(ctx context.Context, spec runtime.Spec) error {
 	return r.runner.Lifecycle.Kill(ctx, spec.ID)
 }
 
-// complete replaces the saved memory, which belongs to the former layer.
+// complete replaces the volumes and the saved memory, which belong to the former layer.
 func (r replacement) complete(ctx context.Context) (err error) {
+	if len(r.volumes()) > 0 {
+		next, err := r.runner.Spec(r.old.AfterSwitch(r.op.Task))
+		if err == nil {
+			err = r.runner.Layers.ExchangeVolumes(next)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	if r.withMemory() {
 		err = r.runner.Suspender.ReplaceMemory(ctx, r.old.ID, r.images())
 	} else {
@@ -201,7 +220,7 @@ func (r replacement) undo(ctx context.Context, marked bool) error {
 		return err
 	}
 	if spec, unknown := tr.Spec(r.old); unknown == nil && r.withMemory() && r.old.HasLayer {
-		if err := tr.Layers.ReserveLayer(spec); err != nil { // the next boot tries again
+		if err := tr.Layers.ReserveLayer(spec, r.volumes()...); err != nil { // the next boot tries again
 			tr.Log.Warn("failed to reserve the space of a layer after a switch", "container", id, "error", err)
 		}
 	}

@@ -53,7 +53,7 @@ func (tr *Runner) Forget(id int) {
 }
 
 func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
-	if err := tr.Guard.Prepare(ctx, c, requiredData(op)); err != nil {
+	if err := tr.Guard.Prepare(ctx, c, requiredData(op, c)); err != nil {
 		return 0, err
 	}
 	written := c
@@ -61,7 +61,11 @@ func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *clus
 		if written = tr.Store.State().Container(op.Task.Clone); written == nil {
 			return 0, fmt.Errorf("clone %d no longer exists", op.Task.Clone)
 		}
-		if err := tr.Guard.Prepare(ctx, written, ownership.Nothing); err != nil {
+		need := ownership.Nothing
+		if len(op.Task.Copies) > 0 {
+			need = ownership.Everything // its new volumes get their records
+		}
+		if err := tr.Guard.Prepare(ctx, written, need); err != nil {
 			return 0, err
 		}
 	}
@@ -74,16 +78,27 @@ func (tr *Runner) runGuarded(ctx context.Context, op *cluster.Operation, c *clus
 
 // requiredData returns which data of its container a task requires. Only a reinstall gives a new layer to a container
 // that has lost its own: any other task could fail and leave an empty one.
-func requiredData(op *cluster.Operation) ownership.Need {
+func requiredData(op *cluster.Operation, c *cluster.Container) ownership.Need {
 	switch {
 	case op.Kind == cluster.OpReinstall && len(op.Task.Keep) == 0:
 		return ownership.Nothing
 	case op.Kind == cluster.OpDropSnapshot:
 		return ownership.Directory
-	case op.Task.Memory:
+	case op.Task.Memory, copiesVolumes(op, c):
 		return ownership.Everything
 	}
 	return ownership.Layer
+}
+
+// copiesVolumes reports whether a task reads or replaces a current volume of its container.
+func copiesVolumes(op *cluster.Operation, c *cluster.Container) bool {
+	switch op.Kind {
+	case cluster.OpSnapshot:
+		return len(c.WrittenVolumes()) > 0
+	case cluster.OpSwitch:
+		return len(c.Snapshot(op.Task.Snapshot).RestoredVolumes(op.Task)) > 0
+	}
+	return op.Task.Snapshot == "" && len(op.Task.Copies) > 0
 }
 
 func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
@@ -99,14 +114,14 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 			tr.Log.Warn("failed to unmount the layer of a container", "container", c.ID, "error", err)
 		}
 	}()
-	t := &task{runner: tr, spec: spec, params: op.Task}
+	t := &task{runner: tr, spec: spec, params: op.Task, c: c}
 	switch op.Kind {
 	case cluster.OpSnapshot:
 		return t.snapshot(ctx)
 	case cluster.OpDropSnapshot:
 		return 0, t.deleteSnapshot(ctx)
 	case cluster.OpSwitch:
-		next, err := tr.Spec(c.AtSnapshot(c.Snapshot(op.Task.Snapshot)))
+		next, err := tr.Spec(c.AfterSwitch(op.Task))
 		if err == nil {
 			err = tr.Templates.Ensure(ctx, next.Template)
 		}

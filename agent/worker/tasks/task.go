@@ -27,13 +27,26 @@ type task struct {
 	runner *Runner
 	spec   runtime.Spec
 	params *cluster.Task
+	c      *cluster.Container
 }
 
-// copyPasses runs the passes of a copy. A running container is frozen for the last one.
-func (t *task) copyPasses(ctx context.Context, layer func(ctx context.Context, last bool) error, keep string) error {
+// copyPasses runs the passes of a copy. The last one runs while the container and the other writers are frozen.
+func (t *task) copyPasses(ctx context.Context, disks runtime.LayerCopy, writers []int, keep string) error {
 	st, err := t.runner.Inspector.Status(t.spec.ID)
 	if err != nil {
 		return err
+	}
+	last := func() error { return disks.Pass(ctx, true) }
+	for _, id := range writers {
+		inner := last
+		last = func() error { return t.runner.Checkpointer.WhileFrozen(ctx, id, inner) }
+	}
+	if st.Running || len(writers) > 0 {
+		for range 2 { // the second pass copies what was written during the first, which may have been long
+			if err := disks.Pass(ctx, false); err != nil {
+				return err
+			}
+		}
 	}
 	if !st.Running {
 		if keep != "" && t.params.Memory {
@@ -41,12 +54,7 @@ func (t *task) copyPasses(ctx context.Context, layer func(ctx context.Context, l
 				return err
 			}
 		}
-		return layer(ctx, true)
-	}
-	for range 2 { // the second pass copies what was written during the first, which may have been long
-		if err := layer(ctx, false); err != nil {
-			return err
-		}
+		return last()
 	}
 	if err := t.runner.Checkpointer.Freeze(ctx, t.spec.ID); err != nil {
 		return errors.Join(err, t.runner.Checkpointer.Thaw(ctx, t.spec))
@@ -55,7 +63,7 @@ func (t *task) copyPasses(ctx context.Context, layer func(ctx context.Context, l
 		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, filepath.Join(keep, worker.SnapshotMemory))
 	}
 	if err == nil {
-		err = layer(ctx, true)
+		err = last()
 	}
 	if errors.Is(err, runtime.ErrBroken) {
 		// The reconciler restarts it.
@@ -102,8 +110,8 @@ func (t *task) snapshotDir(name string) string {
 	return worker.SnapshotDir(t.runner.Snapshots, t.spec.ID, name)
 }
 
-// snapshot copies the layer while the container runs. It then freezes the container to copy the remaining changes and,
-// if requested, the memory.
+// snapshot copies the layer and the volumes while the container runs. It then freezes the container to copy the
+// remaining changes and, if requested, the memory.
 func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 	dir := t.snapshotDir(t.params.Snapshot)
 	if _, err := os.Stat(dir); err == nil {
@@ -124,7 +132,8 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 	if err := os.MkdirAll(partial, 0o755); err != nil {
 		return 0, fmt.Errorf("failed to create the snapshot directory: %w", err)
 	}
-	if err := t.copyLayer(ctx, filepath.Join(partial, runtime.LayerImage), partial); err != nil {
+	volumes := imagesIn(partial, t.c.WrittenVolumes())
+	if err := t.copyDisks(ctx, filepath.Join(partial, runtime.LayerImage), volumes, partial); err != nil {
 		return 0, err
 	}
 	if bytes, err = worker.DiskUsage(partial); err != nil {
@@ -133,17 +142,17 @@ func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
 	return bytes, renameDurably(partial, dir)
 }
 
-// copyLayer copies the layer, as it is at one instant, to a new image. If keep is not empty, the memory of a snapshot
-// goes into that directory.
-func (t *task) copyLayer(ctx context.Context, image, keep string) error {
-	layer, err := t.runner.Layers.CopyLayer(t.spec, image, keep != "" && t.params.Memory)
+// copyDisks copies the layer and volumes, as they are at one instant, to new images. If keep is not empty, the memory
+// of a snapshot goes into that directory.
+func (t *task) copyDisks(ctx context.Context, image string, volumes []runtime.VolumeCopy, keep string) error {
+	disks, err := t.runner.Layers.CopyLayer(t.spec, image, keep != "" && t.params.Memory, volumes...)
 	if err != nil {
 		return err
 	}
-	if err = t.copyPasses(ctx, layer.Pass, keep); err == nil {
-		err = layer.Finish()
+	if err = t.copyPasses(ctx, disks, otherWriters(t.runner.Store.State(), t.c, volumes), keep); err == nil {
+		err = disks.Finish()
 	}
-	return errors.Join(err, layer.Close())
+	return errors.Join(err, disks.Close())
 }
 
 // copyMemory copies the memory of a suspended container into the directory keep.
@@ -169,7 +178,7 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 	return nil
 }
 
-// switchTo replaces the layer with a copy of the snapshot's. Next has the settings of the snapshot.
+// switchTo replaces the layer and volumes with copies of the snapshot's. Next has the settings of the snapshot.
 func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) error {
 	dir := t.snapshotDir(t.params.Snapshot)
 	if err := t.runner.Checkpointer.CheckCPU(filepath.Join(dir, worker.SnapshotMemory)); err != nil && r.withMemory() {
@@ -178,7 +187,9 @@ func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) e
 	if err := t.runner.Checkpointer.ClearImages(ctx, r.images()); err != nil {
 		return err
 	}
-	if _, err := t.runner.Layers.NextLayer(ctx, next, filepath.Join(dir, runtime.LayerImage)); err != nil {
+	volumes := slices.DeleteFunc(imagesIn(dir, t.c.Snapshot(t.params.Snapshot).Volumes),
+		func(v runtime.VolumeCopy) bool { return !slices.Contains(r.volumes(), v.Source) })
+	if _, err := t.runner.Layers.NextLayer(ctx, next, filepath.Join(dir, runtime.LayerImage), volumes...); err != nil {
 		return err
 	}
 	if !r.withMemory() {
@@ -191,20 +202,27 @@ func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) e
 		return err
 	}
 	// The restore checks the files too, but this refusal does not interrupt the container.
-	if err := t.checkMounts(ctx, r.images()); err != nil {
+	if err := t.checkMounts(ctx, r); err != nil {
 		return err
 	}
 	return r.exchangeWithMemory(ctx, t.spec, next)
 }
 
-// checkMounts refuses memory that no longer matches the volumes: a database would write its old pages over newer ones.
-func (t *task) checkMounts(ctx context.Context, images string) error {
-	err := t.runner.Checkpointer.CheckOpenFiles(ctx, t.spec, images)
-	if errors.As(err, new(runtime.ChangedFilesError)) {
-		return fmt.Errorf("a snapshot holds no volumes or host directories, and %w; "+
-			"use --discard-memory to boot from the snapshot's disk", err)
+// checkMounts refuses memory that no longer matches the mounts that the switch leaves as they are: a database would
+// write its old pages over newer ones.
+func (t *task) checkMounts(ctx context.Context, r replacement) error {
+	err := t.runner.Checkpointer.CheckOpenFiles(ctx, t.spec, r.images())
+	var changed runtime.ChangedFilesError
+	if !errors.As(err, &changed) {
+		return err
 	}
-	return err
+	changed = slices.DeleteFunc(slices.Clone(changed),
+		func(path string) bool { return slices.Contains(r.volumes(), sourceOf(t.c.Mounts, path)) })
+	if len(changed) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the switch does not restore all mounts, and %w; "+
+		"use --discard-memory to boot from the snapshot's disk", changed)
 }
 
 // freezeFor calls do while no process of the container runs. The container stays frozen unless there is an error.
@@ -225,19 +243,33 @@ func (t *task) freezeFor(ctx context.Context, do func() error) error {
 	return nil
 }
 
-// clone copies the layer, as it is or as it was at a snapshot, to the new container. That container gets a machine-id
-// and host keys of its own when it starts.
+// clone copies the layer and volumes, as they are or as they were at a snapshot, to the new container. That container
+// gets a machine-id and host keys of its own when it starts.
 func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
-	if t.params.Snapshot != "" {
-		_, err = t.runner.Layers.NextLayer(ctx, to, filepath.Join(t.snapshotDir(t.params.Snapshot), runtime.LayerImage))
+	var volumes []runtime.VolumeCopy
+	if snap := t.c.Snapshot(t.params.Snapshot); snap != nil {
+		dir := t.snapshotDir(snap.Name)
+		for _, v := range imagesIn(dir, snap.Volumes) {
+			if v.Source = t.params.Copies[v.Source]; v.Source != "" {
+				volumes = append(volumes, v)
+			}
+		}
+		_, err = t.runner.Layers.NextLayer(ctx, to, filepath.Join(dir, runtime.LayerImage), volumes...)
 	} else {
+		for source, copied := range t.params.Copies {
+			image := t.runner.Layers.NextVolumeImage(to.ID, copied)
+			volumes = append(volumes, runtime.VolumeCopy{Source: source, Image: image})
+		}
 		var image string
 		if image, err = t.runner.Layers.NextImage(to.ID); err == nil {
-			err = t.copyLayer(ctx, image, "")
+			err = t.copyDisks(ctx, image, volumes, "")
 		}
 	}
 	if err == nil {
 		err = t.runner.Layers.ExchangeLayer(to)
+	}
+	if err == nil {
+		err = t.runner.Layers.ExchangeVolumes(to)
 	}
 	if err != nil {
 		return errors.Join(err, t.runner.Layers.DropNextLayer(to.ID))

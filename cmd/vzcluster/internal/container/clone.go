@@ -34,12 +34,12 @@ func cloneCommand() *cli.Command {
 		Description: `The clone is created on the same host with the same limits. It gets its own address, machine
 ID and SSH host keys. A running original is frozen only for the final changes.
 
-The clone inherits the original's bind mounts and volumes. If the original writes to a
-volume that allows only one writer, mount it read-only, replace it or omit it.
+The clone gets a copy of each managed volume that the original writes to, named CLONE-VOLUME.
+It shares the original's other mounts. --volume replaces a mount, and --unbind omits it.
 
 Examples:
   vzcluster clone web web2 --start
-  vzcluster clone db db2 --volume data:/var/lib/postgresql:ro
+  vzcluster clone db db2 --volume empty:/var/lib/postgresql
   vzcluster clone db db2 --unbind /var/lib/postgresql`,
 		Action: command.WithClient(1,
 			2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

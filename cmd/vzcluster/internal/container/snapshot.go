@@ -2,6 +2,8 @@ package container
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -37,9 +39,9 @@ func snapshotCommand() *cli.Command {
 					},
 					&cli.StringFlag{Name: "description", Usage: "describe the snapshot with `TEXT`"}, taskTimeoutFlag(),
 				),
-				Description: `The private layer is copied while the container runs. The container is frozen only for the
-final changes and, with --memory, while its memory is written. NAME defaults to the current
-time. Volumes and host directories are not included.
+				Description: `The private layer and the managed volumes that the container writes to are copied while it
+runs. It is frozen only for the final changes and, with --memory, while its memory is written.
+NAME defaults to the current time. Host directories are not included.
 
 Example:
   vzcluster snapshot create web before-upgrade --memory`,
@@ -63,11 +65,18 @@ Example:
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 					&cli.BoolFlag{
 						Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory",
+					},
+					&cli.StringSliceFlag{
+						Name: "skip-volume", Usage: "do not restore the snapshot's volume `NAME` (repeatable)",
 					}, taskTimeoutFlag(),
 				},
 				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
 where they were. Otherwise the container boots if it was running. Its template, command,
-variables, hostname and disk size are restored too. Volumes and host directories are not.
+variables, hostname and disk size are restored too.
+
+The volumes in the snapshot get their files and sizes back. The switch is refused if one of
+them is used by another container, is no longer mounted or was deleted, unless you name it
+with --skip-volume. Host directories are not restored.
 
 Example:
   vzcluster snapshot switch -y web before-upgrade`,
@@ -107,7 +116,11 @@ func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	}
 	create := func(name string) (api.Container, error) {
 		ct, err := cl.Snapshot(ctx, name, r)
-		warnAboutMounts(e, ct, "is not in the snapshot")
+		var included []string
+		if n := len(ct.Snapshots); n > 0 {
+			included = ct.Snapshots[n-1].Volumes
+		}
+		warnAboutMounts(e, ct, included, "is not in the snapshot")
 		return ct, err
 	}
 	if command.HasSelector(c) {
@@ -130,25 +143,32 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	name, snapshot := c.Args().First(), c.Args().Get(1)
+	r := api.SwitchRequest{
+		TaskRequest: task, DiscardMemory: c.Bool("discard-memory"), SkipVolumes: c.StringSlice("skip-volume"),
+	}
 	if err := e.Confirm(c,
-		"restore %s to snapshot %s and discard its current state, except in volumes and host directories?", name,
+		"restore %s to snapshot %s and discard its current state, also in the snapshot's volumes?", name,
 		snapshot); err != nil {
 		return err
 	}
-	ct, err := cl.SwitchSnapshot(ctx, name, snapshot,
-		api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
+	ct, err := cl.SwitchSnapshot(ctx, name, snapshot, r)
 	if err != nil {
 		return err
 	}
-	warnAboutMounts(e, ct, "was not restored")
+	var restored []string
+	if snap := ct.Snapshot(snapshot); snap != nil {
+		restored = slices.DeleteFunc(slices.Clone(snap.Volumes),
+			func(v string) bool { return slices.Contains(r.SkipVolumes, v) })
+	}
+	warnAboutMounts(e, ct, restored, "was not restored")
 	return e.ShowContainer(c, ct)
 }
 
-// warnAboutMounts names the volumes and host directories that the container can write to. Snapshots omit them.
-func warnAboutMounts(e *command.Env, ct api.Container, what string) {
+// warnAboutMounts names the volumes and host directories that the container can write to, except some volumes.
+func warnAboutMounts(e *command.Env, ct api.Container, except []string, what string) {
 	for _, m := range ct.Mounts {
 		switch {
-		case m.ReadOnly:
+		case m.ReadOnly, slices.Contains(except, m.Volume):
 		case m.Volume != "":
 			e.Progressf("%s: volume %s at %s %s", ct.Name, m.Volume, m.Path, what)
 		default:
@@ -159,12 +179,15 @@ func warnAboutMounts(e *command.Env, ct api.Container, what string) {
 
 func snapshotView(ss []api.Snapshot) view.View {
 	v := view.View{
-		Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}, Optional: []string{"DESCRIPTION"},
+		Header:   []string{"NAME", "CREATED", "SIZE", "MEMORY", "VOLUMES", "DESCRIPTION"},
+		Optional: []string{"DESCRIPTION", "VOLUMES"},
 	}
 	for _, s := range ss {
 		v.Names = append(v.Names, s.Name)
-		v.Rows = append(v.Rows,
-			[]string{s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory), view.Dash(s.Text)})
+		v.Rows = append(v.Rows, []string{
+			s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory),
+			view.Dash(strings.Join(s.Volumes, ",")), view.Dash(s.Text),
+		})
 	}
 	return v
 }

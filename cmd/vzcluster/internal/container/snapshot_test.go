@@ -59,7 +59,9 @@ func TestSnapshotsWarnAboutMounts(t *testing.T) {
 		{Volume: "data", Path: "/data"},
 		{Source: "/srv", Path: "/srv"},
 		{Volume: "docs", Path: "/docs", ReadOnly: true},
+		{Volume: "saved", Path: "/saved"},
 	}
+	c.Snapshots = []api.Snapshot{{Name: "s", Volumes: []string{"saved"}}}
 	f := newAgent(t, map[api.Route]any{api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c})
 	for args, what := range map[string]string{
 		"snapshot create web": "is not in the snapshot", "snapshot switch -y web s": "was not restored",

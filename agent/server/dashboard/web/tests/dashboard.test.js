@@ -234,12 +234,11 @@ browserTest("the preflight check applies the downtime limit, and is no event", a
   assert.doesNotMatch(JSON.stringify(await vz("events")), /check_only|dry_run/);
 });
 
-browserTest("a snapshot's dialogs name the volumes that it leaves out", async (page) => {
+browserTest("the dialog that restores a snapshot names the volumes that lose their changes", async (page) => {
   await logIn(page);
   await visit(page, `#/containers/${web.id}/snapshots`);
   const warning = page.getByRole("dialog").getByText("data on /srv");
   await button(page, "Create snapshot").click();
-  await warning.waitFor();
   await submit(page, "Create", { Name: "first" });
   await button(page, "Restore first").click();
   await warning.waitFor();

@@ -21,6 +21,18 @@ import { isRunning } from "./state";
 /** A snapshot can take longer than a request may wait, so each request returns an operation. */
 const respondAsync = { Prefer: "respond-async" };
 
+type Mount = NonNullable<Container["volume"]>[number];
+
+/** Reports whether a new snapshot includes a mount: that is a managed volume that the container writes to. */
+const isCopied = (mount: Mount) => !mount.read_only && !mount.source?.startsWith("/");
+
+/** Returns the container with only some of its mounts. */
+const withMounts = (container: Container, keep: (mount: Mount) => boolean): Container => ({
+  ...container,
+  volume: container.volume?.filter(keep),
+  bind: container.bind?.filter(keep),
+});
+
 function SnapshotDialog({ container }: { container: Container }) {
   const [values, bind] = useForm({ name: "", description: "", memory: false });
   const create = async () => {
@@ -38,12 +50,16 @@ function SnapshotDialog({ container }: { container: Container }) {
           {...bind("memory")}
         />
       )}
-      <MountsNotice container={container} text="The snapshot does not include volumes and host directories." />
+      <MountsNotice
+        container={withMounts(container, (mount) => !isCopied(mount))}
+        text="The snapshot does not include these mounts."
+      />
     </FormDialog>
   );
 }
 
-function restore(container: Container, { name, created }: Snapshot) {
+function restore(container: Container, { name, created, volumes = [] }: Snapshot) {
+  const isRestored = (mount: Mount) => volumes.includes(mount.volume ?? "");
   confirm({
     title: `Restore ${container.name} to ${name}?`,
     text: (
@@ -52,7 +68,12 @@ function restore(container: Container, { name, created }: Snapshot) {
           {container.name} returns to its state of {dateTime(created)}. Its processes end, and all later changes to its
           root file system are lost.
         </p>
-        <MountsNotice container={container} text="Volumes and host directories are not restored." />
+        <MountsNotice container={withMounts(container, isRestored)} text="These volumes lose their changes too." />
+        <MountsNotice
+          container={withMounts(container, (mount) => !isRestored(mount))}
+          tone="info"
+          text="These mounts are not restored."
+        />
       </div>
     ),
     action: "Restore",
@@ -92,7 +113,7 @@ export function Snapshots({ container }: { container: Container }) {
         rowKey={(s) => s.name}
         empty={
           <Empty icon={Camera} title="No snapshots">
-            A snapshot saves the container's root file system, and optionally its memory. It does not save volumes.
+            A snapshot saves the container's root file system and managed volumes, and optionally its memory.
           </Empty>
         }
         columns={[

@@ -164,13 +164,17 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 		state.AddBackupTarget{
 			Target: cluster.BackupTarget{Name: "nas", URL: "/mnt/nas", Secrets: cluster.BackupSecrets{Password: "p"}},
 		},
-		state.AddBackupSchedule{
-			Schedule: cluster.BackupSchedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
+		state.AddBackupSchedule{Schedule: cluster.BackupSchedule{
+			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
+		}},
+		state.AddSnapshotSchedule{
+			Schedule: cluster.Schedule{Name: "later", EveryMS: 1000, Created: time.Now().Add(time.Hour)},
 		},
 	} {
 		_, err := l.Leader().Node().Store.Commit(t.Context(), c)
 		agenttest.Must(t, err)
 	}
+	s.want(0, "snapshot_schedule_failed", `schedule="later"`)
 	s.want(0, "backup_schedule_overdue", `schedule="later"`)
 	s.want(3, "container_oom_kills_total", `name="web"`)
 	s.want(1, "container_limit_events_total", `name="web"`)

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/snapshots"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -95,6 +96,9 @@ func (a *Agent) wireLeader(n *node) {
 			Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing,
 		}
 		backups := &backup.Duty{Controller: n.services.Backups, Log: log, Dead: voters.Dead}
+		scheduled := &snapshots.Duty{
+			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
+		}
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{
@@ -108,6 +112,7 @@ func (a *Agent) wireLeader(n *node) {
 			}},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
+			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
 			{Name: "empty the trash", Tick: trash.Tick},
 			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
 			{Name: "plan automatically", Tick: automation.Tick},

@@ -39,6 +39,8 @@ type ClusterManifest struct {
 	Schedules  []BackupSchedule `json:"schedules,omitempty"`
 	Policy     Policy           `json:"policy,omitzero"`
 	Automation Automation       `json:"automation,omitzero"`
+
+	SnapshotSchedules []Schedule `json:"snapshot_schedules,omitempty"`
 }
 
 // DataVolumes returns the volumes whose files a container's backup holds, under their names.
@@ -102,21 +104,4 @@ func (m *Manifest) Check(kind BackupKind) error {
 		return err
 	}
 	return CheckDigest(c.Digest)
-}
-
-// BackupSelector selects containers. The zero value selects all.
-type BackupSelector struct {
-	Project string   `json:"project,omitempty"` // spelled out, also for the default project; empty: all projects
-	Labels  []string `json:"labels,omitempty"`  // KEY or KEY=VALUE; all must match
-}
-
-// Matches reports whether the selector covers a container.
-func (sel BackupSelector) Matches(c *Container) bool {
-	for _, label := range sel.Labels {
-		key, want, valued := strings.Cut(label, "=")
-		if got, ok := c.Labels[key]; !ok || valued && got != want {
-			return false
-		}
-	}
-	return sel.Project == "" || sel.Project == ProjectName(c.Project)
 }

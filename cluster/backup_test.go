@@ -22,7 +22,7 @@ func TestNextRun(t *testing.T) {
 		{6 * time.Hour, "23:00", "", "01-02 05:00"},
 		{7 * day, "02:30", "01-03 02:30", "01-10 02:30"},
 	} {
-		p := BackupSchedule{EveryMS: c.every.Milliseconds(), At: c.at, Created: at(0)}
+		p := Schedule{EveryMS: c.every.Milliseconds(), At: c.at, Created: at(0)}
 		p.Status.Started, _ = time.Parse("2006-01-02 15:04", "2026-"+c.started)
 		if got := p.Next().Format("01-02 15:04"); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
@@ -48,7 +48,7 @@ func TestRetention(t *testing.T) {
 		{Weekly: 2, Monthly: 3}: "2026-01-02T03 2025-12-31T15 2025-12-28T15 2025-11-30T15",
 		{Yearly: 9}:             "2026-01-02T03 2025-12-31T15 2024-12-31T15",
 	} {
-		expired := (&BackupSchedule{Name: "s", Keep: keep}).Expired("c1", all)
+		expired := (&BackupSchedule{Schedule: Schedule{Name: "s", Keep: keep}}).Expired("c1", all)
 		var kept []string
 		for _, b := range all {
 			if !slices.Contains(expired, b.ID) {
@@ -59,7 +59,7 @@ func TestRetention(t *testing.T) {
 			t.Errorf("%+v keeps %s", keep, got)
 		}
 	}
-	if expired := (&BackupSchedule{Name: "s"}).Expired("c1", all); expired != nil {
+	if expired := (&BackupSchedule{Schedule: Schedule{Name: "s"}}).Expired("c1", all); expired != nil {
 		t.Errorf("without a retention, %d backups expire", len(expired))
 	}
 }

@@ -37,6 +37,8 @@ type Task struct {
 
 	DiscardMemory bool `json:"discard_memory,omitempty"` // switch: use only the snapshot's disk
 
+	Schedule string `json:"schedule,omitempty"` // snapshot, drop-snapshot: the schedule that began the task
+
 	SkipVolumes []string `json:"skip_volumes,omitempty"` // switch: names of the snapshot's volumes not to restore
 	// clone: the source of each new volume, by the source of the volume that it is a copy of
 	Copies map[string]string `json:"copies,omitempty"`

@@ -106,44 +106,20 @@ type ClusterRestoreRequest struct {
 	ID     string `json:"id,omitempty"`     // of a backup of kind cluster; empty: the newest
 }
 
-// BackupSchedule describes a schedule and its last results.
+// BackupSchedule describes a schedule of backups and its last results.
 type BackupSchedule struct {
-	Name    string            `json:"name"`
-	Target  string            `json:"target"`
-	Project string            `json:"project,omitempty"` // empty: all projects
-	Labels  []string          `json:"labels,omitempty"`
-	EveryMS int64             `json:"every_ms"`
-	At      string            `json:"at,omitempty"`
-	Keep    cluster.Retention `json:"keep,omitzero"`
-	Created time.Time         `json:"created"`
-
-	Next      time.Time `json:"next"`                // when the next run is due
-	Started   time.Time `json:"started,omitzero"`    // of the last run
-	Operation string    `json:"operation,omitempty"` // the last run
-	Succeeded time.Time `json:"succeeded,omitzero"`  // the end of the last run in which every backup succeeded
-	Error     string    `json:"error,omitempty"`     // why the last run or its pruning failed
-	Overdue   bool      `json:"overdue,omitempty"`   // no run has succeeded for two intervals
+	Schedule
+	Target    string `json:"target"`
+	Operation string `json:"operation,omitempty"` // the last run
 }
 
 // NewBackupSchedule converts a stored schedule.
 func NewBackupSchedule(p *cluster.BackupSchedule) BackupSchedule {
-	st := p.Status
-	return BackupSchedule{
-		Name: p.Name, Target: p.Target, Project: p.Selector.Project, Labels: p.Selector.Labels, EveryMS: p.EveryMS,
-		At: p.At, Keep: p.Keep,
-		Created: p.Created, Next: p.Next(), Started: st.Started, Operation: st.Operation, Succeeded: st.Succeeded,
-		Error: st.Error, Overdue: st.Overdue,
-	}
+	return BackupSchedule{newSchedule(&p.Schedule), p.Target, p.Status.Operation}
 }
 
 // BackupScheduleRequest creates a schedule. Each run backs up the cluster's state and the containers that match then.
 type BackupScheduleRequest struct {
-	Name    string   `json:"name"`
-	Target  string   `json:"target,omitempty"`   // empty: the only target
-	Project string   `json:"project,omitempty"`  // empty: the selected project, or else all projects
-	Labels  []string `json:"labels,omitempty"`   // KEY or KEY=VALUE; all must match
-	EveryMS int64    `json:"every_ms,omitempty"` // 0: one day
-	// HH:MM in UTC that the runs are aligned to; empty: the first starts at once
-	At   string            `json:"at,omitempty"`
-	Keep cluster.Retention `json:"keep,omitzero"` // zero: keep all backups
+	ScheduleRequest
+	Target string `json:"target,omitempty"` // empty: the only target
 }

@@ -143,6 +143,10 @@ const (
 	RouteSnapshotDelete    Route = "DELETE /v1/containers/{ct}/snapshots/{name}"
 	RouteTrash             Route = "GET /v1/trash"
 	RouteTrashRestore      Route = "POST /v1/trash/{ct}/restore"
+
+	RouteSnapshotSchedules      Route = "GET /v1/snapshot-schedules"
+	RouteSnapshotScheduleAdd    Route = "POST /v1/snapshot-schedules"
+	RouteSnapshotScheduleDelete Route = "DELETE /v1/snapshot-schedules/{name}"
 )
 
 // Processes and files in containers.
@@ -508,6 +512,12 @@ func Routes() []RouteInfo {
 		{RouteSnapshotCreate, "Create a snapshot", ByLeader, ProjectOperator, SnapshotRequest{}, Container{}},
 		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, ProjectOperator, SwitchRequest{}, Container{}},
 		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, ProjectOperator, nil, Container{}},
+		{RouteSnapshotSchedules, "List snapshot schedules", ByLeader, ProjectViewer, nil, []Schedule{}},
+		{RouteSnapshotScheduleAdd, "Create a snapshot schedule", ByLeader, ClusterAdmin, ScheduleRequest{}, Schedule{}},
+		{
+			RouteSnapshotScheduleDelete, "Remove a snapshot schedule; its snapshots stay", ByLeader, ClusterAdmin, nil,
+			nil,
+		},
 		{RouteTrash, "List the containers in the trash", ByLeader, ProjectViewer, nil, []Container{}},
 		{
 			RouteTrashRestore, "Restore a container from the trash", ByLeader, ProjectOperator,

@@ -16,6 +16,8 @@ type Snapshot struct {
 	Digest  string    `json:"digest"` // of the layer's template
 	Created time.Time `json:"created"`
 	Volumes []string  `json:"volumes,omitempty"` // names of the volumes that it holds
+	// Schedule is the schedule that took it and may delete it; empty: a user took it.
+	Schedule string `json:"schedule,omitempty"`
 }
 
 // newSnapshots omits the settings of the snapshots, which hold the values of environment variables.
@@ -25,7 +27,7 @@ func newSnapshots(stored []cluster.Snapshot) (all []Snapshot) {
 		for _, m := range s.Volumes {
 			volumes = append(volumes, m.Volume)
 		}
-		all = append(all, Snapshot{s.Name, s.Text, s.Memory, s.Bytes, s.Digest, s.Created, volumes})
+		all = append(all, Snapshot{s.Name, s.Text, s.Memory, s.Bytes, s.Digest, s.Created, volumes, s.Schedule})
 	}
 	return all
 }

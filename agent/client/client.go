@@ -350,6 +350,21 @@ func (c *Client) DeleteSnapshot(ctx context.Context, ct, name string) (api.Conta
 	return call[api.Container](ctx, c, api.RouteSnapshotDelete.With(ct, name), nil)
 }
 
+// SnapshotSchedules lists the schedules of snapshots.
+func (c *Client) SnapshotSchedules(ctx context.Context) ([]api.Schedule, error) {
+	return call[[]api.Schedule](ctx, c, api.RouteSnapshotSchedules, nil)
+}
+
+// AddSnapshotSchedule creates a schedule of snapshots.
+func (c *Client) AddSnapshotSchedule(ctx context.Context, r api.ScheduleRequest) (api.Schedule, error) {
+	return call[api.Schedule](ctx, c, api.RouteSnapshotScheduleAdd, r)
+}
+
+// DeleteSnapshotSchedule removes a schedule, and keeps its snapshots.
+func (c *Client) DeleteSnapshotSchedule(ctx context.Context, name string) error {
+	return c.Call(ctx, api.RouteSnapshotScheduleDelete.With(name), nil, nil)
+}
+
 // Clone copies a container and returns the copy.
 func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteClone.With(ct), r)

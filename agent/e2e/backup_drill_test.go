@@ -210,9 +210,9 @@ func TestBackupScheduleSurvivesMovesAndElections(t *testing.T) {
 	target := b.addDirectory()
 	manual := b.done(b.Create(ctx, api.BackupRequest{Containers: []string{"web"}})).Backup.ID
 	_, err := b.AddSchedule(ctx,
-		api.BackupScheduleRequest{
+		api.BackupScheduleRequest{ScheduleRequest: api.ScheduleRequest{
 			Name: "often", Labels: []string{"backup"}, EveryMS: 10_000, Keep: cluster.Retention{Last: 1},
-		})
+		}})
 	k.must(err)
 	keepsOne := func(host string, after time.Time) {
 		t.Helper()

@@ -56,6 +56,27 @@ func TestSnapshotsAndClonesIncludeVolumes(t *testing.T) {
 	if now, size := k.checkOneInstant("counts"), k.show("counts").Mounts[0].Size; now != then || size != 16<<20 {
 		t.Errorf("after the switch it has %d numbers instead of %d, and a volume of %d bytes", now, then, size)
 	}
+
+	k.vz("set", "counts", "--label", "snapshots=often")
+	k.vz("snapshot", "schedule", "add", "often", "-l", "snapshots=often", "--every", "1s", "--keep-last", "1")
+	defer k.waitFor("the last task of the schedule", recoveryTimeout, func() error {
+		if op := k.show("counts").Operation; op != "" {
+			return errors.New("operation " + op + " is running")
+		}
+		return nil
+	})
+	defer k.vz("snapshot", "schedule", "rm", "often")
+	first := ""
+	k.waitFor("a scheduled snapshot replaces another one", recoveryTimeout, func() error {
+		c := k.show("counts")
+		if len(c.Snapshots) > 1 && first == "" {
+			first = c.Snapshots[1].Name
+		}
+		if first == "" || c.Snapshot(first) != nil || c.Snapshot("one") == nil || len(c.Snapshots[1].Volumes) != 1 {
+			return fmt.Errorf("it has %+v", c.Snapshots)
+		}
+		return nil
+	})
 }
 
 // Another container writes to the volume as fast as it can. The last pass of a copy needs a disk without writes.

@@ -145,6 +145,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last run of backup schedule {{ $labels.schedule }} has failed."
+      - alert: VzclusterSnapshotScheduleFailed
+        expr: max by (job, schedule) (vzcluster_snapshot_schedule_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last run of snapshot schedule {{ $labels.schedule }} has failed."
       - alert: VzclusterBackupOverdue
         expr: max by (job, schedule) (vzcluster_backup_schedule_overdue) == 1
         labels: {severity: critical}

@@ -29,3 +29,15 @@ func (s *scrape) backupSchedules() {
 			timestamp(p.Status.Succeeded))
 	}
 }
+
+func (s *scrape) snapshotSchedules() {
+	if !s.leads {
+		return
+	}
+	for _, p := range s.state.SnapshotSchedules() {
+		s.emit(metric{
+			"snapshot_schedule_failed", "schedule",
+			"Whether the last run of the schedule, or its pruning, failed; only the leader reports it.",
+		}, oneIf(p.Status.Error != ""), p.Name)
+	}
+}

@@ -93,6 +93,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	s.containers(samples)
 	s.wholeCluster()
 	s.backupSchedules()
+	s.snapshotSchedules()
 }
 
 // scrape is one pass over a state.

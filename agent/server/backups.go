@@ -6,18 +6,16 @@ import (
 	"io"
 	"net/http"
 	"path"
-	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/backup"
 	"github.com/vzcluster/vzcluster/agent/rpc"
-	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
-// backupAPI serves the routes of backups, their targets and their schedules.
+// backupAPI serves the routes of backups and their targets.
 type backupAPI struct{ *backup.Controller }
 
 func (ba backupAPI) handlers() rpc.Handlers {
@@ -30,11 +28,6 @@ func (ba backupAPI) handlers() rpc.Handlers {
 		}),
 		api.RouteBackupTargetDelete: rpc.JSON(func(r *http.Request) (any, error) {
 			return ba.Store.Commit(r.Context(), state.DropBackupTarget{Name: r.PathValue("name")})
-		}),
-		api.RouteBackupSchedules:   rpc.JSON(ba.handleSchedules),
-		api.RouteBackupScheduleAdd: rpc.WithBody(ba.handleScheduleAdd),
-		api.RouteBackupScheduleDelete: rpc.JSON(func(r *http.Request) (any, error) {
-			return ba.Store.Commit(r.Context(), state.DropBackupSchedule{Name: r.PathValue("name")})
 		}),
 		api.RouteBackups:              rpc.JSON(ba.handleList),
 		api.RouteBackup:               rpc.JSON(ba.handleGet),
@@ -59,30 +52,6 @@ func starts[R any](start func(context.Context, R) (*cluster.Operation, error)) h
 	return rpc.WithBody(func(r *http.Request, req R) (any, error) {
 		return toWire(api.NewOperation)(start(r.Context(), req))
 	})
-}
-
-// handleSchedules lists the schedules that may cover the containers of the selected project.
-func (ba backupAPI) handleSchedules(r *http.Request) (any, error) {
-	caller := rpc.CallerOf(r.Context())
-	all := slices.DeleteFunc(ba.Store.State().Backups().Schedules(), func(p *cluster.BackupSchedule) bool {
-		return p.Selector.Project != "" && !caller.Sees(p.Selector.Project)
-	})
-	return api.ConvertAll(all, api.NewBackupSchedule), nil
-}
-
-func (ba backupAPI) handleScheduleAdd(r *http.Request, req api.BackupScheduleRequest) (any, error) {
-	caller := rpc.CallerOf(r.Context())
-	if _, _, err := caller.NewName(req.Project, ""); err != nil {
-		return nil, err
-	}
-	p := cluster.BackupSchedule{
-		Name: req.Name, Target: req.Target,
-		Selector: cluster.BackupSelector{Project: cmp.Or(req.Project, caller.Project), Labels: req.Labels},
-		EveryMS:  cmp.Or(req.EveryMS, (24 * time.Hour).Milliseconds()), At: req.At, Keep: req.Keep,
-		Created: time.Now().UTC(),
-	}
-	return toWire(api.NewBackupSchedule)(store.CommitAs[*cluster.BackupSchedule](r.Context(), ba.Store,
-		state.AddBackupSchedule{Schedule: p}))
 }
 
 func (ba backupAPI) handleList(r *http.Request) (any, error) {

@@ -122,7 +122,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
-		(&certificateAPI{svc.Store, svc.Peers}).handlers(),
+		(&certificateAPI{svc.Store, svc.Peers}).handlers(), scheduleAPI{svc.Store}.handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

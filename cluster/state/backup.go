@@ -149,6 +149,9 @@ func (b Backups) addCluster(m *cluster.Manifest) {
 		APITokens: values(slices.DeleteFunc(s.APITokens(""), (*cluster.APIToken).IsLogin)),
 		Targets:   values(b.Targets()), Schedules: values(b.Schedules()), Policy: s.policy, Automation: s.Automation(),
 	}
+	for _, p := range s.SnapshotSchedules() {
+		m.Cluster.SnapshotSchedules = append(m.Cluster.SnapshotSchedules, p.Schedule)
+	}
 	for i := range m.Cluster.Targets {
 		m.Cluster.Targets[i].Secrets = cluster.BackupSecrets{}
 	}
@@ -157,7 +160,7 @@ func (b Backups) addCluster(m *cluster.Manifest) {
 		return len(slices.DeleteFunc(slices.Clone(c.Mounts),
 			func(m cluster.Mount) bool { return !m.Managed() || !m.ReadOnly }))
 	}
-	containers := b.Select(cluster.BackupSelector{})
+	containers := s.Select(cluster.Selector{})
 	slices.SortStableFunc(containers, func(a, b *cluster.Container) int { return reads(a) - reads(b) })
 	for _, v := range s.Volumes() {
 		if !slices.ContainsFunc(containers, func(c *cluster.Container) bool { return c.MountsVolume(v, false) }) {
@@ -174,14 +177,4 @@ func values[T any](list []*T) (out []T) {
 		out = append(out, *p)
 	}
 	return out
-}
-
-// Select returns the matching containers, sorted by CTID. It omits those that are in the trash, are being destroyed,
-// restored or imported, or have no host yet.
-func (b Backups) Select(sel cluster.BackupSelector) []*cluster.Container {
-	return slices.DeleteFunc(b.s.Containers(), func(c *cluster.Container) bool {
-		op := b.s.operations[c.Operation]
-		return !sel.Matches(c) || c.InTrash() || c.Desired == cluster.WantDestroyed || c.Waiting() ||
-			c.AwaitsImport() || op != nil && op.Kind == cluster.OpRestore
-	})
 }

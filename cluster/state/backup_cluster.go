@@ -131,8 +131,16 @@ func (r restorer) addSettings(m *cluster.Manifest) (err error) {
 	return err
 }
 
-// addSchedules restores the schedules whose repositories are targets of this cluster, under whatever name.
+// addSchedules restores the schedules of snapshots, and those of backups whose repositories are targets of this
+// cluster, under whatever name.
 func (r restorer) addSchedules(m *cluster.Manifest) error {
+	for _, p := range m.Cluster.SnapshotSchedules {
+		if p.Created = r.op.Started; r.s.snapshotSchedules[p.Name] == nil {
+			if _, err := (AddSnapshotSchedule{Schedule: p}).apply(r.s); err != nil {
+				return err
+			}
+		}
+	}
 	b := r.s.Backups()
 	for _, old := range m.Cluster.Targets {
 		i := slices.IndexFunc(b.Targets(), func(t *cluster.BackupTarget) bool { return t.Repository == old.Repository })

@@ -117,8 +117,8 @@ func TestRetentionTellsContainersApart(t *testing.T) {
 	}{"restored": {restored, 1}, "unrelated": {unrelated, 0}, "other project": {otherProject, 0}} {
 		old := m.Backup
 		old.ID, old.Schedule, c.newer.ID, c.newer.Schedule, c.newer.Time = "old", "s", "new", "s", at(60)
-		if got := (&cluster.BackupSchedule{Name: "s", Keep: cluster.Retention{Last: 1}}).Expired(old.Cluster,
-			[]cluster.Backup{old, c.newer}); len(got) != c.expired {
+		p := cluster.BackupSchedule{Schedule: cluster.Schedule{Name: "s", Keep: cluster.Retention{Last: 1}}}
+		if got := p.Expired(old.Cluster, []cluster.Backup{old, c.newer}); len(got) != c.expired {
 			t.Errorf("%s: %v expire", name, got)
 		}
 	}

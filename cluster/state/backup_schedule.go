@@ -39,14 +39,8 @@ func (c AddBackupSchedule) apply(s *State) (any, error) {
 		return nil, err
 	}
 	t, err := s.Backups().ChooseTarget(p.Target)
-	switch {
-	case err != nil:
+	if err := cmp.Or(err, s.checkNewSchedule(&p.Schedule, s.backupSchedules[p.Name] != nil)); err != nil {
 		return nil, err
-	case s.backupSchedules[p.Name] != nil:
-		return nil, cluster.Refuse(cluster.ErrConflict,
-			"schedule %q already exists; choose another name, or remove it first", p.Name)
-	case s.Project(p.Selector.Project) == nil:
-		return nil, cluster.ErrNoProject(p.Selector.Project)
 	}
 	p.Target, p.Status = t.Name, cluster.ScheduleStatus{}
 	put(s, &s.backupSchedules, p.Name, &p)

@@ -64,6 +64,10 @@ func identityOf(s *State, id int) string {
 	return text
 }
 
+func addBackupSchedule(p cluster.Schedule) Command {
+	return AddBackupSchedule{cluster.BackupSchedule{Schedule: p}}
+}
+
 func refuses(t *testing.T, s *State, c Command, want error) {
 	t.Helper()
 	if _, _, err := s.Apply(c); !errors.Is(err, want) {
@@ -232,7 +236,8 @@ func TestClusterRestore(t *testing.T) {
 	s = must(t, s, AddUser{cluster.User{Name: "ann", Role: cluster.RoleAdmin, Project: "acme"}},
 		AddAPIToken{cluster.APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(99)}},
 		AddVolume{cluster.Volume{Name: "empty", Source: "empty.1"}}, SetPolicy{cluster.Policy{RAMPercent: 150}},
-		AddBackupSchedule{cluster.BackupSchedule{Name: "nightly", EveryMS: 86400_000, Created: at(1)}})
+		addBackupSchedule(cluster.Schedule{Name: "nightly", EveryMS: 86400_000, Created: at(1)}),
+		AddSnapshotSchedule{cluster.Schedule{Name: "hourly", EveryMS: 3600_000, Created: at(1)}})
 	m := s.Backups().Manifest(&cluster.Operation{Backup: &cluster.BackupJob{}}, at(9))
 	if text := fmt.Sprint(*m, *m.Cluster); strings.Contains(text, "hunter2") {
 		t.Errorf("the manifest has the password of a target: %s", text)
@@ -247,6 +252,7 @@ func TestClusterRestore(t *testing.T) {
 	if fresh.Credential("t").User.Project != "acme" || fresh.Network("acme/inner") == nil ||
 		fresh.Volume("empty") == nil || fresh.Policy() != s.Policy() ||
 		*fresh.Project("acme") != *s.Project("acme") || !fresh.Backups().Schedule("nightly").Next().After(at(10)) ||
+		len(fresh.SnapshotSchedules()) != 1 ||
 		!fresh.Operation("again").Final() {
 		t.Errorf("the restored state is %s", dump(t, fresh))
 	}
@@ -273,7 +279,7 @@ func TestOperationsTakeTurnsOnATarget(t *testing.T) {
 
 func TestScheduleReportsFailures(t *testing.T) {
 	s, _ := withWeb(t)
-	s = must(t, s, AddBackupSchedule{cluster.BackupSchedule{Name: "often", EveryMS: 60_000, Created: at(10)}})
+	s = must(t, s, addBackupSchedule(cluster.Schedule{Name: "often", EveryMS: 60_000, Created: at(10)}))
 	unchanged(t, s, ReportOverdue{"often", at(12)})
 	run := func(id, failure string) []Command {
 		return []Command{

@@ -43,7 +43,7 @@ func FreesSpace(c Command) bool {
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation,
-		ClaimFloating:
+		ClaimFloating, DropSnapshotSchedule, SkipScheduledSnapshot:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -150,6 +150,11 @@ var commandTypes = map[Kind]reflect.Type{
 	128: reflect.TypeFor[BeginRestore](),
 	129: reflect.TypeFor[FinishRestore](),
 	130: reflect.TypeFor[BeginClusterRestore](),
+
+	131: reflect.TypeFor[AddSnapshotSchedule](),
+	132: reflect.TypeFor[DropSnapshotSchedule](),
+	133: reflect.TypeFor[BeginSnapshotRun](),
+	134: reflect.TypeFor[SkipScheduledSnapshot](),
 
 	140: reflect.TypeFor[SetFloating](),
 	141: reflect.TypeFor[ClaimFloating](),

@@ -167,9 +167,13 @@ func everyCommand() []Command {
 		ReportCondition{"h2", cluster.TypeHostDown, "why"},
 		addTarget(),
 		DropBackupTarget{"nas"},
-		AddBackupSchedule{
-			cluster.BackupSchedule{Name: "nightly", EveryMS: 1000, Keep: cluster.Retention{Daily: 7}, Created: at(1)},
-		},
+		addBackupSchedule(
+			cluster.Schedule{Name: "nightly", EveryMS: 1000, Keep: cluster.Retention{Daily: 7}, Created: at(1)},
+		),
+		AddSnapshotSchedule{cluster.Schedule{Name: "hourly", EveryMS: 1000, Created: at(1)}},
+		DropSnapshotSchedule{"hourly"},
+		BeginSnapshotRun{"hourly", at(2)},
+		SkipScheduledSnapshot{"hourly", 101, "why", at(2)},
 		DropBackupSchedule{"nightly"},
 		ReportOverdue{"nightly", at(9)},
 		BeginBackup{cluster.Operation{ID: "b", Kind: cluster.OpVerify, Backup: &cluster.BackupJob{ReadData: true}}},

@@ -21,8 +21,8 @@ func TestIncompleteImportCannotBeUsed(t *testing.T) {
 		refuses(t, s, use, cluster.ErrConflict)
 		must(t, complete, use)
 	}
-	if all := (cluster.BackupSelector{}); len(s.Backups().Select(all)) != 0 ||
-		len(complete.Backups().Select(all)) != 1 {
+	if all := (cluster.Selector{}); len(s.Select(all)) != 0 ||
+		len(complete.Select(all)) != 1 {
 		t.Error("a schedule must select it only once it has its files")
 	}
 }

@@ -155,6 +155,9 @@ func (s *State) contentsOf(project string) (out []string) {
 	for _, p := range s.Backups().Schedules() {
 		add(p.Selector.Project, "backup schedule "+p.Name)
 	}
+	for _, p := range s.SnapshotSchedules() {
+		add(p.Selector.Project, "snapshot schedule "+p.Name)
+	}
 	for _, u := range s.Users() {
 		add(u.Project, "user "+u.Name)
 	}

@@ -43,6 +43,8 @@ type snapshot struct {
 	BackupTargets   []*cluster.BackupTarget   `json:"backup_targets,omitempty"`
 	BackupSchedules []*cluster.BackupSchedule `json:"backup_schedules,omitempty"`
 
+	SnapshotSchedules []*cluster.SnapshotSchedule `json:"snapshot_schedules,omitempty"`
+
 	Floating     []*cluster.Floating `json:"floating,omitempty"`
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
 
@@ -80,6 +82,8 @@ func (s *State) Snapshot(w io.Writer) error {
 
 		BackupTargets:   s.Backups().Targets(),
 		BackupSchedules: s.Backups().Schedules(),
+
+		SnapshotSchedules: s.SnapshotSchedules(),
 
 		Floating:     s.FloatingAddresses(),
 		FloatingTerm: s.floatingTerm,
@@ -131,6 +135,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
 	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
+	fill(s.snapshotSchedules, snap.SnapshotSchedules, func(p *cluster.SnapshotSchedule) string { return p.Name })
 	s.hostsChanged()
 	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, cluster.FirstCTID), snap.HighID, snap.Generation

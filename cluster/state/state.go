@@ -37,6 +37,8 @@ type State struct {
 	backupTargets   map[string]*cluster.BackupTarget
 	backupSchedules map[string]*cluster.BackupSchedule
 
+	snapshotSchedules map[string]*cluster.SnapshotSchedule
+
 	nextID     int    // next CTID to try
 	highID     int    // the highest CTID ever used
 	generation uint64 // the highest generation that a removed container ever had
@@ -80,6 +82,8 @@ func NewState() *State {
 
 		backupTargets:   map[string]*cluster.BackupTarget{},
 		backupSchedules: map[string]*cluster.BackupSchedule{},
+
+		snapshotSchedules: map[string]*cluster.SnapshotSchedule{},
 	}
 	s.hostsChanged()
 	s.touch()
@@ -171,6 +175,16 @@ func (s *State) Containers() []*cluster.Container { return slices.Clone(s.list()
 
 // On returns the containers of a host, sorted by CTID.
 func (s *State) On(host string) []*cluster.Container { return s.containers.on(host) }
+
+// Select returns the matching containers, sorted by CTID. It omits those that are in the trash, are being destroyed,
+// restored or imported, or have no host yet.
+func (s *State) Select(sel cluster.Selector) []*cluster.Container {
+	return slices.DeleteFunc(s.Containers(), func(c *cluster.Container) bool {
+		op := s.operations[c.Operation]
+		return !sel.Matches(c) || c.InTrash() || c.Desired == cluster.WantDestroyed || c.Waiting() ||
+			c.AwaitsImport() || op != nil && op.Kind == cluster.OpRestore
+	})
+}
 
 // Waiting returns the containers that are waiting for capacity, sorted by CTID.
 func (s *State) Waiting() []*cluster.Container { return s.containers.on("") }

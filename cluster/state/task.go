@@ -58,6 +58,9 @@ func (c BeginTask) apply(s *State) (any, error) {
 
 // checkTask validates a task and fills in the fields that follow from the state.
 func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *cluster.Task) (err error) {
+	if t.Schedule != "" && s.snapshotSchedules[t.Schedule] == nil {
+		return cluster.Refuse(cluster.ErrStale, "schedule %s was removed", t.Schedule)
+	}
 	switch kind {
 	case cluster.OpSnapshot:
 		if err := cluster.CheckName("snapshot", t.Snapshot); err != nil {
@@ -82,6 +85,10 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if snap == nil {
 			return cluster.Refuse(cluster.ErrNotFound,
 				"%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
+		}
+		if t.Schedule != "" && t.Schedule != snap.Schedule {
+			return cluster.Refuse(cluster.ErrStale, "schedule %s did not take snapshot %q of %s", t.Schedule, snap.Name,
+				ct.Ref())
 		}
 		// restoring the memory would run it
 		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled {
@@ -194,6 +201,7 @@ func (c EndTask) apply(s *State) (any, error) {
 		s.putContainer(&ct)
 	}
 	s.finishOperation(&op)
+	s.endScheduledTask(&op)
 	for _, d := range digests {
 		s.dropUnused(d)
 	}
@@ -208,7 +216,7 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		c.Snapshots = append(slices.Clone(c.Snapshots), cluster.Snapshot{
 			Name: t.Snapshot, Text: t.Text, Memory: t.Memory, Bytes: end.Bytes, Digest: c.Digest, Created: end.At,
 			Settings:    fileSettingsOf(c),
-			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(),
+			FormerSpace: c.FormerSpace, Volumes: c.WrittenVolumes(), Schedule: t.Schedule,
 		})
 	case cluster.OpDropSnapshot:
 		c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots),

@@ -133,7 +133,8 @@ func followMounts(ct *cluster.Container, former []cluster.Mount) {
 		volumes := slices.Clone(ct.Snapshots[i].Volumes)
 		for j, v := range volumes {
 			for _, m := range ct.Mounts {
-				if slices.ContainsFunc(former, func(o cluster.Mount) bool { return o.Path == m.Path && o.SameSource(v) }) {
+				replaces := func(o cluster.Mount) bool { return o.Path == m.Path && o.SameSource(v) }
+				if slices.ContainsFunc(former, replaces) {
 					volumes[j].Volume, volumes[j].Source = m.Volume, m.Source
 				}
 			}

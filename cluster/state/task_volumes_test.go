@@ -20,6 +20,10 @@ func withSnapshotOfVolume(t *testing.T) *State {
 	return must(t, s, task("s", cluster.OpSnapshot, cluster.Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)})
 }
 
+func diskQuotaOfAcme(bytes int64) Command {
+	return SetQuota{Project: "acme", Change: cluster.QuotaChange{Disk: &bytes}}
+}
+
 func readerOf(volume string) Command {
 	return createIn("acme", 110, "reader", func(c *cluster.Container) {
 		c.Limits.Disk, c.Mounts = gib, []cluster.Mount{{Volume: volume, Path: "/srv", ReadOnly: true}}
@@ -80,8 +84,7 @@ func TestSwitchRestoresSizeOfVolume(t *testing.T) {
 		}
 	}
 
-	shrunk := must(t, withSnapshotOfVolume(t), SetQuota{Project: "acme", Change: cluster.QuotaChange{Disk: new(int64(0))}},
-		resize(gib), SetQuota{Project: "acme", Change: cluster.QuotaChange{Disk: new(int64(11*gib + 1))}})
+	shrunk := must(t, withSnapshotOfVolume(t), diskQuotaOfAcme(0), resize(gib), diskQuotaOfAcme(11*gib+1))
 	refuses(t, shrunk, switchTo(), cluster.ErrQuota)
 	must(t, shrunk, switchTo("data"))
 }
@@ -108,8 +111,7 @@ func TestCloneGetsItsOwnVolumes(t *testing.T) {
 	taken := AddVolume{cluster.Volume{Name: "two-data", Project: "acme", Source: "two-data.1", Size: gib}}
 	want(must(t, s, taken, clone("", "two")), "[two-data-2:/srv]")
 	refuses(t, must(t, s, clone("", "two")), readerOf("two-data"), cluster.ErrLocked)
-	refuses(t, must(t, s, SetQuota{Project: "acme", Change: cluster.QuotaChange{Disk: new(int64(23 * gib))}}),
-		clone("", "two"), cluster.ErrQuota)
+	refuses(t, must(t, s, diskQuotaOfAcme(23*gib)), clone("", "two"), cluster.ErrQuota)
 
 	failed := must(t, s, clone("", "two"), EndTask{Operation: "c", Error: "no"})
 	if len(failed.Volumes()) != 1 || len(failed.Container(102).Mounts) != 0 {

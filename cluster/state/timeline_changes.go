@@ -161,6 +161,8 @@ func operationEvents(old, op *cluster.Operation, ct *cluster.Container) []cluste
 		e = migrationEvent(op, ct)
 	case !op.Final():
 		return nil
+	case op.Status == cluster.OpDone && op.Task != nil && op.Task.Schedule != "": // it would push out other events
+		return nil
 	default:
 		what := string(op.Kind)
 		if op.Task != nil && op.Task.Snapshot != "" {

@@ -58,8 +58,12 @@ func largeCluster() map[api.Route]any {
 		api.RouteBackupTargets: []api.BackupTarget{
 			{Name: longName, URL: "s3:https://" + longHost + "/" + longName, Created: at},
 		},
-		api.RouteBackupSchedules: []api.BackupSchedule{
-			{Name: longName, Target: longName, Project: project, EveryMS: 1000, Next: at, Error: longText},
+		api.RouteBackupSchedules: []api.BackupSchedule{{
+			Schedule: api.Schedule{Name: longName, Project: project, EveryMS: 1000, Next: at, Error: longText},
+			Target:   longName,
+		}},
+		api.RouteSnapshotSchedules: []api.Schedule{
+			{Name: longName, Project: project, EveryMS: 1000, Next: at, Error: longText},
 		},
 		api.RouteContainers: cs, api.RouteContainer: ct, api.RouteTrash: cs, api.RouteHosts: hosts,
 		api.RouteSettings: api.Settings{},
@@ -135,7 +139,7 @@ func TestEveryTableFits(t *testing.T) {
 		"top --once",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",
 		"get node " + longHost,
-		"backup list", "backup show 3fa8", "backup target list", "backup schedule list",
+		"backup list", "backup show 3fa8", "backup target list", "backup schedule list", "snapshot schedule list",
 	}
 	for _, line := range lines {
 		r := f.RunWith(clitest.OnTerminal, "", strings.Fields(line)...)

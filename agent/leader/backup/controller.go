@@ -80,7 +80,7 @@ func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluste
 	}
 	state := req.Cluster || req.All && caller.Project == ""
 	if selects {
-		containers = s.Backups().Select(cluster.BackupSelector{Project: caller.Project, Labels: req.Labels})
+		containers = s.Select(cluster.Selector{Project: caller.Project, Labels: req.Labels})
 		if len(containers) == 0 && (!state || !req.All) {
 			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "no containers match the selection")
 		}

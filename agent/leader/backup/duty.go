@@ -78,7 +78,7 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 	case now.Before(p.Next()):
 		return commands
 	default:
-		containers := s.Backups().Select(p.Selector)
+		containers := s.Select(p.Selector)
 		if len(running) > 0 && !slices.ContainsFunc(containers,
 			func(c *cluster.Container) bool { return !running[c.ID] }) {
 			return commands

@@ -85,9 +85,9 @@ func (f *fixture) tick(now time.Time, stuck int) {
 func TestOneContainerDoesNotStopASchedule(t *testing.T) {
 	for _, export := range []bool{true, false} {
 		f := newFixture(t)
-		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{
+		f.apply(state.AddBackupSchedule{Schedule: cluster.BackupSchedule{Schedule: cluster.Schedule{
 			Name: "s", EveryMS: 600_000, Keep: cluster.Retention{Last: 1}, Created: minute(0),
-		}})
+		}}})
 		if export {
 			f.apply(state.BeginBackup{Operation: backupOf(f.s.Container(101), cluster.BackupJob{})})
 		}

@@ -27,7 +27,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 		return nil, err
 	}
 	if req.Name == "" {
-		req.Name = time.Now().UTC().Format("20060102-150405")
+		req.Name = time.Now().UTC().Format(cluster.SnapshotTime)
 	}
 	if req.Memory && c.State == cluster.Running {
 		if err := cc.checkCheckpoint(ctx, c, "snapshotted with its memory", false); err != nil {

@@ -349,6 +349,8 @@ tests:
         values: 0x4 1x25
       - series: 'vzcluster_backup_schedule_failed{job="vzcluster",host="a",schedule="nightly",target="nas"}'
         values: 0x4 1x25
+      - series: 'vzcluster_snapshot_schedule_failed{job="vzcluster",host="a",schedule="hourly"}'
+        values: 0x4 1x25
       - series: 'vzcluster_backup_schedule_overdue{job="vzcluster",host="a",schedule="nightly",target="nas"}'
         values: 0x9 stale
       - series: 'vzcluster_backup_schedule_overdue{job="vzcluster",host="b",schedule="nightly",target="nas"}'
@@ -367,6 +369,12 @@ tests:
         exp_alerts:
           - exp_labels: {job: vzcluster, severity: warning, schedule: nightly}
             exp_annotations: {summary: "The last run of backup schedule nightly has failed."}
+      - {alertname: VzclusterSnapshotScheduleFailed, eval_time: 4m}
+      - alertname: VzclusterSnapshotScheduleFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: vzcluster, severity: warning, schedule: hourly}
+            exp_annotations: {summary: "The last run of snapshot schedule hourly has failed."}
       - alertname: VzclusterBackupOverdue
         eval_time: 12m
         exp_alerts:

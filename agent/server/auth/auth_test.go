@@ -67,14 +67,15 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		case ofProject != "" && r != api.RouteCA &&
 			(!under(r,
 				"whoami status list containers batch imports trash operations stats disk events templates volumes "+
-					"networks projects backups backup-targets backup-schedules container-settings") ||
+					"networks projects backups backup-targets backup-schedules snapshot-schedules "+
+					"container-settings") ||
 				r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog ||
 				r == api.RouteBackupRestoreCluster ||
-				writes && under(r, "operations projects networks backup-targets backup-schedules")):
+				writes && under(r, "operations projects networks backup-targets backup-schedules snapshot-schedules")):
 			t.Errorf("%s admits the users of a project", r)
 		case ofCluster != cluster.RoleAdmin && ofCluster != "" &&
 			(under(r, "users api-tokens tokens") ||
-				writes && under(r, "settings projects orphans backup-targets backup-schedules") ||
+				writes && under(r, "settings projects orphans backup-targets backup-schedules snapshot-schedules") ||
 				r == api.RouteBackupRestoreCluster ||
 				r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):
 			t.Errorf("%s admits more than administrators", r)

@@ -82,6 +82,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7,
 		"Template": 11, "Project": 10, "Volume": 13, "Network": 9,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
+		"Schedule": 12,
 	}
 	for _, info := range api.Routes() {
 		typ := structOf(reflect.TypeOf(info.Response))

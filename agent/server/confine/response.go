@@ -61,6 +61,13 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 			}
 			return s
 		}), nil
+	case []api.Schedule:
+		return each(v, func(s api.Schedule) api.Schedule {
+			if s.Error != "" { // as above
+				s.Error = "a snapshot of the last run failed; 'vzcluster events' has the failures of your containers"
+			}
+			return s
+		}), nil
 	case []api.Created:
 		return each(v, filterCreated), nil
 	case api.Volume:

@@ -201,7 +201,7 @@ func TestScheduleWithoutContainersIsNotOK(t *testing.T) {
 	web := clitest.Web()
 	web.Labels = map[string]string{"tier": "web"}
 	for label, idle := range map[string]bool{"tier=web": false, "tier=typo": true} {
-		s := api.BackupSchedule{Name: "s", Labels: []string{label}, Succeeded: time.Now()}
+		s := api.BackupSchedule{Schedule: api.Schedule{Name: "s", Labels: []string{label}, Succeeded: time.Now()}}
 		f := clitest.NewAgent(t, map[api.Route]any{
 			api.RouteBackupScheduleAdd: s, api.RouteBackupSchedules: []api.BackupSchedule{s},
 			api.RouteContainers: []api.Container{web},

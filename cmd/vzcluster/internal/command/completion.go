@@ -157,7 +157,9 @@ func (p *permuter) expectArgument(last string) expectation {
 	switch {
 	case topic == "backup" && placeholder == "NAME" && p.command.Name == "rm":
 		return expectation{kind: strings.ToUpper(p.words[1])} // a target or a schedule
-	case topic == "backup" && placeholder == "NAME":
+	case topic == "snapshot" && placeholder == "NAME" && len(p.words) > 2 && p.command.Name == "rm":
+		return expectation{kind: "SNAPSHOT-SCHEDULE"}
+	case placeholder == "NAME" && (topic == "backup" || topic == "snapshot" && p.command.Name == "add"):
 		return expectation{}
 	case strings.Contains(placeholder, "|") && placeholder == strings.ToLower(placeholder):
 		return expectation{choices: strings.Split(placeholder, "|")}
@@ -253,7 +255,10 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 		return view.BackupTargets(list).Names
 	case "SCHEDULE":
 		list, _ := cl.Backups().Schedules(ctx)
-		return view.BackupSchedules(list, nil).Names
+		return view.Strings(list, func(s api.BackupSchedule) string { return s.Name })
+	case "SNAPSHOT-SCHEDULE":
+		list, _ := cl.SnapshotSchedules(ctx)
+		return view.Strings(list, func(s api.Schedule) string { return s.Name })
 	case "SNAPSHOT":
 		if len(args) > 0 {
 			ct, _ := cl.Container(ctx, args[0])

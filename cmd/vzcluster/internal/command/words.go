@@ -81,6 +81,7 @@ func foreignWords() []word {
 		{typed: "backup targets", means: "backup target list"},
 		{typed: "backup schedules", means: "backup schedule list"},
 		{typed: "storage volume", means: "volume"},
+		{typed: "snapshot schedules", means: "snapshot schedule list"},
 		{typed: "snapshot rollback|revert", means: "snapshot switch"},
 		{typed: "namespace|ns", means: "project"},
 		{typed: "remote", means: "context"},

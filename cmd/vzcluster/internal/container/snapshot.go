@@ -102,6 +102,7 @@ Example:
 						return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
 					}),
 			},
+			snapshotScheduleCommand(),
 		}...),
 	}
 }

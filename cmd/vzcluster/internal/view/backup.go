@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -68,66 +67,6 @@ func BackupTargets(list []api.BackupTarget) View {
 		v.Rows = append(v.Rows, []string{t.Name, Dash(t.URL), Time(t.Created), damage, Dash(t.Repository)})
 	}
 	return v
-}
-
-// BackupSchedules lists schedules. Idle has the names of those that select no container.
-func BackupSchedules(list []api.BackupSchedule, idle map[string]bool) View {
-	v := View{
-		Header:      []string{"NAME", "TARGET", "CONTAINERS", "EVERY", "KEEP", "NEXT", "STATUS", "LAST SUCCESS"},
-		WideColumns: 1, Optional: []string{"NEXT", "TARGET", "KEEP", "CONTAINERS"}, CutLast: true,
-	}
-	for _, s := range list {
-		selected := s.Labels
-		if s.Project != "" {
-			selected = append([]string{"project " + s.Project}, selected...)
-		}
-		v.Names = append(v.Names, s.Name)
-		v.Rows = append(v.Rows, []string{
-			s.Name, s.Target, cmp.Or(strings.Join(selected, ", "), "all"), interval(s), retention(s.Keep), Time(s.Next),
-			scheduleStatus(s, idle[s.Name]), Time(s.Succeeded),
-		})
-	}
-	return v
-}
-
-func interval(s api.BackupSchedule) string {
-	const day = 24 * time.Hour
-	every := time.Duration(s.EveryMS) * time.Millisecond
-	text := strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(every.String())
-	if every%day == 0 {
-		text = fmt.Sprintf("%dd", every/day)
-	}
-	if s.At != "" {
-		text += " at " + s.At
-	}
-	return text
-}
-
-func retention(k cluster.Retention) string {
-	var parts []string
-	for i, n := range []int{k.Last, k.Hourly, k.Daily, k.Weekly, k.Monthly, k.Yearly} {
-		if n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n,
-				[]string{"last", "hourly", "daily", "weekly", "monthly", "yearly"}[i]))
-		}
-	}
-	return cmp.Or(strings.Join(parts, ", "), "all")
-}
-
-func scheduleStatus(s api.BackupSchedule, idle bool) string {
-	switch {
-	case s.Overdue:
-		return strings.TrimSuffix("OVERDUE: "+s.Error, ": ")
-	case s.Error != "":
-		return "FAILED: " + s.Error
-	case idle:
-		return "no container matches"
-	case !s.Succeeded.IsZero():
-		return "ok"
-	case s.Operation != "":
-		return "running"
-	}
-	return "not run yet"
 }
 
 // lastBackup describes a container's last successful backup, and a later failure.

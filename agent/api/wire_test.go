@@ -123,6 +123,8 @@ func copyFields(to, from reflect.Value) {
 		if c, ok := to.Addr().Interface().(*api.Container); ok {
 			c.HA.RPOMS, c.HA.MaxLagMS = int64(c.RPOMS), int64(c.MaxLagMS)
 		}
+	case from.Type() == reflect.TypeFor[cluster.Mount](): // a volume of a snapshot
+		to.Set(from.FieldByName("Volume"))
 	default:
 		to.Set(from.Convert(to.Type()))
 	}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -112,7 +113,7 @@ func TestAdoptOrphan(t *testing.T) {
 	if c.ID != was.ID || c.UIDBase != was.UIDBase || c.State != cluster.Suspended || !c.HasLayer ||
 		len(got.Notes) > 0 ||
 		!slices.Equal(c.Addresses, was.Addresses) || !slices.Equal(c.Ports, was.Ports) ||
-		!slices.Equal(c.Snapshots, was.Snapshots) {
+		!reflect.DeepEqual(c.Snapshots, was.Snapshots) {
 		t.Errorf("adopted as %+v with the notes %q", c, got.Notes)
 	}
 	v, deb := s.Volume("own"), s.Template("deb")

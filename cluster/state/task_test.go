@@ -1,6 +1,7 @@
 package state
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -139,7 +140,7 @@ func TestSnapshotAndSwitch(t *testing.T) {
 	unchanged(t, s, EndTask{Operation: "s", Error: "late", At: at(6)})
 	c := s.Container(101)
 	if len(c.Snapshots) != 1 ||
-		c.Snapshots[0] != (cluster.Snapshot{
+		!reflect.DeepEqual(c.Snapshots[0], cluster.Snapshot{
 			Name: "one", Text: "before", Memory: true, Bytes: 7, Digest: digest("a"), Created: at(5),
 			Settings: c.Snapshots[0].Settings, FormerSpace: 0,
 		}) || c.Operation != "" || s.Operation("s").Status != cluster.OpDone {

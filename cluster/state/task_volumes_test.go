@@ -73,8 +73,10 @@ func TestSwitchRestoresSizeOfVolume(t *testing.T) {
 	for want, commands := range map[int64][]Command{
 		2 * gib: {switchTo(), EndTask{Operation: "w"}},
 		5 * gib: {
-			switchTo("data"), EndTask{Operation: "w"},
-			task("x", cluster.OpSwitch, cluster.Task{Snapshot: "one"}), EndTask{Operation: "x", Error: "no"},
+			switchTo("data"),
+			EndTask{Operation: "w"},
+			task("x", cluster.OpSwitch, cluster.Task{Snapshot: "one"}),
+			EndTask{Operation: "x", Error: "no"},
 		},
 	} {
 		s := must(t, grown, commands...)

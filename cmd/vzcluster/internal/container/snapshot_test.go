@@ -38,7 +38,8 @@ func TestSnapshotCommands(t *testing.T) {
 			t.Errorf("%s sends %s, want %s (%+v)", args, sent, want, r)
 		}
 	}
-	want := "NAME    CREATED               SIZE  MEMORY  DESCRIPTION\nbefore  2026-03-01T12:00:01Z  3M    yes     -\n"
+	want := "NAME    CREATED               SIZE  MEMORY  VOLUMES  DESCRIPTION\n" +
+		"before  2026-03-01T12:00:01Z  3M    yes     -        -\n"
 	if r := f.Run("snapshot", "ls", "web"); r.Stdout != want {
 		t.Errorf("%+v, want\n%s", r, want)
 	}

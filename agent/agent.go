@@ -55,6 +55,7 @@ type Deps struct {
 	NoRuntime error // why this host cannot run containers; it can then only be a witness
 	Runtime   worker.Runtime
 	Connector Connector
+	WireGuard runtime.WireGuard // nil: the host has none
 	Images    templates.Images
 	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
 	Resolver  Resolver                     // nil: no DNS

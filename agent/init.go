@@ -32,6 +32,7 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	if a.node.Load() != nil {
 		return nil, errAlreadyMember()
 	}
+	defer a.dropUnusedKey()
 	if err := a.chooseRole(false); err != nil {
 		return nil, err
 	}
@@ -86,6 +87,7 @@ func (a *Agent) handleProposal(_ *http.Request, req api.InitRequest) (any, error
 	if a.node.Load() != nil {
 		return nil, errAlreadyMember()
 	}
+	defer a.dropUnusedKey()
 	if err := a.checkRuntime(); err != nil {
 		return nil, err
 	}
@@ -93,7 +95,9 @@ func (a *Agent) handleProposal(_ *http.Request, req api.InitRequest) (any, error
 	if err == nil {
 		_, _, err = a.newCluster(p) // validates the pool
 	}
-	return api.NetworkProposal{NAT: p.NAT, Pool: p.Pool, Bridge: p.Bridge, Uplink: p.Uplink}, err
+	return api.NetworkProposal{
+		NAT: p.NAT, Encrypted: p.Encrypted, Pool: p.Pool, Bridge: p.Bridge, Uplink: p.Uplink,
+	}, err
 }
 
 func (a *Agent) propose(req api.InitRequest) (proposal.Proposal, error) {
@@ -110,12 +114,14 @@ func errAlreadyMember() error {
 
 func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile) }
 
-// newCluster generates the CA, keys and settings, and validates them against an empty state. It writes nothing.
+// newCluster generates the CA, keys and settings, and validates them against an empty state. It writes only the
+// host's WireGuard key.
 func (a *Agent) newCluster(p proposal.Proposal) (state.InitCluster, *trust.Identity, error) {
 	var first state.InitCluster
 	var err error
 	pool := cluster.Settings{
 		NAT: p.NAT, Pool: p.Pool.Prefix, PoolFirst: p.Pool.First, PoolLast: p.Pool.Last, Gateway: p.Pool.Gateway,
+		Encrypted: p.Encrypted,
 	}
 	raw := make([]byte, 8)
 	_, _ = rand.Read(raw) // never fails
@@ -149,7 +155,7 @@ func (a *Agent) hostRecord(key string) cluster.Host {
 	return cluster.Host{
 		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, State: cluster.HostActive,
 		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Key: key,
-		Joined: time.Now().UTC(), Version: a.deps.Version, CPUClass: a.deps.CPUClass,
+		Joined: time.Now().UTC(), Version: a.deps.Version, CPUClass: a.deps.CPUClass, WireGuard: a.wireGuard(),
 	}
 }
 

@@ -34,6 +34,7 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "use the host:port of any cluster host, such as 192.0.2.1:7443",
 			"invalid address %q", req.Address)
 	}
+	defer a.dropUnusedKey()
 	if err := a.chooseRole(req.Witness); err != nil {
 		return nil, err
 	}
@@ -96,7 +97,8 @@ func (a *Agent) joinAsHost(ctx context.Context, req api.JoinRequest) error {
 
 // planJoin asks the cluster for its network and chooses how to connect to it. The token stays valid.
 func (a *Agent) planJoin(ctx context.Context, req api.JoinRequest) (connection, error) {
-	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{Token: req.Token, Name: a.cfg.Name, DryRun: true})
+	reply, err := callEnroll(ctx, req.Address,
+		api.EnrollRequest{Token: req.Token, Name: a.cfg.Name, DryRun: true, WireGuard: a.wireGuard()})
 	if err != nil {
 		return connection{}, err
 	}
@@ -161,15 +163,14 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	if err != nil {
 		return nil, nil, err
 	}
-	class := a.deps.CPUClass
-	if req.Witness {
-		class = ""
-	}
-	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{
+	enroll := api.EnrollRequest{
 		Token: req.Token, Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, CSR: csr,
 		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version, Witness: req.Witness,
-		CPUClass: class,
-	})
+	}
+	if !req.Witness {
+		enroll.CPUClass, enroll.WireGuard = a.deps.CPUClass, a.wireGuard()
+	}
+	reply, err := callEnroll(ctx, req.Address, enroll)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -133,6 +133,11 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 	if err := a.releaseFloating(); err != nil {
 		return err
 	}
+	if a.deps.WireGuard != nil {
+		if err := a.deps.WireGuard.Remove(); err != nil {
+			return err
+		}
+	}
 	a.reportStopped(ctx, text)
 	paths := a.recoveryPaths()
 	for _, dir := range []string{

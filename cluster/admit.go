@@ -56,6 +56,8 @@ func (r *Rules) HostViolation(h *Host) string {
 		case c.Holds(h):
 		case c.Key == powerKey:
 			return "--ha with a writable shared mount needs the power method command or ipmi"
+		case c.Key == wireGuardKey:
+			return "an encrypted network needs WireGuard, which the host cannot use"
 		default:
 			return "constraint " + c.String() + " not met"
 		}

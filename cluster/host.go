@@ -49,6 +49,8 @@ type Host struct {
 	Boot      string   `json:"boot,omitempty"`
 	Orphans   int      `json:"orphans,omitempty"`   // last reported count
 	Addresses []string `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
+
+	WireGuard WireGuard `json:"wireguard,omitzero"` // zero on a witness
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

@@ -52,6 +52,9 @@ type Network struct {
 	// overlay; each container's host is its gateway and masquerades its traffic
 	NAT   bool          `json:"nat,omitempty"`
 	Pools []AddressPool `json:"pools"` // at most one IPv4 and one IPv6 pool
+
+	Encrypted bool `json:"encrypted,omitempty"` // overlay; WireGuard carries it between the hosts
+	MTU       int  `json:"mtu,omitempty"`       // of an encrypted overlay; the state chooses it
 }
 
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
@@ -118,6 +121,9 @@ func (n *Network) Check() error {
 	if n.NAT && n.Kind != NetworkOverlay {
 		return Refuse(ErrInvalid,
 			"only an overlay network can use NAT; for the hosts' LAN, set 'nat' in each host's agent.yaml")
+	}
+	if n.Encrypted && n.Kind != NetworkOverlay {
+		return Refuse(ErrInvalid, "only an overlay network can be encrypted; use --overlay, or omit --encrypt")
 	}
 	return nil
 }

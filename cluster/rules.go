@@ -120,6 +120,8 @@ func (h *Host) attribute(key string) (value string, ok bool) {
 		return h.Name, true
 	case powerKey:
 		return string(h.Power.Method), true
+	case wireGuardKey:
+		return h.WireGuard.Key, h.WireGuard.Key != ""
 	}
 	value, ok = h.Labels[key]
 	return value, ok

@@ -23,6 +23,9 @@ type Settings struct {
 	Gateway   string `json:"gateway"` // default route of containers, empty: none
 	// NAT makes the default network an overlay with NAT, instead of the hosts' LAN.
 	NAT bool `json:"nat,omitempty"`
+	// Encrypted makes WireGuard carry that overlay and every other one. MTU is then that of the default network.
+	Encrypted bool `json:"encrypted,omitempty"`
+	MTU       int  `json:"mtu,omitempty"`
 	// Pool6 is the IPv6 pool, or nil.
 	Pool6 *AddressPool `json:"pool6,omitempty"`
 	Trust Trust        `json:"trust,omitzero"`

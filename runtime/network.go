@@ -64,6 +64,9 @@ type Segment struct {
 	VLAN   int    // a VLAN of the hosts' LAN
 	VNI    int    // a VXLAN between the hosts
 	Routed bool   `json:",omitempty"` // a point-to-point link to the host, which routes
+
+	Encrypted bool `json:",omitempty"` // the VXLAN passes through WireGuard
+	MTU       int  `json:",omitempty"` // of an encrypted VXLAN
 }
 
 // HasIPv6 reports whether one of the prefixes is of IPv6.
@@ -92,6 +95,33 @@ type Routes struct {
 	Pools    []AddressRange // the addresses of containers, whom a published port always masquerades
 	// OverlayPools holds the pools in which the host answers at Resolver, by VNI.
 	OverlayPools map[int][]netip.Prefix
+
+	Encrypted map[int]int     `json:",omitempty"` // the MTU of each encrypted overlay, by VNI
+	Peers     []WireGuardPeer `json:",omitempty"` // the other hosts that have a key, if an overlay is encrypted
+}
+
+// Overlay returns the segment of the overlay with a VNI.
+func (r Routes) Overlay(vni int) Segment {
+	mtu, encrypted := r.Encrypted[vni]
+	return Segment{VNI: vni, Encrypted: encrypted, MTU: mtu}
+}
+
+// WireGuardPeer is another host that carries encrypted overlays.
+type WireGuardPeer struct {
+	Key     string // its public key, in base64
+	Address netip.Addr
+}
+
+// WireGuard is the tunnel through which a host sends the packets of encrypted overlays. HostNetwork sets it up.
+type WireGuard interface {
+	// Check returns why the host cannot use the tunnel, or nil.
+	Check() error
+	// PublicKey returns the host's key in base64. It creates a key pair if there is none.
+	PublicKey() (string, error)
+	// OverlayMTU returns the largest MTU for containers that suits the host's interface.
+	OverlayMTU() int
+	// Remove deletes the tunnel, but not the key (idempotent).
+	Remove() error
 }
 
 // Egress is the source NAT of a network: the host masquerades what containers send to addresses outside of the pool.

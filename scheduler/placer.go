@@ -117,7 +117,7 @@ func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 // sameHost reports whether a and b are equal in the fields that Refresh cannot update.
 func sameHost(a, b HostView) bool {
 	return a.Name == b.Name && a.Power == b.Power && a.Watts == b.Watts && a.CPUClass == b.CPUClass &&
-		a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
+		a.WireGuardKey == b.WireGuardKey && a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
 }
 
 // usesPack reports whether anything uses the pack policy, which needs the waste table.

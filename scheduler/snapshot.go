@@ -20,6 +20,7 @@ type HostView struct {
 	DiskFull       bool // accepts nothing, but its containers can be migrated
 	Labels         map[string]string
 	CPUClass       string
+	WireGuardKey   string // empty: it cannot carry encrypted networks
 	Power          cluster.PowerMethod
 	Watts          int64             // power draw; 0: not given
 	Capacity       cluster.Resources // see cluster.Policy.Offer
@@ -110,7 +111,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		hosts[i] = &cluster.Host{
 			Name: v.Name, Labels: v.Labels, State: v.State, Watts: v.Watts, CPUClass: v.CPUClass,
-			Power: cluster.Power{Method: v.Power},
+			Power: cluster.Power{Method: v.Power}, WireGuard: cluster.WireGuard{Key: v.WireGuardKey},
 		}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)

@@ -31,3 +31,20 @@ func (c Connector) Undo(r runtime.Rollback) error {
 	}
 	return nil
 }
+
+// WireGuard is a host's tunnel.
+type WireGuard struct {
+	Key     string
+	MTU     int
+	Fault   error // why the host cannot use it; nil: it can
+	Removed bool
+}
+
+func (w *WireGuard) Check() error               { return w.Fault }
+func (w *WireGuard) PublicKey() (string, error) { return w.Key, nil }
+func (w *WireGuard) OverlayMTU() int            { return w.MTU }
+
+func (w *WireGuard) Remove() error {
+	w.Removed = true
+	return nil
+}

@@ -32,9 +32,10 @@ type Host struct {
 	Engine  *Engine
 	Images  *Templates
 
-	// Config and Connector may be changed while the agent is stopped.
+	// Config, Connector and WireGuard may be changed while the agent is stopped.
 	Config    config.Config
 	Connector Connector
+	WireGuard WireGuard
 
 	DiskFull  atomic.Bool  // whether the disk of the replicated state is full
 	StateDisk sync.RWMutex // writes of the replicated state block while it is locked
@@ -51,7 +52,7 @@ func (h *Host) deps() agent.Deps {
 	}
 	deps := agent.Deps{
 		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test",
-		CPUClass: l.CPUClasses[name],
+		CPUClass: l.CPUClasses[name], WireGuard: &h.WireGuard,
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := migrations
 			f.a = a

@@ -38,8 +38,9 @@ type InitRequest struct {
 	PoolFirst string `json:"pool_first"`
 	PoolLast  string `json:"pool_last"`
 	Gateway   string `json:"gateway"`
-	NAT       bool   `json:"nat,omitempty"`    // Pool is a private subnet behind NAT, and not the LAN
-	Uplink    string `json:"uplink,omitempty"` // the interface on the LAN, or "none"; empty: detected
+	NAT       bool   `json:"nat,omitempty"`     // Pool is a private subnet behind NAT, and not the LAN
+	Uplink    string `json:"uplink,omitempty"`  // the interface on the LAN, or "none"; empty: detected
+	Encrypt   bool   `json:"encrypt,omitempty"` // WireGuard carries all overlays; implies NAT
 }
 
 // NetworkProposal is the default network that an InitRequest would create.
@@ -48,6 +49,8 @@ type NetworkProposal struct {
 	Pool   cluster.AddressPool `json:"pool"`
 	Bridge string              `json:"bridge"`
 	Uplink string              `json:"uplink,omitempty"` // the interface that moves into the bridge
+
+	Encrypted bool `json:"encrypted,omitempty"` // WireGuard carries the overlay
 }
 
 // JoinRequest joins the receiving host to a cluster.
@@ -71,6 +74,8 @@ type EnrollRequest struct {
 	Version  string            `json:"version"`
 	CPUClass string            `json:"cpu_class,omitempty"`
 	DryRun   bool              `json:"dry_run,omitempty"` // keep the token valid, and return only the network
+
+	WireGuard cluster.WireGuard `json:"wireguard,omitzero"`
 }
 
 // EnrollReply holds what a joining host needs to become a member.

@@ -30,6 +30,8 @@ type Host struct {
 	Boot          string            `json:"boot,omitempty"`      // changes when the host boots
 	Orphans       int               `json:"orphans,omitempty"`   // number last reported
 
+	WireGuard cluster.WireGuard `json:"wireguard,omitzero"` // its public key for encrypted networks, or why it has none
+
 	Leader      bool              `json:"leader"`
 	Alive       bool              `json:"alive"`
 	Healthy     bool              `json:"healthy"`             // alive and without a fault
@@ -49,7 +51,7 @@ func NewHost(h *cluster.Host) Host {
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
-		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass,
+		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
 	}
 }
 

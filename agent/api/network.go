@@ -17,6 +17,10 @@ type Network struct {
 	Pools []cluster.AddressPool `json:"pools"` // at most one each for IPv4 and IPv6
 
 	Floating *Floating `json:"floating,omitempty"` // with NAT
+
+	// for kind overlay: WireGuard carries it between the hosts; always set if the default network is encrypted
+	Encrypted bool `json:"encrypted,omitempty"`
+	MTU       int  `json:"mtu,omitempty"` // of an encrypted overlay, in bytes; ignored in a request
 }
 
 // Floating is the address on the hosts' LAN at which a NAT network's published ports answer, and from which its
@@ -47,7 +51,7 @@ func (n Network) WithFloating(f *cluster.Floating) Network {
 func NewNetwork(n *cluster.Network) Network {
 	return Network{
 		Name: n.Name, Project: cluster.ProjectName(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge, VNI: n.VNI,
-		NAT: n.NAT, Pools: n.Pools,
+		NAT: n.NAT, Pools: n.Pools, Encrypted: n.Encrypted, MTU: n.MTU,
 	}
 }
 
@@ -55,6 +59,6 @@ func NewNetwork(n *cluster.Network) Network {
 func (n *Network) Record() cluster.Network {
 	return cluster.Network{
 		Name: n.Name, Project: cluster.StoredProject(n.Project), Kind: n.Kind, VLAN: n.VLAN, Bridge: n.Bridge,
-		VNI: n.VNI, NAT: n.NAT, Pools: n.Pools,
+		VNI: n.VNI, NAT: n.NAT, Pools: n.Pools, Encrypted: n.Encrypted, MTU: n.MTU,
 	}
 }

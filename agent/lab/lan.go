@@ -101,6 +101,9 @@ func (l *Lab) plug(m *machine) error {
 	})
 }
 
+// OnLAN calls f on a thread in the network namespace of the LAN. There, each machine has a bridge port with its name.
+func (l *Lab) OnLAN(f func() error) error { return network.InNamespace(l.state.LAN.PID, f) }
+
 // unplug deletes a machine's bridge port.
 func (l *Lab) unplug(m *machine) {
 	_ = network.InNamespace(l.state.LAN.PID, func() error { // the port or the whole LAN may be gone already

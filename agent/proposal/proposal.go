@@ -27,16 +27,17 @@ type Host struct {
 
 // Proposal is the default network of a new cluster.
 type Proposal struct {
-	NAT  bool // an overlay with NAT, instead of the LAN
-	Pool cluster.AddressPool
+	NAT       bool // an overlay with NAT, instead of the LAN
+	Encrypted bool // WireGuard carries that overlay
+	Pool      cluster.AddressPool
 	runtime.Attachment
 }
 
 // Init proposes the LAN if the request or the configuration names addresses in it, and otherwise NAT on a private
-// subnet that the host does not use.
+// subnet that the host does not use. Encryption implies NAT, because only an overlay can be encrypted.
 func (h Host) Init(req api.InitRequest) (Proposal, error) {
 	n := h.Config
-	if req.Pool != "" || req.NAT {
+	if req.NAT = req.NAT || req.Encrypt; req.Pool != "" || req.NAT {
 		n.Pool, n.PoolFirst, n.PoolLast, n.Gateway = req.Pool, "", "", ""
 	}
 	n.PoolFirst, n.PoolLast = cmp.Or(req.PoolFirst, n.PoolFirst), cmp.Or(req.PoolLast, n.PoolLast)
@@ -45,6 +46,7 @@ func (h Host) Init(req api.InitRequest) (Proposal, error) {
 		return Proposal{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	p := Proposal{NAT: req.NAT || cmp.Or(n.Pool, n.PoolFirst, n.PoolLast, n.Gateway, n.Address) == ""}
+	p.Encrypted = req.Encrypt
 	choose := h.lanPool
 	if p.NAT {
 		choose = h.natPool

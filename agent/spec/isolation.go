@@ -124,6 +124,9 @@ func parseAddrs(texts []string) (all []netip.Addr) {
 // clusterPorts returns the ports on which hosts talk to each other, with or without that of the API.
 func clusterPorts(s *state.State, cfg config.Config, api bool) []runtime.Port {
 	all := []runtime.Port{{Proto: unix.IPPROTO_UDP, Number: cluster.OverlayPort}}
+	if s.Encrypts() {
+		all = append(all, runtime.Port{Proto: unix.IPPROTO_UDP, Number: cluster.WireGuardPort})
+	}
 	add := func(proto byte, address string) {
 		_, text, _ := net.SplitHostPort(address)
 		number, _ := strconv.ParseUint(text, 10, 16)

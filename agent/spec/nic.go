@@ -31,7 +31,7 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 			Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall,
 			Segment: runtime.Segment{
 				Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI,
-				Routed: network.Kind == cluster.NetworkRouted,
+				Routed: network.Kind == cluster.NetworkRouted, Encrypted: network.Encrypted, MTU: network.MTU,
 			},
 		}
 		nic.ServesDHCP = slices.Contains(c.Features, cluster.FeatureDHCPServer)

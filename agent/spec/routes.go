@@ -41,6 +41,7 @@ func Routes(s *state.State, cfg config.Config) runtime.Routes {
 			r.Hosts = append(r.Hosts, at)
 		}
 	}
+	r.Encrypted, r.Peers = encryption(s, host)
 	r.Self, r.Gateways = gateways(s, host, r.Exits)
 	for _, c := range s.Containers() {
 		r.Forwards = append(r.Forwards, forwardsTo(s, c, host)...)
@@ -68,6 +69,26 @@ func Routes(s *state.State, cfg config.Config) runtime.Routes {
 	r.Forwards = slices.DeleteFunc(r.Forwards, isReserved)
 	addFloating(&r, s, isReserved)
 	return r
+}
+
+// encryption returns the MTU of each encrypted overlay by VNI, and the WireGuard peers of host. Both are nil if no
+// overlay is encrypted.
+func encryption(s *state.State, host string) (overlays map[int]int, peers []runtime.WireGuardPeer) {
+	if !s.Encrypts() {
+		return nil, nil
+	}
+	overlays = map[int]int{}
+	for _, n := range s.Networks() {
+		if n.Encrypted {
+			overlays[n.VNI] = n.MTU
+		}
+	}
+	for _, h := range s.Workers() {
+		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && h.WireGuard.Key != "" {
+			peers = append(peers, runtime.WireGuardPeer{Key: h.WireGuard.Key, Address: at})
+		}
+	}
+	return overlays, peers
 }
 
 // egress returns the NAT configuration of a pool. The state has already validated the pool's addresses.

@@ -94,7 +94,7 @@ func (s *State) checkFits(host string, c *cluster.Container) error {
 			"host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host,
 			h.State, host)
 	}
-	if why := cluster.Admit(s.candidate(h, c), new(c.PlacementRules()), c.Need()); why != "" {
+	if why := cluster.Admit(s.candidate(h, c), new(s.Constrained(c).PlacementRules()), c.Need()); why != "" {
 		return cluster.Refuse(cluster.ErrNoFit,
 			"container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID,
 			host, why)

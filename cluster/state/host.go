@@ -31,6 +31,12 @@ func (c InitCluster) apply(s *State) (any, error) {
 		return nil, err
 	}
 	settings := c.Settings
+	if settings.Encrypted {
+		if err := c.Host.WireGuard.Check(c.Host.Name, "create an encrypted network"); err != nil {
+			return nil, err
+		}
+		settings.MTU = c.Host.WireGuard.MTU
+	}
 	s.settings = &settings
 	return s.addHost(c.Host)
 }
@@ -93,6 +99,9 @@ func (s *State) addHost(h cluster.Host) (*cluster.Host, error) {
 		return nil, err
 	}
 	if err := s.checkNewHostAddress(&h); err != nil {
+		return nil, err
+	}
+	if err := s.CheckMayJoin(&h); err != nil {
 		return nil, err
 	}
 	if h.Labels = maps.Clone(h.Labels); h.Witness {
@@ -187,6 +196,7 @@ type UpdateHost struct {
 	Orphans   *int              `json:"orphans,omitempty"`   // number of orphans
 	Addresses []string          `json:"addresses,omitempty"` // as in Host
 	CPUClass  string            `json:"cpu_class,omitempty"`
+	WireGuard cluster.WireGuard `json:"wireguard,omitzero"`
 }
 
 func (c UpdateHost) apply(s *State) (any, error) {
@@ -201,6 +211,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	setNonZero(&h.Capacity, c.Capacity)
 	setNonZero(&h.Boot, c.Boot)
 	setNonZero(&h.CPUClass, c.CPUClass)
+	setNonZero(&h.WireGuard, c.WireGuard)
 	if c.Orphans != nil {
 		h.Orphans = *c.Orphans
 	}
@@ -220,7 +231,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		slices.Equal(h.Addresses, old.Addresses) &&
 		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans &&
 		maps.Equal(h.Labels, old.Labels) &&
-		h.CPUClass == old.CPUClass
+		h.CPUClass == old.CPUClass && h.WireGuard == old.WireGuard
 	if same {
 		return old, nil
 	}

@@ -34,6 +34,7 @@ func (s *State) Network(name string) *cluster.Network {
 	n := &cluster.Network{Name: cluster.DefaultNetwork, Kind: cluster.NetworkLAN, Pools: defaultPools(s.settings)}
 	if s.settings != nil && s.settings.NAT {
 		n.Kind, n.VNI, n.NAT = cluster.NetworkOverlay, cluster.DefaultVNI, true
+		n.Encrypted, n.MTU = s.settings.Encrypted, s.settings.MTU
 	}
 	return n
 }
@@ -85,6 +86,9 @@ func (c AddNetwork) apply(s *State) (any, error) {
 	if err := n.Check(); err != nil {
 		return nil, err
 	}
+	if n.MTU = 0; n.Kind == cluster.NetworkOverlay && s.Network("").Encrypted {
+		n.Encrypted = true
+	}
 	if n.Kind == cluster.NetworkOverlay && n.VNI == 0 {
 		n.VNI = s.freeVNI()
 	}
@@ -99,6 +103,11 @@ func (c AddNetwork) apply(s *State) (any, error) {
 			o.Bridge == n.Bridge {
 			return nil, cluster.Refuse(cluster.ErrConflict, "network %s already uses %s; use that network", o.Key(),
 				describeLink(&n))
+		}
+	}
+	if n.Encrypted {
+		if err := s.encrypt(&n); err != nil {
+			return nil, err
 		}
 	}
 	pools := n.Pools
@@ -134,7 +143,7 @@ func sameNetworkRecord(n *cluster.Network, o *cluster.Network) bool {
 // sameExceptVNI compares networks without the VNI, which the state may have chosen.
 func sameExceptVNI(n *cluster.Network, o *cluster.Network) bool {
 	return n.Kind == o.Kind && n.NAT == o.NAT && n.VLAN == o.VLAN && n.Bridge == o.Bridge &&
-		slices.Equal(n.Pools, o.Pools)
+		n.Encrypted == o.Encrypted && slices.Equal(n.Pools, o.Pools)
 }
 
 func (s *State) freeVNI() int {
@@ -276,6 +285,9 @@ func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
 	}
 	n.MAC = cluster.MACOf(ct.ID, n.Index)
 	if n.Network, err = s.networkFor(ct.Project, n.Network); err != nil {
+		return err
+	}
+	if err := s.checkMayEncrypt(ct, n.Network); err != nil {
 		return err
 	}
 	if n.Addresses, err = s.chooseAddresses(ct, n.Network, strings.Join(n.Addresses, ","), nil); err != nil {

@@ -22,6 +22,9 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	own := map[uint16]string{22: "SSH", 53: "DNS"}
 	if p.Proto == "udp" {
 		own[cluster.OverlayPort] = "overlay networks"
+		if s.Encrypts() {
+			own[cluster.WireGuardPort] = "encrypted networks"
+		}
 	}
 	for _, h := range s.hosts {
 		for _, text := range []string{h.Address, h.Gossip} {

@@ -126,7 +126,7 @@ func (s *State) Forbids(c *cluster.Container, host string) string {
 	if h == nil {
 		return "there is no such host"
 	}
-	rules := c.PlacementRules()
+	rules := s.Constrained(c).PlacementRules()
 	if why := rules.HostViolation(h); why != "" {
 		return why
 	}

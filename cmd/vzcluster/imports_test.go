@@ -160,6 +160,7 @@ func rules() []rule {
 			[]string{"runtime", "runtime/network/...", "runtime/packet"},
 			"the packages below runtime/network are parts of that adapter", nil,
 		},
+		{"runtime/network/wireguard", []string{"runtime", "runtime/atomicfile"}, library, nil},
 		{
 			"runtime/network/...", []string{
 				"runtime", "runtime/network/naming", "runtime/network/flows", "runtime/packet",

@@ -33,6 +33,9 @@ type Config struct {
 	Group   string // of the local socket
 	CPU     runtime.CPUClass
 
+	Tunnel        Tunnel // may be nil
+	WireGuardPort int
+
 	NoTracking   bool                   // writes to memory are not tracked during a migration
 	HasExtension func(name string) bool // asks CRIU; may be nil
 }
@@ -58,6 +61,7 @@ type Facts struct {
 	DroppingChains  []string // firewall chains that drop forwarded container traffic, as `nft` names them
 	Group           bool     // the socket's group exists
 	InspectError    string   // the error of Config.Inspect; empty: none
+	WireGuard       WireGuard
 
 	MissingExtensions []string // of CRIU
 	// Storage.
@@ -141,7 +145,8 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f),
 		inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)
-	return append(all, network(c, f)...)
+	all = append(all, network(c, f)...)
+	return append(all, wireGuard(c, f.WireGuard)...)
 }
 
 // EvaluateWitness is Evaluate for a host that runs no containers.

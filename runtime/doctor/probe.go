@@ -53,6 +53,9 @@ func Probe(ctx context.Context, c Config) Facts {
 	if f.Root {
 		f.DroppingChains, _ = droppingChains(c.Bridge) // features reports it if nftables is missing
 	}
+	if c.Tunnel != nil && f.Root {
+		f.WireGuard = probeWireGuard(c.Tunnel)
+	}
 	c.Storage.probe(&f)
 	if c.Inspect != nil && f.Root {
 		if err := c.Inspect(); err != nil {

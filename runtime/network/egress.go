@@ -51,7 +51,7 @@ func (n *Network) applyGateways(egress []runtime.Egress, pools map[int][]netip.P
 	var failed []error
 	served := map[string][]netip.Prefix{}
 	for vni, prefixes := range pools {
-		_, err := n.overlay(vni)
+		_, err := overlayBridge(vni)
 		failed, served[naming.Overlay(vni)] = append(failed, err), prefixes
 	}
 	wanted := map[string][]netip.Prefix{}
@@ -59,7 +59,7 @@ func (n *Network) applyGateways(egress []runtime.Egress, pools map[int][]netip.P
 		if e.VNI == 0 {
 			continue
 		}
-		if _, err := n.overlay(e.VNI); err != nil {
+		if _, err := overlayBridge(e.VNI); err != nil {
 			failed = append(failed, err)
 			continue
 		}

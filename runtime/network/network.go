@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network/fence"
 	"github.com/vzcluster/vzcluster/runtime/network/filter"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
@@ -44,6 +45,8 @@ type Config struct {
 	Near    []netip.Prefix // traffic with these networks counts as local
 	NAT     bool           // masquerade outbound traffic of containers on the hosts' LAN
 	Log     *slog.Logger   // nil: discarded
+
+	Tunnel *wireguard.Tunnel // carries the encrypted overlays; nil: they cannot be set up
 
 	Deferred bool // Setup does nothing until Connect, because the host belongs to no cluster
 }
@@ -65,13 +68,16 @@ type Network struct {
 	prepared sync.Map // CTID to the NICs whose rules Prepare has installed
 	known    sync.Map // CTID to the []learned of a restored container, until Open
 
-	routesMu        sync.Mutex                       // guards the next five fields and the rules that they describe
+	routesMu        sync.Mutex                       // guards the next six fields and the rules that they describe
 	mayHaveForwards bool                             // forwarding rules may exist
 	forwards        []runtime.Forward                // the installed forwards
 	relays          relays                           // the forwards on the loopback addresses
 	noEgress        [2]bool                          // no egress rules exist, for IPv4 and IPv6
 	admitted        string                           // the overlays and hosts that admit has installed
+	confined        map[int][]netip.Addr             // what confine has installed, by the index of the bridge
 	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
+
+	overlayMu sync.Mutex // held while the VXLAN interface of an overlay is created or deleted
 
 	overlayPools      atomic.Value   // the last Routes.OverlayPools, as text
 	flushed           atomic.Bool    // the rules were missing, and Flushed has not reported it yet
@@ -89,6 +95,9 @@ func New(c Config) (*Network, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+	if c.Tunnel == nil {
+		c.Tunnel = &wireguard.Tunnel{}
+	}
 	if c.Address != "" {
 		if _, err := netip.ParsePrefix(c.Address); err != nil {
 			return nil, fmt.Errorf("invalid bridge address: %w", err)
@@ -97,6 +106,7 @@ func New(c Config) (*Network, error) {
 	n := &Network{
 		isolator: filter.NewIsolator(), steering: filter.NewSteering(), floating: newFloating(), relays: relays{},
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.NewPorts(),
+		confined: map[int][]netip.Addr{},
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
 	return n, nil

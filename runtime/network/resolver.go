@@ -27,7 +27,7 @@ func (n *Network) routeResolver(pools map[int][]netip.Prefix) error {
 	var failed []error
 	wanted := map[string]bool{}
 	for vni, prefixes := range pools {
-		bridge, err := n.overlay(vni)
+		bridge, err := overlayBridge(vni)
 		if err != nil {
 			failed = append(failed, err)
 			continue

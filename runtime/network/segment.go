@@ -25,6 +25,9 @@ import (
 // vxlanOverhead is the size of VXLAN per packet over IPv6.
 const vxlanOverhead = 70
 
+// vxlanPrefix begins the name of an overlay's VXLAN interface. The VNI follows it.
+const vxlanPrefix = "vzx"
+
 // segment returns the bridge of a segment, creating it if necessary.
 func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 	switch {
@@ -33,7 +36,7 @@ func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 	case s.VLAN != 0:
 		return n.vlan(s.VLAN)
 	case s.VNI != 0:
-		return n.overlay(s.VNI)
+		return n.overlay(s)
 	}
 	name := s.Bridge
 	if name == "" {
@@ -57,7 +60,7 @@ func (n *Network) uplink(s runtime.Segment) string {
 	case s.VLAN != 0:
 		return "vzu" + strconv.Itoa(s.VLAN)
 	case s.VNI != 0:
-		return "vzx" + strconv.Itoa(s.VNI)
+		return vxlanPrefix + strconv.Itoa(s.VNI)
 	case s.Bridge != "":
 		return ""
 	}
@@ -66,7 +69,7 @@ func (n *Network) uplink(s runtime.Segment) string {
 
 // vlan returns the bridge of a VLAN, creating it if necessary. A VLAN interface on the uplink is one of its ports.
 func (n *Network) vlan(id int) (netlink.Link, error) {
-	bridge, fresh, err := privateBridge(naming.VLANPrefix+strconv.Itoa(id), 0)
+	bridge, fresh, err := privateBridge(naming.VLANPrefix + strconv.Itoa(id))
 	if err != nil || !fresh {
 		return bridge, err
 	}
@@ -85,32 +88,48 @@ func (n *Network) vlan(id int) (netlink.Link, error) {
 
 // overlay returns the bridge of an overlay, creating it if necessary. A VXLAN interface is one of its ports. That port
 // neither floods nor learns; syncOverlay adds its entries.
-func (n *Network) overlay(vni int) (netlink.Link, error) {
-	name := naming.Overlay(vni)
-	bridge, err := find(name)
-	if err != nil {
+func (n *Network) overlay(s runtime.Segment) (netlink.Link, error) {
+	n.overlayMu.Lock()
+	defer n.overlayMu.Unlock()
+	if err := n.dropOtherEncryption(s); err != nil {
 		return nil, err
 	}
-	var mtu int
-	if bridge != nil {
-		mtu = bridge.Attrs().MTU
-	} else {
-		mtu = n.underlayMTU() - vxlanOverhead
-	}
-	bridge, fresh, err := privateBridge(name, mtu)
+	bridge, fresh, err := privateBridge(naming.Overlay(s.VNI))
 	if err != nil || !fresh {
 		return bridge, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), mtu
-	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: naming.VXLANPort, Learning: false}
+	attrs.Name, attrs.MTU = n.uplink(s), bridge.Attrs().MTU
+	if s.Encrypted {
+		attrs.MTU = s.MTU
+	} else if ports, _ := os.ReadDir("/sys/class/net/" + bridge.Attrs().Name + "/brif"); len(ports) == 0 {
+		attrs.MTU = n.underlayMTU() - vxlanOverhead
+	}
+	if err := netlink.LinkSetMTU(bridge, attrs.MTU); err != nil {
+		return nil, fmt.Errorf("cannot set the MTU of %s: %w", bridge.Attrs().Name, err)
+	}
+	bridge.Attrs().MTU = attrs.MTU
+	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: s.VNI, Port: naming.VXLANPort, Learning: false}
 	if n.conf.Local.IsValid() {
 		vxlan.SrcAddr = n.conf.Local.AsSlice()
 	}
-	if err := attach(bridge, vxlan); err != nil {
+	if !s.Encrypted {
+		err = attach(bridge, vxlan)
+	} else if err = n.conf.Tunnel.AddLink(*vxlan); err == nil || errors.Is(err, fs.ErrExist) {
+		err = addPort(bridge, attrs.Name)
+	} else {
+		err = fmt.Errorf("cannot encrypt the network: %w; see 'vzcluster doctor'", err)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return bridge, disableFlooding(vxlan)
+}
+
+// overlayBridge returns the bridge of an overlay, creating it if necessary. Only overlay connects it to other hosts.
+func overlayBridge(vni int) (netlink.Link, error) {
+	bridge, _, err := privateBridge(naming.Overlay(vni))
+	return bridge, err
 }
 
 // underlayMTU returns the MTU of the bridge, or that of the interface with the VXLAN endpoint if it is smaller, as in
@@ -157,14 +176,14 @@ func disableFlooding(port netlink.Link) error {
 }
 
 // privateBridge creates a bridge on which the host has no address. fresh reports that it has no uplink port yet.
-func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err error) {
+func privateBridge(name string) (bridge netlink.Link, fresh bool, err error) {
 	if bridge, err = find(name); err != nil {
 		return nil, false, err
 	}
 	if bridge == nil {
 		off := false
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU, attrs.HardwareAddr = name, mtu, net.HardwareAddr{2, 0, 0, 0, 0, 0}
+		attrs.Name, attrs.HardwareAddr = name, net.HardwareAddr{2, 0, 0, 0, 0, 0}
 		_, _ = rand.Read(attrs.HardwareAddr[1:])
 		if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil &&
 			!errors.Is(err, fs.ErrExist) {
@@ -182,7 +201,7 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 		return nil, false, fmt.Errorf("cannot set up bridge %s: %w", name, err)
 	}
 	port, err := find(strings.Replace(strings.Replace(name, naming.VLANPrefix, "vzu", 1), naming.OverlayPrefix,
-		"vzx", 1))
+		vxlanPrefix, 1))
 	return bridge, err == nil && (port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index), err
 }
 
@@ -192,6 +211,11 @@ func attach(bridge netlink.Link, l netlink.Link) error {
 	if err := netlink.LinkAdd(l); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("cannot create %s: %w", name, err)
 	}
+	return addPort(bridge, name)
+}
+
+// addPort adds an interface to a bridge and brings it up.
+func addPort(bridge netlink.Link, name string) error {
 	l, err := netlink.LinkByName(name)
 	if err != nil {
 		return err
@@ -220,9 +244,9 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 	// A migrated container misses frames until the overlays follow it, so they come first. But a bridge that gets its
 	// first pool changes its MAC, which flushes its neighbours.
 	if pools := fmt.Sprint(r.OverlayPools); n.overlayPools.Swap(pools) != pools {
-		return errors.Join(rules(), syncOverlays())
+		return errors.Join(rules(), syncOverlays(), n.confine(r), n.encrypt(r))
 	}
-	return errors.Join(syncOverlays(), rules())
+	return errors.Join(syncOverlays(), rules(), n.confine(r), n.encrypt(r))
 }
 
 // syncOverlay updates an overlay's entries for NICs on other hosts. With NAT, the hosts are in the overlay too: a
@@ -231,7 +255,7 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Rou
 	if err := n.dropMovedEndpoint(vni); err != nil {
 		return err
 	}
-	bridge, err := n.overlay(vni)
+	bridge, err := n.overlay(r.Overlay(vni))
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ type Options struct {
 	Cache    string            // of the image; empty: DefaultCache
 	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
 	CPUs     []CPU             // of each host; may be shorter than Hosts
+	Encrypt  bool              // the default network is an encrypted overlay, instead of the LAN
 	Progress func(step string) // called before each step; may be nil
 }
 
@@ -59,7 +60,7 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 		return nil, err
 	}
 	o.Progress("cluster")
-	if err := l.form(ctx); err != nil {
+	if err := l.form(ctx, api.InitRequest{Encrypt: o.Encrypt}); err != nil {
 		return nil, errors.Join(err, l.Down())
 	}
 	return l, nil
@@ -175,11 +176,14 @@ func (l *Lab) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return l.lan.dial(ctx, address)
 }
 
+// OnLAN calls f on a thread in the network namespace of the LAN, whose interfaces carry all traffic between machines.
+func (l *Lab) OnLAN(f func() error) error { return l.lan.do(f) }
+
 // Client returns a client for the machine's agent.
 func (m *Machine) Client() (*client.Client, error) { return client.New("unix://"+m.Socket(), nil) }
 
 // form joins all hosts into one cluster and waits until it has its voters.
-func (l *Lab) form(ctx context.Context) error {
+func (l *Lab) form(ctx context.Context, init api.InitRequest) error {
 	first, err := l.machines[0].Client()
 	if err != nil {
 		return err
@@ -190,7 +194,7 @@ func (l *Lab) form(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := first.Init(ctx, api.InitRequest{}); err != nil {
+	if _, err := first.Init(ctx, init); err != nil {
 		return fmt.Errorf("failed to create the cluster: %w", err)
 	}
 	for _, m := range l.machines[1:] {

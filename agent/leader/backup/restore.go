@@ -172,7 +172,7 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 		want.Rules.Pinned = ""
 	}
 	snapshot := c.Placement.Snapshot(want.Digest)
-	d := scheduler.Place(snapshot, scheduler.Request{Need: want.Need(), Rules: want.PlacementRules()})
+	d := scheduler.Place(snapshot, scheduler.Request{Need: want.Need(), Rules: s.Constrained(&want).PlacementRules()})
 	if d.Host == "" {
 		return "", api.Errorf(api.CodeNoFit, "free capacity or add a host, and try again", "no host can take %s: %s",
 			begin.Name(), d.Why)

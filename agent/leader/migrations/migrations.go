@@ -140,8 +140,9 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 	if err := mc.Store.State().CheckRunsContainers(want); err != nil {
 		return "", err
 	}
+	s := mc.Store.State()
 	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
-		ID: c.ID, Need: mc.Store.State().NeedElsewhere(c), Rules: c.PlacementRules(), Pin: want, Exclude: c.Host,
+		ID: c.ID, Need: s.NeedElsewhere(c), Rules: s.Constrained(c).PlacementRules(), Pin: want, Exclude: c.Host,
 	})
 	if d.Host == "" {
 		return "", api.Errorf(api.CodeNoFit, "", "%s", d.Why)

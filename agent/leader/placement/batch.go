@@ -49,7 +49,8 @@ func (ps *Service) processBatch(requests []*createRequest) {
 		placer := ps.placer(unreachable...)
 		for _, o := range requests {
 			if !o.done {
-				o.place(placer, func() *scheduler.Preempter { return ps.preempter(unreachable...) }, ps.noFitHint)
+				fresh := func() *scheduler.Preempter { return ps.preempter(unreachable...) }
+				o.place(ps.Store.State(), placer, fresh, ps.noFitHint)
 			}
 			if o.noCapacity {
 				now := time.Now()
@@ -75,6 +76,9 @@ func (ps *Service) processBatch(requests []*createRequest) {
 func (ps *Service) noFitHint(why string) string {
 	if strings.Contains(why, "power method") {
 		return "mount it read-only, or see 'vzcluster host set HOST --power'"
+	}
+	if strings.Contains(why, "WireGuard") {
+		return "run 'vzcluster doctor' on that host"
 	}
 	if strings.Contains(why, "there is no other host") {
 		return "add a host, or omit --ha"
@@ -177,7 +181,7 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 	slices.SortStableFunc(waiting, func(a, b *cluster.Container) int { return b.Rules.Priority - a.Rules.Priority })
 	round, placer := ps.newPreemptionRound(), ps.placer()
 	for _, c := range waiting {
-		d := placer.Place(requestFor(c, ps.Store.State().VolumesAt(c)))
+		d := placer.Place(requestFor(ps.Store.State(), c, ps.Store.State().VolumesAt(c)))
 		if d.Host == "" {
 			var err error
 			if d.Why, err = ps.preempt(ctx, round, c, d.Why); err != nil {

@@ -82,7 +82,7 @@ func (ps *Service) preempt(
 	if round.preempter == nil {
 		round.preempter = ps.preempter()
 	}
-	result := round.preempter.Preempt(requestFor(c, ""))
+	result := round.preempter.Preempt(requestFor(s, c, ""))
 	if result.Host == "" {
 		ps.noPreemption[c.ID] = now
 		return why, nil

@@ -179,12 +179,12 @@ func (o *createRequest) specIndex(spec cluster.Container) int {
 
 // fitsAfterPreemption reports whether preemption would make the whole request fit. An item with a requested host must
 // fit without it, because a waiting container does not remember that host.
-func (o *createRequest) fitsAfterPreemption(placer *scheduler.Preempter) bool {
+func (o *createRequest) fitsAfterPreemption(s *state.State, placer *scheduler.Preempter) bool {
 	for _, item := range o.items {
 		c := &o.specs[item.Spec]
-		if d := placer.Place(requestFor(c, item.Host)); d.Host != "" {
+		if d := placer.Place(requestFor(s, c, item.Host)); d.Host != "" {
 			placer.Put(d)
-		} else if item.Host != "" || !mayPreempt(c) || placer.Preempt(requestFor(c, "")).Host == "" {
+		} else if item.Host != "" || !mayPreempt(c) || placer.Preempt(requestFor(s, c, "")).Host == "" {
 			return false
 		}
 	}
@@ -199,17 +199,17 @@ func (o *createRequest) fail(err error) { o.err, o.done = err, true }
 // place chooses a host for each container. fresh returns a scratch model for trying preemptions, and the last argument
 // returns the hint for a lack of capacity.
 func (o *createRequest) place(
-	placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string,
+	s *state.State, placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string,
 ) {
 	o.placed, o.taken = slices.Clone(o.items), nil
 	for i := range o.placed {
 		item := &o.placed[i]
-		d := placer.Place(requestFor(&o.specs[item.Spec], item.Host))
+		d := placer.Place(requestFor(s, &o.specs[item.Spec], item.Host))
 		item.Host, item.Standby, item.Why, item.Waits = d.Host, d.Standby, d.Why, d.Host == ""
 		switch {
 		case d.Host != "":
 			placer.Put(d)
-		case !o.waits && o.fitsAfterPreemption(fresh()):
+		case !o.waits && o.fitsAfterPreemption(s, fresh()):
 			o.waits = true // wait for the preemption
 		case !o.waits:
 			o.release(placer)

@@ -73,7 +73,7 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 		snap.Hosts[i].Use = used[v.Name]
 	}
 	for _, c := range s.Containers() {
-		snap.Containers = append(snap.Containers, *c)
+		snap.Containers = append(snap.Containers, *s.Constrained(c))
 		if last := s.LastMove(c.ID); last != nil {
 			snap.LastMoves[c.ID] = last
 		}
@@ -90,6 +90,7 @@ func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
 			Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
 			Unhealthy: !ps.Peers.Follows(h.Name), DiskFull: ps.Peers.Fault(h.Name).Follows, CPUClass: h.CPUClass,
+			WireGuardKey: h.WireGuard.Key,
 		})
 	}
 	return views
@@ -106,7 +107,7 @@ type placerCache struct {
 func (k *placerCache) update(s *state.State) bool {
 	ids, known := s.ChangedSince(k.at)
 	for _, id := range ids {
-		k.placer.Set(id, s.Container(id))
+		k.placer.Set(id, s.Constrained(s.Container(id)))
 	}
 	return known
 }
@@ -128,14 +129,16 @@ func (ps *Service) placer(unreachable ...string) *scheduler.Placer {
 	return k.placer
 }
 
-func requestFor(c *cluster.Container, pin string) scheduler.Request {
-	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Pin: pin, HA: c.HighlyAvailable()}
+func requestFor(s *state.State, c *cluster.Container, pin string) scheduler.Request {
+	rules := s.Constrained(c).PlacementRules()
+	return scheduler.Request{Need: c.Need(), Rules: rules, Pin: pin, HA: c.HighlyAvailable()}
 }
 
 // PlaceStandby chooses the host of a standby. The given hosts count as down. It reserves nothing.
 func (ps *Service) PlaceStandby(req scheduler.StandbyRequest, exclude ...string) scheduler.Decision {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+	req.Container = ps.Store.State().Constrained(req.Container)
 	return ps.placer(exclude...).PlaceStandby(req)
 }
 
@@ -168,17 +171,19 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	}
 	need := cluster.Container{
 		Project: req.Project, Spec: cluster.Spec{
-			Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS,
+			Limits: req.Limits, Rules: req.Rules, Mounts: req.Mounts, RPOMS: req.RPOMS, Network: req.Network,
+			NICs: req.NICs,
 		}, Status: cluster.Status{Digest: digest},
 	}
-	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
+	s := ps.Store.State()
+	d := scheduler.Place(ps.Snapshot(digest), requestFor(s, &need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {
 		reply.Hosts = append(reply.Hosts,
 			api.PlaceHost{Host: h.Host, Fits: h.Fits, Score: h.Score, Free: h.Free, Reason: h.Reason})
 	}
 	if want := newRecord(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
-		if result := ps.preempter().Preempt(requestFor(&want, "")); result.Host != "" {
+		if result := ps.preempter().Preempt(requestFor(s, &want, "")); result.Host != "" {
 			reply.CapacityOn, reply.Moves, reply.Why = result.Host, result.Moves, d.Why+"; "+result.Why
 		}
 	}

@@ -1,7 +1,7 @@
 // Package fence makes the kernel enforce the leases of containers. A lease is an absolute time in a table that the
 // agent shares with the kernel. A tc filter on each port of a leased container compares it with the clock for every
 // frame. A filter on the bridge does the same for what the host says about the container's addresses. Gate does
-// it for floating addresses.
+// it for floating addresses. DropTo installs a filter of the same kind without a lease.
 //
 // The one rule for callers: call Guard for a port before it joins a bridge, and Claim for an address before the host
 // announces it or answers for it.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
@@ -25,6 +26,7 @@ LAN instead.
 Examples:
   vzcluster init
   vzcluster init --nat --pool 10.20.0.0/16
+  vzcluster init --encrypt
   vzcluster init --pool-first 192.168.1.100 --pool-last 192.168.1.199`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "pool", Usage: "assign container addresses from `CIDR`"},
@@ -32,6 +34,7 @@ Examples:
 			&cli.StringFlag{Name: "pool-last", Usage: "last `ADDR` that containers may use"},
 			&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 			&cli.BoolFlag{Name: "nat", Usage: "use a private subnet with NAT, even with --pool"},
+			&cli.BoolFlag{Name: "encrypt", Usage: "encrypt all overlay networks with WireGuard; implies --nat"},
 			uplinkFlag(),
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "accept the proposed network without asking"},
 		},
@@ -47,7 +50,7 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	req := api.InitRequest{
 		Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"),
 		Gateway: c.String("gateway"),
-		NAT:     c.Bool("nat"), Uplink: c.String("uplink"),
+		NAT:     c.Bool("nat"), Uplink: c.String("uplink"), Encrypt: c.Bool("encrypt"),
 	}
 	p, err := cl.ProposeNetwork(ctx, req)
 	if err != nil {
@@ -87,8 +90,13 @@ func describeProposal(p api.NetworkProposal) string {
 	text := fmt.Sprintf("Network for containers:\n  type       %s\n  subnet     %s\n  addresses  %s to %s\n  "+
 		"gateway    %s\n  this host  %s\n",
 		kind, p.Pool.Prefix, p.Pool.First, p.Pool.Last, view.Dash(p.Pool.Gateway), host)
+	if p.Encrypted {
+		return text + fmt.Sprintf("WireGuard encrypts the traffic between containers on different hosts.\n"+
+			"Open UDP port %d between the hosts.\nOther machines reach containers through published ports.\n",
+			cluster.WireGuardPort)
+	}
 	if p.NAT {
-		return text + "Traffic between containers on different hosts is not encrypted.\n" +
+		return text + "Traffic between containers on different hosts is not encrypted; see --encrypt.\n" +
 			"Other machines reach containers through published ports.\n" +
 			"To put containers on the LAN instead, name its free addresses with\n--pool-first and --pool-last.\n"
 	}

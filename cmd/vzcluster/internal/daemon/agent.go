@@ -26,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -39,6 +40,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/inside"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/priority"
 	"github.com/vzcluster/vzcluster/runtime/procfs"
 	"github.com/vzcluster/vzcluster/runtime/reaper"
@@ -220,6 +222,7 @@ func hostDeps(
 	nics, err := network.New(network.Config{
 		Bridge: at.Bridge, Uplink: at.Uplink, Address: cfg.Network.Address, Deferred: !agent.IsMember(cfg),
 		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
+		Tunnel: tunnel(cfg),
 	})
 	if err != nil {
 		return agent.Deps{}, err
@@ -251,6 +254,7 @@ func hostDeps(
 		CPU:         class,
 	}
 	deps := agent.Deps{Connector: nics, Images: images, Resolver: resolver(cfg, log), CPUClass: class.Name()}
+	deps.WireGuard = nics.WireGuard()
 	var hook migrate.Hook
 	tracer, copies := newTracer(log), runtime.Layers(layers)
 	if injector != nil {
@@ -323,6 +327,14 @@ func localAddress(cfg config.Config) netip.Addr {
 		return netip.Addr{} // a name: the kernel chooses
 	}
 	return a.Unmap()
+}
+
+// tunnel returns the host's WireGuard tunnel, which may not be set up.
+func tunnel(cfg config.Config) *wireguard.Tunnel {
+	return &wireguard.Tunnel{
+		KeyFile: agent.WireGuardKeyFile(cfg), Namespace: filepath.Join(cfg.RunDir, "wireguard"),
+		Local: localAddress(cfg), Port: cluster.WireGuardPort,
+	}
 }
 
 // resolver serves the containers' names on the bridge's address and in the overlays.

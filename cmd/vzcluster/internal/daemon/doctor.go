@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -89,7 +90,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 			Tracing:   blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
-		NAT:     cfg.Network.NAT, Group: cfg.Group,
+		NAT:     cfg.Network.NAT, Group: cfg.Group, Tunnel: tunnel(cfg), WireGuardPort: cluster.WireGuardPort,
 
 		NoTracking: !cfg.TrackWrites, HasExtension: (&criu.Criu{Binary: cfg.Runtime.CRIU}).HasExtension,
 	}

@@ -77,7 +77,7 @@ func FlagGroups(command string) []Selection {
 		}
 	case "network create":
 		return []Selection{
-			selection("Kind of network", "overlay nat vni vlan bridge routed"),
+			selection("Kind of network", "overlay nat encrypt vni vlan bridge routed"),
 			selection("Addresses", "pool first last gateway"),
 		}
 	case "settings set":

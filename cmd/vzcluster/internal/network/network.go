@@ -47,6 +47,7 @@ func networkCommand() *cli.Command {
 						Usage: "give an overlay outbound access: " +
 							"each host is the gateway for its containers and masquerades them",
 					},
+					&cli.BoolFlag{Name: "encrypt", Usage: "encrypt an overlay between the hosts with WireGuard"},
 					&cli.IntFlag{Name: "vni", Usage: "VXLAN network identifier `NUMBER` (default: a free one)"},
 					&cli.IntFlag{Name: "vlan", Usage: "use VLAN `NUMBER` on the hosts' uplinks"},
 					&cli.StringFlag{Name: "bridge", Usage: "use the bridge `NAME`, which must exist on every host"},
@@ -59,7 +60,8 @@ func networkCommand() *cli.Command {
 					},
 					floating,
 				}, poolFlags...),
-				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed.
+				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed. --encrypt alone implies
+--overlay. In a cluster that was created with --encrypt, every overlay is encrypted.
 
 Example:
   vzcluster network create inner --overlay --nat --pool 10.9.0.0/24`,
@@ -118,6 +120,7 @@ func showNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	n := api.Network{
 		Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat"),
+		Encrypted: c.Bool("encrypt"),
 	}
 	kinds := 0
 	for kind, given := range map[cluster.NetworkKind]bool{
@@ -130,7 +133,9 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 			kinds++
 		}
 	}
-	if kinds != 1 {
+	if kinds == 0 && n.Encrypted {
+		n.Kind = cluster.NetworkOverlay
+	} else if kinds != 1 {
 		return command.Usagef(c,
 			"give exactly one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
 	}
@@ -191,6 +196,10 @@ func networkView(ns []api.Network) view.View {
 		Header: []string{"NAME", "KIND", "ID", "POOLS", "GATEWAYS", "NAT", "ADDRESSES"}, WideColumns: 1,
 		Optional: []string{"ID", "GATEWAYS"},
 	}
+	encrypted := slices.ContainsFunc(ns, func(n api.Network) bool { return n.Encrypted })
+	if encrypted {
+		v.Header = slices.Insert(v.Header, len(v.Header)-1, "ENCRYPTED", "MTU")
+	}
 	floating := slices.ContainsFunc(ns, func(n api.Network) bool { return n.Floating != nil })
 	if floating {
 		v.Header = slices.Insert(v.Header, len(v.Header)-1, "FLOATING", "HOST", "STANDBY")
@@ -208,6 +217,11 @@ func networkView(ns []api.Network) view.View {
 		row := []string{
 			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")),
 			view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
+		}
+		if n.Encrypted {
+			row = append(row, "yes", strconv.Itoa(n.MTU))
+		} else if encrypted {
+			row = append(row, "no", "-")
 		}
 		if f := cmp.Or(n.Floating, &api.Floating{}); floating {
 			row = append(row, view.Dash(strings.Join(f.Addresses, ",")), view.Dash(f.Host), view.Dash(f.Standby))

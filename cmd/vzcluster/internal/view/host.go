@@ -114,7 +114,7 @@ func Host(h api.Host) View {
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
 		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
 		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,
-		"labels", labels(h.Labels), "joined", Time(h.Joined),
+		"labels", labels(h.Labels), "joined", Time(h.Joined), "wireguard", cmp.Or(h.WireGuard.Fault, h.WireGuard.Key),
 	}}
 }
 

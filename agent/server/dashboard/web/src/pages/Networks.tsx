@@ -57,6 +57,7 @@ export function Networks() {
                     <span class="status">
                       {kinds[n.kind as Kind]?.label ?? "LAN"} {n.vlan || n.bridge}
                       {n.nat && <Badge>NAT</Badge>}
+                      {n.encrypted && <Badge>Encrypted</Badge>}
                     </span>
                   ),
                 },
@@ -86,7 +87,7 @@ export function Networks() {
 
 function CreateDialog() {
   const initial = { name: "", project: "default", vlan: "", bridge: "", prefix: "", gateway: "", nat: true };
-  const [form, bind] = useForm({ ...initial, kind: "overlay" as Kind });
+  const [form, bind] = useForm({ ...initial, encrypted: false, kind: "overlay" as Kind });
   const { name, project, kind, prefix } = form;
   const submit = async () => {
     await api.post("/v1/networks", {
@@ -96,6 +97,7 @@ function CreateDialog() {
       vlan: kind === "vlan" ? Number(form.vlan) : undefined,
       bridge: kind === "bridge" ? form.bridge : undefined,
       nat: kind === "overlay" && form.nat,
+      encrypted: kind === "overlay" && form.encrypted,
       pools: [{ prefix, gateway: kind === "routed" ? "" : form.gateway }],
     });
     toast(`Created network ${name}.`);
@@ -113,6 +115,7 @@ function CreateDialog() {
         {kind !== "routed" && <TextField label="Gateway" hint="Optional" {...bind("gateway")} />}
       </div>
       {kind === "overlay" && <Checkbox label="NAT" hint="Containers reach what their host reaches." {...bind("nat")} />}
+      {kind === "overlay" && <Checkbox label="Encrypt" hint="All hosts need WireGuard." {...bind("encrypted")} />}
     </FormDialog>
   );
 }

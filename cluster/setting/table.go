@@ -19,6 +19,7 @@ const (
 	Application = "Application"
 	Starting    = "Starting"
 	Network     = "Network"
+	Filters     = "Firewall and source filter"
 	Mounts      = "Mounts and devices"
 	Compute     = "Memory and CPU"
 	Disk        = "Disk"
@@ -200,18 +201,18 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "stop publishing `HOSTPORT[/udp]` (repeatable)",
 		},
 		{
-			Key: "firewall", Kind: list("firewall", ParseFirewall, FormatFirewall), Group: Network, Access: project,
+			Key: "firewall", Kind: list("firewall", ParseFirewall, FormatFirewall), Group: Filters, Access: project,
 			Help: "set the firewall to these rules, in order; `RULE` is like \"allow tcp/80\" or \"deny out tcp/25 " +
 				"10.77.0.0/16\"; \"deny else\" drops unmatched traffic; none allows everything (repeatable)",
 		},
 		{
 			Key: "allow_source", Kind: each("list", parseSource, func(word string) string { return word }),
-			Group: Network, Access: Access{AdminScope, "change the allowed sources of a container"},
+			Group: Filters, Access: Access{AdminScope, "change the allowed sources of a container"},
 			Help: "let the container also send from these addresses and subnets, each as `[NIC=]ADDR[/BITS]`; none " +
 				"clears the list (repeatable)",
 		},
 		{
-			Key: "filter_off", Kind: words(false, "none"), Group: Network,
+			Key: "filter_off", Kind: words(false, "none"), Group: Filters,
 			Access: Access{AdminScope, "turn the source filter of a container off or on"},
 			Help: "let these interfaces send from any MAC and IP address; `NIC` is a name such as eth0, and none " +
 				"clears the list (repeatable)",

@@ -18,7 +18,7 @@ func TestContainersOfTheSameName(t *testing.T) {
 	for args, want := range map[string]string{
 		"stop --all":                "/v1/containers/acme%2Fweb/stop",
 		"stop --all --project acme": "/v1/containers/web/stop?project=acme",
-		"--project acme show web":   "/v1/containers/web?project=acme",
+		"--project acme show web":   "/v1/containers/web?dropped=1&project=acme",
 		"ls":                        "PROJECT",
 		"ls -o name":                "web\nacme/web\n",
 		"ls -o name web":            "\nweb\n\n",

@@ -96,12 +96,12 @@ func TestSourceFilterVPNRouter(t *testing.T) {
 	testenv.NeedLong(t)
 	k := sharedLab(t)
 	router, remote := k.runRouter("router", "--feature", "tun"), k.runRouter("remote", "--feature", "tun")
+	k.serveCounter(k.show("remote"))
 	const openvpn = "systemd-run -q openvpn --dev tun0 --remote %s --ifconfig %s %s; " +
 		"until ip route | grep -q tun0; do sleep 0.1; done; "
 	k.inside("router", fmt.Sprintf(openvpn, remote, "10.8.0.1", "10.8.0.2")+"echo 1 >/proc/sys/net/ipv4/ip_forward")
 	k.inside("remote", fmt.Sprintf(openvpn, router, "10.8.0.2", "10.8.0.1")+
 		"ip route add "+k.lab.Address(lab.Outside)+" via 10.8.0.1")
-	k.serveCounter(k.show("remote"))
 	k.on(lab.Outside, "ip route replace 10.8.0.0/24 via "+router)
 	defer k.on(lab.Outside, "ip route del 10.8.0.0/24")
 	k.waitFor("a dropped reply", recoveryTimeout, func() error {

@@ -193,6 +193,10 @@ func TestSourceFilterKeepalived(t *testing.T) {
 			client := k.countEvery(virtual+":"+port, requestInterval)
 			backupListens()
 			for _, pair := range [][2]string{{"master", "backup"}, {"backup", "master"}} {
+				if variant.option == "use_vmac" { // see findings/keepalived-leaves-netlink-replies.sh
+					k.mustFail(7, []string{"keepalived", "netlink"}, "migrate", "master", "host3")
+					break
+				}
 				k.migrateLive(pair[0], k.show(pair[1]).Host)
 				client.waitForProgress()
 				backupListens()
@@ -204,7 +208,7 @@ func TestSourceFilterKeepalived(t *testing.T) {
 				}
 			}
 			k.vz("stop", "--force", "master")
-			k.waitForPing(virtual) // the migrated backup announces the address through its packet socket
+			k.waitForPing(virtual) // the backup announces the address through its packet socket
 		})
 	}
 }

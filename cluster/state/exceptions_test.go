@@ -61,7 +61,8 @@ func TestExceptionsAreRefused(t *testing.T) {
 		{"another network", append(withRouter(), turnFilterOff("vlan")), moved, conflict, "another network"},
 		{
 			"a DHCP server in an overlay", append(withRouter(), inOverlay),
-			SetContainer{ID: 102, Features: map[string]bool{cluster.FeatureDHCPServer: true}}, invalid, "broadcasts",
+			SetContainer{ID: 102, Features: map[string]bool{cluster.FeatureDHCPServer: true}},
+			invalid, "broadcasts",
 		},
 	})
 	s := must(t, must(t, NewState(), threeHosts()...), router...)

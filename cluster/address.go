@@ -1,7 +1,5 @@
 package cluster
 
-import "fmt"
-
 // ID ranges. A container keeps its UID range on every host, so ranges are cluster-wide.
 const (
 	MaxCTID      = 1<<24 - 1 // fits in the last three bytes of a MAC
@@ -16,11 +14,6 @@ type AddressPool struct {
 	First   string `json:"first"`
 	Last    string `json:"last"`
 	Gateway string `json:"gateway,omitempty"` // default route for containers in the pool
-}
-
-// MACOf returns the MAC of a container's NIC. The conntrack limit in runtime/network depends on this layout.
-func MACOf(id, nic int) string {
-	return fmt.Sprintf("02:76:%02x:%02x:%02x:%02x", 0x7a+nic, byte(id>>16), byte(id>>8), byte(id))
 }
 
 // DeviceIndex selects the device number of the container's root. It is the index of the container's range of user ids,

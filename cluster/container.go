@@ -127,7 +127,6 @@ type Status struct {
 	State   ContainerState `json:"state"`
 	Detail  string         `json:"detail,omitempty"` // why the container failed or was restarted
 	Digest  string         `json:"digest"`           // of the template
-	MAC     string         `json:"mac"`
 	// first of the 65536 host UIDs and GIDs of its user namespace
 	UIDBase   uint32    `json:"uid_base"`
 	Operation string    `json:"operation,omitempty"` // ID of the operation that has locked the container

@@ -46,5 +46,5 @@ func (l ProjectLinks) ConnectAll() bool {
 	return slices.Contains(strings.Split(string(l), ","), anyProject+":"+anyProject)
 }
 
-// MACRange returns the lowest and the highest MAC address that a container can have.
+// MACRange returns the lowest and the highest MAC address that the cluster assigns to containers.
 func MACRange() (first, last string) { return MACOf(0, 0), MACOf(MaxCTID, MaxNICs-1) }

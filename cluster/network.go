@@ -1,22 +1,45 @@
 package cluster
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // DefaultNetwork is the name of the network that init creates: the hosts' LAN, or an overlay with NAT.
 const DefaultNetwork = "default"
 
 // NIC is a network interface of a container.
 type NIC struct {
-	Index     int      `json:"index"`   // from 1
-	Name      string   `json:"name"`    // inside the container
-	Network   string   `json:"network"` // its qualified name; empty: the default network
-	MAC       string   `json:"mac"`
+	Index     int      `json:"index"`     // from 1
+	Name      string   `json:"name"`      // inside the container
+	Network   string   `json:"network"`   // its qualified name; empty: the default network
+	MAC       string   `json:"mac"`       // in a request, empty: the cluster assigns one
 	Addresses []string `json:"addresses"` // CIDR notation
 }
 
 // AllNICs returns a container's NICs, including eth0.
-func (c *Container) AllNICs() []NIC {
-	return append([]NIC{{Name: "eth0", Network: c.Network, MAC: c.MAC, Addresses: c.Addresses}}, c.NICs...)
+func (s *Spec) AllNICs() []NIC {
+	return append([]NIC{{Name: "eth0", Network: s.Network, MAC: s.MAC, Addresses: s.Addresses}}, s.NICs...)
+}
+
+// NIC returns the interface with a name, and whether it exists.
+func (s *Spec) NIC(name string) (NIC, bool) {
+	for _, n := range s.AllNICs() {
+		if n.Name == name {
+			return n, true
+		}
+	}
+	return NIC{}, false
+}
+
+// PutNIC replaces the interface that has the index of n. It does not change the list of NICs in place.
+func (s *Spec) PutNIC(n NIC) {
+	if n.Index == 0 {
+		s.Network, s.MAC, s.Addresses = n.Network, n.MAC, n.Addresses
+	} else if i := slices.IndexFunc(s.NICs, func(o NIC) bool { return o.Index == n.Index }); i >= 0 {
+		s.NICs = slices.Clone(s.NICs)
+		s.NICs[i] = n
+	}
 }
 
 // NICAt returns the NIC that has an index, if there is one.

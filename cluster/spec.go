@@ -28,6 +28,7 @@ type Spec struct {
 	Features Features `json:"feature,omitempty"`
 
 	Network       string          `json:"network,omitempty"`      // of eth0; empty: the default network
+	MAC           string          `json:"mac"`                    // of eth0; in a request, empty: the cluster assigns one
 	Addresses     []string        `json:"addresses"`              // of eth0, in CIDR notation; in a request, as for ip
 	NICs          []NIC           `json:"nic,omitempty"`          // interfaces other than eth0
 	Firewall      *Firewall       `json:"firewall,omitempty"`     // nil allows all traffic

@@ -12,7 +12,8 @@ type Isolation struct {
 	// Pools holds the ranges from which the cluster allocates those addresses. Containers behind NAT cannot reach the
 	// unknown addresses in them. It is empty if that is not needed.
 	Pools             []AddressRange
-	FirstMAC, LastMAC string // the range of all containers' MAC addresses; empty: none
+	FirstMAC, LastMAC string   // the range of the MAC addresses that the cluster assigns; empty: none
+	ChosenMACs        []string // the MAC addresses of containers outside of that range
 	// Unfiltered holds the NICs that may send from any MAC address. Only ID and Index are set.
 	Unfiltered []Member
 

@@ -227,6 +227,10 @@ func dropReadOnly(o object) {
 			delete(o, "state")
 		}
 	}
+	var mac string
+	if json.Unmarshal(o["mac"], &mac) == nil && cluster.ChosenMAC(mac) == "" && o["generation"] != nil {
+		delete(o, "mac") // the cluster has assigned it
+	}
 	var ha HA
 	if bytes.HasPrefix(o["ha"], []byte("{")) && Decode(o["ha"], &ha) == nil {
 		o["ha"] = strconv.AppendBool(nil, ha.RPOMS > 0)

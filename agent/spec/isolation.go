@@ -33,6 +33,9 @@ func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 				i.Unfiltered = append(i.Unfiltered, runtime.Member{ID: c.ID, Index: n.Index})
 			}
 			m := runtime.Member{ID: c.ID, Index: n.Index, MAC: n.MAC}
+			if cluster.ChosenMAC(n.MAC) != "" {
+				i.ChosenMACs = append(i.ChosenMACs, n.MAC)
+			}
 			if !isClosed(s.Network(n.Network)) { // a closed overlay may reuse the addresses of other machines
 				m.Addresses = addrs(n.Addresses)
 			}

@@ -27,7 +27,7 @@ func TestTable(t *testing.T) {
 		} else if s.Default != "" && !slices.Equal(s.Words(&usual), []string{s.Default}) {
 			t.Errorf("the default of %s is %q, want %q", s.Key, s.Words(&usual), s.Default)
 		}
-		if (s.Remove != nil) != (s.add != nil && s.Key != "ip") {
+		if (s.Remove != nil) != (s.add != nil && s.Key != "ip" && s.Key != "mac") {
 			t.Errorf("%s: a manifest must be able to remove what a patch adds", s.Key)
 		}
 	}

@@ -105,7 +105,7 @@ func ParseFeatures(words []string) (map[string]bool, error) {
 	return out, nil
 }
 
-// ParseNIC reads NAME[,network=NETWORK][,ip=ADDR]...
+// ParseNIC reads NAME[,network=NETWORK][,mac=MAC][,ip=ADDR]...
 func ParseNIC(text string) (cluster.NIC, error) {
 	parts := strings.Split(text, ",")
 	n := cluster.NIC{Name: parts[0]}
@@ -114,13 +114,19 @@ func ParseNIC(text string) (cluster.NIC, error) {
 		switch key {
 		case "network":
 			n.Network = value
+		case "mac":
+			var err error
+			if n.MAC, err = cluster.ParseMAC(value); err != nil {
+				return n, err
+			}
 		case "ip":
 			if _, err := ParseIP(value); err != nil {
 				return n, err
 			}
 			n.Addresses = append(n.Addresses, value)
 		default:
-			return n, fmt.Errorf("unknown option %q; use network= or ip=, for example eth1,network=inner,ip=auto", part)
+			return n, fmt.Errorf("unknown option %q; use network=, mac= or ip=, for example eth1,network=inner,ip=auto",
+				part)
 		}
 	}
 	return n, nil
@@ -280,8 +286,11 @@ func splitIP(addresses string) []string {
 }
 
 func formatNIC(n cluster.NIC) string {
-	return n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork) + ",ip=" +
-		strings.Join(BareAddresses(n.Addresses), ",ip=")
+	text := n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork)
+	if cluster.ChosenMAC(n.MAC) != "" {
+		text += ",mac=" + n.MAC
+	}
+	return text + ",ip=" + strings.Join(BareAddresses(n.Addresses), ",ip=")
 }
 
 // before returns the text up to the first sep, or all of it.

@@ -178,9 +178,16 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "remove the address `ADDR` (repeatable)",
 		},
 		{
+			Key: "mac", Kind: scalar("text", cluster.ParseMAC, func(mac string) string { return cmp.Or(mac, "auto") }),
+			Group: Network, Access: operator("choose a MAC address"),
+			Help: "give eth0 the MAC address `MAC` (auto: the cluster assigns one)",
+			get:  func(s *cluster.Spec) any { return cluster.ChosenMAC(s.MAC) },
+			add:  adds(func(s *cluster.Spec, mac string) { s.MAC = mac }),
+		},
+		{
 			Key: "nic", Kind: each("interfaces", ParseNIC, formatNIC), Group: Network, Access: project,
 			Flags:  []string{"nic-add", "nic"},
-			Help:   "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)",
+			Help:   "add a network interface, as `NAME[,network=NETWORK][,mac=MAC][,ip=ADDR]...` (repeatable)",
 			add:    adds(func(s *cluster.Spec, more []cluster.NIC) { s.NICs = slices.Concat(s.NICs, more) }),
 			Remove: func(nic string) (string, string) { return "nic_del", before(nic, ",") },
 		},

@@ -139,7 +139,6 @@ func (s *State) checkNewHostAddress(h *cluster.Host) error {
 
 // allocate gives a new container its addresses, MAC, uid range and published ports.
 func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
-	ct.MAC = cluster.MACOf(ct.ID, 0)
 	if ct.UIDBase, err = s.freeUIDs(); err != nil {
 		return err
 	}
@@ -149,8 +148,11 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 	if ct.Network, err = s.networkFor(ct.Project, ct.Network); err != nil {
 		return err
 	}
-	wanted, publish := ct.NICs, ct.Ports
-	ct.NICs, ct.Ports = nil, nil
+	mac, wanted, publish := ct.MAC, ct.NICs, ct.Ports
+	ct.MAC, ct.NICs, ct.Ports = "", nil, nil
+	if ct.MAC, err = s.chooseMAC(ct, 0, mac); err != nil {
+		return err
+	}
 	if ct.Addresses, err = s.chooseAddresses(ct, ct.Network, ip, nil); err != nil {
 		return err
 	}

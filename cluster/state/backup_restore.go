@@ -164,6 +164,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	placed.Host, placed.Placement, placed.Detail, placed.Operation = c.Options.Host, ct.Detail, "", op.ID
 	if !c.IsCopy() {
 		placed.Origin, placed.RestoredFrom = c.Manifest.Container.Lineage(), op.Backup.ID
+		c.keepMACs(r, &placed, original)
 	}
 	if original == nil {
 		c.compare(r, &placed, ports)
@@ -324,6 +325,7 @@ func (c *BeginRestore) addNetworks(r restorer, ct *cluster.Container) error {
 		}
 	}
 	ct.Network, ct.Addresses, ct.NICs = nics[0].Network, nics[0].Addresses, nics[1:]
+	ct.Spec = ct.WithoutMACs() // see keepMACs
 	return nil
 }
 
@@ -355,6 +357,25 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *cluster.Contai
 	}
 	ct.Network, ct.Addresses, ct.NICs = nics[0].Network, nil, nics[1:]
 	return strings.Join(nics[0].Addresses, ",")
+}
+
+// keepMACs gives the MAC addresses of the backup to the interfaces that inherit none from the original.
+func (c *BeginRestore) keepMACs(r restorer, ct, original *cluster.Container) {
+	for _, was := range c.Manifest.Container.AllNICs() {
+		if original != nil {
+			if _, inherits := original.NIC(was.Name); inherits {
+				continue
+			}
+		}
+		// Any user can write a file, and a chosen address may have been withdrawn since the backup.
+		allowed := c.Admin || r.op.Backup.Target != "" && cluster.ChosenMAC(was.MAC) == ""
+		if allowed {
+			r.s.reclaimMACs(ct, []cluster.NIC{was})
+		}
+		if now, _ := ct.NIC(was.Name); now.MAC != was.MAC {
+			r.note("the MAC address of %s is %s instead of %s", was.Name, now.MAC, was.MAC)
+		}
+	}
 }
 
 // compare publishes the former ports of a container that replaces none, and notes what has changed.
@@ -525,7 +546,8 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 	s := b.s
 	s.unlock(op, func(ct *cluster.Container) {
 		ct.Name = restorer{s, op}.derive(ct.Name, "failed")
-		ct.Mounts, ct.Addresses, ct.NICs, ct.Ports = nil, []string{}, nil, nil
+		ct.Mounts, ct.MAC, ct.Addresses, ct.NICs, ct.Ports = nil, "", []string{}, nil, nil
+		ct.MAC = s.assignMAC(ct, 0)
 		ct.Desired, ct.Epoch = cluster.WantDestroyed, ct.Epoch+1
 	})
 	for _, name := range slices.Sorted(maps.Values(op.Backup.Volumes)) {
@@ -641,6 +663,7 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 			}
 		}
 		r.setAddresses(had.ID, func(cluster.NIC) []string { return []string{noAddress} })
+		s.exchangeMACs(had.ID, r.op.Container)
 	}
 	r.setAddresses(r.op.Container, func(nic cluster.NIC) []string {
 		if i := slices.IndexFunc(had.AllNICs(),

@@ -15,13 +15,13 @@ import (
 var switchClasses = map[string]string{
 	"restored": "Template Digest Application Hostname Limits.Disk Limits.Files Limits.SoftDisk Limits.SoftFiles",
 
-	"cannot change": "ID Project MAC UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
+	"cannot change": "ID Project UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
 		"Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
 		"FormerSpace SavedMemory SavedCPUClass",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
-		"Scripts " +
+		"Scripts MAC " +
 		"Firewall FilterExceptions Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",
 	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM " +

@@ -18,13 +18,13 @@ func TestCreateFillsIn(t *testing.T) {
 	s, ct := apply[*cluster.Container](t, s, c)
 	want := cluster.Container{
 		ID: 101, Spec: cluster.Spec{
-			Name: "ct101", Hostname: "ct101",
+			Name: "ct101", Hostname: "ct101", MAC: "02:76:7a:00:00:65",
 			Template: "deb", Limits: cluster.Limits{RAM: gib, MilliCPU: 1000, Disk: 10 * gib, CPUUnits: 1024},
 			Addresses: []string{"10.77.0.10/24"},
 			Labels:    map[string]string{"a": "1"},
 		}, Status: cluster.Status{
 			Host: "h2", Generation: 1, Epoch: 1, Desired: cluster.WantStopped, State: cluster.Pending,
-			Digest: digest("a"), MAC: "02:76:7a:00:00:65", UIDBase: 1048576, Created: at(3),
+			Digest: digest("a"), UIDBase: 1048576, Created: at(3),
 		},
 	}
 	if got, want := fmt.Sprintf("%+v", *ct), fmt.Sprintf("%+v", want); got != want {

@@ -12,7 +12,8 @@ import (
 )
 
 // CreateContainer creates a container on Container.Host and returns the *Container. ID 0 selects the next free CTID,
-// and an empty Name becomes ct<ID>. The state assigns the addresses, MAC, UID range, generation and epoch.
+// and an empty Name becomes ct<ID>. The state assigns the addresses, UID range, generation and epoch, and each
+// MAC address that is not chosen.
 //
 // IP is "none" or a comma-separated list of "auto" (the default: one address from each pool), "auto4", "auto6", and
 // pool addresses with an optional prefix length.

@@ -283,7 +283,9 @@ func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
 	if n.Index < 1 || n.Index >= cluster.MaxNICs {
 		return cluster.Refuse(cluster.ErrInvalid, "a container can have at most %d network interfaces", cluster.MaxNICs)
 	}
-	n.MAC = cluster.MACOf(ct.ID, n.Index)
+	if n.MAC, err = s.chooseMAC(ct, n.Index, n.MAC); err != nil {
+		return err
+	}
 	if n.Network, err = s.networkFor(ct.Project, n.Network); err != nil {
 		return err
 	}

@@ -188,6 +188,7 @@ func (a *adopter) container() error {
 		ct.RPOMS, ct.MaxLagMS = 0, 0
 		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Key())
 	}
+	ct.Spec = ct.WithoutMACs()
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
 		return err
 	}
@@ -206,6 +207,11 @@ func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 	}
 	if ct.ID != old.ID && a.ID == 0 {
 		a.addNote("CTID %d is taken; its CTID is now %d", old.ID, ct.ID)
+	}
+	for _, n := range s.reclaimMACs(&ct, old.AllNICs()) {
+		if cluster.ChosenMAC(n.MAC) != "" {
+			a.addNote("the MAC address %s is taken, so %s has another one", n.MAC, n.Name)
+		}
 	}
 	if was, is := old.BareAddresses(), ct.BareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
 		a.addNote("not all of its addresses %v are available; its addresses are now %v", was, is)

@@ -20,6 +20,8 @@ type SetContainer struct {
 	Env    map[string]string `json:"env,omitempty"`       // merged
 	EnvDel []string          `json:"unset_env,omitempty"` // names; applied before Env
 
+	MAC *string `json:"mac,omitempty"` // of eth0; empty: an assigned one
+
 	// replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
 	IP    *string  `json:"ip,omitempty"`
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
@@ -98,7 +100,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 
 // EditedKeys returns the keys of the fields of a spec that SetContainer.Values cannot replace.
 func EditedKeys() []string {
-	return []string{"template", "network", "labels", "env", "addresses", "nic", "publish", "feature", "mounts"}
+	return []string{"template", "network", "labels", "env", "mac", "addresses", "nic", "publish", "feature", "mounts"}
 }
 
 // setValues replaces fields of the spec, and checks those that depend on no others.
@@ -304,10 +306,20 @@ func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {
 		}
 		ct.NICs = slices.Delete(ct.NICs, i, i+1)
 	}
+	former := c.NICAdd
+	if c.MAC != nil {
+		if err := s.setMAC(ct, *c.MAC); err != nil {
+			return err
+		}
+		former = append(slices.Clip(former), cluster.NIC{Name: "eth0", MAC: *c.MAC})
+	}
 	for _, n := range c.NICAdd {
 		if err := s.addNIC(ct, n); err != nil {
 			return err
 		}
+	}
+	if c.Rollback {
+		s.reclaimMACs(ct, former)
 	}
 	return nil
 }

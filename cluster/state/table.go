@@ -143,6 +143,7 @@ type table struct {
 	ha        tree[*cluster.Container] // by CTID: those that need a standby
 	use       tree[hostUse]            // by host
 	addresses tree[int]                // address to CTID
+	macs      tree[int]                // MAC address to CTID, unless it follows from the CTID
 	uids      tree[int]                // containers per UID range
 	digests   tree[int]                // containers per template digest and project, counting snapshots
 	groups    tree[groupCount]         // group, 0, host
@@ -166,6 +167,7 @@ func newTable() table {
 		byHost: newTree[*cluster.Container](),
 		use:    newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
 		groups: newTree[groupCount](), ha: newTree[*cluster.Container](), projects: newTree[cluster.Usage](),
+		macs: newTree[int](),
 	}
 }
 
@@ -234,6 +236,7 @@ func (t *table) begin() {
 	t.byHost.begin()
 	t.use.begin()
 	t.addresses.begin()
+	t.macs.begin()
 	t.uids.begin()
 	t.digests.begin()
 	t.groups.begin()
@@ -247,6 +250,7 @@ func (t *table) end() {
 	t.byHost.end()
 	t.use.end()
 	t.addresses.end()
+	t.macs.end()
 	t.uids.end()
 	t.digests.end()
 	t.groups.end()
@@ -280,6 +284,7 @@ func (t *table) take(k claim) {
 	}
 	t.reserve(k, 1)
 	t.countUsage(c, 1)
+	t.indexMACs(c, 1)
 	t.count(&t.uids, uint32Key(c.UIDBase), 1)
 	for _, a := range c.BareAddresses() {
 		t.addresses.put(a.AsSlice(), c.ID)
@@ -302,6 +307,7 @@ func (t *table) release(k claim) {
 	}
 	t.reserve(k, -1)
 	t.countUsage(c, -1)
+	t.indexMACs(c, -1)
 	t.count(&t.uids, uint32Key(c.UIDBase), -1)
 	t.lowUID = min(t.lowUID, c.UIDBase)
 	for _, a := range c.BareAddresses() {

@@ -379,10 +379,19 @@ func TestConnectWaitsForIsolation(t *testing.T) {
 	}
 }
 
+// chooseMAC changes the MAC address of m, which was added last, to one outside of the cluster's range.
+func (s *site) chooseMAC(m testContainer) testContainer {
+	m.nic.MAC = fmt.Sprintf("bc:24:11:00:00:%02x", s.lastID)
+	s.isolation.ChosenMACs = append(s.isolation.ChosenMACs, m.nic.MAC)
+	change(s.t, s.Network, s.lastID, m, m.nic)
+	return m
+}
+
 func TestClusterPortsAreClosed(t *testing.T) {
 	s := newSite(t)
 	lan, service, routed, nat, unknown :=
 		s.add("lan", "a"), s.add("lan", "a"), s.add("routed", "a"), s.add("nat", "a"), s.add("lan", "")
+	chosen, chosenNAT := s.chooseMAC(s.add("lan", "")), s.chooseMAC(s.add("nat", "a"))
 	other, laptop := s.machine(200), s.machine(201) // the other host has no rules, like a witness
 	s.isolation.Groups, s.isolation.Hosts = nil, append(s.isolation.Hosts, parseAddrs(other.both()...)...)
 	s.isolation.ClusterPorts = []runtime.Port{
@@ -405,6 +414,8 @@ func TestClusterPortsAreClosed(t *testing.T) {
 		add(why, m, s.host, false, own...)
 		add(why+" to a container", m, service, true, service.both()...)
 	}
+	add("a chosen MAC", chosen, s.host, false, append(own, "fe80::77%eth0")...)
+	add("a chosen MAC through NAT", chosenNAT, other, false, other.both()...)
 	add("link-local", lan, s.host, false, "fe80::77%eth0")
 	add("to another host", lan, other, false, other.both()...)
 	add("through NAT to another host", nat, other, false, other.both()...)

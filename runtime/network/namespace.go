@@ -63,6 +63,9 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	if err != nil {
 		return fmt.Errorf("NIC %s: %w", name, err)
 	}
+	if err := setMAC(h, link, nic); err != nil {
+		return fmt.Errorf("cannot set the MAC address of %s: %w", name, err)
+	}
 	if err := setAddresses(h, link, nic); err != nil {
 		return err
 	}
@@ -80,6 +83,21 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 		}
 	}
 	return nil
+}
+
+// setMAC gives an interface the MAC address of nic.
+func setMAC(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
+	mac, err := net.ParseMAC(nic.MAC)
+	if err != nil || slices.Equal(mac, link.Attrs().HardwareAddr) {
+		return err
+	}
+	// The guard admits only the link-local address of the new MAC, which the kernel derives when the link comes up.
+	if runtime.HasIPv6(nic.Addresses) {
+		if err := h.LinkSetDown(link); err != nil {
+			return err
+		}
+	}
+	return h.LinkSetHardwareAddr(link, mac)
 }
 
 // setAddresses gives an interface exactly the addresses of a NIC, apart from link-scoped ones and those that it may

@@ -99,6 +99,9 @@ func newSet(old *cluster.Container, p setting.Patch) (state.SetContainer, error)
 	if ip, ok := p["ip"].(string); ok {
 		set.IP = &ip
 	}
+	if mac, ok := p["mac"].(string); ok {
+		set.MAC = &mac
+	}
 	set.Features, _ = setting.ParseFeatures(words("feature")) // Values checks them
 	var err error
 	set.Values, err = p.Values(&old.Spec)
@@ -254,6 +257,9 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 	}
 	if ip := strings.Join(orNone(old.Addresses), ","); !slices.Equal(old.Addresses, now.Addresses) {
 		set.IP = &ip
+	}
+	if old.MAC != now.MAC {
+		set.MAC = &old.MAC
 	}
 	if reflect.DeepEqual(old.NICs, now.NICs) {
 		return set

@@ -82,6 +82,9 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if n > 1 && (req.ID != 0 || req.Hostname != "" || !slices.Contains([]string{"", "auto", "none"}, req.IP())) {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
 	}
+	if n > 1 && slices.ContainsFunc(req.AllNICs(), func(o cluster.NIC) bool { return cluster.ChosenMAC(o.MAC) != "" }) {
+		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a MAC address", n)
+	}
 	want := newRecord(req, t)
 	if err := ps.Store.State().CheckApplication(&want, cluster.Application{}); err != nil {
 		return err

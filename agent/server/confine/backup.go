@@ -58,7 +58,7 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports),
 		p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
-		p.checkSpec(base.Spec, settings),
+		p.checkSpec(base.WithoutMACs(), settings.WithoutMACs()), // the state decides about MAC addresses
 		p.checkSize("template's description",
 			len(fmt.Sprint(begin.Manifest.Template.Init, begin.Manifest.Template.Prepared,
 				begin.Manifest.Template.Image)), 0, 256<<10),
@@ -88,7 +88,7 @@ func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 		err = p.deny("have another volume without a size limit")
 	}
 	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkNetworks(c.Project, nics),
-		p.checkSpec(base.Spec, c.Spec))
+		p.checkSpec(base.Spec, c.WithoutMACs()))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its "+
 			"settings: %s", c.Ref(), e.Message)

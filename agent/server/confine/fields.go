@@ -39,7 +39,7 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.MountFields](): {anyone: "Bind Volume"},
 		// The state overwrites the last four.
 		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device"},
-		// The state overwrites MAC.
+		// checkSpec checks MAC.
 		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
 		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},

@@ -140,7 +140,7 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
 		}
 	}
-	inherited := c.Spec
+	inherited := c.WithoutMACs()
 	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0
 	inherited.FilterExceptions = cluster.FilterExceptions{}
 	err = cmp.Or(

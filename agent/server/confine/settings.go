@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
@@ -18,6 +19,13 @@ func (p *policy) checkSpec(old, now cluster.Spec) error {
 			if err := p.checkSetting(s, s.Get(&old), value); err != nil {
 				return err
 			}
+		}
+	}
+	for _, n := range now.NICs {
+		mac := cluster.ChosenMAC(n.MAC)
+		kept := slices.ContainsFunc(old.NICs, func(o cluster.NIC) bool { return o.MAC == mac })
+		if mac != "" && !kept {
+			return p.checkSetting(setting.Find("mac"), "", mac)
 		}
 	}
 	return nil

@@ -81,9 +81,10 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 }
 
 // SeparateProjects applies the current state to the rules between projects. It must succeed before a container gets its
-// NICs: other hosts may not know the container yet, so its own host must know all others.
+// NICs: other hosts may not know the container yet, so its own host must know all others. The same rules
+// recognize a container by a chosen MAC address.
 func (rs *Isolator) SeparateProjects() error {
-	if !spec.SeparatesProjects(rs.Store.State()) {
+	if s := rs.Store.State(); !spec.SeparatesProjects(s) && !s.HasIndexedMACs() {
 		return nil
 	}
 	return rs.isolate()

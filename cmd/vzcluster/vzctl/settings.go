@@ -73,11 +73,15 @@ func addNIC(p *params, v string) error {
 		return fmt.Errorf("%s is not ifname[,mac,host_ifname,host_mac,bridge]", v)
 	}
 	f = append(f, make([]string, parts-len(f))...)
-	if f[1]+f[2]+f[3] != "" {
+	if f[2]+f[3] != "" {
 		p.warnings = append(p.warnings,
-			"Warning: --netif_add ignores MAC addresses and host interface names: the cluster chooses them")
+			"Warning: --netif_add ignores the host interface's name and MAC address: the cluster chooses them")
 	}
-	return extend(p, "nic", cluster.NIC{Name: f[0], Network: f[parts-1]})
+	mac, err := cluster.ParseMAC(f[1])
+	if err != nil {
+		return err
+	}
+	return extend(p, "nic", cluster.NIC{Name: f[0], MAC: mac, Network: f[parts-1]})
 }
 
 func removeNIC(p *params, v string) error {

@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"errors"
 	"fmt"
 	"os"
 
@@ -14,7 +15,7 @@ import (
 
 // conntrackTable limits the entries that one container can create in this host's conntrack table. It identifies the
 // container by the CTID in the source MAC, which the guard protects. One rule therefore covers all NICs and addresses
-// of a container, and also the containers of other hosts.
+// of a container, and also the containers of other hosts. A NIC with a chosen MAC has a share of its own.
 const conntrackTable = "vzcluster-conntrack"
 
 // conntrackShare is the part of nf_conntrack_max that one container gets.
@@ -43,7 +44,11 @@ func LimitConntrack() error {
 	if err != nil {
 		return err
 	}
-	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: conntrackTable})
+	chosen, err := addChosenSet(c)
+	if err != nil {
+		return err
+	}
+	t := chosen.Table
 	key := nftables.MustConcatSetType(nftables.TypeEtherAddr, nftables.TypeMark) // the CTID and the list
 	counts := &nftables.Set{Table: t, Name: "containers", KeyType: key, Dynamic: true, Size: 1 << 20}
 	if err := c.AddSet(counts, nil); err != nil {
@@ -56,8 +61,7 @@ func LimitConntrack() error {
 	})
 	c.FlushChain(chain)
 	const confirmed, firstNIC = 1 << 3, 0x7a // IPS_CONFIRMED; a container's MAC is 02:76:(firstNIC+index):CTID
-	source := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: etherSource, Len: 6}
-	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
+	isNew := []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
 		&expr.Bitwise{
 			SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(confirmed),
@@ -66,6 +70,9 @@ func LimitConntrack() error {
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: make([]byte, 4)},
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)},
+	}
+	source := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: etherSource, Len: 6}
+	byCTID := []expr.Any{
 		source,
 		&expr.Range{
 			Op: expr.CmpOpEq, Register: 1,
@@ -76,6 +83,8 @@ func LimitConntrack() error {
 		&expr.Bitwise{
 			SourceRegister: 1, DestRegister: 1, Len: 6, Mask: []byte{0, 0, 0, 0xff, 0xff, 0xff}, Xor: make([]byte, 6),
 		},
+	}
+	limit := []expr.Any{
 		&expr.Numgen{Register: unix.NFT_REG32_02, Modulus: conntrackLists, Type: unix.NFT_NG_INCREMENTAL},
 		&expr.Dynset{
 			SrcRegKey: 1, SetName: counts.Name, SetID: counts.ID, Operation: unix.NFT_DYNSET_OP_ADD,
@@ -85,6 +94,26 @@ func LimitConntrack() error {
 		},
 		&expr.Counter{},
 		&expr.Verdict{Kind: expr.VerdictDrop},
-	}})
+	}
+	for _, loadKey := range [][]expr.Any{byCTID, append(fromChosenMAC(), source)} {
+		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: join(isNew, loadKey, limit)})
+	}
 	return c.Flush()
+}
+
+// addChosenSet adds the conntrack table and its set of chosen MAC addresses, unless they exist.
+func addChosenSet(c *nftables.Conn) (*nftables.Set, error) {
+	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: conntrackTable})
+	s := &nftables.Set{Table: t, Name: chosenSet, KeyType: nftables.TypeEtherAddr}
+	return s, c.AddSet(s, nil)
+}
+
+// setChosenMACs replaces the chosen MAC addresses that the limit applies to. The caller flushes c.
+func setChosenMACs(c *nftables.Conn, macs set) error {
+	s, err := addChosenSet(c)
+	c.FlushSet(s)
+	for _, batch := range macs.without(set{}, false) {
+		err = errors.Join(err, c.SetAddElements(s, batch))
+	}
+	return err
 }

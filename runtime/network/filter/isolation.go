@@ -23,7 +23,7 @@ import (
 const isolationTable = "vzcluster-isolation"
 
 // Names of sets. Sets of IP addresses come in pairs, with the suffixes 4 and 6.
-const hostSet, containerSet = "hosts", "containers"
+const hostSet, containerSet, chosenSet = "hosts", "containers", "chosen"
 
 // Isolator installs a runtime.Isolation.
 type Isolator struct {
@@ -31,6 +31,7 @@ type Isolator struct {
 	conn         *nftables.Conn // nil: not connected
 	bridge, inet tableWriter
 	hosts        []netip.Addr // in the sets of the guard table; nil: unknown
+	chosen       []string     // in the set of the conntrack table; known if hosts is
 }
 
 // NewIsolator returns an Isolator that has installed nothing yet.
@@ -64,10 +65,13 @@ func (s *Isolator) Install(i runtime.Isolation) (err error) {
 		return err
 	}
 	replaced, err := s.inet.write(s.conn, packetRules(i))
-	if err != nil || !replaced && s.hosts != nil && slices.Equal(s.hosts, i.Hosts) {
+	if err != nil || !replaced && s.hosts != nil && slices.Equal(s.hosts, i.Hosts) && slices.Equal(s.chosen, i.ChosenMACs) {
 		return err
 	}
-	s.hosts = append([]netip.Addr{}, i.Hosts...)
+	s.hosts, s.chosen = append([]netip.Addr{}, i.Hosts...), slices.Clone(i.ChosenMACs)
+	if err := setChosenMACs(s.conn, chosenMACs(i)); err != nil {
+		return err
+	}
 	return setTrustedHosts(s.conn, i.Hosts)
 }
 
@@ -162,8 +166,22 @@ func loadMAC(offset uint32) []expr.Any {
 	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: offset, Len: 6}}
 }
 
-// fromContainerMAC matches the frames of all containers, including those that this host does not know yet. It returns
-// nil if there is no such range.
+// chosenMACs returns the set of Isolation.ChosenMACs.
+func chosenMACs(i runtime.Isolation) set {
+	s := set{key: nftables.TypeEtherAddr, elements: map[string]string{}}
+	for _, text := range i.ChosenMACs {
+		if mac, err := net.ParseMAC(text); err == nil { // the port of such a NIC cannot be created
+			s.elements[string(mac)] = ""
+		}
+	}
+	return s
+}
+
+// fromChosenMAC matches the frames of the containers that fromContainerMAC misses. The table must have chosenSet.
+func fromChosenMAC() []expr.Any { return join(loadMAC(etherSource), lookup(chosenSet, false)) }
+
+// fromContainerMAC matches the frames of all containers with an assigned MAC address, including those that this host
+// does not know yet. It returns nil if there is no such range.
 func fromContainerMAC(i runtime.Isolation) []expr.Any {
 	first, _ := net.ParseMAC(i.FirstMAC)
 	last, _ := net.ParseMAC(i.LastMAC)
@@ -176,7 +194,7 @@ func fromContainerMAC(i runtime.Isolation) []expr.Any {
 // frameRules returns the bridge table.
 func frameRules(i runtime.Isolation) (table, error) {
 	const priority = -250 // after the guard, which makes source addresses true
-	t := table{sets: map[string]set{}}
+	t := table{sets: map[string]set{chosenSet: chosenMACs(i)}}
 	sent := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: priority}
 	// This rule protects hosts that have no rules of their own, and acts before NAT makes the sender look like a host.
 	closed := chain{
@@ -190,6 +208,7 @@ func frameRules(i runtime.Isolation) (table, error) {
 		if from := fromContainerMAC(i); from != nil {
 			sent.add(ether(v.etherType), from, v.in(v.destination, hostSet), jump(closed.name))
 		}
+		sent.add(ether(v.etherType), v.in(v.destination, hostSet), fromChosenMAC(), jump(closed.name))
 		for _, m := range i.Unfiltered {
 			from := comesFrom(naming.Padded(naming.Port(m.ID, m.Index)))
 			sent.add(ether(v.etherType), from, v.in(v.destination, hostSet), jump(closed.name))
@@ -292,7 +311,7 @@ func (t *table) addMembers(name string, members []runtime.Member) error {
 
 // packetRules returns the inet table.
 func packetRules(i runtime.Isolation) table {
-	t := table{sets: map[string]set{}}
+	t := table{sets: map[string]set{chosenSet: chosenMACs(i)}}
 	for _, v := range ipVersions() {
 		t.sets[hostSet+v.suffix], t.sets[containerSet+v.suffix] = v.set(i.Hosts), v.set(i.Containers)
 	}
@@ -329,10 +348,11 @@ func inputChains(i runtime.Isolation) []chain {
 			join(family(v.family), v.in(v.source, hostSet), accept),
 			join(family(v.family), v.in(v.source, containerSet), drop))
 	}
+	ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
 	if from := fromContainerMAC(i); from != nil {
-		ethernet := through(expr.MetaKeyIIFTYPE, expr.CmpOpEq, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER))
 		cluster.add(ethernet, from, drop)
 	}
+	cluster.add(ethernet, fromChosenMAC(), drop)
 	for _, vni := range i.Closed {
 		in.add(comesFrom(naming.Padded(naming.Overlay(vni))), drop)
 	}

@@ -25,11 +25,11 @@ func Web() api.Container {
 		ID: 101, Spec: cluster.Spec{
 			Name: "web", Template: "debian-12",
 			Limits:   cluster.Limits{RAM: 512 << 20, MilliCPU: 1500, CPUUnits: 1024, Disk: 2 << 30},
-			Hostname: "web", Addresses: []string{"10.77.0.5/16"},
+			Hostname: "web", MAC: "02:76:7a:00:00:65", Addresses: []string{"10.77.0.5/16"},
 			Labels: map[string]string{"tier": "front"},
 		}, Status: cluster.Status{
 			Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Digest: "sha256:abc",
-			MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20, Created: At(0), Placement: "host2 has the most room",
+			UIDBase: 1 << 20, Created: At(0), Placement: "host2 has the most room",
 		},
 	}
 }

@@ -44,6 +44,10 @@ Examples:
 				Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)",
 			},
 			&cli.StringFlag{
+				Name:  "mac",
+				Usage: "give eth0 the address `MAC`; auto gives all interfaces new ones (default: the old ones)",
+			},
+			&cli.StringFlag{
 				Name: "network", Usage: "connect eth0 to the network `NAME` (default: the one that has its address)",
 			},
 			&cli.StringFlag{Name: "config", Usage: "read the settings from the OpenVZ or Proxmox configuration `FILE`"},
@@ -119,8 +123,11 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 	}
 	r.ID, r.Name, r.Hostname, r.Host =
 		id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
-	r.Spec, err = flags.Spec(c, r.Spec,
-		append(setting.In(cluster.Limits{}), setting.Find("ip"), setting.Find("feature"), setting.Find("labels"))...)
+	if c.String("mac") == "auto" {
+		r.Spec = r.WithoutMACs()
+	}
+	r.Spec, err = flags.Spec(c, r.Spec, append(setting.In(cluster.Limits{}),
+		setting.Find("ip"), setting.Find("mac"), setting.Find("feature"), setting.Find("labels"))...)
 	return err
 }
 
@@ -135,6 +142,6 @@ func showPlan(e *command.Env, c *cli.Context, p *plan) error {
 			cluster.Cores(int64(l.MilliCPU)),
 			"disk", cluster.Bytes(l.Disk), "data", cluster.Bytes(p.dump.bytes), "network",
 			cmp.Or(r.Network, cluster.DefaultNetwork),
-			"ip", cmp.Or(r.IP(), "auto"), "features", strings.Join(r.Features, ", "),
+			"ip", cmp.Or(r.IP(), "auto"), "mac", r.MAC, "features", strings.Join(r.Features, ", "),
 		}})
 }

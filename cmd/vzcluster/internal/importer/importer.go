@@ -166,8 +166,12 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
 			refusal.Message += " with --name"
 			return ct, refusal
+		case refusal.Code == api.CodeConflict && strings.Contains(refusal.Message, "the MAC address "):
+			refusal.Hint = "to import a copy, use --mac auto"
+			return ct, refusal
 		case refusal.Code == api.CodeDenied &&
-			(p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message)):
+			(p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message) ||
+				p.dropRefusedMAC(refusal.Message)):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err
 		}

@@ -80,6 +80,10 @@ func (a *agent) create(r *http.Request) any {
 		return api.Errorf(api.CodeDenied, "", "user ann may not disable or enable a container")
 	case a.confined && req.Limits.CPUMask != "":
 		return api.Errorf(api.CodeDenied, "", "user ann may not set a CPU mask")
+	case a.confined && req.MAC != "":
+		return api.Errorf(api.CodeDenied, "", "user ann may not choose a MAC address")
+	case req.MAC == "bc:24:11:00:00:09":
+		return api.Errorf(api.CodeConflict, "", "the MAC address %s is taken by container 101", req.MAC)
 	case req.ID == 101:
 		return api.Errorf(api.CodeConflict, "", "the CTID is taken by container 101")
 	case strings.Contains(req.IP(), "10.77.0.9"):
@@ -136,7 +140,7 @@ func TestIncusAndLXDExports(t *testing.T) {
 		a.expect(t, api.CreateRequest{
 			Spec: cluster.Spec{
 				Name: "web", Hostname: "web", Template: cluster.ImportedSystemd, Addresses: []string{"10.77.0.50"},
-				OnBoot:   cluster.BootYes,
+				OnBoot: cluster.BootYes, MAC: "00:16:3e:01:02:03",
 				Features: cluster.Features{"nesting", "tun"}, Labels: map[string]string{"team": "shop"},
 				Application: cluster.Application{Env: map[string]string{"MODE": "live"}},
 				Limits: cluster.Limits{
@@ -145,7 +149,6 @@ func TestIncusAndLXDExports(t *testing.T) {
 			},
 		}, []string{
 			"the snapshots before", "snapshots.schedule=@daily", "the device data", "the device http",
-			"the MAC address 00:16:3e:01:02:03",
 		}, foreign+file)
 		for name := range a.files {
 			if strings.Contains(name, "backup") || strings.Contains(name, "rootfs") {
@@ -217,7 +220,7 @@ func TestProxmoxDumps(t *testing.T) {
 			a.expect(t, api.CreateRequest{
 				ID: 105, Spec: cluster.Spec{
 					Name: "db", Hostname: "db.example.com", Template: cluster.ImportedSysV, Text: "the shop: database",
-					OnBoot:    cluster.BootYes,
+					OnBoot: cluster.BootYes, MAC: "bc:24:11:00:00:01",
 					Addresses: []string{"10.77.0.5", "fd00::5"}, NICs: []cluster.NIC{{Name: "eth1", Network: "dmz"}},
 					Features:    cluster.Features{"nesting"},
 					NameServers: []string{"10.77.0.2", "10.77.0.3"}, SearchDomains: []string{"example.com"},
@@ -231,12 +234,32 @@ func TestProxmoxDumps(t *testing.T) {
 				"dev0=/dev/ttyUSB0", "env:", "features keyctl=1", "the feature fuse", "the mount point /var/lib/db",
 				"mp1=", "mp2=", "net1 mtu=9000",
 				"lxc.apparmor.profile", "[before]", "/etc/vzdump/pct.fw: the firewall", "/etc/vzdump/pct.conf: other",
-				"the MAC address BC:24:11:00:00:01", "the interface eth2 198.51.100.4/24",
+				"the interface eth2 198.51.100.4/24",
 			}, vzdump(t, "vzdump-lxc-105."+name, filter, map[string]string{"pct.conf": pctConf, "pct.fw": "[RULES]\n"}))
 			if h := a.files["holes"]; h == nil || h.Size != 20<<30 || a.files["etc/vzdump/pct.conf"] != nil {
 				t.Errorf("the upload has %v", a.files)
 			}
 		})
+	}
+}
+
+func TestMACAddresses(t *testing.T) {
+	file := vzdump(t, "vzdump-lxc-105.tar", "cat",
+		map[string]string{"pct.conf": "hostname: db\nnet0: name=eth0,hwaddr=BC:24:11:00:00:09,ip=10.77.0.5/16\n"})
+	a := newAgent(t)
+	if r := a.Run("import", file); r.Code == 0 || !strings.Contains(r.Stderr, "--mac auto") {
+		t.Errorf("a duplicate: %+v", r)
+	}
+	if r := a.Run("import", file, "--mac", "auto"); r.Code != 0 || a.created.MAC != "" {
+		t.Errorf("a copy: %+v", r)
+	}
+	a.confined = true
+	if r := a.Run("import", file); r.Code != 0 || a.created.MAC != "" ||
+		!strings.Contains(r.Stderr, notMapped+"the MAC address") {
+		t.Errorf("a customer: %+v", r)
+	}
+	if r := a.Run("import", file, "--mac", "bc:24:11:00:00:02"); r.Code == 0 {
+		t.Errorf("a customer's own choice: %+v", r)
 	}
 }
 
@@ -313,15 +336,15 @@ func TestRefusalsChangeNothing(t *testing.T) {
 			"x"): "/home/far has the owner 1048576:0",
 		archive(t, "sbin/init", "x", "etc/vzdump/vps.conf", "DISKSPACE=much"): "line 1",
 		vzdump(t, "vzdump-qemu-100.vma.zst", "printf 'VMA\\0' | zstd", nil):   "virtual machine",
-		write(t, "hello"):                                "not a tar archive",
-		write(t, ""):                                     "empty",
-		foreign + "unified.tar.xz":                       "template import",
-		foreign + "missing":                              "no such file",
-		cut(foreign+"incus-export.tar.gz", half):         "truncated",
-		cut(foreign+"incus-export.tar.gz", almost):       "truncated",
-		cut(vzdump(t, "a.tar.zst", "zstd", nil), almost): "truncated",
-		cut(vzdump(t, "a.tar.lzo", "lzop", nil), almost): "truncated",
-		cut(vzdump(t, "a.tar.lzo", "lzop", nil), half):   "truncated",
+		write(t, "hello"):                                                          "not a tar archive",
+		write(t, ""):                                                               "empty",
+		foreign + "unified.tar.xz":                                                 "template import",
+		foreign + "missing":                                                        "no such file",
+		cut(foreign+"incus-export.tar.gz", half):                                   "truncated",
+		cut(foreign+"incus-export.tar.gz", almost):                                 "truncated",
+		cut(vzdump(t, "a.tar.zst", "zstd", nil), almost):                           "truncated",
+		cut(vzdump(t, "a.tar.lzo", "lzop", nil), almost):                           "truncated",
+		cut(vzdump(t, "a.tar.lzo", "lzop", nil), half):                             "truncated",
 		cut(archive(t, "sbin/init", "x", "a", "x"), func(int) int { return 1024 }): "truncated",
 	} {
 		a := newAgent(t)

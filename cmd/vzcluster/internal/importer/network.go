@@ -77,14 +77,15 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 				"no network of the cluster matches it; add it with 'vzcluster set --nic-add'")
 			continue
 		}
-		if n.mac != "" {
-			s.unmapped("the MAC address "+n.mac+" of "+n.name,
-				"MAC addresses follow from the CTID; update DHCP reservations and filters that use it")
+		mac, err := cluster.ParseMAC(n.mac)
+		if err != nil {
+			s.unmapped("the MAC address "+n.mac+" of "+n.name, err.Error())
 		}
 		if i > 0 {
 			addresses, about := n.request(w, false)
 			r.NICs, s.notes = append(r.NICs,
-				cluster.NIC{Name: n.name, Network: w.Name, Addresses: addresses}), append(s.notes, about...)
+				cluster.NIC{Name: n.name, Network: w.Name, MAC: mac, Addresses: addresses}),
+				append(s.notes, about...)
 			continue
 		}
 		if !found || chosen != "" {
@@ -105,7 +106,7 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 		}
 		var addresses []string
 		addresses, notes = n.request(w, exact)
-		r.Addresses = addresses
+		r.MAC, r.Addresses = mac, addresses
 	}
 	return notes
 }
@@ -168,6 +169,26 @@ func (s *settings) replaceRefusedAddress(refusal string) (found bool) {
 		replace(n.Addresses)
 	}
 	return found
+}
+
+// dropRefusedMAC gives up an old MAC address if the cluster denies the caller the choice, and reports whether there was
+// one. It keeps an address that the user has chosen.
+func (p *plan) dropRefusedMAC(refusal string) bool {
+	r := &p.request
+	for i, n := range r.AllNICs() {
+		if n.MAC == "" || i == 0 && n.MAC != p.old.MAC || !strings.Contains(refusal, "choose a MAC address") {
+			continue
+		}
+		p.unmapped("the MAC address "+n.MAC+" of "+n.Name,
+			refusal+"; update the DHCP reservations and filters that use it")
+		if i == 0 {
+			r.MAC = ""
+		} else {
+			r.NICs[i-1].MAC = ""
+		}
+		return true
+	}
+	return false
 }
 
 // addAddress records a static address of the interface.

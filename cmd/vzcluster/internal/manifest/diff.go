@@ -82,7 +82,7 @@ func satisfies(has, wanted setting.Patch) bool {
 	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 &&
 		len(b) == 1 {
 		a, b := a[0], b[0]
-		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) &&
+		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) && a.MAC == b.MAC &&
 			(len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
 	}
 	return reflect.DeepEqual(has, wanted)

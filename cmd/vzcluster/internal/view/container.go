@@ -145,6 +145,9 @@ func extraNICs(c api.Container) string {
 			network = cluster.DefaultNetwork
 		}
 		parts = append(parts, strings.TrimSpace(n.Name+" in "+network+" "+strings.Join(n.Addresses, " ")))
+		if cluster.ChosenMAC(n.MAC) != "" {
+			parts[len(parts)-1] += " (" + n.MAC + ")"
+		}
 	}
 	return strings.Join(parts, ", ")
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/backup"
+	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
@@ -64,6 +65,7 @@ type node struct {
 	reconciler *reconcile.Reconciler
 	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
+	dhcp       *dhcp.Keeper
 	translator *nat.Translator
 	anchors    *nat.Anchors
 	orphans    *orphans.Sweeper
@@ -208,12 +210,14 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("boot without a leader", n.boot.Run)
 	a.spawn("restarts without a leader", reconcile.LeaderlessRestart{Boot: n.boot}.Run)
-	a.spawn("routes", func(ctx context.Context) error {
-		if !n.boot.WaitNeeded(ctx) {
-			return nil
-		}
-		return n.routes.Run(ctx)
-	})
+	for name, run := range map[string]func(context.Context) error{"routes": n.routes.Run, "dhcp": n.dhcp.Run} {
+		a.spawn(name, func(ctx context.Context) error {
+			if !n.boot.WaitNeeded(ctx) {
+				return nil
+			}
+			return run(ctx)
+		})
+	}
 	a.spawn("flows", afterReplay(n.translator.Run))
 	a.spawn("anchors", afterReplay(n.anchors.Run))
 	a.spawn("takeovers", afterReplay(n.standby.Run))

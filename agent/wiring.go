@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	backupdata "github.com/vzcluster/vzcluster/agent/worker/backup"
+	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
@@ -149,6 +150,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireReconciler(n)
 	a.wireMigrator(n)
 	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Reconciler: n.reconciler, Log: log}
+	n.dhcp = &dhcp.Keeper{Host: host, Store: st, Client: rt.DHCP, Log: log}
 	n.translator = &nat.Translator{
 		Host: host, Store: st, Peers: peers, Flows: rt.Flows, Timing: a.deps.Timing, Log: log,
 		Wait: time.Duration(a.cfg.Network.DrainSeconds) * time.Second,

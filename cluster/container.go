@@ -134,6 +134,8 @@ type Status struct {
 
 	// NetworkFault names the addresses and routes that the running container has removed.
 	NetworkFault string `json:"network_fault,omitempty"`
+	// DHCPLeases has one record for each interface that uses DHCP.
+	DHCPLeases []DHCPLease `json:"dhcp_leases,omitempty"`
 	// Lost is the migration that caused the last restart, until the start is reported.
 	Lost      string           `json:"lost,omitempty"`
 	Restarted int              `json:"restarted,omitempty"` // number of restarts from disk after a fault or by policy

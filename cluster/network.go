@@ -10,16 +10,18 @@ const DefaultNetwork = "default"
 
 // NIC is a network interface of a container.
 type NIC struct {
-	Index     int      `json:"index"`     // from 1
-	Name      string   `json:"name"`      // inside the container
-	Network   string   `json:"network"`   // its qualified name; empty: the default network
-	MAC       string   `json:"mac"`       // in a request, empty: the cluster assigns one
-	Addresses []string `json:"addresses"` // CIDR notation
+	Index     int      `json:"index"`          // from 1
+	Name      string   `json:"name"`           // inside the container
+	Network   string   `json:"network"`        // its qualified name; empty: the default network
+	MAC       string   `json:"mac"`            // in a request, empty: the cluster assigns one
+	Addresses []string `json:"addresses"`      // CIDR notation
+	DHCP      bool     `json:"dhcp,omitempty"` // its IPv4 address is leased from a DHCP server
 }
 
 // AllNICs returns a container's NICs, including eth0.
 func (s *Spec) AllNICs() []NIC {
-	return append([]NIC{{Name: "eth0", Network: s.Network, MAC: s.MAC, Addresses: s.Addresses}}, s.NICs...)
+	first := NIC{Name: "eth0", Network: s.Network, MAC: s.MAC, Addresses: s.Addresses, DHCP: s.DHCP}
+	return append([]NIC{first}, s.NICs...)
 }
 
 // NIC returns the interface with a name, and whether it exists.
@@ -35,7 +37,7 @@ func (s *Spec) NIC(name string) (NIC, bool) {
 // PutNIC replaces the interface that has the index of n. It does not change the list of NICs in place.
 func (s *Spec) PutNIC(n NIC) {
 	if n.Index == 0 {
-		s.Network, s.MAC, s.Addresses = n.Network, n.MAC, n.Addresses
+		s.Network, s.MAC, s.Addresses, s.DHCP = n.Network, n.MAC, n.Addresses, n.DHCP
 	} else if i := slices.IndexFunc(s.NICs, func(o NIC) bool { return o.Index == n.Index }); i >= 0 {
 		s.NICs = slices.Clone(s.NICs)
 		s.NICs[i] = n

@@ -75,9 +75,8 @@ func (c *Container) Usage() (u Usage) {
 	for _, snap := range c.Snapshots {
 		u.Disk += Charge(snap.Bytes)
 	}
-	u.Addresses = int64(len(c.Addresses))
-	for _, n := range c.NICs {
-		u.Addresses += int64(len(n.Addresses))
+	for _, n := range c.AllNICs() {
+		u.Addresses += int64(len(n.AddressRequest())) // DHCP counts before it has a lease, which no quota may refuse
 	}
 	if c.InTrash() {
 		return u

@@ -28,8 +28,9 @@ type Spec struct {
 	Features Features `json:"feature,omitempty"`
 
 	Network       string          `json:"network,omitempty"`      // of eth0; empty: the default network
-	MAC           string          `json:"mac"`                    // of eth0; in a request, empty: the cluster assigns one
+	MAC           string          `json:"mac"`                    // of eth0; in a request, empty: an assigned one
 	Addresses     []string        `json:"addresses"`              // of eth0, in CIDR notation; in a request, as for ip
+	DHCP          bool            `json:"dhcp,omitempty"`         // eth0 leases its IPv4 address; see ip
 	NICs          []NIC           `json:"nic,omitempty"`          // interfaces other than eth0
 	Firewall      *Firewall       `json:"firewall,omitempty"`     // nil allows all traffic
 	Ports         []PublishedPort `json:"publish,omitempty"`      // published on every host

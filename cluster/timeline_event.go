@@ -35,6 +35,9 @@ const (
 	TypeNetworkLost     EventType = "network.lost" // a container removed an address or its default route
 	TypeNetworkRestored EventType = "network.restored"
 
+	TypeDHCPLeased EventType = "dhcp.leased" // an interface got an address, or a failure has ended
+	TypeDHCPFailed EventType = "dhcp.failed"
+
 	TypeFloatingMoved     EventType = "floating.moved"
 	TypeFloatingTakenOver EventType = "floating.taken-over"
 
@@ -94,7 +97,7 @@ func EventTypes() []EventType {
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone,
 		TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
-		TypeNetworkLost, TypeNetworkRestored, TypeFloatingMoved, TypeFloatingTakenOver,
+		TypeNetworkLost, TypeNetworkRestored, TypeDHCPLeased, TypeDHCPFailed, TypeFloatingMoved, TypeFloatingTakenOver,
 		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverBlocked, TypeFailoverDone,
 		TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost, TypeStandbyDiverged,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,

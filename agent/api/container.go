@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -87,7 +88,7 @@ type ContainerSummary struct {
 	Ports     []cluster.PublishedPort `json:"publish,omitempty"`
 	Progress  *cluster.Progress       `json:"progress,omitempty"`
 
-	NetworkFault     string `json:"network_fault,omitempty"`     // as in Container
+	NetworkFault     string `json:"network_fault,omitempty"`     // as in Container, or why DHCP has failed
 	TemplateOutdated bool   `json:"template_outdated,omitempty"` // as in Container
 }
 
@@ -95,7 +96,7 @@ type ContainerSummary struct {
 func (c Container) Summary() ContainerSummary {
 	return ContainerSummary{
 		c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template,
-		c.Ports, c.Progress, c.NetworkFault, c.TemplateOutdated,
+		c.Ports, c.Progress, cmp.Or(c.NetworkFault, c.DHCPFault()), c.TemplateOutdated,
 	}
 }
 

@@ -231,6 +231,9 @@ func dropReadOnly(o object) {
 	if json.Unmarshal(o["mac"], &mac) == nil && cluster.ChosenMAC(mac) == "" && o["generation"] != nil {
 		delete(o, "mac") // the cluster has assigned it
 	}
+	if string(o["dhcp"]) == "true" && o["ip"] == nil {
+		o["ip"] = strconv.AppendQuote(nil, cluster.DHCP)
+	}
 	var ha HA
 	if bytes.HasPrefix(o["ha"], []byte("{")) && Decode(o["ha"], &ha) == nil {
 		o["ha"] = strconv.AppendBool(nil, ha.RPOMS > 0)

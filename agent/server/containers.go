@@ -74,10 +74,19 @@ func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (an
 	if warning := c.StartWarning(); warning != "" {
 		v.Notes = append(v.Notes, warning)
 	}
+	v.Notes = append(v.Notes, dhcpNotes(c)...)
 	if r.PathValue("action") == "suspend" && c.State == cluster.Suspended && c.Detail != "" {
 		v.Notes = append(v.Notes, c.Detail)
 	}
 	return v, nil
+}
+
+// dhcpNotes tells the user of a container that has started why it lacks a lease.
+func dhcpNotes(c *cluster.Container) []string {
+	if fault := c.DHCPFault(); fault != "" && c.State == cluster.Running {
+		return []string{fault}
+	}
+	return nil
 }
 
 func (ca *containerAPI) handleDestroy(r *http.Request) (any, error) {
@@ -228,6 +237,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 		}
 	}
 	v := ca.views.container(ca.Store.State(), c)
+	v.Notes = append(v.Notes, dhcpNotes(c)...)
 	v.Notes = standbys.Notes(ca.Store.State(), nil, c)
 	return v, nil
 }

@@ -28,11 +28,7 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 			return nil, fmt.Errorf("network %s of container %d: %w", n.Network, c.ID, cluster.ErrNotFound)
 		}
 		nic := runtime.NIC{
-			Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall,
-			Segment: runtime.Segment{
-				Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI,
-				Routed: network.Kind == cluster.NetworkRouted, Encrypted: network.Encrypted, MTU: network.MTU,
-			},
+			Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall, Segment: Segment(network),
 		}
 		nic.ServesDHCP = slices.Contains(c.Features, cluster.FeatureDHCPServer)
 		nic.Unfiltered = slices.Contains(c.FilterOff, n.Name)
@@ -49,6 +45,12 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 			}
 			nic.Addresses = append(nic.Addresses, p)
 			has[p.Addr().Is4()] = true
+		}
+		if lease, _ := c.DHCPLease(n.MAC); n.DHCP {
+			if gw, err := netip.ParseAddr(lease.Gateway); err == nil && !routed[true] {
+				nic.Gateways, routed[true] = append(nic.Gateways, gw), true
+			}
+			has[true] = false // the gateway of the pool does not apply
 		}
 		for _, pool := range network.Pools {
 			if pool.Gateway == "" {
@@ -70,6 +72,14 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 		nics = append(nics, nic)
 	}
 	return nics, nil
+}
+
+// Segment returns what carries a network on a host.
+func Segment(n *cluster.Network) runtime.Segment {
+	return runtime.Segment{
+		Bridge: n.Bridge, VLAN: n.VLAN, VNI: n.VNI, Routed: n.Kind == cluster.NetworkRouted,
+		Encrypted: n.Encrypted, MTU: n.MTU,
+	}
 }
 
 // Fingerprint returns a string that identifies the configuration of nics, ignoring their rates.

@@ -141,7 +141,7 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 // host after a migration.
 func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
 	n, h := s.Network(c.Network), s.Host(host)
-	if len(c.NICs) > 0 || n == nil || h == nil {
+	if len(c.NICs) > 0 || c.DHCP || n == nil || h == nil {
 		return netip.Prefix{}
 	}
 	for _, pool := range n.Pools {

@@ -146,6 +146,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Container{}, c.Host == host
 	case state.ReportNetworkFault:
 		return &cluster.Container{}, c.Host == host
+	case state.ReportDHCP:
+		return &struct{}{}, c.Host == host
 	case state.ReportStandby:
 		return &cluster.Container{}, c.Host == host
 	case state.ReportCopy:
@@ -203,7 +205,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
-		state.ReportPowerOff,
+		state.ReportPowerOff, state.ReportDHCP,
 		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}

@@ -25,6 +25,30 @@ func (s *Store) WaitFor(ctx context.Context, cond func(*state.State) bool) error
 	}
 }
 
+// WaitDHCP waits at most cluster.DHCPWait until the host of c has asked for its DHCP leases. It returns c with
+// the leases and leased addresses that it then has.
+func (s *Store) WaitDHCP(ctx context.Context, c *cluster.Container) *cluster.Container {
+	if !c.AwaitsDHCP(time.Now()) {
+		return c
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.DHCPWait)
+	defer cancel()
+	leased := *c
+	_ = s.WaitFor(ctx, func(st *state.State) bool { // the container goes on without an address
+		now := st.Container(c.ID)
+		if now == nil || now.Generation < c.Generation || now.Epoch < c.Epoch {
+			return false // the replica is behind
+		}
+		if now.Generation != c.Generation || now.Epoch != c.Epoch {
+			return true
+		}
+		leased.DHCPLeases = now.DHCPLeases
+		return !now.AwaitsDHCP(time.Now())
+	})
+	leased.UpdateDHCP()
+	return &leased
+}
+
 // WaitForChange blocks until the replica changes or the leader may have changed, or returns the error of ctx.
 func (s *Store) WaitForChange(ctx context.Context) error {
 	select {

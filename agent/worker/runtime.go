@@ -31,6 +31,7 @@ type Runtime struct {
 	Snapshots    Snapshots
 	Volumes      Volumes
 	Network      runtime.HostNetwork
+	DHCP         runtime.DHCP
 	Flows        runtime.Flows
 	Fencer       Fencer
 	Floating     runtime.FloatingHost

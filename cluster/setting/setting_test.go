@@ -32,7 +32,7 @@ func TestTable(t *testing.T) {
 		}
 	}
 	for key := range cluster.ValuesOf(cluster.Spec{}) {
-		if Find(key) == nil && key != "addresses" && key != "mounts" { // these are ip, bind and volume
+		if Find(key) == nil && key != "addresses" && key != "dhcp" && key != "mounts" { // ip, bind and volume
 			t.Errorf("the field %s of cluster.Spec needs a row in the table", key)
 		}
 	}

@@ -21,14 +21,14 @@ const unmatched = "else"
 func ParseIP(s string) (string, error) {
 	for word := range strings.SplitSeq(s, ",") {
 		switch word {
-		case "auto", "auto4", "auto6", "none":
+		case "auto", "auto4", "auto6", cluster.DHCP, "none":
 			continue
 		}
 		if _, err := netip.ParseAddr(word); err == nil {
 			continue
 		}
 		if _, err := netip.ParsePrefix(word); err != nil {
-			return "", fmt.Errorf("invalid address %q; use auto, none or an address such as 10.0.0.7", word)
+			return "", fmt.Errorf("invalid address %q; use auto, dhcp, none or an address such as 10.0.0.7", word)
 		}
 	}
 	return s, nil
@@ -262,7 +262,7 @@ func formatMaxDowntime(d time.Duration) string {
 // parseAddresses checks the addresses to add or to remove.
 func parseAddresses(words []string) ([]string, error) {
 	for _, word := range words {
-		if _, err := ParseIP(word); err != nil || word == "none" {
+		if _, err := ParseIP(word); err != nil || word == "none" || word == cluster.DHCP {
 			return nil, fmt.Errorf("invalid address %q; use for example 10.0.0.7", word)
 		}
 	}
@@ -290,7 +290,7 @@ func formatNIC(n cluster.NIC) string {
 	if cluster.ChosenMAC(n.MAC) != "" {
 		text += ",mac=" + n.MAC
 	}
-	return text + ",ip=" + strings.Join(BareAddresses(n.Addresses), ",ip=")
+	return text + ",ip=" + strings.Join(BareAddresses(n.AddressRequest()), ",ip=")
 }
 
 // before returns the text up to the first sep, or all of it.

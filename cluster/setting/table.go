@@ -164,10 +164,11 @@ var table = sync.OnceValue(func() []*Setting {
 		{
 			Key: "ip", Kind: scalar("addresses", ParseIP, formatIP), Group: Network, Access: project,
 			Help: "replace the addresses of eth0 with comma-separated `ADDRS` from the pools, or auto (one per " +
-				"pool), auto4, auto6 or none",
-			NewHelp: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6 or none (default: auto)",
-			get:     func(s *cluster.Spec) any { return strings.Join(s.Addresses, ",") },
-			add:     adds(func(s *cluster.Spec, ip string) { s.Addresses = splitIP(ip) }),
+				"pool), auto4, auto6, dhcp or none",
+			NewHelp: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6, dhcp or none " +
+				"(default: auto)",
+			get: func(s *cluster.Spec) any { return strings.Join(s.AllNICs()[0].AddressRequest(), ",") },
+			add: adds(func(s *cluster.Spec, ip string) { s.Addresses, s.DHCP = splitIP(ip), false }),
 		},
 		{
 			Key: "ip_add", Kind: addresses, Group: Network, Access: project, Edit: true,
@@ -179,7 +180,7 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 		{
 			Key: "mac", Kind: scalar("text", cluster.ParseMAC, func(mac string) string { return cmp.Or(mac, "auto") }),
-			Group: Network, Access: operator("choose a MAC address"),
+			Group: Network, Access: Access{AdminScope, "choose a MAC address"},
 			Help: "give eth0 the MAC address `MAC` (auto: the cluster assigns one)",
 			get:  func(s *cluster.Spec) any { return cluster.ChosenMAC(s.MAC) },
 			add:  adds(func(s *cluster.Spec, mac string) { s.MAC = mac }),

@@ -153,9 +153,11 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 	if ct.MAC, err = s.chooseMAC(ct, 0, mac); err != nil {
 		return err
 	}
-	if ct.Addresses, err = s.chooseAddresses(ct, ct.Network, ip, nil); err != nil {
+	first, err := s.requestAddresses(ct, cluster.NIC{Name: "eth0", Network: ct.Network, MAC: ct.MAC}, ip)
+	if err != nil {
 		return err
 	}
+	ct.PutNIC(first)
 	for _, n := range wanted {
 		if err := s.addNIC(ct, n); err != nil {
 			return err
@@ -231,7 +233,12 @@ func (s *State) similarAddresses(n cluster.NIC, keep bool) []string {
 		return err == nil
 	}
 	var kept, others []string
-	for _, text := range n.Addresses {
+	if network := s.Network(n.Network); n.DHCP && network != nil && network.Bridged() {
+		kept = []string{cluster.DHCP}
+	} else if n.DHCP && available(autoAddress4) {
+		others = []string{autoAddress4}
+	}
+	for _, text := range n.StaticAddresses() {
 		p, err := netip.ParsePrefix(text)
 		auto := autoAddress6
 		if p.Addr().Is4() {

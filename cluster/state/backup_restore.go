@@ -346,14 +346,14 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *cluster.Contai
 		case i == 0 && c.Options.IP != "":
 			nics[i].Addresses = []string{c.Options.IP}
 		case original != nil && slices.ContainsFunc(original.AllNICs(), func(o cluster.NIC) bool {
-			return o.Name == nic.Name && o.Network == nic.Network && len(o.Addresses) > 0
+			return o.Name == nic.Name && o.Network == nic.Network && len(o.AddressRequest()) > 0
 		}):
 			nics[i].Addresses = []string{noAddress}
 			r.op.Backup.Restore.Inherit = append(r.op.Backup.Restore.Inherit, nic.Name)
 		default:
 			nics[i].Addresses = r.s.similarAddresses(nic, !c.IsCopy())
 		}
-		nics[i].Network = cluster.ExactNetwork(nic.Network)
+		nics[i].Network, nics[i].DHCP = cluster.ExactNetwork(nic.Network), false
 	}
 	ct.Network, ct.Addresses, ct.NICs = nics[0].Network, nil, nics[1:]
 	return strings.Join(nics[0].Addresses, ",")
@@ -381,7 +381,7 @@ func (c *BeginRestore) keepMACs(r restorer, ct, original *cluster.Container) {
 // compare publishes the former ports of a container that replaces none, and notes what has changed.
 func (c *BeginRestore) compare(r restorer, ct *cluster.Container, ports []cluster.PublishedPort) {
 	old := c.Manifest.Container
-	was, is := old.BareAddresses(), ct.BareAddresses()
+	was, is := staticAddresses(old), ct.BareAddresses()
 	if !c.IsCopy() && ct.ID != old.ID {
 		r.note("its CTID is %d instead of %d", ct.ID, old.ID)
 	}
@@ -547,7 +547,7 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 	s.unlock(op, func(ct *cluster.Container) {
 		ct.Name = restorer{s, op}.derive(ct.Name, "failed")
 		ct.Mounts, ct.MAC, ct.Addresses, ct.NICs, ct.Ports = nil, "", []string{}, nil, nil
-		ct.MAC = s.assignMAC(ct, 0)
+		ct.MAC, ct.DHCP = s.assignMAC(ct, 0), false
 		ct.Desired, ct.Epoch = cluster.WantDestroyed, ct.Epoch+1
 	})
 	for _, name := range slices.Sorted(maps.Values(op.Backup.Volumes)) {
@@ -670,7 +670,7 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 			func(o cluster.NIC) bool { return o.Name == nic.Name && o.Network == nic.Network }); i >= 0 {
 			nic = had.AllNICs()[i]
 		}
-		if len(nic.Addresses) == 0 {
+		if len(nic.AddressRequest()) == 0 {
 			return nil // whatever the network has
 		}
 		return s.similarAddresses(nic, true)
@@ -721,20 +721,17 @@ func (r restorer) setAddresses(id int, request func(cluster.NIC) []string) {
 	if old == nil {
 		return
 	}
-	for i, nic := range old.AllNICs() {
+	for _, nic := range old.AllNICs() {
 		if !slices.Contains(r.op.Backup.Restore.Inherit, nic.Name) {
 			continue
 		}
 		ct := *r.s.Container(id)
-		addresses, err := r.s.chooseAddresses(&ct, nic.Network, strings.Join(request(nic), ","), nil)
-		if err != nil {
-			addresses = []string{}
+		ip := strings.Join(request(nic), ",")
+		nic.Addresses, nic.DHCP = []string{}, false
+		if granted, err := r.s.requestAddresses(&ct, nic, ip); err == nil {
+			nic = granted
 		}
-		if ct.NICs = slices.Clone(ct.NICs); i == 0 {
-			ct.Addresses = addresses
-		} else {
-			ct.NICs[i-1].Addresses = addresses
-		}
+		ct.PutNIC(nic)
 		r.s.putContainer(&ct)
 	}
 }

@@ -43,7 +43,7 @@ func FreesSpace(c Command) bool {
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation,
-		ClaimFloating, DropSnapshotSchedule, SkipScheduledSnapshot:
+		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
@@ -160,6 +160,7 @@ var commandTypes = map[Kind]reflect.Type{
 	141: reflect.TypeFor[ClaimFloating](),
 
 	145: reflect.TypeFor[ReportNetworkFault](),
+	147: reflect.TypeFor[ReportDHCP](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -19,9 +19,9 @@ var switchClasses = map[string]string{
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
 		"Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
-		"FormerSpace SavedMemory SavedCPUClass",
+		"DHCPLeases FormerSpace SavedMemory SavedCPUClass",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
-		"Scripts MAC " +
+		"Scripts MAC DHCP " +
 		"Firewall FilterExceptions Disabled",
 	"is written into the files at each start and resume": "NameServers SearchDomains",
 	"says how the cluster runs it": "Rules Labels OnBoot BootOrder Restart Text HA RPOMS MaxLagMS Limits.RAM " +

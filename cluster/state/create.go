@@ -15,8 +15,8 @@ import (
 // and an empty Name becomes ct<ID>. The state assigns the addresses, UID range, generation and epoch, and each
 // MAC address that is not chosen.
 //
-// IP is "none" or a comma-separated list of "auto" (the default: one address from each pool), "auto4", "auto6", and
-// pool addresses with an optional prefix length.
+// IP is "none" or a comma-separated list of "auto" (the default: one address from each pool), "auto4", "auto6",
+// "dhcp", and pool addresses with an optional prefix length.
 type CreateContainer struct {
 	Container cluster.Container `json:"container"`
 	IP        string            `json:"ip"`
@@ -165,7 +165,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 			cluster.WantRunning, cluster.WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
-	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, cluster.HA{}
+	ct.Snapshots, ct.Trashed, ct.HA, ct.DHCPLeases = nil, time.Time{}, cluster.HA{}, nil
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, cluster.BackupStatus{}
 	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, cluster.Origin{}, "", nil
 	if err := s.CheckHA(ct); err != nil {

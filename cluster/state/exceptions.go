@@ -12,16 +12,6 @@ import (
 // useBridged ends the errors about a kind of network that cannot carry what was requested.
 const useBridged = "use an interface in a LAN, VLAN or bridge network"
 
-// nicNamed returns the interface of a container that has a name.
-func nicNamed(ct *cluster.Container, name string) (cluster.NIC, bool) {
-	for _, nic := range ct.AllNICs() {
-		if nic.Name == name {
-			return nic, true
-		}
-	}
-	return cluster.NIC{}, false
-}
-
 func inSameNetwork(a, b cluster.NIC) bool {
 	return cmp.Or(a.Network, cluster.DefaultNetwork) == cmp.Or(b.Network, cluster.DefaultNetwork)
 }
@@ -36,8 +26,8 @@ func (s *State) setExceptions(old, ct *cluster.Container) (err error) {
 	// keeps decides about an exception that the container already has. It ends with its interface, and never passes to
 	// another network, because the users of a project can replace interfaces.
 	keeps := func(name string) (bool, error) {
-		was, _ := nicNamed(old, name)
-		now, exists := nicNamed(ct, name)
+		was, _ := old.NIC(name)
+		now, exists := ct.NIC(name)
 		if exists && !inSameNetwork(was, now) {
 			return false, cluster.Refuse(cluster.ErrConflict, "cannot move %s of %s to another network, because it "+
 				"has --allow-source or --filter-off; remove the interface first, and then add it", name, ct.Ref())
@@ -93,7 +83,7 @@ func distinct(words []string, convert func(string) (word string, keep bool, err 
 }
 
 func (s *State) networkOfNIC(ct *cluster.Container, name string) (*cluster.Network, error) {
-	nic, exists := nicNamed(ct, name)
+	nic, exists := ct.NIC(name)
 	if !exists {
 		return nil, cluster.Refuse(cluster.ErrInvalid,
 			"%s has no network interface %q; name eth0, or one that --nic-add has added", ct.Ref(), name)
@@ -128,6 +118,12 @@ func (s *State) CheckAllowedSource(ct *cluster.Container, a cluster.AllowedSourc
 	pools, err := poolsOf(n)
 	if err != nil || !a.Claimable(n) {
 		return err
+	}
+	for _, o := range s.list() {
+		if o.ID != ct.ID && slices.ContainsFunc(o.DHCPLeases, a.Takes) {
+			return refuse(cluster.ErrConflict, "%s has leased an address in it; choose addresses outside of the DHCP "+
+				"server's range", describeAsOwner(o))
+		}
 	}
 	for _, pool := range pools {
 		first := a.Prefix.Addr()
@@ -170,8 +166,8 @@ func (s *State) inheritExceptions(from, ct *cluster.Container, note func(format 
 		next := *ct
 		next.AllowedSources = slices.Concat(ct.AllowedSources, add.AllowedSources)
 		next.FilterOff = slices.Concat(ct.FilterOff, add.FilterOff)
-		was, _ := nicNamed(from, nic)
-		now, _ := nicNamed(ct, nic)
+		was, _ := from.NIC(nic)
+		now, _ := ct.NIC(nic)
 		if !inSameNetwork(was, now) {
 			note("%s was left out, because the network of %s has changed", add.ExceptionFlags(), nic)
 		} else if err := s.setExceptions(ct, &next); err != nil {

@@ -105,6 +105,10 @@ func (s *State) checkFloating(n *cluster.Network, a netip.Addr) error {
 	case f != nil:
 		return nil
 	}
+	if c := s.ContainerAt(a); c != nil && c.DHCPLeases != nil { // the pools cover all other addresses
+		return cluster.Refuse(cluster.ErrConflict, "%s is an address of %s; choose a free address of the LAN", a,
+			describeAsOwner(c))
+	}
 	for _, h := range s.Hosts() {
 		if hasAddress(h, a) || slices.Contains(h.Addresses, a.String()) {
 			return cluster.Refuse(cluster.ErrConflict, "%s is an address of host %q; choose a free address of the LAN",

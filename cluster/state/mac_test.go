@@ -34,7 +34,8 @@ func TestMACsAreUnique(t *testing.T) {
 		return SetContainer{ID: id, NICAdd: []cluster.NIC{{Name: "eth1", MAC: mac}}}
 	}
 	for _, c := range []Command{
-		createWithMAC(103, someMAC), SetContainer{ID: 102, MAC: new(someMAC)},
+		createWithMAC(103, someMAC),
+		SetContainer{ID: 102, MAC: new(someMAC)},
 		second(101, someMAC), second(102, someMAC),
 	} {
 		refuses(t, s, c, cluster.ErrConflict)

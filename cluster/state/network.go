@@ -292,7 +292,9 @@ func (s *State) addNIC(ct *cluster.Container, n cluster.NIC) (err error) {
 	if err := s.checkMayEncrypt(ct, n.Network); err != nil {
 		return err
 	}
-	if n.Addresses, err = s.chooseAddresses(ct, n.Network, strings.Join(n.Addresses, ","), nil); err != nil {
+	ip := strings.Join(n.AddressRequest(), ",")
+	n.Addresses = nil
+	if n, err = s.requestAddresses(ct, n, ip); err != nil {
 		return err
 	}
 	ct.NICs = append(ct.NICs, n)

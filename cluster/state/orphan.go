@@ -213,7 +213,7 @@ func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 			a.addNote("the MAC address %s is taken, so %s has another one", n.MAC, n.Name)
 		}
 	}
-	if was, is := old.BareAddresses(), ct.BareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
+	if was, is := staticAddresses(old), ct.BareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
 		a.addNote("not all of its addresses %v are available; its addresses are now %v", was, is)
 	}
 	for _, p := range old.Ports {
@@ -375,6 +375,7 @@ func (a *adopter) addresses(ct *cluster.Container) string {
 	}
 	ct.NICs = slices.Clone(ct.NICs)
 	for i, n := range ct.NICs {
+		ct.NICs[i].DHCP = false // the request has it
 		ct.NICs[i].Network, ct.NICs[i].Addresses = cluster.ExactNetwork(n.Network), a.s.similarAddresses(n, true)
 	}
 	first := a.s.similarAddresses(ct.AllNICs()[0], true)

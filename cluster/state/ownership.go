@@ -150,6 +150,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, cluster.Traffic{}, false
 	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
 	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
+	settings.DHCPLeases = nil
 	r := cluster.OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil {

@@ -13,7 +13,9 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 	if err := p.Check(); err != nil {
 		return err
 	}
-	reachable := func(n cluster.NIC) bool { return len(n.Addresses) > 0 && s.Network(n.Network).AllowsPublishedPorts() }
+	reachable := func(n cluster.NIC) bool {
+		return len(n.AddressRequest()) > 0 && s.Network(n.Network).AllowsPublishedPorts()
+	}
 	if !slices.ContainsFunc(ct.AllNICs(), reachable) {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"%s has no address to forward a port to; "+

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -100,7 +101,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 
 // EditedKeys returns the keys of the fields of a spec that SetContainer.Values cannot replace.
 func EditedKeys() []string {
-	return []string{"template", "network", "labels", "env", "mac", "addresses", "nic", "publish", "feature", "mounts"}
+	return []string{
+		"template", "network", "labels", "env", "mac", "addresses", "dhcp", "nic", "publish", "feature", "mounts",
+	}
 }
 
 // setValues replaces fields of the spec, and checks those that depend on no others.
@@ -272,19 +275,8 @@ func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
 	if ct.Firewall.Empty() {
 		ct.Firewall = nil
 	}
-	if c.IP != nil {
-		if ct.Addresses, err = s.chooseAddresses(&cluster.Container{Spec: cluster.Spec{NICs: ct.NICs}}, ct.Network,
-			*c.IP, ct.Addresses); err != nil {
-			return err
-		}
-	}
-	if ct.Addresses, err = dropAddresses(ct, ct.Addresses, c.IPDel); err != nil {
+	if err := c.setAddresses(s, ct); err != nil {
 		return err
-	}
-	if len(c.IPAdd) > 0 {
-		if ct.Addresses, err = s.addAddresses(ct.Network, ct.Addresses, c.IPAdd); err != nil {
-			return err
-		}
 	}
 	if err := checkDNS(ct); err != nil {
 		return err
@@ -293,6 +285,33 @@ func (c SetContainer) setNetwork(s *State, ct *cluster.Container) (err error) {
 		return err
 	}
 	return c.setPorts(s, ct)
+}
+
+// setAddresses applies the command's changes to the addresses of eth0.
+func (c SetContainer) setAddresses(s *State, ct *cluster.Container) (err error) {
+	n := ct.AllNICs()[0]
+	if c.IP == nil && len(c.IPAdd)+len(c.IPDel) == 0 {
+		return nil
+	}
+	if c.IP != nil {
+		if n, err = s.requestAddresses(&cluster.Container{Spec: cluster.Spec{NICs: ct.NICs}}, n, *c.IP); err != nil {
+			return err
+		}
+	}
+	if n.DHCP && slices.ContainsFunc(c.IPDel, func(a string) bool { return strings.Contains(a, ".") }) {
+		return cluster.Refuse(cluster.ErrInvalid,
+			"eth0 of %s gets its IPv4 address by DHCP; replace that with --ip none or --ip auto", ct.Ref())
+	}
+	if n.Addresses, err = dropAddresses(ct, n.StaticAddresses(), c.IPDel); err != nil {
+		return err
+	}
+	if len(c.IPAdd) > 0 {
+		if n.Addresses, err = s.addAddresses(n.Network, n.Addresses, c.IPAdd); err != nil {
+			return err
+		}
+	}
+	ct.PutNIC(n)
+	return s.checkDHCP(n)
 }
 
 func (c SetContainer) setNICs(s *State, ct *cluster.Container) error {

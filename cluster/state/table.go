@@ -392,6 +392,7 @@ func (s *State) putContainer(c *cluster.Container) {
 	old := s.containers.get(c.ID)
 	updateHA(c, old)
 	updateDiskFault(c, old)
+	c.UpdateDHCP()
 	if c.State != cluster.Running && c.State != cluster.Migrating { // only a running container has a network
 		c.NetworkFault = ""
 	}

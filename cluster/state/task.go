@@ -3,6 +3,7 @@ package state
 import (
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -132,6 +133,9 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 	}
 	if err := s.addCopies(from, &as, op); err != nil {
 		return err
+	}
+	if ip == "" && from.DHCP {
+		ip = strings.Join(s.similarAddresses(from.AllNICs()[0], false), ",")
 	}
 	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
 	if err != nil {

@@ -126,6 +126,7 @@ func containerEvents(old, c *cluster.Container) (events []cluster.TimelineEvent)
 		when(c.NetworkFault != "", cluster.TypeNetworkLost, "lost part of its network configuration", c.NetworkFault)
 		when(c.NetworkFault == "", cluster.TypeNetworkRestored, "has its network configuration again", "")
 	}
+	events = append(events, dhcpEvents(old, c)...)
 	if c.State != old.State {
 		when(c.State == cluster.Running && old.State != cluster.Migrating, cluster.TypeContainerStarted, "started",
 			c.StartWarning())

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/dhcp"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
@@ -50,6 +51,17 @@ func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 		return nil, fmt.Errorf("interface %s is a %s, not a bridge", name, bridge.Type())
 	}
 	return bridge, nil
+}
+
+// DHCP returns the DHCP client for the segments of this host.
+func (n *Network) DHCP() runtime.DHCP {
+	return dhcp.Client{Bridge: func(s runtime.Segment) (int, error) {
+		bridge, err := n.segment(s)
+		if err != nil {
+			return 0, err
+		}
+		return bridge.Attrs().Index, nil
+	}}
 }
 
 // uplink returns the interface on which a segment's frames arrive from other hosts, or "" if it is unknown.

@@ -74,6 +74,7 @@ func (cc *Controller) Set(
 		}
 	}
 	if now.State == cluster.Running {
+		now = cc.Store.WaitDHCP(ctx, now) // the host may never apply the interfaces as they are without the lease
 		if err := cc.applyNetwork(ctx, old, now); err != nil {
 			return nil, nil, err
 		}
@@ -189,6 +190,9 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	if now.State != cluster.Running {
 		return notes
 	}
+	if fault := now.DHCPFault(); fault != "" {
+		notes = append(notes, fault)
+	}
 	if now.Hostname != old.Hostname {
 		wait, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
 		defer cancel()
@@ -255,8 +259,8 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 		}
 		return addresses
 	}
-	if ip := strings.Join(orNone(old.Addresses), ","); !slices.Equal(old.Addresses, now.Addresses) {
-		set.IP = &ip
+	if was := old.AllNICs()[0].AddressRequest(); !slices.Equal(was, now.AllNICs()[0].AddressRequest()) {
+		set.IP = new(strings.Join(orNone(was), ","))
 	}
 	if old.MAC != now.MAC {
 		set.MAC = &old.MAC
@@ -268,7 +272,7 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 		set.NICDel = append(set.NICDel, n.Name)
 	}
 	for _, n := range old.NICs {
-		n.Network, n.Addresses = cluster.ExactNetwork(n.Network), orNone(n.Addresses)
+		n.Network, n.Addresses, n.DHCP = cluster.ExactNetwork(n.Network), orNone(n.AddressRequest()), false
 		set.NICAdd = append(set.NICAdd, n)
 	}
 	return set

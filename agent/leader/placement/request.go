@@ -79,7 +79,8 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n,
 			api.MaxCreate)
 	}
-	if n > 1 && (req.ID != 0 || req.Hostname != "" || !slices.Contains([]string{"", "auto", "none"}, req.IP())) {
+	if n > 1 && (req.ID != 0 || req.Hostname != "" ||
+		!slices.Contains([]string{"", "auto", cluster.DHCP, "none"}, req.IP())) {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
 	}
 	if n > 1 && slices.ContainsFunc(req.AllNICs(), func(o cluster.NIC) bool { return cluster.ChosenMAC(o.MAC) != "" }) {

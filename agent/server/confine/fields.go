@@ -40,7 +40,7 @@ func requestFields() map[reflect.Type]fields {
 		// The state overwrites the last four.
 		reflect.TypeFor[cluster.Mount](): {anyone: "Volume Path ReadOnly Source Shared Size Device"},
 		// checkSpec checks MAC.
-		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},
+		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC DHCP"},
 		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
 		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},
 		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},

@@ -20,11 +20,11 @@ func TestProjectsChooseNoMAC(t *testing.T) {
 		old, now cluster.Spec
 		allowed  bool
 	}{
-		"eth0":                   {now: cluster.Spec{MAC: chosen}},
-		"eth0 back to auto":      {old: cluster.Spec{MAC: chosen}},
-		"another interface":      {now: with("", chosen)},
-		"beside a chosen one":    {with(chosen), with(chosen, ""), true},
-		"an assigned one": {now: with(cluster.MACOf(101, 1)), allowed: true},
+		"eth0":                {now: cluster.Spec{MAC: chosen}},
+		"eth0 back to auto":   {old: cluster.Spec{MAC: chosen}},
+		"another interface":   {now: with("", chosen)},
+		"beside a chosen one": {with(chosen), with(chosen, ""), true},
+		"an assigned one":     {now: with(cluster.MACOf(101, 1)), allowed: true},
 	} {
 		if err := p.checkSpec(c.old, c.now); (err == nil) != c.allowed {
 			t.Errorf("%s: %v", name, err)

@@ -261,6 +261,7 @@ func (rc *Reconciler) start(
 		return rc.Store.State().Container(c.ID) != c, nil // otherwise the change has not reached the replica yet
 	}
 	rc.waitForBootOrder(ctx, c)
+	now = rc.Store.WaitDHCP(ctx, now) // services that bind to an address expect it at boot
 	if err := rc.Leases.Admit(ctx, now); err != nil {
 		return false, err
 	}

@@ -65,7 +65,8 @@ func (s *Isolator) Install(i runtime.Isolation) (err error) {
 		return err
 	}
 	replaced, err := s.inet.write(s.conn, packetRules(i))
-	if err != nil || !replaced && s.hosts != nil && slices.Equal(s.hosts, i.Hosts) && slices.Equal(s.chosen, i.ChosenMACs) {
+	same := s.hosts != nil && slices.Equal(s.hosts, i.Hosts) && slices.Equal(s.chosen, i.ChosenMACs)
+	if err != nil || !replaced && same {
 		return err
 	}
 	s.hosts, s.chosen = append([]netip.Addr{}, i.Hosts...), slices.Clone(i.ChosenMACs)

@@ -41,7 +41,7 @@ Examples:
 			&cli.StringFlag{Name: "name", Usage: "container `NAME` (default: its old name)"},
 			&cli.StringFlag{
 				Name:  "ip",
-				Usage: "comma-separated `ADDRS`, or auto or none (default: its old addresses, if they are available)",
+				Usage: "comma-separated `ADDRS`, or auto, dhcp or none (default: its old addresses, if available)",
 			},
 			&cli.StringFlag{
 				Name:  "mac",

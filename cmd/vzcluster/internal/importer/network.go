@@ -17,6 +17,7 @@ type nic struct {
 	addresses []string // static; with or without a prefix length
 	gateways  []string
 	dynamic   bool   // it had no static IPv4 address, but may have got one in another way
+	dhcp      bool   // it got its IPv4 address by DHCP
 	link      string // the name of its bridge or network
 	vlan      int
 	mac       string
@@ -132,6 +133,9 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 			notes = append(notes, fmt.Sprintf("%sthe gateway %s: the network %s decides the gateway", notMapped,
 				gateway, w.Name))
 		}
+	}
+	if n.dhcp && (&cluster.Network{Kind: w.Kind}).Bridged() {
+		return append([]string{cluster.DHCP}, addresses...), notes
 	}
 	if n.dynamic {
 		notes = append(notes, "the archive has no static IPv4 address for "+cmp.Or(n.name, "eth0")+

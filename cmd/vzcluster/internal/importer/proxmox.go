@@ -211,6 +211,7 @@ func (s *settings) addProxmoxNIC(name string, all map[string]string) {
 		case "gw", "gw6":
 			n.gateways = append(n.gateways, value)
 		case "ip", "ip6":
+			n.dhcp = n.dhcp || key == "ip" && value == "dhcp"
 			if !slices.Contains([]string{"dhcp", "auto", "manual"}, value) {
 				return n.addAddress(value)
 			}

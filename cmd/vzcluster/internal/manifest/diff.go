@@ -90,6 +90,10 @@ func satisfies(has, wanted setting.Patch) bool {
 
 // addressesMatch reports whether the current addresses meet the request. "auto" accepts existing addresses.
 func addressesMatch(has, wanted []string) bool {
+	if slices.Contains(has, cluster.DHCP) != slices.Contains(wanted, cluster.DHCP) {
+		return false
+	}
+	wanted = slices.DeleteFunc(slices.Clone(wanted), func(word string) bool { return word == cluster.DHCP })
 	have, named := parseAddresses(has), parseAddresses(wanted)
 	chosen := len(named) < len(wanted) && !slices.Contains(wanted, "none")
 	for word, is := range map[string]func(netip.Addr) bool{

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,6 +47,20 @@ func networkFault(c api.Container) string {
 	}
 	return c.NetworkFault + "\na program in the container has changed its network; 'vzcluster restart " + c.Key() +
 		"' configures it again"
+}
+
+// dhcpLeases describes the lease of each interface that uses DHCP.
+func dhcpLeases(c api.Container) string {
+	var lines []string
+	for _, l := range c.DHCPLeases {
+		if l.Address != "" {
+			lines = append(lines, l.NIC+" has "+l.Address+" from "+l.Server+" until "+Time(l.Expires))
+		}
+		if l.Address == "" || l.Error != "" {
+			lines = append(lines, cmp.Or(l.Fault(), l.NIC+" has no lease yet"))
+		}
+	}
+	return strings.Join(lines, "\n")
 }
 
 // migratable returns "yes", "no: " with the reason, or "-" if unknown.
@@ -103,8 +118,9 @@ func Container(c api.Container, wide bool) View {
 		templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot",
 		string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c),
 		"destroyed", trashedAt(c),
-		"addresses", strings.Join(c.Addresses, ", "), "network fault", networkFault(c), "mac", c.MAC, "network",
-		c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",
+		"addresses", strings.Join(c.Addresses, ", "), "dhcp", dhcpLeases(c), "network fault", networkFault(c),
+		"mac", c.MAC, "network", c.Network,
+		"other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",
 		strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c),
 		"allowed sources", strings.Join(c.AllowedSources, ", "), "filter off", strings.Join(c.FilterOff, ", "),
 		"dropped frames", droppedFrames(c),

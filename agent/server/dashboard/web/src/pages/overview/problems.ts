@@ -28,13 +28,16 @@ function ofHost(host: Host): Finding[] {
   ];
 }
 
-function ofContainer({ state, detail, ha, network_fault, backup }: Container, seesHosts: boolean): Finding[] {
+function ofContainer(c: Container, seesHosts: boolean): Finding[] {
+  const { state, detail, ha, network_fault, backup } = c;
+  const dhcp = c.dhcp_leases?.find((lease) => lease.error);
   const needsStandby = !!ha?.rpo_ms && state === "running";
   return [
     state === "failed" && ["bad", because("has failed", detail)],
     state === "fenced" && ["bad", "is fenced, because its lease has expired"],
     !!ha?.failover?.blocked && ["bad", because("waits for its host", ha.failover.blocked)],
     !!network_fault && ["bad", because("has a network fault", network_fault)],
+    !!dhcp && [dhcp.address ? "warn" : "bad", because(`has no new DHCP lease for ${dhcp.nic}`, dhcp.error)],
     state === "pending" && ["warn", because("is waiting", detail)],
     state === "unknown" && !seesHosts && ["bad", "is on a host that does not answer"],
     !!backup?.error && ["warn", because("was not backed up", backup.error)],

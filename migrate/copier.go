@@ -20,6 +20,7 @@ type DiskSender interface {
 	Sizes() []int64
 	Learn(checksums io.Reader) error
 	Send(ctx context.Context, w io.Writer, last bool) (bytes int64, err error)
+	SendTree(ctx context.Context, w io.Writer, dir string) error
 	io.Closer
 }
 
@@ -27,6 +28,7 @@ type DiskSender interface {
 type DiskReceiver interface {
 	Checksums(ctx context.Context, w io.Writer) error
 	Receive(ctx context.Context, r io.Reader) (bytes int64, err error)
+	ReceiveTree(ctx context.Context, r io.Reader, dir string) error
 	Release() error
 	Sync() error
 	io.Closer

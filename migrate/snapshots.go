@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
-	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // SnapshotStore is an optional part of SourceHost and TargetHost. It keeps a container's snapshots and suspended memory
@@ -30,12 +31,19 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
+	if snapshots, _ := os.ReadDir(filepath.Join(dir, runtime.SnapshotsDir)); len(snapshots) > 0 {
+		// Snapshots are sent as differences from the disks.
+		m.progress.stage(m.need.Disk-m.need.Saved, "copying the layer")
+		if _, err := m.pass(ctx, false); err != nil {
+			return err
+		}
+	}
 	m.progress.stage(0, "copying snapshots and memory")
 	if err := m.s.Send(msgSnapshots, struct{}{}); err != nil {
 		return err
 	}
 	w := m.s.BulkWriter()
-	if err := blockcopy.SendTree(ctx, w, dir); err != nil {
+	if err := m.disks.SendTree(ctx, w, dir); err != nil {
 		return fmt.Errorf("failed to send the snapshots and memory of container %d: %w", m.spec.ID, err)
 	}
 	if err := w.Close(); err != nil {
@@ -50,12 +58,15 @@ func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	if !ok {
 		return errors.New("this host cannot store snapshots")
 	}
+	if a.copied { // the disks may be mounted
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgSnapshots)
+	}
 	dir, err := k.CreateSavedDir(a.spec.ID)
 	if err != nil {
 		return err
 	}
 	in := a.s.BulkReader()
-	if err = blockcopy.ReceiveTree(ctx, in, dir); err == nil {
+	if err = a.disks.ReceiveTree(ctx, in, dir); err == nil {
 		err = in.Drain()
 	}
 	if err != nil {

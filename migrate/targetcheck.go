@@ -11,7 +11,7 @@ import (
 )
 
 // Version is the version of the migration protocol.
-const Version = 3
+const Version = 4
 
 // Blocker describes something that blocks a migration, and its remedy.
 type Blocker = cluster.Blocker
@@ -32,6 +32,7 @@ type TargetInfo struct {
 	Facts           runtime.Facts
 	Free            runtime.Capacity
 	Reserved        int64  // bytes that the layer and the volumes reserve, regardless of their contents
+	SharesBlocks    bool   // snapshots can share their equal blocks
 	SeparateDisk    bool   // containers and checkpoints are on different disks
 	CheckpointSpace int64  // free bytes for checkpoints, if SeparateDisk is set
 	Network         string // a network problem that blocks the migration, or ""
@@ -70,7 +71,9 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	if p.Network != "" {
 		add("run 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
-	o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved)
+	if o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved); p.SharesBlocks {
+		o.Need.Disk -= o.Need.Shared
+	}
 	if p.Free.Disk < o.Need.Disk {
 		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free",
 			cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Free.Disk))

@@ -23,7 +23,7 @@ func TestCheckTarget(t *testing.T) {
 		{"twins", func(*SourceInfo, *TargetInfo) {}, "", false},
 		{
 			"another protocol", func(o *SourceInfo, _ *TargetInfo) { o.Version++ },
-			"version 4 of the migration protocol", false,
+			"version 5 of the migration protocol", false,
 		},
 		{
 			"no template", func(_ *SourceInfo, p *TargetInfo) { p.Template = "no host that is up has a copy" },
@@ -45,6 +45,12 @@ func TestCheckTarget(t *testing.T) {
 			"the layer reserves its whole limit", func(_ *SourceInfo, p *TargetInfo) { p.Reserved = 9 << 30 },
 			"needs 9G of disk space and b has 8G free", false,
 		},
+		{"snapshots that share blocks", func(o *SourceInfo, p *TargetInfo) {
+			o.Need.Disk, o.Need.Saved, o.Need.Shared, p.SharesBlocks = 12<<30, 10<<30, 8<<30, true
+		}, "", false},
+		{"snapshots that cannot share blocks there", func(o *SourceInfo, _ *TargetInfo) {
+			o.Need.Disk, o.Need.Saved, o.Need.Shared = 12<<30, 10<<30, 8<<30
+		}, "needs 12G of disk space", false},
 		{
 			"its device number is taken", func(_ *SourceInfo, p *TargetInfo) { p.Identity = "0:1030 is in use on b" },
 			"0:1030 is in use on b", true,

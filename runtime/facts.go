@@ -27,6 +27,7 @@ type Requirements struct {
 	Capacity
 	Memory      Footprint `json:"memory,omitzero"`        // of a running container
 	Saved       int64     `json:"saved,omitempty"`        // bytes of Disk that are snapshots and suspended memory
+	Shared      int64     `json:"shared,omitempty"`       // bytes of Saved that are not needed if blocks are shared
 	SavedCPU    *CPUClass `json:"saved_cpu,omitempty"`    // of its suspended memory
 	Identity    *Identity `json:"identity,omitempty"`     // of a running container
 	Devices     []Device  `json:"devices,omitempty"`      // in its private layer, or open

@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's saved
-// directory.
+// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's
+// directory SavedDir.
 const (
+	SavedDir     = "saved"
 	SnapshotsDir = "snapshots"
 	LayerImage   = "layer.img"
 )
@@ -34,6 +35,12 @@ const VolumeImage = "volume.img"
 
 // Standbys is the subdirectory of the containers' directory that holds the standby copies, one directory per CTID.
 const Standbys = "standbys"
+
+// The file systems on which disk images can share blocks.
+const (
+	XFS   = "XFS"
+	Btrfs = "Btrfs"
+)
 
 // MinDisk is the smallest limit of a disk image, in bytes.
 const MinDisk = 16 << 20
@@ -120,8 +127,17 @@ type Storage interface {
 	// Write opens an image for writing blocks, creates it if needed and sets its size in bytes. It waits a few seconds
 	// for an image that is still mounted.
 	Write(image string, size int64, limit Space) (RawImage, error)
+	// Share returns the disk to read for a copy of from to an empty image of this host. If the two can share blocks
+	// without breaking a reservation, that disk fills the copy itself; see Changes.Shared. It owns from.
+	Share(from Disk, to RawImage, use CopyUse) Disk
 	// Remove deletes an image (idempotent).
 	Remove(image string) error
+}
+
+// CopyUse says what a copy of a disk image is made for.
+type CopyUse struct {
+	Limit     Space // that the copy will get as the disk of a container; zero if it is that of the original
+	Temporary bool  // it is deleted after it has been read
 }
 
 // Disk is a disk image that is read while its file system may be written.
@@ -157,6 +173,8 @@ type Changes struct {
 	All bool
 	// Busy means that a write had not completed. A later call reports it.
 	Busy bool
+	// Shared means that the disk has already passed the changes to its copy, by sharing their blocks.
+	Shared bool
 }
 
 // None reports whether the disk was idle for the whole period.
@@ -165,7 +183,8 @@ func (c Changes) None() bool { return len(c.Extents) == 0 && !c.All && !c.Busy }
 // RawImage is a disk image that is open for writing blocks. It cannot be mounted until Release or Close is called.
 type RawImage struct {
 	*os.File
-	Release func() error
+	Release  func() error
+	Reserved bool // it must not share its blocks
 }
 
 // LayerCopy copies a private layer and volumes to other images of the same host, in passes.

@@ -20,12 +20,18 @@ import (
 // useSmallDisk moves a host's data directory to a separate small file system that a test can fill.
 func (k *kit) useSmallDisk(host, size string) {
 	k.t.Helper()
+	k.useFileSystem(host, size, "mkfs.ext4 -q -m 0")
+}
+
+// useFileSystem moves a host's data directory to a file system that the command mkfs creates.
+func (k *kit) useFileSystem(host, size, mkfs string) {
+	k.t.Helper()
 	if err := k.lab.Kill(k.t.Context(), host, true); err != nil {
 		k.t.Fatal(err)
 	}
 	// The file name includes the host: mount reuses another host's loop device if the backing files have the same name.
 	out, code := k.on(host, strings.NewReplacer("DISK", "/var/lib/small."+host, "DATA", "/var/lib/vzcluster").Replace(
-		`set -e; truncate -s `+size+` DISK; mkfs.ext4 -q -m 0 DISK; mkdir -p /var/lib/old
+		`set -e; truncate -s `+size+` DISK; `+mkfs+` DISK; mkdir -p /var/lib/old
 mount -o loop DISK /var/lib/old; cp -a DATA/. /var/lib/old; umount /var/lib/old; mount -o loop DISK DATA`))
 	if code != 0 {
 		k.t.Fatalf("a small disk for %s: %s", host, out)

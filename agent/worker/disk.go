@@ -2,11 +2,10 @@ package worker
 
 import (
 	"fmt"
-	"io/fs"
 	"path/filepath"
-	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // SnapshotMemory is the subdirectory of a snapshot that holds its memory.
@@ -17,18 +16,9 @@ func SnapshotDir(s Snapshots, id int, name string) string {
 	return filepath.Join(s.SavedDir(id), runtime.SnapshotsDir, name)
 }
 
-// DiskUsage returns the disk space that a directory tree occupies, in bytes.
-func DiskUsage(dir string) (n int64, err error) {
-	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		info, err := d.Info()
-		if err == nil {
-			n += info.Sys().(*syscall.Stat_t).Blocks * 512
-		}
-		return err
-	})
+// DiskUsage returns the disk space that a directory tree occupies, in bytes. A block that its files share counts once.
+func DiskUsage(dir string) (int64, error) {
+	n, err := blockcopy.Occupied(dir)
 	if err != nil {
 		return 0, fmt.Errorf("failed to measure disk usage: %w", err)
 	}

@@ -67,6 +67,7 @@ type Facts struct {
 	// Storage.
 	NoLoop     bool // the kernel has no loop devices
 	Shortfall  runtime.Shortfall
+	Sharing    string // runtime.XFS or runtime.Btrfs if disk images can share blocks; otherwise empty
 	TraceError string // why writes to disk images cannot be traced; empty if they can
 }
 
@@ -142,8 +143,8 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, memoryTracking(c, f), criu(f), criuCheckFinding(f), runc(f), restic(f))
 	all = append(all, criuExtensions(f)...)
 	all = append(all, programs(f)...)
-	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f),
-		inspection(f), group(c, f))
+	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), blockSharing(c, f),
+		fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)
 	all = append(all, network(c, f)...)
 	return append(all, wireGuard(c, f.WireGuard)...)

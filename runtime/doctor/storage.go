@@ -15,6 +15,7 @@ type Storage struct {
 	Thin         bool
 	SharedKernel bool                     // device numbers are not reserved
 	Shortfall    func() runtime.Shortfall // as in Facts; may be nil
+	Sharing      func() string            // as in Facts; may be nil
 	Tracing      func() error             // returns why writes cannot be traced; may be nil
 }
 
@@ -23,6 +24,9 @@ func (s Storage) probe(f *Facts) {
 	f.NoLoop = err != nil
 	if s.Shortfall != nil {
 		f.Shortfall = s.Shortfall()
+	}
+	if s.Sharing != nil {
+		f.Sharing = s.Sharing()
 	}
 	if s.Tracing != nil && f.Root {
 		if err := s.Tracing(); err != nil {
@@ -53,7 +57,8 @@ func storage(c Config, f Facts) Finding {
 			"free that much disk space; the agent reserves it within ten minutes")
 	case f.Shortfall.Shared > 0:
 		return unreserved(f.Shortfall.Shared, ", because their disk images share blocks with a copy or a snapshot",
-			"keep that much disk space free, and take no snapshots or reflinked copies of data_dir")
+			"keep that much disk space free; on XFS the agent gives them blocks of their own within minutes; "+
+				"on Btrfs, take no snapshots or reflinked copies of data_dir")
 	}
 	found := "ext4 images; --disk is enforced and reserved"
 	if c.Storage.Thin {
@@ -63,6 +68,22 @@ func storage(c Config, f Facts) Finding {
 		found += "; without CAP_SYS_RESOURCE the disk of a running container cannot grow"
 	}
 	return good(name, found)
+}
+
+func blockSharing(c Config, f Facts) Finding {
+	const name = "snapshots"
+	switch {
+	case f.Sharing != "" && c.Storage.Thin:
+		return good(name, "snapshots, clones and backups share blocks on "+f.Sharing+
+			": they are instant, and only changes take space")
+	case f.Sharing == runtime.XFS:
+		return good(name, "snapshots and clones are instant on XFS, and the snapshots of a disk share equal blocks")
+	case f.Sharing == runtime.Btrfs:
+		return good(name, "snapshots and clones of reserved disks are full copies on Btrfs; "+
+			"with data_dir on XFS, or with storage.thin, they are instant")
+	}
+	return good(name, "snapshots and clones are full copies; "+
+		"with data_dir on XFS with reflink=1, they are instant and share equal blocks")
 }
 
 func fileIdentity(c Config) Finding {

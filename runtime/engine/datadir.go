@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // dataDir is the directory that contains one directory per container.
@@ -31,7 +33,7 @@ func (d dataDir) list() ([]int, error) {
 // The saved directory holds the snapshots and the suspended memory of a container, and migrates with it. The caller
 // manages the snapshots.
 const (
-	savedDir  = "saved"
+	savedDir  = runtime.SavedDir
 	memory    = "memory"     // complete, on disk, and nothing has run since
 	memoryNew = "memory.new" // being written
 	memoryOld = "memory.old" // restored, and may have run since: never restore it again

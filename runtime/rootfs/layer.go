@@ -198,11 +198,11 @@ func (l *Layers) NextLayer(
 	if err == nil && from == "" {
 		err = l.storage.Create(image, spec.Limits.Disk)
 	} else if err == nil {
-		err = l.copyIdle(ctx, from, image)
+		err = l.copyIdle(ctx, from, image, spec.Limits.Disk)
 	}
 	for _, v := range volumes {
 		if err == nil {
-			err = l.copyIdle(ctx, v.Image, l.NextVolumeImage(id, v.Source))
+			err = l.copyIdle(ctx, v.Image, l.NextVolumeImage(id, v.Source), volumeLimit(spec, v.Source))
 		}
 	}
 	if err == nil {

@@ -72,12 +72,12 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 }
 
 // copyIdle copies an image that is not being written, without mounting it.
-func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
+func (l *Layers) copyIdle(ctx context.Context, from, to string, limit runtime.Space) error {
 	disk, err := blockcopy.OpenFile(from)
 	if err != nil {
 		return err
 	}
-	c, err := l.beginCopy([]runtime.Disk{disk}, []string{to})
+	c, err := l.beginCopy([]runtime.Disk{disk}, []string{to}, runtime.CopyUse{Limit: limit})
 	if err != nil {
 		return err
 	}
@@ -88,18 +88,18 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 }
 
 // beginCopy opens one image for each disk. It takes ownership of the disks, even if it fails.
-func (l *Layers) beginCopy(from []runtime.Disk, to []string) (blockcopy.Local, error) {
-	sender := blockcopy.NewSender(from...)
+func (l *Layers) beginCopy(from []runtime.Disk, to []string, use runtime.CopyUse) (blockcopy.Local, error) {
+	var sizes []int64
 	var images []runtime.RawImage
-	for i, size := range sender.Sizes() {
-		image, err := l.storage.Write(to[i], size, runtime.Space{})
+	for i, disk := range from {
+		image, err := l.storage.Write(to[i], disk.Size(), runtime.Space{})
 		if err != nil {
-			return blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), images...).Close(),
-				sender.Close())
+			return blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, images...).Close(),
+				blockcopy.NewSender(from...).Close())
 		}
-		images = append(images, image)
+		from[i], sizes, images = l.storage.Share(disk, image, use), append(sizes, disk.Size()), append(images, image)
 	}
-	return blockcopy.Local{From: sender, To: blockcopy.NewReceiver(sender.Sizes(), images...)}, nil
+	return blockcopy.Local{From: blockcopy.NewSender(from...), To: blockcopy.NewReceiver(sizes, images...)}, nil
 }
 
 // layerCopy implements runtime.LayerCopy.
@@ -122,7 +122,7 @@ func (l *Layers) CopyLayer(
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.beginCopy(disks, images)
+	c, err := l.beginCopy(disks, images, runtime.CopyUse{})
 	if err != nil {
 		return nil, fmt.Errorf("failed to copy the disks of container %d: %w", spec.ID, err)
 	}

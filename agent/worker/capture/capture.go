@@ -79,8 +79,9 @@ func (v *View) Refused() bool { return v.guard != nil && v.guard.refused.Load() 
 // Close unmounts and deletes the view.
 func (v *View) Close() error { return errors.Join(v.guard.close(), v.capturer.Clean(v.dir)) }
 
-// Take copies the disks of a container, which may run, and mounts the copies below r.Dir. It needs as much free space
-// there as the files take that are not in r.Known. After an error nothing remains.
+// Take copies the disks of a container, which may run, and mounts the copies below r.Dir. Unless the copies can
+// share blocks, it needs as much free space there as the files take that are not in r.Known. After an error nothing
+// remains.
 func (c *Capturer) Take(ctx context.Context, r Request) (*View, error) {
 	v := &View{capturer: c, dir: r.Dir}
 	if len(r.Known) > 0 {
@@ -153,28 +154,26 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 	if err != nil {
 		return nil, blockcopy.Local{}, err
 	}
+	var sizes []int64
+	var copies []runtime.RawImage
 	for i, live := range c.Disks.ImagePaths(r.Spec.ID, r.Volumes) {
 		d := &disk{
-			Disk: sources[i], mountPoint: LayerDir, top: upperDir,
-			image:    filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
+			mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
 		}
 		if i > 0 {
 			d.mountPoint, d.top = path.Join(VolumesDir, r.Volumes[i-1]), "."
 		}
-		disks, sources[i] = append(disks, d), d
-	}
-	sender := blockcopy.NewSender(sources...)
-	var copies []runtime.RawImage
-	for _, d := range disks {
-		image, err := c.Disks.WriteImage(d.image, d.Size(), runtime.Space{})
+		image, err := c.Disks.WriteImage(d.image, sources[i].Size(), runtime.Space{})
 		if err != nil {
-			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), copies...).Close(),
-				sender.Close())
+			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, copies...).Close(),
+				blockcopy.NewSender(sources...).Close())
 		}
-		copies = append(copies, image)
+		d.Disk = c.Images.Share(sources[i], image, runtime.CopyUse{Temporary: true})
+		disks, sources[i], sizes, copies = append(disks, d), d, append(sizes, d.Size()), append(copies, image)
 	}
-	return disks, blockcopy.Local{From: sender, To: blockcopy.NewReceiver(sender.Sizes(), copies...)}, nil
+	local := blockcopy.Local{From: blockcopy.NewSender(sources...), To: blockcopy.NewReceiver(sizes, copies...)}
+	return disks, local, nil
 }
 
 // mount mounts a copy, which replays its journal, checks it, and makes it read-only.

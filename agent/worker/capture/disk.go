@@ -40,7 +40,7 @@ type disk struct {
 func (d *disk) Changes() (runtime.Changes, error) {
 	c, err := d.Disk.Changes()
 	switch {
-	case err != nil:
+	case err != nil, c.Shared: // a copy that shares its blocks is complete
 	case !d.started:
 		// The files are examined after the report, so that a later report has every write to the blocks that are left
 		// out.

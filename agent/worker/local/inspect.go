@@ -219,8 +219,8 @@ func (ca *ContainerAPI) measureDisk(c *cluster.Container) (api.Disk, error) {
 		return d, err
 	}
 	d.Layer, d.Files = u.Bytes, u.Files
-	for _, s := range c.Snapshots {
-		d.Snapshots += worker.DiskUsageOrZero(worker.SnapshotDir(ca.Snapshots, c.ID, s.Name))
+	if len(c.Snapshots) > 0 { // together, because they may share blocks
+		d.Snapshots = worker.DiskUsageOrZero(worker.SnapshotDir(ca.Snapshots, c.ID, ""))
 	}
 	d.Memory = worker.DiskUsageOrZero(ca.Checkpointer.MemoryDir(c.ID))
 	for _, v := range ca.Store.State().MigratingVolumes(c) {

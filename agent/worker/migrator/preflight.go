@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 )
 
 // SourceInfo implements Preflight.
@@ -36,6 +37,9 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		return migrate.SourceInfo{}, err
 	}
 	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
+	if saved, unknown := blockcopy.Occupied(mv.engine.Containers.SavedDir(id)); unknown == nil {
+		need.Shared = max(0, need.Saved-saved)
+	}
 	return migrate.SourceInfo{
 		Version: migrate.Version, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need,
 	}, err
@@ -84,6 +88,7 @@ func (mv *manager) targetInfo(
 	if p.SeparateDisk, p.CheckpointSpace, err = dataDiskInfo(data); err != nil {
 		return p, err
 	}
+	p.SharesBlocks = blockcopy.Sharing(mv.host.Config.ContainersDir()) != ""
 	if !mv.host.Config.Storage.Thin {
 		p.Reserved = spec.Limits.Disk.Bytes
 		for _, f := range spec.Mounts {

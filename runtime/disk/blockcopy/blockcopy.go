@@ -41,6 +41,7 @@ const (
 	kindZero     = 2 // length bytes are zero
 	kindChecksum = 3 // the checksum of the chunk at offset follows
 	kindEnd      = 4 // ends a pass, or the checksums
+	kindBase     = 5 // length bytes are those of the base at the same offset; only in a tree
 	headerSize   = 1 + 2 + 4 + 8
 )
 

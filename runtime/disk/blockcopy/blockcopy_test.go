@@ -204,8 +204,8 @@ func TestReceiveTreeStaysInItsDirectory(t *testing.T) {
 	must(t, os.Mkdir(dir, 0o700))
 	for _, path := range []string{"../outside", filepath.Join(top, "outside")} {
 		e := `{"path":"` + path + `","dir":true}`
-		if err := ReceiveTree(t.Context(), strings.NewReader(string([]byte{0, byte(len(e))})+e+"\x00\x00"),
-			dir); err == nil {
+		stream := strings.NewReader(string([]byte{0, byte(len(e))}) + e + "\x00\x00")
+		if err := NewReceiver(nil).ReceiveTree(t.Context(), stream, dir); err == nil {
 			t.Errorf("%s was accepted", path)
 		}
 	}

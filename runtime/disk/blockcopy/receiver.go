@@ -17,6 +17,7 @@ import (
 type Receiver struct {
 	images []runtime.RawImage
 	sizes  []int64
+	base   runtime.RawImage // of the file that is received, in a tree; not owned
 }
 
 // NewReceiver returns a Receiver that owns the images. They have the order and the sizes of the sender's disks.
@@ -61,23 +62,38 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
 func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
-	return ReadPass(ctx, in, r.sizes, func(disk int, offset int64, data []byte) error {
-		image := r.images[disk]
-		if _, err := image.WriteAt(data, offset); err != nil {
-			return err
-		}
-		// Starting the writeback now shortens Sync, which reports its errors. Single blocks are cheaper together.
-		if len(data) >= chunkSize {
-			_ = unix.SyncFileRange(int(image.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
-		}
-		return nil
-	})
+	if r.base.File != nil {
+		return readPass(ctx, in, r.sizes, r.write, r.takeFromBase)
+	}
+	return ReadPass(ctx, in, r.sizes, r.write)
+}
+
+func (r *Receiver) write(disk int, offset int64, data []byte) error {
+	image := r.images[disk]
+	if _, err := image.WriteAt(data, offset); err != nil {
+		return err
+	}
+	// Starting the writeback now shortens Sync, which reports its errors. Single blocks are cheaper together.
+	if len(data) >= chunkSize {
+		_ = unix.SyncFileRange(int(image.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
+	}
+	return nil
 }
 
 // ReadPass calls write for each record of one pass, after it has checked that the record lies on a disk with one of the
 // given sizes. It returns the number of data bytes in the pass, and reads nothing beyond its end.
 func ReadPass(
 	ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error,
+) (received int64, err error) {
+	return readPass(ctx, in, sizes, write, func(int64, []byte) error {
+		return errors.New("the stream refers to data that this host does not have")
+	})
+}
+
+// readPass is ReadPass, and calls fromBase for a record of kindBase with a buffer of its length.
+func readPass(
+	ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error,
+	fromBase func(offset int64, buffer []byte) error,
 ) (received int64, err error) {
 	for {
 		h, err := readHeader(in, sizes)
@@ -93,6 +109,8 @@ func ReadPass(
 				received += int64(h.length)
 			case kindZero:
 				clear(data)
+			case kindBase:
+				return fromBase(h.offset, data)
 			default:
 				return fmt.Errorf("the stream has a record of the unknown type %d", h.kind)
 			}

@@ -24,6 +24,7 @@ const (
 type Sender struct {
 	disks  []runtime.Disk
 	known  []table // what the receiver has of each disk
+	base   table   // of the file that is sent, in a tree
 	hasher *hasher
 	sent   int64 // bytes in the current pass
 
@@ -126,6 +127,9 @@ func (s *Sender) round(ctx context.Context, w io.Writer, send sendFunc) (idle, r
 			changes.Extents = append(changes.Extents, s.known[i].extents()...)
 		}
 		idle, read = idle && changes.None(), read || changes.All || len(changes.Extents) > 0
+		if changes.Shared {
+			continue
+		}
 		if err := send(ctx, w, i, changes); err != nil {
 			return false, false, err
 		}
@@ -171,6 +175,8 @@ func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, data []byte) e
 		case sum == old:
 		case sum == checksum{}:
 			add(kindZero, at, end-at)
+		case sum == s.base.get(offset+int64(at)):
+			add(kindBase, at, end-at)
 		case old != checksum{}:
 			add(kindData, at, end-at)
 		default:
@@ -207,6 +213,14 @@ func (s *Sender) Close() (err error) {
 type table map[int64]*[pageChunks]checksum
 
 const pageChunks = 256
+
+// get returns the checksum of the chunk at an offset.
+func (t table) get(offset int64) checksum {
+	if page := t[offset/chunkSize/pageChunks]; page != nil {
+		return page[offset/chunkSize%pageChunks]
+	}
+	return checksum{}
+}
 
 // swap stores the checksum of the chunk at an offset and returns the previous one.
 func (t table) swap(offset int64, sum checksum) (old checksum) {

@@ -23,7 +23,6 @@ const (
 	allocateStep = 1 << 30 // bytes in one call of fallocate, during which writes to the image wait
 	minFree      = 8 * mib // bytes that the file system of a thin image needs to be created and mounted
 	reservedMark = "trusted.vzcluster.reserved"
-	noCOW        = 0x00800000 // FS_NOCOW_FL
 )
 
 // openOrCreate opens an image for writing. On btrfs a new image is marked to be overwritten in place, because a
@@ -34,7 +33,7 @@ func openOrCreate(name string) (*os.File, error) {
 		return nil, err
 	}
 	if copiesOnWrite(f) {
-		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, noCOW) // has no effect on a file with data
+		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, blockcopy.NoCOW) // only if it is empty
 	}
 	return f, nil
 }
@@ -46,7 +45,7 @@ func copiesOnWrite(f *os.File) bool {
 		return false
 	}
 	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
-	return err != nil || flags&noCOW == 0
+	return err != nil || flags&blockcopy.NoCOW == 0
 }
 
 // stopCopyOnWrite replaces an unused image that btrfs copies on write with an equal one that it overwrites in place.
@@ -132,7 +131,7 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 		return errors.Join(f.Truncate(size), unreserve(f))
 	}
 	holes, _ := blockcopy.Unowned(f, size)
-	if err := reserveExtents(f, 0, holes); err != nil {
+	if err := reserveExtents(f, holes); err != nil {
 		return errors.Join(err, f.Truncate(st.Size))
 	}
 	if size != st.Size {
@@ -148,13 +147,13 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 
 // reserveExtents allocates parts of an image and keeps its size. The parts must not have blocks of their own, because
 // XFS asks for free space for the whole range of a call.
-func reserveExtents(f *os.File, mode uint32, extents runtime.Extents) error {
+func reserveExtents(f *os.File, extents runtime.Extents) error {
 	if err := needSpace(f.Name(), extents.Length()); err != nil {
 		return err
 	}
 	for _, e := range extents {
 		for at := e.Start; at < e.End; at += allocateStep {
-			if err := fallocate(f, mode|unix.FALLOC_FL_KEEP_SIZE, at, min(allocateStep, e.End-at)); err != nil {
+			if err := fallocate(f, unix.FALLOC_FL_KEEP_SIZE, at, min(allocateStep, e.End-at)); err != nil {
 				return fmt.Errorf("failed to reserve space for %s: %w", f.Name(), err)
 			}
 		}
@@ -219,19 +218,9 @@ func imagesIn(dir string) []string {
 
 // Capacity returns the bytes that all images below dir may take together, those that they have taken included.
 func Capacity(dir string) (int64, error) {
-	existing := dir
-	for ; existing != "/"; existing = filepath.Dir(existing) {
-		if _, err := os.Stat(existing); err == nil {
-			break
-		}
-	}
-	total, err := available(existing)
-	for _, image := range imagesIn(dir) {
-		var st unix.Stat_t
-		if unix.Stat(image, &st) == nil {
-			total += st.Blocks * 512
-		}
-	}
+	total, err := available(nearestExisting(dir))
+	taken, _ := blockcopy.Occupied(imagesIn(dir)...) // an image may be deleted meanwhile
+	total += taken
 	// Limits count the space inside the images, which is less by their inode tables.
 	return total - total/(bytesPerInode/inodeSize), err
 }
@@ -272,7 +261,8 @@ func openReserved(image string, flag int) (*os.File, int64) {
 }
 
 // RenewReservations reserves what Shortfall counts, as far as that is possible while the images are in use.
-func RenewReservations(dir string) (err error) {
+func RenewReservations(dir string) error {
+	err := finishSeparations(dir)
 	for _, image := range imagesIn(dir) {
 		if failed := renew(image); failed != nil {
 			err = errors.Join(err, fmt.Errorf("failed to reserve space for %s: %w", image, failed))
@@ -291,12 +281,11 @@ func renew(image string) error {
 		return nil
 	}
 	holes, shared := blockcopy.Unowned(f, size)
-	if err := reserveExtents(f, 0, holes); err != nil {
+	if err := reserveExtents(f, holes); err != nil || len(shared) == 0 || blockcopy.FileSystem(image) != runtime.XFS {
 		return err
 	}
-	// Only XFS can.
-	if err := reserveExtents(f, unix.FALLOC_FL_UNSHARE_RANGE, shared); !errors.Is(err, unix.EOPNOTSUPP) {
+	if err := needSpace(image, shared.Length()); err != nil {
 		return err
 	}
-	return nil
+	return separate(f, shared, nil, func(int64) error { return nil })
 }

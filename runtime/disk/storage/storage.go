@@ -211,7 +211,7 @@ func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.Ra
 	if err != nil {
 		return runtime.RawImage{}, errors.Join(err, f.Close())
 	}
-	return runtime.RawImage{File: f, Release: func() error { return loop.Unlock(f) }}, nil
+	return runtime.RawImage{File: f, Release: func() error { return loop.Unlock(f) }, Reserved: s.reserves(limit)}, nil
 }
 
 // Remove implements runtime.Storage.

@@ -87,6 +87,7 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 		Storage: doctor.Storage{
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
 			Shortfall: func() runtime.Shortfall { return storage.Shortfall(cfg.ContainersDir()) },
+			Sharing:   func() string { return storage.Sharing(cfg.ContainersDir()) },
 			Tracing:   blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },

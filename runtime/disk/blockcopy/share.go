@@ -1,0 +1,158 @@
+package blockcopy
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// NoCOW is the flag FS_NOCOW_FL. Btrfs shares blocks only between files that agree on it.
+const NoCOW = 0x00800000
+
+// FileSystem returns runtime.XFS or runtime.Btrfs for a path on one of them, and otherwise "".
+func FileSystem(path string) string {
+	var st unix.Statfs_t
+	if unix.Statfs(path, &st) == nil {
+		switch st.Type {
+		case unix.XFS_SUPER_MAGIC:
+			return runtime.XFS
+		case unix.BTRFS_SUPER_MAGIC:
+			return runtime.Btrfs
+		}
+	}
+	return ""
+}
+
+// Sharing is like FileSystem, but returns "" unless files in the directory can share blocks. XFS can be created without
+// that feature. The caller must be allowed to write in dir.
+func Sharing(dir string) string {
+	kind := FileSystem(dir)
+	if kind == "" {
+		return ""
+	}
+	f, err := os.OpenFile(dir, os.O_RDWR|unix.O_TMPFILE, 0o600)
+	if err != nil { // the disk is full; both have the feature by default
+		return kind
+	}
+	defer f.Close()
+	if errors.Is(unix.IoctlFileClone(int(f.Fd()), int(f.Fd())), unix.EOPNOTSUPP) {
+		return ""
+	}
+	return kind
+}
+
+// Share makes a part of one file share the blocks of the same part of another one (a reflink). The part must not be
+// empty. Writes to the source take effect completely before or after it.
+func Share(from, to *os.File, part runtime.Extent) error {
+	request := unix.FileCloneRange{
+		Src_fd: int64(from.Fd()), Src_offset: uint64(part.Start), Src_length: uint64(part.End - part.Start),
+		Dest_offset: uint64(part.Start),
+	}
+	for {
+		if err := unix.IoctlFileCloneRange(int(to.Fd()), &request); !errors.Is(err, unix.EINTR) {
+			return os.NewSyscallError("FICLONERANGE", err)
+		}
+	}
+}
+
+// Occupied returns the bytes that files and directory trees take on their file system. It counts a block that they
+// share once, and no block beyond the end of a file on XFS or Btrfs. After an error it has counted the other files.
+func Occupied(paths ...string) (bytes int64, err error) {
+	var shared runtime.Extents // of the device
+	count := func(path string, e fs.DirEntry, failed error) error {
+		var st unix.Stat_t
+		if failed == nil {
+			failed = unix.Lstat(path, &st)
+		}
+		if failed != nil {
+			err = errors.Join(err, failed)
+			return nil
+		}
+		own := st.Blocks * 512
+		if e.Type().IsRegular() && FileSystem(path) != "" {
+			if exclusive, parts, failed := splitBlocks(path, st.Size); failed == nil {
+				own, shared = exclusive, append(shared, parts...)
+			}
+		}
+		bytes += own
+		return nil
+	}
+	for _, path := range paths {
+		_ = filepath.WalkDir(path, count) // count keeps the errors
+	}
+	return bytes + shared.Merged().Length(), err
+}
+
+// splitBlocks returns the bytes that only a file has, and where its other blocks lie on the device.
+func splitBlocks(path string, size int64) (exclusive int64, shared runtime.Extents, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer f.Close()
+	err = eachExtent(f, func(e fiemapExtent) {
+		switch {
+		case int64(e.logical) >= size:
+		case e.flags&fiemapShared != 0:
+			shared = append(shared, runtime.Extent{Start: int64(e.physical), End: int64(e.physical + e.length)})
+		default:
+			exclusive += int64(e.length)
+		}
+	})
+	return exclusive, shared, err
+}
+
+// Origin is the UUID of the file system in a disk image. All copies of an image have the same one, so they probably
+// have the same data at most offsets. The zero value stands for a file that is no disk image.
+type Origin [16]byte
+
+// OriginOf reads the origin from the superblock (the kernel's Documentation/filesystems/ext4/super.rst).
+func OriginOf(image io.ReaderAt) (o Origin) {
+	const magicOffset, uuidOffset = 1024 + 0x38, 1024 + 0x68
+	_ = withBuffer(alignment, func(b []byte) error { // an image that cannot be read has no origin
+		_, err := image.ReadAt(b, 0)
+		if err == nil && binary.LittleEndian.Uint16(b[magicOffset:]) == unix.EXT4_SUPER_MAGIC {
+			copy(o[:], b[uuidOffset:])
+		}
+		return err
+	})
+	return o
+}
+
+// Image is a disk image that ImagesBelow has found.
+type Image struct {
+	Path     string
+	Origin   Origin
+	Modified time.Time
+}
+
+// ImagesBelow lists the disk images in a directory tree, the newest first. It skips what it cannot read.
+func ImagesBelow(dir string) (images []Image) {
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return nil
+		}
+		info, err := e.Info()
+		if err != nil || info.Size() < runtime.MinDisk {
+			return nil
+		}
+		if f, err := os.Open(path); err == nil {
+			if origin := OriginOf(f); origin != (Origin{}) {
+				images = append(images, Image{path, origin, info.ModTime()})
+			}
+			f.Close()
+		}
+		return nil
+	})
+	slices.SortStableFunc(images, func(a, b Image) int { return b.Modified.Compare(a.Modified) })
+	return images
+}

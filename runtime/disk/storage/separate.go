@@ -1,0 +1,223 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+)
+
+// A write to a shared block needs a free block, and no file system can reserve one for it. A reserved image therefore
+// shares its blocks only until a separation has given the copy blocks of its own, in the background.
+//
+// Until then, the copy holds that much space as its spare: blocks that are allocated beyond its end. The spare is
+// renamed and deleted with the copy, and it tells the next agent that the separation is unfinished.
+
+const (
+	spareOffset = 1 << 60  // far beyond the size that an image can grow to
+	maxSpare    = 1 << 59  // bytes
+	spareMargin = 16 * mib // bytes for the structures of XFS
+
+	separationStep = mib // bytes in one call, during which writes to the file wait
+	// separationDelay lets the operation that made the copy finish first.
+	separationDelay = time.Second
+	// watchInterval is how often a separation that waits looks at the free space of the host.
+	watchInterval = 10 * time.Millisecond
+)
+
+// separating lets one copy be separated at a time, so that a snapshot finds the previous one finished.
+var separating sync.Mutex
+
+// openForSeparation opens an image, and waits until no other caller has it open in this way.
+func openForSeparation(image string) (*os.File, error) {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
+	}
+	if err != nil {
+		return nil, errors.Join(os.NewSyscallError("flock", err), f.Close())
+	}
+	return f, nil
+}
+
+// spareOf returns the bytes in the spare of a file.
+func spareOf(f *os.File) (bytes int64) {
+	_ = blockcopy.EachAllocated(f, func(part runtime.Extent, _ bool) { // XFS always tells
+		if part.Start >= spareOffset {
+			bytes += part.End - part.Start
+		}
+	})
+	return bytes
+}
+
+// growSpare grows the spare of a file from one size in bytes to another.
+func growSpare(f *os.File, from, to int64) error {
+	return reserveExtents(f, runtime.Extents{{Start: spareOffset + from, End: spareOffset + to}})
+}
+
+// releaseSpare returns the first bytes of a file's spare to the host (idempotent).
+func releaseSpare(f *os.File, bytes int64) error {
+	return fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
+}
+
+// releaseIfFull releases the whole spare if the host has hardly any other space. Writes to shared blocks need it then.
+func releaseIfFull(f *os.File) error {
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil || int64(st.Bavail)*st.Bsize >= spareMargin/2 {
+		return err
+	}
+	return releaseSpare(f, maxSpare)
+}
+
+// separateCopy gives a copy blocks of its own in exchange for its spare. It starts after a delay.
+func separateCopy(f *os.File, delay time.Duration) error {
+	for start := time.Now(); time.Since(start) < delay || !separating.TryLock(); time.Sleep(watchInterval) {
+		if err := releaseIfFull(f); err != nil || isDeleted(f) {
+			return err
+		}
+	}
+	defer separating.Unlock()
+	data, err := blockcopy.DataExtents(f)
+	if err != nil {
+		return err
+	}
+	previous := previousSnapshot(f)
+	defer previous.Close()
+	err = separate(f, data, previous, func(done int64) error {
+		return errors.Join(releaseIfFull(f), releaseSpare(f, done))
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(releaseSpare(f, maxSpare), f.Sync())
+}
+
+func isDeleted(f *os.File) bool {
+	var st unix.Stat_t
+	return unix.Fstat(int(f.Fd()), &st) == nil && st.Nlink == 0
+}
+
+// previousSnapshot opens the newest other copy of the same disk among the snapshots of a container, if f is one of
+// them. It returns nil if there is none that has been separated.
+func previousSnapshot(f *os.File) *os.File {
+	snapshots, origin := filepath.Dir(filepath.Dir(f.Name())), blockcopy.OriginOf(f)
+	self, err := f.Stat()
+	if filepath.Base(snapshots) != runtime.SnapshotsDir || err != nil {
+		return nil
+	}
+	for _, image := range blockcopy.ImagesBelow(snapshots) {
+		if image.Origin != origin {
+			continue
+		}
+		other, err := os.Open(image.Path)
+		if err != nil {
+			continue
+		}
+		if info, err := other.Stat(); err == nil && !os.SameFile(self, info) && spareOf(other) == 0 {
+			return other
+		}
+		other.Close()
+	}
+	return nil
+}
+
+// separate ends the sharing of parts of a file, which may be in use. Where like, which may be nil, has the same data,
+// the file shares the blocks of like instead. Before each step it calls before with the bytes up to the step's end.
+//
+// No step changes the contents of a file, so a separation may be interrupted and repeated at any time.
+func separate(f *os.File, parts runtime.Extents, like *os.File, before func(done int64) error) error {
+	ours, theirs := make([]byte, separationStep), make([]byte, separationStep)
+	var done int64
+	for _, e := range parts {
+		for at := e.Start; at < e.End && !isDeleted(f); at += separationStep {
+			n := min(separationStep, e.End-at)
+			done += n
+			// The kernel would read the data while writes to the file wait.
+			_, err := f.ReadAt(ours[:n], at)
+			if err := errors.Join(err, before(done)); err != nil {
+				return err
+			}
+			rest := runtime.Extents{{Start: at, End: at + n}}
+			if like != nil {
+				read, _ := like.ReadAt(theirs[:n], at) // it may be shorter
+				rest = rest.Without(shareEqual(like, f, at, theirs[:read], ours[:read]))
+				_ = unix.Fadvise(int(like.Fd()), 0, at+n, unix.FADV_DONTNEED)
+			}
+			for _, r := range rest {
+				if err := unshare(f, r); err != nil {
+					return err
+				}
+			}
+			_ = unix.Fadvise(int(f.Fd()), 0, at+n, unix.FADV_DONTNEED) // loop devices do not use this cache
+		}
+	}
+	return nil
+}
+
+func unshare(f *os.File, e runtime.Extent) error {
+	const mode = unix.FALLOC_FL_UNSHARE_RANGE | unix.FALLOC_FL_KEEP_SIZE
+	err := fallocate(f, mode, e.Start, e.End-e.Start)
+	if errors.Is(err, unix.ENOSPC) && releaseSpare(f, maxSpare) == nil { // another program has taken the released part
+		err = fallocate(f, mode, e.Start, e.End-e.Start)
+	}
+	return err
+}
+
+// shareEqual makes one file share the blocks of another where a and b, their data at an offset, are equal. It returns
+// those parts. The kernel compares the data again, so a write in the meantime is not lost.
+func shareEqual(from, to *os.File, offset int64, a, b []byte) runtime.Extents {
+	var equal runtime.Extents
+	for at := 0; at < len(a); at += shareUnit {
+		if end := min(at+shareUnit, len(a)); bytes.Equal(a[at:end], b[at:end]) {
+			equal = append(equal, runtime.Extent{Start: offset + int64(at), End: offset + int64(end)})
+		}
+	}
+	return slices.DeleteFunc(equal.Merged(), func(e runtime.Extent) bool {
+		request := unix.FileDedupeRange{
+			Src_offset: uint64(e.Start), Src_length: uint64(e.End - e.Start),
+			Info: []unix.FileDedupeRangeInfo{{Dest_fd: int64(to.Fd()), Dest_offset: uint64(e.Start)}},
+		}
+		err := unix.IoctlFileDedupeRange(int(from.Fd()), &request)
+		return err != nil || request.Info[0].Status != unix.FILE_DEDUPE_RANGE_SAME
+	})
+}
+
+// finishSeparations waits for the separations below the containers' directory, and repeats those that have failed or
+// that a former agent has left.
+func finishSeparations(dir string) (err error) {
+	if blockcopy.FileSystem(dir) != runtime.XFS {
+		return nil
+	}
+	images := imagesIn(dir)
+	snapshots, _ := filepath.Glob(filepath.Join(dir, "*", runtime.SavedDir, runtime.SnapshotsDir)) // the pattern is valid
+	for _, below := range snapshots {
+		for _, image := range slices.Backward(blockcopy.ImagesBelow(below)) {
+			images = append(images, image.Path)
+		}
+	}
+	for _, image := range images {
+		f, gone := openForSeparation(image)
+		if gone != nil {
+			continue
+		}
+		if spareOf(f) > 0 {
+			if failed := separateCopy(f, 0); failed != nil {
+				err = errors.Join(err, fmt.Errorf("failed to give %s blocks of its own: %w", image, failed))
+			}
+		}
+		f.Close()
+	}
+	return err
+}

@@ -24,5 +24,9 @@ type Template struct {
 	Unpacked  int64 `json:"unpacked,omitempty"`   // bytes of its disk image on a host
 	CloudInit bool  `json:"cloud_init,omitempty"` // it runs cloud-init at boot
 
+	// Bundle is the digest of the finished image that the importing host has built. If it is empty, or if no host has
+	// that image, a host builds its own from the archive.
+	Bundle string `json:"bundle,omitempty"`
+
 	Image Application `json:"image,omitzero"` // from the configuration of an OCI image
 }

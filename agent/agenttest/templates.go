@@ -54,7 +54,7 @@ func (t *Templates) Import(_ context.Context, r io.Reader, o image.ImportOptions
 	if o.Init == nil {
 		o.Init = []string{"/init"}
 	}
-	return image.Info{Digest: digest, Size: int64(len(b)), Init: o.Init, Systemd: true}, nil
+	return image.Info{Digest: digest, Size: int64(len(b)), Init: o.Init, Systemd: true, Bundle: digest}, nil
 }
 
 func (t *Templates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
@@ -63,6 +63,24 @@ func (t *Templates) Fetch(ctx context.Context, digest string, r io.Reader) (imag
 		err = errors.New("another digest")
 	}
 	return info, err
+}
+
+// OpenBundle returns the archive, which stands for the bundle too.
+func (t *Templates) OpenBundle(digest, _ string) (io.ReadSeekCloser, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.blobs[digest] == nil {
+		return nil, runtime.ErrNoTemplate
+	}
+	return struct {
+		io.ReadSeeker
+		io.Closer
+	}{bytes.NewReader(t.blobs[digest]), io.NopCloser(nil)}, nil
+}
+
+func (t *Templates) FetchBundle(ctx context.Context, digest, _ string, r io.Reader) error {
+	_, err := t.Fetch(ctx, digest, r)
+	return err
 }
 
 func (t *Templates) Remove(digest string) error {

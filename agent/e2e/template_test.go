@@ -105,6 +105,43 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	}
 }
 
+// A host skips a peer whose image is damaged. It rebuilds the image only if no peer has an intact one.
+func TestDamagedTemplateIsFetchedFromAnotherPeer(t *testing.T) {
+	k := sharedLab(t)
+	k.removeTemplateAfter("damaged")
+	if r := k.at("host1", nil, "template", "import", "damaged", unpackBusybox(t, "intact")); r.code != 0 {
+		t.Fatal(r)
+	}
+	digest := vzJSON[api.Template](k, "template", "show", "damaged").Digest
+	dir := "/var/lib/vzcluster/templates/" + strings.TrimPrefix(digest, "sha256:")
+	manifest := func(host string) string { out, _ := k.on(host, "cat "+dir+"/manifest.json"); return out }
+	fetch := func(name, host string) {
+		t.Helper()
+		if k.run(name, "damaged", "--host", host); k.inside(name, "cat /etc/mark") != "intact" {
+			t.Errorf("the container on %s has other files", host)
+		}
+	}
+	damage := func(host string) { // ext4 does not use the first bytes
+		if out, code := k.on(host, "printf x | dd of="+dir+"/rootfs.img conv=notrunc"); code != 0 {
+			t.Fatal(out)
+		}
+	}
+	fetch("second", "host2")
+	damage("host1")
+	fetch("third", "host3")
+	if first, _ := k.on("host3", "head -c1 "+dir+"/rootfs.img"); first == "x" || manifest("host3") != manifest("host1") {
+		t.Error("host3 has not got the finished image from host2")
+	}
+	k.vz("destroy", "--force", "--now", "third")
+	damage("host2")
+	if out, code := k.on("host3", "rm "+dir+"/rootfs.img"); code != 0 {
+		t.Fatal(out)
+	}
+	if fetch("rebuilt", "host3"); manifest("host3") == manifest("host1") {
+		t.Error("host3 has accepted a damaged image")
+	}
+}
+
 // TestTemplateChangesDuringCreate replaces a template and collects unused copies in a tight loop. Each new container
 // must get one complete version.
 func TestTemplateChangesDuringCreate(t *testing.T) {

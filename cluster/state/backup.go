@@ -121,7 +121,7 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 		m.Projects = []cluster.Project{*s.Project(c.Project)}
 		if t := s.TemplateOf(c, c.Digest); t != nil {
 			m.Template = new(*t)
-			m.Template.Hosts = nil
+			m.Template.Hosts, m.Template.Bundle = nil, ""
 		}
 		for _, v := range r.Volumes {
 			if !slices.Contains(m.Volumes, v) {

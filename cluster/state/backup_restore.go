@@ -413,8 +413,9 @@ func (c *BeginRestore) addTemplate(s *State, ct *cluster.Container) {
 	if !c.keepsTemplate() || t.Project != "" {
 		t.Project = ct.Project
 	}
-	if t.Hosts = nil; s.TemplateByDigest(t.Digest) != nil {
-		t.Hosts = s.TemplateByDigest(t.Digest).Hosts
+	t.Hosts, t.Bundle = nil, ""
+	if known := s.TemplateByDigest(t.Digest); known != nil {
+		t.Hosts, t.Bundle = known.Hosts, known.Bundle
 	}
 	if s.TemplateOf(ct, t.Digest) == nil {
 		put(s, &s.replaced, replacedKey(&t), &t)

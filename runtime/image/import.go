@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -19,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrDigest means that an archive does not have the expected digest.
-var ErrDigest = errors.New("archive digest mismatch")
+// ErrDigest means that an archive or a bundle does not have the expected digest.
+var ErrDigest = errors.New("digest mismatch")
 
 // Import unpacks and prepares a tar archive and stores it under its digest. It detects the compression.
 // On error it leaves nothing behind. Importing an existing template changes nothing.
@@ -87,7 +86,15 @@ func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o I
 		return info, os.NewSyscallError("stat", err)
 	}
 	info.Unpacked = st.Blocks * 512
-	return info, s.publish(tmp, info)
+	if info.Bundle, err = writeManifest(tmp, info); err != nil {
+		return info, err
+	}
+	if err := s.publish(tmp, info); err != nil {
+		return info, err
+	}
+	kept, err := s.Info(info.Digest) // it may be an earlier copy
+	info.Bundle = kept.Bundle
+	return info, err
 }
 
 // refuseForeign refuses an unpacked archive that is more than a root file system.
@@ -141,7 +148,7 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 	case err != nil:
 		return info, err
 	}
-	info.Digest, info.Size = "sha256:"+hex.EncodeToString(sum.Sum(nil)), seen.n
+	info.Digest, info.Size = digestOf(sum), seen.n
 	info.recordDropped(dropped)
 	return info, nil
 }

@@ -1,8 +1,8 @@
 //go:build linux
 
 // Package image stores templates: the root file systems that containers start from, each identified by the digest of
-// its archive. It unpacks archives, prepares the tree for live migration, keeps the archive for other hosts to fetch,
-// and builds new archives.
+// its archive. It unpacks archives, prepares the tree for live migration, passes finished templates to other
+// hosts, and builds new archives.
 //
 // Archives are untrusted input: their size is limited, and they cannot write outside their own tree. Trees contain
 // set-uid files owned by the host's root, so only root can enter the store's directory.
@@ -53,6 +53,8 @@ type Info struct {
 	Image    Config   `json:"image,omitzero"`     // of an OCI image
 
 	CloudInit bool `json:"cloud_init,omitempty"` // it runs cloud-init at boot
+
+	Bundle string `json:"bundle,omitempty"` // digest of the finished template on this host; see OpenBundle
 
 	Used time.Time `json:"-"` // time of the import or of the last Touch
 }

@@ -16,7 +16,7 @@ const (
 	resumeDelay = 500 * time.Millisecond
 )
 
-// blob downloads an archive from another host and resumes after broken connections. The caller verifies the digest.
+// blob downloads a bundle or an archive from another host and resumes after broken connections. The caller verifies the digest.
 type blob struct {
 	ctx     context.Context
 	request func(ctx context.Context, header http.Header) (*http.Response, error)
@@ -59,7 +59,7 @@ func (b *blob) Read(p []byte) (int, error) {
 	}
 }
 
-// resume requests the rest of the archive.
+// resume requests the rest.
 func (b *blob) resume() (err error) {
 	for b.etag != "" && b.tries < maxResumes {
 		b.tries++
@@ -76,7 +76,7 @@ func (b *blob) resume() (err error) {
 		if res.StatusCode == http.StatusPartialContent {
 			return nil
 		}
-		return fmt.Errorf("the archive changed during the download: %s", res.Status)
+		return fmt.Errorf("the template changed during the download: %s", res.Status)
 	}
 	if err == nil {
 		err = io.ErrUnexpectedEOF

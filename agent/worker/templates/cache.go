@@ -13,6 +13,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -68,6 +69,10 @@ type Images interface {
 	Archive(digest string) (io.ReadCloser, int64, error)
 	// Fetch stores an archive that another host sent, and checks its digest.
 	Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error)
+	// OpenBundle returns the finished image with its archive, if they have the digest bundle.
+	OpenBundle(digest, bundle string) (io.ReadSeekCloser, error)
+	// FetchBundle stores what another host's OpenBundle returned, and checks its digest.
+	FetchBundle(ctx context.Context, digest, bundle string, r io.Reader) error
 	// Import stores and prepares an archive that a user uploaded.
 	Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error)
 	Remove(digest string) error
@@ -135,7 +140,7 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created =
 		info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
-	t.CloudInit, t.Unpacked = info.CloudInit, info.Unpacked
+	t.CloudInit, t.Unpacked, t.Bundle = info.CloudInit, info.Unpacked, info.Bundle
 	tc.removed.Delete(info.Digest)
 	t.Image = cluster.Application(info.Image)
 	put := state.PutTemplate{Template: *t}
@@ -149,10 +154,22 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	return err
 }
 
-// handleBlob sends a template's archive to another host.
+// handleBlob sends a template's bundle or archive to another host.
 func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
+	if bundle := r.URL.Query().Get("bundle"); bundle != "" {
+		content, err := tc.Images.OpenBundle(r.PathValue("digest"), bundle)
+		if err != nil {
+			rpc.Respond(w, nil, fmt.Errorf("failed to open the template image on host %s: %w", tc.Host, err))
+			return
+		}
+		defer content.Close()
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("ETag", `"`+bundle+`"`)
+		http.ServeContent(w, r, "", time.Time{}, content)
+		return
+	}
 	blob, size, err := tc.Images.Archive(r.PathValue("digest"))
 	if err != nil {
 		rpc.Respond(w, nil, fmt.Errorf("failed to open the template archive on host %s: %w", tc.Host, err))
@@ -214,12 +231,12 @@ func (tc *Cache) fetch(ctx context.Context, digest string) error {
 		if t == nil {
 			return fmt.Errorf("cannot fetch template %s: %w", digest, cluster.ErrNotFound)
 		}
-		for _, host := range tc.aliveFirst(t.Hosts) {
-			if last = tc.fetchFrom(ctx, host, digest); last == nil {
+		for _, from := range tc.sources(t) {
+			if last = tc.fetchFrom(ctx, from, digest); last == nil {
 				_, err := tc.Store.Commit(ctx, state.AddTemplateCopy{Digest: digest, Host: tc.Host})
 				return err
 			}
-			tc.Log.Warn("failed to fetch a template", "template", t.Name, "from", host, "error", last)
+			tc.Log.Warn("failed to fetch a template", "template", t.Name, "from", from.host, "error", last)
 		}
 	}
 	if last == nil {
@@ -228,34 +245,52 @@ func (tc *Cache) fetch(ctx context.Context, digest string) error {
 	return fmt.Errorf("failed to fetch the template from any host: %w", last)
 }
 
-// aliveFirst returns hosts without this host, with the live ones first.
-func (tc *Cache) aliveFirst(hosts []string) []string {
-	out := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == tc.Host })
-	slices.SortStableFunc(out, func(a, b string) int {
-		switch la, lb := tc.Peers.Alive(a), tc.Peers.Alive(b); {
-		case la && !lb:
-			return -1
-		case lb && !la:
-			return 1
-		}
-		return 0
-	})
-	return out
+// source is a host to fetch a template from.
+type source struct {
+	host   string
+	bundle string // digest of the finished image to ask for; empty: the archive, from which this host builds one
 }
 
-func (tc *Cache) fetchFrom(ctx context.Context, host, digest string) error {
-	from, err := openBlob(ctx, resumeDelay, func(ctx context.Context, header http.Header) (*http.Response, error) {
-		return tc.Peers.Do(ctx, host, api.RoutePeerBlob.With(digest), header, nil)
+// sources returns where to fetch a template, in the order of preference: the finished image from the live hosts, the
+// archive from those, and the archive from the other hosts.
+func (tc *Cache) sources(t *cluster.Template) []source {
+	var bundles, archives, down []source
+	for _, host := range t.Hosts {
+		switch {
+		case host == tc.Host:
+		case !tc.Peers.Alive(host):
+			down = append(down, source{host: host})
+		default:
+			if archives = append(archives, source{host: host}); t.Bundle != "" {
+				bundles = append(bundles, source{host, t.Bundle})
+			}
+		}
+	}
+	return slices.Concat(bundles, archives, down)
+}
+
+func (tc *Cache) fetchFrom(ctx context.Context, from source, digest string) error {
+	route := api.RoutePeerBlob.With(digest)
+	if from.bundle != "" {
+		route = route.Query(url.Values{"bundle": {from.bundle}})
+	}
+	in, err := openBlob(ctx, resumeDelay, func(ctx context.Context, header http.Header) (*http.Response, error) {
+		return tc.Peers.Do(ctx, from.host, route, header, nil)
 	})
 	if err != nil {
 		return err
 	}
-	defer from.Close()
+	defer in.Close()
 	started := time.Now()
-	if _, err := tc.Images.Fetch(ctx, digest, tc.Turns.Reader(ctx, from)); err != nil {
+	if from.bundle != "" {
+		err = tc.Images.FetchBundle(ctx, digest, from.bundle, tc.Turns.Reader(ctx, in))
+	} else {
+		_, err = tc.Images.Fetch(ctx, digest, tc.Turns.Reader(ctx, in))
+	}
+	if err != nil {
 		return err
 	}
-	tc.Log.Info("fetched a template", "digest", digest, "from", host, "took",
+	tc.Log.Info("fetched a template", "digest", digest, "from", from.host, "rebuilt", from.bundle == "", "took",
 		time.Since(started).Round(time.Millisecond))
 	return nil
 }

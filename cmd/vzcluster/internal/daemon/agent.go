@@ -299,6 +299,11 @@ func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) 
 	return info, errors.Join(err, t.injector.At("template.fetched"))
 }
 
+func (t faultyTemplates) FetchBundle(ctx context.Context, digest, bundle string, r io.Reader) error {
+	err := t.Store.FetchBundle(ctx, digest, bundle, t.injector.Reader("template.read", r))
+	return errors.Join(err, t.injector.At("template.fetched"))
+}
+
 // renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.
 func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	tick := time.NewTicker(10 * time.Minute)

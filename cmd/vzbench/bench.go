@@ -38,7 +38,7 @@ type bench struct {
 	clients    map[string]*client.Client
 	roles      roles
 	templates  map[string]preparedTemplate // by host and template
-	compared   []*build                    // the builds of the downtime set whose labs are up
+	compared   []*build                    // the builds whose labs are up
 	nextID     int
 	migrations map[int][]*cluster.MoveResult // by CTID
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -84,13 +85,13 @@ func (v *build) install(ctx context.Context, program, path string, where ...stri
 	return err
 }
 
-// up creates the lab, after removing one that a killed run left behind.
-func (v *build) up(ctx context.Context, hosts int) error {
+// up creates the lab, after removing one that a killed run left behind. Flags are for `lab up`.
+func (v *build) up(ctx context.Context, hosts int, flags ...string) error {
 	_ = v.down() // fails if there is none
 	args := []string{
 		"lab", "up", "--name", v.labName(), "--hosts", strconv.Itoa(hosts), "--host-ram", "16G", "--host-disk", "100G",
 	}
-	if v.criu == "" {
+	if args = append(args, flags...); v.criu == "" {
 		_, err := v.run(ctx, nil, args...)
 		return err
 	}
@@ -132,10 +133,9 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 }
 
 // builds returns our build and the baseline, each with a new lab of that many hosts.
-func (b *bench) builds(ctx context.Context, hosts int) ([]*build, error) {
+func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*build, error) {
 	if b.options.baseline == "" {
-		return nil, fmt.Errorf("the %s cases need another vzcluster binary to compare with; name it with -baseline",
-			downtimeSet)
+		return nil, errors.New("this case needs another vzcluster binary to compare with; name it with -baseline")
 	}
 	baseline, err := filepath.Abs(b.options.baseline)
 	if err != nil {
@@ -146,7 +146,7 @@ func (b *bench) builds(ctx context.Context, hosts int) ([]*build, error) {
 		{name: "baseline", binary: baseline, criu: b.options.baselineCRIU},
 	}
 	for _, v := range both {
-		if err := v.up(ctx, hosts); err != nil {
+		if err := v.up(ctx, hosts, flags...); err != nil {
 			return nil, err
 		}
 		b.compared = append(b.compared, v)

@@ -38,10 +38,11 @@ const (
 	haSet        = "ha"
 	backupSet    = "backup"
 	downtimeSet  = "downtime"
+	storageSet   = "storage"
 )
 
 func sets() []string {
-	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet}
+	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet}
 }
 
 func benchmarks() []benchmark {
@@ -70,7 +71,7 @@ func benchmarks() []benchmark {
 		{name: "backup", set: backupSet, runs: 5, run: backup},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
-	}, workloadCases()...)
+	}, append(workloadCases(), storageCases()...)...)
 }
 
 type options struct {
@@ -101,7 +102,7 @@ func main() {
 	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"),
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
-	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime set compares with")
+	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime and storage sets compare with")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,

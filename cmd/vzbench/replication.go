@@ -119,18 +119,24 @@ func (d *database) measure(ctx context.Context, b *bench) error {
 	if err := errors.Join(g.Wait(), d.stamps.waitFor(ctx, "stamps", began.Add(pgbenchTime).UnixNano())); err != nil {
 		return err
 	}
-	found := regexp.MustCompile(`(?m)^tps = ([0-9.]+)`).FindSubmatch(out)
-	if found == nil {
-		return fmt.Errorf("pgbench printed no result: %s", out)
-	}
-	tps, err := strconv.ParseFloat(string(found[1]), 64)
-	d.transactions = append(d.transactions, 1000/tps)
+	transaction, err := transactionTime(out)
+	d.transactions = append(d.transactions, transaction)
 	for from := began; err == nil && from.Before(began.Add(pgbenchTime)); from = from.Add(cluster.DefaultRPO) {
 		var gap time.Duration
 		gap, err = d.stamps.gap(from.UnixNano(), from.Add(cluster.DefaultRPO).UnixNano())
 		d.pauses = append(d.pauses, ms(gap))
 	}
 	return err
+}
+
+// transactionTime returns the ms per transaction from the output of pgbench.
+func transactionTime(out []byte) (float64, error) {
+	found := regexp.MustCompile(`(?m)^tps = ([0-9.]+)`).FindSubmatch(out)
+	if found == nil {
+		return 0, fmt.Errorf("pgbench printed no result: %s", out)
+	}
+	tps, err := strconv.ParseFloat(string(found[1]), 64)
+	return 1000 / tps, err
 }
 
 // haIdle runs 20 idle containers with standbys on one host, and measures the busiest agent.

@@ -1,0 +1,235 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Sizes and goals of the storage set. The goals refer to a baseline of commit dfe6569c.
+const (
+	snapshotMiB    = 2048
+	goalCopyTime   = 0.05    // of a snapshot or a clone, as a ratio to the baseline
+	goalThinSpace  = 0.05    // likewise
+	goalAfterCopy  = 1 / 0.7 // time per transaction after a snapshot, over that before it
+	secondsPerSide = 60      // of pgbench, before and after a snapshot
+	goalFirstRun   = 0.35    // ratio to the baseline
+)
+
+// storageCases returns the cases of the storage set.
+func storageCases() []benchmark {
+	cases := []benchmark{{name: "first-run", set: storageSet, runs: 6, run: firstRun}}
+	for _, d := range []disks{{"reserved", []string{"--reserve-disk"}, nil}, {"thin", nil, new(goalThinSpace)}} {
+		cases = append(cases, benchmark{name: "xfs-" + d.name, set: storageSet, runs: 4, run: d.copies},
+			benchmark{name: "xfs-pgbench-" + d.name, set: storageSet, runs: 3, run: d.pgbench})
+	}
+	return cases
+}
+
+// disks is a way to store the disks of containers.
+type disks struct {
+	name  string
+	flags []string // of the lab
+	space *float64 // goal
+}
+
+// moveToXFS moves the data directory $0 to a new XFS. Its image $1 lies in the former directory, and is removed with
+// the lab. Direct I/O keeps the machine's page cache from absorbing the writes.
+const moveToXFS = `cd "$0"; truncate -s 40G "$1"; mkfs.xfs -q "$1"; mkdir /run/xfs; mount -o loop "$1" /run/xfs
+	losetup --direct-io=on "$(findmnt -no SOURCE /run/xfs)"; chmod --reference=. /run/xfs
+	find . -mindepth 1 -maxdepth 1 ! -name "$1" -exec cp -a -t /run/xfs {} +; cd /; mount --move /run/xfs "$0"`
+
+// startOnXFS moves the data of a lab with one host to XFS, and starts the container "c" there.
+func (v *build) startOnXFS(ctx context.Context, template string) error {
+	if err := v.runAll(
+		ctx,
+		[]string{"lab", "kill", "--name", v.labName(), "--stay", "host1"},
+		// mount would reuse the loop device of another lab whose image has the same path.
+		v.on("host1", "sh", "-ec", moveToXFS, hostData, v.labName()+".xfs"),
+		[]string{"lab", "start", "--name", v.labName(), "host1"},
+	); err != nil {
+		return err
+	}
+	var failure error
+	err := waitWithin(ctx, copyTimeout, "the agent to accept a template", time.Second, func() (bool, error) {
+		failure = v.importTemplate(ctx, template)
+		return failure == nil, ctx.Err()
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", err, failure)
+	}
+	_, err = v.run(ctx, nil, "run", "c", "--template", template, "--wait", "--cpus", "0", "--ram", "2G", "--disk", "4G")
+	return err
+}
+
+// timed runs a vzcluster command while nothing waits to be written, and returns its time in ms.
+func (v *build) timed(ctx context.Context, args ...string) (float64, error) {
+	if err := flush(); err != nil {
+		return 0, err
+	}
+	begin := time.Now()
+	_, err := v.run(ctx, nil, args...)
+	return ms(time.Since(begin)), err
+}
+
+// usedSpace returns the MiB in use on the first host's file system, once they no longer change. XFS frees the blocks of
+// a deleted file in the background.
+func (v *build) usedSpace(ctx context.Context) (used float64, err error) {
+	err = waitWithin(ctx, copyTimeout, "the used space to settle", 2*time.Second, func() (bool, error) {
+		out, err := v.run(ctx, nil, v.on("host1", "sh", "-ec", `sync -f "$0"; df -m --output=used "$0" | tail -1`,
+			hostData)...)
+		if err != nil {
+			return false, err
+		}
+		previous := used
+		used, err = strconv.ParseFloat(strings.TrimSpace(string(out)), 64)
+		return used == previous, err
+	})
+	return used, err
+}
+
+// alternate calls measure for each build, in pairs whose order alternates.
+func alternate(builds []*build, pairs int, measure func(*build) error) error {
+	order := slices.Clone(builds)
+	for range pairs {
+		for _, v := range order {
+			if err := measure(v); err != nil {
+				return err
+			}
+		}
+		slices.Reverse(order)
+	}
+	return nil
+}
+
+// copies measures the time and the space of a snapshot, and of a clone, of a running container with 2 GiB on XFS.
+func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []result, err error) {
+	builds, err := b.builds(ctx, 1, d.flags...)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range builds {
+		if err := v.startOnXFS(ctx, "busybox"); err != nil {
+			return nil, err
+		}
+		if _, err := v.run(ctx, nil, "exec", "c", "--", "dd", "if=/dev/urandom", "of=/data", "bs=1M", "conv=fsync",
+			fmt.Sprint("count=", b.sized(snapshotMiB))); err != nil {
+			return nil, err
+		}
+	}
+	for _, c := range []struct{ create, remove []string }{
+		{[]string{"snapshot", "create", "c", "s"}, []string{"snapshot", "rm", "c", "s"}},
+		{[]string{"clone", "c", "copy"}, []string{"destroy", "-y", "--now", "copy"}},
+	} {
+		name, times, space := "xfs-"+d.name+"-"+c.create[0], map[*build][]float64{}, map[*build][]float64{}
+		err := alternate(builds, pairs, func(v *build) error {
+			before, err := v.usedSpace(ctx)
+			if err != nil {
+				return err
+			}
+			took, err := v.timed(ctx, c.create...)
+			if err != nil {
+				return err
+			}
+			after, err := v.usedSpace(ctx)
+			if err != nil {
+				return err
+			}
+			times[v], space[v] = append(times[v], took), append(space[v], after-before)
+			b.logf("%s, %s: %.0f ms, %.0f MiB", name, v.name, took, after-before)
+			return v.runAll(ctx, c.remove)
+		})
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, compare(name, times[builds[0]], times[builds[1]], new(goalCopyTime)),
+			compare(name+"-space", space[builds[0]], space[builds[1]], d.space).withUnit("MiB"))
+	}
+	return results, nil
+}
+
+// pgbench compares the minute after a snapshot on XFS with the minute before it. It needs no baseline.
+func (d disks) pgbench(ctx context.Context, b *bench, runs int) ([]result, error) {
+	v := &build{name: "ours", binary: b.options.binary}
+	if err := v.up(ctx, 1, d.flags...); err != nil {
+		return nil, err
+	}
+	b.compared = append(b.compared, v)
+	if err := v.startOnXFS(ctx, "postgres"); err != nil {
+		return nil, err
+	}
+	postgres := func(format string, n int) ([]byte, error) {
+		return v.run(ctx, nil, "exec", "c", "--", "su", "-", "postgres", "-c", fmt.Sprintf(format, n))
+	}
+	const fill = "until pg_isready -q; do sleep 1; done; pgbench -i -q -s %d"
+	if _, err := postgres(fill, b.sized(pgbenchScale)); err != nil {
+		return nil, err
+	}
+	var before, after []float64
+	measure := func(samples *[]float64, first ...[]string) error {
+		if err := v.runAll(ctx, first...); err != nil {
+			return err
+		}
+		out, err := postgres("pgbench -n -c 4 -T %d", b.sized(secondsPerSide))
+		if err != nil {
+			return err
+		}
+		transaction, err := transactionTime(out)
+		*samples = append(*samples, transaction)
+		return err
+	}
+	checkpoint := []string{"exec", "c", "--", "su", "-", "postgres", "-c", "psql -c checkpoint"}
+	for range runs {
+		if err := measure(&before, checkpoint); err != nil {
+			return nil, err
+		}
+		if err := measure(&after, checkpoint, []string{"snapshot", "create", "c", "s"}); err != nil {
+			return nil, err
+		}
+		b.logf("pgbench: %.0f transactions per second before the snapshot, %.0f after it", 1000/last(before),
+			1000/last(after))
+		if _, err := v.run(ctx, nil, "snapshot", "rm", "c", "s"); err != nil {
+			return nil, err
+		}
+	}
+	return []result{compare("xfs-pgbench-"+d.name+"-transaction", after, before, new(goalAfterCopy))}, nil
+}
+
+// firstRun measures `run --wait` of Debian on a host that lacks the template.
+func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
+	const template = "debian-12"
+	builds, err := b.builds(ctx, 2)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range builds {
+		if err := v.importTemplate(ctx, template); err != nil {
+			return nil, err
+		}
+		// This container keeps the copy of host1 from being collected.
+		if _, err := v.run(ctx, nil, "create", "keeper", "--template", template, "--host", "host1"); err != nil {
+			return nil, err
+		}
+	}
+	times := map[*build][]float64{}
+	err = alternate(builds, pairs, func(v *build) error {
+		took, err := v.timed(ctx, "run", "c", "--template", template, "--host", "host2", "--wait")
+		if err == nil {
+			_, err = v.run(ctx, nil, "destroy", "-y", "-f", "--now", "c")
+		}
+		if err != nil {
+			return err
+		}
+		times[v] = append(times[v], took)
+		b.logf("first-run, %s: %.0f ms", v.name, took)
+		return waitUntil(ctx, "host2 to delete the template", time.Second, func() (bool, error) {
+			_, _ = v.run(ctx, nil, "template", "gc", "--older", "0s") // it keeps a copy during a cleanup
+			left, err := v.run(ctx, nil, v.on("host2", "ls", "-A", hostData+"/templates")...)
+			return len(left) == 0, err
+		})
+	})
+	return []result{compare("first-run", times[builds[0]], times[builds[1]], new(goalFirstRun))}, err
+}

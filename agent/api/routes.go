@@ -750,7 +750,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLostFlows, "Find the flows that the host no longer tracks", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUnanchor, "Stop sending flows to the host that translated them", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
-		{RoutePeerBlob, "Download a template archive (zstd), or its image (?bundle=DIGEST)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBlob, "Download a template archive, or its image (?bundle=DIGEST)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStats, "Get the usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},

@@ -129,7 +129,8 @@ func TestDamagedTemplateIsFetchedFromAnotherPeer(t *testing.T) {
 	fetch("second", "host2")
 	damage("host1")
 	fetch("third", "host3")
-	if first, _ := k.on("host3", "head -c1 "+dir+"/rootfs.img"); first == "x" || manifest("host3") != manifest("host1") {
+	first, _ := k.on("host3", "head -c1 "+dir+"/rootfs.img")
+	if first == "x" || manifest("host3") != manifest("host1") {
 		t.Error("host3 has not got the finished image from host2")
 	}
 	k.vz("destroy", "--force", "--now", "third")

@@ -16,7 +16,7 @@ const (
 	resumeDelay = 500 * time.Millisecond
 )
 
-// blob downloads a bundle or an archive from another host and resumes after broken connections. The caller verifies the digest.
+// blob downloads a template from another host and resumes after broken connections. The caller verifies the digest.
 type blob struct {
 	ctx     context.Context
 	request func(ctx context.Context, header http.Header) (*http.Response, error)

@@ -86,8 +86,11 @@ func available(dir string) (int64, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return max(0, int64(st.Bavail)*st.Bsize-min(hostReserve, int64(st.Blocks)*st.Bsize/20)), nil
+	return max(0, int64(st.Bavail)*st.Bsize-leftToHost(&st)), nil
 }
+
+// leftToHost returns the bytes of a file system that images do not take.
+func leftToHost(st *unix.Statfs_t) int64 { return min(hostReserve, int64(st.Blocks)*st.Bsize/20) }
 
 // needSpace returns an error unless the file system of an image has the given bytes available.
 func needSpace(image string, bytes int64) error {
@@ -287,5 +290,5 @@ func renew(image string) error {
 	if err := needSpace(image, shared.Length()); err != nil {
 		return err
 	}
-	return separate(f, shared, nil, func(int64) error { return nil })
+	return (&separation{File: f}).run(shared)
 }

@@ -72,19 +72,41 @@ func releaseSpare(f *os.File, bytes int64) error {
 	return fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
 }
 
-// releaseIfFull releases the whole spare if the host has hardly any other space. Writes to shared blocks need it then.
-func releaseIfFull(f *os.File) error {
+// separation ends the sharing of a file, which may be in use. No step changes the contents of a file, so a separation
+// may be interrupted and repeated at any time.
+type separation struct {
+	*os.File
+	like *os.File // where it has the same data, the file shares its blocks instead; may be nil
+
+	free    int64     // bytes, when the host was found to be short of space
+	since   time.Time // zero while it is not
+	drained bool      // the whole spare is released
+}
+
+// watch releases the whole spare if the host is short of space, because writes to shared blocks need it then. It waits
+// until the free space has stopped falling, because a program that is filling the disk would take the spare too.
+func (s *separation) watch() error {
 	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil || int64(st.Bavail)*st.Bsize >= spareMargin/2 {
-		return err
+	if err := unix.Fstatfs(int(s.Fd()), &st); err != nil {
+		return os.NewSyscallError("statfs", err)
 	}
-	return releaseSpare(f, maxSpare)
+	switch free := int64(st.Bavail) * st.Bsize; {
+	case free >= leftToHost(&st):
+		s.since = time.Time{}
+	case s.since.IsZero() || free < s.free-2*separationStep:
+		s.free, s.since = free, time.Now()
+	case time.Since(s.since) > 10*watchInterval && !s.drained:
+		s.drained = true
+		return releaseSpare(s.File, maxSpare)
+	}
+	return nil
 }
 
 // separateCopy gives a copy blocks of its own in exchange for its spare. It starts after a delay.
 func separateCopy(f *os.File, delay time.Duration) error {
+	s := &separation{File: f}
 	for start := time.Now(); time.Since(start) < delay || !separating.TryLock(); time.Sleep(watchInterval) {
-		if err := releaseIfFull(f); err != nil || isDeleted(f) {
+		if err := s.watch(); err != nil || isDeleted(f) {
 			return err
 		}
 	}
@@ -93,12 +115,9 @@ func separateCopy(f *os.File, delay time.Duration) error {
 	if err != nil {
 		return err
 	}
-	previous := previousSnapshot(f)
-	defer previous.Close()
-	err = separate(f, data, previous, func(done int64) error {
-		return errors.Join(releaseIfFull(f), releaseSpare(f, done))
-	})
-	if err != nil {
+	s.like = previousSnapshot(f)
+	defer s.like.Close()
+	if err := s.run(data); err != nil {
 		return err
 	}
 	return errors.Join(releaseSpare(f, maxSpare), f.Sync())
@@ -133,46 +152,49 @@ func previousSnapshot(f *os.File) *os.File {
 	return nil
 }
 
-// separate ends the sharing of parts of a file, which may be in use. Where like, which may be nil, has the same data,
-// the file shares the blocks of like instead. Before each step it calls before with the bytes up to the step's end.
-//
-// No step changes the contents of a file, so a separation may be interrupted and repeated at any time.
-func separate(f *os.File, parts runtime.Extents, like *os.File, before func(done int64) error) error {
+// run separates parts of the file. Each step first releases as much of the spare as it may need.
+func (s *separation) run(parts runtime.Extents) error {
 	ours, theirs := make([]byte, separationStep), make([]byte, separationStep)
 	var done int64
 	for _, e := range parts {
-		for at := e.Start; at < e.End && !isDeleted(f); at += separationStep {
+		for at := e.Start; at < e.End && !isDeleted(s.File); at += separationStep {
 			n := min(separationStep, e.End-at)
 			done += n
-			// The kernel would read the data while writes to the file wait.
-			_, err := f.ReadAt(ours[:n], at)
-			if err := errors.Join(err, before(done)); err != nil {
+			_, err := s.ReadAt(ours[:n], at) // otherwise the kernel reads the data while writes to the file wait
+			if err := errors.Join(err, s.watch(), releaseSpare(s.File, done)); err != nil {
 				return err
 			}
 			rest := runtime.Extents{{Start: at, End: at + n}}
-			if like != nil {
-				read, _ := like.ReadAt(theirs[:n], at) // it may be shorter
-				rest = rest.Without(shareEqual(like, f, at, theirs[:read], ours[:read]))
-				_ = unix.Fadvise(int(like.Fd()), 0, at+n, unix.FADV_DONTNEED)
+			if s.like != nil {
+				read, _ := s.like.ReadAt(theirs[:n], at) // it may be shorter
+				rest = rest.Without(shareEqual(s.like, s.File, at, theirs[:read], ours[:read]))
+				dropCache(s.like, at+n)
 			}
 			for _, r := range rest {
-				if err := unshare(f, r); err != nil {
+				if err := s.unshare(r); err != nil {
 					return err
 				}
 			}
-			_ = unix.Fadvise(int(f.Fd()), 0, at+n, unix.FADV_DONTNEED) // loop devices do not use this cache
+			dropCache(s.File, at+n)
 		}
 	}
 	return nil
 }
 
-func unshare(f *os.File, e runtime.Extent) error {
-	const mode = unix.FALLOC_FL_UNSHARE_RANGE | unix.FALLOC_FL_KEEP_SIZE
-	err := fallocate(f, mode, e.Start, e.End-e.Start)
-	if errors.Is(err, unix.ENOSPC) && releaseSpare(f, maxSpare) == nil { // another program has taken the released part
-		err = fallocate(f, mode, e.Start, e.End-e.Start)
+// dropCache removes the first bytes of an image from the page cache, which loop devices do not use.
+func dropCache(f *os.File, bytes int64) { _ = unix.Fadvise(int(f.Fd()), 0, bytes, unix.FADV_DONTNEED) }
+
+// unshare copies a part to new blocks. If another program has taken their space, it waits for the rest of the spare.
+func (s *separation) unshare(e runtime.Extent) error {
+	for start := time.Now(); ; time.Sleep(watchInterval) {
+		err := fallocate(s.File, unix.FALLOC_FL_UNSHARE_RANGE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start)
+		if !errors.Is(err, unix.ENOSPC) || s.drained || time.Since(start) > time.Minute {
+			return err
+		}
+		if err := s.watch(); err != nil {
+			return err
+		}
 	}
-	return err
 }
 
 // shareEqual makes one file share the blocks of another where a and b, their data at an offset, are equal. It returns

@@ -150,8 +150,8 @@ func TestReservationHoldsAfterASnapshot(t *testing.T) {
 			}
 			switch when {
 			case "at once":
-				fillHost(t, o.host)
 				must(t, c.Close())
+				fillHost(t, o.host)
 				eventually(t, "the spare is released", func() bool { return !hasSpare(t, o.snapshot("a")) })
 			case "after the separation":
 				must(t, c.Close())

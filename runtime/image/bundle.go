@@ -55,7 +55,7 @@ func (m *manifest) each(templateDir string, do func(path string, f *bundledFile)
 	return do(filepath.Join(templateDir, archiveFile), &m.Archive)
 }
 
-func digestOf(h hash.Hash) string { return fmt.Sprintf("sha256:%x", h.Sum(nil)) }
+func formatDigest(h hash.Hash) string { return fmt.Sprintf("sha256:%x", h.Sum(nil)) }
 
 func digestOfBytes(b []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(b)) }
 
@@ -93,7 +93,7 @@ func describeFile(path string, d *bundledFile) error {
 			return err
 		}
 	}
-	d.Digest = digestOf(sum)
+	d.Digest = formatDigest(sum)
 	return nil
 }
 
@@ -189,7 +189,7 @@ func receiveFile(r io.Reader, path string, d *bundledFile) (err error) {
 			_ = unix.SyncFileRange(int(f.Fd()), at, int64(len(b)), unix.SYNC_FILE_RANGE_WRITE)
 		}
 	}
-	if digestOf(sum) != d.Digest {
+	if formatDigest(sum) != d.Digest {
 		return fmt.Errorf("%w in %s", ErrDigest, filepath.Base(path))
 	}
 	return errors.Join(f.Truncate(d.Size), f.Sync())

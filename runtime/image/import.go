@@ -148,7 +148,7 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 	case err != nil:
 		return info, err
 	}
-	info.Digest, info.Size = digestOf(sum), seen.n
+	info.Digest, info.Size = formatDigest(sum), seen.n
 	info.recordDropped(dropped)
 	return info, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // original is a mounted disk of 64 MiB with the file "kept" of 30 MiB, on a host of its own.
@@ -212,6 +213,9 @@ func TestSnapshotsAreStoredAndSentOnce(t *testing.T) {
 		Images
 		most int64 // MiB, beside the disk
 	}{{"xfs", Images{}, 40}, {"btrfs", Images{Thin: true}, 10}, {"ext4", Images{}, 170}} {
+		if to.kind != "xfs" && !testenv.Long() {
+			continue
+		}
 		target := &original{Images: to.Images, t: t, host: hostDisk(t, to.kind, 400)}
 		image := filepath.Join(target.host, "101", runtime.LayerImage)
 		from, err := o.Read(o.image)

@@ -69,7 +69,7 @@ func TestSharedBlocks(t *testing.T) {
 	}
 	k.on("host1", "rm /var/lib/vzcluster/filler")
 	k.waitFor("the switch is accepted", recoveryTimeout, func() error {
-		if r := k.try("snapshot", "switch", "db", "s4"); r.code != 0 {
+		if r := k.try("snapshot", "switch", "-y", "db", "s4"); r.code != 0 {
 			return errors.New(r.String())
 		}
 		return nil
@@ -81,7 +81,7 @@ func TestSharedBlocks(t *testing.T) {
 		t.Errorf("the migration sent %d MiB and stored %d MiB", move.Bytes>>20, used)
 	}
 	for _, i := range []int{0, 3} {
-		if k.vz("snapshot", "switch", "db", fmt.Sprint("s", i)); k.inside("db", sum) != sums[i] {
+		if k.vz("snapshot", "switch", "-y", "db", fmt.Sprint("s", i)); k.inside("db", sum) != sums[i] {
 			t.Errorf("after the migration, snapshot %d has other data", i)
 		}
 	}

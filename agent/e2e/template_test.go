@@ -133,7 +133,7 @@ func TestDamagedTemplateIsFetchedFromAnotherPeer(t *testing.T) {
 	if first == "x" || manifest("host3") != manifest("host1") {
 		t.Error("host3 has not got the finished image from host2")
 	}
-	k.vz("destroy", "--force", "--now", "third")
+	k.vz("destroy", "-y", "-f", "--now", "third")
 	damage("host2")
 	if out, code := k.on("host3", "rm "+dir+"/rootfs.img"); code != 0 {
 		t.Fatal(out)

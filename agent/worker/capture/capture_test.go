@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -60,16 +61,18 @@ func (c *container) WhileFrozen(ctx context.Context, _ int, do func() error) err
 	return do()
 }
 
-func newContainer(t *testing.T) *container {
+func newContainer(t *testing.T) *container { return newContainerIn(t, t.TempDir()) }
+
+func newContainerIn(t *testing.T, data string) *container {
 	testenv.NeedRoot(t)
 	images := storage.Images{Thin: true}
-	roots, err := rootfs.New(rootfs.Config{Dir: filepath.Join(t.TempDir(), "containers"), Storage: images})
+	roots, err := rootfs.New(rootfs.Config{Dir: filepath.Join(data, "containers"), Storage: images})
 	must(t, err)
 	layers := rootfs.NewLayers(roots, nil)
 	spec := runtime.Spec{ID: 101, Mounts: []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 128 << 20}}}
 	spec.Limits.Disk.Bytes = 128 << 20
 	c := &container{
-		t: t, request: Request{Spec: spec, Volumes: []string{"data.1"}, Dir: filepath.Join(t.TempDir(), "view")},
+		t: t, request: Request{Spec: spec, Volumes: []string{"data.1"}, Dir: filepath.Join(data, "view")},
 	}
 	c.capturer = &Capturer{Disks: layers, Images: images, Freezer: c}
 	disks, err := layers.ReadDisks(spec, c.request.Volumes, true)
@@ -311,8 +314,28 @@ func TestSyncedContentsWithoutTheirCtime(t *testing.T) {
 	}
 }
 
-func TestLayerAndVolumeShareOneInstant(t *testing.T) {
-	c := newContainer(t)
+func TestViewSharesBlocksOnXFS(t *testing.T) {
+	testenv.NeedRoot(t)
+	testenv.NeedPrograms(t, "mkfs.xfs")
+	image, data := filepath.Join(t.TempDir(), "host"), t.TempDir()
+	const script = `truncate -s 320M "$0"; mkfs.xfs -q "$0"; mount -o loop "$0" "$1"`
+	if out, err := exec.Command("sh", "-ec", script, image, data).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	t.Cleanup(func() { must(t, unix.Unmount(data, unix.MNT_DETACH)) })
+	c := newContainerIn(t, data) // it lacks the free space that a copy asks for
+	c.needsFlush = true
+	c.fill(c.volume, "file")
+	b := c.backUp(backup{})
+	if c.check(b); b.Copied != 0 {
+		t.Errorf("%d bytes were copied", b.Copied)
+	}
+	checkOneInstant(t, c)
+}
+
+func TestLayerAndVolumeShareOneInstant(t *testing.T) { checkOneInstant(t, newContainer(t)) }
+
+func checkOneInstant(t *testing.T, c *container) {
 	var stop atomic.Bool
 	var written atomic.Int64
 	done := make(chan error)

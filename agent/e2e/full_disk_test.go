@@ -29,10 +29,10 @@ func (k *kit) useFileSystem(host, size, mkfs string) {
 	if err := k.lab.Kill(k.t.Context(), host, true); err != nil {
 		k.t.Fatal(err)
 	}
-	// The file name includes the host: mount reuses another host's loop device if the backing files have the same name.
-	out, code := k.on(host, strings.NewReplacer("DISK", "/var/lib/small."+host, "DATA", "/var/lib/vzcluster").Replace(
-		`set -e; truncate -s `+size+` DISK; `+mkfs+` DISK; mkdir -p /var/lib/old
-mount -o loop DISK /var/lib/old; cp -a DATA/. /var/lib/old; umount /var/lib/old; mount -o loop DISK DATA`))
+	// All labs share /var/tmp. The loop device keeps the deleted image until the host is removed.
+	out, code := k.on(host, `set -e; data=/var/lib/vzcluster; disk=$(mktemp -p /var/tmp); trap 'rm $disk' EXIT
+truncate -s `+size+` $disk; `+mkfs+` $disk; mkdir -p /run/disk
+mount -o loop $disk /run/disk; cp -a $data/. /run/disk; mount --move /run/disk $data`)
 	if code != 0 {
 		k.t.Fatalf("a small disk for %s: %s", host, out)
 	}

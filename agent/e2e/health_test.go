@@ -25,7 +25,7 @@ func (k *kit) freezeDisk(host string) (thaw func()) {
 	}
 	defer dir.Close()
 	var own, below unix.Stat_t
-	if unix.Fstat(int(dir.Fd()), &own) != nil || unix.Stat(k.hostPath(host, "/var/lib/small."+host), &below) != nil ||
+	if unix.Fstat(int(dir.Fd()), &own) != nil || unix.Stat(k.hostPath(host, "/var/tmp"), &below) != nil ||
 		own.Dev == below.Dev || unix.Major(own.Dev) != 7 {
 		k.t.Fatalf("the data directory of %s is not on a loop device of its own", host)
 	}

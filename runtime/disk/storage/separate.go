@@ -197,8 +197,8 @@ func (s *separation) unshare(e runtime.Extent) error {
 	}
 }
 
-// shareEqual makes one file share the blocks of another where a and b, their data at an offset, are equal. It returns
-// those parts. The kernel compares the data again, so a write in the meantime is not lost.
+// shareEqual makes one file share the blocks of another where a and b, their data at an offset, are equal. It
+// returns those parts. The kernel compares the data again, so a write in the meantime is not lost.
 func shareEqual(from, to *os.File, offset int64, a, b []byte) runtime.Extents {
 	var equal runtime.Extents
 	for at := 0; at < len(a); at += shareUnit {
@@ -223,7 +223,7 @@ func finishSeparations(dir string) (err error) {
 		return nil
 	}
 	images := imagesIn(dir)
-	snapshots, _ := filepath.Glob(filepath.Join(dir, "*", runtime.SavedDir, runtime.SnapshotsDir)) // the pattern is valid
+	snapshots, _ := filepath.Glob(filepath.Join(dir, "*", runtime.SavedDir, runtime.SnapshotsDir)) // a valid pattern
 	for _, below := range snapshots {
 		for _, image := range slices.Backward(blockcopy.ImagesBelow(below)) {
 			images = append(images, image.Path)

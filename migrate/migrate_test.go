@@ -229,8 +229,10 @@ func TestMigration(t *testing.T) {
 				return nil
 			}
 			kept, err := r.agents["a"].CreateSavedDir(ctid)
+			snapshot := filepath.Join(runtime.SnapshotsDir, "a")
 			if err == nil {
-				err = os.WriteFile(filepath.Join(kept, "snapshot"), []byte("of yesterday"), 0o600)
+				err = errors.Join(os.Mkdir(filepath.Join(kept, runtime.SnapshotsDir), 0o700),
+					os.WriteFile(filepath.Join(kept, snapshot), []byte("of yesterday"), 0o600))
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -238,7 +240,7 @@ func TestMigration(t *testing.T) {
 			r.start(ctx)
 			r.settle(ctx, "")
 			if b, err := os.ReadFile(filepath.Join(r.agents["b"].SavedDir(ctid),
-				"snapshot")); string(b) != "of yesterday" {
+				snapshot)); string(b) != "of yesterday" {
 				t.Errorf("the snapshot arrived as %q, %v", b, err)
 			}
 			if mode == cluster.ModeOffline { // the memory is given up on purpose

@@ -12,6 +12,7 @@ type Project struct {
 	Quota   Quota     `json:"quota,omitzero"`
 	Ports   HostPorts `json:"ports,omitempty"`
 	Backups int64     `json:"backups,omitempty"` // see BackupQuota
+	Nesting bool      `json:"nesting,omitempty"` // its users may enable FeatureNesting
 	Created time.Time `json:"created,omitzero"`
 }
 

@@ -33,6 +33,7 @@ type Project struct {
 	Ports   cluster.HostPorts `json:"ports,omitempty"` // of the hosts, which the project's users may publish
 	// bytes of backups in each target; 0: three times the disk quota
 	Backups int64        `json:"backups,omitempty"`
+	Nesting bool         `json:"nesting,omitempty"` // the project's users may enable the feature nesting
 	Usage   ProjectUsage `json:"usage"`
 	Created time.Time    `json:"created,omitzero"`
 }
@@ -48,7 +49,7 @@ type ProjectUsage struct {
 // NewProject converts a stored project and its usage.
 func NewProject(p *cluster.Project, u cluster.Usage) Project {
 	return Project{
-		p.Name, newAmounts(p.Quota), p.Ports, p.Backups,
+		p.Name, newAmounts(p.Quota), p.Ports, p.Backups, p.Nesting,
 		ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit},
 		p.Created,
 	}
@@ -75,6 +76,8 @@ type QuotaRequest struct {
 	// Backups limits the bytes of backups that the project's users make in each target; 0 for three times the disk
 	// quota.
 	Backups *int64 `json:"backups,omitempty"`
+	// Nesting lets the project's users enable the feature nesting. Containers that have it keep it after false.
+	Nesting *bool `json:"nesting,omitempty"`
 }
 
 // Change converts r to its stored form.

@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
 // hostingCase is a cluster with the projects acme and rival, which users reach through a follower.
@@ -226,5 +227,32 @@ func TestOnlyAdministratorsRelaxTheSourceFilter(t *testing.T) {
 	if text := hc.customer.Want(http.StatusOK, api.RouteContainer.With(plain.ID)+"?dropped=1",
 		""); !strings.Contains(text, `"--allow-source 10.8.0.0/24 --allow-source 192.0.2.7"`) {
 		t.Errorf("the dropped frames have no remedy: %s", text)
+	}
+}
+
+func TestProjectAllowsNesting(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	const nesting = `"feature":["nesting"]`
+	hc.customer.Want(http.StatusForbidden, api.RouteProjectSet.With("acme"), `{"nesting":true}`)
+	hc.admin.Want(http.StatusOK, api.RouteProjectSet.With("rival"), `{"nesting":true}`)
+	hc.customer.Want(http.StatusForbidden, api.RouteCreate, small("web", nesting))
+
+	hc.admin.Want(http.StatusOK, api.RouteProjectSet.With("acme"), `{"nesting":true}`)
+	hc.admin.Want(http.StatusOK, api.RouteProjectSet.With("acme"), `{"containers":9}`)
+	web := createIn(hc.customer, "acme", "web", nesting)
+	set := api.RouteSet.With(web.ID)
+	hc.customer.Want(http.StatusForbidden, set, `{"feature":["fuse"]}`)
+	hc.customer.Want(http.StatusOK, set, `{"feature":["nesting=off"]}`)
+	hc.customer.Want(http.StatusOK, set, "{"+nesting+"}")
+
+	hc.admin.Want(http.StatusOK, api.RouteProjectSet.With("acme"), `{"nesting":false}`)
+	hc.customer.Want(http.StatusOK, set, `{"description":"it keeps the feature",`+nesting+"}")
+	hc.customer.Want(http.StatusForbidden, api.RouteClone.With(web.ID), `{"name":"copy"}`)
+
+	for key, want := range map[string]string{"bind": "admin", "feature": "cluster", "volume": "project"} {
+		if got := api.NewSetting(setting.Find(key)).Scope; string(got) != want {
+			t.Errorf("the scope of %s is %s, want %s", key, got, want)
+		}
 	}
 }

@@ -60,6 +60,7 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 	if req.Backups != nil {
 		p.Backups = *req.Backups
 	}
+	p.Nesting = req.Nesting != nil && *req.Nesting
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.AddProject{Project: p}))
 }
 
@@ -76,8 +77,10 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if req, err = req.WithSizes(p.Quota); err != nil {
 		return nil, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store,
-		state.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{
+		Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups,
+		Nesting: req.Nesting,
+	}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {

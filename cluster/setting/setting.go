@@ -30,6 +30,8 @@ type Setting struct {
 	Label string   // in `show`; empty: derived from the key
 	Zero  string   // what `show` prints for a limit of 0; empty: no line
 
+	// ByValue marks a list for which package confine decides entry by entry. Access is then what a usual entry needs.
+	ByValue bool
 	// Edit marks a row that adds to or removes from the list of another row. It has no value of its own.
 	Edit bool
 	// Remove returns the key and the word of a patch that remove one element of a list. Only a row whose values are

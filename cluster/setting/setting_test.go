@@ -14,7 +14,7 @@ func TestTable(t *testing.T) {
 	var names []string
 	for _, s := range All() {
 		if s.Help == "" || s.Group == "" || s.Access.Scope == "" ||
-			(s.Access.Scope == ProjectScope) != (s.Access.Action == "") {
+			(s.Access.Scope == ProjectScope || s.ByValue) != (s.Access.Action == "") {
 			t.Errorf("%s needs a help, a group, and who may set it", s.Key)
 		}
 		if slices.Contains(names, s.Key) || slices.Contains(names, s.Flag()) {

@@ -245,9 +245,9 @@ var table = sync.OnceValue(func() []*Setting {
 		},
 
 		{
-			Key: "bind", Kind: list("bind", parseBinds, formatMounts), Group: Mounts, Access: project,
-			Effect: AtNextStart,
-			Help:   "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)",
+			Key: "bind", Kind: list("bind", parseBinds, formatMounts), Group: Mounts,
+			Access: Access{Scope: AdminScope}, ByValue: true, Effect: AtNextStart,
+			Help: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)",
 			NewHelp: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same " +
 				"directory (repeatable)",
 			get: mountsOf("bind"), add: addMounts, Remove: unbind,
@@ -265,8 +265,8 @@ var table = sync.OnceValue(func() []*Setting {
 			Help:   "remove the directory or volume mounted at `PATH` (repeatable)",
 		},
 		{
-			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts, Access: project,
-			Effect: AtNextStart,
+			Key: "feature", Kind: list("list", checkFeatures, slices.Clone), Group: Mounts,
+			Access: Access{Scope: ClusterScope}, ByValue: true, Effect: AtNextStart,
 			Help: "enable `FEATURE`: nesting, tun, fuse, dhcp-server or a device such as /dev/ttyUSB0; FEATURE=off " +
 				"disables it (repeatable)",
 			get:    func(s *cluster.Spec) any { return append([]string(nil), s.Features...) },

@@ -86,6 +86,7 @@ type SetQuota struct {
 	Change  cluster.QuotaChange `json:"change"`
 	Ports   *cluster.HostPorts  `json:"ports,omitempty"`   // nil: unchanged; ports that are already published stay
 	Backups *int64              `json:"backups,omitempty"` // nil: unchanged
+	Nesting *bool               `json:"nesting,omitempty"` // nil: unchanged; containers that have the feature keep it
 }
 
 func (c SetQuota) apply(s *State) (any, error) {
@@ -95,7 +96,7 @@ func (c SetQuota) apply(s *State) (any, error) {
 	}
 	p := *old
 	p.Quota, p.Ports = c.Change.Over(p.Quota), *cmp.Or(c.Ports, &p.Ports)
-	p.Backups = *cmp.Or(c.Backups, &p.Backups)
+	p.Backups, p.Nesting = *cmp.Or(c.Backups, &p.Backups), *cmp.Or(c.Nesting, &p.Nesting)
 	if err := p.Check(); err != nil {
 		return nil, err
 	}

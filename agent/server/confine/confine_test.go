@@ -49,7 +49,7 @@ func TestEveryRequestFieldIsClassified(t *testing.T) {
 		}
 	}
 	for _, s := range setting.All() {
-		if s.Access.Scope == setting.ProjectScope {
+		if s.Access.Scope == setting.ProjectScope || s.ByValue {
 			check(s.Kind.Type)
 		}
 	}

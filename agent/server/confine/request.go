@@ -198,8 +198,14 @@ func (p *policy) checkFeatures(old, now cluster.Features) error {
 		case had && slices.Contains(now, name):
 		case isDevice(name):
 			return p.deny("add or remove a device of a host")
-		case !had && p.caller.Confined:
+		case had || !p.caller.Confined:
+		case name != cluster.FeatureNesting:
 			return p.deny("enable the feature " + name)
+		default:
+			if project := p.state().Project(p.caller.Project); project == nil || !project.Nesting {
+				return p.deny("enable the feature nesting, unless the project allows it ('vzcluster project set " +
+					cluster.ProjectName(p.caller.Project) + " --nesting')")
+			}
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ func (p *policy) checkSpec(old, now cluster.Spec) error {
 
 func (p *policy) checkSetting(s *setting.Setting, old, now any) error {
 	switch {
-	case s.Access.Scope == setting.ProjectScope:
+	case s.Access.Scope == setting.ProjectScope, s.ByValue: // checkMounts and checkFeatures see the values
 		return cmp.Or(p.checkFields(now, reflect.Zero(s.Kind.Type).Interface()), p.checkCeiling(s.Ceiling, old, now))
 	case s.Access.Scope != setting.ClusterScope:
 		return p.deny(cmp.Or(s.Access.Action, "set "+s.Name()))

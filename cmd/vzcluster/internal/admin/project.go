@@ -75,6 +75,10 @@ func quotaFlags() []cli.Flag {
 			Name:  "ports",
 			Usage: "let the project's users publish the hosts' ports `FIRST-LAST` (empty: none, the default)",
 		},
+		&cli.BoolFlag{
+			Name:  "nesting",
+			Usage: "let the project's users enable the feature nesting, as for Docker; --nesting=false withdraws that",
+		},
 	}
 }
 
@@ -104,6 +108,9 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 	req.Backups = backups
 	if ports := cluster.HostPorts(c.String("ports")); c.IsSet("ports") {
 		req.Ports = &ports
+	}
+	if c.IsSet("nesting") {
+		req.Nesting = new(c.Bool("nesting"))
 	}
 	var err error
 	if req.RAM, req.RAMDelta, err = flags.SizeChange(c, "ram"); err != nil {
@@ -154,7 +161,7 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	return e.Show(c, p, view.View{Names: []string{p.Name}, Fields: []string{
 		"name", p.Name, "containers", row[1], "cpus", row[2] + unlimited(p.Usage.NoCPULimit), "ram", row[3],
 		"disk", row[4] + unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
-		"backups", backups, "created", view.Time(p.Created),
+		"nesting", quotas(p)["nesting"], "backups", backups, "created", view.Time(p.Created),
 	}})
 }
 
@@ -186,6 +193,10 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
+	if p.Nesting && !old.Nesting {
+		e.Progressf("warning: the users of %s can now enable nesting: %s", p.Name,
+			cluster.FeatureWarning(cluster.FeatureNesting))
+	}
 	if n := p.Usage.NoCPULimit; n > 0 && p.MilliCPU > 0 {
 		e.Progressf("warning: the CPU quota does not cover %s without a limit; "+
 			"set one with 'vzcluster set CT --cpus N'", view.Count(int(n), "container"))
@@ -207,6 +218,9 @@ func quotas(p api.Project) map[string]string {
 	}
 	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
 	m["ports"] = string(p.Ports)
+	if p.Nesting {
+		m["nesting"] = "allowed"
+	}
 	return m
 }
 

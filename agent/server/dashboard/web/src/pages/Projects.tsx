@@ -1,7 +1,8 @@
 import { Boxes, Pencil, Plus } from "lucide-preact";
 import { api, path, useAccess, useQuery, type Project } from "../api";
 import { bytes, cores, count, sizeInput } from "../format";
-import { Button, Empty, FormDialog, Loaded, Meter, openDialog, Page, Panel, TextField, toast, useForm } from "../kit";
+import { Button, Checkbox, Empty, FormDialog, Loaded, Meter, openDialog, Page, Panel, TextField } from "../kit";
+import { toast, useForm } from "../kit";
 import { DeleteButton } from "./resources/shared";
 import { parseSize } from "./resources/size";
 
@@ -63,6 +64,7 @@ function ProjectPanel({ project }: { project: Project }) {
   );
   const notes = [
     project.ports && `Its users may publish the ports ${project.ports}.`,
+    project.nesting && "Its users may enable nesting.",
     usage.no_cpu_limit && `Not counted: ${count(usage.no_cpu_limit, "container")} without a CPU limit.`,
     usage.no_disk_limit && `Not counted: ${count(usage.no_disk_limit, "disk")} without a size.`,
   ].filter(Boolean);
@@ -94,9 +96,10 @@ function ProjectDialog({ project }: { project?: Project }) {
     disk: sizeInput(project?.disk),
     addresses: String(project?.addresses || ""),
     ports: project?.ports ?? "",
+    nesting: project?.nesting ?? false,
   });
   const submit = async () => {
-    const { name, ports } = form;
+    const { name, ports, nesting } = form;
     const values = {
       containers: Number(form.containers),
       cpus: Number(form.cpus),
@@ -104,6 +107,7 @@ function ProjectDialog({ project }: { project?: Project }) {
       disk: parseSize("Disk", form.disk),
       addresses: Number(form.addresses),
       ports,
+      nesting,
     };
     await (project ? api.patch(path`/v1/projects/${name}`, values) : api.post("/v1/projects", { name, ...values }));
     toast(project ? `Changed the quotas of ${name}.` : `Created project ${name}.`);
@@ -130,6 +134,11 @@ function ProjectDialog({ project }: { project?: Project }) {
         placeholder="None"
         hint="The ports of the hosts that the project's users may publish, such as 20000-20099."
         {...bind("ports")}
+      />
+      <Checkbox
+        label="Allow nesting"
+        hint="Its users may run Docker in their containers. That exposes more of the hosts' kernel."
+        {...bind("nesting")}
       />
     </FormDialog>
   );

@@ -27,6 +27,8 @@ type MoveResult struct {
 	Bytes      int64   `json:"bytes"`
 	Phases     []Phase `json:"phases"`
 	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
+	// the parts of the downtime in a near-live or offline migration of a running container
+	Restart *RestartTimes `json:"restart,omitempty"`
 	// container processes that the OOM killer killed during the migration
 	OOMKills int64 `json:"oom_kills,omitempty"`
 
@@ -46,6 +48,19 @@ type MoveResult struct {
 
 	Traffic Traffic `json:"traffic,omitzero"` // the container's traffic on the source
 }
+
+// RestartTimes divides the downtime of a migration that restarts its container. That downtime lasts from the request to
+// shut down until the end of the boot.
+type RestartTimes struct {
+	ShutdownMS float64 `json:"shutdown_ms"`
+	TransferMS float64 `json:"transfer_ms"` // the remaining copy and the commit
+	BootMS     float64 `json:"boot_ms"`
+	// false: the downtime ends before the boot does, because that took too long or the init does not report its end
+	Booted bool `json:"booted"`
+}
+
+// DowntimeIsPartial reports whether DowntimeMS leaves out the end of a boot.
+func (r MoveResult) DowntimeIsPartial() bool { return r.Restart != nil && !r.Restart.Booted }
 
 // Phase is one timed part of a migration.
 type Phase struct {

@@ -285,7 +285,8 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	if err == nil {
 		err = in.Drain()
 	}
-	if err == nil && !msg.Last && a.prepared() { // leaves little to sync during the downtime
+	// This leaves little to sync during the downtime.
+	if err == nil && !msg.Last && (a.prepared() || a.op.Mode == cluster.ModeNearLive) {
 		err = a.sync()
 	}
 	if err != nil {

@@ -1,6 +1,8 @@
 package migrate
 
 import (
+	"time"
+
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 )
@@ -73,8 +75,15 @@ type imageMsg struct {
 }
 
 type resumedMsg struct {
-	Clock  int64           `json:"clock"`  // end of the downtime, in the target's Unix nanoseconds
-	Phases []cluster.Phase `json:"phases"` // of the target
+	Clock  int64           `json:"clock"`         // end of the downtime, in the target's Unix nanoseconds
+	Phases []cluster.Phase `json:"phases"`        // of the target
+	Boot   boot            `json:"boot,omitzero"` // only if the container was started from disk
+}
+
+// boot is the target's part of a restart.
+type boot struct {
+	Took     time.Duration `json:"took"`
+	Finished bool          `json:"finished"` // see cluster.RestartTimes.Booted
 }
 
 // reconnectMsg opens a connection that replaces one that broke during post-copy.

@@ -100,3 +100,12 @@ var ErrRecoveryNeeded = errors.New("the migration needs recovery")
 
 // stopTimeout is how long a container may take to shut down in an offline migration.
 const stopTimeout = 60 * time.Second
+
+// bootTimeout is how long such a migration waits for the boot on the target. The container stays locked meanwhile.
+const bootTimeout = 60 * time.Second
+
+// BootWaiter is an optional part of TargetHost. Without it, the downtime of a restart ends when init starts.
+type BootWaiter interface {
+	// WaitBooted waits for the end of the boot of a container that was just started, and reports whether it saw it.
+	WaitBooted(ctx context.Context, s runtime.Spec) bool
+}

@@ -77,6 +77,8 @@ type outgoing struct {
 	root       string // path of the container's root
 	clock      *stopwatch
 	frozen     time.Time               // start of the freeze; zero before it
+	shutdown   time.Duration           // in a restart
+	answered   time.Time               // when the target reported that the container runs
 	offset     time.Duration           // the target's clock minus ours
 	packets    runtime.BufferedPackets // packets that arrive during the downtime; may be nil
 	precopy    *precopy                // nil without pre-copy
@@ -141,6 +143,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		m.closeDisks()
 		return src.Resolve(ctx, op, spec, m.oom.explain(err))
 	}
+	m.answered = time.Now()
 	if err := m.sendBuffered(); err != nil {
 		src.Log.Warn("failed to send buffered packets", "container", spec.ID, "error", err)
 	}
@@ -347,6 +350,7 @@ func (m *outgoing) freeze(ctx context.Context) error {
 	if m.running {
 		m.progress.stage(0, "stopping the container")
 		m.oom.count()
+		defer func() { m.shutdown = time.Since(m.frozen) }()
 		return m.Host.Stop(ctx, m.spec.ID, stopTimeout)
 	}
 	return nil
@@ -537,10 +541,17 @@ func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 		From: m.op.From, To: m.op.To, Mode: m.op.Mode, Bytes: m.s.Bytes,
 		TotalMS: milliseconds(m.clock.total()), Phases: m.clock.phases(),
 	}
-	if !m.running {
+	switch {
+	case !m.running:
 		r.Mode = cluster.ModeOffline // a stopped container always migrates offline
-	} else {
+	case m.live:
 		r.DowntimeMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
+	default: // the clocks were not compared, so only durations of the target count
+		down := m.answered.Sub(m.frozen)
+		r.DowntimeMS, r.Restart = milliseconds(down), &cluster.RestartTimes{
+			ShutdownMS: milliseconds(m.shutdown), TransferMS: milliseconds(down - m.shutdown - resumed.Boot.Took),
+			BootMS: milliseconds(resumed.Boot.Took), Booted: resumed.Boot.Finished,
+		}
 	}
 	m.addPrediction(&r)
 	for _, p := range resumed.Phases {

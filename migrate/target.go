@@ -73,6 +73,7 @@ type incoming struct {
 	cached          CachedMemory  // from the layer cache; nil once pages has taken it over
 	journal         journal
 	clock           *stopwatch
+	boot            boot
 	commitRequested bool // the commit was requested
 	committed       bool // the commit was confirmed
 	running         bool // the container must run after the migration
@@ -404,10 +405,25 @@ func (a *incoming) resume(ctx context.Context) (resumed time.Time, err error) {
 		return resumed, a.Host.Resume(ctx, a.spec, opened)
 	}
 	if a.running {
-		err = a.Host.Start(ctx, a.spec)
+		err = a.start(ctx)
 	}
 	opened()
 	return resumed, err
+}
+
+// start starts the container from disk and waits for its boot, because its services are down until then.
+func (a *incoming) start(ctx context.Context) error {
+	began := time.Now()
+	if err := a.Host.Start(ctx, a.spec); err != nil {
+		return err
+	}
+	if h, ok := a.Host.(BootWaiter); ok {
+		ctx, cancel := context.WithTimeout(ctx, bootTimeout)
+		defer cancel()
+		a.boot.Finished = h.WaitBooted(ctx, a.spec)
+	}
+	a.boot.Took = time.Since(began)
+	return nil
 }
 
 // recordResuming records that the copy may have run, so that its images are never restored again. It needs no disk
@@ -422,7 +438,7 @@ func (a *incoming) recordResuming() error {
 
 // finish tells the source that the copy has resumed, and later that the source's copy is no longer needed.
 func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
-	sendErr := a.s.Send(msgResumed, resumedMsg{Clock: resumed.UnixNano(), Phases: a.clock.phases()})
+	sendErr := a.s.Send(msgResumed, resumedMsg{Clock: resumed.UnixNano(), Phases: a.clock.phases(), Boot: a.boot})
 	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}

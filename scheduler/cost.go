@@ -56,7 +56,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 // nil, and memory is the container's current use in bytes.
 func PredictDowntime(last *cluster.MoveResult, memory int64) float64 {
 	perMiB := func(bytes int64) float64 { return float64(max(bytes, 0)>>20) * downtimePerMiB }
-	if last == nil || last.DowntimeMS == 0 {
+	if last == nil || last.DowntimeMS == 0 || last.Restart != nil { // a restart says nothing about a live migration
 		return assumedDowntime + perMiB(memory)
 	}
 	downtime := max(last.DowntimeMS, last.PredictedMS) + perMiB(memory-last.Memory)

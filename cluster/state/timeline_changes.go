@@ -188,6 +188,9 @@ func migrationEvent(op *cluster.Operation, ct *cluster.Container) cluster.Timeli
 		return ct.NewEvent(cluster.TypeMigrationDone, "was migrated, and restarted from disk after a fault", route)
 	case op.Result == nil:
 		return ct.NewEvent(cluster.TypeMigrationDone, "was migrated", route)
+	case op.Result.DowntimeIsPartial():
+		return ct.NewEvent(cluster.TypeMigrationDone,
+			fmt.Sprintf("was migrated (%s) with at least %.0f ms of downtime", op.Mode, op.Result.DowntimeMS), route)
 	}
 	return ct.NewEvent(cluster.TypeMigrationDone,
 		fmt.Sprintf("was migrated (%s) with %.0f ms of downtime", op.Mode, op.Result.DowntimeMS), route)

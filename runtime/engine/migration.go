@@ -124,6 +124,11 @@ func (m *Migration) Start(ctx context.Context, s runtime.Spec) error {
 	return m.lifecycle.Start(ctx, s)
 }
 
+// WaitBooted calls Inspector.WaitBooted.
+func (m *Migration) WaitBooted(ctx context.Context, s runtime.Spec) bool {
+	return m.inspector.WaitBooted(ctx, s)
+}
+
 // Stop calls Lifecycle.Stop.
 func (m *Migration) Stop(ctx context.Context, id int, timeout time.Duration) error {
 	return m.lifecycle.Stop(ctx, id, timeout)

@@ -318,6 +318,9 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 	left := ex.Store.State().On(plan.Host)
 	if len(left) > 0 {
 		again := planDrain(ex.Placement.Snapshot(""), plan.Host, plan.Offline)
+		if plan.Offline {
+			markOffline(again.Moves, ex.refusedTwice(plan))
+		}
 		if len(again.Moves) > 0 && replans(plan) < maxReplans {
 			return true, ex.extend(ctx, plan, again.Moves, nil)
 		}

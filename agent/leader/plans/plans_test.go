@@ -1,6 +1,7 @@
 package plans_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -9,7 +10,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestDrain(t *testing.T) {
@@ -356,5 +359,31 @@ func TestTrashIsDrained(t *testing.T) {
 	s := h.Node().Store.State()
 	if c, v := s.Container(old.ID), s.Volume("data"); c.Host != "host1" || v.Host != "host1" || !c.InTrash() {
 		t.Errorf("what was in the trash is on %s, its volume on %s", c.Host, v.Host)
+	}
+}
+
+// refusingMover refuses every migration, for a reason that the periodic preflight does not find.
+type refusingMover struct{}
+
+func (refusingMover) CachedOn(string) []api.CachedLayer { return nil }
+
+func (refusingMover) Migrate(ctx context.Context, source *migrator.Host, op *cluster.Operation) {
+	_, _ = source.Store.Commit(ctx,
+		state.AbortMigration{Operation: op.ID, Reason: "a nested container runs", Refused: true, At: time.Now()})
+}
+
+func TestOfflineDrainRestartsAfterRefusals(t *testing.T) {
+	t.Parallel()
+	l := &agenttest.Cluster{T: t, Mover: refusingMover{}}
+	l.Grow(2)
+	h := l.Hosts[0]
+	h.Run("web", 64<<20)
+	for _, offline := range []bool{false, true} {
+		op, err := h.Drain(t.Context(), h.Node().Store.State().Find("web").Host, api.PlanRequest{Offline: offline})
+		agenttest.Must(t, err)
+		steps := h.Finished(op.ID).Steps
+		if restarts := steps[len(steps)-1].Mode == cluster.ModeNearLive; restarts != offline {
+			t.Errorf("with offline %t, the steps are %+v", offline, steps)
+		}
 	}
 }

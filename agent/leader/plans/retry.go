@@ -36,6 +36,21 @@ func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Mov
 	return moves
 }
 
+// refusedTwice returns the reason for each container whose migration was refused twice in a plan, by CTID. The periodic
+// preflight finds a new blocker, such as a nested container, only after the plan has run out of attempts.
+func (ex *Executor) refusedTwice(plan *cluster.Operation) map[int]string {
+	s, once, twice := ex.Store.State(), map[int]bool{}, map[int]string{}
+	for _, step := range plan.Steps {
+		if op := s.Operation(step.Operation); op != nil && op.Refused {
+			if once[step.Container] {
+				twice[step.Container] = op.Error
+			}
+			once[step.Container] = true
+		}
+	}
+	return twice
+}
+
 // latestSteps returns the last step for each container, in plan order.
 func latestSteps(steps []cluster.Move) (out []cluster.Move) {
 	last := map[int]int{}

@@ -37,6 +37,7 @@ type Engine struct {
 type Containers interface {
 	migrate.SourceHost
 	migrate.TargetHost
+	migrate.BootWaiter
 	migrate.PacketBuffer
 	migrate.PacketReplayer
 	migrate.TrafficCounter

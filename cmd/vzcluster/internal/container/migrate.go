@@ -217,7 +217,7 @@ func migrationSummary(ct string, r cluster.MoveResult) string {
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
 		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", view.Millis(float64(r.MaxDowntimeMS)))
 	}
-	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Millis(r.DowntimeMS),
+	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Downtime(r),
 		over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
 }
 

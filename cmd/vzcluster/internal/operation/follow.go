@@ -161,7 +161,7 @@ func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.O
 			if s.Status == string(cluster.OpDone) && s.Operation != "" {
 				if m, err := cl.Operation(ctx, s.Operation,
 					0); err == nil && m.Result != nil && view.HadDowntime(*m.Result) {
-					result = ", downtime " + view.Millis(m.Result.DowntimeMS)
+					result = ", downtime " + view.Downtime(*m.Result)
 				}
 			}
 			if s.Reason != "" {

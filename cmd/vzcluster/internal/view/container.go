@@ -100,7 +100,7 @@ func Container(c api.Container, wide bool) View {
 	}
 	last := ""
 	if m := c.LastMove; m != nil {
-		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Millis(m.DowntimeMS),
+		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Downtime(*m),
 			Millis(m.TotalMS), cluster.Bytes(m.Bytes))
 		if !HadDowntime(*m) {
 			last = fmt.Sprintf("%s -> %s, %s, while stopped, total %s, %s", m.From, m.To, m.Mode, Millis(m.TotalMS),

@@ -162,10 +162,24 @@ func MigrationResult(r cluster.MoveResult) View {
 	v := View{Header: []string{"FROM", "TO", "MODE", "DOWNTIME", "TOTAL", "BYTES"}, Names: []string{r.To}}
 	downtime := "-"
 	if HadDowntime(r) {
-		downtime = Millis(r.DowntimeMS)
+		downtime = Downtime(r)
 	}
 	v.Rows = [][]string{{r.From, r.To, r.Mode, downtime, Millis(r.TotalMS), cluster.Bytes(r.Bytes)}}
 	return v
+}
+
+// Downtime formats the downtime of a migration. For a restart, it also says what the figure covers.
+func Downtime(r cluster.MoveResult) string {
+	t := r.Restart
+	if t == nil {
+		return Millis(r.DowntimeMS)
+	}
+	format := "%s (shutdown %s, transfer %s, boot %s)"
+	if r.DowntimeIsPartial() {
+		format = "at least %s (shutdown %s, transfer %s, first %s of the boot)"
+	}
+	return fmt.Sprintf(format, Duration(r.DowntimeMS), Duration(t.ShutdownMS), Duration(t.TransferMS),
+		Duration(t.BootMS))
 }
 
 // HadDowntime reports whether a migration had any downtime. A stopped container has none.

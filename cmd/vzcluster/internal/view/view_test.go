@@ -54,3 +54,19 @@ func TestOutdatedTemplate(t *testing.T) {
 		}
 	}
 }
+
+func TestDowntimeSaysWhatItCovers(t *testing.T) {
+	for want, times := range map[string]*cluster.RestartTimes{
+		"4200 ms": nil,
+		"4.2 s (shutdown 1.1 s, transfer 300 ms, boot 2.8 s)": {
+			ShutdownMS: 1100, TransferMS: 300, BootMS: 2800, Booted: true,
+		},
+		"at least 4.2 s (shutdown 3.8 s, transfer 300 ms, first 100 ms of the boot)": {
+			ShutdownMS: 3800, TransferMS: 300, BootMS: 100,
+		},
+	} {
+		if got := Downtime(cluster.MoveResult{DowntimeMS: 4200, Restart: times}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -84,6 +84,7 @@ export function MigrationResult(props: { result: MoveResult; ended?: string; chi
       </ol>
       <p>
         <strong>{duration(result.downtime_ms)} of downtime</strong>
+        {result.restart && ` from the shutdown to the ${result.restart.booted ? "end" : "first part"} of the boot`}
         <span class="muted">
           {" "}
           · {bytes(result.bytes)} in {duration(result.total_ms)}

@@ -9,6 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// DevicesCgroup is where a container with nesting has its part of the devices hierarchy on a host with cgroup v1. runc
+// starts no container without it. It is safe to delegate, because only the host's root can change its rules, and a
+// child cgroup inherits them.
+const DevicesCgroup = "/sys/fs/cgroup/devices"
+
 // TUNDevice is the device file of the TUN driver. A container with nesting gets it if the host has it.
 const TUNDevice = "/dev/net/tun"
 

@@ -15,6 +15,9 @@ type Roots interface {
 	// Mount mounts the root, volumes and host directories, and returns the root's path (idempotent). It creates a layer
 	// or a volume that does not exist. It fails if it cannot provide a required Spec.Identity.
 	Mount(ctx context.Context, spec Spec, template string) (string, error)
+	// MountForBoot is Mount for a container that is about to boot. With Spec.Nesting, it also moves the data
+	// directories of container engines out of the overlay; see package nested.
+	MountForBoot(ctx context.Context, spec Spec, template string) (string, error)
 	// Personalize writes hostname, hosts and resolv.conf to a mounted root, and at the first start the machine-id and
 	// the ssh host keys. It also configures network managers and cloud-init. It never follows a link out of the root.
 	Personalize(spec Spec, root string) error

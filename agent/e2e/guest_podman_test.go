@@ -54,7 +54,7 @@ func TestGuestRunsPodman(t *testing.T) {
 	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "volume", "rm", "-y", "podman").Run() })
 	k.runPodmanHost("fast", "--feature", "nesting", "--volume", "podman:/var/lib/containers")
 	k.vz("runscript", "fast", "testdata/podman.sh")
-	if got := k.inside("outer", driver) + " " + k.inside("fast", driver); got != "vfs overlay" {
+	if got := k.inside("outer", driver) + " " + k.inside("fast", driver); got != "overlay overlay" {
 		t.Errorf("the storage drivers without and with a volume are %s", got)
 	}
 }

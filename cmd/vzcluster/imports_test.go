@@ -129,6 +129,7 @@ func rules() []rule {
 		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/packet", nil, library, nil},
+		{"runtime/nested", []string{"runtime", "runtime/fstree", "runtime/idmap"}, library, nil},
 		{"runtime/guest", []string{"runtime"}, library, nil},
 		{"runtime/fstree", []string{"runtime", "runtime/tarfile"}, "it is a library for hosts and for the client", nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
@@ -152,7 +153,7 @@ func rules() []rule {
 		{
 			"runtime/criu/...", []string{
 				"runtime", "runtime/criu/proc", "runtime/criu/procstate", "runtime/criu/taskinfo",
-				"runtime/criu/inflight", "runtime/criu/inject", "runtime/packet",
+				"runtime/criu/inflight", "runtime/criu/inject", "runtime/packet", "runtime/nested",
 			}, "they work on processes, and neither talk to CRIU nor edit its images", nil,
 		},
 		{
@@ -169,13 +170,14 @@ func rules() []rule {
 		{
 			"runtime/engine/...", []string{
 				"runtime", "runtime/engine/...", "runtime/openfiles", "runtime/rootdir", "runtime/atomicfile",
+				"runtime/nested",
 			}, "the engine knows adapters only through interfaces", nil,
 		},
 		{
 			"runtime/...", []string{
 				"runtime", "runtime/guest", "runtime/fstree", "runtime/tarfile", "runtime/idmap", "runtime/disk/loop",
 				"runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/openfiles",
-				"runtime/rootdir",
+				"runtime/rootdir", "runtime/nested",
 			}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil,
 		},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
@@ -261,18 +263,18 @@ func rules() []rule {
 		},
 		{
 			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
-				"runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile"),
+				"runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile", "runtime/nested"),
 			"it reaches the leader only through the store, and copies files between layers itself", nil,
 		},
 		{
 			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...",
-				"runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile"),
+				"runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile", "runtime/nested"),
 			"it reaches the leader only through the store, and works on files itself", nil,
 		},
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
 				"scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/rootdir",
-				"runtime/disk/standby"),
+				"runtime/disk/standby", "runtime/nested"),
 			"a worker reaches the leader only through the store and peers, and its host only through interfaces", nil,
 		},
 		{

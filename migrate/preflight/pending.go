@@ -34,5 +34,8 @@ func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker
 	if want.Nesting && (slices.ContainsFunc(scan.Mounts, isProcFS) || has("/proc/partitions")) {
 		add("the nesting feature takes effect at the next start")
 	}
+	if !want.Nesting && has(runtime.DevicesCgroup) {
+		add("the nesting feature stays on until the next start")
+	}
 	return out
 }

@@ -65,13 +65,13 @@ func (t Tree) main() string {
 	return filepath.Join(t.root, "freezer")
 }
 
-// delegable returns the hierarchies in which systemd inside a container manages a subtree.
+// delegable returns the hierarchies in which a container manages a subtree; see also runtime.DevicesCgroup.
 func (t Tree) delegable() []string {
 	if t.v2 {
 		return t.dirs
 	}
 	var ds []string
-	for _, name := range []string{"systemd", "unified"} {
+	for _, name := range []string{"systemd", "unified", "devices"} {
 		if d := filepath.Join(t.root, name); slices.Contains(t.dirs, d) {
 			ds = append(ds, d)
 		}

@@ -81,7 +81,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err := l.disks.Resize(s); err != nil {
 		return err
 	}
-	root, err := l.rootFS.mount(ctx, s)
+	root, err := l.rootFS.mountForBoot(ctx, s)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // RootFS mounts the root file systems of containers and gives the host access to them.
@@ -24,6 +25,15 @@ func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
 		return "", err
 	}
 	return r.roots.Mount(ctx, s, template)
+}
+
+// mountForBoot is mount for a container that is about to boot.
+func (r *RootFS) mountForBoot(ctx context.Context, s runtime.Spec) (string, error) {
+	template, err := r.images.Path(s.Template)
+	if err != nil {
+		return "", err
+	}
+	return r.roots.MountForBoot(ctx, s, template)
 }
 
 // MountOnHost mounts the root of a stopped container for users of the host, and returns the path. Given the name and
@@ -71,6 +81,9 @@ func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime
 			return err
 		}
 		defer func() { err = errors.Join(err, r.roots.Unmount(s.ID)) }()
+		if err := nested.Attach(nested.MountPoint(path), path, 0); err != nil {
+			return err
+		}
 	}
 	root, err := r.openRoot(path, s.UIDBase)
 	if err != nil {

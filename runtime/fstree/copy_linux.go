@@ -10,8 +10,8 @@ import (
 )
 
 // Copy gives the empty directory to the metadata and the contents of from, which a container may control. It keeps
-// ACLs, the attributes that are Copyable, hard links and holes. It omits sockets, devices and the contents of other
-// mounts.
+// ACLs, the attributes that are Copyable, hard links, holes and the whiteouts of overlays. It omits sockets, other
+// devices and the contents of other mounts.
 func Copy(ctx context.Context, from, to *os.File) error {
 	top, err := OpenAt(from, ".")
 	if err != nil {
@@ -20,7 +20,7 @@ func Copy(ctx context.Context, from, to *os.File) error {
 	defer top.Close()
 	r, w := Reader{Live: true, Xattr: Copyable, LinkBytes: 32 << 20}, Writer{Root: Confined{to, NoLinks}}
 	err = r.Read(ctx, top, func(e *Entry, h *tar.Header) error {
-		if e.IsDevice() {
+		if whiteout := e.Type() == tar.TypeChar && e.Rdev == 0; e.IsDevice() && !whiteout {
 			return ErrOmit
 		}
 		if err := w.Write(h, e.copyTo); err != nil {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // hostMountsDir contains the mount points of MountOnHost: one for the root and one per snapshot.
@@ -63,7 +64,10 @@ func (r *Roots) mountLayerOnHost(spec runtime.Spec, template, to string) error {
 			err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options)
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return nested.Attach(filepath.Join(layer, nested.Top), to, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
 }
 
 func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
@@ -78,6 +82,10 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 			escape(filepath.Join(at, upperDir)), escape(template))
 		err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_RDONLY, options)
 	}
+	if err == nil {
+		err = nested.Attach(filepath.Join(at, nested.Top), to,
+			unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_RDONLY)
+	}
 	return errors.Join(err, r.storage.Unmount(at), r.removeHostMountPoint(id, name))
 }
 
@@ -85,7 +93,7 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 func (r *Roots) UnmountOnHost(id int, snapshot string) error {
 	name := hostMountName(snapshot)
 	at := r.path(id, hostMountsDir, name)
-	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
+	err := nested.UnmountRoot(at)
 	switch {
 	case errors.Is(err, unix.EBUSY):
 		return runtime.UnsupportedError(fmt.Sprintf(

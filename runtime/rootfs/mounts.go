@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that
@@ -22,6 +23,9 @@ import (
 func (r *Roots) mountDirs(spec runtime.Spec) error {
 	if err := r.mountDev(spec.ID); err != nil {
 		return fmt.Errorf("failed to mount /dev for container %d: %w", spec.ID, err)
+	}
+	if err := r.mountNested(spec); err != nil {
+		return fmt.Errorf("failed to mount the data of nested containers for container %d: %w", spec.ID, err)
 	}
 	for i, f := range spec.Mounts {
 		to := runtime.MountPoint(r.path(spec.ID, "root"), i)
@@ -110,7 +114,8 @@ func mountsChanged(f runtime.DirMount) error {
 // unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the
 // container.
 func (r *Roots) unmountDirs(id int) error {
-	if err := loop.Unmount(r.path(id, runtime.DevDir)); err != nil {
+	if err := errors.Join(loop.Unmount(r.path(id, runtime.DevDir)),
+		loop.Unmount(nested.MountPoint(r.path(id, "root")))); err != nil {
 		return err
 	}
 	top := r.path(id, "folders")

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -15,16 +14,6 @@ import (
 const ownSettings = "# Written by vzcluster for the nesting feature. Delete this line to keep your own changes.\n"
 
 const (
-	podmanStorage = "/var/lib/containers/storage"
-
-	storageFile     = "etc/containers/storage.conf"
-	storageSettings = ownSettings + `# The root is an overlay, which cannot hold another. With a volume on /var/lib/containers, podman can use overlays.
-[storage]
-driver = "vfs"
-graphroot = "` + podmanStorage + `"
-runroot = "/run/containers/storage"
-`
-
 	engineFile = "etc/containers/containers.conf.d/00-vzcluster.conf"
 	noCgroups  = `# The host has cgroup v1, whose controllers cannot be delegated safely. The limits of this container apply.
 [containers]
@@ -72,19 +61,7 @@ func (h nestingHost) engineSettings() string {
 // podman writes the settings that podman needs in a container with nesting, even if it is installed later.
 func (p personalizer) podman(host nestingHost) error {
 	engine := host.engineSettings()
-	hasVolume := slices.ContainsFunc(p.spec.Mounts,
-		func(m runtime.DirMount) bool { return strings.HasPrefix(podmanStorage+"/", m.Path+"/") })
-	usesOverlay := p.hasLayers("overlay") && !p.hasLayers("vfs") // another driver would hide its images and containers
-	return errors.Join(
-		p.ownFile(storageFile, storageSettings, p.spec.Nesting && !hasVolume && !usesOverlay),
-		p.ownFile(engineFile, engine, p.spec.Nesting && engine != ""))
-}
-
-// hasLayers reports whether podman has stored layers with a driver. The driver's directories prove nothing, because a
-// podman that fails creates them too.
-func (p personalizer) hasLayers(driver string) bool {
-	_, err := p.Stat(podmanStorage[1:] + "/" + driver + "-layers/layers.json")
-	return err == nil
+	return p.ownFile(engineFile, engine, p.spec.Nesting && engine != "")
 }
 
 // ownFile writes or deletes a file, unless it exists and does not start with ownSettings.

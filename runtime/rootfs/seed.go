@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/fstree"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // These empty files are next to volumeData. They are part of the image, so migrations and standbys copy them.
@@ -112,7 +113,7 @@ func fill(ctx context.Context, data *os.File, mounts []runtime.DirMount, i int, 
 	}
 	if from != nil {
 		defer from.Close()
-		if err := fstree.Copy(ctx, from, data); errors.Is(err, fstree.ErrTooManyLinks) {
+		if err := copyCovered(ctx, from, data, mounts, i, root); errors.Is(err, fstree.ErrTooManyLinks) {
 			return fmt.Errorf("%w; mount the volume at another path and copy the files", err)
 		} else if err != nil {
 			return err
@@ -126,6 +127,34 @@ func fill(ctx context.Context, data *os.File, mounts []runtime.DirMount, i int, 
 	return os.NewSyscallError("syncfs", unix.Syncfs(int(data.Fd())))
 }
 
+// copyCovered copies the directory that mount i covers, with the data directories of nested containers below it.
+func copyCovered(ctx context.Context, from, data *os.File, mounts []runtime.DirMount, i int, root string) error {
+	if err := fstree.Copy(ctx, from, data); err != nil {
+		return err
+	}
+	top := nested.MountPoint(root)
+	outer := slices.DeleteFunc(slices.Clone(mounts), func(m runtime.DirMount) bool {
+		return !m.IsLocalVolume() || !strings.HasPrefix(mounts[i].Path, m.Path+"/")
+	})
+	for _, d := range nested.Shown(top, root) {
+		rest, below := strings.CutPrefix(d.Path(), mounts[i].Path+"/")
+		if !below || len(outer) > 0 { // the volume takes its files from an outer one
+			continue
+		}
+		source, sourceErr := os.Open(d.In(top))
+		target, err := openDir(data, rest)
+		if err = errors.Join(sourceErr, err); err == nil {
+			err = errors.Join(wipe(target), fstree.Copy(ctx, source, target))
+		}
+		source.Close()
+		target.Close()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // makeMountPoint creates a directory that runc could not create in a read-only volume. runc reports a failure.
 func makeMountPoint(data *os.File, path string) {
 	if dir, err := os.OpenRoot(below(data, ".")); err == nil {
@@ -134,14 +163,20 @@ func makeMountPoint(data *os.File, path string) {
 	}
 }
 
-// openCovered opens the directory that mount i hides: that of the nearest enclosing volume, or else that of the root.
-// It returns nil if there is none. Symbolic links resolve within that volume or root.
+// openCovered opens the directory that mount i hides: that of the nearest enclosing volume or data directory of nested
+// containers, or else that of the root. It returns nil if there is none. Symbolic links resolve within that mount.
 func openCovered(mounts []runtime.DirMount, i int, root string) (*os.File, error) {
 	for _, outer := range slices.Backward(outerFirst(mounts)) {
 		if rest, ok := strings.CutPrefix(mounts[i].Path, mounts[outer].Path+"/"); ok && mounts[outer].IsLocalVolume() {
 			if dir, err := openWithin(runtime.MountPoint(root, outer), rest); dir != nil || err != nil {
 				return dir, err
 			}
+		}
+	}
+	top := nested.MountPoint(root)
+	for _, d := range nested.Shown(top, root) {
+		if rest, ok := strings.CutPrefix(mounts[i].Path+"/", d.Path()+"/"); ok {
+			return openWithin(d.In(top), "/"+rest)
 		}
 	}
 	return openWithin(root, mounts[i].Path)

@@ -52,7 +52,9 @@ func volume(name, path string) runtime.DirMount {
 func (s *seeding) boot(ctx context.Context) error {
 	must(s.t, s.roots.Unmount(101))
 	must(s.t, NewLayers(s.roots, nil).Resize(s.spec))
-	s.root = mount(s.t, s.roots, s.spec, s.template)
+	root, err := s.roots.MountForBoot(s.t.Context(), s.spec, s.template)
+	must(s.t, err)
+	s.root = root
 	return s.roots.volumes.Seed(ctx, s.spec, s.root)
 }
 

@@ -24,6 +24,8 @@ const (
 	emptyFile = "empty-file"
 	sysFS     = "fs"
 	cgroupTop = "fs/cgroup" // /sys/fs/cgroup on cgroup v1 hosts
+
+	nestingCgroupTop = "nesting-cgroup" // replaces cgroupTop in a container with nesting
 )
 
 // procFSDir cannot be covered at a boot, because runc allows binds over only a few files in /proc. runc masks it with a
@@ -98,7 +100,10 @@ func (r *Runc) mountCovers() error {
 		return err
 	}
 	var err error
-	for _, name := range []string{emptyDir, sysFS, cgroupTop, cgroupTop + "/systemd"} {
+	for _, name := range []string{
+		emptyDir, sysFS, cgroupTop, cgroupTop + "/systemd",
+		nestingCgroupTop, nestingCgroupTop + "/systemd", nestingCgroupTop + "/devices",
+	} {
 		err = errors.Join(err, os.MkdirAll(r.cover(name), 0o755), os.Chmod(r.cover(name), 0o755))
 	}
 	if err == nil {

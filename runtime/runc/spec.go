@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // capabilities are those of a container's root in its own user namespace; none applies to the host. systemd needs
@@ -141,7 +142,8 @@ func initArgs(s runtime.Spec, unified bool) []string {
 
 // mounts avoids tmpfs, which costs 6 to 20 ms per mount at a checkpoint and again at a restore. Where systemd needs a
 // mount point, a directory of the root is bound over itself. On cgroup v1 hosts the container sees only its part of
-// systemd's hierarchy. systemd insists on a tmpfs there, so all containers share a read-only one.
+// systemd's hierarchy, and with nesting of runtime.DevicesCgroup. systemd insists on a tmpfs above them, so all
+// containers share a read-only one.
 func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	bind := func(dest, source string, options ...string) specs.Mount {
@@ -163,22 +165,31 @@ func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 		bind("/run/lock", "run/lock", safe...),
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: append(slices.Clone(safe), "ro")},
 	}
+	top := nested.MountPoint(root)
+	for _, d := range nested.Shown(top, root) { // also without nesting, so that their files stay where they were
+		if !d.CoveredBy(s.Mounts) {
+			ms = append(ms, specs.Mount{
+				Destination: d.Path(), Type: "bind", Source: d.In(top), Options: []string{"bind", "nodev"},
+			})
+		}
+	}
 	ms = append(ms, r.coverMounts(s)...) // before /sys/fs/cgroup, which lies on one of them
 	if r.cfg.Unified {
 		return append(ms, specs.Mount{
 			Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: append(slices.Clone(safe), "rw"),
 		})
 	}
-	return append(ms,
-		specs.Mount{
-			Destination: "/sys/fs/cgroup", Type: "bind", Source: r.cover(cgroupTop),
-			Options: append([]string{"bind", "ro"}, safe...),
-		},
-		specs.Mount{
-			Destination: "/sys/fs/cgroup/systemd", Type: "bind", Source: "/sys/fs/cgroup/systemd" + cgroup,
-			Options: append([]string{"bind"}, safe...),
-		},
-	)
+	cover, hierarchies := cgroupTop, []string{"/sys/fs/cgroup/systemd"}
+	if s.Nesting {
+		cover, hierarchies = nestingCgroupTop, append(hierarchies, runtime.DevicesCgroup)
+	}
+	ms = append(ms, readOnlyBind("/sys/fs/cgroup", r.cover(cover)))
+	for _, h := range hierarchies {
+		ms = append(ms, specs.Mount{
+			Destination: h, Type: "bind", Source: h + cgroup, Options: append([]string{"bind"}, safe...),
+		})
+	}
+	return ms
 }
 
 // procMounts returns the mounts of the procfs files that this host currently serves. A container with nesting gets

@@ -2,7 +2,9 @@ package vm
 
 import (
 	"testing"
+	"time"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -14,6 +16,28 @@ func TestPodmanOnCgroupV2(t *testing.T) {
 		"--include", "aardvark-dns,busybox-static,crun,iptables,netavark,nginx,podman,redis-tools,slirp4netns,uidmap")
 	k.run("outer", "podman", "--feature", "nesting", "--ram", "512M", "--cpus", "1", "--wait", "--timeout", "8m")
 	k.vz("runscript", "outer", "../testdata/podman.sh")
+}
+
+// On cgroup v2, Docker uses overlay2 and runs containers with limits of their own. The downtime of the restart on
+// another host must not depend on that host's clock, which is 20 minutes ahead or behind.
+func TestDockerOnCgroupV2(t *testing.T) {
+	testenv.NeedLong(t)
+	k := sharedLab(t)
+	k.vz("template", "build", "docker", "--suite", debian, // as in the other end-to-end tests, so the build is cached
+		"--include", "busybox-static,docker-compose,docker.io")
+	k.run("outer", "docker", "--feature", "nesting", "--ram", "512M", "--cpus", "1", "--wait", "--timeout", "8m")
+	k.vz("runscript", "outer", "../testdata/docker.sh")
+
+	began := time.Now()
+	r := vzJSON[cluster.MoveResult](k, "migrate", "outer", "--mode", "near-live")
+	if took := time.Since(began); r.Restart == nil || r.DowntimeMS < r.Restart.BootMS ||
+		r.DowntimeMS > float64(took.Milliseconds()) {
+		t.Errorf("the migration took %s and reports %+v", took, r)
+	}
+	k.vz("start", "--wait", "--timeout", "8m", "outer")
+	if got := k.inside("outer", "docker exec $(docker ps -q) ls /www"); got != "replaced" {
+		t.Errorf("after the migration, the image has %q", got)
+	}
 }
 
 // The supervisor of an application migrates between kernels, and on cgroup v2.

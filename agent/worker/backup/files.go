@@ -21,6 +21,7 @@ import (
 	restic "github.com/vzcluster/vzcluster/runtime/backup"
 	"github.com/vzcluster/vzcluster/runtime/backup/tree"
 	"github.com/vzcluster/vzcluster/runtime/inside"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -169,6 +170,9 @@ func (x *excerpt) selection() (s restic.Selection) {
 		}
 	}
 	add(tree.Upper, "/")
+	for _, d := range nested.Dirs() {
+		add(d.In(tree.Nested), d.Path())
+	}
 	for i, m := range x.manifest.Container.Mounts {
 		if top := x.diskOf(m); top != "" {
 			add(top, x.places[1+i])
@@ -218,6 +222,9 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 		return nil, os.NewSyscallError("mount", err)
 	}
 	if err := tree.Confine(root); err != nil {
+		return nil, err
+	}
+	if err := nested.Attach(filepath.Join(files.Dir, tree.Nested), root, 0); err != nil {
 		return nil, err
 	}
 	view, err := inside.Open(root, 0)

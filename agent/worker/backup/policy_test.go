@@ -91,3 +91,26 @@ func TestRestoreDropsWhatNoContainerCanMake(t *testing.T) {
 	id, _ := c.backUp(target)
 	h.container(104, c.manifest).checkDropped(stored{h.Repositories, target, id}, `"/disk2"`)
 }
+
+// The host mounts the data directories of nested containers by their paths.
+func TestRestoreAdmitsOnlyDataDirectoriesInNested(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	c := h.newContainer()
+	restored := h.container(102, c.manifest)
+	must(t, restored.importFile(rewrite(t, c.export(), nil,
+		&tar.Header{Name: "layer/nested/", Typeflag: tar.TypeDir, Mode: 0o755},
+		&tar.Header{Name: "layer/nested/other/", Typeflag: tar.TypeDir, Mode: 0o755},
+		&tar.Header{Name: "layer/nested/containerd", Typeflag: tar.TypeSymlink, Linkname: "other"},
+		&tar.Header{Name: "layer/nested/docker/", Typeflag: tar.TypeDir, Mode: 0o755},
+		&tar.Header{Name: "layer/nested/docker/null", Typeflag: tar.TypeChar, Devmajor: 1, Devminor: 3},
+		&tar.Header{Name: "layer/nested/docker/whiteout", Typeflag: tar.TypeChar},
+	)))
+	restored.mount()
+	top := filepath.Join(restored.root, "../layer/nested")
+	found, _ := fs.Glob(os.DirFS(top), "*")
+	inner, _ := fs.Glob(os.DirFS(top), "*/*")
+	if got := strings.Join(append(found, inner...), " "); got != "docker docker/whiteout" {
+		t.Errorf("it has %s", got)
+	}
+}

@@ -29,7 +29,7 @@ const (
 	imagesDir  = "images"
 )
 
-// The directories of a layer that callers read.
+// The directories of a layer that callers read, besides nested.Top.
 const (
 	upperDir = "upper"
 	indexDir = "work/index" // callers read only the files that have no name in upperDir

@@ -193,7 +193,8 @@ func overwrite(name, text string) error {
 func TestKnownFilesAreNotCopied(t *testing.T) {
 	c := newContainer(t)
 	c.needsFlush = true
-	c.fill(c.upper, "a", "b", "c", "d/e")
+	c.fill(c.upper, "a", "d/e")
+	c.fill(filepath.Dir(c.upper), "nested/docker/b", "nested/docker/c")
 	c.fill(c.volume, "f", "g", "h")
 	first := c.settle()
 	must(t, overwrite(filepath.Join(c.volume, "f"), "changed"))

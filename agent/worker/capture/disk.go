@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // fileID identifies a file among all disks of a container.
@@ -60,6 +61,15 @@ func (d *disk) Changes() (runtime.Changes, error) {
 	return c, err
 }
 
+// walk visits the regular files that callers read, except those in the overlay's index.
+func (d *disk) walk(root *os.File, live bool, visit func(file) error) error {
+	err := walk(root, d.top, d.mountPoint, live, visit)
+	if err != nil || d.top != upperDir || unix.Faccessat(int(root.Fd()), nested.Top, unix.F_OK, 0) == unix.ENOENT {
+		return err
+	}
+	return walk(root, nested.Top, d.mountPoint, live, visit)
+}
+
 // knownBlocks returns the blocks of the live file system that hold known files. An error only makes the list shorter.
 func (d *disk) knownBlocks() (blocks runtime.Extents) {
 	if len(d.known) == 0 {
@@ -70,7 +80,7 @@ func (d *disk) knownBlocks() (blocks runtime.Extents) {
 		return nil
 	}
 	defer root.Close()
-	_ = walk(root, d.top, d.mountPoint, true, func(f file) error {
+	_ = d.walk(root, true, func(f file) error {
 		if f.stat.Blocks == 0 || !d.known.has(f.path, &f.stat) || d.needed[fileID{d.mountPoint, f.stat.Ino}] {
 			return nil
 		}
@@ -96,7 +106,7 @@ func (d *disk) changedSince(t time.Time) (map[uint64]bool, error) {
 	}
 	defer root.Close()
 	changed := map[uint64]bool{}
-	_ = walk(root, d.top, d.mountPoint, true, func(f file) error { // a layer that was never started has no files
+	_ = d.walk(root, true, func(f file) error { // a layer that was never started has no files
 		if f.changedSince(t) {
 			changed[f.stat.Ino] = true
 		}
@@ -147,7 +157,7 @@ func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[in
 		return errors.Join(check(f), ctx.Err())
 	}
 	linked := map[uint64]bool{}
-	err = walk(root, d.top, d.mountPoint, false, func(f file) error {
+	err = d.walk(root, false, func(f file) error {
 		if f.stat.Nlink > 1 {
 			linked[f.stat.Ino] = true
 		}

@@ -1,6 +1,7 @@
 package tasks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,12 +10,14 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/idmap"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
@@ -31,9 +34,46 @@ type keeper struct {
 	parents [][2]string // each directory above a kept path, and its copy
 }
 
-// keep copies a file or directory. It accepts one that is missing from the layer only if the container has it from its
-// template. A misspelled path, or one through a link of the template, would otherwise keep nothing without an error.
+var errNoSuchPath = errors.New("the container's root has no such path; correct or omit it (volumes are always kept)")
+
+// keep copies a file or directory, with the data of nested containers that is mounted in it.
 func (k *keeper) keep(ctx context.Context, name string) error {
+	for _, d := range nested.Shown(nestedIn(k.old), k.old) {
+		if rest, inside := strings.CutPrefix("/"+name, d.Path()+"/"); inside {
+			return errors.Join(k.keepNested(ctx, path.Join(string(d), rest)), k.keepInOverlay(ctx, d.Path()[1:]))
+		}
+		if strings.HasPrefix(d.Path()+"/", "/"+name+"/") {
+			if err := k.keepNested(ctx, string(d)); err != nil {
+				return err
+			}
+		}
+	}
+	return k.keepInOverlay(ctx, name)
+}
+
+// nestedIn returns nested.Top of the layer that has an upper directory.
+func nestedIn(upper string) string { return filepath.Join(filepath.Dir(upper), nested.Top) }
+
+// keepNested copies a name below nested.Top.
+func (k *keeper) keepNested(ctx context.Context, name string) error {
+	from, to := nestedIn(k.old), nestedIn(k.fresh)
+	parents, found, err := lookup(from, name)
+	if err != nil || !found {
+		return cmp.Or(err, errNoSuchPath)
+	}
+	if err := os.MkdirAll(filepath.Join(to, path.Dir(name)), 0o700); err != nil {
+		return err
+	}
+	for _, dir := range append(parents, ".") {
+		k.parents = append(k.parents, [2]string{filepath.Join(from, dir), filepath.Join(to, dir)})
+	}
+	return copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
+}
+
+// keepInOverlay copies a name of the overlay. It accepts one that is missing from the layer only if the container has
+// it from its template. A misspelled path, or one through a link of the template, would otherwise keep nothing without
+// an error.
+func (k *keeper) keepInOverlay(ctx context.Context, name string) error {
 	parents, found, err := lookup(k.old, name)
 	if err != nil {
 		return err
@@ -45,7 +85,7 @@ func (k *keeper) keep(ctx context.Context, name string) error {
 			parents, found, err = lookup(from, name)
 		}
 		if err == nil && !found {
-			err = errors.New("the container's root has no such path; correct or omit it (volumes are always kept)")
+			err = errNoSuchPath
 		}
 		if err != nil || !renamed {
 			return err

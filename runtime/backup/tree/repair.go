@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/fstree"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // Repair applies Details to a copy of a tree. It then removes what no container can have made: the overlay's index,
@@ -154,6 +155,8 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 		switch d, at := entries[i], path.Join(disk, entries[i].Name()); {
 		case at == files && d.IsDir():
 			err = walk(ctx, r.Dir, at, nil, r.clean)
+		case at == Nested && d.IsDir():
+			err = r.cleanNested(ctx)
 		case at == files:
 			err = fmt.Errorf("%s is not a directory", at)
 		case d.Name() == "lost+found" && d.IsDir(), slices.Contains(marks, d.Name()) && d.Type().IsRegular():
@@ -165,6 +168,23 @@ func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
 		return err
 	}
 	return r.with(disk, (&attributes{Mode: 0o755}).apply)
+}
+
+// cleanNested leaves only data directories in Nested, and cleans their files.
+func (r *repairer) cleanNested(ctx context.Context) error {
+	entries, err := os.ReadDir(r.path(Nested))
+	for i := 0; err == nil && i < len(entries); i++ {
+		d := nested.Dir(entries[i].Name())
+		if entries[i].IsDir() && slices.Contains(nested.Dirs(), d) {
+			err = walk(ctx, r.Dir, d.In(Nested), nil, r.clean)
+		} else {
+			err = os.RemoveAll(r.path(d.In(Nested)))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.with(Nested, (&attributes{Mode: 0o755}).apply)
 }
 
 func (r *repairer) clean(e *fstree.Entry) error {

@@ -69,7 +69,7 @@ type surveyor struct {
 }
 
 func (s *surveyor) layer(ctx context.Context) error {
-	if err := s.add(ctx, Upper); err != nil {
+	if err := errors.Join(s.add(ctx, Upper), s.add(ctx, Nested)); err != nil {
 		return err
 	}
 	links, err := s.templateLinks(ctx, s.renamed)
@@ -91,7 +91,7 @@ func (s *surveyor) volume(ctx context.Context) (err error) {
 	return err
 }
 
-// add surveys a path, unless it is missing because the container has never run.
+// add surveys a path, unless it is missing, as in a container that has never run.
 func (s *surveyor) add(ctx context.Context, top string) error {
 	if errors.Is(s.find(top), fs.ErrNotExist) {
 		return nil

@@ -24,13 +24,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/fstree"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // Names in a tree.
 const (
 	Layer   = "layer"
-	Upper   = "layer/upper" // the files that the container has changed
+	Upper   = "layer/upper"         // the files that the container has changed
+	Nested  = "layer/" + nested.Top // the data directories of nested containers
 	Index   = "layer/work/index"
 	Volumes = "volumes"
 	Data    = "data" // in a volume: its files
@@ -65,6 +67,11 @@ func (t Tree) path(name string) string { return filepath.Join(t.Dir, name) }
 func place(file string) (tarfile.Destination, string) {
 	if rest, is := strings.CutPrefix(file+"/", Upper+"/"); is {
 		return tarfile.Layer, path.Clean("/" + rest)
+	}
+	for _, d := range nested.Dirs() {
+		if rest, is := strings.CutPrefix(file+"/", d.In(Nested)+"/"); is {
+			return tarfile.Layer, path.Join(d.Path(), rest)
+		}
 	}
 	if isBelow(file, Volumes) {
 		return tarfile.Volume, file

@@ -45,14 +45,14 @@ const (
 	maxSubCgroupsSize = 16 << 20 // bytes of the image
 )
 
-// managedCgroups returns the container's cgroup in each hierarchy that systemd inside manages, by the name of the
+// managedCgroups returns the container's cgroup in each hierarchy that the container manages, by the name of the
 // hierarchy. On a host with cgroup v2 only, that name is empty.
 func managedCgroups(ct runtime.Checkpoint) map[string]string {
 	if ct.Unified() {
 		return map[string]string{"": ct.Freezer}
 	}
 	dirs := map[string]string{}
-	for _, name := range []string{"systemd", "unified"} {
+	for _, name := range []string{"systemd", "unified", "devices"} {
 		dir := filepath.Join(filepath.Dir(ct.Hierarchy()), name, ct.Cgroup)
 		if _, err := os.Stat(dir); err == nil {
 			dirs[name] = dir

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/criu/proc"
+	"github.com/vzcluster/vzcluster/runtime/nested"
 )
 
 // readMounts adds the mounts of a process's mount namespace.
@@ -24,6 +25,9 @@ func (s *reader) readMounts(pid int) error {
 	fresh := pid != s.scan.Init && isNew(pid)
 	for _, m := range mounts {
 		s.mounts[m.ID] = m.FSType
+		if nested.IsMount(m.Info) { // it is a part of the layer, but would be taken for a host directory
+			continue
+		}
 		i := slices.IndexFunc(s.scan.Mounts,
 			func(o runtime.Mount) bool { return o.Path == m.Mountpoint && o.Type == m.FSType })
 		if i < 0 {

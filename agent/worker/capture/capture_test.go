@@ -155,7 +155,7 @@ func (c *container) settle() (b backup) {
 func (c *container) check(b backup) {
 	c.t.Helper()
 	count := 0
-	for prefix, dir := range map[string]string{"layer/upper/": c.upper, "volumes/data.1/": c.volume} {
+	for prefix, dir := range map[string]string{"layer/": filepath.Dir(c.upper), "volumes/data.1/": c.volume} {
 		must(c.t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
 			if err != nil || !e.Type().IsRegular() {
 				return err

@@ -41,13 +41,15 @@ func TestEncryptionRefusals(t *testing.T) {
 		{"a published port", keys(create(101, "h1"), publish), addEncrypted(), cluster.ErrConflict, "7947/udp"},
 		{"publishing the port", keys(addEncrypted(), create(101, "h1")), publish, cluster.ErrConflict, "encrypted"},
 		{
-			"a join", keys(addEncrypted(), AddToken{token("t4")}), AddHost{Host: testHost(4), TokenID: "t4", At: at(3)},
+			"a join", keys(addEncrypted(), AddToken{token("t4")}),
+			AddHost{Host: testHost(4), TokenID: "t4", At: at(3)},
 			cluster.ErrConflict, "cannot join a cluster with an encrypted network",
 		},
 		{"a container", keys(addEncrypted(), reportNoWireGuard("h2")), inSecret("h2"), cluster.ErrNoFit, "WireGuard"},
 		{
 			"an interface", keys(addEncrypted(), reportNoWireGuard("h2"), create(101, "h2")),
-			SetContainer{ID: 101, NICAdd: []cluster.NIC{{Name: "eth1", Network: "secret"}}}, cluster.ErrConflict,
+			SetContainer{ID: 101, NICAdd: []cluster.NIC{{Name: "eth1", Network: "secret"}}},
+			cluster.ErrConflict,
 			"no WireGuard",
 		},
 		{

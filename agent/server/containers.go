@@ -237,8 +237,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 		}
 	}
 	v := ca.views.container(ca.Store.State(), c)
-	v.Notes = append(v.Notes, dhcpNotes(c)...)
-	v.Notes = standbys.Notes(ca.Store.State(), nil, c)
+	v.Notes = append(dhcpNotes(c), standbys.Notes(ca.Store.State(), nil, c)...)
 	return v, nil
 }
 

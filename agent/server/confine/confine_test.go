@@ -80,7 +80,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		"Status": 15, "Identity": 6, "Operation": 35, "Container": 78, "Setting": 12, "ContainerSummary": 13,
 		"Created": 8, "Process": 7, "Stats": 21,
 		"RootReply": 1, "FilesReply": 1, "UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7,
-		"Template": 11, "Project": 10, "Volume": 13, "Network": 11,
+		"Template": 11, "Project": 11, "Volume": 13, "Network": 11,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
 		"Schedule": 12,
 	}

@@ -69,6 +69,7 @@ func fullContainer() api.Container {
 	ct.NICs = []cluster.NIC{
 		{Index: 1, Name: "eth1", Addresses: []string{"10.77.0.6/16"}}, {Index: 2, Name: "eth2", Network: "outer"},
 	}
+	ct.MAC, ct.AllowedSources, ct.FilterOff = "52:54:00:12:34:56", []string{"10.8.0.0/24"}, []string{"eth1"}
 	ct.Ports = []cluster.PublishedPort{
 		{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 53, Container: 53, Proto: "udp"},
 	}

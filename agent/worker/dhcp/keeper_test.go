@@ -68,6 +68,12 @@ func (s *site) with(f func()) {
 	f()
 }
 
+// left returns the time until the server's lease expires.
+func (s *site) left() (d time.Duration) {
+	s.with(func() { d = time.Until(s.expires) })
+	return d
+}
+
 func (s *site) State() (now *state.State) {
 	s.with(func() { now = s.state })
 	return now
@@ -171,7 +177,7 @@ func TestAddressLastsAsLongAsItsLease(t *testing.T) {
 		s.with(func() { s.offers = []string{"10.77.0.50"} })
 		s.after(time.Minute, "10.77.0.50", "")
 		s.with(func() { s.offers = nil })
-		s.after(time.Until(s.expires)-time.Second, "10.77.0.50", "not renewed")
+		s.after(s.left()-time.Second, "10.77.0.50", "not renewed")
 		s.after(time.Second, "", "has expired")
 	})
 }
@@ -210,8 +216,8 @@ func TestServerKeepsTheLeaseDuringFaults(t *testing.T) {
 			s.after(0, "10.77.0.50", "")
 			fault(s, stop)
 			for range 5 * 60 {
-				if s.after(time.Minute, "10.77.0.50", ""); time.Until(s.expires) < leaseTime/8 {
-					t.Fatalf("%s: the lease expires in %v", name, time.Until(s.expires))
+				if s.after(time.Minute, "10.77.0.50", ""); s.left() < leaseTime/8 {
+					t.Fatalf("%s: the lease expires in %v", name, s.left())
 				}
 			}
 			stop()

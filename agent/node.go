@@ -34,6 +34,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/trust"
@@ -66,6 +67,7 @@ type node struct {
 	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
 	dhcp       *dhcp.Keeper
+	sleep      *sleep.Keeper
 	translator *nat.Translator
 	anchors    *nat.Anchors
 	orphans    *orphans.Sweeper
@@ -231,6 +233,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("network checks", afterReplay(n.networks.Run))
 	a.spawn("disk checks", afterReplay(n.disks.Run))
+	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)

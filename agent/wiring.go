@@ -39,6 +39,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
+	"github.com/vzcluster/vzcluster/agent/worker/sleep"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -111,6 +112,10 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
 				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
 			}},
+			{
+				Name: "move containers that lack the memory to wake",
+				Tick: (&migrations.WakeDuty{Controller: migrator, Record: n.events.Record}).Tick,
+			},
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
@@ -149,6 +154,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	a.wireMonitor(n)
 	a.wireReconciler(n)
 	a.wireMigrator(n)
+	a.wireSleep(n)
 	n.routes = &reconcile.RouteSyncer{Isolator: isolator, Reconciler: n.reconciler, Log: log}
 	n.dhcp = &dhcp.Keeper{Host: host, Store: st, Client: rt.DHCP, Log: log}
 	n.translator = &nat.Translator{
@@ -173,14 +179,18 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 	hostAPI := &local.HostAPI{
 		Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.applied.BootID() + a.bootMark(),
 	}
+	files := containerAPI.Handlers()
+	for _, route := range []api.Route{api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerCustomize} {
+		files[route] = n.sleep.Waking("access to its files", files[route])
+	}
 	return paceTransfers(n.pacer.Transfers, []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		n.backups.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(), n.floating.Handlers(), n.translator.Handlers(),
 		n.anchors.Handlers(),
-		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
-		{api.RoutePeerExec: sessions.ServeHTTP},
+		n.softLimits.Handlers(), n.usage.Handlers(), files, hostAPI.Handlers(), n.sleep.Handlers(),
+		{api.RoutePeerExec: n.sleep.Waking("a session", sessions.ServeHTTP)},
 	}), nil
 }
 
@@ -240,6 +250,23 @@ func (a *Agent) wireMigrator(n *node) {
 	n.migrator = &migrator.Service{
 		Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats,
 	}
+}
+
+func (a *Agent) wireSleep(n *node) {
+	rt := a.deps.Runtime
+	n.sleep = &sleep.Keeper{
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
+		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir, Steps: reconcile.NewSleepSteps(n.boot),
+		Record: n.events.Record, Go: func(f func(context.Context) error) { a.spawn("sleep", f) },
+		Blocker: func(ctx context.Context, id int) (string, error) {
+			found, err := n.migrator.Preflight.Check(ctx, id, runtime.CheckpointKeepsIdentity)
+			if err != nil || len(found.Blockers) == 0 {
+				return "", err
+			}
+			return found.Blockers[0].String(), nil
+		},
+	}
+	n.sleep.Open()
 }
 
 func (a *Agent) wireMonitor(n *node) {

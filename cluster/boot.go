@@ -1,5 +1,9 @@
 package cluster
 
+import (
+	"cmp"
+)
+
 // OnBoot selects what happens to a container when its host boots.
 type OnBoot string
 
@@ -20,5 +24,5 @@ func CheckBoot(c *Container) error {
 	if c.BootOrder < -MaxBootOrder || c.BootOrder > MaxBootOrder {
 		return Refuse(ErrInvalid, "the boot order must be between -%d and %d, 0 is normal", MaxBootOrder, MaxBootOrder)
 	}
-	return c.Restart.check()
+	return cmp.Or(c.Restart.check(), c.SleepSettings.check())
 }

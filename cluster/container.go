@@ -37,6 +37,7 @@ const (
 	Stopping   ContainerState = "stopping"
 	Failed     ContainerState = "failed"
 	Suspended  ContainerState = "suspended" // its memory is saved on its host's disk
+	Sleeping   ContainerState = "sleeping"  // it is suspended, but should run: its host wakes it on demand
 	Destroying ContainerState = "destroying"
 	Unknown    ContainerState = "unknown" // its host is unreachable; displayed but never stored
 	Fenced     ContainerState = "fenced"  // its lease has expired; displayed by its own host but never stored
@@ -54,13 +55,16 @@ const (
 )
 
 // Need returns the resources that the container reserves, including its volumes. In the trash it reserves only the disk
-// space of its private layer.
+// space of its private layer, and while it sleeps a share of its memory and CPU.
 func (c *Container) Need() Resources {
 	need := c.Limits.Resources()
 	if need.Disk = c.LayerSpace(); c.InTrash() {
 		return Resources{Disk: need.Disk, Cores: need.Cores}
 	}
 	need.Guaranteed = c.Rules.Guarantee
+	if p := c.Sleep.ReservedPercent; p != 0 {
+		need.RAM, need.MilliCPU = max(need.RAM*p/100, need.Guaranteed), need.MilliCPU*p/100
+	}
 	for _, m := range c.Mounts {
 		if !m.ReadOnly {
 			need.Disk += m.Size
@@ -136,6 +140,7 @@ type Status struct {
 	NetworkFault string `json:"network_fault,omitempty"`
 	// DHCPLeases has one record for each interface that uses DHCP.
 	DHCPLeases []DHCPLease `json:"dhcp_leases,omitempty"`
+	Sleep      SleepStatus `json:"sleep,omitzero"`
 	// Lost is the migration that caused the last restart, until the start is reported.
 	Lost      string           `json:"lost,omitempty"`
 	Restarted int              `json:"restarted,omitempty"` // number of restarts from disk after a fault or by policy

@@ -7,6 +7,8 @@ type Policy struct {
 	CPUPercent  int64 `json:"cpu_percent,omitempty"`
 	RAMPercent  int64 `json:"ram_percent,omitempty"`
 	DiskPercent int64 `json:"disk_percent,omitempty"`
+	// SleepPercent is the share of its memory and CPU that a sleeping container reserves; 0 means 100.
+	SleepPercent int64 `json:"sleep_percent,omitempty"`
 	// Survive keeps enough spare capacity for all protected containers to fit after any one host fails.
 	Survive bool `json:"survive,omitempty"`
 	// Limits for plans: concurrent migrations per host, and bits per second per host and in total. A migration's rate
@@ -70,6 +72,9 @@ func (p Policy) Check() error {
 			return Refuse(ErrInvalid, "invalid overcommit of %d%% for %s; use 1 to %d, where 100 means no overcommit",
 				v, name, maxPercent)
 		}
+	}
+	if p.SleepPercent < 0 || p.SleepPercent > 100 {
+		return Refuse(ErrInvalid, "invalid share of %d%% for sleeping containers; use 1 to 100", p.SleepPercent)
 	}
 	if p.MovesPerHost < 0 || p.HostMoveRate < 0 || p.MoveRate < 0 {
 		return Refuse(ErrInvalid, "migration limits cannot be negative; use 0 for no limit")

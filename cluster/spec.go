@@ -44,6 +44,8 @@ type Spec struct {
 	Restart   RestartPolicy `json:"restart,omitempty"`   // what to do when its init exits; empty: on-failure
 	Disabled  bool          `json:"disabled,omitempty"`  // it is stopped and cannot be started
 
+	SleepSettings
+
 	RPOMS Millis `json:"rpo,omitempty"` // the lag that the standby should not exceed; 0: high availability is off
 	// MaxLagMS is the lag above which the standby does not take over by itself; 0: six times the RPO.
 	MaxLagMS Millis `json:"max_lag,omitempty"`

@@ -26,6 +26,9 @@ const (
 	TypeContainerStarted   EventType = "container.started"
 	TypeContainerStopped   EventType = "container.stopped"
 	TypeContainerSuspended EventType = "container.suspended"
+	TypeContainerSlept     EventType = "container.slept"
+	TypeContainerWoke      EventType = "container.woke"
+	TypeWakeFailed         EventType = "container.wake-failed"
 	TypeContainerFailed    EventType = "container.failed"
 	TypeContainerRestarted EventType = "container.restarted"
 	TypeContainerTrashed   EventType = "container.trashed"
@@ -93,7 +96,7 @@ func EventTypes() []EventType {
 	return []EventType{
 		TypeContainerCreated, TypeContainerPlaced, TypeContainerRenamed, TypeContainerStarted, TypeContainerStopped,
 		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed,
-		TypeContainerRestored,
+		TypeContainerRestored, TypeContainerSlept, TypeContainerWoke, TypeWakeFailed,
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone,
 		TypeMigrationFailed,
 		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
@@ -198,6 +201,8 @@ func (e *TimelineEvent) Class() eventClass {
 	case TypeContainerStarted, TypeContainerStopped, TypeContainerSuspended, TypeContainerFailed,
 		TypeContainerRestarted:
 		return eventClass{"runs", 4000, 200}
+	case TypeContainerSlept, TypeContainerWoke, TypeWakeFailed:
+		return eventClass{"sleep", 4000, 100}
 	case TypeLimitHit, TypeStandbyLagging, TypeStandbyReady:
 		return eventClass{"limits", 2000, 200}
 	case TypeBackupDone:

@@ -64,7 +64,7 @@ func (mgr *Manager) runSource(ctx context.Context, op *cluster.Operation) {
 		}
 		if mgr.agent.RestartDue(op.Container) {
 			return mgr.source.Resolve(ctx, op, spec,
-				errors.New("the container is about to be restarted; migrate it after that"))
+				errors.New("the container is about to be restarted, or has just slept or woken; migrate it again"))
 		}
 		return mgr.source.Run(ctx, op, spec)
 	})

@@ -25,7 +25,8 @@ type Agent interface {
 	Lock(op *cluster.Operation) (unlock func(), ok bool)
 	// Quiesce waits until neither the reconciler nor a request is acting on the container.
 	Quiesce(ctx context.Context, container int) error
-	// RestartDue reports whether the container runs here and is about to be restarted.
+	// RestartDue reports whether the container is about to be restarted, or the leader chose the mode for a state that
+	// the container has left.
 	RestartDue(container int) bool
 	// Enqueue tells the reconciler that the container is no longer busy.
 	Enqueue(container int)

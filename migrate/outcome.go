@@ -124,7 +124,7 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 		return err
 	case alive && ct.Lost != "": // a previous agent started it and died before reporting that
 		return src.Coordinator.Restarted(ctx, op.ID, true)
-	case alive || ct.Desired != cluster.WantRunning:
+	case alive || !ct.ShouldRun():
 		return nil
 	}
 	lost := cluster.IsLiveMode(op.Mode) // other modes stop the container anyway

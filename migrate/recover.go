@@ -54,7 +54,7 @@ func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, s
 		}
 		return t.cleanUp(op.ID)
 	}
-	a.running = ct.Desired == cluster.WantRunning
+	a.running = ct.ShouldRun()
 	restarted, err := a.ensureRunning(ctx)
 	if err != nil {
 		return err

@@ -198,7 +198,7 @@ func (a *incoming) setUp(
 		return err
 	}
 	a.op, a.images = op, a.imagesOf(op.ID)
-	a.running = ct.Desired == cluster.WantRunning
+	a.running = ct.ShouldRun()
 	if a.FetchSize != nil {
 		if size := a.FetchSize(ct); size > 0 {
 			if err := a.s.Send(msgFetch, fetchMsg{size}); err != nil {

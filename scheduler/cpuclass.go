@@ -20,7 +20,7 @@ func (s Snapshot) classRuleOf(c *cluster.Container, hostClass string) classRule 
 	switch c.State {
 	case cluster.Running:
 		return classRule{name: hostClass, mayLeave: s.MayRestart}
-	case cluster.Suspended: // its host may have another CPU by now
+	case cluster.Suspended, cluster.Sleeping: // its host may have another CPU by now
 		return classRule{name: cmp.Or(c.SavedCPUClass, hostClass), suspended: true}
 	}
 	return classRule{name: c.SavedCPUClass, suspended: true} // a failed resume keeps the memory

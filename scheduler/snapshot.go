@@ -205,7 +205,8 @@ func stateBlocker(c cluster.Container) string {
 		return "a migration, backup or other operation is in progress"
 	case c.Desired == cluster.WantDestroyed:
 		return "it is being destroyed"
-	case c.State != cluster.Running && c.State != cluster.Stopped && c.State != cluster.Suspended:
+	case c.State != cluster.Running && c.State != cluster.Stopped && c.State != cluster.Suspended &&
+		c.State != cluster.Sleeping:
 		return fmt.Sprintf("it is %s", c.State)
 	case c.Immovable() != "":
 		return "it cannot be migrated live: " + c.Immovable()

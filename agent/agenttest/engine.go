@@ -91,7 +91,7 @@ func (e *Engine) Runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
 		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Flows: &noFlows{e}, Fencer: &e.fence,
-		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e,
+		Floating: fakeFloating{}, Stats: e, DiskStats: e, DiskHealth: fakeHealth{e}, Data: e, Sleeper: neverSleeps{},
 	}
 }
 
@@ -568,3 +568,17 @@ func (e *Engine) StartCount() (starts int) {
 	e.With(func(e *Engine) { starts = e.Starts })
 	return starts
 }
+
+// neverSleeps is a worker.Sleeper whose containers are always active. Sleep is tested with real containers.
+type neverSleeps struct{ worker.Sleeper }
+
+// Notify implements worker.Sleeper.
+func (neverSleeps) Notify(runtime.StandInEvents) {}
+
+// Activity implements worker.Sleeper.
+func (neverSleeps) Activity(int) (runtime.Activity, error) {
+	return runtime.Activity{}, errors.ErrUnsupported
+}
+
+// Sleeping implements worker.Sleeper.
+func (neverSleeps) Sleeping(int) (*runtime.Sleep, bool, error) { return nil, false, nil }

@@ -24,6 +24,8 @@ type Status struct {
 	// CAFingerprint is the SHA-256 hash of the cluster's CA certificate, which users confirm when they log in.
 	CAFingerprint string `json:"ca_fingerprint,omitempty"`
 
+	SleepPercent int64 `json:"sleep_percent,omitempty"` // as in the policy
+
 	Project string `json:"project,omitempty"` // confines the caller, who sees no hosts
 
 	Epoch   uint64 `json:"epoch,omitempty"`   // the cluster epoch: how often the cluster was recovered

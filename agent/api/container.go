@@ -28,6 +28,7 @@ type Container struct {
 	// messages for the user about this request, one sentence each
 	Notes    []string          `json:"notes,omitempty"`
 	Progress *cluster.Progress `json:"progress,omitempty"` // of the running migration, if any
+	Awake    string            `json:"awake,omitempty"`    // why it does not sleep although it has sleep_after
 	Dropped  []Drop            `json:"dropped,omitempty"`  // with ?dropped=1, if it runs and its host answers
 }
 

@@ -296,6 +296,9 @@ const (
 	RoutePeerKill         Route = "POST /v1/local/containers/{id}/kill"
 	RoutePeerHostname     Route = "POST /v1/local/containers/{id}/hostname"
 	RoutePeerCheckChange  Route = "POST /v1/local/containers/{id}/check-change"
+	RoutePeerSleep        Route = "POST /v1/local/containers/{id}/sleep"
+	RoutePeerWake         Route = "POST /v1/local/containers/{id}/wake"
+	RoutePeerAwake        Route = "GET /v1/local/containers/{id}/awake"
 	RoutePeerRestorable   Route = "POST /v1/local/containers/{id}/restorable"
 	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
 	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
@@ -483,7 +486,8 @@ func Routes() []RouteInfo {
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{
-			RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, ProjectOperator,
+			RouteAction, "Start, stop, restart, suspend, resume or destroy a container, or put it to sleep", ByLeader,
+			ProjectOperator,
 			ActionRequest{},
 			Container{},
 		},
@@ -797,6 +801,9 @@ func Routes() []RouteInfo {
 			RoutePeerCheckChange, "Check that the host could start the container with new settings", ByMember,
 			PeersOnly, nil, nil,
 		},
+		{RoutePeerSleep, "Put the container to sleep", ByMember, PeersOnly, nil, nil},
+		{RoutePeerWake, "Wake the container, and deliver packets to it", ByMember, PeersOnly, nil, nil},
+		{RoutePeerAwake, "Say why the container does not sleep", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRestorable, "Check that saved memory fits the RAM limit", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},

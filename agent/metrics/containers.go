@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -60,6 +61,16 @@ func (cs containerScrape) record() {
 	if cs.replayed {
 		cs.value("container_restarts_total", "Restarts after a fault or by the restart policy, on any host.",
 			float64(c.Restarted))
+		if c.SleepAfter > 0 || c.Sleep.Wakes > 0 {
+			cs.value("container_wakes_total", "Wakes from sleep, on any host.", float64(c.Sleep.Wakes))
+		}
+		if w := c.Sleep.Last; c.Sleep.Wakes > 0 {
+			cause, _, _ := strings.Cut(w.Cause, " from ") // a label must not take the values of all clients
+			cs.emit(metric{
+				"container_last_wake_seconds", containerLabels + " cause",
+				"The time from the cause of the last wake until it ran.",
+			}, w.MS/1000, append(cs.labels, cause)...)
+		}
 	}
 	limit := func(name, help string, value float64) {
 		if value > 0 {
@@ -135,7 +146,7 @@ func (s *scrape) wholeCluster() {
 		return
 	}
 	states := map[cluster.ContainerState]float64{
-		cluster.Running: 0, cluster.Stopped: 0, cluster.Failed: 0, cluster.Unknown: 0,
+		cluster.Running: 0, cluster.Sleeping: 0, cluster.Stopped: 0, cluster.Failed: 0, cluster.Unknown: 0,
 	}
 	var waiting float64
 	for _, c := range s.state.Containers() {

@@ -77,3 +77,9 @@ type MembershipReply struct {
 
 // NotSuspended is the prefix of the detail that a host reports for a container that it failed to suspend.
 const NotSuspended = "not suspended: "
+
+// WakeRequest is the body of api.RoutePeerWake.
+type WakeRequest struct {
+	Cause  string   `json:"cause"`
+	Frames [][]byte `json:"frames,omitempty"` // that its former host has held
+}

@@ -173,6 +173,11 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 	if r.URL.Query().Get("dropped") == "1" && v.State == cluster.Running {
 		v.Dropped = ca.dropsOf(r.Context(), c)
 	}
+	if c.SleepAfter > 0 && v.State == cluster.Running {
+		ctx, cancel := context.WithTimeout(r.Context(), dropsWait)
+		defer cancel()
+		_ = ca.Peers.Call(ctx, c.Host, api.RoutePeerAwake.With(c.ID), nil, &v.Awake) // the rest is worth showing
+	}
 	return v, nil
 }
 

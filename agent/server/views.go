@@ -19,7 +19,8 @@ type views struct{ Services }
 func (vw *views) status(r *http.Request) api.Status {
 	leader, isLeader := vw.Store.Leader()
 	s := api.Status{
-		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r),
+		SleepPercent: vw.Store.State().Policy().SleepPercent,
+		Host:         vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r),
 		Version: vw.Version,
 		Hosts:   vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}

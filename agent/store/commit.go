@@ -146,6 +146,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Container{}, c.Host == host
 	case state.ReportNetworkFault:
 		return &cluster.Container{}, c.Host == host
+	case state.ReportSleep:
+		return &cluster.Container{}, c.Host == host
 	case state.ReportDHCP:
 		return &struct{}{}, c.Host == host
 	case state.ReportStandby:

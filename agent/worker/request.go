@@ -28,6 +28,9 @@ func errNotRunning(id int, c *cluster.Container) error {
 	name, ref := strconv.Itoa(id), fmt.Sprintf("container %d", id)
 	if c != nil {
 		name, ref = c.Key(), c.Ref()
+		if c.State == cluster.Sleeping {
+			return api.Errorf(api.CodeConflict, "wake it with 'vzcluster start "+name+"'", "%s is sleeping", ref)
+		}
 		if c.HighlyAvailable() && c.Desired == cluster.WantRunning && c.State != cluster.Failed {
 			return api.Errorf(api.CodeConflict, "see 'vzcluster show "+name+"', and try again when it runs",
 				"%s is not running: it is fenced, failing over, or starting", ref)

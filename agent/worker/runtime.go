@@ -6,6 +6,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"os"
 	"time"
 
@@ -22,6 +23,7 @@ type Runtime struct {
 	Inspector    Inspector
 	Updater      Updater
 	Suspender    Suspender
+	Sleeper      Sleeper
 	Checkpointer Checkpointer
 	RootFS       RootFS
 	Execer       Execer
@@ -106,6 +108,32 @@ type Suspender interface {
 	ReplaceMemory(ctx context.Context, id int, images string) error
 	// EndSessions kills the processes that entered from outside, except those of Exec, which can be checkpointed.
 	EndSessions(ctx context.Context, id int) error
+}
+
+// ErrBusy reports that a container cannot sleep or wake now, but may soon.
+var ErrBusy = errors.New("it is busy with another operation")
+
+// Sleeper suspends containers behind a stand-in, which takes their packets; see runtime.StandIns. Lifecycle.Start
+// resumes them.
+type Sleeper interface {
+	// Notify sets the receiver of the stand-ins' events.
+	Notify(runtime.StandInEvents)
+	// Activity samples a running container.
+	Activity(id int) (runtime.Activity, error)
+	// Sleep is like Suspend, but loses no packet, and gives up if idle returns an error for the frozen container.
+	Sleep(ctx context.Context, spec runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error
+	// Sleeping returns the record of a container that sleeps, or nil, and whether the container has a stand-in.
+	Sleeping(id int) (record *runtime.Sleep, standIn bool, err error)
+	// StandIn creates or updates a stand-in. EndStandIn removes it, and passes its frames to the container if that
+	// runs. Both are idempotent.
+	StandIn(spec runtime.Spec, ports runtime.OpenPorts) error
+	EndStandIn(ctx context.Context, spec runtime.Spec) error
+	// Deliver passes the frames of a stand-in on another host to a running container.
+	Deliver(spec runtime.Spec, frames [][]byte) error
+	// KeepSuspended turns a sleeping container into a suspended one.
+	KeepSuspended(id int) error
+	// FreeMemory returns the bytes that the host has available.
+	FreeMemory() (int64, error)
 }
 
 // Checkpointer freezes containers and saves their memory for snapshots.

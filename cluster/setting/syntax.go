@@ -259,6 +259,25 @@ func formatMaxDowntime(d time.Duration) string {
 	return fmt.Sprintf("%dms", d.Milliseconds())
 }
 
+// parseOrNever parses a duration, where never is 0.
+func parseOrNever(word string) (time.Duration, error) {
+	if word == "never" {
+		return 0, nil
+	}
+	d, err := cluster.ParseDuration(word)
+	if d > 0 {
+		d = max(d, time.Millisecond) // it must not be rounded to never
+	}
+	return d, err
+}
+
+func formatOrNever(d time.Duration) string {
+	if d == 0 {
+		return "never"
+	}
+	return d.String()
+}
+
 // parseAddresses checks the addresses to add or to remove.
 func parseAddresses(words []string) ([]string, error) {
 	for _, word := range words {

@@ -349,6 +349,16 @@ var table = sync.OnceValue(func() []*Setting {
 			Help: "restart the container when its init exits; `POLICY` is no, on-failure (default) or always",
 		},
 		{
+			Key: "sleep_after", Kind: duration(parseOrNever, formatOrNever), Group: Starting, Access: project,
+			Min: cluster.MinSleepAfter.Milliseconds(), Max: cluster.MaxSleepTime.Milliseconds(),
+			Help: "put the container to sleep when it has been idle for `DURATION`; a packet wakes it (default: never)",
+		},
+		{
+			Key: "wake_every", Kind: duration(parseOrNever, formatOrNever), Group: Starting, Access: project,
+			Min: cluster.MinWakeEvery.Milliseconds(), Max: cluster.MaxSleepTime.Milliseconds(),
+			Help: "wake the container at each multiple of `DURATION` in UTC, such as 1h, for cron (default: never)",
+		},
+		{
 			Key: "disabled", Kind: boolean, Group: Starting, Access: operator("disable or enable a container"),
 			Help: "prevent a stopped container from starting; undo with --disabled=false",
 		},

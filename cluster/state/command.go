@@ -161,6 +161,7 @@ var commandTypes = map[Kind]reflect.Type{
 
 	145: reflect.TypeFor[ReportNetworkFault](),
 	147: reflect.TypeFor[ReportDHCP](),
+	148: reflect.TypeFor[ReportSleep](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -245,7 +245,8 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	}
 	count := c.Restarted && old.Lost == "" // otherwise a migration already counted this restart
 	if c.Operation == "" && c.State == cluster.Starting {
-		count = count && (old.State == cluster.Running || old.State == cluster.Failed) // count repeated reports once
+		// Count repeated reports once.
+		count = count && (old.State == cluster.Running || old.State == cluster.Failed || old.State == cluster.Sleeping)
 	}
 	if op := s.operations[c.Operation]; c.Restarted && op != nil {
 		count = count && !op.Restarted

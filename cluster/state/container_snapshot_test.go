@@ -19,7 +19,7 @@ var switchClasses = map[string]string{
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
 		"Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
-		"DHCPLeases FormerSpace SavedMemory SavedCPUClass",
+		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
 		"Scripts MAC DHCP " +
 		"Firewall FilterExceptions Disabled",
@@ -30,7 +30,7 @@ var switchClasses = map[string]string{
 		"Limits.PIDs " +
 		"Limits.IOWeight Limits.ReadRate Limits.WriteRate Limits.ReadIOPS Limits.WriteIOPS Limits.NetIn " +
 		"Limits.NetOut " +
-		"Limits.SoftOpenFiles Limits.SoftSockets",
+		"Limits.SoftOpenFiles Limits.SoftSockets SleepSettings",
 }
 
 // containerFields returns the fields of c by name, with those of its limits instead of the limits.

@@ -149,6 +149,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
 	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, cluster.Traffic{}, false
 	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
+	settings.Sleep = cluster.SleepStatus{}
 	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
 	settings.DHCPLeases = nil
 	r := cluster.OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}

@@ -252,7 +252,7 @@ func (c SetContainer) setMounts(s *State, ct *cluster.Container) error {
 
 // checkNoSavedMemory fails if the container has saved memory, which depends on the settings named by what.
 func checkNoSavedMemory(c *cluster.Container, what string) error {
-	if c.State == cluster.Suspended || c.Desired == cluster.WantSuspended {
+	if c.State == cluster.Suspended || c.State == cluster.Sleeping || c.Desired == cluster.WantSuspended {
 		return cluster.Refuse(cluster.ErrConflict,
 			"the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first",
 			what, c.Ref())

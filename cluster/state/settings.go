@@ -36,6 +36,7 @@ func (c SetPolicy) apply(s *State) (any, error) {
 	}
 	if c.Policy != s.policy {
 		s.policy = c.Policy
+		s.applySleepPolicy()
 		s.touch()
 	}
 	return &c.Policy, nil

@@ -393,6 +393,7 @@ func (s *State) putContainer(c *cluster.Container) {
 	updateHA(c, old)
 	updateDiskFault(c, old)
 	c.UpdateDHCP()
+	c.UpdateSleep(s.policy)
 	if c.State != cluster.Running && c.State != cluster.Migrating { // only a running container has a network
 		c.NetworkFault = ""
 	}

@@ -127,6 +127,9 @@ func containerEvents(old, c *cluster.Container) (events []cluster.TimelineEvent)
 		when(c.NetworkFault == "", cluster.TypeNetworkRestored, "has its network configuration again", "")
 	}
 	events = append(events, dhcpEvents(old, c)...)
+	if e, happened := sleepEvent(old, c); happened {
+		return append(events, e)
+	}
 	if c.State != old.State {
 		when(c.State == cluster.Running && old.State != cluster.Migrating, cluster.TypeContainerStarted, "started",
 			c.StartWarning())

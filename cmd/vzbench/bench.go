@@ -232,3 +232,13 @@ func (b *bench) buildProgram(ctx context.Context, name string) (string, error) {
 	}
 	return out, nil
 }
+
+// vzcluster runs a command against the host that receives the requests.
+func (b *bench) vzcluster(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, b.options.binary, args...)
+	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+b.lab.Endpoint(b.roles.endpoint))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("vzcluster %s: %w: %s", strings.Join(args, " "), err, out)
+	}
+	return nil
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"time"
@@ -69,11 +68,9 @@ func idle(ctx context.Context, b *bench, _ int) ([]result, error) {
 	}
 	var lists []float64
 	for range lsRuns {
-		cmd := exec.CommandContext(ctx, b.options.binary, "ls")
-		cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+b.lab.Endpoint(host))
 		begin := time.Now()
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("vzcluster ls: %w: %s", err, out)
+		if err := b.vzcluster(ctx, "ls"); err != nil {
+			return nil, err
 		}
 		lists = append(lists, ms(time.Since(begin)))
 	}

@@ -39,10 +39,13 @@ const (
 	backupSet    = "backup"
 	downtimeSet  = "downtime"
 	storageSet   = "storage"
+	sleepSet     = "sleep"
 )
 
 func sets() []string {
-	return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet}
+	return []string{
+		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
+	}
 }
 
 func benchmarks() []benchmark {
@@ -69,6 +72,9 @@ func benchmarks() []benchmark {
 		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
 		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
 		{name: "backup", set: backupSet, runs: 5, run: backup},
+		{name: "wake", set: sleepSet, runs: 50, run: wake},
+		{name: "wake-random", set: sleepSet, runs: 1000, run: wakeAtRandom},
+		{name: "density", set: sleepSet, runs: 1, run: density},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
 	}, append(workloadCases(), storageCases()...)...)

@@ -25,6 +25,7 @@ type Config struct {
 	Volumes     Volumes
 	Network     runtime.Network
 	Leases      runtime.Leases
+	StandIns    runtime.StandIns
 	Cgroups     runtime.Cgroups
 	OCI         runtime.OCI
 	Checkpoints runtime.Checkpointer
@@ -92,6 +93,7 @@ type Engine struct {
 	Snapshots    *Snapshots
 	Checkpointer *Checkpointer
 	Suspender    *Suspender
+	Sleeper      *Sleeper
 	Preflight    *Preflight
 	Migration    *Migration
 	Fencer       *Fencer
@@ -139,6 +141,10 @@ func New(c Config) (e Engine) {
 	e.Preflight = &Preflight{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,
 		network: c.Network, criu: c.Checkpoints, scanner: scanner, identities: identities, cpu: c.CPU,
+	}
+	e.Sleeper = &Sleeper{
+		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, standIns: c.StandIns, suspender: e.Suspender,
+		preflight: e.Preflight,
 	}
 	e.Migration = &Migration{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, cgroups: c.Cgroups,

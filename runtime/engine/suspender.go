@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -43,6 +44,13 @@ func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 // Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error the
 // container keeps running, unless the error is runtime.ErrBroken.
 func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
+	return su.suspend(ctx, s, func() error { return nil }, func(string) error { return nil })
+}
+
+// suspend calls frozen before it writes the memory, and saved afterwards. An error of either lets the container run.
+func (su *Suspender) suspend(
+	ctx context.Context, s runtime.Spec, frozen func() error, saved func(images string) error,
+) error {
 	suspension, err := su.Suspension(s.ID)
 	if err != nil {
 		return err
@@ -58,14 +66,16 @@ func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	if err := su.checkpointer.ClearImages(ctx, images); err != nil {
 		return err
 	}
-	if err := su.checkpointer.Freeze(ctx, s.ID); err != nil {
-		return errors.Join(err, su.checkpointer.Thaw(ctx, s))
-	}
-	if err := su.checkpointer.SaveMemory(ctx, s, images); err != nil {
-		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
-	}
-	if err := renameSynced(images, filepath.Join(dir, memory)); err != nil {
-		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
+	for _, step := range []func() error{
+		func() error { return su.checkpointer.Freeze(ctx, s.ID) },
+		frozen,
+		func() error { return su.checkpointer.SaveMemory(ctx, s, images) },
+		func() error { return saved(images) },
+		func() error { return renameSynced(images, filepath.Join(dir, memory)) },
+	} {
+		if err := step(); err != nil {
+			return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
+		}
 	}
 	return su.resources.release(ctx, s.ID)
 }
@@ -77,10 +87,11 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	if err := su.RestoreHeld(ctx, s, images); err != nil {
+		failed := runtime.ResumeError{Err: err}
 		if errors.As(err, new(runtime.ChangedFilesError)) || errors.As(err, new(runtime.CPUClassError)) {
-			err = fmt.Errorf("%w; discard the memory with 'vzcluster stop --force %d'", err, s.ID)
+			failed.Remedy = fmt.Sprintf("discard the memory with 'vzcluster stop --force %d'", s.ID)
 		}
-		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
+		return failed
 	}
 	// From now on it may have run, and must never be restored from the same memory again.
 	if err := renameSynced(images, old); err != nil {
@@ -115,7 +126,7 @@ func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) e
 	}
 	st, err := su.checkpointer.inspector.Status(id)
 	if err == nil {
-		err = su.DropMemory(ctx, id)
+		err = errors.Join(su.DropMemory(ctx, id), forgetSleep(images))
 	}
 	if err != nil {
 		return err
@@ -147,6 +158,9 @@ func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images s
 	if err := su.checkpointer.CheckOpenFiles(ctx, s, images); err != nil {
 		return err
 	}
+	// CRIU writes the memory limit of the checkpoint, which may be higher than the present one. With cgroup v1, that
+	// fails above the limit of memory and swap. Resume sets both.
+	s.Limits.Swap = math.MaxInt64
 	if err := su.resources.prepareRestore(ctx, s, root); err != nil {
 		return err
 	}

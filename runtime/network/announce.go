@@ -99,26 +99,12 @@ func neighbourQuery(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
 		return f
 	}
 	solicitation := append([]byte{135, 0, 0, 0, 0, 0, 0, 0}, a.AsSlice()...)
-	return icmpFrame(from, to, neighbour, a, append(append(solicitation, 1, 1), from...))
+	return packet.ICMPv6Frame(from, to, neighbour, a, append(append(solicitation, 1, 1), from...))
 }
 
 // advertisement builds an unsolicited ICMPv6 neighbour advertisement to all nodes, with the override flag.
 func advertisement(mac net.HardwareAddr, a netip.Addr) []byte {
 	icmp := append([]byte{136, 0, 0, 0, 0x20, 0, 0, 0}, a.AsSlice()...)
-	return icmpFrame(mac, net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, a, netip.MustParseAddr("ff02::1"),
+	return packet.ICMPv6Frame(mac, net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, a, netip.MustParseAddr("ff02::1"),
 		append(append(icmp, 2, 1), mac...))
-}
-
-// icmpFrame fills in the checksum of an ICMPv6 message and wraps it in an Ethernet frame.
-func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp []byte) []byte {
-	pseudo := append(source.AsSlice(), destination.AsSlice()...)
-	pseudo = append(pseudo, 0, 0, 0, byte(len(icmp)), 0, 0, 0, unix.IPPROTO_ICMPV6)
-	binary.BigEndian.PutUint16(icmp[2:], packet.Checksum(append(pseudo, icmp...)))
-
-	f := append(append([]byte{}, to...), from...)
-	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
-	f = append(f, 0x60, 0, 0, 0, 0, byte(len(icmp)), unix.IPPROTO_ICMPV6, 255)
-	f = append(f, source.AsSlice()...)
-	f = append(f, destination.AsSlice()...)
-	return append(f, icmp...)
 }

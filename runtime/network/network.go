@@ -62,6 +62,7 @@ type Network struct {
 	isolator      *filter.Isolator
 	steering      *filter.Steering
 	floating      *floating
+	standIns      *standIns
 	beforeConnect atomic.Pointer[func() error]
 
 	rules    *filter.Ports
@@ -108,7 +109,7 @@ func New(c Config) (*Network, error) {
 		conf: c, initial: c, log: c.Log, mayHaveForwards: true, rules: filter.NewPorts(),
 		confined: map[int][]netip.Addr{},
 	}
-	n.fence = fence.New(fencedHost{&n.conf})
+	n.fence, n.standIns = fence.New(fencedHost{&n.conf}), &standIns{network: n}
 	return n, nil
 }
 
@@ -291,7 +292,11 @@ func (n *Network) open(id int, nic runtime.NIC) error {
 
 // Close removes the ports from their bridges. The kernel drops their forwarding entries.
 func (n *Network) Close(id int) error {
-	unsteered := n.steering.SetPresent(id, nil) // the ports close even if that fails
+	var unsteered error
+	asleep := n.standIns.Exists(id)
+	if !asleep {
+		unsteered = n.steering.SetPresent(id, nil) // the ports close even if that fails
+	}
 	for _, name := range naming.Ports(id) {
 		port, err := find(name)
 		if err != nil {
@@ -305,6 +310,9 @@ func (n *Network) Close(id int) error {
 			netlink.LinkSetNoMaster(port)); err != nil && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("cannot close port %s of container %d: %w", name, id, err)
 		}
+	}
+	if asleep {
+		return nil
 	}
 	// Stop proxying the addresses now. The next host to open the ports answers for them, and this agent may crash
 	// before it cleans up.
@@ -357,6 +365,13 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 func (n *Network) Unplug(id int) error {
 	n.prepared.Delete(id)
 	n.known.Delete(id)
+	if n.standIns.Exists(id) { // it needs the rules and routes
+		var err error
+		for _, name := range naming.Ports(id) {
+			err = errors.Join(err, deleteLink(name))
+		}
+		return err
+	}
 	if err := errors.Join(n.steering.SetPresent(id, nil), n.unplug(naming.Ports(id))); err != nil {
 		return err
 	}
@@ -369,14 +384,8 @@ func (n *Network) Unplug(id int) error {
 // unplug removes ports and their rules. It is idempotent. If a container exits by itself, the rules outlive the port.
 func (n *Network) unplug(names []string) error {
 	for _, name := range names {
-		port, err := find(name)
-		if err != nil {
+		if err := deleteLink(name); err != nil {
 			return err
-		}
-		if port != nil {
-			if err := netlink.LinkDel(port); err != nil && !absent(err) {
-				return fmt.Errorf("cannot unplug %s: %w", name, err)
-			}
 		}
 		if err := n.rules.Remove(name); err != nil {
 			return err
@@ -385,10 +394,28 @@ func (n *Network) unplug(names []string) error {
 	return nil
 }
 
+// deleteLink deletes the named link, if it exists.
+func deleteLink(name string) error {
+	link, err := find(name)
+	if link == nil {
+		return err
+	}
+	if err := netlink.LinkDel(link); err != nil && !absent(err) {
+		return fmt.Errorf("cannot unplug %s: %w", name, err)
+	}
+	return nil
+}
+
+// exists reports whether a link may exist. Most names do not, and netlink is slow to report that.
+func exists(name string) bool {
+	_, err := os.Lstat("/sys/class/net/" + name)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
 // find returns the named link, or nil if it does not exist.
 func find(name string) (netlink.Link, error) {
-	if _, err := os.Lstat("/sys/class/net/" + name); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // most names do not exist, and netlink is slow to report that
+	if !exists(name) {
+		return nil, nil
 	}
 	l, err := netlink.LinkByName(name)
 	if absent(err) {

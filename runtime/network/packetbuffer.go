@@ -78,7 +78,7 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 func outerPort(bridge string) (name string) {
 	ports, _ := os.ReadDir(filepath.Join("/sys/class/net", bridge, "brif"))
 	for _, p := range ports {
-		if strings.TrimRight(p.Name(), "0123456789.") == "vz" {
+		if kind := strings.TrimRight(p.Name(), "0123456789."); kind == "vz" || kind == naming.StandIn("vz") {
 			continue
 		}
 		name = p.Name()

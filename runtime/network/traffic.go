@@ -18,7 +18,7 @@ func (n *Network) Traffic(id int) (runtime.Traffic, error) { return n.rules.Traf
 
 // Forget implements runtime.Network.
 func (n *Network) Forget(id int) error {
-	return errors.Join(n.rules.Forget(id), n.rules.ForgetDrops(id))
+	return errors.Join(n.standIns.End(id, nil), n.rules.Forget(id), n.rules.ForgetDrops(id))
 }
 
 // Drops implements runtime.Network.

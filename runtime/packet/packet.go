@@ -1,10 +1,11 @@
-// Package packet builds the IP packets that the agent sends in the name of one end of a TCP connection.
+// Package packet builds the IP packets that the agent sends in the name of a container or of its peer.
 //
-// The one rule for callers: send them through a raw IP socket, because the kernel completes the IPv4 header.
+// The one rule for callers: send a Segment through a raw IP socket, because the kernel completes the IPv4 header.
 package packet
 
 import (
 	"encoding/binary"
+	"net"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -53,4 +54,15 @@ func Checksum(b []byte) uint16 {
 		sum = sum>>16 + sum&0xffff
 	}
 	return ^uint16(sum)
+}
+
+// ICMPv6Frame fills in the checksum of an ICMPv6 message and wraps it in an Ethernet frame.
+func ICMPv6Frame(from, to net.HardwareAddr, source, destination netip.Addr, icmp []byte) []byte {
+	addresses := slices.Concat(source.AsSlice(), destination.AsSlice())
+	size := binary.BigEndian.AppendUint16(nil, uint16(len(icmp)))
+	sum := Checksum(slices.Concat(addresses, size, []byte{0, syscall.IPPROTO_ICMPV6}, icmp))
+	binary.BigEndian.PutUint16(icmp[2:], sum)
+	const hops = 255 // neighbour discovery requires it
+	return slices.Concat(to, from, []byte{0x86, 0xdd, 0x60, 0, 0, 0}, size, []byte{syscall.IPPROTO_ICMPV6, hops},
+		addresses, icmp)
 }

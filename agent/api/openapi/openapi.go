@@ -169,7 +169,7 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 		})
 	}
 	actions := map[api.Route][]any{
-		api.RouteAction:     {"start", "stop", "restart", "suspend", "resume", "destroy"},
+		api.RouteAction:     {"start", "stop", "restart", "suspend", "resume", "sleep", "destroy"},
 		api.RoutePlanAction: {"approve", "reject", "pause", "resume", "stop"},
 	}
 	for _, m := range regexp.MustCompile(`\{(\w+)\}`).FindAllStringSubmatch(info.Route.Path(), -1) {

@@ -37,16 +37,18 @@ func actions() map[string]cluster.Desired {
 	return map[string]cluster.Desired{
 		"start": cluster.WantRunning, "restart": cluster.WantRunning, "resume": cluster.WantRunning,
 		"stop": cluster.WantStopped, "suspend": cluster.WantSuspended, "destroy": cluster.WantDestroyed,
+		"sleep": cluster.WantRunning,
 	}
 }
 
-// Act starts, stops, restarts, suspends, resumes or destroys a container and waits for the outcome.
+// Act starts, stops, restarts, suspends, resumes or destroys a container, or puts it to sleep, and waits
+// for the outcome.
 func (cc *Controller) Act(
 	request context.Context, ct, action string, req api.ActionRequest,
 ) (*cluster.Container, error) {
 	want, known := actions()[action]
 	if !known {
-		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume or destroy",
+		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume, sleep or destroy",
 			"unknown container action %q", action)
 	}
 	c, err := cc.Store.Find(request, ct)
@@ -60,6 +62,12 @@ func (cc *Controller) Act(
 	defer cancel()
 	if action == "destroy" && !req.Now && !c.InTrash() && !c.Waiting() && cc.Trash {
 		return cc.trash(ctx, c, req)
+	}
+	if action == "sleep" {
+		return sleep(ctx, cc, c)
+	}
+	if c.State == cluster.Sleeping && c.Desired == want && action != "restart" {
+		return wake(ctx, cc, c, "'vzcluster "+action+"'")
 	}
 	if err := cc.checkAction(ctx, c, action, req); err != nil {
 		return nil, err

@@ -81,5 +81,5 @@ func needsHost(old, now *cluster.Container, change runtime.Change) bool {
 	return len(change.Devices) > 0 ||
 		change.Limits != nil && (is.CPUMask != was.CPUMask && change.Limits.CPUMask != "" ||
 			is.NUMANodes != was.NUMANodes && is.NUMANodes != "" || is.IOWeight != was.IOWeight && is.IOWeight != 0 ||
-			is.RAM < was.RAM && old.State == cluster.Suspended)
+			is.RAM < was.RAM && (old.State == cluster.Suspended || old.State == cluster.Sleeping))
 }

@@ -23,6 +23,9 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
+// needProcesses lists the settings that only a container that is awake can take, or refuse.
+var needProcesses = []string{"hostname", "bind", "volume", "unbind", "feature", "ram", "swap", "pids", setting.DeltaKey}
+
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.
 func (cc *Controller) Set(
@@ -41,6 +44,12 @@ func (cc *Controller) Set(
 		}
 		defer unlock()
 		old = cmp.Or(cc.Store.State().Container(old.ID), old) // the commit refuses one that is gone
+	}
+	if old.State == cluster.Sleeping &&
+		slices.ContainsFunc(needProcesses, func(key string) bool { return patch[key] != nil }) {
+		if old, err = wake(ctx, cc, old, "a change of its settings"); err != nil {
+			return nil, nil, err
+		}
 	}
 	set, err := newSet(old, patch)
 	if err != nil {

@@ -52,7 +52,7 @@ func Reached(want cluster.Desired) Condition {
 		case c.State == cluster.Failed:
 			return true, api.Errorf(api.CodeFailed, "", "%s has failed: %s", c.Ref(), c.Detail)
 		}
-		return c.State == cluster.Running, nil
+		return c.State == cluster.Running || c.State == cluster.Sleeping, nil
 	}
 }
 

@@ -106,6 +106,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 			c.Host, c.Ref(), f.Reason)
 	}
 	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed ||
+		c.State == cluster.Sleeping && c.Desired == cluster.WantRunning ||
 		c.State == cluster.Pending && c.Desired == cluster.WantStopped
 	if c.State != cluster.Running && !inactive {
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),

@@ -29,6 +29,16 @@ type State struct {
 	Unreported Unreported `json:"unreported,omitzero"`
 	Disks      Disks      `json:"disks,omitzero"`
 	Backoff    Backoff    `json:"backoff,omitzero"`
+
+	Asleep *Asleep       `json:"asleep,omitempty"` // nil: it does not sleep
+	Woke   *cluster.Wake `json:"woke,omitempty"`   // how its processes were last restored; nil: not by a wake
+}
+
+// Asleep describes a container for which this host stands in.
+type Asleep struct {
+	Since  time.Time `json:"since"`
+	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
+	Memory int64     `json:"memory"`
 }
 
 // Current reports whether a has the generation and epoch of c.

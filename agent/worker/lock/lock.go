@@ -24,7 +24,8 @@ type Mode uint8
 const (
 	// Queued is held while the reconciler has work for a container, also between its steps.
 	Queued Mode = 1 << iota
-	// Step is held by the holder of Queued for one transition. Share and Quiesce wait for it.
+	// Step is held for one transition, by the holder of Queued or for a sleep or a wake.
+	// Share and Quiesce wait for it.
 	Step
 	// Migration is held while this host works on a migration, even if its record has ended. A step that finds it leaves
 	// the container alone.
@@ -69,6 +70,18 @@ func (t *Table) Try(id int, mode Mode, why string) (unlock func(), ok bool) {
 		return nil, false
 	}
 	return t.add(id, &holder{mode: mode, why: why}), true
+}
+
+// Acquire is like Try, but waits for the holder.
+func (t *Table) Acquire(ctx context.Context, id int, mode Mode, why string) (unlock func(), _ error) {
+	for {
+		if unlock, ok := t.Try(id, mode, why); ok {
+			return unlock, nil
+		}
+		if err := await(ctx, id, t.current(id, mode)); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // Share takes the lock in the mode Root or Disks, once no step runs. It refuses a container that is not on this host or

@@ -129,6 +129,9 @@ func (mh *Host) RestartDue(id int) bool {
 	if c != nil && a.Unreported.Pending { // the leader chose the mode without knowing that the container runs
 		return c.State != cluster.Running
 	}
+	if c != nil && a.Current(c) && (a.Asleep != nil) != (c.State == cluster.Sleeping) {
+		return true
+	}
 	return c != nil && a.Generation == c.Generation && a.Epoch != c.Epoch && c.Desired == cluster.WantRunning
 }
 

@@ -26,6 +26,9 @@ type observedState struct {
 	Applied     applied.State
 	Uptime      time.Duration
 
+	Sleep   *runtime.Sleep // nil: its saved memory, if any, is not that of a sleep
+	StandIn bool
+
 	Unclaimed bool   // the directory under its CTID holds other data
 	Missing   string // which of its data is absent; empty: none
 }
@@ -53,6 +56,12 @@ const (
 	doStartOnBoot verb = "start-on-boot" // request a start because its host booted
 	doHalt        verb = "halt"          // report that it must no longer run
 	doTask        verb = "task"          // run a task
+
+	doStandIn       verb = "stand-in"       // answer for a sleeping container
+	doEndStandIn    verb = "end-stand-in"   // it no longer sleeps here
+	doWakeToStop    verb = "wake-to-stop"   // resume it, so that it can shut down
+	doKeepSuspended verb = "keep-suspended" // turn its sleep into a suspension
+
 	// Not this container's data: ask the leader, then delete it or keep it as an orphan.
 	doRelease verb = "release"
 )
@@ -76,6 +85,9 @@ func decide(host string, c *cluster.Container, l observedState) action {
 	case c != nil && c.Host == host && l.Applied.Newer(c):
 		return action{Do: doNothing} // the replica is behind the leader's response and will catch up
 	case c == nil || c.Host != host:
+		if l.StandIn && !l.Running {
+			return action{Do: doEndStandIn}
+		}
 		if l.Present || l.Running {
 			return action{Do: doRelease}
 		}
@@ -88,6 +100,13 @@ func decide(host string, c *cluster.Container, l observedState) action {
 		return action{Do: doTask}
 	case c.Operation != "":
 		return adoptMigrated(host, c, l)
+	case l.Sleep == nil && l.StandIn:
+		return action{Do: doEndStandIn}
+	case l.Sleep != nil && c.Desired != cluster.WantDestroyed:
+		if a, failed := afterFault(c, l); failed && c.Desired == cluster.WantRunning {
+			return a
+		}
+		return whileAsleep(c, l)
 	}
 	switch c.Desired {
 	case cluster.WantDestroyed:
@@ -153,8 +172,12 @@ func getSuspended(c *cluster.Container, l observedState) action {
 
 // adoptMigrated leaves a migrating container to the migration. It only records a container that a commit brought here.
 func adoptMigrated(host string, c *cluster.Container, l observedState) action {
-	if c != nil && c.Host == host && l.Running && l.Applied.Generation != c.Generation {
+	switch {
+	case c == nil || c.Host != host || l.Applied.Generation == c.Generation:
+	case l.Running:
 		return action{Do: doAdopt}
+	case l.Sleep != nil && c.State == cluster.Sleeping: // its former host is about to stop answering for it
+		return action{Do: doStandIn}
 	}
 	return action{Do: doNothing}
 }
@@ -177,6 +200,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doAdopt}
 	case l.Applied.Epoch != c.Epoch: // restart
 		return action{Do: doStop}
+	case l.Applied.Asleep != nil: // an agent died while it woke the container
+		return action{Do: doAdopt}
 	case l.Applied.Backoff.Due != 0: // a migration that was rolled back started it during its back-off
 		return action{Do: doAdopt}
 	case l.Applied.Limits != c.Limits || l.Applied.Guarantee != c.Rules.Guarantee:
@@ -186,6 +211,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 	case l.Applied.DNS != spec.ResolverFingerprint(c):
 		return action{Do: doResolve}
 	case c.State == cluster.Running: // keep the detail, which may describe an earlier fault
+		return action{Do: doNothing}
+	case c.State == cluster.Sleeping && l.Applied.Woke != nil: // package sleep reports it
 		return action{Do: doNothing}
 	}
 	return report(c, cluster.Running, "")
@@ -199,6 +226,8 @@ func getRunning(c *cluster.Container, l observedState) action {
 		return resume(c, l)
 	case l.Memory == runtime.Resuming && l.Applied.Generation == 0:
 		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was resuming"}
+	case c.State == cluster.Sleeping && l.Applied.Woke == nil:
+		return action{Do: doStart, Detail: "restarted from disk: its host went down, and had no saved memory of it"}
 	case l.Applied.Generation == 0 && c.State == cluster.Running: // nothing was applied since this host booted
 		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"}
 	case !l.Applied.Current(c):

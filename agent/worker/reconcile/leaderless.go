@@ -83,6 +83,10 @@ func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState,
 		return cluster.Unknown, err.Error()
 	case status.Running && a.Unreported.Pending:
 		return cluster.Running, "started without a leader"
+	case a.Asleep != nil:
+		return cluster.Sleeping, ""
+	case status.Running && state == cluster.Sleeping:
+		return cluster.Running, ""
 	case status.Running:
 		return state, detail
 	case a.Failed != "":
@@ -172,7 +176,13 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	// Decide as if no operation were in progress, so that such a container gets its objection.
 	unlocked := *c
 	unlocked.Operation = ""
-	a := decide(rc.Host, &unlocked, observedState{BootPending: true, Memory: l.Memory})
+	a := decide(rc.Host, &unlocked, observedState{BootPending: true, Memory: l.Memory, Sleep: l.Sleep})
+	if a.Do == doStandIn {
+		if err := lb.checkSafe(e, c, l); err != nil {
+			return err
+		}
+		return rc.sleep.standIn(ctx, c, l)
+	}
 	if a.Do != doStart && a.Do != doStartOnBoot {
 		return nil
 	}
@@ -184,6 +194,17 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 func (lb *LeaderlessBoot) launchIfSafe(
 	ctx context.Context, e evidence, c *cluster.Container, l observedState, how applied.Unreported,
 ) error {
+	if err := lb.checkSafe(e, c, l); err != nil {
+		return err
+	}
+	if err := lb.rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
+		return err
+	}
+	return lb.launch(ctx, c, l.Memory, how)
+}
+
+// checkSafe returns why a container must not start without a leader.
+func (lb *LeaderlessBoot) checkSafe(e evidence, c *cluster.Container, l observedState) error {
 	rc := lb.rc
 	stored, err := rc.Guard.Store.Record(c.ID)
 	switch why := e.objection(c, stored); {
@@ -196,10 +217,7 @@ func (lb *LeaderlessBoot) launchIfSafe(
 	case !rc.Templates.Use(c.Digest):
 		return errors.New("its template is not on this host")
 	}
-	if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
-		return err
-	}
-	return lb.launch(ctx, c, l.Memory, how)
+	return nil
 }
 
 // launch starts or resumes a container, and records the outcome for the reconciler.
@@ -230,7 +248,7 @@ func (lb *LeaderlessBoot) launch(
 	if memory != runtime.Suspended {
 		rc.Scripts.Try(ctx, c, cluster.ScriptStart, "")
 	}
-	rc.Log.Info("started a container without a leader", "container", c.ID)
+	rc.Log.Info("started a container without waiting for the leader", "container", c.ID)
 	return nil
 }
 

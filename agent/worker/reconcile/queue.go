@@ -87,7 +87,10 @@ func (rc *Reconciler) Enqueue(id int) {
 func (rc *Reconciler) work(ctx context.Context, id int, j *job) {
 	retry := wait.Backoff{First: rc.Timing.Retry, Max: 20 * rc.Timing.Retry}
 	for rc.Store.WaitReplayed(ctx) && ctx.Err() == nil {
-		unlock, _ := rc.Locks.Try(id, lock.Step, "a step of the reconciler") // only the job takes steps
+		unlock, err := rc.Locks.Acquire(ctx, id, lock.Step, "a step of the reconciler")
+		if err != nil {
+			break
+		}
 		more, err := rc.step(ctx, id)
 		unlock()
 		if err == nil {
@@ -109,9 +112,10 @@ func (rc *Reconciler) asStep(id int, do func()) {
 	if rc.queue.add(rc.Locks, id, false) == nil {
 		return
 	}
-	unlock, _ := rc.Locks.Try(id, lock.Step, "a start without a leader")
-	do()
-	unlock()
+	if unlock, ok := rc.Locks.Try(id, lock.Step, "a start without a leader"); ok { // otherwise it is waking
+		do()
+		unlock()
+	}
 	if rc.queue.end(id) {
 		rc.Enqueue(id)
 	}

@@ -54,6 +54,7 @@ type Reconciler struct {
 
 	starts  chan struct{} // a semaphore
 	running atomic.Bool   // Run has begun
+	sleep   *SleepSteps
 	queue   queue
 	exits   exits
 	kills   killSet

@@ -71,7 +71,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.Applied.BootHandled(id)
 	}
 	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate &&
-		a.Do != doConnect && a.Do != doResolve {
+		a.Do != doConnect && a.Do != doResolve && a.Do != doStandIn && a.Do != doEndStandIn {
 		modes := lock.Root
 		if !keepsDisks(a.Do, s.ActiveTask(id)) {
 			modes |= lock.Disks
@@ -124,7 +124,16 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	case doDropMemory:
 		return true, rc.Suspender.DropMemory(ctx, id)
 	case doTask:
-		return true, rc.runTask(ctx, c)
+		return true, rc.sleep.runTask(ctx, c, l)
+	case doStandIn:
+		return true, rc.sleep.standIn(ctx, c, l)
+	case doEndStandIn:
+		return true, rc.sleep.endStandIn(ctx, id, c)
+	case doWakeToStop:
+		return true, rc.sleep.wake(ctx, c, l, "", time.Now())
+	case doKeepSuspended:
+		return true, errors.Join(rc.Sleeper.KeepSuspended(id),
+			rc.Applied.Record(id, applied.State{Generation: c.Generation, Epoch: c.Epoch}))
 	case doDestroy:
 		return false, rc.destroy(ctx, c)
 	case doRelease:
@@ -160,7 +169,12 @@ func (rc *Reconciler) observe(s *state.State, id int) (observedState, error) {
 	if err != nil {
 		return observedState{}, err
 	}
+	sleep, standIn, err := rc.Sleeper.Sleeping(id)
+	if err != nil {
+		return observedState{}, err
+	}
 	l, err := rc.observeCached(s, id)
+	l.Sleep, l.StandIn = sleep, standIn
 	l.Running, l.Leftover, l.Memory = status.Running, status.Left && !l.RootLocked, memory
 	c := s.Container(id)
 	if err != nil || c == nil || c.Host != rc.Host || l.Migrating {

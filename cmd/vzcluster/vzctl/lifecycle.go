@@ -198,7 +198,9 @@ func (t *tool) ploop(ctx context.Context, ct string, _ []string) error {
 }
 
 // running reports whether a container is running. up also includes containers that are starting or stopping.
-func running(c api.Container) bool { return c.State == cluster.Running || c.State == cluster.Migrating }
+func running(c api.Container) bool {
+	return c.State == cluster.Running || c.State == cluster.Migrating || c.State == cluster.Sleeping
+}
 
 func up(c api.Container) bool {
 	return running(c) || c.State == cluster.Starting || c.State == cluster.Stopping

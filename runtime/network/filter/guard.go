@@ -123,7 +123,7 @@ func guardRules(mac net.HardwareAddr, nic runtime.NIC, next []expr.Any) [][]expr
 		own = append(own, single(p.Addr()))
 	}
 	if runtime.HasIPv6(nic.Addresses) || runtime.HasIPv6(nic.Sources) {
-		own = append(own, single(netip.AddrFrom16([16]byte(linkLocal(mac)))))
+		own = append(own, single(naming.LinkLocal(mac)))
 	}
 	sources4, sources6 := byVersion(slices.Concat(own, nic.Sources))
 	claims4, claims6 := byVersion(slices.Concat(own, nic.Claims))
@@ -215,11 +215,6 @@ func inPrefix(base expr.PayloadBase, offset uint32, p netip.Prefix) []expr.Any {
 	return masked(base, offset, net.CIDRMask(p.Bits(), a.BitLen()), a.AsSlice(), expr.CmpOpEq)
 }
 
-// linkLocal returns the link-local address that the kernel derives from a MAC.
-func linkLocal(mac net.HardwareAddr) []byte {
-	return []byte{0xfe, 0x80, 0, 0, 0, 0, 0, 0, mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}
-}
-
 func protocol(p byte) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{p}},
@@ -268,16 +263,20 @@ func fill(c *nftables.Conn, name string, rules [][]expr.Any) {
 	}
 }
 
-// dispatch makes a port map send the frames of a port to a chain.
+// dispatch makes a port map send the frames of a port, and those of its stand-in, to a chain.
 func dispatch(c *nftables.Conn, ports, port, chain string) error {
-	return c.SetAddElements(portMap(ports), []nftables.SetElement{{
-		Key: naming.Padded(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: chain},
-	}})
+	return c.SetAddElements(portMap(ports), portKeys(port, &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}))
+}
+
+func portKeys(port string, to *expr.Verdict) []nftables.SetElement {
+	return []nftables.SetElement{
+		{Key: naming.Padded(port), VerdictData: to}, {Key: naming.Padded(naming.StandIn(port)), VerdictData: to},
+	}
 }
 
 // undispatch removes a port from a port map, and deletes chains.
 func undispatch(c *nftables.Conn, ports, port string, chains ...string) error {
-	if err := c.SetDeleteElements(portMap(ports), []nftables.SetElement{{Key: naming.Padded(port)}}); err != nil {
+	if err := c.SetDeleteElements(portMap(ports), portKeys(port, nil)); err != nil {
 		return err
 	}
 	for _, name := range chains {

@@ -285,8 +285,10 @@ func (t *table) addGroups(groups []runtime.Group) error {
 		}
 		t.chains = append(t.chains, sent, received)
 		for _, m := range g.Members {
-			port := string(naming.Padded(naming.Port(m.ID, m.Index)))
-			t.sets["sent"].elements[port], t.sets["received"].elements[port] = sent.name, received.name
+			port := naming.Port(m.ID, m.Index)
+			key, standIn := string(naming.Padded(port)), string(naming.Padded(naming.StandIn(port)))
+			t.sets["sent"].elements[key] = sent.name
+			t.sets["received"].elements[key], t.sets["received"].elements[standIn] = received.name, received.name
 		}
 	}
 	return err

@@ -7,7 +7,9 @@ package naming
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -49,6 +51,23 @@ func Ports(id int) []string {
 		names[i] = Port(id, i)
 	}
 	return names
+}
+
+// StandIn returns the name of the interface that takes the place of a port while its container sleeps.
+func StandIn(port string) string { return "vzs" + strings.TrimPrefix(port, "vz") }
+
+// StandIns returns all possible names of a container's stand-ins.
+func StandIns(id int) []string {
+	names := Ports(id)
+	for i, port := range names {
+		names[i] = StandIn(port)
+	}
+	return names
+}
+
+// LinkLocal returns the link-local address that the kernel derives from a MAC.
+func LinkLocal(mac net.HardwareAddr) netip.Addr {
+	return netip.AddrFrom16([16]byte{0: 0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]})
 }
 
 // Inside returns the NIC's name in the container.

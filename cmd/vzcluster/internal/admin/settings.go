@@ -52,6 +52,10 @@ Examples:
 						Name: "disk-percent", DefaultText: "unchanged",
 						Usage: "allocate up to `N` percent of each host's disk space",
 					},
+					&cli.IntFlag{
+						Name: "sleep-percent", DefaultText: "unchanged",
+						Usage: "let a sleeping container reserve only `N` percent of its memory and CPU",
+					},
 					&cli.BoolFlag{
 						Name: "survive", Usage: "keep enough spare capacity to survive the failure of any one host",
 					},
@@ -154,6 +158,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	}
 	for name, to := range map[string]*int64{
 		"cpu-percent": &p.CPUPercent, "ram-percent": &p.RAMPercent, "disk-percent": &p.DiskPercent,
+		"sleep-percent": &p.SleepPercent,
 	} {
 		if c.IsSet(name) {
 			*to = int64(c.Int(name))
@@ -220,7 +225,7 @@ func settingsView(s api.Settings) view.View {
 	}
 	return view.View{Fields: []string{
 		"placement", placement, "cpu percent", percent(p.CPUPercent), "ram percent", percent(p.RAMPercent),
-		"disk percent", percent(p.DiskPercent),
+		"disk percent", percent(p.DiskPercent), "sleep percent", percent(p.SleepPercent),
 		"survive", view.YesNo(p.Survive), "rebalance", view.YesNo(a.Rebalance), "consolidate",
 		view.YesNo(a.Consolidate), "park", view.YesNo(a.Park), "post-copy", view.YesNo(a.PostCopy), "window",
 		a.Window.String(),

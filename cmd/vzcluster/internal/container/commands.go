@@ -10,7 +10,8 @@ func Commands() []*cli.Command {
 	return []*cli.Command{
 		createCommand(), runCommand(), placeCommand(), startCommand(), stopCommand(), restartCommand(),
 		destroyCommand(), lsCommand(), showCommand(), setCommand(), renameCommand(),
-		labelCommand(), migrateCommand(), failoverCommand(), suspendCommand(), resumeCommand(), snapshotCommand(),
+		labelCommand(), migrateCommand(), failoverCommand(), suspendCommand(), resumeCommand(), sleepCommand(),
+		snapshotCommand(),
 		cloneCommand(),
 		reinstallCommand(), trashCommand(), undeleteCommand(), mountCommand(), umountCommand(),
 		scriptCommand(),

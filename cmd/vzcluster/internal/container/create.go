@@ -118,7 +118,7 @@ func WaitRunning(
 ) (api.Container, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	for ct.State != cluster.Running && !cluster.Finished(ct.State, ct.Detail) {
+	for ct.State != cluster.Running && ct.State != cluster.Sleeping && !cluster.Finished(ct.State, ct.Detail) {
 		if ct.State == cluster.Failed {
 			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Key()+"'",
 				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, view.Dash(ct.Detail))

@@ -181,6 +181,20 @@ func resumeCommand() *cli.Command {
 	}
 }
 
+func sleepCommand() *cli.Command {
+	return &cli.Command{
+		Name: "sleep", Usage: "free the memory of containers until a packet wakes them", ArgsUsage: "CT...",
+		Flags: append(command.SelectorFlags(), flags.Timeout()),
+		Description: `A sleeping container keeps its addresses. A packet for a port on which it listens wakes it, and so do
+'exec', 'cp' and 'start'. With --sleep-after, a container falls asleep by itself whenever it is idle.
+
+Examples:
+  vzcluster sleep web
+  vzcluster set web --sleep-after 10m`,
+		Action: command.WithClient(0, -1, lifecycleAction("sleep")),
+	}
+}
+
 func destroyCommand() *cli.Command {
 	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 	return &cli.Command{

@@ -248,7 +248,7 @@ func hostDeps(
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci,
+		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, OCI: oci,
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 		CPU:         class,
@@ -272,7 +272,7 @@ func hostDeps(
 		Fencer: e.Fencer, Data: e.Directories, Network: c.Network, Flows: nics.Flows(), Floating: nics.Floating(),
 		Layers: copies, Disks: layers, DiskStats: layers, Volumes: roots.Volumes(), DiskHealth: &storage.Health{},
 		Images: storage.Images{Thin: true, Log: log}, TemplateRoot: images.Path, Volatile: oci.Volatile(),
-		DHCP: nics.DHCP(),
+		DHCP: nics.DHCP(), Sleeper: e.Sleeper,
 	}
 	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
 		return migrator.New(h, migrator.Engine{

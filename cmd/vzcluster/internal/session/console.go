@@ -61,7 +61,7 @@ func Console(ctx context.Context, e *command.Env, cl *client.Client, ct string) 
 func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, ct string) error {
 	for told := false; ; told = true {
 		c, err := cl.Container(ctx, ct)
-		if err != nil || c.State == cluster.Running || c.State == cluster.Migrating {
+		if err != nil || c.State == cluster.Running || c.State == cluster.Migrating || c.State == cluster.Sleeping {
 			return err
 		}
 		if !told {

@@ -49,6 +49,29 @@ func networkFault(c api.Container) string {
 		"' configures it again"
 }
 
+// sleepText describes the sleep settings of a container, and its current sleep.
+func sleepText(c api.Container) string {
+	var parts []string
+	say := func(when bool, text string) {
+		if when {
+			parts = append(parts, text)
+		}
+	}
+	say(c.SleepAfter > 0, "after "+c.SleepAfter.Duration().String()+" idle")
+	say(c.WakeEvery > 0, "wakes every "+c.WakeEvery.Duration().String())
+	say(!c.Sleep.Since.IsZero(), "asleep since "+Time(c.Sleep.Since))
+	say(c.Sleep.ReservedPercent > 0, fmt.Sprintf("reserves %d%% of its memory and CPU", c.Sleep.ReservedPercent))
+	say(c.Sleep.WantedBy != "", "waits for memory to wake for "+c.Sleep.WantedBy)
+	return strings.Join(parts, ", ")
+}
+
+func lastWake(s cluster.SleepStatus) string {
+	if s.Wakes == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s, took %s (%s in total)", s.Last.Cause, Millis(s.Last.MS), Count(int(s.Wakes), "wake"))
+}
+
 // dhcpLeases describes the lease of each interface that uses DHCP.
 func dhcpLeases(c api.Container) string {
 	var lines []string
@@ -117,7 +140,7 @@ func Container(c api.Container, wide bool) View {
 		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update",
 		templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot",
 		string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c),
-		"destroyed", trashedAt(c),
+		"destroyed", trashedAt(c), "sleep", sleepText(c), "awake because", c.Awake, "last wake", lastWake(c.Sleep),
 		"addresses", strings.Join(c.Addresses, ", "), "dhcp", dhcpLeases(c), "network fault", networkFault(c),
 		"mac", c.MAC, "network", c.Network,
 		"other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers",

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -69,11 +70,9 @@ func Status(st api.Status) View {
 
 // headline summarizes the cluster in two lines.
 func headline(st api.Status) string {
-	running, down, unhealthy, selfUnhealthy := 0, 0, 0, false
+	states, down, unhealthy, selfUnhealthy := map[cluster.ContainerState]int{}, 0, 0, false
 	for _, c := range st.Containers {
-		if c.State == cluster.Running {
-			running++
-		}
+		states[c.State]++
 	}
 	for _, h := range st.Hosts {
 		if !h.Alive {
@@ -109,7 +108,14 @@ func headline(st api.Status) string {
 	if st.Stale {
 		source = "STALE: the last known state of " + st.Host
 	}
-	return fmt.Sprintf("%s, %s, %s\n%s (%d running), %s\n", leader, quorum, hosts,
+	running := fmt.Sprintf("%d running", states[cluster.Running])
+	if states[cluster.Sleeping] > 0 || st.SleepPercent%100 != 0 {
+		running += fmt.Sprintf(", %d sleeping", states[cluster.Sleeping])
+		if st.Project == "" {
+			running += fmt.Sprintf(" with %d%% reserved", cmp.Or(st.SleepPercent, 100))
+		}
+	}
+	return fmt.Sprintf("%s, %s, %s\n%s (%s), %s\n", leader, quorum, hosts,
 		Count(len(st.Containers), "container"), running, source)
 }
 

@@ -1,0 +1,58 @@
+package containers
+
+import (
+	"context"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// sleep asks the host of c to put it to sleep, and waits until the state shows that.
+func sleep(ctx context.Context, cc *Controller, c *cluster.Container) (*cluster.Container, error) {
+	switch {
+	case c.Desired != cluster.WantRunning || c.State != cluster.Running && c.State != cluster.Sleeping:
+		return nil, api.Errorf(api.CodeConflict, "only a running container can sleep", "%s is %s", c.Ref(), c.State)
+	case cc.Peers.Down(ctx, c.Host):
+		return nil, errNoAnswer(c)
+	}
+	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerSleep.With(c.ID), nil, nil); err != nil {
+		return nil, err
+	}
+	return waitForSleep(ctx, cc, c, true)
+}
+
+// wake asks the host of c to wake it, and waits until the state shows that.
+func wake(ctx context.Context, cc *Controller, c *cluster.Container, cause string) (*cluster.Container, error) {
+	if cc.Peers.Down(ctx, c.Host) {
+		return nil, errNoAnswer(c)
+	}
+	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerWake.With(c.ID), peer.WakeRequest{Cause: cause}, nil)
+	if now := cc.Store.State().Container(c.ID); err != nil && now != nil && now.Host != c.Host {
+		return wake(ctx, cc, now, cause)
+	} else if err != nil {
+		return nil, err
+	}
+	return waitForSleep(ctx, cc, c, false)
+}
+
+func errNoAnswer(c *cluster.Container) error {
+	return api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down",
+		c.Host, c.Ref())
+}
+
+// waitForSleep waits until the state shows that c has fallen asleep, or that it has woken. The next transition may
+// follow at once, so the wait is bounded: the host has confirmed this one.
+func waitForSleep(ctx context.Context, cc *Controller, c *cluster.Container, asleep bool) (*cluster.Container, error) {
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	now, err := cc.Wait(ctx, c.ID, func(now *cluster.Container) (bool, error) {
+		done, err := Reached(cluster.WantRunning)(now)
+		return done && (err != nil || (now.State == cluster.Sleeping) == asleep), err
+	})
+	if ctx.Err() != nil && now != nil {
+		return now, nil
+	}
+	return now, err
+}

@@ -1,0 +1,51 @@
+package migrations
+
+import (
+	"context"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// wakeRetry is the time between the attempts to move one container.
+const wakeRetry = 5 * time.Second
+
+// WakeDuty migrates the sleeping containers that cannot wake because their hosts lack the memory.
+type WakeDuty struct {
+	*Controller
+	Record func(cluster.TimelineEvent)
+
+	seen  *state.State      // a state without such containers
+	tried map[int]time.Time // the last attempt, by CTID
+}
+
+// Tick starts the migrations. For a container that fits nowhere, it records why, once.
+func (d *WakeDuty) Tick(ctx context.Context, now time.Time) error {
+	s, tried := d.Store.State(), map[int]time.Time{}
+	if s == d.seen {
+		return nil
+	}
+	for _, c := range s.Containers() {
+		if c.Sleep.WantedBy == "" {
+			continue
+		}
+		last, before := d.tried[c.ID]
+		if tried[c.ID] = last; c.Operation != "" {
+			tried[c.ID] = now // its new host gets time to wake it
+		}
+		if now.Sub(tried[c.ID]) < wakeRetry {
+			continue
+		}
+		tried[c.ID] = now
+		if _, err := d.Migrate(ctx, c.Key(), api.MigrateRequest{}); err != nil && !before {
+			d.Record(c.NewEvent(cluster.TypeWakeFailed, "waits for memory to wake for "+c.Sleep.WantedBy,
+				c.Host+" lacks the memory, and it cannot move: "+err.Error()))
+		}
+	}
+	if d.tried, d.seen = tried, nil; len(tried) == 0 {
+		d.seen = s
+	}
+	return nil
+}

@@ -1,0 +1,296 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	goruntime "runtime"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+// whileAsleep decides for a container whose saved memory this host may wake. Package sleep reports its state.
+func whileAsleep(c *cluster.Container, l observedState) action {
+	switch {
+	case c.Desired == cluster.WantSuspended:
+		return action{Do: doKeepSuspended}
+	case c.Desired == cluster.WantStopped || l.Sleep.Epoch != c.Epoch:
+		return action{Do: doWakeToStop}
+	case l.BootPending && c.OnBoot == cluster.BootNo:
+		return stayOff(l)
+	case l.Running || !l.Applied.Current(c) || l.Applied.Asleep == nil || l.Applied.Network != l.Network ||
+		l.NeedsRules:
+		return action{Do: doStandIn}
+	}
+	return action{Do: doNothing}
+}
+
+// SleepSteps puts containers to sleep and wakes them. Each transition is a step of the reconciler, but needs no leader:
+// a container that sleeps remains this host's, and should still run.
+type SleepSteps struct {
+	rc       *Reconciler
+	boot     *LeaderlessBoot
+	restores chan struct{} // a semaphore; wakes do not wait behind boots
+	tasks    sync.Map      // CTID -> the context.CancelFunc of a task that gives way to a wake
+}
+
+// NewSleepSteps returns the SleepSteps of a reconciler, which needs them before it runs.
+func NewSleepSteps(boot *LeaderlessBoot) *SleepSteps {
+	restores := make(chan struct{}, max(maxStarts, goruntime.NumCPU()))
+	boot.rc.sleep = &SleepSteps{rc: boot.rc, boot: boot, restores: restores}
+	return boot.rc.sleep
+}
+
+// step calls do with the record and the observed state of a container of this host, while no other step runs. It
+// returns worker.ErrBusy during a migration.
+func (ss *SleepSteps) step(ctx context.Context, id int, do func(*cluster.Container, observedState) error) error {
+	rc := ss.rc
+	unlock, err := rc.Locks.Acquire(ctx, id, lock.Step, "falling asleep or waking")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	s := rc.Store.State()
+	c := s.Container(id)
+	l, err := rc.observe(s, id)
+	switch {
+	case err != nil:
+		return err
+	case c == nil || c.Host != rc.Host || l.Unclaimed || l.Migrating || rc.Locks.ShuttingDown():
+		return worker.ErrBusy
+	}
+	if rc.running.Load() {
+		defer rc.Enqueue(id)
+	}
+	return do(c, l)
+}
+
+// Sleep puts a running container to sleep, unless idle returns an error for it while it is frozen. It returns nil if
+// the container sleeps already, and worker.ErrBusy if other work comes first.
+func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activity) error) error {
+	rc := ss.rc
+	return ss.step(ctx, id, func(c *cluster.Container, l observedState) error {
+		if l.Sleep != nil {
+			return nil
+		}
+		if !rc.Store.Replayed() || !l.Running || l.RootLocked || c.Operation != "" ||
+			c.Desired != cluster.WantRunning ||
+			decide(rc.Host, c, l).Do != doNothing {
+			return worker.ErrBusy
+		}
+		want, err := rc.Spec(c)
+		if err := errors.Join(err, rc.Guard.Check(c, ownership.Everything)); err != nil {
+			return err
+		}
+		// The saved memory does not count in the disk quota, so it gets no more than the memory quota has granted.
+		want.MaxSavedMemory = min(want.MaxSavedMemory, 2*(c.Limits.RAM+c.Limits.Swap))
+		a := l.Applied
+		err = rc.Sleeper.Sleep(ctx, want, c.Epoch, idle)
+		if errors.Is(err, runtime.ErrBroken) {
+			a.Epoch-- // triggers a restart, as after any fault
+			return errors.Join(err, rc.Lifecycle.Kill(ctx, id), rc.Applied.Record(id, a))
+		}
+		record, _, unknown := rc.Sleeper.Sleeping(id)
+		if record == nil {
+			return errors.Join(err, unknown)
+		}
+		rc.Log.Debug("a container fell asleep", "container", id)
+		a.Asleep = asleep(record)
+		return errors.Join(err, rc.Applied.Record(id, a))
+	})
+}
+
+func asleep(record *runtime.Sleep) *applied.Asleep {
+	return &applied.Asleep{Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory}
+}
+
+// standIn makes this host answer for a sleeping container. The caller must know that it is still this host's.
+func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l observedState) error {
+	rc := ss.rc
+	want, err := rc.Spec(c)
+	if err == nil && l.Running { // an agent died before it had killed the saved processes
+		err = rc.Lifecycle.Kill(ctx, c.ID)
+	}
+	if err == nil {
+		err = rc.Leases.Admit(ctx, c)
+	}
+	if err != nil {
+		return err
+	}
+	rc.Applied.RestoreRules(c.ID)
+	a := l.Applied
+	if !a.Current(c) {
+		a = applied.State{Generation: c.Generation, Epoch: c.Epoch, DNS: unknownDNS}
+	}
+	if a.Network = spec.Fingerprint(want.NICs); a.Asleep == nil {
+		a.Asleep = asleep(l.Sleep)
+	}
+	if err := rc.Sleeper.StandIn(want, l.Sleep.Ports); err != nil {
+		a.Network = "" // the next step tries again
+		return errors.Join(err, rc.Applied.Record(c.ID, a))
+	}
+	return rc.Applied.Record(c.ID, a)
+}
+
+// Reattach serves the stand-in that an earlier agent has left for a container.
+func (ss *SleepSteps) Reattach(ctx context.Context, id int) error {
+	return ss.step(ctx, id, func(c *cluster.Container, l observedState) error {
+		if l.Sleep == nil || !l.Applied.Current(c) {
+			return nil // the reconciler decides
+		}
+		if err := ss.checkOwner(ctx, c, l); err != nil {
+			return err
+		}
+		return ss.standIn(ctx, c, l)
+	})
+}
+
+// checkOwner returns worker.ErrBusy unless a container is certainly still this host's. Until the replica has replayed
+// the log, that takes the evidence of a start without a leader.
+func (ss *SleepSteps) checkOwner(ctx context.Context, c *cluster.Container, l observedState) error {
+	if ss.rc.Store.Replayed() {
+		return nil
+	}
+	e := evidence{known: ss.rc.Store.State()}
+	err := ss.boot.gather(ctx, &e)
+	if err == nil {
+		err = ss.boot.checkSafe(e, c, l)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: waiting for a leader: %w", worker.ErrBusy, err)
+	}
+	return nil
+}
+
+// Wake resumes a sleeping container, or boots it if its memory cannot be restored. It returns nil if the container does
+// not sleep, and worker.ErrBusy if other work comes first. The cause occurred at the time since.
+func (ss *SleepSteps) Wake(ctx context.Context, id int, cause string, since time.Time) error {
+	rc := ss.rc
+	if cancel, ok := ss.tasks.Load(id); ok {
+		cancel.(context.CancelFunc)()
+	}
+	return ss.step(ctx, id, func(c *cluster.Container, l observedState) error {
+		if l.Sleep == nil {
+			return nil
+		}
+		if c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch || !l.Applied.Current(c) ||
+			l.Applied.Fault != "" ||
+			c.Operation != "" && !givesWay(rc.Store.State().ActiveTask(id)) {
+			return worker.ErrBusy
+		}
+		if err := ss.checkOwner(ctx, c, l); err != nil {
+			return err
+		}
+		return ss.wake(ctx, c, l, cause, since)
+	})
+}
+
+// givesWay reports whether a task, which may be nil, can be interrupted and run again after a wake.
+func givesWay(task *cluster.Operation) bool {
+	return task != nil && (task.Kind == cluster.OpBackup || task.Kind == cluster.OpSnapshot)
+}
+
+// runTask runs the task of a container. If the container sleeps, a wake interrupts the copy of its disks, which may
+// take minutes.
+func (ss *SleepSteps) runTask(ctx context.Context, c *cluster.Container, l observedState) error {
+	if l.Sleep == nil || !givesWay(ss.rc.Store.State().ActiveTask(c.ID)) {
+		return ss.rc.runTask(ctx, c)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ss.tasks.Store(c.ID, cancel)
+	defer ss.tasks.Delete(c.ID)
+	err := ss.rc.runTask(ctx, c)
+	if ctx.Err() != nil && err != nil {
+		return fmt.Errorf("the container is woken before its disks are copied: %w", err)
+	}
+	return err
+}
+
+// wake also serves a container that must stop or restart, so that its programs can shut down.
+func (ss *SleepSteps) wake(
+	ctx context.Context, c *cluster.Container, l observedState, cause string, since time.Time,
+) error {
+	rc := ss.rc
+	if err := errors.Join(rc.Leases.Admit(ctx, c), rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks)); err != nil {
+		return err
+	}
+	done := applied.State{
+		Generation: c.Generation, Epoch: l.Sleep.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee, DNS: unknownDNS,
+		Backoff: applied.Backoff{Started: uptime()},
+	}
+	if l.Applied.Current(c) {
+		done.DNS = l.Applied.DNS
+	}
+	ss.restores <- struct{}{}
+	turn := rc.Turns.Urgent()
+	var err error
+	done.Network, err = rc.startContainer(ctx, c, true, &done.Disks)
+	turn()
+	<-ss.restores
+	toStop := c.Desired != cluster.WantRunning || l.Sleep.Epoch != c.Epoch
+	var lost runtime.ResumeError
+	switch {
+	case err == nil:
+	case ctx.Err() != nil:
+		return err
+	case toStop:
+		rc.Log.Warn("failed to wake a container for its shutdown", "container", c.ID, "error", err)
+		return rc.Suspender.DropMemory(ctx, c.ID)
+	case faultOf(c, err) != "":
+		a := l.Applied
+		a.Failed, a.Fault = runtime.Explain(err, rc.Host), faultOf(c, err)
+		return errors.Join(err, rc.Applied.Record(c.ID, a))
+	case errors.As(err, &lost):
+		return ss.bootInstead(ctx, c, l.Sleep, lost.Err)
+	default:
+		return err
+	}
+	rc.watchExit(c.ID)
+	if !toStop {
+		done.Woke = &cluster.Wake{Cause: cause, MS: float64(time.Since(since).Milliseconds())}
+	}
+	return errors.Join(ss.endStandIn(ctx, c.ID, c), rc.Applied.Record(c.ID, done))
+}
+
+// listenTimeout is how long the held packets wait for the services of a container that had to boot.
+const listenTimeout = 10 * time.Second
+
+// bootInstead starts a container from its disk, because its memory could not be restored.
+func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was *runtime.Sleep, why error) error {
+	rc := ss.rc
+	rc.Log.Error("failed to wake a container; starting it from its disk", "container", c.ID, "error", why)
+	if err := rc.Suspender.DropMemory(ctx, c.ID); err != nil {
+		return err
+	}
+	fault := "restarted from disk: its saved memory could not be restored: " + runtime.Explain(why, rc.Host)
+	if err := ss.boot.launch(ctx, c, "", applied.Unreported{Pending: true, Fault: fault}); err != nil {
+		return err
+	}
+	for end := time.Now().Add(listenTimeout); time.Now().Before(end) && wait.Sleep(ctx, 20*time.Millisecond) == nil; {
+		if a, err := rc.Sleeper.Activity(c.ID); err != nil || len(a.Ports.Listeners) >= len(was.Ports.Listeners) {
+			break
+		}
+	}
+	return ss.endStandIn(ctx, c.ID, c)
+}
+
+// endStandIn takes the record of the container, which is nil if there is none.
+func (ss *SleepSteps) endStandIn(ctx context.Context, id int, c *cluster.Container) (err error) {
+	want := runtime.Spec{ID: id}
+	if c != nil && c.Host == ss.rc.Host {
+		if want, err = ss.rc.Spec(c); err != nil {
+			return err
+		}
+	}
+	return ss.rc.Sleeper.EndStandIn(ctx, want)
+}

@@ -1,0 +1,157 @@
+package sleep
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+// Handlers returns the handlers of the routes that k serves.
+func (k *Keeper) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerSleep: rpc.JSON(k.handleSleep),
+		api.RoutePeerWake:  rpc.WithBody(k.handleWake),
+		api.RoutePeerAwake: rpc.JSON(k.handleAwake),
+	}
+}
+
+// Waking returns a handler that wakes the container {id} for a cause, and keeps it awake while next serves the request.
+func (k *Keeper) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		id, err := rpc.CTID(r)
+		if err == nil {
+			var done func()
+			done, err = k.use(r.Context(), id, cause)
+			defer done()
+		}
+		if err != nil {
+			rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
+			return
+		}
+		next(w, r)
+	}
+}
+
+// use wakes a container if it sleeps, and keeps it awake until done is called, which is also due after an error.
+func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), err error) {
+	var falling bool
+	k.with(id, func(e *entry) { e.sessions, falling, e.rest = e.sessions+1, e.falling, time.Time{} })
+	done = func() {
+		k.with(id, func(e *entry) { e.sessions--; e.touch(time.Now(), "had a session") })
+	}
+	c := k.Store.State().Container(id)
+	if c == nil || !falling && c.State != cluster.Sleeping && k.Applied.Get(id).Asleep == nil {
+		return done, nil
+	}
+	call := k.wake(id, cause, false)
+	for ; call == nil; call = k.wake(id, cause, false) { // another wake has failed just now
+		if err := wait.Sleep(ctx, restTime); err != nil {
+			return done, err
+		}
+	}
+	select {
+	case <-ctx.Done():
+		return done, ctx.Err()
+	case <-call.done:
+	}
+	switch {
+	case errors.Is(call.err, errGone):
+		err = api.Errorf(api.CodeConflict, "try again", "%s did not wake here: %v", c.Ref(), errGone)
+	case call.err != nil:
+		err = api.Errorf(api.CodeFailed, "see 'vzcluster events "+c.Key()+"'", "failed to wake %s: %s", c.Ref(),
+			runtime.Explain(call.err, k.Host))
+	}
+	return done, err
+}
+
+func (k *Keeper) owned(r *http.Request) (*cluster.Container, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	return k.Store.Owned(r.Context(), id)
+}
+
+func (k *Keeper) handleWake(r *http.Request, req peer.WakeRequest) (any, error) {
+	c, err := k.owned(r)
+	if err != nil {
+		return nil, err
+	}
+	done, err := k.use(r.Context(), c.ID, req.Cause)
+	defer done()
+	if err != nil || len(req.Frames) == 0 {
+		return nil, err
+	}
+	spec, err := k.Spec(c)
+	if err != nil {
+		return nil, err
+	}
+	return nil, k.Sleeper.Deliver(spec, req.Frames)
+}
+
+// requestPatience is how long a request to sleep waits for a session, a connection or another step to end.
+const requestPatience = 2 * time.Second
+
+func (k *Keeper) handleSleep(r *http.Request) (any, error) {
+	c, err := k.owned(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx := context.WithoutCancel(r.Context()) // a checkpoint that has begun must end
+	for end := time.Now().Add(requestPatience); ; {
+		var sessions int
+		claimed := k.claim(c.ID, func(e *entry) bool {
+			sessions = e.sessions
+			return sessions == 0 && k.Applied.Get(c.ID).Asleep == nil
+		})
+		switch {
+		case claimed:
+			err = k.sleep(ctx, c, true)
+		case sessions > 0:
+			err = activeError(openSession)
+		case k.Applied.Get(c.ID).Asleep != nil:
+			return nil, nil
+		default:
+			err = worker.ErrBusy
+		}
+		passes := errors.As(err, new(activeError)) || errors.Is(err, worker.ErrBusy)
+		switch {
+		case err == nil:
+			return nil, nil
+		case !passes:
+			return nil, api.Errorf(api.CodeRefused, "it is still running", "%s cannot sleep: %s", c.Ref(),
+				runtime.Explain(err, k.Host))
+		case time.Now().After(end) || wait.Sleep(r.Context(), 100*time.Millisecond) != nil:
+			return nil, api.Errorf(api.CodeConflict, "try again when it is idle", "%s cannot sleep now: %s", c.Ref(),
+				api.OneLine(err.Error()))
+		}
+	}
+}
+
+// handleAwake says why a container does not sleep.
+func (k *Keeper) handleAwake(r *http.Request) (any, error) {
+	c, err := k.owned(r)
+	if err != nil {
+		return nil, err
+	}
+	var why string
+	k.with(c.ID, func(e *entry) { why = e.awake(time.Now(), c.SleepSettings, e.idleTime(c.SleepSettings)) })
+	if b := c.Preflight; b != nil && len(b.Blockers) > 0 { // some block only a migration
+		if blocker, _ := k.Blocker(r.Context(), c.ID); blocker != "" {
+			why = cannotCheckpoint + blocker
+		}
+	}
+	if why == "" {
+		why = "it is about to fall asleep"
+	}
+	return why, nil
+}

@@ -1,0 +1,303 @@
+// Package sleep decides when the containers of this host sleep and wake, finds the memory for a wake, and reports both
+// to the cluster. Package reconcile performs the transitions.
+//
+// The one rule for callers: serve a request that needs the processes or files of a container through Keeper.Waking.
+package sleep
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/applied"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+// Steps performs the transitions; see reconcile.SleepSteps.
+type Steps interface {
+	Sleep(ctx context.Context, id int, idle func(runtime.Activity) error) error
+	Wake(ctx context.Context, id int, cause string, since time.Time) error
+	Reattach(ctx context.Context, id int) error
+}
+
+// Keeper puts the idle containers of this host to sleep, and wakes them. Set all exported fields, then call Open.
+type Keeper struct {
+	Host    string
+	Store   *store.Store
+	Peers   *peer.Client
+	Applied *applied.Records
+	Sleeper worker.Sleeper
+	Steps   Steps
+	Spec    worker.SpecFunc
+	Log     *slog.Logger
+	// Blocker returns what prevents a checkpoint of a running container, or "".
+	Blocker func(ctx context.Context, id int) (string, error)
+	// MemoryDir is that of worker.Checkpointer.
+	MemoryDir func(id int) string
+	Record    func(cluster.TimelineEvent)
+	// Go runs a function in a goroutine that the agent waits for when it exits.
+	Go func(func(context.Context) error)
+
+	bell        wait.Bell     // starts a pass
+	checkpoints chan struct{} // a semaphore for the containers that fall asleep by themselves
+
+	mu      sync.Mutex
+	entries map[int]*entry
+}
+
+// entry is what the keeper knows of one container. Keeper.mu guards it.
+type entry struct {
+	watch
+	sessions  int
+	falling   bool // it is falling asleep
+	waking    *wakeCall
+	admitted  bool      // the host's memory is set aside for its wake
+	wantedBy  string    // as in cluster.SleepStatus
+	rest      time.Time // until which no wake is tried, because one has failed
+	reporting bool
+}
+
+// Open prepares the keeper, and has the stand-ins report to it.
+func (k *Keeper) Open() {
+	k.entries, k.checkpoints, k.bell = map[int]*entry{}, make(chan struct{}, 2), wait.NewBell()
+	k.Sleeper.Notify(k)
+}
+
+// with calls do with the entry of a container while it holds mu.
+func (k *Keeper) with(id int, do func(*entry)) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.entries[id] == nil {
+		k.entries[id] = &entry{}
+	}
+	do(k.entries[id])
+}
+
+// Run watches the containers until ctx ends. It polls only while one of them may sleep.
+func (k *Keeper) Run(ctx context.Context) error {
+	for id := range k.Applied.Runs() {
+		if k.Applied.Get(id).Asleep != nil {
+			k.Go(func(ctx context.Context) error { return k.reattach(ctx, id) })
+		}
+	}
+	for {
+		changed, recorded := k.Store.Changed(), k.Applied.Changed()
+		var tick <-chan time.Time
+		if k.pass(time.Now()) {
+			tick = time.After(time.Second)
+		}
+		select {
+		case <-changed:
+		case <-recorded:
+		case <-tick:
+		case <-k.bell:
+		case <-ctx.Done():
+		}
+		if wait.Sleep(ctx, 20*time.Millisecond) != nil { // each pass visits every container
+			return nil
+		}
+	}
+}
+
+// reattach waits until the stand-in that an earlier agent has left is served again, or the container no longer sleeps.
+func (k *Keeper) reattach(ctx context.Context, id int) error {
+	for retry := (wait.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}); k.Applied.Get(id).Asleep != nil; {
+		err := k.Steps.Reattach(ctx, id)
+		if err == nil || wait.Sleep(ctx, retry.Next()) != nil {
+			break
+		}
+		k.Log.Debug("failed to stand in for a sleeping container", "container", id, "error", err)
+	}
+	return nil
+}
+
+// pass starts what is due, and reports whether anything can become due without a change.
+func (k *Keeper) pass(now time.Time) (poll bool) {
+	s := k.Store.State()
+	for _, c := range s.On(k.Host) {
+		a := k.Applied.Get(c.ID).State
+		if c.Desired != cluster.WantRunning || !a.Current(c) ||
+			c.SleepAfter == 0 && a.Asleep == nil && c.State != cluster.Sleeping {
+			continue
+		}
+		poll = true
+		switch {
+		case a.Asleep == nil:
+			k.sleepIfIdle(now, c)
+		case c.Sleep.WantedBy != "": // it may have been moved here for that
+			k.wake(c.ID, c.Sleep.WantedBy, false)
+		default:
+			if cause := alarm(now, a.Asleep.Timer, c.SleepSettings); cause != "" {
+				k.wake(c.ID, cause, true)
+			}
+		}
+		k.report(c)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for id, e := range k.entries {
+		if c := s.Container(id); (c == nil || c.Host != k.Host) && e.sessions == 0 && e.waking == nil && !e.falling {
+			delete(k.entries, id)
+		}
+	}
+	return poll
+}
+
+// sample observes a running container, unless its last sample is younger than age.
+func (k *Keeper) sample(id int, age time.Duration) (err error) {
+	var due bool
+	k.with(id, func(e *entry) { due = time.Since(e.sampled) >= age && !e.falling && e.waking == nil })
+	if due {
+		var a runtime.Activity
+		if a, err = k.Sleeper.Activity(id); err == nil {
+			k.with(id, func(e *entry) { e.observe(time.Now(), a) })
+		}
+	}
+	return err
+}
+
+// Reasons for which a container is awake.
+const openSession, cannotCheckpoint = "a session or a copy of files is open", "it cannot be checkpointed: "
+
+// awake returns why a container must stay awake, or "". It needs mu.
+func (e *entry) awake(now time.Time, s cluster.SleepSettings, idle time.Duration) string {
+	if e.sessions > 0 {
+		return openSession
+	}
+	return e.watch.awake(now, s, idle)
+}
+
+func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
+	const jitter = 100 * time.Millisecond
+	if c.SleepAfter == 0 || c.Operation != "" || k.sample(c.ID, interval(c.SleepSettings)-jitter) != nil {
+		return
+	}
+	idle := func(e *entry) bool { return e.awake(now, c.SleepSettings, e.idleTime(c.SleepSettings)) == "" }
+	select {
+	case k.checkpoints <- struct{}{}:
+	default:
+		return // the end of a checkpoint starts another pass
+	}
+	if !k.claim(c.ID, idle) {
+		<-k.checkpoints
+		return
+	}
+	k.Go(func(ctx context.Context) error {
+		defer func() { <-k.checkpoints; k.bell.Ring() }()
+		_ = k.sleep(ctx, c, false) // show reports the reason
+		return nil
+	})
+}
+
+// claim marks a container as falling asleep, if it is not in a transition and may allows it.
+func (k *Keeper) claim(id int, may func(*entry) bool) (ok bool) {
+	k.with(id, func(e *entry) {
+		if ok = !e.falling && e.waking == nil && may(e); ok {
+			e.falling = true
+		}
+	})
+	return ok
+}
+
+// activeError says what a container did that was about to sleep.
+type activeError string
+
+// Error implements error.
+func (e activeError) Error() string { return string(e) }
+
+// sleep puts a claimed container to sleep. A user's request, unlike idleness, also stops a container that computes.
+func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool) error {
+	// idle compares with the last sample, and so it is called twice: the freeze would disturb an active container.
+	idle := func(a runtime.Activity) (err error) {
+		k.with(c.ID, func(e *entry) {
+			was, active := e.last, e.active
+			switch e.observe(time.Now(), a); {
+			case a.Peer.IsValid():
+				err = activeError(openConnection(a))
+			case e.sessions > 0 || e.waking != nil:
+				err = activeError("a session or a packet arrived for it")
+			case requested && usedNetwork(was, a), !requested && e.active != active:
+				err = activeError("it " + e.what + " while it was falling asleep")
+			}
+		})
+		return err
+	}
+	err := k.checkpoint(ctx, c.ID, requested, idle)
+	if errors.Is(err, runtime.ErrWanted) {
+		err = activeError(runtime.ErrWanted.Error() + " while it was falling asleep")
+	}
+	k.with(c.ID, func(e *entry) {
+		switch e.falling = false; {
+		case err == nil:
+			e.failed(time.Now(), "")
+		case errors.As(err, new(activeError)):
+			e.touch(time.Now(), "was active")
+		case errors.Is(err, worker.ErrBusy):
+			e.touch(time.Now(), "was busy with another operation")
+		case ctx.Err() == nil:
+			k.Log.Warn("failed to put a container to sleep", "container", c.ID, "error", err)
+			e.failed(time.Now(), cannotCheckpoint+runtime.Explain(err, k.Host))
+		}
+	})
+	return err
+}
+
+func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle func(runtime.Activity) error) error {
+	if why, err := k.Blocker(ctx, id); err != nil {
+		return errors.Join(worker.ErrBusy, err) // it may have stopped
+	} else if why != "" {
+		return runtime.UnsupportedError(why)
+	}
+	a, err := k.Sleeper.Activity(id)
+	if err != nil {
+		return errors.Join(worker.ErrBusy, err)
+	}
+	if requested { // what it did before the request does not matter
+		k.with(id, func(e *entry) { e.observe(time.Now(), a) })
+	}
+	if err := idle(a); err != nil {
+		return err
+	}
+	return k.Steps.Sleep(ctx, id, idle)
+}
+
+// report commits whether a container sleeps, if the replica differs. It does not wait, because there may be no leader.
+func (k *Keeper) report(c *cluster.Container) {
+	a, due := k.Applied.Get(c.ID).State, false
+	r := state.ReportSleep{ID: c.ID, Host: k.Host, Generation: c.Generation, Epoch: c.Epoch}
+	k.with(c.ID, func(e *entry) {
+		switch asleep := c.State == cluster.Sleeping; {
+		case e.reporting || k.Store.State().ActiveMigration(c.ID) != nil || c.DiskFailed():
+		case a.Asleep != nil:
+			r.Since, r.WantedBy = a.Asleep.Since, e.wantedBy
+			due = !asleep || c.Sleep.WantedBy != e.wantedBy && (e.wantedBy != "" || e.waking == nil)
+		default:
+			r.Woke, due = a.Woke, asleep && a.Woke != nil
+		}
+		e.reporting = e.reporting || due
+	})
+	if !due {
+		return
+	}
+	k.Go(func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+		defer cancel()
+		class, _ := runtime.LoadCPUClass(k.MemoryDir(c.ID)) // the scheduler can do without it
+		r.CPUClass = class.Name()
+		if _, err := k.Store.Commit(ctx, r); err != nil {
+			k.Log.Debug("failed to report the sleep of a container", "container", c.ID, "error", err)
+		}
+		_ = k.Store.WaitFor(ctx, func(s *state.State) bool { return s.Container(c.ID) != c }) // or it is reported twice
+		k.with(c.ID, func(e *entry) { e.reporting = false })
+		k.bell.Ring()
+		return nil
+	})
+}

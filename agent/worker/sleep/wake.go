@@ -1,0 +1,182 @@
+package sleep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+const (
+	// wakeTimeout is how long a wake waits for memory or for other work. A migration may take longer.
+	wakeTimeout = time.Minute
+	// patience is how long a wake waits for its neighbours to become idle before it asks for another host.
+	patience = 2 * time.Second
+	// restTime separates a wake that has failed from the next one.
+	restTime = 5 * time.Second
+	// earlyIdle is how long a neighbour must have been idle to sleep early.
+	earlyIdle = time.Second
+)
+
+// wakeCall is a wake in progress, for which any number of requests may wait.
+type wakeCall struct {
+	done chan struct{}
+	err  error
+}
+
+// Wanted implements runtime.StandInEvents.
+func (k *Keeper) Wanted(id int, cause string) { k.wake(id, cause, false) }
+
+// Undelivered implements runtime.StandInEvents. It passes the frames on if the container has migrated.
+func (k *Keeper) Undelivered(id int, frames [][]byte) {
+	k.Go(func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, wakeTimeout)
+		defer cancel()
+		c, err := k.Store.Read(ctx, id)
+		if err == nil && c.Host != k.Host && c.Desired == cluster.WantRunning {
+			request := peer.WakeRequest{Cause: "a packet that arrived during its migration", Frames: frames}
+			if err := k.Peers.Call(ctx, c.Host, api.RoutePeerWake.With(id), request, nil); err != nil {
+				k.Log.Warn("failed to pass on the packets for a container", "container", id, "error", err)
+			}
+		}
+		return nil
+	})
+}
+
+// wake starts to wake a container, unless that is in progress. It returns nil shortly after a wake has failed.
+func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
+	since, first := time.Now(), false
+	k.with(id, func(e *entry) {
+		if first = e.waking == nil && !since.Before(e.rest); first {
+			e.waking = &wakeCall{done: make(chan struct{})}
+		}
+		call = e.waking
+	})
+	if !first {
+		return call
+	}
+	k.Go(func(ctx context.Context) error {
+		defer close(call.done)
+		defer k.bell.Ring()
+		asleep := k.Applied.Get(id).Asleep
+		call.err = k.tryToWake(ctx, id, cause, since)
+		k.with(id, func(e *entry) {
+			if e.waking, e.admitted, e.wantedBy, e.rest = nil, false, "", (time.Time{}); call.err != nil {
+				e.rest = time.Now().Add(restTime)
+			} else if asleep != nil {
+				e.woke(since.Sub(asleep.Since), planned)
+			}
+		})
+		if c := k.Store.State().Container(id); call.err != nil && !errors.Is(call.err, errGone) && c != nil &&
+			ctx.Err() == nil {
+			k.Log.Warn("failed to wake a container", "container", id, "error", call.err)
+			k.Record(c.NewEvent(cluster.TypeWakeFailed, "could not wake for "+cause, runtime.Explain(call.err, k.Host)))
+		}
+		return nil
+	})
+	return call
+}
+
+// errGone reports that a container no longer needs a wake on this host.
+var errGone = errors.New("it was migrated, stopped or destroyed")
+
+// tryToWake wakes a container as soon as this host has the memory, and nothing else works on the container.
+func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time.Time) error {
+	for deadline := since.Add(wakeTimeout); ; {
+		s := k.Store.State()
+		c := s.Container(id)
+		if c == nil || c.Host != k.Host || c.Desired != cluster.WantRunning {
+			return errGone
+		}
+		var err error
+		if s.ActiveMigration(id) != nil {
+			err, deadline = worker.ErrBusy, time.Now().Add(wakeTimeout)
+		} else if err = k.admit(s, c); err == nil {
+			if err = k.Steps.Wake(ctx, id, cause, since); !errors.Is(err, worker.ErrBusy) {
+				return err
+			}
+		} else if k.sleepNeighbour(ctx, s) {
+			continue
+		} else if time.Since(since) >= patience {
+			k.with(id, func(e *entry) { e.wantedBy = cause }) // the leader looks for another host
+		}
+		if time.Now().After(deadline) || wait.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+// admit sets the host's memory aside for the wake of c, or says why it cannot. The containers that are awake may use
+// their whole limits, so those must fit. What sleeping containers reserve serves whichever of them wakes.
+func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
+	available, err := k.Sleeper.FreeMemory()
+	if err != nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	own := k.Applied.Get(c.ID).Asleep
+	free := s.Free(k.Host).RAM
+	for _, o := range s.On(k.Host) {
+		a, e := k.Applied.Get(o.ID), k.entries[o.ID]
+		waking := e != nil && e.admitted && o != c
+		asleep := a.Asleep != nil || a.Generation != o.Generation && o.State == cluster.Sleeping
+		if o.InTrash() || o.HighlyAvailable() && o != c {
+			continue
+		}
+		if free += o.Need().RAM; !asleep || waking || o == c {
+			free -= o.Limits.RAM
+		} else {
+			free -= o.Rules.Guarantee
+		}
+		if waking && a.Asleep != nil {
+			available -= a.Asleep.Memory
+		}
+	}
+	if p := s.Policy().SleepPercent; p == 0 || p == 100 || c.HighlyAvailable() {
+		free += c.Limits.RAM // it has reserved its memory, so a host that has shrunk a little must not hold it up
+	}
+	switch {
+	case own == nil:
+	case free < 0:
+		return fmt.Errorf("%s lacks %s of memory, and has no idle container that could sleep", k.Host,
+			cluster.Bytes(-free))
+	case available < own.Memory:
+		return fmt.Errorf("%s has %s of free memory, and the container needs %s", k.Host,
+			cluster.Bytes(max(available, 0)), cluster.Bytes(own.Memory))
+	}
+	k.entries[c.ID].admitted, k.entries[c.ID].wantedBy = true, ""
+	return nil
+}
+
+// sleepNeighbour puts the container to sleep that has been idle for the longest time, among those that may sleep. It
+// reports whether it found one.
+func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
+	active := map[int]time.Time{}
+	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
+		a := k.Applied.Get(c.ID)
+		if c.SleepAfter == 0 || c.Desired != cluster.WantRunning || c.Operation != "" || !a.Current(c) ||
+			a.Asleep != nil || k.sample(c.ID, earlyIdle) != nil {
+			return true
+		}
+		k.with(c.ID, func(e *entry) { active[c.ID] = e.active })
+		return false
+	})
+	slices.SortFunc(awake, func(a, b *cluster.Container) int { return active[a.ID].Compare(active[b.ID]) })
+	for _, c := range awake {
+		if k.claim(c.ID, func(e *entry) bool { return e.awake(time.Now(), c.SleepSettings, earlyIdle) == "" }) &&
+			k.sleep(ctx, c, false) == nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,60 @@
+package cluster
+
+import "time"
+
+// SleepSettings says when a container sleeps.
+type SleepSettings struct {
+	SleepAfter Millis `json:"sleep_after,omitempty"` // idle time after which it sleeps; 0: never
+	WakeEvery  Millis `json:"wake_every,omitempty"`  // it is awake at each multiple of this time; 0: off
+}
+
+// Limits of the SleepSettings that are not 0.
+const (
+	MinSleepAfter = time.Second
+	MinWakeEvery  = 10 * time.Second
+	MaxSleepTime  = 365 * 24 * time.Hour
+)
+
+func (s SleepSettings) check() error {
+	invalid := func(d Millis, least time.Duration) bool {
+		return d != 0 && (d < Millis(least.Milliseconds()) || d > Millis(MaxSleepTime.Milliseconds()))
+	}
+	if invalid(s.SleepAfter, MinSleepAfter) {
+		return Refuse(ErrInvalid, "invalid --sleep-after; use %s to 365d, or never", MinSleepAfter)
+	}
+	if invalid(s.WakeEvery, MinWakeEvery) {
+		return Refuse(ErrInvalid, "invalid --wake-every; use %s to 365d, or never", MinWakeEvery)
+	}
+	return nil
+}
+
+// SleepStatus describes the current sleep of a container, and its last wake.
+type SleepStatus struct {
+	Since time.Time `json:"since,omitzero"` // when it fell asleep; zero: it is awake
+	// the share of its memory and CPU that it reserves now; 0: all
+	ReservedPercent int64 `json:"reserved_percent,omitempty"`
+	// what would have woken it, if its host lacks the memory for that
+	WantedBy string `json:"wanted_by,omitempty"`
+
+	Wakes int64 `json:"wakes,omitempty"`
+	Last  Wake  `json:"last_wake,omitzero"`
+}
+
+// Wake describes how a container woke.
+type Wake struct {
+	Cause string  `json:"cause"` // such as "tcp/80 from 192.0.2.7"
+	MS    float64 `json:"ms"`    // from the cause until it ran
+}
+
+// ShouldRun reports whether the container must have processes.
+func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State != Sleeping }
+
+// UpdateSleep derives the reservation of a container from its state and the policy. A container with a standby reserves
+// everything, because a failover boots it. So does one that needs memory to wake, so that a target must have it.
+func (c *Container) UpdateSleep(p Policy) {
+	if c.Sleep.ReservedPercent = 0; c.State != Sleeping {
+		c.Sleep.Since, c.Sleep.WantedBy = time.Time{}, ""
+	} else if p.SleepPercent < 100 && !c.HighlyAvailable() && c.Sleep.WantedBy == "" {
+		c.Sleep.ReservedPercent = p.SleepPercent
+	}
+}

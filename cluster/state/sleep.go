@@ -1,0 +1,71 @@
+package state
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// ReportSleep stores that a container sleeps or has woken, and returns the *Container. It fails with ErrStale if Host
+// or Generation is not the owner's, and with ErrLocked during a migration, whose mode depends on the state. It is
+// ignored if the container was stopped or restarted since Epoch.
+type ReportSleep struct {
+	ID         int    `json:"id"`
+	Host       string `json:"host"`
+	Generation uint64 `json:"generation"`
+	Epoch      uint64 `json:"epoch"`
+
+	Woke *cluster.Wake `json:"woke,omitempty"` // nil: it sleeps, as the other fields describe
+
+	Since    time.Time `json:"since,omitzero"`
+	WantedBy string    `json:"wanted_by,omitempty"` // as in cluster.SleepStatus
+	CPUClass string    `json:"cpu_class,omitempty"` // of its saved memory
+}
+
+func (c ReportSleep) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if s.ActiveMigration(c.ID) != nil {
+		return nil, s.checkUnlocked(old)
+	}
+	ct := *old
+	switch {
+	case old.Desired != cluster.WantRunning || old.Epoch != c.Epoch || old.DiskFailed():
+		return old, nil
+	case c.Woke == nil:
+		ct.State, ct.Detail, ct.Preflight, ct.SavedCPUClass = cluster.Sleeping, "", nil, cluster.Shorten(c.CPUClass)
+		if ct.Sleep.WantedBy = cluster.Shorten(c.WantedBy); old.State != cluster.Sleeping {
+			ct.Sleep.Since = c.Since
+		}
+	case old.State != cluster.Sleeping:
+		return old, nil
+	default:
+		ct.State, ct.SavedCPUClass = cluster.Running, ""
+		ct.Sleep.Wakes++
+		ct.Sleep.Last = cluster.Wake{Cause: cluster.Shorten(c.Woke.Cause), MS: c.Woke.MS}
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+// applySleepPolicy gives the sleeping containers the reservation of a new policy.
+func (s *State) applySleepPolicy() {
+	for _, c := range s.list() {
+		if c.State == cluster.Sleeping {
+			s.putContainer(new(*c))
+		}
+	}
+}
+
+// sleepEvent describes a change from old to c in which a container fell asleep or woke.
+func sleepEvent(old, c *cluster.Container) (_ cluster.TimelineEvent, happened bool) {
+	if c.Sleep.Wakes > old.Sleep.Wakes {
+		w := c.Sleep.Last
+		return c.NewEvent(cluster.TypeContainerWoke, fmt.Sprintf("woke in %.0f ms for %s", w.MS, w.Cause), ""), true
+	}
+	return c.NewEvent(cluster.TypeContainerSlept, "fell asleep", ""),
+		c.State == cluster.Sleeping && old.State != cluster.Sleeping
+}

@@ -1,0 +1,297 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+// Sizes and goals of the sleep cases.
+const (
+	sitesPool    = "10.90.0.0/22" // the LAN has too few addresses
+	siteRAM      = 256 << 20
+	sitesOffered = 7680 << 20
+	sitesAtOnce  = 20
+	goalWake     = 0.4  // ratio to a start
+	goalAtOnce   = 15.0 // ratio to one wake
+	goalAsleep   = 0.1  // ratio to the memory of a container that is awake
+)
+
+// sites is a host with containers that run systemd, sshd and nginx.
+type sites struct {
+	*bench
+	all []api.Container
+}
+
+func (b *bench) newSites(ctx context.Context) (*sites, error) {
+	err := b.upWith(ctx, lab.Options{Hosts: 1, RAM: sitesOffered, Disk: idleOffered})
+	if err == nil {
+		_, err = b.template(ctx, "nginx")
+	}
+	if err == nil {
+		_, err = b.exec(ctx, lab.Outside, nil, "ip", "route", "add", sitesPool, "via", b.lab.Address(b.roles.owner))
+	}
+	s := &sites{bench: b}
+	if err == nil {
+		err = s.vzcluster(ctx, "network", "create", "sites", "--routed", "--pool", sitesPool)
+	}
+	if err == nil {
+		err = s.vzcluster(ctx, "settings", "set", "--sleep-percent", "3")
+	}
+	return s, err
+}
+
+// add starts n containers, and waits until each has booted.
+func (s *sites) add(ctx context.Context, n int) ([]api.Container, error) {
+	for range n {
+		id := strconv.Itoa(s.newID())
+		err := s.vzcluster(ctx, "run", id, "--template", "nginx", "--network", "sites", "--ram",
+			strconv.Itoa(siteRAM>>20)+"M", "--cpus", "1", "--wait")
+		if err == nil { // as on a server that only has a site
+			_, err = s.runIn(ctx, s.nextID, nil, "systemctl", "disable", "--now", "redis-server")
+		}
+		if err != nil {
+			return nil, err
+		}
+		c, err := s.client().Container(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		s.all = append(s.all, c)
+	}
+	return s.all[len(s.all)-n:], nil
+}
+
+// sleep puts containers to sleep.
+func (s *sites) sleep(ctx context.Context, all ...api.Container) error {
+	for _, c := range all {
+		if _, err := s.client().Action(ctx, c.Key(), "sleep", api.ActionRequest{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// visit is one request from outside.
+type visit struct {
+	ms            float64 // until the first byte
+	retransmitted float64 // segments
+}
+
+// get requests the page of a container once.
+func (s *sites) get(c api.Container) (v visit, err error) {
+	pid, err := s.lab.InitPID(lab.Outside)
+	address, _, _ := strings.Cut(c.Addresses[0], "/")
+	var conn net.Conn
+	var begin time.Time
+	if err == nil {
+		err = network.InNamespace(pid, func() (err error) {
+			begin = time.Now()
+			conn, err = net.DialTimeout("tcp", address+":80", time.Minute)
+			return err
+		})
+	}
+	if err != nil {
+		return v, fmt.Errorf("%s: %w", c.Ref(), err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_, _ = io.WriteString(conn, "GET / HTTP/1.0\r\n\r\n") // the read reports the error
+	_, err = conn.Read(make([]byte, 1))
+	v.ms = ms(time.Since(begin))
+	page, rest := io.ReadAll(conn)
+	if err := errors.Join(err, rest); err != nil || !strings.Contains(string(page), "</html>") {
+		return v, fmt.Errorf("%s sent %d bytes: %w", c.Ref(), len(page), err)
+	}
+	raw, _ := conn.(*net.TCPConn).SyscallConn()
+	return v, raw.Control(func(fd uintptr) {
+		info, _ := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		v.retransmitted = float64(info.Total_retrans)
+	})
+}
+
+// wake alternates the wake of one container with the start of another, and then wakes many at once.
+func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
+	s, err := b.newSites(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.add(ctx, 1+b.sized(sitesAtOnce)); err != nil {
+		return nil, err
+	}
+	started, many := s.all[0], s.all[1:]
+	var wakes, starts, slowest []float64
+	var retransmitted float64
+	for range runs {
+		if err := errors.Join(s.sleep(ctx, many...), s.vzcluster(ctx, "stop", started.Key())); err != nil {
+			return nil, err
+		}
+		v, err := s.get(many[0])
+		if err != nil {
+			return nil, err
+		}
+		begin := time.Now()
+		err = s.vzcluster(ctx, "start", started.Key())
+		if err == nil {
+			err = waitUntil(ctx, "nginx", 5*time.Millisecond, func() (bool, error) {
+				_, err := s.get(started)
+				return err == nil, nil
+			})
+		}
+		wakes, starts = append(wakes, v.ms), append(starts, ms(time.Since(begin)))
+		retransmitted += v.retransmitted
+		if err := errors.Join(err, waitForSystemd(ctx, b.runner(started.ID))); err != nil {
+			return nil, err
+		}
+	}
+	for range b.sized(5) {
+		err := s.sleep(ctx, many...)
+		took, failed := make([]float64, len(many)), make([]error, len(many))
+		var wg sync.WaitGroup
+		for i, c := range many {
+			wg.Go(func() {
+				v, err := s.get(c)
+				took[i], failed[i] = v.ms, err
+			})
+		}
+		wg.Wait()
+		if err := errors.Join(append(failed, err)...); err != nil {
+			return nil, err
+		}
+		slowest = append(slowest, percentile(took, 100))
+	}
+	return []result{
+		compare("wake", wakes, starts, new(goalWake)),
+		absolute("wake-retransmissions", "segments", []float64{retransmitted}, 0),
+		compare("wake-twenty", slowest, wakes, new(goalAtOnce)),
+	}, nil
+}
+
+// wakeAtRandom sends requests at random moments to containers that fall asleep again and again.
+func wakeAtRandom(ctx context.Context, b *bench, runs int) ([]result, error) {
+	const containers, longestPause = 2, time.Second // about twice as long as it takes to fall asleep
+	s, err := b.newSites(ctx)
+	if err == nil {
+		_, err = s.add(ctx, containers)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	var failed, retransmitted float64
+	var interrupted int
+	var wg sync.WaitGroup
+	for _, c := range s.all {
+		wg.Go(func() {
+			for i := 0; i < b.sized(runs)/containers && ctx.Err() == nil; i++ {
+				asleep := make(chan error, 1)
+				go func() { asleep <- s.sleep(ctx, c) }()
+				_ = wait.Sleep(ctx, rand.N(longestPause))
+				early := len(asleep) == 0
+				v, err := s.get(c)
+				<-asleep // a refusal is right if the request came first
+				mu.Lock()
+				if early {
+					interrupted++
+				}
+				if retransmitted += v.retransmitted; err != nil {
+					failed++
+					b.logf("a request failed: %v", err)
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	b.logf("%d requests came while the container was falling asleep", interrupted)
+	return []result{
+		absolute("wake-random-failed", "requests", []float64{failed}, 0),
+		absolute("wake-random-retransmissions", "segments", []float64{retransmitted}, 0),
+	}, errors.Join(ctx.Err(), s.checkNotRestarted(ctx))
+}
+
+// checkNotRestarted fails unless each container has kept its processes, and had none killed for lack of memory.
+func (s *sites) checkNotRestarted(ctx context.Context) error {
+	for _, c := range s.all {
+		now, err := s.client().Container(ctx, c.Key())
+		if err != nil {
+			return err
+		}
+		if now.Restarted != 0 || now.Detail != "" || now.State != cluster.Running && now.State != cluster.Sleeping {
+			return fmt.Errorf("%s is %s after %d restarts: %s", c.Ref(), now.State, now.Restarted, now.Detail)
+		}
+	}
+	return nil
+}
+
+// density visits ten times as many containers as fit on the host, and measures what a sleeping one costs.
+func density(ctx context.Context, b *bench, _ int) ([]result, error) {
+	s, err := b.newSites(ctx)
+	if err == nil {
+		_, err = s.add(ctx, 1) // unpacks the template
+	}
+	if err == nil {
+		err = s.sleep(ctx, s.all...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	count, before := b.sized(300), usedMemory()
+	var awake []float64
+	for len(s.all) < count {
+		was := usedMemory()
+		added, err := s.add(ctx, min(count-len(s.all), sitesAtOnce))
+		if err != nil {
+			return nil, err
+		}
+		awake = append(awake, (usedMemory()-was)/float64(len(added)))
+		for _, c := range added {
+			err = errors.Join(err, s.vzcluster(ctx, "set", c.Key(), "--sleep-after", "1h"), s.sleep(ctx, c))
+		}
+		if b.logf("%d containers", len(s.all)); err != nil {
+			return nil, err
+		}
+	}
+	asleep := (usedMemory() - before) / float64(count-1)
+	var took []float64
+	for _, i := range rand.Perm(count) {
+		v, err := s.get(s.all[i])
+		if err != nil {
+			return nil, err
+		}
+		took = append(took, v.ms)
+	}
+	return []result{
+		compare("density-first-byte", took, nil, nil),
+		compare("density-memory-each", []float64{asleep}, awake, new(goalAsleep)).withUnit("KiB"),
+	}, s.checkNotRestarted(ctx)
+}
+
+// usedMemory returns the KiB of this machine's memory that are neither free nor a cache of files. They include what the
+// kernel and the agent hold.
+func usedMemory() (kib float64) {
+	text, _ := os.ReadFile("/proc/meminfo")
+	for field, sign := range map[string]float64{
+		"MemTotal": 1, "MemFree": -1, "Buffers": -1, "Cached": -1, "SReclaimable": -1, "Shmem": 1,
+	} {
+		mib, _ := parseMemory(string(text), field)
+		kib += sign * mib * 1024
+	}
+	return kib
+}

@@ -1,0 +1,180 @@
+// Package activity reads from /proc whether a container uses its network, on which ports it listens, and when its next
+// wall-clock timer expires. It does not decide whether the container is idle.
+//
+// The one rule for callers: the result is exact only for a container that is frozen and gets no packets.
+package activity
+
+import (
+	"cmp"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Read returns the counters, sockets and timer of a container's activity. pids are its processes, and init is one of
+// them.
+func Read(init int, pids []int) (a runtime.Activity, err error) {
+	files := map[string]string{}
+	for _, name := range []string{"snmp", "snmp6", "netstat", "dev", "tcp", "tcp6", "udp", "udp6"} {
+		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", init, name))
+		if err != nil && !strings.HasSuffix(name, "6") { // the host may have no IPv6
+			return a, fmt.Errorf("failed to read the network activity: %w", err)
+		}
+		files[name] = string(b)
+	}
+	a = parse(files)
+	a.Timer = nextTimer(pids)
+	return a, nil
+}
+
+// parse takes the files of /proc/net by name.
+func parse(files map[string]string) (a runtime.Activity) {
+	n := counters(files["snmp"] + files["netstat"] + files["snmp6"])
+	a.Opened = n["TcpActiveOpens"] + n["TcpPassiveOpens"]
+	a.Datagrams = n["UdpInDatagrams"] + n["UdpOutDatagrams"] + n["Udp6InDatagrams"] + n["Udp6OutDatagrams"]
+	a.Incidental = n["IpExtInMcastPkts"] + n["IpExtOutMcastPkts"] + n["IpExtInBcastPkts"] + n["IpExtOutBcastPkts"] +
+		n["Ip6InMcastPkts"] + n["Ip6OutMcastPkts"]
+	for line := range strings.Lines(files["dev"]) {
+		const sentPackets = 9
+		name, rest, _ := strings.Cut(line, ":")
+		if f := strings.Fields(rest); len(f) > sentPackets && strings.TrimSpace(name) == "lo" {
+			a.Incidental += 2 * number(f[sentPackets], 10) // a datagram is sent and read
+		} else if len(f) > sentPackets {
+			a.Sent += number(f[sentPackets], 10)
+		}
+	}
+	addSockets(&a, unix.IPPROTO_TCP, files["tcp"]+files["tcp6"])
+	addSockets(&a, unix.IPPROTO_UDP, files["udp"]+files["udp6"])
+	slices.SortFunc(a.Ports.Listeners, func(x, y runtime.Listener) int {
+		return cmp.Or(cmp.Compare(x.Proto, y.Proto), x.Address.Compare(y.Address))
+	})
+	a.Ports.Listeners = slices.Compact(a.Ports.Listeners)
+	return a
+}
+
+// counters parses both formats of the SNMP files: a line of names followed by a line of values, and one pair per line.
+func counters(text string) map[string]int64 {
+	all := map[string]int64{}
+	var names []string
+	for line := range strings.Lines(text) {
+		switch f := strings.Fields(line); {
+		case len(f) == 2 && !strings.HasSuffix(f[0], ":"):
+			all[f[0]] = number(f[1], 10)
+		case len(f) == len(names) && len(f) > 0 && f[0] == names[0]:
+			for i := 1; i < len(f); i++ {
+				all[strings.TrimSuffix(f[0], ":")+names[i]] = number(f[i], 10)
+			}
+			names = nil
+		default:
+			names = f
+		}
+	}
+	return all
+}
+
+func number(word string, base int) int64 {
+	n, _ := strconv.ParseInt(word, base, 64)
+	return n
+}
+
+// addSockets adds the sockets in a table such as /proc/net/tcp that can exchange packets with the outside.
+func addSockets(a *runtime.Activity, proto byte, table string) {
+	for line := range strings.Lines(table) {
+		f := strings.Fields(line)
+		if len(f) < 5 {
+			continue
+		}
+		local, remote, state := endpoint(f[1]), endpoint(f[2]), number(f[3], 16)
+		switch {
+		case !local.IsValid() || local.Addr().IsLoopback() || local.Addr() == remote.Addr() && remote.Port() != 0:
+		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
+			a.Ports.Listeners = append(a.Ports.Listeners, runtime.Listener{Proto: proto, Address: local})
+			_, unread, _ := strings.Cut(f[4], ":")
+			a.Unread += number(unread, 16)
+		case state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_CLOSE:
+			a.Peer = remote
+		}
+	}
+}
+
+// endpoint parses an address and a port, which the kernel prints as 32-bit words in host order. It returns the zero
+// value for other text.
+func endpoint(text string) netip.AddrPort {
+	address, port, _ := strings.Cut(text, ":")
+	b, _ := hex.DecodeString(address)
+	for word := range slices.Chunk(b[:len(b)&^3], 4) {
+		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
+	}
+	a, _ := netip.AddrFromSlice(b)
+	return netip.AddrPortFrom(a.Unmap(), uint16(number(port, 16)))
+}
+
+// nextTimer returns when the first timerfd of the processes expires that is set to a time of day, or the zero time.
+// Relative timers do not count, because their clocks stop with the container.
+func nextTimer(pids []int) (first time.Time) {
+	for _, pid := range pids {
+		dir := fmt.Sprintf("/proc/%d/fd", pid)
+		fds, _ := os.ReadDir(dir) // the process may have exited
+		for _, fd := range fds {
+			if to, _ := os.Readlink(dir + "/" + fd.Name()); to != "anon_inode:[timerfd]" {
+				continue
+			}
+			info, _ := os.ReadFile(dir + "info/" + fd.Name())
+			if left := wallClockTimer(string(info)); left > 0 && (first.IsZero() || left < time.Until(first)) {
+				first = time.Now().Round(0).Add(left)
+			}
+		}
+	}
+	return first
+}
+
+// wallClockTimer returns the time that is left of the timerfd with this fdinfo, or 0 unless it is set to a time of day.
+func wallClockTimer(info string) time.Duration {
+	const never = 50 * 365 * 24 * 3600 // seconds; programs set such a timer to learn of changes of the clock
+	var clock, ticks, flags, seconds, nanoseconds int64
+	_, timer, _ := strings.Cut(info, "clockid:")
+	_, err := fmt.Sscanf(timer, "%d\nticks: %d\nsettime flags: %o\nit_value: (%d, %d)", &clock, &ticks, &flags,
+		&seconds, &nanoseconds)
+	if err != nil || clock != unix.CLOCK_REALTIME && clock != unix.CLOCK_REALTIME_ALARM ||
+		flags&unix.TFD_TIMER_ABSTIME == 0 || seconds > never {
+		return 0
+	}
+	return time.Duration(seconds)*time.Second + time.Duration(nanoseconds)
+}
+
+// OwnRules reports whether the network namespace of a process has rules of nftables or iptables, and whether NAT rules
+// are among them.
+func OwnRules(pid int) (filters, redirects bool, err error) {
+	for _, name := range []string{"ip_tables_names", "ip6_tables_names"} {
+		tables, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)) // the module may not be loaded
+		filters, redirects = filters || len(tables) > 0, redirects || strings.Contains(string(tables), "nat")
+	}
+	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+	if err != nil {
+		return false, false, err
+	}
+	defer ns.Close()
+	conn, err := nftables.New(nftables.WithNetNSFd(int(ns.Fd())))
+	if err != nil {
+		return false, false, err
+	}
+	chains, err := conn.ListChains()
+	if err != nil {
+		return false, false, fmt.Errorf("failed to list the container's own firewall: %w", err)
+	}
+	for _, c := range chains {
+		filters, redirects = true, redirects || c.Type == nftables.ChainTypeNAT
+	}
+	return filters, redirects, nil
+}

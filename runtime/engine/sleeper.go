@@ -1,0 +1,162 @@
+package engine
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/engine/activity"
+	"github.com/vzcluster/vzcluster/runtime/wait"
+)
+
+// sleepFile holds the runtime.Sleep in the saved memory of a container. It appears, migrates and ends with that memory.
+const sleepFile = "vz-sleep.json"
+
+// settleTime lets a container answer the packets that it got just before its stand-in took over.
+const settleTime = 20 * time.Millisecond
+
+// Sleeper suspends containers behind a stand-in. Lifecycle.Start wakes them.
+type Sleeper struct {
+	dir       dataDir
+	oci       runtime.OCI
+	cgroups   runtime.Cgroups
+	network   runtime.Network
+	standIns  runtime.StandIns
+	suspender *Suspender
+	preflight *Preflight
+}
+
+// Notify calls runtime.StandIns.Notify.
+func (sl *Sleeper) Notify(events runtime.StandInEvents) { sl.standIns.Notify(events) }
+
+// Activity returns a sample of a running container.
+func (sl *Sleeper) Activity(id int) (a runtime.Activity, err error) {
+	st, err := sl.oci.Status(id)
+	if err == nil && !st.Running {
+		err = fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	if err != nil {
+		return a, err
+	}
+	pids, unlisted := sl.cgroups.PIDs(id)
+	u, unmeasured := sl.cgroups.Usage(id)
+	a, err = activity.Read(st.PID, pids)
+	a.CPU, a.Disk = time.Duration(u.CPUUsec)*time.Microsecond, u.Read+u.Written
+	return a, errors.Join(unlisted, unmeasured, err)
+}
+
+// Sleep directs the traffic of a running container to a stand-in and suspends the container. It calls idle once the
+// container is frozen. After an error, including that of idle, the container runs and has lost no frame, unless the
+// error is runtime.ErrBroken.
+func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error {
+	record := runtime.Sleep{Epoch: epoch}
+	unwanted := func() error {
+		if sl.standIns.Listen(s.ID, record.Ports) {
+			return runtime.ErrWanted
+		}
+		return nil
+	}
+	frozen := func() error {
+		a, err := sl.Activity(s.ID)
+		if err != nil {
+			return err
+		}
+		if err := idle(a); err != nil {
+			return err
+		}
+		st, _ := sl.oci.Status(s.ID) // OwnRules fails without the pid
+		u, _ := sl.cgroups.Usage(s.ID)
+		record.Memory, record.Ports, record.Timer = u.Own, a.Ports, a.Timer
+		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
+			return err
+		}
+		return unwanted()
+	}
+	saved := func(images string) error {
+		b, _ := json.Marshal(record) // plain values always marshal
+		return errors.Join(unwanted(), atomicfile.WriteFile(filepath.Join(images, sleepFile), b, 0o600))
+	}
+	err := sl.standIns.Begin(s.ID, s.NICs, nil)
+	if err == nil {
+		err = wait.Sleep(ctx, settleTime)
+	}
+	if err == nil {
+		err = sl.suspender.suspend(ctx, s, frozen, saved)
+	}
+	if suspension, _ := sl.suspender.Suspension(s.ID); err == nil || suspension == runtime.Suspended {
+		return err // it must not run once its memory is complete
+	}
+	return errors.Join(err, sl.EndStandIn(context.WithoutCancel(ctx), s))
+}
+
+// Sleeping returns the record of a container that sleeps, or nil, and whether the container has a stand-in.
+func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err error) {
+	standIn = sl.standIns.Exists(id)
+	b, err := readImageFile(filepath.Join(sl.dir.saved(id), memory), sleepFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, standIn, nil
+	}
+	if err != nil {
+		return nil, standIn, fmt.Errorf("failed to check whether container %d sleeps: %w", id, err)
+	}
+	if json.Unmarshal(b, &record) != nil { // without the record, it is resumed like a suspended container
+		return nil, standIn, nil
+	}
+	return record, standIn, nil
+}
+
+// StandIn creates or updates the stand-in of a sleeping container (idempotent).
+func (sl *Sleeper) StandIn(s runtime.Spec, ports runtime.OpenPorts) error {
+	return sl.standIns.Begin(s.ID, s.NICs, &ports)
+}
+
+// EndStandIn removes the stand-in of a container (idempotent). A container that runs gets the held frames, and is
+// thawed if it was left frozen on its way to sleep. For any other, s needs only the ID.
+func (sl *Sleeper) EndStandIn(ctx context.Context, s runtime.Spec) error {
+	st, err := sl.oci.Status(s.ID)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		return sl.standIns.End(s.ID, nil)
+	}
+	c := sl.suspender.checkpointer
+	if err := c.ClearImages(ctx, filepath.Join(sl.dir.saved(s.ID), memoryNew)); err != nil { // waits for CRIU
+		return err
+	}
+	if err := c.Thaw(ctx, s); err != nil { // it also takes the traffic back
+		return err
+	}
+	return sl.standIns.End(s.ID, s.NICs)
+}
+
+// Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.
+func (sl *Sleeper) Deliver(s runtime.Spec, frames [][]byte) error {
+	return sl.network.Replay(s.ID, runtime.WithoutFirewalls(s.NICs), frames)
+}
+
+// KeepSuspended turns a sleeping container into a suspended one (idempotent).
+func (sl *Sleeper) KeepSuspended(id int) error {
+	return forgetSleep(filepath.Join(sl.dir.saved(id), memory))
+}
+
+// FreeMemory returns the bytes of memory that this host has available.
+func (sl *Sleeper) FreeMemory() (int64, error) {
+	free, err := sl.preflight.FreeCapacity()
+	return free.RAM, err
+}
+
+// forgetSleep removes the record from a checkpoint, so that its host no longer treats it as a sleeping container.
+func forgetSleep(images string) error {
+	if err := os.Remove(filepath.Join(images, sleepFile)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+package runtime
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Activity is a sample of what a running container does. Its counters only grow while the container runs.
+type Activity struct {
+	CPU  time.Duration
+	Disk int64 // bytes read and written
+
+	Opened    int64 // TCP connections, including those on the loopback interface
+	Sent      int64 // packets on the other interfaces
+	Datagrams int64 // UDP datagrams read and sent
+	// Incidental is an upper bound of the Datagrams that were broadcasts, multicasts or on the loopback interface.
+	Incidental int64
+	Unread     int64 // bytes that wait in its UDP sockets
+
+	Peer  netip.AddrPort // the other end of a TCP connection that leaves the container; zero: there is none
+	Ports OpenPorts
+	Timer time.Time // the earliest wall-clock timer; zero: none
+}
+
+// OpenPorts describes how a container treats packets from outside.
+type OpenPorts struct {
+	Listeners []Listener `json:"listeners,omitempty"`
+	Filters   bool       `json:"filters,omitempty"`   // it has a firewall of its own, which may drop any packet
+	Redirects bool       `json:"redirects,omitempty"` // it has NAT rules, so any port may lead to a listener
+}
+
+// Listener is a socket that takes packets from outside of its container.
+type Listener struct {
+	Proto   byte           `json:"proto"`   // TCP or UDP
+	Address netip.AddrPort `json:"address"` // the unspecified IPv6 address also covers IPv4
+}
+
+// Listens reports whether a packet of a protocol for an address may reach a listener.
+func (p OpenPorts) Listens(proto byte, to netip.AddrPort) bool {
+	for _, l := range p.Listeners {
+		a := l.Address.Addr()
+		if l.Proto == proto && l.Address.Port() == to.Port() &&
+			(a == to.Addr() || a.IsUnspecified() && (a.Is6() || to.Addr().Is4())) {
+			return true
+		}
+	}
+	return p.Redirects
+}
+
+// Sleep is stored with the saved memory of a container that its host may wake.
+type Sleep struct {
+	Epoch  uint64    `json:"epoch"`  // of the run that it continues
+	Memory int64     `json:"memory"` // bytes that it used, without the page cache
+	Ports  OpenPorts `json:"ports"`
+	Timer  time.Time `json:"timer,omitzero"` // as in Activity
+}
+
+// StandIns takes the place of sleeping containers in their networks. A stand-in answers address resolution, and holds
+// the frames that must wake its container. It passes the container's firewall, isolation and fence. It outlives the
+// agent, but then neither answers nor holds. While it exists, Ports.Close and Ports.Unplug keep the container's rules
+// and routes, Ports.Open takes the traffic back, and Ports.Forget ends it.
+type StandIns interface {
+	// Notify sets the receiver of events. It must be called before Begin.
+	Notify(StandInEvents)
+	// Begin directs the traffic of a container to its stand-in, which it creates or updates (idempotent). If ports is
+	// nil, the stand-in holds all frames until Listen.
+	Begin(id int, nics []NIC, ports *OpenPorts) error
+	// Listen sets the ports, and reports whether a frame is held that must wake the container.
+	Listen(id int, ports OpenPorts) bool
+	// Exists reports whether a container has a stand-in.
+	Exists(id int) bool
+	// End removes a stand-in (idempotent). If nics is not nil, their ports must be open, and get the held frames.
+	End(id int, nics []NIC) error
+}
+
+// StandInEvents receives the events of stand-ins. Its methods must not block.
+type StandInEvents interface {
+	// Wanted is called for each frame that must wake a container. Cause is like "tcp/80 from 192.0.2.7".
+	Wanted(id int, cause string)
+	// Undelivered passes the frames of a stand-in that has ended without its container, as Replay takes them.
+	Undelivered(id int, frames [][]byte)
+}
+
+// ErrWanted reports that a container did not fall asleep, because a packet for it arrived meanwhile.
+var ErrWanted = errors.New("a packet arrived for it")
+
+// ResumeError reports that saved memory could not be restored. The memory is kept.
+type ResumeError struct {
+	Err    error
+	Remedy string // may be empty
+}
+
+// Error implements error.
+func (e ResumeError) Error() string {
+	text := "failed to resume from the saved memory, which is kept: " + e.Err.Error()
+	if e.Remedy != "" {
+		text += "; " + e.Remedy
+	}
+	return text
+}
+
+// Unwrap returns the cause.
+func (e ResumeError) Unwrap() error { return e.Err }
+
+// WithoutFirewalls returns NICs for the replay of frames that have passed the firewall already.
+func WithoutFirewalls(nics []NIC) []NIC {
+	nics = slices.Clone(nics)
+	for i := range nics {
+		nics[i].Firewall = nil
+	}
+	return nics
+}

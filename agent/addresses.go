@@ -95,6 +95,9 @@ func (a *Agent) reportAddresses(ctx context.Context) error {
 			}
 		}
 		if h := st.State().Host(report.Name); len(own) > 0 && h != nil && !slices.Equal(h.Addresses, report.Addresses) {
+			if a.deps.MACs != nil {
+				report.MACs = a.deps.MACs()
+			}
 			_, err = st.Commit(ctx, report)
 		}
 		if err != nil && previous == nil && ctx.Err() == nil {

@@ -60,6 +60,7 @@ type Deps struct {
 	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
 	Resolver  Resolver                     // nil: no DNS
 	Addresses func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
+	MACs      func() []string              // of the interfaces that have those addresses; may be nil
 	ProcFS    ProcFS                       // nil: containers see the host's /proc values
 	Doctor    func(ctx context.Context) []api.Finding
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none

@@ -49,6 +49,7 @@ type Host struct {
 	Boot      string   `json:"boot,omitempty"`
 	Orphans   int      `json:"orphans,omitempty"`   // last reported count
 	Addresses []string `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
+	MACs      []string `json:"macs,omitempty"`      // of the interfaces that have those addresses
 
 	WireGuard WireGuard `json:"wireguard,omitzero"` // zero on a witness
 }

@@ -101,6 +101,12 @@ func TestDHCP(t *testing.T) {
 	}
 	k.checkLeased(c.Name, "10.77.251.7", "nslookup")
 	k.mustFail(1, []string{reservedMAC, "taken"}, "create", "twin", "--template", "busybox", "--mac", reservedMAC)
+	ofHost, _ := k.on("host2", "cat /sys/class/net/vzbr0/address")
+	k.mustFail(1, []string{ofHost, "host2"}, "create", "twin", "--template", "busybox", "--mac", ofHost)
+	if !vzJSON[api.Container](k, "clone", c.Name, "copy").DHCP {
+		t.Error("a clone does not use DHCP")
+	}
+	k.vz("destroy", "-y", "--now", "copy")
 	manifest := k.vz("export", c.Name)
 	if r := k.at("host1", strings.NewReader(manifest), "diff", "-f", "-"); r.code != 0 ||
 		!strings.Contains(manifest, "ip: dhcp") {

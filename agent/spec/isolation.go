@@ -33,7 +33,9 @@ func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 				i.Unfiltered = append(i.Unfiltered, runtime.Member{ID: c.ID, Index: n.Index})
 			}
 			m := runtime.Member{ID: c.ID, Index: n.Index, MAC: n.MAC}
-			if cluster.ChosenMAC(n.MAC) != "" {
+			// Until a container starts, its address may still be that of the machine that it replaces.
+			stopped := c.State == cluster.Stopped && c.Desired == cluster.WantStopped
+			if cluster.ChosenMAC(n.MAC) != "" && !stopped && !c.InTrash() {
 				i.ChosenMACs = append(i.ChosenMACs, n.MAC)
 			}
 			if !isClosed(s.Network(n.Network)) { // a closed overlay may reuse the addresses of other machines

@@ -195,6 +195,7 @@ type UpdateHost struct {
 	Boot      string            `json:"boot,omitempty"`      // the agent's ID for this boot of the machine
 	Orphans   *int              `json:"orphans,omitempty"`   // number of orphans
 	Addresses []string          `json:"addresses,omitempty"` // as in Host
+	MACs      []string          `json:"macs,omitempty"`      // as in Host; only with Addresses
 	CPUClass  string            `json:"cpu_class,omitempty"`
 	WireGuard cluster.WireGuard `json:"wireguard,omitzero"`
 }
@@ -216,7 +217,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		h.Orphans = *c.Orphans
 	}
 	if len(c.Addresses) > 0 {
-		h.Addresses = slices.Clone(c.Addresses)
+		h.Addresses, h.MACs = slices.Clone(c.Addresses), slices.Clone(c.MACs)
 	}
 	if c.Labels != nil {
 		h.Labels = h.LabelsWith(c.Labels)
@@ -228,7 +229,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version &&
-		slices.Equal(h.Addresses, old.Addresses) &&
+		slices.Equal(h.Addresses, old.Addresses) && slices.Equal(h.MACs, old.MACs) &&
 		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans &&
 		maps.Equal(h.Labels, old.Labels) &&
 		h.CPUClass == old.CPUClass && h.WireGuard == old.WireGuard

@@ -42,6 +42,16 @@ func (s *State) macOwner(mac string, ct *cluster.Container) *cluster.Container {
 	return nil
 }
 
+// hostWithMAC returns the name of the host that has a MAC address, or "".
+func (s *State) hostWithMAC(mac string) string {
+	for _, h := range s.hostList() {
+		if slices.Contains(h.MACs, mac) {
+			return h.Name
+		}
+	}
+	return ""
+}
+
 // chooseMAC returns the MAC address for an interface of ct that has none yet. A request for an address of the cluster's
 // own range is the same as none, because any user may send the record of another container as a request.
 func (s *State) chooseMAC(ct *cluster.Container, index int, request string) (string, error) {
@@ -51,6 +61,10 @@ func (s *State) chooseMAC(ct *cluster.Container, index int, request string) (str
 	}
 	if mac == "" {
 		return s.assignMAC(ct, index), nil
+	}
+	if h := s.hostWithMAC(mac); h != "" {
+		return "", cluster.Refuse(cluster.ErrConflict, "the MAC address %s belongs to host %s; choose another one, or auto",
+			mac, h)
 	}
 	if o := s.macOwner(mac, ct); o == ct {
 		return "", cluster.Refuse(cluster.ErrConflict,
@@ -93,7 +107,7 @@ func (s *State) reclaimMACs(ct *cluster.Container, former []cluster.NIC) (lost [
 		chosen, _ := cluster.ParseMAC(was.MAC)
 		valid := chosen == was.MAC || len(parsed) == 6 && parsed.String() == was.MAC && first <= was.MAC &&
 			was.MAC <= last
-		if !valid || s.macOwner(was.MAC, ct) != nil {
+		if !valid || s.macOwner(was.MAC, ct) != nil || s.hostWithMAC(was.MAC) != "" {
 			lost = append(lost, was)
 			continue
 		}

@@ -30,11 +30,13 @@ func TestMACsAreUnique(t *testing.T) {
 	if err != nil || s.Container(101).MAC != someMAC {
 		t.Fatalf("it has %+v: %v", s.Container(101), err)
 	}
+	const ofHost = "52:54:00:00:00:02"
+	s = must(t, s, UpdateHost{Name: "h2", Addresses: []string{"10.0.0.2"}, MACs: []string{ofHost}})
 	second := func(id int, mac string) Command {
 		return SetContainer{ID: id, NICAdd: []cluster.NIC{{Name: "eth1", MAC: mac}}}
 	}
 	for _, c := range []Command{
-		createWithMAC(103, someMAC),
+		createWithMAC(103, someMAC), createWithMAC(103, ofHost),
 		SetContainer{ID: 102, MAC: new(someMAC)},
 		second(101, someMAC), second(102, someMAC),
 	} {

@@ -46,6 +46,19 @@ func HostAddresses() ([]netip.Addr, error) {
 	return slices.Compact(found), nil
 }
 
+// HostMACs returns the MAC addresses of the interfaces that have the HostAddresses, in order.
+func HostMACs() (macs []string) {
+	all, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // HostAddresses reports the error
+	for _, a := range all {
+		if link, err := netlink.LinkByIndex(a.LinkIndex); err == nil && a.IP.IsGlobalUnicast() &&
+			len(link.Attrs().HardwareAddr) == 6 {
+			macs = append(macs, link.Attrs().HardwareAddr.String())
+		}
+	}
+	slices.Sort(macs)
+	return slices.Compact(macs)
+}
+
 // admit makes the overlays accept packets only from hosts of the cluster. It does not affect other users of VXLAN on
 // this host.
 func (n *Network) admit(r runtime.Routes) error {

@@ -193,7 +193,7 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 	local := func(m cluster.Mount) bool { return !m.Shared }
 	if now.Rules.Pinned != "" && slices.ContainsFunc(old.Mounts, local) && !slices.ContainsFunc(now.Mounts, local) {
 		notes = append(notes,
-			fmt.Sprintf("the container no longer mounts a directory of %s but stays pinned there; "+
+			fmt.Sprintf("the container no longer mounts a volume or directory of %s but stays pinned there; "+
 				"run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
 	}
 	if now.State != cluster.Running {

@@ -19,7 +19,10 @@ func cloneCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the clone, unique in the cluster (default: ct<CTID>)"},
 			&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the clone's name)"},
-			&cli.StringFlag{Name: "ip", Value: "auto", Usage: "`ADDR` from the address pool, or auto or none"},
+			&cli.StringFlag{
+				Name:  "ip",
+				Usage: "`ADDR` from the address pool, auto, dhcp or none (default: dhcp if the original has it, or auto)",
+			},
 			&cli.StringSliceFlag{
 				Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)",
 			},

@@ -27,9 +27,9 @@ func TestSnapshotCommands(t *testing.T) {
 		"clone web web2 --start --ip none": `POST /v1/containers/web/clone ` +
 			`{"timeout":"10m0s","name":"web2","ip":"none","start":true}`,
 		"clone db db2 --volume data:/srv:ro --unbind /x": `POST /v1/containers/db/clone ` +
-			`{"timeout":"10m0s","name":"db2","ip":"auto","volume":[{"volume":"data","source":"","path":"/srv","read_only":true}],"unbind":["/x"]}`,
+			`{"timeout":"10m0s","name":"db2","volume":[{"volume":"data","source":"","path":"/srv","read_only":true}],"unbind":["/x"]}`,
 		"clone web 105 --snapshot before": `POST /v1/containers/web/clone ` +
-			`{"timeout":"10m0s","id":105,"ip":"auto","snapshot":"before"}`,
+			`{"timeout":"10m0s","id":105,"snapshot":"before"}`,
 		"reinstall -y web --keep /srv --keep /etc/x": `POST /v1/containers/web/reinstall ` +
 			`{"timeout":"10m0s","keep":["/srv","/etc/x"]}`,
 	} {

@@ -164,7 +164,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		}
 	}
 	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
-	deps.Addresses, deps.RecentLog = network.HostAddresses, recentLog(&tail)
+	deps.Addresses, deps.MACs, deps.RecentLog = network.HostAddresses, network.HostMACs, recentLog(&tail)
 	a, err := agent.New(cfg, deps)
 	if err != nil {
 		return err

@@ -58,6 +58,8 @@ func commandCases() []commandCase {
 		},
 		{args: []string{"suspend", victim}, from: cluster.Running, to: cluster.Suspended},
 		{args: []string{"resume", victim}, from: cluster.Suspended, to: cluster.Running},
+		{args: []string{"sleep", victim}, from: cluster.Running, to: cluster.Sleeping},
+		{args: []string{"start", victim, "--timeout=1m"}, from: cluster.Sleeping, to: cluster.Running},
 		{
 			args: []string{"snapshot", "create", victim, "new", "--memory"}, from: cluster.Running, to: cluster.Running,
 			checkResult: (*crashLab).checkSnapshot,
@@ -161,6 +163,8 @@ func (c *crashLab) prepare(v commandCase) {
 		c.vz("stop", victim)
 	case cluster.Suspended:
 		c.vz("suspend", victim)
+	case cluster.Sleeping:
+		c.vz("sleep", victim)
 	}
 }
 

@@ -328,7 +328,7 @@ func TestSleepSurvivesFaults(t *testing.T) {
 
 	s.sleep()
 	k.repair("host2", func(data string) error {
-		found, _ := filepath.Glob(fmt.Sprintf("%s/*/%d/*/inventory.img", data, s.id))
+		found, _ := filepath.Glob(fmt.Sprintf("%s/containers/%d/*/*/inventory.img", data, s.id))
 		if len(found) != 1 {
 			return fmt.Errorf("the saved memory is at %v", found)
 		}

@@ -63,8 +63,8 @@ func (s *State) chooseMAC(ct *cluster.Container, index int, request string) (str
 		return s.assignMAC(ct, index), nil
 	}
 	if h := s.hostWithMAC(mac); h != "" {
-		return "", cluster.Refuse(cluster.ErrConflict, "the MAC address %s belongs to host %s; choose another one, or auto",
-			mac, h)
+		return "", cluster.Refuse(cluster.ErrConflict,
+			"the MAC address %s belongs to host %s; choose another one, or auto", mac, h)
 	}
 	if o := s.macOwner(mac, ct); o == ct {
 		return "", cluster.Refuse(cluster.ErrConflict,

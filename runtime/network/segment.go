@@ -221,7 +221,7 @@ func privateBridge(name string) (bridge netlink.Link, fresh bool, err error) {
 func attach(bridge netlink.Link, l netlink.Link) error {
 	name := l.Attrs().Name
 	if err := netlink.LinkAdd(l); errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("cannot create %s, because the kernel has no %s interfaces; load their module (8021q or vxlan)",
+		return fmt.Errorf("cannot create %s: the kernel has no %s interfaces; load the module 8021q or vxlan",
 			name, l.Type())
 	} else if err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("cannot create %s: %w", name, err)

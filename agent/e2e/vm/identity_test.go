@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/e2e/identitytest"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
@@ -53,4 +54,28 @@ func TestSQLiteMigrates(t *testing.T) {
 	k.waitForCluster()
 	k.vz("resume", "db")
 	db.Check("a reboot of the host")
+
+	// It sleeps through a reboot, and a connection from outside wakes it.
+	k.inside("db", "httpd -p 80")
+	to := address(vzJSON[api.Container](k, "sleep", "db")) + ":80"
+	k.on("host2", "systemctl start vzcluster-shutdown")
+	if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
+		t.Fatal(err)
+	}
+	k.waitForCluster()
+	k.waitForStates(map[string]cluster.ContainerState{"db": cluster.Sleeping}, 0)
+	k.waitFor("an answer from "+to, func() error {
+		c, err := k.lab.Dial(t.Context(), to)
+		if err == nil {
+			defer c.Close()
+			fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
+			_, err = c.Read(make([]byte, 1))
+		}
+		return err
+	})
+	k.waitForStates(map[string]cluster.ContainerState{"db": cluster.Running}, 0)
+	if woke := vzJSON[api.Container](k, "show", "db").Sleep.Last; !strings.HasPrefix(woke.Cause, "tcp/80") {
+		t.Errorf("its last wake is %+v", woke)
+	}
+	db.Check("a sleep through a reboot")
 }

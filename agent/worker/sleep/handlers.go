@@ -111,7 +111,8 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 		var sessions int
 		claimed := k.claim(c.ID, func(e *entry) bool {
 			sessions = e.sessions
-			return sessions == 0 && k.Applied.Get(c.ID).Asleep == nil
+			now := k.Store.State().Container(c.ID) // its last wake must be reported first, or it would not be counted
+			return sessions == 0 && k.Applied.Get(c.ID).Asleep == nil && now != nil && now.State != cluster.Sleeping
 		})
 		switch {
 		case claimed:

@@ -21,7 +21,7 @@ func cloneCommand() *cli.Command {
 			&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the clone's name)"},
 			&cli.StringFlag{
 				Name:  "ip",
-				Usage: "`ADDR` from the address pool, auto, dhcp or none (default: dhcp if the original has it, or auto)",
+				Usage: "`ADDR` from the address pool, auto, dhcp or none (default: auto, or dhcp like the original)",
 			},
 			&cli.StringSliceFlag{
 				Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)",

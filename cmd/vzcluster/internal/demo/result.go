@@ -15,6 +15,7 @@ type result struct {
 	LabSeconds   float64           `json:"lab_up_s"`
 	Template     templateResult    `json:"template"`
 	Create       createResult      `json:"create"`
+	Wake         cluster.Wake      `json:"wake"`
 	Migrations   []migrationResult `json:"moves"`
 	Count        countReport       `json:"count"`
 	SSHLines     int               `json:"ssh_lines"`
@@ -93,6 +94,7 @@ func (r result) view() view.View {
 	add(view.Count(r.Create.Containers, "container")+" created and running", "%.1f s total, median %.1f s",
 		r.Create.RunningS, r.Create.MedianS)
 	add("  all serving HTTP", "after %.1f s", r.Create.ServingS)
+	add("sleeping container woken by a request", "%s", view.Millis(r.Wake.MS))
 	for i, m := range r.Migrations {
 		add(fmt.Sprintf("migration %d, %s -> %s", i+1, m.From, m.To),
 			"downtime %s, longest client wait %s, %s sent, %s total",

@@ -8,7 +8,7 @@ export type Tone = "good" | "warn" | "bad" | "info" | "neutral";
 
 const statesByTone: Record<string, string[]> = {
   good: ["running", "active", "done", "ready", "up"],
-  info: ["starting", "stopping", "migrating", "destroying", "committed", "waking", "parking", "proposed"],
+  info: ["sleeping", "starting", "stopping", "migrating", "destroying", "committed", "waking", "parking", "proposed"],
   warn: ["pending", "unknown", "cordoned", "leaving", "paused", "aborted", "lagging", "unhealthy"],
   bad: ["failed", "fenced", "down"],
 };

@@ -6,7 +6,7 @@ import { Button, Loaded, Meter, Page, Panel, Stat, ToneIcon } from "../kit";
 import { RecentActivity } from "./containers/Activity";
 import { CreateButton } from "./containers/Create";
 import { ContainerTable, NoContainers } from "./containers/List";
-import { isRunning } from "./containers/state";
+import { isUp } from "./containers/state";
 import { useOffer } from "./hosts/shared";
 import { Hosts } from "./overview/Hosts";
 import { Migrations } from "./overview/Migrations";
@@ -140,13 +140,11 @@ function Share({ part, whole }: { part: number; whole: number }) {
 
 function ContainerCount({ status }: { status: Status }) {
   const containers = status.containers ?? [];
+  const sleeping = containers.filter(({ state }) => state === "sleeping").length;
   const available = containers.filter(({ ha }) => ha?.rpo_ms).length;
   return (
-    <Stat
-      label="Containers running"
-      value={<Share part={containers.filter(isRunning).length} whole={containers.length} />}
-    >
-      {available} highly available
+    <Stat label="Containers running" value={<Share part={containers.filter(isUp).length} whole={containers.length} />}>
+      {available} highly available{sleeping > 0 && `, ${sleeping} sleeping`}
     </Stat>
   );
 }

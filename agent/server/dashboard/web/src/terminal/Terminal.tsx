@@ -7,7 +7,7 @@ import { SquareTerminal } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { Container } from "../api";
 import { Button, Checkbox, Empty, Panel, State } from "../kit";
-import { isRunning } from "../pages/containers/state";
+import { isUp } from "../pages/containers/state";
 import { Session, type SessionState } from "./session";
 
 interface Props {
@@ -22,7 +22,7 @@ const encoder = new TextEncoder();
 export function Terminal({ container, visible }: Props) {
   const [shell, setShell] = useState(0);
   const started = useRef(false);
-  started.current ||= isRunning(container) && visible;
+  started.current ||= isUp(container) && visible;
   if (started.current) return <Shell key={shell} {...{ container, visible }} onNew={() => setShell(shell + 1)} />;
   return (
     <Panel>
@@ -108,7 +108,7 @@ function Shell({ container, visible, onNew }: Props & { onNew: () => void }) {
           <small class="hide-phone">Shift+Tab leaves the terminal</small>
           <Checkbox label="Screen reader" value={screenReader} onChange={setScreenReader} />
           {state.name === "ended" && (
-            <Button small kind="primary" disabled={!isRunning(container)} onClick={onNew}>
+            <Button small kind="primary" disabled={!isUp(container)} onClick={onNew}>
               New shell
             </Button>
           )}

@@ -1,11 +1,11 @@
-import { ArrowLeftRight, Play, RotateCw, SlidersHorizontal, Power, Trash2 } from "lucide-preact";
+import { ArrowLeftRight, Moon, Play, RotateCw, SlidersHorizontal, Power, Sun, Trash2 } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { path, useAccess, useQuery, useStatus, type Container } from "../../api";
 import { sentence } from "../../format";
 import { Button, lazy, Loaded, Notice, openDialog, Page, Panel, State, Tabs, toneOf } from "../../kit";
 import { href } from "../../router";
 import { ContainerBackups } from "../backups/List";
-import { DestroyDialog, ResizeDialog, restart, start, StopDialog } from "./actions";
+import { DestroyDialog, ResizeDialog, restart, sleepOrWake, start, StopDialog } from "./actions";
 import { ContainerEvents } from "./Activity";
 import { BootLog } from "./BootLog";
 import { MigrateDialog } from "./Migrate";
@@ -77,6 +77,7 @@ function CurrentMigration({ container }: { container: Container }) {
 function Actions({ container }: { container: Container }) {
   const { cluster } = useAccess();
   const { state, host } = container;
+  const up = state === "running" || state === "sleeping";
   return (
     <>
       {canStart(container) && (
@@ -93,7 +94,12 @@ function Actions({ container }: { container: Container }) {
           Stop
         </Button>
       )}
-      <Button icon={RotateCw} disabled={state !== "running"} onClick={() => restart(container)}>
+      {up && (
+        <Button icon={state === "sleeping" ? Sun : Moon} onClick={() => sleepOrWake(container)}>
+          {state === "sleeping" ? "Wake" : "Sleep"}
+        </Button>
+      )}
+      <Button icon={RotateCw} disabled={!up} onClick={() => restart(container)}>
         Restart
       </Button>
       <Button icon={SlidersHorizontal} onClick={() => openDialog(<ResizeDialog container={container} />)}>

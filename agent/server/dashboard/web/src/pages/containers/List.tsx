@@ -19,7 +19,7 @@ import {
 import { href, navigate, useParam } from "../../router";
 import { start, StopDialog, TrashDialog } from "./actions";
 import { CreateButton } from "./Create";
-import { addressesOf, canStart, canStop, isRunning, portsOf } from "./state";
+import { addressesOf, canStart, canStop, isUp, portsOf } from "./state";
 
 export function List() {
   const { operate } = useAccess();
@@ -125,7 +125,7 @@ function RowActions({ container }: { container: Container }) {
   const stop = () => openDialog(<StopDialog container={container} />);
   return (
     <div class="row">
-      {isRunning(container) && (
+      {isUp(container) && (
         <Button
           {...style}
           icon={SquareTerminal}

@@ -27,6 +27,7 @@ export function Summary({ container }: Props) {
       </div>
       <div class="stack">
         <Details container={container} />
+        {(!!container.sleep_after || container.sleep) && <Sleep container={container} />}
         {!!container.ha?.rpo_ms && <Standby container={container} />}
       </div>
     </div>
@@ -78,6 +79,25 @@ function Details({ container: c }: Props) {
           Restarts: c.restarted || undefined,
           "Last backup": c.backup?.time && <Time value={c.backup.time} />,
           Created: dateTime(c.created),
+        }}
+      />
+    </Panel>
+  );
+}
+
+function Sleep({ container: { sleep, sleep_after, wake_every, awake } }: Props) {
+  const last = sleep?.last_wake;
+  return (
+    <Panel title="Sleep">
+      <Facts
+        items={{
+          "Sleeps after": sleep_after ? `${sleep_after} without activity` : "never",
+          "Wakes every": wake_every,
+          "Fell asleep": sleep?.since && <Time value={sleep.since} />,
+          "Awake because": awake,
+          "Waits for memory": sleep?.wanted_by && `to wake for ${sleep.wanted_by}`,
+          "Last wake": last && `${duration(last.ms)}, for ${last.cause}`,
+          Wakes: sleep?.wakes,
         }}
       />
     </Panel>
@@ -138,6 +158,7 @@ function verdict(c: Container): [Tone, string] {
   if (c.pin) return ["warn", `it cannot migrate, because it is pinned to ${c.pin}`];
   if (c.bind?.some((mount) => !mount.shared)) return ["warn", "it cannot migrate, because it mounts a host directory"];
   if (c.state === "unknown") return ["warn", "it cannot migrate while its host is unreachable"];
+  if (c.state === "sleeping") return ["good", "it migrates with its saved memory, and does not wake for that"];
   if (!isRunning(c)) return ["info", "it is not running, so a migration only copies its files"];
   if (!c.preflight) return ["neutral", "its host has not checked yet whether it can migrate live"];
   if (blockers > 0) return ["warn", `it cannot migrate live: the last check found ${count(blockers, "blocker")}`];

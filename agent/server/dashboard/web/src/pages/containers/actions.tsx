@@ -26,6 +26,11 @@ export async function start({ id, name, state }: Container) {
   toast(`Started ${name}.`);
 }
 
+export async function sleepOrWake({ id, name, state }: Container) {
+  await api.post(path`/v1/containers/${id}/${state === "sleeping" ? "start" : "sleep"}`, {});
+  toast(state === "sleeping" ? `${name} is awake.` : `${name} is sleeping.`);
+}
+
 export function restart({ id, name }: Container) {
   confirm({
     title: `Restart ${name}?`,

@@ -4,6 +4,9 @@ import type { Container } from "../../api";
 export const isRunning = ({ state, desired }: Container) =>
   state === "running" || (state === "migrating" && desired === "running");
 
+/** Reports whether the container serves requests, for which it may have to wake. */
+export const isUp = (container: Container) => isRunning(container) || container.state === "sleeping";
+
 export const canStart = ({ state }: Container) => ["stopped", "failed", "suspended"].includes(state);
 
 export const canStop = ({ state, desired }: Container) => desired === "running" && state !== "migrating";

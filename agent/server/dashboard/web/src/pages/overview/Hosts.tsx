@@ -68,7 +68,7 @@ function Chips(props: { host: Host; containers: Container[]; migrations: Operati
   const arriving = new Set(migrations.filter(({ to }) => to === host.name).map(({ container }) => container));
   const all = containers.filter((c) => c.host === host.name || arriving.has(c.id));
   // On a full host, the containers in an unusual state must not be among the hidden ones.
-  const isUsual = (c: Container) => Number(c.state === "running" || c.state === "stopped");
+  const isUsual = (c: Container) => Number(["running", "sleeping", "stopped"].includes(c.state));
   const shown = all.length > limit ? all.sort((a, b) => isUsual(a) - isUsual(b)).slice(0, limit) : all;
   if (all.length === 0) return <small>No containers</small>;
   return (

@@ -31,7 +31,7 @@ function ofHost(host: Host): Finding[] {
 function ofContainer(c: Container, seesHosts: boolean): Finding[] {
   const { state, detail, ha, network_fault, backup } = c;
   const dhcp = c.dhcp_leases?.find((lease) => lease.error);
-  const needsStandby = !!ha?.rpo_ms && state === "running";
+  const needsStandby = !!ha?.rpo_ms && (state === "running" || state === "sleeping");
   return [
     state === "failed" && ["bad", because("has failed", detail)],
     state === "fenced" && ["bad", "is fenced, because its lease has expired"],

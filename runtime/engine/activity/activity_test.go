@@ -1,0 +1,64 @@
+package activity
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestSockets(t *testing.T) {
+	const loopback, any4, own, client = "0100007F", "00000000", "010200C0", "070200C0"
+	row := func(local, remote string, state int) string {
+		return fmt.Sprintf(" 0: %s %s %02X 00000000:00000010 00:00000000\n", local, remote, state)
+	}
+	quiet := "  sl  local_address rem_address   st tx_queue rx_queue\n" +
+		row(any4+":0050", any4+":0000", unix.BPF_TCP_LISTEN) +
+		row(loopback+":18EB", any4+":0000", unix.BPF_TCP_LISTEN) +
+		row(loopback+":18EB", loopback+":9000", unix.BPF_TCP_ESTABLISHED) +
+		row(own+":0050", own+":9000", unix.BPF_TCP_ESTABLISHED) +
+		row(own+":0050", client+":9000", unix.BPF_TCP_TIME_WAIT)
+	a := parse(map[string]string{"tcp": quiet, "udp": row(own+":0035", any4+":0000", unix.BPF_TCP_CLOSE)})
+	if got := fmt.Sprint(a.Ports.Listeners); a.Peer.IsValid() || got != "[{6 0.0.0.0:80} {17 192.0.2.1:53}]" {
+		t.Errorf("it has the peer %s and the listeners %s", a.Peer, got)
+	}
+	a = parse(map[string]string{"tcp": quiet + row(own+":0050", client+":9001", unix.BPF_TCP_CLOSE_WAIT)})
+	if a.Peer != netip.MustParseAddrPort("192.0.2.7:36865") {
+		t.Errorf("it has the peer %s", a.Peer)
+	}
+}
+
+func TestReadCountsAndFindsTheTimer(t *testing.T) {
+	self, due := os.Getpid(), time.Now().Add(time.Hour)
+	set := func(clock, flags int, at int64) {
+		fd, err := unix.TimerfdCreate(clock, unix.TFD_CLOEXEC)
+		if err == nil {
+			t.Cleanup(func() { unix.Close(fd) })
+			err = unix.TimerfdSettime(fd, flags, &unix.ItimerSpec{Value: unix.NsecToTimespec(at)}, nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	set(unix.CLOCK_MONOTONIC, 0, int64(time.Minute))
+	set(unix.CLOCK_REALTIME, 0, int64(time.Minute))
+	set(unix.CLOCK_REALTIME, unix.TFD_TIMER_ABSTIME, due.Add(time.Hour).UnixNano())
+	set(unix.CLOCK_REALTIME, unix.TFD_TIMER_ABSTIME, due.UnixNano())
+	before, err := Read(self, []int{self})
+	if err != nil || before.Timer.Sub(due).Abs() > time.Minute {
+		t.Fatalf("the timer is at %s, want %s: %v", before.Timer, due, err)
+	}
+	c, err := net.Dial("udp", "127.0.0.1:9")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	fmt.Fprint(c, "x")
+	if after, _ := Read(self, nil); after.Datagrams <= before.Datagrams || after.Incidental <= before.Incidental {
+		t.Errorf("a datagram on the loopback interface changed %+v to %+v", before, after)
+	}
+}

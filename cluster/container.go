@@ -99,7 +99,11 @@ type Container struct {
 
 	Scripts Scripts `json:"scripts,omitempty"`
 	// UserData is the input of cloud-init at the first boot. It is a secret, which no response includes.
-	UserData  string     `json:"user_data,omitempty"`
+	UserData string `json:"user_data,omitempty"`
+	// RootLogin is written into the files before the first boot. NextRootLogin replaces it when a reinstall succeeds.
+	RootLogin     RootLogin `json:"root_login,omitzero"`
+	NextRootLogin RootLogin `json:"next_root_login,omitzero"`
+
 	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
 	HA        HA         `json:"ha,omitzero"`         // zero: it never had a standby
 	Arrival   Arrival    `json:"arrival,omitzero"`

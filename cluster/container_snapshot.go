@@ -31,6 +31,8 @@ type FileSettings struct {
 	Files       int64       `json:"files,omitempty"`
 	SoftDisk    int64       `json:"disk_soft,omitempty"`
 	SoftFiles   int64       `json:"files_soft,omitempty"`
+
+	RootLogin RootLogin `json:"root_login,omitzero"`
 }
 
 // AtSnapshot returns a copy of the container with the settings that belong to the files of a snapshot.
@@ -38,7 +40,7 @@ func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 	ct := *c
 	ct.Digest = snap.Digest
 	if f := snap.Settings; f != nil {
-		ct.Template, ct.Application, ct.Hostname = f.Template, f.Application, f.Hostname
+		ct.Template, ct.Application, ct.Hostname, ct.RootLogin = f.Template, f.Application, f.Hostname, f.RootLogin
 		ct.Limits.Disk, ct.Limits.Files = f.Disk, f.Files
 		ct.Limits.SoftDisk, ct.Limits.SoftFiles = f.SoftDisk, f.SoftFiles
 	}

@@ -38,5 +38,26 @@ func UserDataDigest(data string) string {
 	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(data)))
 }
 
+// RootLogin holds the SSH keys and the password that root gets in new files. No response includes it.
+type RootLogin struct {
+	ID   string `json:"id"`             // unique; the files record it, so that they get the login only once
+	Keys string `json:"keys,omitempty"` // lines of authorized_keys
+	Hash string `json:"hash,omitempty"` // of the password, as in crypt(5)
+}
+
+// MaxRootKeys is the size limit of RootLogin.Keys in bytes. Every host keeps the keys in memory.
+const MaxRootKeys = 16 << 10
+
+// Check bounds a login, which may come from a backup file.
+func (l RootLogin) Check() error {
+	switch {
+	case len(l.Keys) > MaxRootKeys:
+		return Refuse(ErrInvalid, "the SSH keys are larger than %s; add the rest later", Bytes(MaxRootKeys))
+	case len(l.ID+l.Hash) > 256 || strings.ContainsAny(l.ID+l.Hash, ":\n"):
+		return Refuse(ErrInvalid, "the password hash of root is invalid")
+	}
+	return nil
+}
+
 // DescribeNetworkFault joins faults into the text that the replicated state keeps.
 func DescribeNetworkFault(faults []string) string { return Shorten(strings.Join(faults, "; ")) }

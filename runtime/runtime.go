@@ -99,7 +99,8 @@ type Spec struct {
 	DNS        []string        // name servers
 	Search     []string        // DNS search domains
 
-	UserData string `json:"-"` // for cloud-init; a secret
+	UserData  string    `json:"-"` // for cloud-init; a secret
+	RootLogin RootLogin `json:"-"` // a boot writes it into files that have not had it
 
 	MaxSavedMemory int64 `json:"-"` // bytes that its memory may take on disk; 0: no limit
 }
@@ -339,6 +340,15 @@ type Edits struct {
 	// ResolvConf, Hostname and Hosts replace these files in /etc unless they are empty.
 	ResolvConf, Hostname, Hosts string
 	Check                       bool // only check that the edits are possible
+	// RootLogin is written before the other edits, unless the files have had it.
+	RootLogin RootLogin
+}
+
+// RootLogin holds the first SSH keys and password of root.
+type RootLogin struct {
+	ID   string // unique; empty: there is no login
+	Keys string // lines to add to authorized_keys
+	Hash string // crypt(5) hash; empty: the password stays
 }
 
 // ProcessInfo describes a process of a container as its host sees it.

@@ -21,6 +21,9 @@ type Container struct {
 	Snapshots      []Snapshot `json:"snapshots,omitempty"` // oldest first
 	HA             HA         `json:"ha,omitzero"`         // zero unless the container is highly available
 
+	// it is in the trash because a restored container has taken its name
+	Replaced bool `json:"replaced,omitempty"`
+
 	// its template has a newer version, which a reinstall installs
 	TemplateOutdated bool `json:"template_outdated,omitempty"`
 
@@ -36,7 +39,7 @@ type Container struct {
 func NewContainer(c *cluster.Container) Container {
 	out := Container{
 		ID: c.ID, Project: cluster.ProjectName(c.Project), Spec: c.Spec, Status: c.Status, Scripts: c.Scripts,
-		UserDataDigest: cluster.UserDataDigest(c.UserData), Snapshots: newSnapshots(c.Snapshots),
+		UserDataDigest: cluster.UserDataDigest(c.UserData), Snapshots: newSnapshots(c.Snapshots), Replaced: c.Replaced,
 	}
 	out.Network, out.NICs = networkName(c.Network), newNICs(c.NICs)
 	if c.HighlyAvailable() {
@@ -125,8 +128,9 @@ type CreateRequest struct {
 	Project string `json:"project,omitempty"` // empty: the selected project
 	Host    string `json:"host,omitempty"`    // empty: the scheduler chooses
 	// text for cloud-init, which the template must have; no response includes it
-	UserData string `json:"user_data,omitempty"`
-	Start    bool   `json:"-"`
+	UserData   string `json:"user_data,omitempty"`
+	RootAccess        // is in place before the first boot
+	Start      bool   `json:"-"`
 	// WaitForCapacity queues the container if it fits on no host. Otherwise the request fails.
 	WaitForCapacity bool `json:"wait_for_capacity,omitempty"`
 	// only in a CreateManyRequest: number of containers, named NAME-1 and so on; 0: one

@@ -21,4 +21,6 @@ type CustomizeRequest struct {
 	Keys      map[string]string `json:"keys,omitempty"`      // lines to add to authorized_keys, by user
 	TimeZone  string            `json:"time_zone,omitempty"`
 	Check     bool              `json:"check,omitempty"` // only check that the request would succeed
+
+	RootAccess // adds to Keys, and replaces the entry of root in Passwords
 }

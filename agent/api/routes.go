@@ -130,6 +130,7 @@ const (
 	RouteCreateMany        Route = "POST /v1/batch"
 	RouteImport            Route = "POST /v1/imports"
 	RouteContainer         Route = "GET /v1/containers/{ct}"
+	RouteSettingTexts      Route = "GET /v1/containers/{ct}/settings"
 	RouteSet               Route = "PATCH /v1/containers/{ct}"
 	RouteDestroy           Route = "DELETE /v1/containers/{ct}"
 	RouteAction            Route = "POST /v1/containers/{ct}/{action}"
@@ -167,6 +168,7 @@ const (
 const (
 	RouteStats        Route = "GET /v1/stats"
 	RouteUsageHistory Route = "GET /v1/containers/{ct}/usage"
+	RouteHostUsage    Route = "GET /v1/hosts/{host}/usage"
 	RouteDisk         Route = "GET /v1/disk"
 	RouteEvents       Route = "GET /v1/events"
 	RouteEventStream  Route = "GET /v1/events/stream"
@@ -483,6 +485,10 @@ func Routes() []RouteInfo {
 			Container{},
 		},
 		{RouteContainer, "Get a container (?dropped=1)", ByLeader, ProjectViewer, nil, Container{}},
+		{
+			RouteSettingTexts, "Get the settings of a container in their text form", ByLeader, ProjectViewer, nil,
+			[]SettingText{},
+		},
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{
@@ -565,7 +571,15 @@ func Routes() []RouteInfo {
 			ProcessOwner{},
 		},
 
-		{RouteStats, "Get the usage of running containers (?ct=CT)", ByMember, ProjectViewer, nil, []Stats{}},
+		{
+			RouteStats, "Get the usage of running containers (?ct=CT, ?host=HOST)", ByMember, ProjectViewer, nil,
+			[]Stats{},
+		},
+		{
+			RouteHostUsage, "Get the total usage of a host's containers over the last day", ByMember, ClusterViewer,
+			nil,
+			UsageHistory{},
+		},
 		{
 			RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil,
 			UsageHistory{},

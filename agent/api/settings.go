@@ -23,6 +23,7 @@ type Setting struct {
 	Kind    string `json:"kind"`              // such as size, rate, cores, duration, number, boolean or text
 	List    bool   `json:"list,omitempty"`    // its text form is a list
 	Default string `json:"default,omitempty"` // of a new container, in the text form
+	Unset   string `json:"unset,omitempty"`   // unless it is a list: the text form of no value, such as 0 or never
 	Min     int64  `json:"min,omitempty"`     // in bytes, bits per second or milliseconds; 0 may also mean no limit
 	Max     int64  `json:"max,omitempty"`
 	Help    string `json:"help"`
@@ -36,10 +37,43 @@ type Setting struct {
 // NewSetting converts a row of the table.
 func NewSetting(s *setting.Setting) Setting {
 	help := strings.ReplaceAll(s.Help, "`", "")
-	return Setting{
-		s.Key, s.Flag(), s.Kind.Name, s.Kind.List, s.Default, s.Min, s.Max, help, s.Group, s.Edit, s.Access.Scope,
-		s.Effect,
+	unset := ""
+	if !s.Kind.List {
+		unset = s.Words(&cluster.Spec{})[0]
 	}
+	return Setting{
+		s.Key, s.Flag(), s.Kind.Name, s.Kind.List, s.Default, unset, s.Min, s.Max, help, s.Group, s.Edit,
+		s.Access.Scope, s.Effect,
+	}
+}
+
+// SettingText is the value that a container has for one setting, in the text form that requests accept.
+type SettingText struct {
+	Key   string   `json:"key"`
+	Words []string `json:"words"` // one word, or the entries of a list
+	// if PATCH adds to this list instead of replacing it: for each word, what removes it
+	Remove []Removal `json:"remove,omitempty"`
+}
+
+// Removal is the key and the word of a PATCH that remove one entry of a list.
+type Removal struct {
+	Key  string `json:"key"`
+	Word string `json:"word"`
+}
+
+// NewSettingTexts returns the values of all settings of a container.
+func NewSettingTexts(spec *cluster.Spec) (all []SettingText) {
+	for _, s := range setting.Where((*setting.Setting).ForCreate) {
+		text := SettingText{Key: s.Key, Words: append([]string{}, s.Words(spec)...)}
+		for _, word := range text.Words {
+			if s.Remove != nil {
+				key, removal := s.Remove(word)
+				text.Remove = append(text.Remove, Removal{key, removal})
+			}
+		}
+		all = append(all, text)
+	}
+	return all
 }
 
 // MountFields is the JSON form of a list of mounts.

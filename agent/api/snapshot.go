@@ -81,4 +81,6 @@ type ReinstallRequest struct {
 	TaskRequest
 	Template string   `json:"template,omitempty"` // empty: the newest version of its template
 	Keep     []string `json:"keep,omitempty"`     // paths in the container to preserve
+
+	RootAccess // for the new files; those of the creation do not apply again
 }

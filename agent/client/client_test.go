@@ -114,8 +114,8 @@ func TestEveryRoute(t *testing.T) {
 		{"GET /v1/containers/web/logs?follow=1 ", func() error { return c.Logs(ctx, "web", true, io.Discard) }},
 		{"GET /v1/templates ", func() error { _, err := c.Templates(ctx); return err }},
 		{"GET /v1/templates/busybox ", func() error { _, err := c.Template(ctx, "busybox"); return err }},
-		{"PUT /v1/templates/busybox?systemd=auto TAR", func() error {
-			_, err := c.PutTemplate(ctx, "busybox", url.Values{"systemd": {"auto"}}, strings.NewReader("TAR"))
+		{"PUT /v1/templates/busybox?init=sh TAR", func() error {
+			_, err := c.PutTemplate(ctx, "busybox", url.Values{"init": {"sh"}}, strings.NewReader("TAR"))
 			return err
 		}},
 		{"DELETE /v1/templates/busybox ", func() error { return c.DeleteTemplate(ctx, "busybox") }},

@@ -29,6 +29,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteContainers:        rpc.JSON(ca.handleContainers),
 		api.RouteList:              rpc.JSON(ca.handleList),
 		api.RouteContainer:         rpc.JSON(ca.handleContainer),
+		api.RouteSettingTexts:      rpc.JSON(ca.handleSettingTexts),
 		api.RouteCreate:            rpc.WithBody(ca.handleCreate),
 		api.RouteCreateMany:        rpc.WithBody(ca.handleCreateMany),
 		api.RouteImport:            rpc.WithBody(ca.handleImport),
@@ -120,6 +121,18 @@ func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {
 
 func handleContainerSettings(*http.Request) (any, error) {
 	return api.ConvertAll(setting.All(), api.NewSetting), nil
+}
+
+func (ca *containerAPI) handleSettingTexts(r *http.Request) (any, error) {
+	c, err := ca.Store.Find(r.Context(), r.PathValue("ct"))
+	if err != nil {
+		return nil, err
+	}
+	seen, err := rpc.PolicyOf(r.Context()).FilterResponse(api.NewContainer(c), nil) // text cannot be filtered
+	if err != nil {
+		return nil, err
+	}
+	return api.NewSettingTexts(new(seen.(api.Container).Spec)), nil
 }
 
 func (ca *containerAPI) handleSet(r *http.Request, req api.SetRequest) (any, error) {

@@ -81,8 +81,10 @@ func readKey(r *http.Request) (cluster.IdempotencyKey, error) {
 	}
 	caller := rpc.CallerOf(r.Context())
 	return cluster.IdempotencyKey{
-		User: caller.User, Key: hash(text), Digest: hash(r.URL.EscapedPath(), caller.Project, string(body)),
-		At: time.Now().UTC(),
+		User: caller.User, Key: hash(text),
+		// The key is not stored, so it keeps a reader of the state from testing guesses of a password in the body.
+		Digest: hash(text, r.URL.EscapedPath(), caller.Project, string(body)),
+		At:     time.Now().UTC(),
 	}, nil
 }
 

@@ -79,6 +79,10 @@ func New(standalone rpc.Handlers) *Server {
 	s := &Server{standalone: standalone, refusal: rpc.ErrNoCluster()}
 	for _, info := range api.Routes() {
 		s.mux.HandleFunc(string(info.Route), s.guard.Wrap(info, func(w http.ResponseWriter, r *http.Request) {
+			if err := info.CheckQuery(r.URL.RawQuery); err != nil {
+				rpc.Respond(w, nil, err)
+				return
+			}
 			s.handler(info.Route)(w, r)
 		}))
 	}

@@ -46,9 +46,18 @@ func (ca *containerAPI) dropsOf(ctx context.Context, c *cluster.Container) []api
 	return nil
 }
 
-// hostsToAsk returns all hosts. With ?ct=, it returns that container's host, and the route for that container alone.
+// hostsToAsk returns all hosts, or the one that ?host= names. With ?ct=, it returns that container's host, and the
+// route for that container alone.
 func (ca *containerAPI) hostsToAsk(r *http.Request, route api.Route) ([]*cluster.Host, api.Route, error) {
 	ct := r.URL.Query().Get("ct")
+	if host := r.URL.Query().Get("host"); ct == "" && host != "" {
+		hosts := slices.DeleteFunc(slices.Clone(ca.Store.State().Hosts()),
+			func(h *cluster.Host) bool { return h.Name != host })
+		if len(hosts) == 0 && !rpc.CallerOf(r.Context()).Confined { // it must not learn the names of hosts
+			return nil, route, rpc.NotFound("host", host, "vzcluster host ls")
+		}
+		return hosts, route, nil
+	}
 	if ct == "" {
 		return ca.Store.State().Hosts(), route, nil
 	}

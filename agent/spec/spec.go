@@ -36,6 +36,7 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
 	spec.UserData, spec.MaxSavedMemory = c.UserData, s.MaxSavedMemory(c)
+	spec.RootLogin = runtime.RootLogin(c.RootLogin)
 	app := c.Application.Over(t.Image)
 	if spec.Env = app.Environment(); len(app.Args()) > 0 {
 		spec.Systemd = false

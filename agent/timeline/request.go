@@ -228,7 +228,8 @@ func (q *request) parameters(fields map[string]any) string {
 		case all[name] == nil, all[name] == false, value == "", value == "map[]", value == "[]":
 		case all[name] == true:
 			list = append(list, name)
-		case !q.secret() && (isNumber || isText && slices.Contains(plain, name)):
+		case !q.secret() && !strings.EqualFold(name, "password") &&
+			(isNumber || isText && slices.Contains(plain, name)):
 			list = append(list, name+"="+value)
 		default:
 			list = append(list, name+"=...")

@@ -13,13 +13,14 @@ import (
 // switchClasses says what a switch does to each field of a Container and of its Limits. A new field belongs in
 // "restored", and in FileSettings, if the files of a snapshot may not work with another value.
 var switchClasses = map[string]string{
-	"restored": "Template Digest Application Hostname Limits.Disk Limits.Files Limits.SoftDisk Limits.SoftFiles",
+	"restored": "Template Digest Application Hostname Limits.Disk Limits.Files Limits.SoftDisk Limits.SoftFiles " +
+		"RootLogin",
 
 	"cannot change": "ID Project UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
 		"Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
-		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep",
+		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
 		"Scripts MAC DHCP " +
 		"Firewall FilterExceptions Disabled",

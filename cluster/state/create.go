@@ -136,7 +136,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	if err := ct.Features.Check(); err != nil {
 		return err
 	}
-	if err := checkDNS(ct); err != nil {
+	if err := cmp.Or(checkDNS(ct), ct.RootLogin.Check()); err != nil {
 		return err
 	}
 	if ct.UserData != "" {
@@ -168,6 +168,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	ct.Snapshots, ct.Trashed, ct.HA, ct.DHCPLeases = nil, time.Time{}, cluster.HA{}, nil
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, cluster.BackupStatus{}
 	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, cluster.Origin{}, "", nil
+	ct.NextRootLogin = cluster.RootLogin{}
 	if err := s.CheckHA(ct); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ type BeginTask struct {
 	Operation cluster.Operation `json:"operation"`
 	Clone     cluster.Container `json:"clone"` // as in CreateContainer; host and template come from the source
 	IP        string            `json:"ip"`
+	RootLogin cluster.RootLogin `json:"root_login,omitzero"` // of a reinstall
 }
 
 func (c BeginTask) apply(s *State) (any, error) {
@@ -51,7 +52,7 @@ func (c BeginTask) apply(s *State) (any, error) {
 		}
 	}
 	ct := *old
-	ct.Operation = op.ID
+	ct.Operation, ct.NextRootLogin = op.ID, c.RootLogin
 	put(s, &s.operations, op.ID, &op)
 	s.putContainer(&ct)
 	return &op, nil
@@ -232,6 +233,7 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		resetAfterLayerChange(c, snap.Memory && !t.DiscardMemory)
 	case cluster.OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest
+		c.RootLogin, c.NextRootLogin = c.NextRootLogin, cluster.RootLogin{}
 		resetAfterLayerChange(c, false)
 	}
 }
@@ -256,7 +258,7 @@ func errDisabled(c *cluster.Container) error {
 
 func fileSettingsOf(c *cluster.Container) *cluster.FileSettings {
 	return &cluster.FileSettings{
-		Template: c.Template, Application: c.Application, Hostname: c.Hostname,
+		Template: c.Template, Application: c.Application, Hostname: c.Hostname, RootLogin: c.RootLogin,
 		Disk: c.Limits.Disk, Files: c.Limits.Files, SoftDisk: c.Limits.SoftDisk, SoftFiles: c.Limits.SoftFiles,
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -178,7 +177,7 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 		return api.Template{}, fmt.Errorf("failed to read template %s: %w", name, err)
 	}
 	defer f.Close()
-	return b.client().PutTemplate(ctx, name, url.Values{"systemd": {"auto"}, "source": {"vzbench"}}, f)
+	return b.client().PutTemplate(ctx, name, nil, f)
 }
 
 // buildTemplate returns the path of a template's archive, and builds it unless it is cached.

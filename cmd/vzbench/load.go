@@ -48,7 +48,7 @@ func (b *bench) loadTemplate(ctx context.Context, mib int) (string, error) {
 	go func() { w.CloseWithError(withProgram(w, base, program)) }()
 	defer r.Close()
 	init := strings.Join([]string{loadPath, "serve", loadPort, strconv.Itoa(mib)}, " ")
-	_, err = b.client().PutTemplate(ctx, name, url.Values{"init": {init}, "source": {"vzbench"}}, r)
+	_, err = b.client().PutTemplate(ctx, name, url.Values{"init": {init}}, r)
 	templateRAM[name] = int64(mib)<<20*5/4 + 64<<20
 	return name, err
 }

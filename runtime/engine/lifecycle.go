@@ -90,6 +90,9 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 		if err := l.resetVolatile(s, root); err != nil {
 			return err
 		}
+		if err := l.rootFS.setRootLogin(s, root); err != nil {
+			return err
+		}
 		return l.roots.Personalize(s, root) // after resetVolatile, because it writes to /run
 	})
 	if err != nil {

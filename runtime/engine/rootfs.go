@@ -36,6 +36,19 @@ func (r *RootFS) mountForBoot(ctx context.Context, s runtime.Spec) (string, erro
 	return r.roots.MountForBoot(ctx, s, template)
 }
 
+// setRootLogin writes s.RootLogin into the root that is mounted at path, unless it has had that login.
+func (r *RootFS) setRootLogin(s runtime.Spec, path string) error {
+	if s.RootLogin.ID == "" {
+		return nil
+	}
+	root, err := r.openRoot(path, s.UIDBase)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return root.Edit(runtime.Edits{RootLogin: s.RootLogin})
+}
+
 // MountOnHost mounts the root of a stopped container for users of the host, and returns the path. Given the name and
 // image of a snapshot, it mounts that snapshot read-only, and the container may be running.
 func (r *RootFS) MountOnHost(s runtime.Spec, snapshot, saved string) (string, error) {

@@ -52,6 +52,9 @@ func (r *Root) Edit(e runtime.Edits) error {
 	if e.Check {
 		return nil
 	}
+	if err := r.setRootLogin(e.RootLogin); err != nil {
+		return fmt.Errorf("failed to set the SSH keys and the password of root: %w", err)
+	}
 	for _, name := range slices.Sorted(maps.Keys(e.Passwords)) {
 		if err := r.setPassword(name, e.Passwords[name], time.Now()); err != nil {
 			return err
@@ -88,6 +91,33 @@ func (r *Root) Edit(e runtime.Edits) error {
 		r.replace("/etc/localtime", zone, 0o644, 0, 0),
 		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
 		r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone))
+}
+
+// loginRecord names the runtime.RootLogin that the files have had. It is one of those files, so it is also right for a
+// standby, a snapshot, a backup and a clone.
+const loginRecord = "/etc/vzcluster-login"
+
+// setRootLogin writes a login once, so that a key that the user has removed does not return.
+func (r *Root) setRootLogin(l runtime.RootLogin) error {
+	if l.ID == "" {
+		return nil
+	}
+	if old, _, err := r.read(loginRecord); !errors.Is(err, fs.ErrNotExist) &&
+		(err != nil || bytes.Contains(old, []byte(l.ID))) {
+		return nil // a record that the container has damaged must not prevent its start
+	}
+	root, err := r.account("root")
+	if err == nil && l.Hash != "" {
+		err = r.setPassword(root.name, l.Hash, time.Now())
+	}
+	if err == nil && l.Keys != "" {
+		err = r.addKeys(root, l.Keys)
+	}
+	if err != nil {
+		return err
+	}
+	const text = "# Without this file, the next start gives root its first SSH keys and password again.\n"
+	return r.replace(loginRecord, []byte(text+l.ID+"\n"), 0o644, 0, 0)
 }
 
 // overwrite changes a file in place. It accepts only a regular file that has one name, is on the root's own file

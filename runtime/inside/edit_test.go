@@ -112,3 +112,25 @@ func TestEdit(t *testing.T) {
 		t.Errorf("by way of her link eve gave root's account away: %q", got)
 	}
 }
+
+func TestRootLoginIsWrittenOnce(t *testing.T) {
+	r, dir := newRoot(t)
+	passwd, keys := filepath.Join(dir, "etc/passwd"), filepath.Join(dir, "root/.ssh/authorized_keys")
+	must(t, os.MkdirAll(filepath.Dir(passwd), 0o755), os.MkdirAll(filepath.Join(dir, "root"), 0o700),
+		os.WriteFile(passwd, []byte("root:x:0:0:root:/root:/bin/sh\n"), 0o644))
+	check := func(when string, e runtime.Edits, wantHash, wantKeys string) {
+		t.Helper()
+		must(t, r.Edit(e))
+		accounts, _ := os.ReadFile(passwd)
+		if got, _ := os.ReadFile(keys); string(got) != wantKeys || !strings.Contains(string(accounts), wantHash) {
+			t.Errorf("%s: the keys are %q, and the accounts %q", when, got, accounts)
+		}
+	}
+	first := runtime.RootLogin{ID: "ONE", Keys: "a 1", Hash: "$6$first"}
+	check("a change before the first boot",
+		runtime.Edits{RootLogin: first, Passwords: map[string]string{"root": "$6$changed"}}, "$6$changed", "a 1\n")
+	must(t, os.Remove(keys))
+	check("a later boot", runtime.Edits{RootLogin: first}, "$6$changed", "")
+	check("a reinstall that has kept /etc", runtime.Edits{RootLogin: runtime.RootLogin{ID: "TWO", Keys: "b 2"}},
+		"$6$changed", "b 2\n")
+}

@@ -56,6 +56,32 @@ func (t *Track) Record(at time.Time, now Counters) {
 		p.Waited = [3]int16{part(a.CPU, b.CPU), part(a.RAM, b.RAM), part(a.IO, b.IO)}
 	}
 	t.RAM.Add(float64(now.RAM), elapsed, at)
+	t.add(p)
+}
+
+// RecordSum adds the sum of the last minute of the given tracks to the history.
+func (t *Track) RecordSum(at time.Time, parts []*Track) {
+	first, elapsed := t.recordedAt.IsZero(), at.Sub(t.recordedAt)
+	if t.recordedAt = at; first {
+		return
+	}
+	sum := Point{End: uint32(at.Unix()), Seconds: uint32(elapsed.Round(time.Second).Seconds())}
+	sum.Waited = [3]int16{-1, -1, -1}
+	plus := func(a, b uint32) uint32 { return uint32(min(uint64(a)+uint64(b), 1<<32-1)) }
+	for _, part := range parts {
+		if len(part.Hour) == 0 {
+			continue
+		}
+		if p := part.Hour[len(part.Hour)-1]; int64(p.End) > at.Add(-2*minute).Unix() {
+			sum.CPU, sum.RAM = plus(sum.CPU, p.CPU), plus(sum.RAM, p.RAM)
+			sum.Read, sum.Written = plus(sum.Read, p.Read), plus(sum.Written, p.Written)
+			sum.Received, sum.Sent = plus(sum.Received, p.Received), plus(sum.Sent, p.Sent)
+		}
+	}
+	t.add(sum)
+}
+
+func (t *Track) add(p Point) {
 	t.Hour = appendBounded(t.Hour, p, minutes)
 	if recent := t.sinceQuarter(); span(recent) >= quarter {
 		t.Day = appendBounded(t.Day, merge(recent), quarters)

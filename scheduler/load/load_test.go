@@ -162,3 +162,15 @@ func TestRecordIfIdle(t *testing.T) {
 		t.Errorf("it rests, and this is noted: %+v", track.Hour)
 	}
 }
+
+func TestRecordSum(t *testing.T) {
+	at := func(ago time.Duration, cpu uint32) *Track {
+		return &Track{Hour: []Point{{End: uint32(noon.Add(-ago).Unix()), CPU: cpu, Read: math.MaxUint32}}}
+	}
+	host := NewTrack()
+	host.RecordSum(noon.Add(-time.Minute), nil)
+	host.RecordSum(noon, []*Track{at(0, 100), at(50*time.Second, 20), at(time.Hour, 3), NewTrack()})
+	if p := host.Hour; len(p) != 1 || p[0].CPU != 120 || p[0].Read != math.MaxUint32 || p[0].Seconds != 60 {
+		t.Errorf("got %+v", p)
+	}
+}

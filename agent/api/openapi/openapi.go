@@ -179,12 +179,13 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 			add("path", m[1], huma.TypeString)
 		}
 	}
-	for _, m := range regexp.MustCompile(`\?(\w+)=(\w+)`).FindAllStringSubmatch(info.Summary, -1) {
-		kind, known := map[string]string{"1": huma.TypeBoolean, "N": huma.TypeInteger, "SECONDS": huma.TypeNumber}[m[2]]
+	kinds := map[string]string{"1": huma.TypeBoolean, "N": huma.TypeInteger, "SECONDS": huma.TypeNumber}
+	for _, p := range info.Parameters() {
+		kind, known := kinds[p.Value]
 		if !known {
 			kind = huma.TypeString
 		}
-		add("query", m[1], kind)
+		add("query", p.Name, kind)
 	}
 	if _, ofProject := info.Access.LeastRoles(); ofProject != "" || strings.Contains(info.Route.Path(), "{ct}") ||
 		strings.HasPrefix(info.Route.Path(), "/v1/networks") || strings.HasPrefix(info.Route.Path(), "/v1/volumes") {

@@ -85,7 +85,8 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 			Placement: "a clone of " + c.Ref() + ", on the same host",
 		},
 	}
-	as.UserData = c.UserData // cloud-init runs it only if it has not run in the original
+	as.UserData = c.UserData   // cloud-init runs it only if it has not run in the original
+	as.RootLogin = c.RootLogin // likewise
 	maps.Copy(as.Labels, c.Labels)
 	maps.Copy(as.Labels, req.Labels)
 	if req.Start {
@@ -136,7 +137,11 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 	for i, p := range task.Keep {
 		task.Keep[i] = strings.TrimSuffix(p, "/")
 	}
-	return cc.runTask(ctx, c, cluster.OpReinstall, task, state.BeginTask{}, req.Wait)
+	login, err := req.Login()
+	if err != nil {
+		return nil, err
+	}
+	return cc.runTask(ctx, c, cluster.OpReinstall, task, state.BeginTask{RootLogin: login}, req.Wait)
 }
 
 // CheckHasFiles refuses a template of imported containers, from which no container can be installed.

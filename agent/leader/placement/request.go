@@ -87,6 +87,10 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a MAC address", n)
 	}
 	want := newRecord(req, t)
+	var err error
+	if want.RootLogin, err = req.Login(); err != nil {
+		return err
+	}
 	if err := ps.Store.State().CheckApplication(&want, cluster.Application{}); err != nil {
 		return err
 	}

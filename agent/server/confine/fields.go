@@ -32,7 +32,7 @@ func requestFields() map[reflect.Type]fields {
 	return map[reflect.Type]fields{
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
 		reflect.TypeFor[api.CreateRequest](): { // checkSpec checks the settings
-			anyone:    "Project UserData Start WaitForCapacity Count",
+			anyone:    "Project UserData RootAccess Start WaitForCapacity Count",
 			operators: map[string]string{"ID": ctid, "Host": "choose a host"},
 		},
 
@@ -53,8 +53,9 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[api.FailoverRequest]():  {anyone: "TaskRequest Force"},
 		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory"},
 		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory SkipVolumes"},
-		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},
-		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check"},
+		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep RootAccess"},
+		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check RootAccess"},
+		reflect.TypeFor[api.RootAccess]():       {anyone: "SSHKeys Password"},
 		reflect.TypeFor[api.CloneRequest](): {
 			anyone:    "TaskRequest Name Hostname IP Labels Snapshot Start MountFields MountDel",
 			operators: map[string]string{"ID": ctid},

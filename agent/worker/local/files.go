@@ -251,15 +251,32 @@ func (ca *ContainerAPI) handleCustomize(r *http.Request) (any, error) {
 	if err := checkCustomize(req); err != nil {
 		return nil, err
 	}
+	login, err := req.Login()
+	if err != nil {
+		return nil, err
+	}
 	c, err := ca.Store.Owned(r.Context(), id)
 	if err != nil {
 		return nil, err
 	}
-	return nil, ca.withRoot(r.Context(), c, true, func(_ context.Context, root runtime.Inside) error {
-		return root.Edit(runtime.Edits{
-			Passwords: req.Passwords, Keys: req.Keys, TimeZone: req.TimeZone, Check: req.Check,
-		})
-	})
+	edits := runtime.Edits{
+		Passwords: withRootEntry(req.Passwords, login.Hash), TimeZone: req.TimeZone, Check: req.Check,
+		Keys:      withRootEntry(req.Keys, strings.TrimSpace(req.Keys["root"]+"\n"+login.Keys)),
+		RootLogin: runtime.RootLogin(c.RootLogin), // otherwise the first boot would undo a new password
+	}
+	return nil, ca.withRoot(r.Context(), c, true,
+		func(_ context.Context, root runtime.Inside) error { return root.Edit(edits) })
+}
+
+// withRootEntry sets the entry of root in a map by user, unless value is empty.
+func withRootEntry(byUser map[string]string, value string) map[string]string {
+	if value == "" {
+		return byUser
+	}
+	all := map[string]string{}
+	maps.Copy(all, byUser)
+	all["root"] = value
+	return all
 }
 
 // checkCustomize validates password hashes, which must not inject fields or lines, and SSH keys. Errors omit the hash.

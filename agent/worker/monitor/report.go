@@ -38,7 +38,7 @@ func (ut *UsageTracker) Report(ctx context.Context, now time.Time) {
 	r := peer.UsageReport{Uses: map[int]scheduler.Use{}}
 	ut.mu.Lock()
 	for id, t := range ut.tracks {
-		if use := ExpectedUse(t.Track); t.left.IsZero() && differs(ut.reported.uses, id, use) {
+		if use := ExpectedUse(t.Track); id != hostTrack && t.left.IsZero() && differs(ut.reported.uses, id, use) {
 			r.Uses[id] = use
 		}
 	}

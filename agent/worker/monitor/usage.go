@@ -65,6 +65,7 @@ func (ut *UsageTracker) Handlers() rpc.Handlers {
 		api.RoutePeerUsageTrack:   rpc.JSON(ut.handleTrack),
 		api.RoutePeerStats:        rpc.JSON(ut.handleStats),
 		api.RoutePeerUsageHistory: rpc.JSON(ut.handleHistory),
+		api.RouteHostUsage:        rpc.JSON(ut.handleHostHistory),
 	}
 }
 
@@ -113,9 +114,10 @@ func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
 		}
 	}
 	ut.mu.Lock()
+	ut.recordHost(now, here)
 	for id, t := range ut.tracks {
 		switch {
-		case here[id]:
+		case here[id], id == hostTrack:
 			t.left = time.Time{}
 		case t.left.IsZero():
 			t.left = now

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -99,8 +98,7 @@ func (d *demo) template(ctx context.Context) error {
 	start = time.Now()
 	var t api.Template
 	err = d.withClient(host, func(cl *client.Client) (err error) {
-		t, err = cl.PutTemplate(ctx, recipe, url.Values{"systemd": {"auto"}, "source": {"built from " + recipe}},
-			archive)
+		t, err = cl.PutTemplate(ctx, recipe, nil, archive)
 		return err
 	})
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -132,7 +131,7 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	return uploadTemplate(ctx, e, c, cl, templateSource{name: name, path: file, origin: "built from " + recipe})
+	return uploadTemplate(ctx, e, c, cl, templateSource{name: name, path: file})
 }
 
 func buildOptions(e *command.Env) image.BuildOptions {
@@ -145,7 +144,7 @@ func buildOptions(e *command.Env) image.BuildOptions {
 
 func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	path := c.Args().Get(c.NArg() - 1)
-	s := templateSource{name: c.Args().First(), path: path, origin: "imported from " + path}
+	s := templateSource{name: c.Args().First(), path: path}
 	if s.options.FilesOnly = c.Bool("files-only"); c.NArg() == 3 {
 		s.options.Metadata = c.Args().Get(1)
 	}
@@ -189,7 +188,8 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	} else if err != nil {
 		return err
 	}
-	s.path, s.origin = checked.Name(), s.origin+", signed by "+key
+	e.Progressf("%s is signed by %s", s.path, key)
+	s.path = checked.Name()
 	return uploadTemplate(ctx, e, c, cl, s)
 }
 
@@ -197,7 +197,6 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 type templateSource struct {
 	name    string
 	path    string // a file, a directory, an image reference, or - for stdin
-	origin  string // kept with the template
 	options image.OpenOptions
 }
 
@@ -221,7 +220,7 @@ func upload(ctx context.Context, e *command.Env, cl *client.Client, s templateSo
 	}
 	defer archive.Close()
 	e.Progressf("uploading %s", s.name)
-	return cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.origin}}, archive)
+	return cl.PutTemplate(ctx, s.name, nil, archive)
 }
 
 // open opens the source as an archive.

@@ -63,7 +63,7 @@ func WithTemplate(
 			"%v", err)
 	}
 	if err == nil && !exists() { // a concurrent command may have been faster
-		_, err = upload(ctx, e, cl, templateSource{name: r.Template, path: file, origin: "built from " + r.Template})
+		_, err = upload(ctx, e, cl, templateSource{name: r.Template, path: file})
 	}
 	if err != nil {
 		return err

@@ -24,17 +24,16 @@ func TestSignedTemplate(t *testing.T) {
 		"changed.tar.gz --keyring maker.gpg":                             2,
 		"root.tar.gz --signature root.tar.gz.asc":                        2,
 	} {
-		var source atomic.Value
+		var sent atomic.Bool
 		f := newAgent(t,
 			map[api.Route]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				source.Store(r.URL.Query().Get("source"))
+				sent.Store(true)
 				_ = json.NewEncoder(w).Encode(api.Template{Name: "signed"})
 			})})
 		r := f.Run(strings.Fields("template import signed " + args)...)
-		says, sent := source.Load().(string)
-		if r.Code != code || sent != (code == 0) ||
-			sent && !regexp.MustCompile(`signed by [0-9A-F]{40}$`).MatchString(says) {
-			t.Errorf("%s: %+v, and the agent was told %q", args, r, says)
+		if r.Code != code || sent.Load() != (code == 0) ||
+			sent.Load() && !regexp.MustCompile(`signed by [0-9A-F]{40}\n`).MatchString(r.Stderr) {
+			t.Errorf("%s: %+v, and it was uploaded: %v", args, r, sent.Load())
 		}
 	}
 }
@@ -61,7 +60,7 @@ func TestTemplates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := f.Run("template", "import", "x", file); r.Code != 0 || !strings.HasSuffix(f.Requests[len(f.Requests)-1],
-		"systemd=auto TAR") || !strings.Contains(r.Stderr, "prepared: getty masked") {
+		"/x TAR") || !strings.Contains(r.Stderr, "prepared: getty masked") {
 		t.Errorf("import: %+v, asked %v", r, f.Requests)
 	}
 	if r := f.RunWith(nil, "STDIN", "template", "import", "x", "-"); r.Code != 0 ||

@@ -33,7 +33,8 @@ type ClusterManifest struct {
 	Containers []Backup         `json:"containers,omitempty"` // outside the trash, described as in their backups
 	Unattached []string         `json:"unattached,omitempty"` // qualified names of the volumes that none of them mounts
 	Templates  []Template       `json:"templates,omitempty"`
-	Users      []User           `json:"users,omitempty"`
+	Users      []User           `json:"users,omitempty"`      // with password hashes and TOTP seeds
+	OIDC       *OIDCProvider    `json:"oidc,omitempty"`       // with the client secret
 	APITokens  []APIToken       `json:"api_tokens,omitempty"` // hashes; without login links and sessions
 	Targets    []BackupTarget   `json:"targets,omitempty"`
 	Schedules  []BackupSchedule `json:"schedules,omitempty"`

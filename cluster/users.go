@@ -41,6 +41,9 @@ type User struct {
 	// cluster, and DefaultProject is spelled out.
 	Project string    `json:"project,omitempty"`
 	Created time.Time `json:"created"`
+
+	Secrets UserSecrets   `json:"secrets,omitzero"`
+	OIDC    *OIDCIdentity `json:"oidc,omitempty"` // set for a user from the identity provider
 }
 
 // APIToken is the stored form of a user's credential.
@@ -53,7 +56,7 @@ type APIToken struct {
 	Login   Login     `json:"login,omitzero"`
 }
 
-// Credential is an API token with its user. The zero value stands for an unknown token.
+// Credential is an API token with its user, without UserSecrets. The zero value stands for an unknown token.
 type Credential struct {
 	Token APIToken `json:"token"`
 	User  User     `json:"user"`

@@ -29,7 +29,7 @@ const (
 	PeersOnly
 	// HostCertificate admits any host that the cluster has ever admitted, even after it was removed.
 	HostCertificate
-	// TokenHolder requires no credential. The handler checks the join token or login link in the request.
+	// TokenHolder requires no credential. The handler checks the secret in the request, such as a join token.
 	TokenHolder
 	// Public requires no credential, because the response is no secret.
 	Public

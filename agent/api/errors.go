@@ -28,6 +28,7 @@ const (
 
 	CodeUnauthenticated Code = "unauthenticated" // the API token is missing, invalid, expired or revoked
 	CodeRateLimited     Code = "rate_limited"    // too many failed logins
+	CodeTOTPRequired    Code = "totp_required"   // the password is right, and the request lacks the TOTP code
 )
 
 // Error is an API error. Message says what failed, and Hint says what to do next.
@@ -109,7 +110,7 @@ func (c Code) HTTP() int {
 		return http.StatusMethodNotAllowed
 	case CodeTooLarge:
 		return http.StatusRequestEntityTooLarge
-	case CodeDenied, CodeQuota:
+	case CodeDenied, CodeQuota, CodeTOTPRequired:
 		return http.StatusForbidden
 	}
 	return http.StatusInternalServerError

@@ -64,6 +64,11 @@ func (r Route) Idempotent() bool {
 	}, r)
 }
 
+// LogsIn reports whether the route exchanges a secret for a Session.
+func (r Route) LogsIn() bool {
+	return r == RouteSessionCreate || r == RoutePasswordLogin || r == RouteOIDCLogin
+}
+
 // RunsTask reports whether the route waits for an operation on a container, unless the request prefers respond-async.
 func (r Route) RunsTask() bool {
 	return slices.Contains([]Route{

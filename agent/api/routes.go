@@ -86,11 +86,33 @@ const (
 	RouteAPITokenRevoke Route = "DELETE /v1/api-tokens/{id}"
 )
 
-// Logins to the dashboard.
+// Logins.
 const (
 	RouteLoginLinkCreate Route = "POST /v1/login-links"
 	RouteSessionCreate   Route = "POST /v1/sessions"
 	RouteSessionEnd      Route = "DELETE /v1/sessions/current"
+	RouteLoginMethods    Route = "GET /v1/sessions/methods"
+	RoutePasswordLogin   Route = "POST /v1/sessions/password"
+	RouteOIDCStart       Route = "POST /v1/sessions/oidc/start"
+	RouteOIDCLogin       Route = "POST /v1/sessions/oidc"
+)
+
+// Passwords, TOTP, the caller's own API tokens, and the identity provider.
+const (
+	RouteAccount            Route = "GET /v1/account"
+	RouteAccountPassword    Route = "POST /v1/account/password"
+	RouteAccountTOTPSeed    Route = "POST /v1/account/totp/seed"
+	RouteAccountTOTP        Route = "POST /v1/account/totp"
+	RouteAccountTokenCreate Route = "POST /v1/account/tokens"
+	RouteAccountTokenRevoke Route = "DELETE /v1/account/tokens/{id}"
+	RouteUserPassword       Route = "POST /v1/users/{name}/password"
+	RouteUserPasswordDelete Route = "DELETE /v1/users/{name}/password"
+	RouteUserTOTPDelete     Route = "DELETE /v1/users/{name}/totp"
+	RouteOIDC               Route = "GET /v1/oidc"
+	RouteOIDCSet            Route = "PUT /v1/oidc"
+	RouteOIDCDelete         Route = "DELETE /v1/oidc"
+	RouteOIDCGroupSet       Route = "PUT /v1/oidc/groups/{name}"
+	RouteOIDCGroupDelete    Route = "DELETE /v1/oidc/groups/{name}"
 )
 
 // Hosts.
@@ -426,6 +448,32 @@ func Routes() []RouteInfo {
 			Session{},
 		},
 		{RouteSessionEnd, "End the caller's session; an API token stays valid", ByLeader, ProjectViewer, nil, nil},
+		{RouteLoginMethods, "Get the ways to log in", ByMember, Public, nil, LoginMethods{}},
+		{RoutePasswordLogin, "Log in with a password", ByLeader, TokenHolder, PasswordLogin{}, Session{}},
+		{RouteOIDCStart, "Get the identity provider's login page", ByLeader, Public, OIDCStartRequest{}, OIDCStart{}},
+		{RouteOIDCLogin, "Log in through the identity provider", ByLeader, TokenHolder, OIDCLogin{}, Session{}},
+
+		{RouteAccount, "Get the caller's own user and API tokens", ByLeader, ProjectViewer, nil, Account{}},
+		{
+			RouteAccountPassword, "Change one's own password; this ends one's other sessions", ByLeader, ProjectViewer,
+			PasswordChange{},
+			PasswordChanged{},
+		},
+		{RouteAccountTOTPSeed, "Generate a TOTP seed; nothing is stored", ByLeader, ProjectViewer, nil, TOTPSeed{}},
+		{RouteAccountTOTP, "Turn one's own TOTP on or off", ByLeader, ProjectViewer, TOTPRequest{}, nil},
+		{RouteAccountTokenCreate, "Create one's own API token", ByLeader, ProjectViewer, APITokenRequest{}, APIToken{}},
+		{RouteAccountTokenRevoke, "Revoke one's own API token or session", ByLeader, ProjectViewer, nil, nil},
+		{RouteUserPassword, "Set the password of a user", ByLeader, ClusterAdmin, PasswordRequest{}, nil},
+		{RouteUserPasswordDelete, "Remove the password and TOTP of a user", ByLeader, ClusterAdmin, nil, nil},
+		{RouteUserTOTPDelete, "Turn off TOTP for a user", ByLeader, ClusterAdmin, nil, nil},
+		{RouteOIDC, "Get the identity provider", ByLeader, ClusterAdmin, nil, OIDC{}},
+		{RouteOIDCSet, "Add or change the identity provider", ByLeader, ClusterAdmin, OIDCRequest{}, OIDC{}},
+		{RouteOIDCDelete, "Remove the identity provider; this deletes its users", ByLeader, ClusterAdmin, nil, nil},
+		{RouteOIDCGroupSet, "Map a group of the identity provider", ByLeader, ClusterAdmin, GroupRequest{}, OIDC{}},
+		{
+			RouteOIDCGroupDelete, "Remove the mapping of a group; this deletes the users who then have no role",
+			ByLeader, ClusterAdmin, nil, nil,
+		},
 
 		{RouteHosts, "List hosts", ByLeader, ClusterViewer, nil, []Host{}},
 		{RouteHostState, "Cordon or activate a host", ByLeader, ClusterOperator, HostStateRequest{}, Host{}},

@@ -23,9 +23,12 @@ type SessionRequest struct {
 	Code string `json:"code"`
 }
 
-// Session is a browser's login.
+// Session is the result of a login.
 type Session struct {
 	Token   string    `json:"token"` // works like an API token
 	User    string    `json:"user"`
 	Expires time.Time `json:"expires"`
+	// Device is set after a login with a password. A client that sends it with later logins is not affected by the
+	// limits that the guesses of others have used up. It does not replace the password or the TOTP code.
+	Device string `json:"device_key,omitempty"`
 }

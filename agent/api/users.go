@@ -25,10 +25,19 @@ type User struct {
 	Role    cluster.Role `json:"role"`
 	Project string       `json:"project,omitempty"` // empty: the whole cluster
 	Created time.Time    `json:"created"`
+
+	HasPassword bool `json:"has_password,omitempty"`
+	HasTOTP     bool `json:"has_totp,omitempty"`
+	OIDC        bool `json:"oidc,omitempty"` // the user logs in through the identity provider
 }
 
 // NewUser converts a stored user.
-func NewUser(u *cluster.User) User { return User(*u) }
+func NewUser(u *cluster.User) User {
+	return User{
+		Name: u.Name, Role: u.Role, Project: u.Project, Created: u.Created,
+		HasPassword: u.Secrets.Password != "", HasTOTP: u.Secrets.TOTP != "", OIDC: u.OIDC != nil,
+	}
+}
 
 // UserRequest creates a user.
 type UserRequest struct {
@@ -49,7 +58,7 @@ type APIToken struct {
 	User    string    `json:"user"`
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
-	Session bool      `json:"session,omitempty"` // a login to the dashboard
+	Session bool      `json:"session,omitempty"` // from a login link, a password or the identity provider
 	Token   string    `json:"token,omitempty"`   // the secret; only in the response that creates it
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server/account"
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/agent/server/dashboard"
@@ -126,6 +127,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
+		account.Handlers(svc.Store, svc.Log),
 		(&certificateAPI{svc.Store, svc.Peers}).handlers(), scheduleAPI{svc.Store}.handlers(),
 	) {
 		maps.Copy(all, handlers)

@@ -62,7 +62,7 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 		return nil, rpc.NotFound("user", user, "vzcluster user ls")
 	}
 	ended := func(t *cluster.APIToken) bool {
-		return t.IsLogin() && !s.Credential(t.ID).Token.Expires.After(time.Now())
+		return t.HasCreator() && !s.Credential(t.ID).Token.Expires.After(time.Now())
 	}
 	return api.ConvertAll(slices.DeleteFunc(s.APITokens(user), ended), api.NewAPIToken), nil
 }

@@ -204,6 +204,8 @@ func awaitedByFollowers(c state.Command) bool {
 		state.BeginBackup, state.EndBackup, state.BeginRestore, state.FinishRestore, state.AddBackupTarget,
 		state.AddVolume, state.ResizeVolume, state.ReleaseVolumes, state.DropVolume,
 		state.SetUser, state.DropUser, state.AddAPIToken, state.RevokeAPIToken, state.AddLoginLink, state.OpenSession,
+		state.SetPassword, state.SetTOTP, state.LogInWithPassword, state.AddOwnToken, state.SetOIDC, state.DropOIDC,
+		state.MapGroup, state.LogInWithOIDC,
 		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,

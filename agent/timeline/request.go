@@ -59,10 +59,13 @@ func kindOf(route api.RouteInfo) cluster.EventType {
 	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut,
 		route.Route == api.RouteBackupFiles, route.Route == api.RouteBackupExport:
 		return cluster.TypeRequestAccess
-	case route.Route == api.RouteLoginLinkCreate: // a viewer may call it, but it is no read
+	case slices.Contains([]api.Route{ // a viewer may call them, but they are no reads
+		api.RouteLoginLinkCreate, api.RouteAccountPassword, api.RouteAccountTOTP, api.RouteAccountTokenCreate,
+		api.RouteAccountTokenRevoke,
+	}, route.Route):
 		return cluster.TypeRequestChange
 	case route.Route == "", route.Route.Method() == http.MethodGet, least == cluster.RoleViewer,
-		route.Access == api.PeersOnly, route.Access == api.HostCertificate:
+		route.Access == api.Public, route.Access == api.PeersOnly, route.Access == api.HostCertificate:
 		return ""
 	}
 	return cluster.TypeRequestChange
@@ -122,7 +125,7 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		e.Message, e.Detail = e.Message+"; "+e.Detail, ""
 	}
 	q.attribute(&e, s, fields, reply)
-	if q.route.Route == api.RouteSessionCreate { // the sender has no user until the response
+	if q.route.Route.LogsIn() { // the sender has no user until the response
 		e.User = text(reply, "user")
 	}
 	for _, s := range []*string{&e.Message, &e.Detail, &e.Request} {
@@ -135,7 +138,8 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 func (q *request) secret() bool {
 	return slices.Contains([]api.Route{
 		api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin,
-		api.RouteSessionCreate,
+		api.RouteSessionCreate, api.RoutePasswordLogin, api.RouteOIDCLogin, api.RouteAccountPassword,
+		api.RouteAccountTOTP, api.RouteUserPassword, api.RouteOIDCSet,
 	}, q.route.Route)
 }
 

@@ -145,7 +145,7 @@ func (b Backups) addCluster(m *cluster.Manifest) {
 	m.Backup = cluster.Backup{Kind: cluster.BackupOfCluster, Cluster: s.settings.ID}
 	m.Projects, m.Networks, m.Volumes = values(s.Projects()), values(s.Networks()[1:]), values(s.Volumes())
 	m.Cluster = &cluster.ClusterManifest{
-		Templates: values(s.Templates()), Users: values(s.Users()),
+		Templates: values(s.Templates()), Users: values(s.Users()), OIDC: s.oidc,
 		APITokens: values(slices.DeleteFunc(s.APITokens(""), (*cluster.APIToken).IsLogin)),
 		Targets:   values(b.Targets()), Schedules: values(b.Schedules()), Policy: s.policy, Automation: s.Automation(),
 	}

@@ -34,7 +34,7 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 	r := restorer{s, op}
 	op.Backup.Notes = append(op.Backup.Notes, m.Omissions()...)
 	for _, add := range []func(*cluster.Manifest) error{
-		r.addProjects, r.addNetworks, r.addVolumes, r.addUsers, r.addSettings, r.addSchedules,
+		r.addProjects, r.addNetworks, r.addVolumes, r.addOIDC, r.addUsers, r.addSettings, r.addSchedules,
 	} {
 		if err := add(m); err != nil {
 			return nil, err
@@ -108,7 +108,13 @@ func (r restorer) addUsers(m *cluster.Manifest) error {
 			}
 			continue
 		}
-		if _, err := (AddUser{User: u}).apply(r.s); err != nil {
+		if u.OIDC != nil {
+			if added, err := r.addOIDCUser(u); err != nil {
+				return err
+			} else if !added {
+				continue
+			}
+		} else if _, err := (AddUser{User: u}).apply(r.s); err != nil {
 			return err
 		}
 		for _, t := range m.Cluster.APITokens {

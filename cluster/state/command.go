@@ -42,11 +42,13 @@ func FreesSpace(c Command) bool {
 		ReportPreflight, AddTemplateCopy, UpdateHost,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
-		ReportCertificate, AdvanceRotation,
+		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC,
 		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot:
 		return true
 	case SetDesired:
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
+	case MapGroup:
+		return c.Delete
 	case BeginTask:
 		return c.Operation.Kind == cluster.OpDropSnapshot
 	}
@@ -138,6 +140,15 @@ var commandTypes = map[Kind]reflect.Type{
 	109: reflect.TypeFor[CreateOnce](),
 	110: reflect.TypeFor[AddLoginLink](),
 	111: reflect.TypeFor[OpenSession](),
+
+	155: reflect.TypeFor[SetPassword](),
+	156: reflect.TypeFor[SetTOTP](),
+	157: reflect.TypeFor[LogInWithPassword](),
+	158: reflect.TypeFor[AddOwnToken](),
+	159: reflect.TypeFor[SetOIDC](),
+	160: reflect.TypeFor[DropOIDC](),
+	161: reflect.TypeFor[MapGroup](),
+	162: reflect.TypeFor[LogInWithOIDC](),
 
 	120: reflect.TypeFor[AddBackupTarget](),
 	121: reflect.TypeFor[DropBackupTarget](),

@@ -162,5 +162,10 @@ func (s *State) contentsOf(project string) (out []string) {
 	for _, u := range s.Users() {
 		add(u.Project, "user "+u.Name)
 	}
+	if s.oidc != nil {
+		for _, m := range s.oidc.Groups {
+			add(m.Project, "the mapping of group "+m.Group)
+		}
+	}
 	return out
 }

@@ -22,27 +22,29 @@ func (s *State) credential(t *cluster.APIToken) cluster.Credential {
 	if t.Login.Local {
 		u = &cluster.User{Name: t.User, Role: cluster.RoleAdmin}
 	}
-	if u == nil || t.IsLogin() && !s.creatorStands(t) {
+	if u == nil || t.HasCreator() && !s.creatorStands(t) {
 		return cluster.Credential{}
 	}
-	return cluster.Credential{Token: *t, User: *u}
+	c := cluster.Credential{Token: *t, User: *u}
+	c.User.Secrets = cluster.UserSecrets{}
+	return c
 }
 
 func (s *State) creatorStands(t *cluster.APIToken) bool {
 	if t.Login.Parent == "" {
-		return s.hosts[t.Login.Host] != nil
+		return t.Login.Method != "" || s.hosts[t.Login.Host] != nil
 	}
 	p := s.Credential(t.Login.Parent) // a parent is older than its child, so the recursion ends
 	self := p.Token.ID != "" && p.User.Name == t.User && p.Token.Login.Local == t.Login.Local
 	return self || p.User.Role == cluster.RoleAdmin && p.User.Project == ""
 }
 
-// dropInvalidLogins deletes the links and sessions whose creator has lost the rights to create them. They would
+// dropInvalidLogins deletes the links, sessions and tokens whose creator has lost the rights to create them. They would
 // otherwise be valid again once a host or a user with that name has those rights.
 func (s *State) dropInvalidLogins() {
 	var gone []string
 	for _, t := range s.APITokens("") {
-		if t.IsLogin() && s.credential(t).Token.ID == "" {
+		if t.HasCreator() && s.credential(t).Token.ID == "" {
 			gone = append(gone, t.ID)
 		}
 	}

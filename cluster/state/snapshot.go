@@ -26,6 +26,7 @@ type snapshot struct {
 	Tokens     []*cluster.Token            `json:"tokens"`
 	Users      []*cluster.User             `json:"users,omitempty"`
 	APITokens  []*cluster.APIToken         `json:"api_tokens,omitempty"`
+	OIDC       *cluster.OIDCProvider       `json:"oidc,omitempty"`
 	Moves      map[int]*cluster.MoveResult `json:"moves"`
 	Policy     cluster.Policy              `json:"policy,omitzero"`
 	Automation *cluster.Automation         `json:"automation,omitempty"`
@@ -66,6 +67,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Tokens:     s.Tokens(),
 		Users:      s.Users(),
 		APITokens:  s.APITokens(""),
+		OIDC:       s.oidc,
 		Moves:      s.moves,
 		Policy:     s.policy,
 		Automation: s.automation,
@@ -127,6 +129,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.tokens, snap.Tokens, func(t *cluster.Token) string { return t.ID })
 	fill(s.users, snap.Users, func(u *cluster.User) string { return u.Name })
 	fill(s.apiTokens, snap.APITokens, func(t *cluster.APIToken) string { return t.ID })
+	s.oidc = snap.OIDC
 	maps.Copy(s.moves, snap.Moves)
 	s.policy, s.automation = snap.Policy, snap.Automation
 	fill(s.networks, snap.Networks, func(n *cluster.Network) string { return n.Key() })

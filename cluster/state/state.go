@@ -28,6 +28,7 @@ type State struct {
 
 	users     map[string]*cluster.User
 	apiTokens map[string]*cluster.APIToken // by ID
+	oidc      *cluster.OIDCProvider        // nil: none
 
 	automation *cluster.Automation // nil: none
 

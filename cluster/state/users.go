@@ -41,12 +41,19 @@ func (s *State) mustUser(name string) (*cluster.User, error) {
 	return nil, cluster.Refuse(cluster.ErrNotFound, "user %q not found; see 'vzcluster user ls'", name)
 }
 
-func (s *State) putUser(u cluster.User) (any, error) {
-	if !u.Role.Includes(cluster.RoleViewer) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "invalid role %q; use admin, operator or viewer", u.Role)
+func (s *State) checkRights(role cluster.Role, project string) error {
+	if !role.Includes(cluster.RoleViewer) {
+		return cluster.Refuse(cluster.ErrInvalid, "invalid role %q; use admin, operator or viewer", role)
 	}
-	if s.Project(u.Project) == nil {
-		return nil, cluster.ErrNoProject(u.Project)
+	if s.Project(project) == nil {
+		return cluster.ErrNoProject(project)
+	}
+	return nil
+}
+
+func (s *State) putUser(u cluster.User) (any, error) {
+	if err := s.checkRights(u.Role, u.Project); err != nil {
+		return nil, err
 	}
 	put(s, &s.users, u.Name, &u)
 	return &u, nil
@@ -79,6 +86,10 @@ func (c SetUser) apply(s *State) (any, error) {
 	old, err := s.mustUser(c.Name)
 	if err != nil {
 		return nil, err
+	}
+	if old.OIDC != nil {
+		return nil, cluster.Refuse(cluster.ErrInvalid,
+			"the rights of user %s come from the groups of the identity provider; see 'vzcluster oidc show'", c.Name)
 	}
 	u := *old
 	u.Role, u.Project = *cmp.Or(c.Role, &u.Role), *cmp.Or(c.Project, &u.Project)

@@ -80,6 +80,8 @@ func largeCluster() map[api.Route]any {
 		api.RouteTokens:    []api.Token{{ID: "0123456789ab", Created: at, Expires: at, UsedBy: longHost}},
 		api.RouteUsers:     []api.User{{Name: longName, Role: cluster.RoleOperator, Project: project, Created: at}},
 		api.RouteAPITokens: []api.APIToken{{ID: "0123456789ab", User: longName, Created: at, Expires: at}},
+		api.RouteAccount:   api.Account{Tokens: []api.APIToken{{ID: "0123456789ab", User: longName}}},
+		api.RouteOIDC:      api.OIDC{Groups: []cluster.GroupMapping{{Group: longName, Project: project}}},
 		api.RouteVolumes: []api.Volume{{
 			Name: longName, Project: project, Source: "/srv/storage/customers/portal/postgres", Host: longHost,
 			Size: size,
@@ -132,7 +134,7 @@ func TestEveryTableFits(t *testing.T) {
 		"operation list", "operation show op9", "rebalance -n", "rebalance -n --explain", "settings show", "token list",
 		"cert status",
 		"project list", "project show p", "user list", "user show " + longName, "user token list", "snapshot list web",
-		"script show web",
+		"script show web", "oidc show", "account token list",
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list",
 		"volume show " + volume, "network list",
 		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web",

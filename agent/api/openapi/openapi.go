@@ -48,7 +48,7 @@ func Generate(root string) ([]byte, error) {
 	}
 	for _, info := range api.Routes() {
 		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public ||
-			info.Route == api.RouteSessionCreate {
+			info.Route.LogsIn() {
 			doc.AddOperation(s.operation(info, ids[info.Route]))
 		}
 	}

@@ -61,7 +61,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		switch {
 		case info.Access == 0:
 			t.Errorf("%s admits nobody", r)
-		case under(r, "login-links sessions"): // they give callers no rights beyond their own
+		case under(r, "login-links sessions account"): // they give callers no rights beyond their own
 		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
 			t.Errorf("%s admits viewers", r)
 		case ofProject != "" && r != api.RouteCA &&
@@ -74,7 +74,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 				writes && under(r, "operations projects networks backup-targets backup-schedules snapshot-schedules")):
 			t.Errorf("%s admits the users of a project", r)
 		case ofCluster != cluster.RoleAdmin && ofCluster != "" &&
-			(under(r, "users api-tokens tokens") ||
+			(under(r, "users api-tokens tokens oidc") ||
 				writes && under(r, "settings projects orphans backup-targets backup-schedules snapshot-schedules") ||
 				r == api.RouteBackupRestoreCluster ||
 				r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):

@@ -20,7 +20,7 @@ type origin struct {
 	rpc.Caller
 	Token   string    `json:"token,omitempty"` // ID of the API token
 	Expires time.Time `json:"expires,omitzero"`
-	Session bool      `json:"session,omitempty"` // the token is a session of the dashboard
+	Session bool      `json:"session,omitempty"` // the token is a session
 	Local   bool      `json:"local,omitempty"`   // the session belongs to a Unix user
 }
 
@@ -58,7 +58,10 @@ func (s sender) check(access api.Access, r *http.Request) error {
 			r.URL.Path)
 	case access == api.PeersOnly, access == api.HostCertificate:
 		return api.Errorf(api.CodeDenied, "", "%s is only available to the agents of this cluster", r.URL.Path)
-	case access == api.RootOnly && (s.socket && !s.root || s.Session):
+	case access == api.RootOnly && s.Session:
+		return api.Errorf(api.CodeDenied, "use an administrator's API token, or run the command as root on a host",
+			"a session may not do this: action scripts run as root on the hosts")
+	case access == api.RootOnly && s.socket && !s.root:
 		return api.Errorf(api.CodeDenied, "run the command as root",
 			"only root may do this: action scripts run as root on the hosts")
 	case s.Role.Includes(least):

@@ -16,9 +16,11 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
+// SessionLifetime is how long a session lasts after its login, or after the creation of its login link.
+const SessionLifetime = 12 * time.Hour
+
 const (
-	linkLifetime    = 10 * time.Minute
-	sessionLifetime = 12 * time.Hour // from the creation of the link
+	linkLifetime = 10 * time.Minute
 	// codePrefix replaces api.APITokenPrefix in the code of a login link.
 	codePrefix = "vzl_"
 )
@@ -35,7 +37,7 @@ func NewLoginLink(
 	}
 	text, link := NewToken(cmp.Or(user, s.User), now, linkLifetime)
 	link.Login = cluster.Login{
-		Until: now.Add(sessionLifetime), Parent: s.Token, Local: user == "" && (s.Token == "" || s.Local),
+		Until: now.Add(SessionLifetime), Parent: s.Token, Local: user == "" && (s.Token == "" || s.Local),
 	}
 	if s.Token == "" {
 		link.Login.Host = host

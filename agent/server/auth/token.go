@@ -54,7 +54,7 @@ func matches(c cluster.Credential, secret string) bool {
 // have missed the token's creation or revocation. An address with too many failures can use only tokens that the
 // replica knows, so its guesses cost the leader nothing.
 func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
-	const hint = "ask an administrator for a new one"
+	const hint = "log in again with 'vzcluster login', or ask an administrator for a new token"
 	fail := func(message string) error {
 		if g.failures.add(s.Address, time.Now()) {
 			return api.Errorf(api.CodeRateLimited, "wait, and try again with a valid API token",

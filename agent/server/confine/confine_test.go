@@ -83,6 +83,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		"Template": 11, "Project": 11, "Volume": 13, "Network": 11,
 		"Certificate": 5, "LoginLink": 3, "Backup": 11, "BackupTarget": 8, "BackupSchedule": 14,
 		"Schedule": 12, "SettingText": 3,
+		"Account": 10, "PasswordChanged": 1, "TOTPSeed": 3, "APIToken": 6,
 	}
 	for _, info := range api.Routes() {
 		typ := structOf(reflect.TypeOf(info.Response))

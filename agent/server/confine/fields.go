@@ -46,6 +46,12 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},
 
 		reflect.TypeFor[api.LoginLinkRequest](): {anyone: "User"}, // package auth lets only administrators name another
+		reflect.TypeFor[api.PasswordLogin]():    {anyone: "User Password Code Device"},
+		reflect.TypeFor[api.OIDCStartRequest](): {anyone: "RedirectURI"},
+		reflect.TypeFor[api.OIDCLogin]():        {anyone: "OIDCStartRequest Verifier State Code"},
+		reflect.TypeFor[api.PasswordChange]():   {anyone: "Old New"},
+		reflect.TypeFor[api.TOTPRequest]():      {anyone: "Password Seed Code"},
+		reflect.TypeFor[api.APITokenRequest]():  {anyone: "TTL"}, // the state limits it
 
 		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace"},
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},

@@ -11,6 +11,6 @@ func Commands() []*cli.Command {
 	return []*cli.Command{
 		initCommand(), joinCommand(), statusCommand(), hostCommand(), consolidateCommand(), rebalanceCommand(),
 		maintainCommand(), planCommand(), settingsCommand(), capacityCommand(), whatIfCommand(), tokenCommand(),
-		recoverCommand(), certCommand(), projectCommand(), userCommand(), whoAmICommand(),
+		recoverCommand(), certCommand(), projectCommand(), userCommand(), oidcCommand(), whoAmICommand(),
 	}
 }

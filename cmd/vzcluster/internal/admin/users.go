@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -51,6 +50,17 @@ func userCommand() *cli.Command {
 				Name: "remove", Aliases: []string{"rm"}, Usage: "delete a user and revoke the user's API tokens",
 				ArgsUsage: "NAME",
 				Action:    command.WithClient(1, 1, removeUser),
+			},
+			{
+				Name: "password", Usage: "set the password of a user and end the user's sessions", ArgsUsage: "NAME",
+				Description: `The command reads the password from standard input. Users change their own password
+with 'vzcluster account password'.`,
+				Flags:  []cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "remove the password and TOTP instead"}},
+				Action: command.WithClient(1, 1, setPassword),
+			},
+			{
+				Name: "reset-totp", Usage: "turn off TOTP for a user who has lost the device", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, resetTOTP),
 			},
 			{Name: "token", Usage: "manage API tokens", Subcommands: []*cli.Command{
 				{
@@ -178,12 +188,52 @@ func listUsers(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if err != nil {
 		return err
 	}
-	v := view.View{Header: []string{"NAME", "ROLE", "PROJECT", "CREATED"}, Optional: []string{"CREATED"}}
+	v := view.View{
+		Header: []string{"NAME", "ROLE", "PROJECT", "LOGIN", "CREATED"}, Optional: []string{"CREATED", "LOGIN"},
+	}
 	for _, u := range users {
 		v.Names = append(v.Names, u.Name)
-		v.Rows = append(v.Rows, []string{u.Name, string(u.Role), cmp.Or(u.Project, "(all)"), view.Time(u.Created)})
+		v.Rows = append(v.Rows,
+			[]string{u.Name, string(u.Role), cmp.Or(u.Project, "(all)"), loginOf(u), view.Time(u.Created)})
 	}
 	return e.Show(c, users, v)
+}
+
+func loginOf(u api.User) string {
+	switch {
+	case u.OIDC:
+		return "oidc"
+	case u.HasTOTP:
+		return "password+totp"
+	case u.HasPassword:
+		return "password"
+	}
+	return "token"
+}
+
+func setPassword(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	u, err := findUser(ctx, cl, c.Args().First())
+	if err != nil {
+		return err
+	}
+	done, password := "set", ""
+	if c.Bool("remove") {
+		done, err = "removed", cl.RemovePassword(ctx, u.Name)
+	} else if password, err = e.ReadNewPassword(ctx); err == nil {
+		err = cl.SetPassword(ctx, u.Name, password)
+	}
+	if err == nil {
+		e.Progressf("%s the password of %s and ended the user's sessions; API tokens stay valid", done, u.Name)
+	}
+	return err
+}
+
+func resetTOTP(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	err := cl.RemoveTOTP(ctx, c.Args().First())
+	if err == nil {
+		e.Progressf("TOTP is off for %s", c.Args().First())
+	}
+	return err
 }
 
 func removeUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -217,18 +267,7 @@ func listAPITokens(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	v := view.View{Header: []string{"ID", "USER", "CREATED", "EXPIRES", "STATE"}, Optional: []string{"CREATED"}}
-	for _, t := range tokens {
-		state := "valid"
-		if t.Expires.Before(time.Now()) {
-			state = "expired"
-		} else if t.Session {
-			state = "session"
-		}
-		v.Names = append(v.Names, t.ID)
-		v.Rows = append(v.Rows, []string{t.ID, t.User, view.Time(t.Created), view.Time(t.Expires), state})
-	}
-	return e.Show(c, tokens, v)
+	return e.Show(c, tokens, view.APITokens(tokens))
 }
 
 func revokeAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

@@ -168,7 +168,7 @@ func (p *permuter) expectArgument(last string) expectation {
 	case placeholder == "CT" && (topic == "trash" || topic == "undelete"):
 		return expectation{kind: "TRASH"}
 	case (placeholder == "NAME" || placeholder == "ID") && len(p.words) > 1 && (!creates || len(p.words) > 2):
-		if placeholder == "ID" && topic == "user" { // the ID of an API token
+		if placeholder == "ID" && (topic == "user" || topic == "account") { // the ID of an API token
 			return expectation{}
 		}
 		return expectation{kind: strings.ToUpper(topic)} // as in "volume rm NAME"

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -38,6 +39,19 @@ func (e *Env) ReadSecret(ctx context.Context, what string) (string, error) {
 		}
 		return strings.TrimSpace(string(line)), nil
 	}
+}
+
+// ReadNewPassword reads a password like ReadSecret. On a terminal, it asks twice.
+func (e *Env) ReadNewPassword(ctx context.Context) (string, error) {
+	password, err := e.ReadSecret(ctx, "New password")
+	if err != nil || !e.IsTerminal(e.Stdin) {
+		return password, err
+	}
+	again, err := e.ReadSecret(ctx, "Repeat the new password")
+	if err == nil && again != password {
+		err = errors.New("the two passwords differ; nothing was changed")
+	}
+	return password, err
 }
 
 // readLine reads nothing beyond the line, which leaves the next line for another secret.

@@ -27,6 +27,9 @@ type Context struct {
 	User  string `yaml:"user,omitempty"`  // only for display
 	Token string `yaml:"token,omitempty"` // empty after a logout
 	CA    string `yaml:"ca,omitempty"`    // PEM; empty if the system trusts the server
+
+	Session bool   `yaml:"session,omitempty"`    // Token is a session, which a logout ends
+	Device  string `yaml:"device_key,omitempty"` // see api.Session; it stays after a logout
 }
 
 // File is the content of the store.

@@ -2,9 +2,11 @@ package login
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,9 +19,10 @@ import (
 
 func logoutCommand() *cli.Command {
 	return &cli.Command{
-		Name: "logout", Usage: "delete the API token of a context from this machine", ArgsUsage: "[CONTEXT]",
-		Description: `The context keeps its URL and its CA. The token stays valid until it expires or is revoked.`,
-		Action:      command.WithEnv(0, 1, logout),
+		Name: "logout", Usage: "delete the login of a context from this machine", ArgsUsage: "[CONTEXT]",
+		Description: `The context keeps its URL and its CA. A session ends. An API token stays valid until it
+expires or is revoked.`,
+		Action: command.WithEnv(0, 1, logout),
 	}
 }
 
@@ -57,16 +60,34 @@ func named(c *cli.Context, f contexts.File) (string, contexts.Context, error) {
 }
 
 func logout(e *command.Env, c *cli.Context) error {
-	var url string
+	var old contexts.Context
 	err := e.Contexts().Update(func(f *contexts.File) error {
 		name, stored, err := named(c, *f)
-		url, f.Contexts[name] = stored.URL, contexts.Context{URL: stored.URL, CA: stored.CA}
+		old, f.Contexts[name] = stored, contexts.Context{URL: stored.URL, CA: stored.CA, Device: stored.Device}
 		return err
 	})
-	if err == nil {
-		e.Progressf("logged out of %s; the API token stays valid until it expires or is revoked", url)
+	if err != nil {
+		return err
 	}
-	return err
+	if !old.Session {
+		e.Progressf("logged out of %s; the API token stays valid until it expires or is revoked", old.URL)
+	} else if err := endSession(c.Context, old); err != nil && api.CodeOf(err) != api.CodeUnauthenticated {
+		e.Progressf("warning: logged out on this machine, but failed to end the session: %v", err)
+	} else {
+		e.Progressf("logged out of %s", old.URL)
+	}
+	return nil
+}
+
+func endSession(ctx context.Context, c contexts.Context) error {
+	cl, err := client.NewRemote(client.Remote{URL: c.URL, Token: c.Token, CA: []byte(c.CA)})
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return cl.LogOut(ctx)
 }
 
 func use(e *command.Env, c *cli.Context) error {

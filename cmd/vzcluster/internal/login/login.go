@@ -1,7 +1,7 @@
-// Package login implements the commands that log in to clusters and switch between them. Package contexts stores the
-// result.
+// Package login implements the commands that log in to clusters, switch between them, and manage the user's own
+// account. Package contexts stores the logins.
 //
-// The one rule for callers: these commands never print an API token.
+// The one rule for callers: these commands never print a stored API token.
 package login
 
 import (
@@ -21,16 +21,21 @@ import (
 
 // Commands returns the commands of this package in the order of the help.
 func Commands() []*cli.Command {
-	return []*cli.Command{loginCommand(), logoutCommand(), contextCommand(), uiCommand()}
+	return []*cli.Command{loginCommand(), logoutCommand(), contextCommand(), accountCommand(), uiCommand()}
 }
 
 func loginCommand() *cli.Command {
 	return &cli.Command{
 		Name: "login", Usage: "log in to a cluster and make it the current context", ArgsUsage: "URL",
-		Description: `URL is https://ADDRESS:7443 of any host. Get an API token and the fingerprint of the
-cluster's CA from an administrator. The command verifies the server first, and then reads
-the token from standard input. An empty token keeps the one that the context has.`,
+		Description: `URL is https://ADDRESS:7443 of any host. Get the fingerprint of the cluster's CA from
+an administrator. The command verifies the server first. With --user, it then reads the
+password and the TOTP code from standard input. With --oidc, it prints an address for your
+browser. Both give a session of 12 hours. Without either, it reads an API token from
+standard input. An empty token keeps the one that the context has.`,
 		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "user", Usage: "log in with the password of the user `USER`"},
+			&cli.BoolFlag{Name: "oidc", Usage: "log in through the cluster's OpenID Connect provider"},
+			&cli.IntFlag{Name: "oidc-port", Value: 17443, Usage: "wait for the browser on `PORT` of 127.0.0.1"},
 			&cli.StringFlag{
 				Name:  "token",
 				Usage: "use the API token `TOKEN`; other users of this machine can see it in the process list",
@@ -45,6 +50,9 @@ the token from standard input. An empty token keeps the one that the context has
 }
 
 func login(e *command.Env, c *cli.Context) error {
+	if c.IsSet("user") && c.Bool("oidc") || c.IsSet("token") && (c.IsSet("user") || c.Bool("oidc")) {
+		return command.Usagef(c, "use only one of --user, --oidc and --token")
+	}
 	url, err := client.NormalizeURL(c.Args().First())
 	if err != nil {
 		return err
@@ -63,32 +71,65 @@ func login(e *command.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	next := contexts.Context{URL: url, CA: string(ca)}
+	if old := f.Contexts[name]; old.URL == url {
+		next.Token, next.Session, next.Device = old.Token, old.Session, old.Device
+	}
+	if c.IsSet("user") || c.Bool("oidc") {
+		err = openSession(e, c, &next)
+	} else {
+		err = readToken(e, c, &next)
+	}
+	if err != nil {
+		return err
+	}
+	if next.User, err = whoami(c.Context, client.Remote{URL: url, Token: next.Token, CA: ca}); err != nil {
+		return err
+	}
+	err = store.Update(func(f *contexts.File) error {
+		f.Current, f.Contexts[name] = name, next
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	e.Progressf("logged in to %s as %s; the current context is %s", url, next.User, name)
+	warnOverridden(e)
+	return nil
+}
+
+// readToken puts the user's API token into next. An empty one keeps the token that next has.
+func readToken(e *command.Env, c *cli.Context, next *contexts.Context) (err error) {
 	token := c.String("token")
 	if !c.IsSet("token") {
 		if token, err = e.ReadSecret(c.Context, "API token"); err != nil {
 			return err
 		}
 	}
-	if old := f.Contexts[name]; token == "" && old.URL == url {
-		token = old.Token
+	if token != "" {
+		next.Token, next.Session = token, false
+	} else if next.Token == "" {
+		return command.Usagef(c,
+			"missing API token; pass it on standard input or with --token, or log in with --user or --oidc")
 	}
-	if token == "" {
-		return command.Usagef(c, "missing API token; pass it on standard input or with --token")
-	}
-	user, err := whoami(c.Context, client.Remote{URL: url, Token: token, CA: ca})
-	if err != nil {
-		return err
-	}
-	err = store.Update(func(f *contexts.File) error {
-		f.Current, f.Contexts[name] = name, contexts.Context{URL: url, User: user, Token: token, CA: string(ca)}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	e.Progressf("logged in to %s as %s; the current context is %s", url, user, name)
-	warnOverridden(e)
 	return nil
+}
+
+// openSession logs in with a password or through the identity provider, and puts the session into next.
+func openSession(e *command.Env, c *cli.Context, next *contexts.Context) error {
+	cl, err := client.NewRemote(client.Remote{URL: next.URL, CA: []byte(next.CA)})
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	var session api.Session
+	if c.Bool("oidc") {
+		session, err = withBrowser(c.Context, e, cl, c.Int("oidc-port"))
+	} else {
+		session, err = withPassword(c.Context, e, cl, c.String("user"), next.Device)
+	}
+	next.Token, next.Session, next.Device = session.Token, true, session.Device
+	return err
 }
 
 // trustServer returns the CA to pin, or nothing if the system trusts the server.

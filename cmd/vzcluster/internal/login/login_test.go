@@ -75,6 +75,7 @@ type server struct {
 	pinned   atomic.Pointer[tls.Certificate] // if set, for clients that ask for the cluster's certificate
 	requests atomic.Int32
 	redirect atomic.Pointer[string]
+	routes   http.ServeMux // take precedence
 }
 
 func newServer(t *testing.T, ca signer) *server {
@@ -83,7 +84,10 @@ func newServer(t *testing.T, ca signer) *server {
 	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
 		user, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer of-")
+		handler, pattern := s.routes.Handler(r)
 		switch to := s.redirect.Load(); {
+		case pattern != "":
+			handler.ServeHTTP(w, r)
 		case to != nil:
 			http.Redirect(w, r, *to+r.URL.Path, http.StatusTemporaryRedirect)
 		case ok:

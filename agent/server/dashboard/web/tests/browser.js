@@ -2,6 +2,7 @@
 import axe from "axe-core";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { createHmac } from "node:crypto";
 import fs from "node:fs";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
@@ -71,7 +72,7 @@ export function browserTest(name, body) {
     context.on("console", (line) => line.type() === "error" && errors.push(`${line.text()} ${line.location().url}`));
     context.on(
       "request",
-      (request) => /^(https:\/\/127\.0\.0\.1:|data:)/.test(request.url()) || errors.push(request.url()),
+      (request) => /^(https:\/\/127(\.\d+){3}:|data:)/.test(request.url()) || errors.push(request.url()),
     );
     await context.addInitScript(() =>
       addEventListener("securitypolicyviolation", (e) => console.error(`CSP: ${e.violatedDirective} ${e.blockedURI}`)),
@@ -123,6 +124,45 @@ export const menu = (page) => page.getByRole("navigation", { name: "Main" });
 export async function logIn(page, ...flags) {
   await page.goto((await vz("ui", ...flags)).url);
   await page.getByRole("banner").getByText("live", { exact: true }).waitFor();
+}
+
+/** Returns the TOTP code of a seed in Base32. A code works once; `ahead: 1` gives the next one, which is also valid. */
+export function totp(seed, { ahead = 0 } = {}) {
+  const bits = [...seed].map((c) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(c).toString(2).padStart(5, "0"));
+  const key = Buffer.from(
+    bits
+      .join("")
+      .match(/.{8}/g)
+      .map((byte) => parseInt(byte, 2)),
+  );
+  const step = Buffer.alloc(8);
+  step.writeBigUInt64BE(BigInt(Math.floor(Date.now() / 30_000) + ahead));
+  const mac = createHmac("sha1", key).update(step).digest();
+  return String((mac.readUInt32BE(mac[19] & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
+}
+
+/** Fills in the login page. With a seed, the page gets one 403 from /v1/sessions/password, which asks for the code. */
+export async function logInWithPassword(page, user, password, seed) {
+  await page.getByLabel("User", { exact: true }).fill(user);
+  await page.getByLabel("Password", { exact: true }).fill(password);
+  await button(page, "Log in").click();
+  if (seed) {
+    const field = page.getByLabel("Code", { exact: true });
+    await field.waitFor();
+    await screenshot(page, "login code");
+    await field.fill(totp(seed, { ahead: 1 }));
+    await button(page, "Log in").click();
+  }
+  await button(page, "Log out").waitFor();
+}
+
+/** Turns on TOTP for the user who is logged in, and returns the seed. */
+export async function turnOnTOTP(page, password) {
+  await choose(page, "Account");
+  await button(page, "Turn on TOTP").click();
+  const seed = await page.getByRole("dialog").locator("code").innerText();
+  await submit(page, "Turn on", { Password: password, Code: totp(seed) });
+  return seed;
 }
 
 /** Shows the page at an address such as "#/containers", and waits for its data. */

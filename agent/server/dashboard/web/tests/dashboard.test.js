@@ -77,6 +77,7 @@ browserTest("the browser enforces the content security policy, and axe finds a f
 browserTest("an API token logs in until it is revoked", async (page, expectErrors) => {
   const { id, token } = await vz("user", "token", "create", "vic");
   await page.goto(new URL((await vz("ui")).url).origin + "/#/containers");
+  await button(page, "Use an API token").click();
   await page.getByLabel("API token").fill(token);
   await button(page, "Log in").click();
   await link(page, "web").waitFor();

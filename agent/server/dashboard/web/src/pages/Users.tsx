@@ -3,6 +3,7 @@ import { api, path, useAccess, useQuery, type APIToken, type Project, type User 
 import { dateTime } from "../format";
 import { Badge, Button, confirm, CopyText, Dialog, Empty, FormDialog, Loaded, Notice, openDialog, Page } from "../kit";
 import { Panel, SelectField, Table, TextField, Time, toast, useForm } from "../kit";
+import { loginOf, PasswordButton } from "./account/admin";
 import { DeleteButton } from "./resources/shared";
 
 export function Users() {
@@ -19,11 +20,15 @@ export function Users() {
       >
         <span class="hide-phone">New token</span>
       </Button>
+      <span class="hide-phone">
+        <PasswordButton user={user} />
+      </span>
       <Button
         kind="quiet"
         small
         icon={Pencil}
         label={`Edit ${user.name}`}
+        disabled={user.oidc}
         onClick={() => openDialog(<UserDialog user={user} />)}
       />
       <DeleteButton what="user" name={user.name} address={path`/v1/users/${user.name}`}>
@@ -45,7 +50,7 @@ export function Users() {
   return (
     <Page
       title="Users"
-      description="A user logs in with an API token. The role says what the user may do."
+      description="A user logs in with a password or an API token. The role says what the user may do."
       actions={
         <Button kind="primary" icon={Plus} onClick={() => openDialog(<UserDialog />)}>
           Create user
@@ -77,6 +82,7 @@ export function Users() {
                   sort: (user) => user.project ?? "",
                   cell: (user) => user.project ?? <span class="muted">all</span>,
                 },
+                { title: "Login", hide: "phone", cell: loginOf },
                 { title: "Created", hide: "phone", cell: (user) => <Time value={user.created} /> },
                 { title: "Actions", actions: true, cell: actions },
               ]}
@@ -151,7 +157,7 @@ function UserDialog({ user }: { user?: User }) {
   const { name, role, project } = form;
   const submit = async () => {
     await (user ? api.patch(path`/v1/users/${name}`, { role, project }) : api.post("/v1/users", form));
-    toast(user ? `Changed user ${name}.` : `Created user ${name}. The user needs a token to log in.`);
+    toast(user ? `Changed user ${name}.` : `Created user ${name}. The user needs a password or a token to log in.`);
   };
   return (
     <FormDialog

@@ -9,6 +9,7 @@ import { closeDialogs, Dialogs, dismissToasts, Empty, ErrorState, expireFailures
 import { Loading, Notice, Page, Toasts } from "../kit";
 import { href, useRoute } from "../router";
 import { useStore } from "../store";
+import { isProviderAnswer } from "../api/login";
 import { Login } from "./Login";
 import { sections } from "./sections";
 import { Sidebar } from "./Sidebar";
@@ -21,14 +22,27 @@ token.subscribe(dismissToasts);
 export function App() {
   const bearer = useStore(token);
   const { segments } = useRoute();
-  return bearer && segments[0] !== "login" ? <Session key={bearer} /> : <Login />;
+  return bearer && segments[0] !== "login" && !isProviderAnswer() ? <Session key={bearer} /> : <Login />;
 }
 
 function Session() {
   const { data, error, refresh } = useQuery<Identity>("/v1/whoami", { every: 60_000 });
   const access = useMemo(() => data && accessOf(data), [JSON.stringify(data)]);
   useEffect(followEvents, []);
-  if (!access) return <main>{error ? <ErrorState error={error} retry={refresh} /> : <Loading />}</main>;
+  if (!access && !error)
+    return (
+      <main>
+        <Loading />
+      </main>
+    );
+  if (!access) {
+    return (
+      <main class="login">
+        <ErrorState error={error} retry={refresh} />
+        <a href={href("login")}>Log in as another user</a>
+      </main>
+    );
+  }
   return (
     <AccessContext.Provider value={access}>
       <Shell />

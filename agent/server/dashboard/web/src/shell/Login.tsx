@@ -1,52 +1,65 @@
 import { useEffect, useState } from "preact/hooks";
-import { APIError, request } from "../api/request";
-import { logoutReason, setToken, token } from "../api/token";
-import { Button, ErrorNotice, Loading, Notice, TextField } from "../kit";
+import * as login from "../api/login";
+import type { APIError } from "../api/request";
+import { logoutReason, token } from "../api/token";
+import { Button, ErrorNotice, Loading, Notice, TextField, useForm } from "../kit";
+import { LoginField } from "../pages/account/LoginField";
 import { href, navigate, useRoute } from "../router";
 import { useStore } from "../store";
 import { Logo } from "./Logo";
 
-async function redeem(code: string) {
-  const session = await request<{ token: string }>("POST", "/v1/sessions", { body: { code }, bearer: null });
-  setToken(session.token, "session");
-}
-
-async function logInWithToken(bearer: string) {
-  if (!/^[!-~]+$/.test(bearer)) throw new APIError("usage", "This is not an API token.", "Paste the token alone.");
-  await request("GET", "/v1/whoami", { bearer });
-  setToken(bearer, "api");
-}
-
-/** Redeems the code of a login link, or asks for an API token. */
+/** Finishes a login that a link or the identity provider has begun, or asks for a password or an API token. */
 export function Login() {
   const { segments, query } = useRoute();
-  const code = segments[0] === "login" ? query.get("code") : null;
+  const link = segments[0] === "login" ? query.get("code") : null;
   const reason = useStore(logoutReason);
   const bearer = useStore(token);
-  const [pasted, setPasted] = useState("");
-  const [busy, setBusy] = useState<"link" | "token">();
+  const [form, bind] = useForm({ user: "", password: "", code: "", token: "" });
+  const [step, setStep] = useState<"password" | "code" | "token">("password");
+  const [provider, setProvider] = useState<string>();
+  const [busy, setBusy] = useState<"arriving" | "form" | "provider">();
   const [error, setError] = useState<unknown>();
 
-  const attempt = async (kind: "link" | "token", login: Promise<void>) => {
+  /** Runs a login, which may return the page to show next. */
+  const attempt = async (kind: typeof busy, run: Promise<string | void>) => {
     setBusy(kind);
     setError(undefined);
     try {
-      await login;
-      if (segments[0] === "login") navigate(href(), { replace: true });
+      const page = (await run) || location.hash;
+      if (kind !== "provider") navigate(!page || page.startsWith(href("login")) ? href() : page, { replace: true });
     } catch (thrown) {
-      setError(thrown);
+      if ((thrown as APIError).code === "totp_required") setStep("code");
+      else setError(thrown);
+      bind("code").onChange("");
     }
     setBusy(undefined);
   };
   useEffect(() => {
     document.title = "Log in · vzcluster";
-    if (!code) return;
+    if (login.isProviderAnswer()) void attempt("arriving", login.finishProviderLogin());
+    login.loginMethods().then(
+      (methods) => setProvider(methods.oidc),
+      () => {}, // a login reports the same failure
+    );
+  }, []);
+  useEffect(() => {
+    if (!link) return;
     navigate(href("login"), { replace: true }); // keeps the code out of the history
-    void attempt("link", redeem(code));
-  }, [code]);
+    void attempt("arriving", login.logInWithLink(link));
+  }, [link]);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    void attempt("token", logInWithToken(pasted.trim()));
+    if (busy) return;
+    void attempt(
+      "form",
+      step === "token"
+        ? login.logInWithToken(form.token.trim())
+        : login.logInWithPassword(form.user.trim().toLowerCase(), form.password, step === "code" ? form.code : ""),
+    );
+  };
+  const switchTo = (next: typeof step) => () => {
+    setError(undefined);
+    setStep(next);
   };
 
   return (
@@ -54,33 +67,50 @@ export function Login() {
       <Logo />
       <div class="panel panel-body stack">
         <h1>Log in</h1>
-        {code || busy === "link" ? (
+        {link || login.isProviderAnswer() || busy === "arriving" ? (
           <Loading text="Logging in…" />
         ) : (
           <>
             {error ? <ErrorNotice error={error} /> : reason && <Notice>{reason}</Notice>}
             {bearer && <a href={href()}>Continue with your current login</a>}
-            <p>Run this command on a host, or where you use the command line. Then open the link that it prints.</p>
-            <div class="copy-text">
-              <code>vzcluster ui</code>
-            </div>
-            <div class="divider">or</div>
-            <form class="stack" onSubmit={submit}>
-              <TextField
-                label="API token"
-                type="password"
-                hint="The token is kept until you close this tab."
-                required
-                value={pasted}
-                onChange={setPasted}
-              />
-              <Button submit kind="primary" busy={busy === "token"}>
+            {provider && step === "password" && (
+              <>
+                <Button busy={busy === "provider"} onClick={() => void attempt("provider", login.startProviderLogin())}>
+                  Log in with {provider}
+                </Button>
+                <div class="divider">or</div>
+              </>
+            )}
+            <form key={step} class="stack" onSubmit={submit}>
+              {step === "password" && (
+                <>
+                  <LoginField label="User" purpose="username" focus {...bind("user")} />
+                  <LoginField label="Password" purpose="current-password" {...bind("password")} />
+                </>
+              )}
+              {step === "code" && (
+                <LoginField
+                  label="Code"
+                  hint={`The six digits that your authenticator app shows for ${form.user}.`}
+                  purpose="one-time-code"
+                  focus
+                  {...bind("code")}
+                />
+              )}
+              {step === "token" && <TextField label="API token" type="password" required {...bind("token")} />}
+              <Button submit kind="primary" busy={busy === "form"}>
                 Log in
               </Button>
             </form>
+            <Button kind="quiet" onClick={switchTo(step === "password" ? "token" : "password")}>
+              {{ password: "Use an API token", code: "Back", token: "Use a password" }[step]}
+            </Button>
           </>
         )}
       </div>
+      <p class="muted">
+        On the command line, <code>vzcluster ui</code> prints a login link.
+      </p>
     </main>
   );
 }

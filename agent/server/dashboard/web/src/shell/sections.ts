@@ -1,5 +1,6 @@
 import * as icons from "lucide-preact";
 import type { ComponentType } from "preact";
+import { AccountPage } from "../pages/Account";
 import { Backups } from "../pages/Backups";
 import { Containers } from "../pages/Containers";
 import { HighAvailability } from "../pages/HighAvailability";
@@ -39,4 +40,5 @@ export const sections: Section[] = [
   { path: "backups", title: "Backups", icon: icons.Archive, page: Backups, group: "Resources" },
   { path: "projects", title: "Projects", icon: icons.Boxes, page: Projects, group: "Access" },
   { path: "users", title: "Users", icon: icons.Users, page: Users, group: "Access", needs: "admin" },
+  { path: "account", title: "Account", icon: icons.CircleUser, page: AccountPage, group: "Access" },
 ];

@@ -47,6 +47,9 @@ export function duration(ms?: number | null): string {
   return `${Math.round(ms / 86_400_000)} days`;
 }
 
+/** Removes the zeros from a duration of the API: "1h0m0s" is "1h". */
+export const shortDuration = (text: string) => text.replace(/(?<=[hm])0s$/, "").replace(/(?<=h)0m$/, "");
+
 /** Formats a time relative to now: "5 min ago", "in 3 days". */
 export function ago(time?: string): string {
   if (!time) return none;

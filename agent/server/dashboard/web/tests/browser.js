@@ -22,6 +22,10 @@ export async function vz(...args) {
   return stdout ? JSON.parse(stdout) : undefined;
 }
 
+/** Runs a shell script in a container, and returns its output. */
+export const inside = async (name, script) =>
+  (await promisify(execFile)(VZCLUSTER, ["exec", name, "--", "sh", "-c", script])).stdout;
+
 /** Creates and starts a container. */
 export const run = (name, ...flags) =>
   vz("run", name, "--template", "busybox", "--ram", "64M", "--cpus", "0.1", ...flags);
@@ -115,10 +119,33 @@ export async function screenshot(page, name) {
   await page.screenshot({ path: `${VZCLUSTER_SCREENSHOTS}/${name.replace(/\W+/g, "-")}.png`, fullPage: true });
 }
 
+/** Like `screenshot`, in both themes and at the width of a phone. */
+export async function screenshots(page, name) {
+  if (!VZCLUSTER_SCREENSHOTS) return;
+  await settled(page);
+  await screenshot(page, `light ${name}`);
+  await page.emulateMedia({ colorScheme: "dark" });
+  await screenshot(page, `dark ${name}`);
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.setViewportSize(phone);
+  await settled(page);
+  await screenshot(page, `phone ${name}`);
+  await page.setViewportSize(desktop);
+}
+
 export const heading = (page, name) => page.getByRole("heading", { level: 1, name, exact: true });
 export const button = (scope, name) => scope.getByRole("button", { name, exact: true });
 export const link = (scope, name) => scope.getByRole("link", { name, exact: true });
 export const menu = (page) => page.getByRole("navigation", { name: "Main" });
+
+/** Opens a section of a dialog. */
+export const expand = (page, title) => page.locator("dialog summary").filter({ hasText: title }).click();
+
+/** Chooses an action from the menu of a container's page. */
+export async function more(page, action) {
+  await button(page, "More").click();
+  await button(page, action).click();
+}
 
 /** Opens a link from `vzcluster ui`, and waits until the page follows the event stream. */
 export async function logIn(page, ...flags) {
@@ -214,7 +241,7 @@ export async function submit(page, action, fields = {}) {
   }
   await button(dialog, action).click({ trial: true }); // waits until it is enabled
   assert.deepEqual(await accessibilityFaults(page), []);
-  await screenshot(page, `dialog ${await dialog.getByRole("heading").innerText()}`);
+  await screenshots(page, `dialog ${await dialog.getByRole("heading").innerText()}`);
   await button(dialog, action).click();
   await dialog.waitFor({ state: "hidden" });
 }

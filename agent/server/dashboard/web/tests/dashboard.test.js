@@ -7,15 +7,19 @@ import {
   choose,
   desktop,
   eventually,
+  expand,
   heading,
   holdMigration,
+  inside,
   link,
   logIn,
   menu,
+  more,
   notified,
   phone,
   run,
   screenshot,
+  screenshots,
   settled,
   submit,
   visit,
@@ -87,15 +91,25 @@ browserTest("an API token logs in until it is revoked", async (page, expectError
   await page.getByText("expired or was revoked").waitFor();
 });
 
-browserTest("create, start, resize, snapshot, stop and destroy a container", async (page) => {
+const publicKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ2bLQYkPMSd1TnPLEfzD9TNBEH6PK2ni4t2xZq0vBPo me";
+
+browserTest("create, change, clone, reinstall, stop and destroy a container", async (page, expectErrors) => {
+  expectErrors(/status of 400 /);
+  await vz("volume", "create", "posts", "--size", "64M");
   await logIn(page);
   await choose(page, "Containers");
   await button(page, "Create container").click();
   await page.getByLabel("Start it now").uncheck();
-  await page.getByLabel("Name", { exact: true }).fill("web");
+  await screenshots(page, "create");
+  await page.getByLabel("Disk", { exact: true }).fill("1M");
   await button(page, "Create").click();
-  await page.getByRole("dialog").getByRole("alert").getByText("web").first().waitFor();
-  await submit(page, "Create", { Name: "blog", Memory: "64M", Disk: "256M" });
+  await page.getByRole("dialog").getByRole("alert").getByText("too small for “Disk”").waitFor();
+  for (const title of ["More options", "Network", "Volumes and features"]) await expand(page, title);
+  await button(page, "Attach a volume").click();
+  await submit(page, "Create", {
+    ...{ Name: "blog", Memory: "64M", Disk: "256M", "SSH keys": publicKey, "Root password": "open sesame" },
+    ...{ "Published ports": "8081:80\n8082:81", Volume: "posts", Path: "/srv" },
+  });
   await heading(page, "blog").waitFor();
   const shows = (fields) =>
     eventually(async () => {
@@ -107,9 +121,14 @@ browserTest("create, start, resize, snapshot, stop and destroy a container", asy
   await button(page, "Start").click();
   await notified(page, /Started blog/);
   await shows({ state: "running" });
-  await button(page, "Resize").click();
-  await submit(page, "Resize", { CPUs: "0.5", Memory: "128M" });
-  await shows({ cpus: 0.5, ram: 128 << 20, disk: 256 << 20 });
+  assert.match(await inside("blog", "cat /root/.ssh/authorized_keys /etc/passwd"), /Po me\nroot:\$6\$/);
+  assert.equal((await vz("show", "blog")).volume[0].path, "/srv");
+
+  await tab(page, "Settings").click();
+  await button(page, "Edit Network").click();
+  await submit(page, "Save", { "Published ports": "8082:81\n8083:82", "Outgoing bandwidth": "10mbit" });
+  const port = (host, container) => ({ host, container, proto: "tcp" });
+  await shows({ publish: [port(8082, 81), port(8083, 82)], net_out: 10_000_000, ram: 64 << 20 });
 
   await tab(page, "Snapshots").click();
   await button(page, "Create snapshot").click();
@@ -117,22 +136,41 @@ browserTest("create, start, resize, snapshot, stop and destroy a container", asy
   await button(page, "Restore before").waitFor();
   await eventually(async () => assert.equal((await vz("show", "blog")).snapshots[0].name, "before"));
 
-  await button(page, "Stop").click();
-  await submit(page, "Stop");
-  await shows({ state: "stopped" });
+  await more(page, "Clone");
+  await page.getByLabel("Leave out its volumes").check();
+  await submit(page, "Clone");
+  await heading(page, "blog-copy").waitFor();
+  await more(page, "Reinstall");
+  await submit(page, "Reinstall", { "SSH keys": publicKey.replace(/me$/, "new") });
+  await eventually(async () =>
+    assert.match(await inside("blog-copy", "cat /root/.ssh/authorized_keys /etc/passwd"), /^\S+ \S+ new\nroot:x:/),
+  );
   await button(page, "Destroy").click();
   await page.getByLabel("Bypass the trash").check(); // a later drain would migrate the trash too
   await submit(page, "Destroy");
   await heading(page, "Containers").waitFor();
-  await link(page, "blog").waitFor({ state: "hidden" });
-  await eventually(() => assert.rejects(vz("show", "blog"), /not found/));
+  await link(page, "blog-copy").waitFor({ state: "hidden" });
+
+  await page.getByLabel("Select web", { exact: true }).check(); // the search hides it, so it must keep running
+  await page.getByRole("searchbox").fill("blog");
+  await page.getByLabel("Select all").check();
+  await screenshots(page, "selection");
+  await button(page.getByRole("group", { name: "Selected containers" }), "Stop").click();
+  await submit(page, "Stop");
+  await notified(page, /Stopped 1 container/);
+  await shows({ state: "stopped" });
+  await vz("destroy", "--yes", "--now", "blog");
 });
 
-browserTest("a terminal survives a migration, which is visible as it happens", async (page, expectErrors) => {
+browserTest("a terminal wakes its container and survives a migration, which is visible", async (page, expectErrors) => {
   expectErrors(/WebSocket connection to .* failed/); // the terminal reconnects until the target has the container
   const { id } = await run("shell", "--host", "host1"); // the browser talks to host2, which forwards
   await logIn(page);
-  await visit(page, `#/containers/${id}/terminal`);
+  await visit(page, `#/containers/${id}`);
+  await button(page, "Sleep").click();
+  await button(page, "Wake").waitFor();
+  await screenshots(page, "sleeping");
+  await tab(page, "Terminal").click();
   const terminal = page.getByRole("region", { name: "Terminal" });
   const type = async (line, output) => {
     await terminal.getByRole("textbox").focus();
@@ -261,7 +299,7 @@ browserTest("a change by the command line arrives through the event stream", asy
   await row(page, "fresh").waitFor({ state: "hidden" });
 });
 
-browserTest("a container is backed up, restored as a copy, and its backup is deleted", async (page) => {
+browserTest("a container is backed up, restored in place, and its backup is deleted", async (page) => {
   await vz("snapshot", "create", "web", "omitted"); // another test may have made one, which changes the result
   await logIn(page);
   await choose(page, "Backups");
@@ -292,16 +330,17 @@ browserTest("a container is backed up, restored as a copy, and its backup is del
   await button(page, `Restore backup ${id}`).waitFor();
   await screenshot(page, "backups of a container");
 
-  await choose(page, "Backups");
   await button(page, `Restore backup ${id}`).click();
   assert.ok(await button(page, "Restore").isDisabled(), "a restore could replace web without consent");
-  await page.getByLabel("New name").fill("web-copy");
+  await page.getByLabel("Replace the existing web").check();
   assert.deepEqual(await accessibilityFaults(page), []);
   await screenshot(page, "backup restore");
-  await button(page, "Restore").click();
-  await page.getByRole("dialog").getByText("Restored web-copy.").waitFor(); // with the note about its published port
-  await button(page, "Close").click();
-  await vz("destroy", "--yes", "--now", "web-copy");
+  await button(page, "Replace").click();
+  await page.waitForURL((url) => !url.hash.includes(`/${web.id}/`));
+  Object.assign(web, await vz("show", "web"));
+  assert.ok(page.url().endsWith(`#/containers/${web.id}/backups`), page.url());
+  await page.reload(); // closes any dialog with notes
+  await choose(page, "Backups");
   await screenshot(page, "backups");
 
   await button(page, "Verify nas").click();

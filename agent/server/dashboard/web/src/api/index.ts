@@ -5,3 +5,4 @@ export { useQuery, useStatus, type Query } from "./query";
 export { useAccess } from "./access";
 export { lastEvent } from "./stream";
 export { waitFor } from "./operation";
+export { reword, titleOf } from "./wording";

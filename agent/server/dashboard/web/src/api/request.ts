@@ -1,5 +1,6 @@
 import { Store } from "../store";
 import { clearToken, token } from "./token";
+import { reword } from "./wording";
 
 /** A failed request. `code` is the API's error code, or "unreachable" if no answer arrived. */
 export class APIError extends Error {
@@ -48,7 +49,8 @@ export async function send(method: string, address: string, options: RequestOpti
   }
   const error = await response.json().catch(() => ({}));
   const hint = error.hint?.includes("openapi.json") ? undefined : error.hint; // that hint is for programmers
-  throw new APIError(error.code ?? "failed", error.message ?? `the host answered ${response.status}`, hint);
+  const message = error.message ?? `the host answered ${response.status}`;
+  throw new APIError(error.code ?? "failed", reword(message), hint && reword(hint));
 }
 
 /** Sends a request and returns its decoded JSON, its text, or undefined if the response has no body. */

@@ -5,6 +5,8 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
+  /** Appears in place of the title. */
+  header?: ComponentChildren;
   /** Makes the column sortable by this value. */
   sort?: (row: T) => string | number;
   /** A CSS width. */
@@ -68,7 +70,7 @@ export function Table<T>({ label, rows, rowKey, sortBy, empty, virtual, stacked,
             {current && <Arrow aria-hidden />}
           </button>
         ) : (
-          <span class={actions ? "visually-hidden" : undefined}>{title}</span>
+          (column.header ?? <span class={actions ? "visually-hidden" : undefined}>{title}</span>)
         )}
       </th>
     );

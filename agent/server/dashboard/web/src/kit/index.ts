@@ -6,6 +6,7 @@ export * from "./Form";
 export * from "./Layout";
 export * from "./Lazy";
 export * from "./Limit";
+export * from "./Menu";
 export * from "./States";
 export * from "./Table";
 export * from "./Toast";

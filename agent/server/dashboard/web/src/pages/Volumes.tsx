@@ -1,11 +1,12 @@
 import { HardDrive, Plus } from "lucide-preact";
-import { api, useAccess, useQuery, useStatus, type Volume } from "../api";
+import { api, path, useAccess, useQuery, useStatus, type Container, type Volume } from "../api";
 import { bytes, none, sizeInput } from "../format";
 import { Badge, Button, Checkbox, Empty, FormDialog, Loaded, openDialog, Page, Panel, SelectField } from "../kit";
 import { Table, TextField, toast, useForm } from "../kit";
 import { HostLink } from "./hosts/shared";
 import { addressOf, DeleteButton, keyOf, nameColumn, projectColumn, ProjectField, UsedBy } from "./resources/shared";
 import { parseSize } from "./resources/size";
+import { report } from "./settings/Settings";
 
 const managed = (v: Volume) => !v.source.startsWith("/");
 const typeOf = (v: Volume) => (managed(v) ? "Managed" : v.host ? "Host directory" : "Shared directory");
@@ -23,9 +24,15 @@ export function Volumes() {
   );
   const actions = (v: Volume) => {
     const names = users(v).map((c) => c.name);
-    const blocked = names.length > 0 && `${v.name} is mounted by ${names.join(", ")}. Unmount it there first.`;
+    const blocked =
+      names.length > 0 && `${v.name} is mounted by ${names.join(", ")}. Detach it in the settings there first.`;
     return (
       <>
+        {(admin || managed(v)) && (
+          <Button small label={`Attach ${v.name}`} onClick={() => openDialog(<AttachDialog volume={v} />)}>
+            Attach
+          </Button>
+        )}
         {managed(v) && (
           <Button small label={`Resize ${v.name}`} onClick={() => openDialog(<ResizeDialog volume={v} />)}>
             Resize
@@ -128,6 +135,24 @@ function CreateDialog() {
           <Checkbox label="Several containers may write to it" {...bind("many")} />
         </>
       )}
+    </FormDialog>
+  );
+}
+
+function AttachDialog({ volume: { name, project } }: { volume: Volume }) {
+  const containers = useStatus().data?.containers?.filter((c) => c.project === project) ?? [];
+  const [form, bind] = useForm({ id: "", where: `/mnt/${name}`, ro: false });
+  const submit = async () => {
+    const volume = [`${name}:${form.where.trim()}${form.ro ? ":ro" : ""}`];
+    const container = await api.patch<Container>(path`/v1/containers/${form.id}`, { volume });
+    report(`Attached ${name} to ${container.name}.`, container);
+  };
+  const options = [{ value: "", label: "Choose…" }, ...containers.map((c) => ({ value: String(c.id), label: c.name }))];
+  return (
+    <FormDialog title={`Attach ${name}`} action="Attach" disabled={!form.id} onSubmit={submit}>
+      <SelectField label="Container" options={options} {...bind("id")} />
+      <TextField label="Path" required hint="The container mounts it at its next start." {...bind("where")} />
+      <Checkbox label="Read-only" {...bind("ro")} />
     </FormDialog>
   );
 }

@@ -1,30 +1,22 @@
 import { Plus } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
-import {
-  api,
-  path,
-  useAccess,
-  useQuery,
-  useStatus,
-  type Container,
-  type Network,
-  type Project,
-  type Setting,
-  type Template,
-} from "../../api";
-import {
-  Button,
-  Checkbox,
-  ErrorNotice,
-  FormDialog,
-  Notice,
-  openDialog,
-  SelectField,
-  TextField,
-  toast,
-  useForm,
-} from "../../kit";
+import { api, path, useAccess, useQuery, useStatus, type Container, type Template } from "../../api";
+import { Badge, Button, Checkbox, ErrorNotice, FormDialog, Notice, openDialog, SelectField } from "../../kit";
+import { TextField, useForm } from "../../kit";
 import { href, navigate } from "../../router";
+import { ProjectField } from "../resources/shared";
+import {
+  Lines,
+  noRootAccess,
+  RootAccessFields,
+  rootAccessOf,
+  SettingFields,
+  sizes,
+  useMayChange,
+} from "../settings/Fields";
+import { requestOf, sectionsOf, valuesOf, type Values } from "../settings/model";
+import { report, useSettings } from "../settings/Settings";
 
 export function CreateButton() {
   if (!useAccess().operate) return null;
@@ -35,127 +27,132 @@ export function CreateButton() {
   );
 }
 
-const words = (text: string) => text.split(/[\s,]+/).filter(Boolean);
-
-function parseLabels(text: string): Record<string, string> {
-  const entries = words(text).map((word) => {
-    const [, key, value] = word.match(/^([^=]+)=(.+)$/) ?? [];
-    if (!key) throw new Error(`The label "${word}" must have the form key=value.`);
-    return [key, value];
-  });
-  return Object.fromEntries(entries);
+/** Returns the templates that a container of the project can be installed from, and one entry for each name. */
+export function useTemplates(project: string) {
+  const query = useQuery<Template[]>(path`/v1/templates?project=${project}`);
+  const usable = (query.data ?? []).filter(
+    (t) => [project, "default"].includes(t.project) && !/^imported(-systemd|-sysv)?$/.test(t.name),
+  );
+  const hidden = (t: Template) => t.project !== project && usable.some((o) => o !== t && o.name === t.name);
+  return { ...query, templates: usable.filter((t) => !hidden(t)) };
 }
-
-/** The value of a limit until the user edits it. The field shows the default, which the server supplies. */
-const untouched: string = "default";
 
 function CreateDialog() {
   const access = useAccess();
-  const [values, bind] = useForm({
-    name: "",
+  const [form, bind] = useForm({
     project: access.project ?? "default",
     template: "",
-    cpus: untouched,
-    ram: untouched,
-    disk: untouched,
     host: "",
-    network: "",
-    publish: "",
-    labels: "",
-    description: "",
-    ha: false,
+    user_data: "",
+    wait_for_capacity: false,
     start: true,
+    ...noRootAccess,
   });
-  const hosts = useStatus().data?.hosts ?? [];
-  const projects = useQuery<Project[]>(access.cluster ? "/v1/projects" : null).data ?? [];
-  const networks = useQuery<Network[]>(path`/v1/networks?project=${values.project}`).data ?? [];
-  const templates = useQuery<Template[]>(path`/v1/templates?project=${values.project}`);
-  const settings = useQuery<Setting[]>("/v1/container-settings").data;
-  const limit = (key: "cpus" | "ram" | "disk") =>
-    values[key] === untouched ? (settings?.find((s) => s.key === key)?.default ?? "") : values[key];
-  const names = [...new Set(templates.data?.map(({ name }) => name))];
-  const template = names.includes(values.template) ? values.template : (names[0] ?? "");
-  const network = networks.some(({ name }) => name === values.network) ? values.network : "";
-  // Submitting the same values again after a broken connection must not create a second container.
-  const key = useMemo(() => crypto.randomUUID(), [values, template]);
+  const { project, host, wait_for_capacity } = form;
+  const table = useSettings(project);
+  const settings = (table.data ?? []).filter(useMayChange());
+  const usual = valuesOf(settings);
+  const [edited, bindEdited] = useForm<Values>({});
+  const values = { ...usual, ...edited };
+  const bindSetting = (key: string) => ({ ...bindEdited(key), value: values[key] ?? "" });
+  const changed = requestOf(settings, usual, values);
 
+  const { templates, ...query } = useTemplates(project);
+  const template = templates.find(({ name }) => name === form.template) ?? templates[0];
+  const hosts = useStatus().data?.hosts?.filter((h) => h.healthy && h.state === "active" && !h.witness) ?? [];
+  const request = {
+    ...changed,
+    ...rootAccessOf(form),
+    ...{ host, wait_for_capacity, template: template?.name, user_data: form.user_data.trim() && form.user_data },
+    state: form.start ? "running" : "stopped",
+  };
+  // Submitting the same values again after a broken connection must not create a second container.
+  const key = useMemo(() => crypto.randomUUID(), [project, JSON.stringify(request)]);
   const create = async () => {
-    const { name, host, description, cpus, ram, disk, ha } = values;
-    const request = {
-      ...Object.fromEntries(Object.entries({ name: name.trim(), host, network, description, ha }).filter(([, v]) => v)),
-      template,
-      ...(cpus !== untouched && { cpus: Number(cpus) }),
-      ...(ram !== untouched && { ram: ram.trim() }),
-      ...(disk !== untouched && { disk: disk.trim() }),
-      publish: words(values.publish),
-      labels: parseLabels(values.labels),
-      state: values.start ? "running" : "stopped",
-    };
-    const address = path`/v1/containers?project=${values.project}`;
+    const address = path`/v1/containers?project=${project}`;
     const created = await api.post<Container>(address, request, { "Idempotency-Key": key });
-    toast([`Created ${created.name}.`, ...(created.notes ?? [])].join(" "));
+    report(`Created ${created.name}.`, created);
     navigate(href("containers", created.id));
   };
 
-  const available = hosts.filter((host) => host.healthy && host.state === "active" && !host.witness);
+  const error = query.error ?? table.error;
+  const fields = { project, bind: bindSetting };
   return (
     <FormDialog
       title="Create container"
       task={`Create ${values.name || "a container"}`}
       action="Create"
-      disabled={!template}
+      disabled={!template || !table.data}
       onSubmit={create}
     >
       <div class="columns">
-        <TextField label="Name" placeholder="automatic" {...bind("name")} />
-        {projects.length > 1 && (
-          <SelectField label="Project" options={projects.map((p) => p.name)} {...bind("project")} />
-        )}
+        <TextField label="Name" placeholder="automatic" {...bindSetting("name")} />
+        <ProjectField {...bind("project")} />
+        <SelectField
+          label="Template"
+          options={templates.map(({ name }) => name)}
+          {...bind("template")}
+          value={template?.name ?? ""}
+        />
       </div>
-      <SelectField label="Template" options={names} {...bind("template")} value={template} />
-      {templates.error && <ErrorNotice error={templates.error} />}
-      {templates.data?.length === 0 && (
+      {error && <ErrorNotice error={error} />}
+      {query.data && !template && (
         <Notice tone="warn">
           A container needs a template. <a href={href("templates")}>Add a template</a> first.
         </Notice>
       )}
-      <div class="columns">
-        <TextField label="CPUs" numeric required {...bind("cpus")} value={limit("cpus")} />
-        <TextField label="Memory" required {...bind("ram")} value={limit("ram")} />
-        <TextField label="Disk" required {...bind("disk")} value={limit("disk")} />
-      </div>
+      <SettingFields {...fields} settings={sizes.flatMap((key) => settings.filter((s) => s.key === key))} />
+      <RootAccessFields bind={bind} />
       <details>
         <summary>More options</summary>
-        <div class="stack">
-          <div class="columns">
-            {access.cluster && (
-              <SelectField
-                label="Host"
-                options={[{ value: "", label: "automatic" }, ...available.map((h) => h.name)]}
-                {...bind("host")}
-              />
-            )}
-            <SelectField
-              label="Network"
-              options={[
-                { value: "", label: "default" },
-                ...networks.map((n) => n.name!).filter((n) => n !== "default"),
-              ]}
-              {...bind("network")}
-              value={network}
+        <div class="sections">
+          {sectionsOf(settings.filter(({ key }) => key !== "name" && !sizes.includes(key))).map((section) => {
+            const placement = section.title === "Placement";
+            const count = section.settings.filter(({ key }) => key in changed).length + Number(placement && !!host);
+            return (
+              <Section key={section.title} title={section.title} changed={count}>
+                {placement && (
+                  <SelectField
+                    label="Host"
+                    options={[{ value: "", label: "automatic" }, ...hosts.map((h) => h.name)]}
+                    {...bind("host")}
+                  />
+                )}
+                <SettingFields {...fields} settings={section.settings} />
+              </Section>
+            );
+          })}
+          <Section title="First boot" changed={Number(!!request.user_data) + Number(wait_for_capacity)}>
+            <Lines
+              label="User data"
+              placeholder={"#cloud-config\npackages: [nginx]"}
+              hint={
+                template?.cloud_init
+                  ? "cloud-init applies it at the first boot."
+                  : "It needs a template with cloud-init, such as debian-12-cloud."
+              }
+              {...bind("user_data")}
             />
-          </div>
-          <TextField label="Published ports" hint="For example: 8080:80, 5353:53/udp" {...bind("publish")} />
-          <TextField label="Labels" hint="For example: tier=web, env=prod" {...bind("labels")} />
-          <TextField label="Description" {...bind("description")} />
-          <Checkbox
-            label="Highly available"
-            hint="A standby on another host takes over if its host fails."
-            {...bind("ha")}
-          />
+            <Checkbox
+              label="Wait for capacity"
+              hint="If no host has room now, it is placed when one has."
+              {...bind("wait_for_capacity")}
+            />
+          </Section>
         </div>
       </details>
       <Checkbox label="Start it now" {...bind("start")} />
     </FormDialog>
+  );
+}
+
+function Section({ title, changed, children }: { title: string; changed: number; children: ComponentChildren }) {
+  return (
+    <details>
+      <summary>
+        {title} {changed > 0 && <Badge tone="info">{changed} set</Badge>}
+      </summary>
+      <div class="stack">{children}</div>
+    </details>
   );
 }

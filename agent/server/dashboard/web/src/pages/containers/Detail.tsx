@@ -1,13 +1,17 @@
-import { ArrowLeftRight, Moon, Play, RotateCw, SlidersHorizontal, Power, Sun, Trash2 } from "lucide-preact";
-import { useRef } from "preact/hooks";
-import { path, useAccess, useQuery, useStatus, type Container } from "../../api";
+import { ArrowLeftRight, Copy, Eraser, KeyRound, Moon, Pause, Play, Power, RotateCw } from "lucide-preact";
+import { SlidersHorizontal, Sun, Trash2 } from "lucide-preact";
+import { useEffect, useRef } from "preact/hooks";
+import { path, reword, useAccess, useQuery, useStatus, type Container } from "../../api";
 import { sentence } from "../../format";
-import { Button, lazy, Loaded, Notice, openDialog, Page, Panel, State, Tabs, toneOf } from "../../kit";
-import { href } from "../../router";
+import { Button, Empty, lazy, Loaded, Menu, Notice, openDialog, Page, Panel, State, Tabs, Time } from "../../kit";
+import { toast, toneOf } from "../../kit";
+import { href, navigate } from "../../router";
 import { ContainerBackups } from "../backups/List";
-import { DestroyDialog, ResizeDialog, restart, sleepOrWake, start, StopDialog } from "./actions";
+import { Settings } from "../settings/Settings";
+import { DestroyDialog, resize, restart, restoreFromTrash, sleepOrWake, start, StopDialog, suspend } from "./actions";
 import { ContainerEvents } from "./Activity";
 import { BootLog } from "./BootLog";
+import { CloneDialog, ReinstallDialog, RootAccessDialog } from "./copies";
 import { MigrateDialog } from "./Migrate";
 import { RunningMigration } from "./Migration";
 import { Snapshots } from "./Snapshots";
@@ -18,6 +22,7 @@ const Terminal = lazy(() => import("../../terminal/Terminal").then((module) => m
 
 const tabs = [
   { id: "", title: "Summary", content: Summary },
+  { id: "settings", title: "Settings", content: Settings },
   { id: "terminal", title: "Terminal" },
   { id: "snapshots", title: "Snapshots", content: Snapshots },
   { id: "backups", title: "Backups", content: ContainerBackups },
@@ -35,6 +40,7 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
   const terminalOpened = useRef(false);
   terminalOpened.current ||= current.id === "terminal";
   const links = allowed.map((t) => ({ title: t.title, href: href("containers", id, t.id), current: t === current }));
+  if (container?.trashed) return <Trashed container={container} tab={tab} />;
   return (
     <Page
       title={container?.name ?? id}
@@ -46,7 +52,7 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
       <Loaded query={query}>
         {(container) => (
           <>
-            {container.detail && <Notice tone={toneOf(container.state)}>{sentence(container.detail)}</Notice>}
+            {container.detail && <Notice tone={toneOf(container.state)}>{sentence(reword(container.detail))}</Notice>}
             <CurrentMigration container={container} />
             <Tabs label="Container" tabs={links} />
             {current.content && <current.content container={container} />}
@@ -58,6 +64,29 @@ export function Detail({ id, tab }: { id: string; tab: string }) {
           </>
         )}
       </Loaded>
+    </Page>
+  );
+}
+
+/** The page of a destroyed container. If a restore has replaced it, the page of the new container opens instead. */
+function Trashed({ container, tab }: { container: Container; tab: string }) {
+  const { id, name, project, replaced, trashed } = container;
+  const successor = useStatus().data?.containers?.find(
+    (c) => replaced && c.id !== id && c.project === project && c.name === name,
+  );
+  useEffect(() => {
+    if (!successor) return;
+    toast(`${name} was restored, and has the ID ${successor.id} now. The former container is in the trash.`);
+    navigate(href("containers", successor.id, tab), { replace: true });
+  }, [successor?.id]);
+  const restore = useAccess().operate && <Button onClick={() => restoreFromTrash(container)}>Restore</Button>;
+  return (
+    <Page title={name} parent={{ title: "Containers", href: href("containers") }} badge={<State state="destroyed" />}>
+      <Panel>
+        <Empty icon={Trash2} title={`${name} is in the trash`} action={restore}>
+          It was {replaced ? "replaced by a restore" : "destroyed"} <Time value={trashed} />.
+        </Empty>
+      </Panel>
     </Page>
   );
 }
@@ -95,14 +124,18 @@ function Actions({ container }: { container: Container }) {
         </Button>
       )}
       {up && (
-        <Button icon={state === "sleeping" ? Sun : Moon} onClick={() => sleepOrWake(container)}>
+        <Button
+          icon={state === "sleeping" ? Sun : Moon}
+          task={state === "sleeping" ? `Wake ${container.name}` : `Put ${container.name} to sleep`}
+          onClick={() => sleepOrWake(container)}
+        >
           {state === "sleeping" ? "Wake" : "Sleep"}
         </Button>
       )}
       <Button icon={RotateCw} disabled={!up} onClick={() => restart(container)}>
         Restart
       </Button>
-      <Button icon={SlidersHorizontal} onClick={() => openDialog(<ResizeDialog container={container} />)}>
+      <Button icon={SlidersHorizontal} task={`Resize ${container.name}`} onClick={() => resize(container)}>
         Resize
       </Button>
       {cluster && (
@@ -117,6 +150,30 @@ function Actions({ container }: { container: Container }) {
       <Button icon={Trash2} onClick={() => openDialog(<DestroyDialog container={container} />)}>
         Destroy
       </Button>
+      <Menu
+        title="More"
+        items={[
+          {
+            title: "Root access",
+            icon: KeyRound,
+            disabled: !host,
+            onClick: () => openDialog(<RootAccessDialog container={container} />),
+          },
+          {
+            title: "Clone",
+            icon: Copy,
+            disabled: !host,
+            onClick: () => openDialog(<CloneDialog container={container} />),
+          },
+          {
+            title: "Reinstall",
+            icon: Eraser,
+            disabled: !host,
+            onClick: () => openDialog(<ReinstallDialog container={container} />),
+          },
+          { title: "Suspend", icon: Pause, disabled: !up, onClick: () => suspend(container) },
+        ]}
+      />
     </>
   );
 }

@@ -1,5 +1,5 @@
 import { Box, Play, SearchX, ShieldCheck, Power, SquareTerminal, Trash2 } from "lucide-preact";
-import { useMemo } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { useAccess, useStatus, type Container } from "../../api";
 import { bytes, count, none } from "../../format";
 import {
@@ -18,6 +18,7 @@ import {
 } from "../../kit";
 import { href, navigate, useParam } from "../../router";
 import { start, StopDialog, TrashDialog } from "./actions";
+import { BulkActions } from "./Bulk";
 import { CreateButton } from "./Create";
 import { addressesOf, canStart, canStop, isUp, portsOf } from "./state";
 
@@ -84,6 +85,8 @@ function Filtered({ containers }: { containers: Container[] }) {
   const rows = containers.filter(
     (c, index) => filters.every(({ matches }) => matches(c)) && terms.every((term) => texts[index].includes(term)),
   );
+  const [ids, setIDs] = useState<ReadonlySet<number>>(new Set());
+  const selected = rows.filter(({ id }) => ids.has(id)); // an action never applies to a row that a filter hides
   const total = count(containers.length, "container");
   const clear = <Button onClick={() => navigate(href("containers"), { replace: true })}>Clear the filters</Button>;
   return (
@@ -97,13 +100,18 @@ function Filtered({ containers }: { containers: Container[] }) {
       </div>
       <Panel flush>
         {rows.length > 0 ? (
-          <ContainerTable rows={rows} showProject={containers.some((c) => c.project !== containers[0].project)} />
+          <ContainerTable
+            rows={rows}
+            selection={{ ids, setIDs }}
+            showProject={containers.some((c) => c.project !== containers[0].project)}
+          />
         ) : (
           <Empty icon={SearchX} title="No container matches" action={clear}>
             The search covers names, IDs, addresses, ports, labels, templates and descriptions.
           </Empty>
         )}
       </Panel>
+      {selected.length > 0 && <BulkActions selected={selected} />}
     </>
   );
 }
@@ -142,19 +150,50 @@ function RowActions({ container }: { container: Container }) {
   );
 }
 
+interface Selection {
+  ids: ReadonlySet<number>;
+  setIDs: (ids: ReadonlySet<number>) => void;
+}
+
+function selectColumn(rows: Container[], { ids, setIDs }: Selection): Column<Container> {
+  const box = (label: string, some: Container[]) => {
+    const checked = some.every(({ id }) => ids.has(id));
+    const toggle = () => {
+      const next = new Set(ids);
+      for (const { id } of some) next[checked ? "delete" : "add"](id);
+      setIDs(next);
+    };
+    return <input type="checkbox" class="select" aria-label={label} checked={checked} onChange={toggle} />;
+  };
+  return {
+    title: "Select",
+    width: "40px",
+    header: (
+      <>
+        <span class="visually-hidden">Select</span>
+        {box("Select all", rows)}
+      </>
+    ),
+    cell: (c) => box(`Select ${c.name}`, [c]),
+  };
+}
+
 /** With `brief`, the table has only the columns that fit next to another panel. */
 export function ContainerTable({
   rows,
   showProject,
   brief,
+  selection,
 }: {
   rows: Container[];
   showProject?: boolean;
   brief?: boolean;
+  selection?: Selection;
 }) {
   const { cluster, operate } = useAccess();
   const address = (c: Container) => addressesOf(c)[0] ?? none;
   const columns: (Column<Container> | false)[] = [
+    operate && !!selection && selectColumn(rows, selection),
     { title: "Name", cell: (c) => <Name container={c} />, sort: (c) => c.name },
     { title: "State", width: "102px", cell: (c) => <State state={c.state} />, sort: (c) => c.state },
     !brief && {
@@ -164,8 +203,14 @@ export function ContainerTable({
       cell: (c) => <span class="muted">{c.id}</span>,
       sort: (c) => c.id,
     },
-    !!showProject && { title: "Project", width: "8%", hide: "tablet", cell: (c) => c.project, sort: (c) => c.project },
-    cluster && { title: "Host", width: "8%", hide: "phone", cell: (c) => c.host || none, sort: (c) => c.host },
+    !!showProject && {
+      title: "Project",
+      width: "74px",
+      hide: "tablet",
+      cell: (c) => c.project,
+      sort: (c) => c.project,
+    },
+    cluster && { title: "Host", width: "7%", hide: "phone", cell: (c) => c.host || none, sort: (c) => c.host },
     {
       title: "Address",
       width: "120px",
@@ -175,7 +220,7 @@ export function ContainerTable({
     },
     {
       title: "CPUs",
-      width: "66px",
+      width: "62px",
       align: "right",
       hide: "tablet",
       cell: (c) => c.cpus || none,
@@ -190,7 +235,7 @@ export function ContainerTable({
       sort: (c) => c.ram ?? 0,
     },
     !brief && { title: "Template", width: "9%", hide: "tablet", cell: (c) => c.template, sort: (c) => c.template },
-    !brief && { title: "Labels", width: "14%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
+    !brief && { title: "Labels", width: "10%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
     operate && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
   ];
   return <Table label="Containers" virtual rows={rows} rowKey={(c) => c.id} sortBy="Name" columns={columns} />;

@@ -1,5 +1,5 @@
 import { path, useAccess, useQuery, type Container, type Disk } from "../../api";
-import { bytes, count, dateTime, duration, sentence } from "../../format";
+import { bytes, count, dateTime, duration, sentence, shortDuration } from "../../format";
 import { Facts, Labels, Meter, Panel, State, Time, ToneIcon, type Tone } from "../../kit";
 import { href } from "../../router";
 import { Blockers } from "./Migrate";
@@ -91,8 +91,8 @@ function Sleep({ container: { sleep, sleep_after, wake_every, awake } }: Props) 
     <Panel title="Sleep">
       <Facts
         items={{
-          "Sleeps after": sleep_after ? `${sleep_after} without activity` : "never",
-          "Wakes every": wake_every,
+          Sleeps: sleep_after ? `after ${shortDuration(sleep_after)} without activity` : "only on request",
+          "Wakes every": wake_every && shortDuration(wake_every),
           "Fell asleep": sleep?.since && <Time value={sleep.since} />,
           "Awake because": awake,
           "Waits for memory": sleep?.wanted_by && `to wake for ${sleep.wanted_by}`,

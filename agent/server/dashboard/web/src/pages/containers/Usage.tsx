@@ -1,6 +1,6 @@
 import { ChartLine } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { path, useQuery, type Container, type Stats, type UsageHistory, type UsagePoint } from "../../api";
+import { path, useQuery, type Container, type Host, type Stats, type UsageHistory, type UsagePoint } from "../../api";
 import { bytes, cores, count, rate } from "../../format";
 import { Empty, ErrorState, lazy, Loading, Panel, Segmented } from "../../kit";
 import { isRunning } from "./state";
@@ -10,6 +10,19 @@ const Chart = lazy(() => import("../../charts/Chart").then((module) => module.Ch
 type Point = Omit<UsagePoint, "pressure">;
 type Range = "live" | "hour" | "day";
 
+/** What the charts show: a container, or the containers of a host. */
+interface Source {
+  title: string;
+  history: string;
+  stats: string;
+  /** Says why nothing is measured now. */
+  idle: string | false;
+  cpuNote: string;
+  ramNote: string;
+  isHost?: boolean;
+}
+
+const liveMs = 2000;
 const spans = { live: 120, hour: 3600, day: 86_400 }; // seconds
 const ranges = [
   { value: "live", label: "Live" },
@@ -35,21 +48,36 @@ function between(a: Stats, b: Stats): Point | undefined {
   };
 }
 
-function useLivePoints(container: Container, enabled: boolean) {
-  const query = useQuery<Stats[]>(enabled ? path`/v1/stats?ct=${container.id}` : null, {
-    every: 2000,
-    timerOnly: true,
-  });
-  const sample = query.data?.find(({ id }) => id === container.id);
-  const previous = useRef<Stats>();
+/** Adds up the usage of several containers. A host without containers has used nothing. */
+function sum(points: Point[]): Point {
+  const total = (key: Exclude<keyof Point, "end">) => points.reduce((n, point) => n + point[key], 0);
+  return {
+    end: points[0]?.end ?? new Date().toISOString(),
+    seconds: points[0]?.seconds ?? liveMs / 1000,
+    milli_cpu: total("milli_cpu"),
+    ram: total("ram"),
+    read: total("read"),
+    written: total("written"),
+    received: total("received"),
+    sent: total("sent"),
+  };
+}
+
+function useLivePoints(address: string | null, zeroIfEmpty: boolean) {
+  const query = useQuery<Stats[]>(address, { every: liveMs, timerOnly: true });
+  const previous = useRef(new Map<number, Stats>());
   const [points, setPoints] = useState<Point[]>([]);
   useEffect(() => {
-    if (!sample) return;
-    const point = previous.current && between(previous.current, sample);
-    previous.current = sample;
-    if (point && point.seconds < 30)
-      setPoints((old) => [...old.filter(({ end }) => end < point.end).slice(-120), point]);
-  }, [sample]);
+    if (!query.data) return;
+    const before = previous.current;
+    previous.current = new Map(query.data.map((sample) => [sample.id, sample]));
+    const parts = query.data.flatMap(
+      (sample) => (before.has(sample.id) && between(before.get(sample.id)!, sample)) || [],
+    );
+    if (parts.length === 0 && !(zeroIfEmpty && query.data.length === 0)) return;
+    const point = sum(parts);
+    if (point.seconds < 30) setPoints((old) => [...old.filter(({ end }) => end < point.end).slice(-120), point]);
+  }, [query.data]);
   return { ...query, points };
 }
 
@@ -64,21 +92,20 @@ function toRows(points: Point[], span: number): { time: number; point?: Point }[
   });
 }
 
-function Charts({ container, points, span }: { container: Container; points: Point[]; span: number }) {
+function Charts({ source, points, span }: { source: Source; points: Point[]; span: number }) {
   const rows = toRows(points, span);
   const common = { span, times: rows.map(({ time }) => time) };
   const line = (label: string, key: Exclude<keyof Point, "end">) => ({
     label,
     values: rows.map(({ point }) => point?.[key] ?? null),
   });
-  const { cpus, ram } = container;
   const traffic = { ...common, format: rate, floor: 4096, binary: true };
   return (
     <div class="charts">
       <Chart
         {...common}
         title="CPU"
-        note={cpus ? `limit ${count(cpus, "core")}` : ""}
+        note={source.cpuNote}
         series={[line("Cores", "milli_cpu")]}
         format={cores}
         floor={100}
@@ -86,7 +113,7 @@ function Charts({ container, points, span }: { container: Container; points: Poi
       <Chart
         {...common}
         title="Memory"
-        note={ram ? `limit ${bytes(ram)}` : ""}
+        note={source.ramNote}
         series={[line("Used", "ram")]}
         format={bytes}
         floor={4 << 20}
@@ -99,8 +126,40 @@ function Charts({ container, points, span }: { container: Container; points: Poi
 }
 
 export function Usage({ container }: { container: Container }) {
-  const running = isRunning(container);
-  const history = useQuery<UsageHistory>(running ? path`/v1/containers/${container.id}/usage` : null, {
+  const { id, cpus, ram, state } = container;
+  const idle =
+    state === "sleeping"
+      ? "It uses no CPU and no memory while it sleeps"
+      : "Usage is measured while the container runs";
+  return (
+    <UsagePanel
+      title="Usage"
+      history={path`/v1/containers/${id}/usage`}
+      stats={path`/v1/stats?ct=${id}`}
+      idle={!isRunning(container) && idle}
+      cpuNote={cpus ? `limit ${count(cpus, "core")}` : ""}
+      ramNote={ram ? `limit ${bytes(ram)}` : ""}
+    />
+  );
+}
+
+export function HostUsage({ host: { name, alive, capacity } }: { host: Host }) {
+  return (
+    <UsagePanel
+      isHost
+      title="Usage of its containers"
+      history={path`/v1/hosts/${name}/usage`}
+      stats={path`/v1/stats?host=${name}`}
+      idle={!alive && "Usage is measured while the host answers"}
+      cpuNote={`of ${count((capacity.milli_cpu ?? 0) / 1000, "core")}`}
+      ramNote={`of ${bytes(capacity.ram)}`}
+    />
+  );
+}
+
+function UsagePanel(source: Source) {
+  const running = !source.idle;
+  const history = useQuery<UsageHistory>(running ? source.history : null, {
     every: 30_000,
     timerOnly: true,
   });
@@ -110,24 +169,24 @@ export function Usage({ container }: { container: Container }) {
     if (!chosen && (history.data || history.error)) setRange(minutes.length < 5 ? "live" : "hour");
   }, [history]);
   const range = chosen ?? "hour";
-  const live = useLivePoints(container, running && range === "live");
+  const live = useLivePoints(running && range === "live" ? source.stats : null, !!source.isHost);
   const points = { live: live.points, hour: minutes, day: history.data?.day ?? [] }[range];
   const { error, refresh } = range === "live" ? live : history;
 
   const content = () => {
-    if (!running) return <Empty icon={ChartLine} title="Usage is measured while the container runs" />;
-    if (chosen && points.length > 0) return <Charts container={container} points={points} span={spans[range]} />;
+    if (source.idle) return <Empty icon={ChartLine} title={source.idle} />;
+    if (chosen && points.length > 0) return <Charts source={source} points={points} span={spans[range]} />;
     if (error) return <ErrorState error={error} retry={refresh} />;
     if (!chosen || range === "live") return <Loading text="Measuring…" />;
     return (
       <Empty icon={ChartLine} title="No history yet">
-        The container has not run long enough. Choose a shorter period.
+        It has not run long enough. Choose a shorter period.
       </Empty>
     );
   };
   return (
     <Panel
-      title="Usage"
+      title={source.title}
       actions={running && <Segmented<Range> label="Period" options={ranges} value={range} onChange={setRange} />}
     >
       <div class={running ? "usage" : undefined}>{content()}</div>

@@ -1,20 +1,9 @@
 import { api, path, useQuery, type Container } from "../../api";
-import { bytes, sizeInput } from "../../format";
-import {
-  Button,
-  Checkbox,
-  confirm,
-  Dialog,
-  Empty,
-  FormDialog,
-  Loaded,
-  Table,
-  TextField,
-  Time,
-  toast,
-  useForm,
-} from "../../kit";
+import { bytes } from "../../format";
+import { Button, Checkbox, confirm, Dialog, Empty, FormDialog, Loaded, Table, Time, toast, useForm } from "../../kit";
 import { href, navigate } from "../../router";
+import { sizes } from "../settings/Fields";
+import { editSettings } from "../settings/Settings";
 import { MountsNotice } from "./Mounts";
 
 interface Props {
@@ -72,38 +61,36 @@ export function DestroyDialog({ container }: Props) {
   );
 }
 
-export function ResizeDialog({ container }: Props) {
-  const { id, name } = container;
-  const before = { cpus: String(container.cpus || ""), ram: sizeInput(container.ram), disk: sizeInput(container.disk) };
-  const [values, bind] = useForm(before);
-  // Only changed limits are sent, so that a change by someone else to another limit stays.
-  const changed = (["cpus", "ram", "disk"] as const).filter((key) => values[key].trim() !== before[key]);
-  const resize = async () => {
-    const limits = changed.map((key) => [key, key === "cpus" ? Number(values.cpus) : values[key].trim() || 0]);
-    await api.patch(path`/v1/containers/${id}`, Object.fromEntries(limits));
-    toast(`Resized ${name}.`);
-  };
-  return (
-    <FormDialog title={`Resize ${name}`} action="Resize" disabled={changed.length === 0} onSubmit={resize}>
-      <div class="columns">
-        <TextField label="CPUs" numeric placeholder="no limit" {...bind("cpus")} />
-        <TextField label="Memory" required={!!container.ram} placeholder="no limit" {...bind("ram")} />
-        <TextField label="Disk" required={!!container.disk} placeholder="no limit" {...bind("disk")} />
-      </div>
-      <small>Write sizes as 512M or 2G. A running container gets the new limits without a restart.</small>
-    </FormDialog>
-  );
+export const resize = (container: Container) =>
+  editSettings({
+    container,
+    keys: sizes,
+    title: `Resize ${container.name}`,
+    action: "Resize",
+    done: `Resized ${container.name}.`,
+    note: "Write sizes as 512M or 2G. A running container gets the new limits without a restart.",
+  });
+
+export function suspend({ id, name }: Container) {
+  confirm({
+    title: `Suspend ${name}?`,
+    text: "Its memory is saved to disk. It does not run until you resume it.",
+    action: "Suspend",
+    onSubmit: () => api.post(path`/v1/containers/${id}/suspend`, {}).then(() => toast(`Suspended ${name}.`)),
+  });
+}
+
+export function restoreFromTrash({ id, name }: Container) {
+  confirm({
+    title: `Restore ${name}?`,
+    text: "The container returns to the list, stopped.",
+    action: "Restore",
+    onSubmit: () => api.post(path`/v1/trash/${id}/restore`, {}).then(() => toast(`Restored ${name}.`)),
+  });
 }
 
 export function TrashDialog({ canRestore }: { canRestore: boolean }) {
   const trash = useQuery<Container[]>("/v1/trash");
-  const restore = ({ id, name }: Container) =>
-    confirm({
-      title: `Restore ${name}?`,
-      text: "The container returns to the list, stopped.",
-      action: "Restore",
-      onSubmit: () => api.post(path`/v1/trash/${id}/restore`, {}).then(() => toast(`Restored ${name}.`)),
-    });
   return (
     <Dialog title="Trash" wide>
       <Loaded query={trash}>
@@ -123,7 +110,7 @@ export function TrashDialog({ canRestore }: { canRestore: boolean }) {
                 title: "Actions",
                 actions: true,
                 cell: (c) => (
-                  <Button small label={`Restore ${c.name}`} onClick={() => restore(c)}>
+                  <Button small label={`Restore ${c.name}`} onClick={() => restoreFromTrash(c)}>
                     Restore
                   </Button>
                 ),

@@ -18,6 +18,7 @@ import {
   useLimit,
 } from "../../kit";
 import { href, useRoute } from "../../router";
+import { HostUsage } from "../containers/Usage";
 import { conditionOf, HostActions, HostLink, HostState, Reservation, roleOf, useOffer } from "./shared";
 
 export function HostPage({ name }: { name: string }) {
@@ -110,6 +111,7 @@ function Summary({ host, containers }: { host: Host; containers: Container[] }) 
           />
         </Panel>
       </div>
+      {!host.witness && <HostUsage host={host} />}
       <Panel title="Containers and standbys" flush>
         <Table
           label="Containers and standbys"

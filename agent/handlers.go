@@ -45,6 +45,8 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 		err = api.Errorf(api.CodeOf(err), hint, "%v; a failover would lose the writes since the previous sync",
 			errors.Join(err, unsynced))
 	}
+	n.meter.Sweep()
+	_ = n.meter.Flush(r.Context()) // without a quorum, the next agent reports from the file
 	reset, failed := n.translator.Release(context.WithoutCancel(r.Context()), true)
 	return api.ShutdownReply{Containers: count, Reset: reset}, errors.Join(err, failed)
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/floating"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/agent/worker/meter"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
@@ -85,6 +86,7 @@ type node struct {
 	networks   *monitor.NetworkWatcher
 	disks      *monitor.DiskWatcher
 	usage      *monitor.UsageTracker
+	meter      *meter.Meter
 	sampler    *monitor.Sampler
 	backups    *backup.Service
 }
@@ -235,6 +237,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("disk checks", afterReplay(n.disks.Run))
 	a.spawn("sleep", n.sleep.Run)
 	a.spawn("usage", n.usage.Run)
+	a.spawn("meter", n.meter.Run)
 	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)
 	a.spawn("preflight", n.checker.Run)

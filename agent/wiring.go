@@ -31,6 +31,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/dhcp"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
+	"github.com/vzcluster/vzcluster/agent/worker/meter"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/nat"
@@ -241,6 +242,7 @@ func (a *Agent) wireMigrator(n *node) {
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
 		Spec: n.spec, RootFS: rt.RootFS, Suspender: rt.Suspender, Recheck: make(chan int, 64),
+		ReportUsage: n.meter.Flush,
 	}
 	runner, preflight := a.deps.Migrator(host)
 	n.checker = &migrator.PreflightChecker{
@@ -281,9 +283,15 @@ func (a *Agent) wireMonitor(n *node) {
 	n.networks = &monitor.NetworkWatcher{
 		Host: host, Store: n.store, Timing: timing, Log: a.log, Inspector: rt.Inspector, Stats: rt.Stats,
 	}
+	n.meter = &meter.Meter{
+		Host: host, Store: n.store, Counters: rt.Stats, Log: a.log,
+		File: filepath.Join(a.cfg.DataDir, "meter.json"), Dir: a.cfg.ContainersDir(),
+	}
+	n.meter.Open()
+	rt.Stats.AroundReset(n.meter.Measure)
 	n.usage = &monitor.UsageTracker{
 		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Stats: rt.Stats,
-		File: filepath.Join(a.cfg.DataDir, "usage"),
+		File: filepath.Join(a.cfg.DataDir, "usage"), Traffic: n.meter.Traffic,
 	}
 	n.usage.Open()
 	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats,

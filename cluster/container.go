@@ -151,7 +151,6 @@ type Status struct {
 	Placement string           `json:"placement,omitempty"` // why the scheduler chose the first host
 	History   []Event          `json:"history,omitempty"`   // later placement decisions, oldest first
 	Preflight *PreflightResult `json:"preflight,omitempty"` // the last one; nil: not running, or not checked yet
-	Traffic   Traffic          `json:"traffic,omitzero"`    // total on its previous hosts
 	Backup    BackupStatus     `json:"backup,omitzero"`     // results of its last backups
 
 	HasLayer    bool      `json:"has_layer,omitempty"`    // its private layer was created, so a missing one is an error

@@ -45,8 +45,6 @@ type MoveResult struct {
 	Memory    int64   `json:"memory,omitempty"`     // bytes of memory in use
 	Layer     int64   `json:"layer,omitempty"`      // bytes of files sent
 	DirtyRate float64 `json:"dirty_rate,omitempty"` // bytes of memory dirtied per second during the copy
-
-	Traffic Traffic `json:"traffic,omitzero"` // the container's traffic on the source
 }
 
 // RestartTimes divides the downtime of a migration that restarts its container. That downtime lasts from the request to

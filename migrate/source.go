@@ -496,7 +496,6 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	if err := m.Host.Kill(ctx, id); err != nil {
 		m.Log.Error("failed to kill the source's copy", "container", id, "error", err)
 	}
-	traffic := m.traffic()
 	if err := m.Hook.at(FailpointSourceEnd, m.op.ID); err != nil {
 		return err
 	}
@@ -507,7 +506,7 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.leave(ctx)
 	m.clock.lap("clean-up")
 	result := m.result(resumed)
-	result.Traffic, result.OOMKills = traffic, kills+done.OOMKills
+	result.OOMKills = kills + done.OOMKills
 	result.DroppedDatagrams = runtime.DroppedDatagrams(m.images)
 	if err := m.Hook.at(FailpointSourceFinish, m.op.ID); err != nil {
 		return err
@@ -516,24 +515,6 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 		return err
 	}
 	return m.Hook.at(FailpointSourceFinished, m.op.ID)
-}
-
-// TrafficCounter is an optional part of SourceHost. It reports the traffic of a container's network interfaces.
-type TrafficCounter interface {
-	Traffic(id int) (runtime.Traffic, error)
-}
-
-// traffic returns the container's traffic on this host. The target's counters start at zero.
-func (m *outgoing) traffic() cluster.Traffic {
-	h, ok := m.Host.(TrafficCounter)
-	if !ok {
-		return cluster.Traffic{}
-	}
-	t, err := h.Traffic(m.spec.ID)
-	if err != nil {
-		m.Log.Warn("failed to read the traffic counters of a migrated container", "container", m.spec.ID, "error", err)
-	}
-	return cluster.Traffic(t)
 }
 
 func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {

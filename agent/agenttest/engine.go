@@ -514,6 +514,8 @@ func (e *Engine) Pressure() *runtime.Pressure { return nil }
 
 func (e *Engine) Traffic(int) (runtime.Traffic, error) { return runtime.Traffic{LocalIn: 7}, nil }
 
+func (e *Engine) AroundReset(func(int)) {}
+
 // Drops implements worker.Stats. Each container has sent three frames from 192.0.2.7 on eth0.
 func (e *Engine) Drops() (map[int][]runtime.Drop, error) {
 	all := map[int][]runtime.Drop{}

@@ -191,6 +191,8 @@ const (
 	RouteStats        Route = "GET /v1/stats"
 	RouteUsageHistory Route = "GET /v1/containers/{ct}/usage"
 	RouteHostUsage    Route = "GET /v1/hosts/{host}/usage"
+	RouteUsage        Route = "GET /v1/usage"
+	RouteUsageMonths  Route = "GET /v1/usage/months"
 	RouteDisk         Route = "GET /v1/disk"
 	RouteEvents       Route = "GET /v1/events"
 	RouteEventStream  Route = "GET /v1/events/stream"
@@ -632,6 +634,8 @@ func Routes() []RouteInfo {
 			RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil,
 			UsageHistory{},
 		},
+		{RouteUsage, "Get the usage records of a month (?month=MONTH)", ByLeader, ProjectViewer, nil, UsageReport{}},
+		{RouteUsageMonths, "List the usage totals of each month", ByLeader, ProjectViewer, nil, []MonthRecord{}},
 		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
 		{
 			RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)",

@@ -30,7 +30,7 @@ type Stats struct {
 	PeakCPU  int64 `json:"peak_cpu"`
 	PeakRAM  int64 `json:"peak_ram"`
 
-	// total since its creation, across hosts and restarts; a host reboot loses that host's part
+	// total since its creation, across hosts, restarts and restores
 	Traffic cluster.Traffic `json:"traffic"`
 	Dropped []Drop          `json:"dropped,omitempty"`
 }

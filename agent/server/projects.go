@@ -88,11 +88,12 @@ func (pa *projectAPI) remove(r *http.Request) (any, error) {
 }
 
 // requireProject returns a handler that refuses a request that selects an unknown project, so that a typing mistake
-// does not look like an empty project.
+// does not look like an empty project. Usage records outlive their project, so their handlers check it themselves.
 func (pa *projectAPI) requireProject(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := rpc.CallerOf(r.Context()).Project
-		if pa.Store.State().Project(name) == nil && r.Pattern != string(api.RouteProjectCreate) {
+		optional := []api.Route{api.RouteProjectCreate, api.RouteUsage, api.RouteUsageMonths}
+		if pa.Store.State().Project(name) == nil && !slices.Contains(optional, api.Route(r.Pattern)) {
 			rpc.Respond(w, nil, cluster.ErrNoProject(name))
 			return
 		}

@@ -125,7 +125,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(),
 		(&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		(&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), recordAPI{svc.Store.State}.handlers(),
 		backupAPI{svc.Backups}.handlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(),
 		account.Handlers(svc.Store, svc.Log),
 		(&certificateAPI{svc.Store, svc.Peers}).handlers(), scheduleAPI{svc.Store}.handlers(),

@@ -170,6 +170,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &struct{}{}, c.Host == host
 	case state.ReportData:
 		return &struct{}{}, c.Host == host
+	case state.ReportUsage:
+		return &struct{}{}, c.Host == host
 	case state.RecordEvents:
 		return &struct{}{}, c.Host == host
 	case state.RemoveContainer:

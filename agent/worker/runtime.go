@@ -242,6 +242,8 @@ type Stats interface {
 	Pressure() *runtime.Pressure
 	// Traffic returns the network traffic since the container arrived on this host.
 	Traffic(id int) (runtime.Traffic, error)
+	// AroundReset sets a function that runs immediately before and after a container's CPU time or traffic is reset.
+	AroundReset(measure func(id int))
 	// Drops returns what the source filter has dropped of all containers, by CTID.
 	Drops() (map[int][]runtime.Drop, error)
 	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.

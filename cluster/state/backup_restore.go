@@ -237,7 +237,7 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	ct.HA, ct.RPOMS, ct.MaxLagMS = cluster.HA{}, 0, 0
 	ct.Desired, ct.State, ct.Placement =
 		cluster.WantStopped, cluster.Stopped, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
-	ct.Preflight, ct.Traffic, ct.GraceMS, ct.DNSSerial = nil, cluster.Traffic{}, 0, 0
+	ct.Preflight, ct.GraceMS, ct.DNSSerial = nil, 0, 0
 	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass, ct.Sleep = 0, 0, "", cluster.SleepStatus{}
 	plan := &cluster.RestorePlan{
 		Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS),

@@ -39,7 +39,7 @@ type Created struct {
 func FreesSpace(c Command) bool {
 	switch c := c.(type) {
 	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer,
-		ReportPreflight, AddTemplateCopy, UpdateHost,
+		ReportPreflight, AddTemplateCopy, UpdateHost, ReportUsage,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
 		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC,
@@ -173,6 +173,8 @@ var commandTypes = map[Kind]reflect.Type{
 	145: reflect.TypeFor[ReportNetworkFault](),
 	147: reflect.TypeFor[ReportDHCP](),
 	148: reflect.TypeFor[ReportSleep](),
+
+	170: reflect.TypeFor[ReportUsage](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/billing"
 )
 
 // everyCommand returns non-zero examples of all commands. Their first appearances are in the order of their kinds.
@@ -192,6 +193,7 @@ func everyCommand() []Command {
 		BeginClusterRestore{Manifest: cluster.Manifest{Version: 1}},
 		SetFloating{"inner", []string{"192.0.2.9"}},
 		ClaimFloating{"inner", 1, []netip.Addr{netip.MustParseAddr("192.0.2.9")}, "h1", "h2", true},
+		ReportUsage{"h1", 7, []billing.Use{{Key: billing.Key{ID: 101, Created: 1}, Month: 2, CPUTime: 3}}},
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 		ReportSleep{101, "h1", 1, 2, &cluster.Wake{Cause: "a timer", MS: 250}, at(1), "a session", "x86-64-v3"},
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},

@@ -19,7 +19,7 @@ var switchClasses = map[string]string{
 	"cannot change": "ID Project UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
 	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
 		"Restarted Lost " +
-		"Placement History Preflight GraceMS Snapshots Trashed Traffic Backup HasLayer TrashedTick Replaced " +
+		"Placement History Preflight GraceMS Snapshots Trashed Backup HasLayer TrashedTick Replaced " +
 		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +
 		"Scripts MAC DHCP " +

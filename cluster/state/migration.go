@@ -188,7 +188,7 @@ func (c FinishMigration) apply(s *State) (any, error) {
 	result.Restarted = result.Restarted || old.Restarted
 	op.Status, op.Ended, op.Result, op.Restarted = cluster.OpDone, c.At, &result, result.Restarted
 	s.unlock(&op, func(ct *cluster.Container) {
-		ct.Lost, ct.Traffic = "", ct.Traffic.Plus(result.Traffic)
+		ct.Lost = ""
 		recordEvent(ct, cluster.Event{
 			At: c.At, What: cluster.EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID,
 		})

@@ -147,7 +147,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings := *c
 	settings.Desired, settings.State, settings.Epoch, settings.GraceMS = "", "", 0, 0
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
-	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, cluster.Traffic{}, false
+	settings.History, settings.Preflight, settings.HasLayer = nil, nil, false
 	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
 	settings.Sleep = cluster.SleepStatus{}
 	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""

@@ -324,7 +324,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		CommitMigration{op},
 		AbortMigration{Operation: op, At: at(step)},
 		FinishMigration{
-			Operation: op, Result: cluster.MoveResult{Restarted: step%2 == 0, Traffic: cluster.Traffic{LocalIn: 1}},
+			Operation: op, Result: cluster.MoveResult{Restarted: step%2 == 0},
 			At: at(step),
 		},
 		SetHostState{

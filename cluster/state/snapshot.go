@@ -50,6 +50,7 @@ type snapshot struct {
 	FloatingTerm uint64              `json:"floating_term,omitempty"`
 
 	Timeline storedTimeline `json:"timeline,omitzero"`
+	Usage    storedBooks    `json:"usage,omitzero"`
 }
 
 // Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
@@ -91,6 +92,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		FloatingTerm: s.floatingTerm,
 
 		Timeline: s.timeline.stored(),
+		Usage:    s.books.stored(),
 	})
 	if err != nil {
 		return fmt.Errorf("failed to write the snapshot: %w", err)
@@ -113,7 +115,7 @@ func ReadState(r io.Reader) (*State, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()
-	s.settings, s.timeline = snap.Settings, snap.Timeline.load()
+	s.settings, s.timeline, s.books = snap.Settings, snap.Timeline.load(), snap.Usage.load()
 	fill(s.hosts, snap.Hosts, func(h *cluster.Host) string { return h.Name })
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
 	fill(s.replaced, snap.Replaced, func(t *cluster.Template) string { return replacedKey(t) })

@@ -49,6 +49,8 @@ type State struct {
 	trashClock int64              // in units of TrashTick
 	receipts   []*cluster.Receipt // oldest first
 
+	books books
+
 	timeline Timeline
 	reported []cluster.TimelineEvent // carried by the last command, for ApplyAt
 
@@ -80,6 +82,7 @@ func NewState() *State {
 		nextID:     cluster.FirstCTID,
 		last:       &change{},
 		timeline:   storedTimeline{}.load(),
+		books:      storedBooks{}.load(),
 
 		backupTargets:   map[string]*cluster.BackupTarget{},
 		backupSchedules: map[string]*cluster.BackupSchedule{},

@@ -12,7 +12,7 @@ import (
 )
 
 // ApplyAt is Apply for a command of the log, which the leader appended at a time. It also adds the command's effects to
-// the timeline, so that a change and its events are committed together.
+// the timeline and the usage records, so that they are committed together with the change.
 func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err error) {
 	next, result, err = s.Apply(c)
 	if next == s {
@@ -43,6 +43,9 @@ func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err e
 	}
 	next.reported = nil
 	next.addEvents(at, events)
+	if !at.IsZero() {
+		next.keepBooks(s, c, at.UnixMilli())
+	}
 	return next, result, nil
 }
 

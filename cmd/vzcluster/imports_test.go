@@ -102,13 +102,18 @@ func rules() []rule {
 	const cliDir = "cmd/vzcluster/internal"
 	shared := []string{
 		"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/state",
-		"cluster/lease", "scheduler", "runtime",
+		"cluster/lease", "cluster/billing", "scheduler", "runtime",
 	}
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
 		{"cluster", nil, "every client links the records, so they know nothing of the state or a host", nil},
-		{"cluster/state", []string{"cluster"}, "replaying the log depends on nothing but the records", nil},
+		{"cluster/billing", []string{"cluster"}, "the usage records are a part of the state", nil},
+		{
+			"cluster/state",
+			[]string{"cluster", "cluster/billing"},
+			"replaying the log depends on nothing but the records", nil,
+		},
 		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state", nil},
 		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
 		{

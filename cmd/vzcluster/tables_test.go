@@ -96,6 +96,10 @@ func largeCluster() map[api.Route]any {
 		api.RouteStats: []api.Stats{
 			{ID: 101, Name: longName, Project: project, Host: longHost, RAM: size, RAMLimit: size},
 		},
+		api.RouteUsage: api.UsageReport{
+			Projects:   []api.ProjectRecord{{Project: project}},
+			Containers: []api.ContainerRecord{{ID: 101, Name: longName, Project: project}},
+		},
 		api.RouteDisk: []api.Disk{{
 			ID: 101, Name: longName, Project: project, Host: longHost, Limit: size, Layer: size, Files: 1234567,
 			Total: size,
@@ -138,7 +142,7 @@ func TestEveryTableFits(t *testing.T) {
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list",
 		"volume show " + volume, "network list",
 		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web",
-		"top --once",
+		"top --once", "usage", "usage --totals",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",
 		"get node " + longHost,
 		"backup list", "backup show 3fa8", "backup target list", "backup schedule list", "snapshot schedule list",

@@ -31,13 +31,17 @@ func (d *Directories) Destroy(ctx context.Context, id int) error {
 
 // remove deletes the data of a container whose resources were released.
 func (d *Directories) remove(id int) error {
-	if err := errors.Join(d.network.Forget(id), d.roots.Remove(id)); err != nil {
+	if err := errors.Join(d.forgetNetwork(id), d.roots.Remove(id)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(d.dir.container(id)); err != nil {
 		return fmt.Errorf("failed to remove container %d: %w", id, err)
 	}
 	return nil
+}
+
+func (d *Directories) forgetNetwork(id int) error {
+	return d.resources.stats.reset(id, d.network.Forget)
 }
 
 // Stash kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
@@ -85,7 +89,7 @@ func (d *Directories) MissingVolume(name string) (string, error) {
 
 // MoveOut kills a container and removes it from this host like Destroy, but renames its directory and deletes no data.
 func (d *Directories) MoveOut(ctx context.Context, id int, to string) error {
-	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id), d.network.Forget(id)); err != nil {
+	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id), d.forgetNetwork(id)); err != nil {
 		return err
 	}
 	return d.roots.MoveOut(id, to)

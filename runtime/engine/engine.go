@@ -116,6 +116,7 @@ func New(c Config) (e Engine) {
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
 	resources := &resources{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, sessions: sessions, waits: waits,
+		stats: e.Stats,
 	}
 	e.Directories = &Directories{
 		dir: dir, roots: c.Roots, layers: c.Stash, volumes: c.Volumes, network: c.Network, criu: c.Checkpoints,

@@ -159,9 +159,6 @@ func (m *Migration) CreateSavedDir(id int) (string, error) { return m.snapshots.
 // Usage calls Stats.Usage.
 func (m *Migration) Usage(id int) (runtime.Usage, error) { return m.stats.Usage(id) }
 
-// Traffic calls Stats.Traffic.
-func (m *Migration) Traffic(id int) (runtime.Traffic, error) { return m.stats.Traffic(id) }
-
 // Freeze calls Checkpointer.Freeze.
 func (m *Migration) Freeze(ctx context.Context, id int) error { return m.checkpointer.Freeze(ctx, id) }
 

@@ -17,6 +17,7 @@ type resources struct {
 	network  runtime.Ports
 	roots    runtime.Roots
 	sessions *session.Manager
+	stats    *Stats
 	waits    *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 }
 
@@ -60,7 +61,7 @@ func (r *resources) release(ctx context.Context, id int) error {
 		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
 	unplugged := runtime.Async(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
-	err := errors.Join(r.oci.Forget(id), r.cgroups.Remove(id), unplugged(), r.roots.Unmount(id))
+	err := errors.Join(r.oci.Forget(id), r.stats.reset(id, r.cgroups.Remove), unplugged(), r.roots.Unmount(id))
 	if err != nil {
 		return fmt.Errorf("failed to release the resources of container %d: %w", id, err)
 	}

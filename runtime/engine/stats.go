@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -12,6 +13,20 @@ import (
 type Stats struct {
 	cgroups runtime.CgroupStats
 	network runtime.HostNetwork
+	measure atomic.Pointer[func(id int)]
+}
+
+// AroundReset sets a function that runs immediately before and after the engine resets the CPU time or the traffic of a
+// container.
+func (s *Stats) AroundReset(measure func(id int)) { s.measure.Store(&measure) }
+
+// reset calls do, which resets counters of a container.
+func (s *Stats) reset(id int, do func(id int) error) error {
+	if measure := s.measure.Load(); measure != nil {
+		(*measure)(id)
+		defer (*measure)(id)
+	}
+	return do(id)
 }
 
 // Traffic returns the traffic of a container since it arrived on this host.

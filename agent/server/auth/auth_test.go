@@ -67,7 +67,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		case ofProject != "" && r != api.RouteCA &&
 			(!under(r,
 				"whoami status list containers batch imports trash operations stats disk events templates volumes "+
-					"networks projects backups backup-targets backup-schedules snapshot-schedules "+
+					"networks projects backups backup-targets backup-schedules snapshot-schedules usage "+
 					"container-settings") ||
 				r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog ||
 				r == api.RouteBackupRestoreCluster ||

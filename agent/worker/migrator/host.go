@@ -44,6 +44,8 @@ type Host struct {
 	RootFS     worker.RootFS
 	Suspender  worker.Suspender
 	Log        *slog.Logger
+	// ReportUsage commits the usage of the containers that have stopped on this host.
+	ReportUsage func(context.Context) error
 	// Recheck passes CTIDs to the PreflightChecker. If its buffer is full, the periodic check catches up.
 	Recheck chan int
 }

@@ -40,7 +40,6 @@ type Containers interface {
 	migrate.BootWaiter
 	migrate.PacketBuffer
 	migrate.PacketReplayer
-	migrate.TrafficCounter
 	migrate.UsageReader
 	migrate.SnapshotStore
 }
@@ -86,7 +85,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		limiter: newRateLimiter(h.rateLimit),
 	}
 	source := &migrate.Source{
-		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
+		Host: scripted{engine.Containers, h}, Coordinator: metered{coordinator, h},
+		Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
 		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
@@ -291,4 +291,16 @@ func journalDir(cfg config.Config) string { return filepath.Join(cfg.DataDir, "m
 // Unfinished returns the migrations that this host has begun to work on and not finished, according to its disk.
 func Unfinished(cfg config.Config) ([]string, error) {
 	return migrate.Unfinished(migrate.LocalDisk{}, journalDir(cfg))
+}
+
+// metered reports the source's usage before it finishes a migration, because a plan may remove the host right after.
+type metered struct {
+	*migrate.ClusterCoordinator
+	host *Host
+}
+
+// Finish implements migrate.Coordinator.
+func (m metered) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
+	_ = m.host.ReportUsage(ctx) // the meter tries again by itself
+	return m.ClusterCoordinator.Finish(ctx, operation, result)
 }

@@ -39,6 +39,8 @@ type UsageTracker struct {
 	Timing config.Timing
 	Log    *slog.Logger
 	File   string // stores the tracks
+	// Traffic returns the traffic of a container since its creation.
+	Traffic func(*cluster.Container) cluster.Traffic
 
 	reported lastReport
 
@@ -241,10 +243,6 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 		if err != nil {
 			continue // it just exited
 		}
-		traffic, err := ut.Stats.Traffic(c.ID)
-		if err != nil {
-			return nil, err
-		}
 		use := ExpectedUse(ut.Track(c.ID))
 		out = append(out, api.Stats{
 			ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: ut.Host, At: time.Now().UTC(),
@@ -252,7 +250,7 @@ func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 			RAM: u.RAM, RAMLimit: c.Limits.RAM, PIDs: u.PIDs, OOMKills: u.OOMKills,
 			Read: u.Read, Written: u.Written, Received: u.Received, Sent: u.Sent, Waited: (*api.StallTime)(u.Pressure),
 			UsualCPU: use.Mean, PeakCPU: use.Peak, PeakRAM: use.PeakRAM,
-			Traffic: c.Traffic.Plus(cluster.Traffic(traffic)), Dropped: describeDrops(s, c, drops[c.ID]),
+			Traffic: ut.Traffic(c), Dropped: describeDrops(s, c, drops[c.ID]),
 		})
 	}
 	return out, nil

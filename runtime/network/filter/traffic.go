@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/naming"
 )
 
 // Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a
@@ -159,19 +160,24 @@ func removeCounting(c *nftables.Conn, port string) (err error) {
 	return err
 }
 
-// Forget deletes the counters of a container's ports.
+// Forget deletes the counters of a container's ports. It uses one transaction, because the sum of some of them would
+// look like new traffic.
 func (p *Ports) Forget(id int) error {
-	return p.forPorts(id, func(c *nftables.Conn, port string) error {
-		if exists, err := traffic(c, port, new(runtime.Traffic)); err != nil || !exists {
-			return err
-		}
-		for _, d := range directions() {
-			for _, class := range []string{classLocal, classOutside} {
-				c.DeleteObject(d.counter(port, class))
+	return p.withRules(func(c *nftables.Conn) error {
+		for _, port := range naming.Ports(id) {
+			if exists, err := traffic(c, port, new(runtime.Traffic)); err != nil {
+				return err
+			} else if !exists {
+				continue
+			}
+			for _, d := range directions() {
+				for _, class := range []string{classLocal, classOutside} {
+					c.DeleteObject(d.counter(port, class))
+				}
 			}
 		}
 		if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
-			return fmt.Errorf("cannot delete the traffic counters of %s: %w", port, err)
+			return fmt.Errorf("cannot delete the traffic counters of container %d: %w", id, err)
 		}
 		return nil
 	})

@@ -6,6 +6,7 @@
 //	traffic hold ADDR MIB     holds so much random memory and answers every line with its checksum
 //	traffic witness ADDR DIR  counts in DIR/counter, continues there after a restart, and writes heartbeats
 //	traffic beacon ADDR       sends a datagram every 10 ms: the start time of this process, and a counter in memory
+//	traffic double ADDR       reads each connection to its end, and answers with twice as many bytes
 //	traffic listen ADDR       prints each datagram as a line
 //	traffic take KIND N       holds up to N instances, watches, terminals, or flows to the address KIND
 //	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a sleep before each (0s) until its
@@ -35,7 +36,7 @@ const replyTimeout = 60 * time.Second
 
 func main() {
 	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR " +
-		"| take KIND N | count ADDR [REST [N]]")
+		"| take KIND N | double ADDR | count ADDR [REST [N]]")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -43,6 +44,8 @@ func main() {
 		err = hold(os.Args[2], os.Args[3])
 	case len(os.Args) == 4 && os.Args[1] == "witness":
 		err = witness(os.Args[2], os.Args[3])
+	case len(os.Args) == 3 && os.Args[1] == "double":
+		err = double(os.Args[2])
 	case len(os.Args) == 3 && os.Args[1] == "beacon":
 		err = beacon(os.Args[2])
 	case len(os.Args) == 4 && os.Args[1] == "take":
@@ -73,6 +76,19 @@ func serve(addr, file string) error {
 		_, err := fmt.Fprintln(f, v)
 		return v, err
 	})
+}
+
+func double(addr string) error {
+	l, err := net.Listen("tcp", addr)
+	for err == nil {
+		var c net.Conn
+		if c, err = l.Accept(); err == nil {
+			n, _ := io.Copy(io.Discard, c)
+			_, _ = c.Write(make([]byte, 2*n)) // the client checks the length
+			err = c.Close()
+		}
+	}
+	return err
 }
 
 // witness serves a counter that survives a restart: every value is in the file before it is sent.

@@ -25,8 +25,12 @@ func HumanOutput(c *cli.Context) bool {
 }
 
 func checkFormat(c *cli.Context) error {
-	if f := c.String("output"); !slices.Contains(formats(), f) {
-		return Usagef(c, "invalid output format %q; use one of: %s", f, strings.Join(formats(), ", "))
+	valid := formats()
+	if c.Args().First() == "usage" { // it writes CSV itself
+		valid = append(valid, "csv")
+	}
+	if f := c.String("output"); !slices.Contains(valid, f) {
+		return Usagef(c, "invalid output format %q; use one of: %s", f, strings.Join(valid, ", "))
 	}
 	return nil
 }

@@ -8,6 +8,6 @@ import "github.com/urfave/cli/v2"
 // Commands returns the commands of this package in the order of the help.
 func Commands() []*cli.Command {
 	return []*cli.Command{
-		statsCommand(), topCommand(), dfCommand(), eventsCommand(), ubcCommand(), pidCommand(),
+		statsCommand(), topCommand(), dfCommand(), usageCommand(), eventsCommand(), ubcCommand(), pidCommand(),
 	}
 }

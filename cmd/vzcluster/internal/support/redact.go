@@ -24,7 +24,7 @@ var allowedKeys = sync.OnceValue(func() map[string]bool {
 		desired template digest hostname mac network nic ip gateway firewall publish nameserver searchdomain feature
 		volume volumes source path operation created lost placement history at what from to why preflight blockers
 		process unit remedy onboot restart snapshots ha standby replaced failover started synced_at error warning
-		trashed traffic adopted_from last_move mode phases progress stages cpu_mask numa pin policy preempt
+		trashed adopted_from last_move mode phases progress stages cpu_mask numa pin policy preempt
 		kind status parent steps reason cost standbys freed kept maintenance stage ended result task snapshot
 		time type resource message user request outcome
 		automation window pools prefix cidr first last bridge quota usage used ca installed rotated expires issuer names

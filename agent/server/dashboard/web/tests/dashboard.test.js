@@ -351,6 +351,21 @@ browserTest("a container is backed up, restored in place, and its backup is dele
   await page.getByText("No backups").waitFor();
 });
 
+browserTest("the usage page shows the records of a month and of one project", async (page) => {
+  await logIn(page);
+  await choose(page, "Usage");
+  const containers = page.getByRole("table", { name: "Usage of containers" });
+  await containers.getByText(database).waitFor();
+  assert.equal(await page.getByLabel("Month", { exact: true }).inputValue(), (await vz("usage")).month);
+  await page.getByLabel("Figure").selectOption("Disk GiB-h");
+  await page.getByRole("group", { name: "Disk GiB-h by month" }).getByRole("button", { pressed: true }).waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await screenshot(page, "usage");
+  await page.getByLabel("Project", { exact: true }).selectOption("acme");
+  await containers.getByText(database).waitFor({ state: "hidden" });
+  await containers.getByText("shop").waitFor();
+});
+
 /** Follows the links of the dashboard, and calls `inspect` for one page of each kind. Returns their addresses. */
 async function crawl(page, inspect) {
   // Pages of one kind differ only in the object that they show.

@@ -11,6 +11,7 @@ import { Plans } from "../pages/Plans";
 import { Projects } from "../pages/Projects";
 import { Templates } from "../pages/Templates";
 import { Timeline } from "../pages/Timeline";
+import { Usage } from "../pages/Usage";
 import { Users } from "../pages/Users";
 import { Volumes } from "../pages/Volumes";
 
@@ -38,6 +39,7 @@ export const sections: Section[] = [
   { path: "networks", title: "Networks", icon: icons.Network, page: Networks, group: "Resources" },
   { path: "volumes", title: "Volumes", icon: icons.HardDrive, page: Volumes, group: "Resources" },
   { path: "backups", title: "Backups", icon: icons.Archive, page: Backups, group: "Resources" },
+  { path: "usage", title: "Usage", icon: icons.Receipt, page: Usage, group: "Resources" },
   { path: "projects", title: "Projects", icon: icons.Boxes, page: Projects, group: "Access" },
   { path: "users", title: "Users", icon: icons.Users, page: Users, group: "Access", needs: "admin" },
   { path: "account", title: "Account", icon: icons.CircleUser, page: AccountPage, group: "Access" },

@@ -14,7 +14,7 @@ build demo check test-unit test-race test test-long: export GOFLAGS += -trimpath
 test test-long: export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build package demo check test-unit test-race test test-long fuzz need-go
+.PHONY: help setup machines unsetup dashboard build provider package demo check test-unit test-race test test-long fuzz need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z%-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | sed s/%/SET/ | expand -t 14
@@ -34,7 +34,7 @@ UNPACK = { apt-get -qq download $1 || { apt-get -qq update && apt-get -qq downlo
 
 # Prometheus and sshd are only unpacked, because their packages start services.
 machines: out/tools/promtool out/tools/s3server
-test-long: out/tools/sshd
+test-long: out/tools/sshd out/tools/tofu
 
 # From Debian 13 on, promtool has its own package.
 out/tools/promtool: | setup
@@ -46,6 +46,15 @@ out/tools/sshd: | setup
 	@sh cmd/vzcluster/setup.sh packages libwrap0 $$(apt-cache depends openssh-server | grep -o 'libwtmpdb[0-9]*')
 	@$(TEMPORARY) && $(call UNPACK,openssh-server) && \
 	find usr -type f -perm -100 -name 'sshd*' -exec mv -t $(CURDIR)/out/tools {} +
+
+# Debian has no OpenTofu. It comes from conda-forge if micromamba is installed, and is built from its source otherwise.
+out/tools/tofu: | need-go
+	@$(TEMPORARY) && if command -v micromamba >/dev/null; then \
+		micromamba create -q -y -p "$$dir/env" -c conda-forge opentofu=1.11.5 && cp env/bin/tofu $(CURDIR)/$@; \
+	else \
+		tofu=github.com/opentofu/opentofu@v1.10.10 && $(GO) mod download $$tofu && \
+		CGO_ENABLED=0 $(GO) -C "$$($(GO) env GOMODCACHE)/$$tofu" build -o $(CURDIR)/$@ ./cmd/tofu; \
+	fi
 
 out/tools/s3server: $(wildcard runtime/backup/testdata/s3server/*) | need-go
 	CGO_ENABLED=0 $(GO) -C runtime/backup/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
@@ -68,6 +77,10 @@ build: need-go ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \
 		-ldflags '-X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
 
+PROVIDER = cmd/terraform-provider-vzcluster
+provider: need-go ## build the provider for Terraform and OpenTofu, bin/terraform-provider-vzcluster
+	CGO_ENABLED=0 $(GO) -C $(PROVIDER) build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(CURDIR)/bin/ .
+
 # Without root, the build tools must be installed already, and CRIU, runc and restic are built below out.
 package: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
 package: build ## write the .deb package, a tar archive and their checksums to dist
@@ -78,6 +91,7 @@ check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import 
 	$(GO) vet ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/vzcluster
 	$(GO) tool staticcheck ./...
+	$(GO) -C $(PROVIDER) list -deps . >/dev/null
 	@bad=$$($(GO) tool gofumpt -l .) || exit 1; if [ -n "$$bad" ]; then \
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
 	$(GO) test -run TestArchitecture ./cmd/vzcluster/
@@ -114,6 +128,7 @@ test: machines dashboard build ## run all tests, including end-to-end tests (nee
 # The packages take turns, because a campaign uses the whole machine. CONTRIBUTING.md explains the variables.
 test-long: machines dashboard package ## run all tests in their long form, for hours; PKG and RUN select (needs root)
 	@sh cmd/vzcluster/setup.sh packages ansible-core
+	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
 

@@ -32,6 +32,9 @@ func invocations(script string) (all [][]string) {
 	for line := range strings.Lines(script) {
 		for _, at := range invocation.FindAllStringIndex(line, -1) {
 			args, rest := []string{"vzcluster"}, line[at[1]:]
+			if strings.HasPrefix(rest, "= ") { // an assignment in Terraform's language
+				continue
+			}
 			for m := shellWord.FindStringSubmatch(rest); m != nil; m = shellWord.FindStringSubmatch(rest) {
 				args, rest = append(args, strings.NewReplacer(`"`, "", "'", "").Replace(m[1])), rest[len(m[0]):]
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 )
 
 // hostCommands returns hidden commands that explain why those of a host are missing.

@@ -19,6 +19,9 @@ import (
 
 const module = "github.com/vzcluster/vzcluster"
 
+// providerDir is a module of its own. These tests only read its files, so they do not compile its dependencies.
+const providerDir = "cmd/terraform-provider-vzcluster"
+
 // goFile holds what the architecture checks need to know about one non-test file.
 type goFile struct {
 	dir, file string // relative to the repository, with slashes
@@ -105,7 +108,7 @@ func rules() []rule {
 		"cluster/lease", "cluster/billing", "scheduler", "runtime",
 	}
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
-	commands := slices.Clip(append(client, cliDir+"/..."))
+	commands := slices.Clip(append(client, cliDir+"/...", "cmd/internal/..."))
 	return []rule{
 		{"cluster", nil, "every client links the records, so they know nothing of the state or a host", nil},
 		{"cluster/billing", []string{"cluster"}, "the usage records are a part of the state", nil},
@@ -294,14 +297,16 @@ func rules() []rule {
 		{"cmd/vzcluster/packaging", nil, "it only embeds files", nil},
 		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects", nil},
-		{cliDir + "/contexts", client, "it only stores logins and chooses one", nil},
+		{"cmd/internal/...", client, "the command line and the Terraform provider share these packages", nil},
+		{providerDir, append(client, "cmd/internal/..."), "the provider uses only the API", nil},
 		{
 			cliDir + "/help",
 			[]string{"cluster/setting"},
 			"it only describes and groups the commands and flags that it is given", nil,
 		},
 		{
-			cliDir + "/command", append(client, "cluster/trust", cliDir+"/help", cliDir+"/contexts", cliDir+"/view"),
+			cliDir + "/command",
+			append(client, "cluster/trust", cliDir+"/help", "cmd/internal/contexts", cliDir+"/view"),
 			"the framework knows no command", nil,
 		},
 		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
@@ -382,6 +387,9 @@ func confined() map[string][]string {
 		"github.com/prometheus":            {"agent/metrics"},
 		"github.com/containerd/cgroups":    {"runtime/cgroup"},
 		"github.com/checkpoint-restore":    {"runtime/criu"},
+
+		"github.com/hashicorp/terraform-plugin-framework": {providerDir},
+		"github.com/hashicorp/terraform-plugin-go":        {providerDir},
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/help"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )

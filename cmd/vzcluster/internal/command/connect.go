@@ -8,7 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 )
 
 // Contexts returns the user's stored logins.

@@ -10,8 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )

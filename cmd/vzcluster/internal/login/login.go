@@ -15,8 +15,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
 )
 
 // Commands returns the commands of this package in the order of the help.

@@ -31,9 +31,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/internal/contexts"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
 )
 
 // signer is a certificate with its key.

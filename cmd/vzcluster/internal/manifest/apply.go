@@ -16,11 +16,15 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
+	"github.com/vzcluster/vzcluster/cmd/internal/settingdiff"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
+
+// parse reads the value of a key like that of its flag.
+var parse settingdiff.Parser = flags.Parse
 
 // change is one step that brings a container in line with the manifest.
 type change struct {
@@ -213,7 +217,7 @@ func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 			delete(left, s.Name())
 		}
 	}
-	patch, err := parseKeys(taken)
+	patch, err := parse.All(taken)
 	if err != nil {
 		return api.CreateRequest{}, err
 	}
@@ -237,7 +241,7 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; "+
 				"use the key nic to add an interface in another network", was)
 		}
-		differs, err := diffKey(setting.Find(key), has[key], wanted[key], changes)
+		differs, err := parse.Diff(setting.Find(key), has[key], wanted[key], changes)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -251,7 +255,7 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 			said = append(said, key+": "+want)
 		}
 	}
-	if patch, err = parseKeys(changes); err != nil {
+	if patch, err = parse.All(changes); err != nil {
 		return nil, nil, err
 	}
 	return patch, said, flags.CheckNames(patch)

@@ -95,7 +95,7 @@ func fullContainer() api.Container {
 // Exported settings must parse back to the same container.
 func TestSettingsRoundTrip(t *testing.T) {
 	want := fullContainer().Spec
-	patch, err := parseKeys(view.Settings(want))
+	patch, err := parse.All(view.Settings(want))
 	got, applyErr := patch.Apply(cluster.Spec{Name: want.Name})
 	if err := errors.Join(err, applyErr); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,9 @@
-package manifest
+// Package settingdiff compares the settings that a container has with those that a file asks for, and finds the patch
+// between them. Manifests and the Terraform provider share it, so both accept the same spellings of a value.
+//
+// The one rule for callers: pass the current value first. A request such as "auto" accepts an address, but not the
+// reverse.
+package settingdiff
 
 import (
 	"cmp"
@@ -11,18 +16,22 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
-// diffKey adds to changes, by key, the words of the patch that turns the current words of a setting into the wanted
-// ones. It reports whether there is a difference.
-func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]string) (differs bool, err error) {
+// Parser sets a setting in a patch from its words, as setting.Patch.Parse does.
+type Parser func(p setting.Patch, s *setting.Setting, words []string) error
+
+// Diff adds to changes, by key, the words of the patch that turns the current words of a setting into the wanted ones.
+// It reports whether there is a difference.
+func (parse Parser) Diff(
+	s *setting.Setting, has, wanted []string, changes map[string][]string,
+) (differs bool, err error) {
 	if s.Remove == nil {
-		b, err := parseKey(s, wanted)
+		b, err := parse.One(s, wanted)
 		if err != nil {
 			return false, err
 		}
-		if a, err := parseKey(s, has); err == nil && satisfies(a, b) {
+		if a, err := parse.One(s, has); err == nil && satisfies(a, b) {
 			return false, nil
 		}
 		changes[s.Key] = wanted
@@ -31,7 +40,7 @@ func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]stri
 	var missing []string
 	var meant []setting.Patch
 	for _, word := range wanted {
-		m, err := parseKey(s, []string{word})
+		m, err := parse.One(s, []string{word})
 		if err != nil {
 			return false, err
 		}
@@ -40,7 +49,7 @@ func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]stri
 		}
 	}
 	for _, word := range has {
-		m, err := parseKey(s, []string{word})
+		m, err := parse.One(s, []string{word})
 		if i := slices.IndexFunc(meant, func(o setting.Patch) bool { return err == nil && satisfies(m, o) }); i >= 0 {
 			missing, meant = slices.Delete(missing, i, i+1), slices.Delete(meant, i, i+1)
 			continue
@@ -54,24 +63,29 @@ func diffKey(s *setting.Setting, has, wanted []string, changes map[string][]stri
 	return differs || len(missing) > 0, nil
 }
 
-// parseKey returns the patch for a single setting.
-func parseKey(s *setting.Setting, words []string) (setting.Patch, error) {
-	return parseKeys(map[string][]string{s.Key: words})
-}
-
-// parseKeys returns the patch for the words of several settings.
-func parseKeys(words map[string][]string) (setting.Patch, error) {
+// One returns the patch for a single setting, which need not be in the table. It refuses a delta.
+func (parse Parser) One(s *setting.Setting, words []string) (setting.Patch, error) {
 	p := setting.Patch{}
-	for _, key := range slices.Sorted(maps.Keys(words)) {
-		s := setting.Find(key)
-		if err := flags.Parse(p, s, words[key]); err != nil {
-			return nil, fmt.Errorf("%s: %w", s.Name(), err)
-		}
-		if p[setting.DeltaKey] != nil { // every apply would add it again
-			return nil, fmt.Errorf("%s: give the size without + or -", s.Name())
-		}
+	if err := parse(p, s, words); err != nil {
+		return nil, fmt.Errorf("%s: %w", s.Name(), err)
+	}
+	if p[setting.DeltaKey] != nil { // every apply would add it again
+		return nil, fmt.Errorf("%s: give the size without + or -", s.Name())
 	}
 	return p, nil
+}
+
+// All returns the patch for the words of several settings of the table, by key.
+func (parse Parser) All(words map[string][]string) (setting.Patch, error) {
+	all := setting.Patch{}
+	for _, key := range slices.Sorted(maps.Keys(words)) {
+		p, err := parse.One(setting.Find(key), words[key])
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(all, p)
+	}
+	return all, nil
 }
 
 // satisfies reports whether the current value meets the requested one.

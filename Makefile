@@ -127,7 +127,7 @@ test: machines dashboard build ## run all tests, including end-to-end tests (nee
 
 # The packages take turns, because a campaign uses the whole machine. CONTRIBUTING.md explains the variables.
 test-long: machines dashboard package ## run all tests in their long form, for hours; PKG and RUN select (needs root)
-	@sh cmd/vzcluster/setup.sh packages ansible-core
+	@sh cmd/vzcluster/setup.sh packages ansible-core python3-aiosmtpd
 	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)

@@ -4,11 +4,13 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"path/filepath"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/diagnostics"
 	"github.com/vzcluster/vzcluster/agent/metrics"
+	"github.com/vzcluster/vzcluster/agent/notify"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 )
@@ -44,6 +46,29 @@ func (a *Agent) wireMetrics(n *node) rpc.Handlers {
 		return d, nil
 	}
 	return rpc.Handlers{api.RouteMetrics: exporter.ServeHTTP, api.RouteDiagnostics: rpc.JSON(diagnose)}
+}
+
+// wireNotifications returns the handlers of notifications. Call it after wireWorker.
+func (a *Agent) wireNotifications(n *node) []rpc.Handlers {
+	disks := func() notify.DiskUsage {
+		usage := notify.DiskUsage{
+			Host: notify.Fullest(a.cfg.DataDir, a.cfg.ContainersDir()), Containers: map[int]notify.Space{},
+		}
+		if n.witness {
+			return usage
+		}
+		for id, sample := range n.sampler.Samples() {
+			if sample.Disk != nil {
+				usage.Containers[id] = notify.Space{Used: sample.Disk.Used, Available: sample.Disk.Available}
+			}
+		}
+		return usage
+	}
+	service := &notify.Service{
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Unit: a.deps.Timing.Notify, Disks: disks,
+	}
+	n.notifier = notify.NewQuorumWatcher(service, filepath.Join(a.cfg.DataDir, "notified.json"))
+	return []rpc.Handlers{service.Handlers(), n.notifier.Handlers()}
 }
 
 // handleHealth says whether this host belongs to a cluster, knows a leader and is healthy. Anybody may ask, so it reads

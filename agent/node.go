@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/certs"
 	"github.com/vzcluster/vzcluster/agent/health"
 	"github.com/vzcluster/vzcluster/agent/leader"
+	"github.com/vzcluster/vzcluster/agent/notify"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/recovery"
@@ -52,6 +53,7 @@ type node struct {
 	certs    *certs.Keeper
 	recovery *recovery.Watcher
 	events   *timeline.Recorder
+	notifier *notify.QuorumWatcher
 
 	// The leader side.
 	services server.Services
@@ -146,6 +148,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	if err != nil {
 		return nil, err
 	}
+	handlers = append(handlers, a.wireNotifications(n)...)
 	a.wireLeader(n)
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(),
 		rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
@@ -200,6 +203,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("certificates", n.certs.Run)
 	a.spawn("health", n.health.Run)
 	a.spawn("events", n.events.Run)
+	a.spawn("notifications", n.notifier.Run)
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))

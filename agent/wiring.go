@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/power"
 	"github.com/vzcluster/vzcluster/agent/leader/snapshots"
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
+	"github.com/vzcluster/vzcluster/agent/notify"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server"
@@ -102,6 +103,7 @@ func (a *Agent) wireLeader(n *node) {
 		scheduled := &snapshots.Duty{
 			Store: st, Log: log, Alive: peers.Alive, Dead: voters.Dead, Size: changer.SnapshotSize,
 		}
+		notifications := notify.NewDuty(n.notifier.Service)
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{
@@ -120,6 +122,7 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
 			{Name: "run backups", Tick: backups.Tick, Wait: backups.Wait},
 			{Name: "take scheduled snapshots", Tick: scheduled.Tick, Wait: scheduled.Wait},
+			{Name: "send notifications", Tick: notifications.Tick, Wait: notifications.Wait},
 			{Name: "empty the trash", Tick: trash.Tick},
 			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
 			{Name: "plan automatically", Tick: automation.Tick},

@@ -42,6 +42,8 @@ type ClusterManifest struct {
 	Automation Automation       `json:"automation,omitzero"`
 
 	SnapshotSchedules []Schedule `json:"snapshot_schedules,omitempty"`
+
+	NotificationTargets []string `json:"notification_targets,omitempty"` // only their names
 }
 
 // DataVolumes returns the volumes whose files a container's backup holds, under their names.

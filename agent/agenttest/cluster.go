@@ -50,6 +50,7 @@ type Cluster struct {
 	Patience          time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
 	Lease             time.Duration // zero means the default
 	DeadHost          time.Duration // zero means a second
+	Notify            time.Duration // zero means the default
 	FirstSync         time.Duration // zero means the default
 
 	// Failpoint is called at each failpoint of raft, and may block.

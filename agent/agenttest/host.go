@@ -72,6 +72,7 @@ func (h *Host) deps() agent.Deps {
 		}
 	}
 	deps.Timing.Measure, deps.Timing.Lease, deps.Timing.FirstSync = time.Hour, l.Lease, l.FirstSync
+	deps.Timing.Notify = l.Notify
 	deps.Timing.Unhealthy, deps.Raft.StallTimeout = l.Patience, l.Patience
 	deps.Raft.HasSpace = func() bool { return !h.DiskFull.Load() }
 	deps.Raft.BeforeWrite = func() error {

@@ -206,6 +206,18 @@ const (
 	RouteDiagnostics Route = "GET /v1/hosts/{host}/diagnostics"
 )
 
+// Notifications.
+const (
+	RouteNotificationTargets      Route = "GET /v1/notification-targets"
+	RouteNotificationTargetAdd    Route = "POST /v1/notification-targets"
+	RouteNotificationTargetDelete Route = "DELETE /v1/notification-targets/{name}"
+	RouteNotificationTest         Route = "POST /v1/notification-targets/{name}/test"
+
+	RoutePeerNotificationTest Route = "POST /v1/local/notification-test"
+	RoutePeerNotified         Route = "GET /v1/local/notified"
+	RoutePeerDiskUsage        Route = "GET /v1/local/disk-usage"
+)
+
 // Templates.
 const (
 	RouteTemplates      Route = "GET /v1/templates"
@@ -661,6 +673,22 @@ func Routes() []RouteInfo {
 			RouteDiagnostics, "Get the log, configuration and metrics of a host's agent", ByMember, ClusterAdmin, nil,
 			Diagnostics{},
 		},
+
+		{RouteNotificationTargets, "List notification targets", ByLeader, ClusterAdmin, nil, []NotificationTarget{}},
+		{
+			RouteNotificationTargetAdd, "Add a notification target, or replace its settings", ByLeader, ClusterAdmin,
+			NotificationTargetRequest{},
+			NotificationTarget{},
+		},
+		{RouteNotificationTargetDelete, "Remove a notification target", ByLeader, ClusterAdmin, nil, nil},
+		{
+			RouteNotificationTest, "Send a test notification", ByLeader, ClusterAdmin,
+			NotificationTest{},
+			NotificationTest{},
+		},
+		{RoutePeerNotificationTest, "Send a test notification from the host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerNotified, "List the targets that the host has told of a lost quorum", ByMember, PeersOnly, nil, nil},
+		{RoutePeerDiskUsage, "Get how full the host's disk and private layers are", ByMember, PeersOnly, nil, nil},
 
 		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
 		{RouteTemplate, "Get a template", ByLeader, ProjectViewer, nil, Template{}},

@@ -15,6 +15,7 @@ type Timing struct {
 	Retry     time.Duration // initial retry delay; it doubles up to 20 times this value
 	Lease     time.Duration // time for which a grant delays a takeover; it must be the same on all hosts
 	Unhealthy time.Duration // time without contact to an existing leader after which a host is unhealthy
+	Notify    time.Duration // time for which problems must stay the same before a notification reports them
 	FirstSync time.Duration // how long a plan waits for the standbys that it has replaced
 }
 
@@ -34,6 +35,7 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Restart, time.Second)
 	def(&t.Retry, 100*time.Millisecond)
 	def(&t.Lease, 7*time.Second)
+	def(&t.Notify, 30*time.Second)
 	def(&t.FirstSync, 30*time.Minute)
 	return t
 }

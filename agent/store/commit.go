@@ -211,7 +211,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.AddNetwork, state.AddPool, state.DropNetwork, state.SetFloating, state.ClaimFloating,
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
-		state.ReportPowerOff, state.ReportDHCP,
+		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
 		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}

@@ -137,6 +137,7 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 // secret reports whether the values of the request must not be recorded, not even as part of an error.
 func (q *request) secret() bool {
 	return slices.Contains([]api.Route{
+		api.RouteNotificationTargetAdd,
 		api.RouteBackupTargetAdd, api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin,
 		api.RouteSessionCreate, api.RoutePasswordLogin, api.RouteOIDCLogin, api.RouteAccountPassword,
 		api.RouteAccountTOTP, api.RouteUserPassword, api.RouteOIDCSet,

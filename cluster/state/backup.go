@@ -152,6 +152,9 @@ func (b Backups) addCluster(m *cluster.Manifest) {
 	for _, p := range s.SnapshotSchedules() {
 		m.Cluster.SnapshotSchedules = append(m.Cluster.SnapshotSchedules, p.Schedule)
 	}
+	for _, t := range s.NotificationTargets() {
+		m.Cluster.NotificationTargets = append(m.Cluster.NotificationTargets, t.Name)
+	}
 	for i := range m.Cluster.Targets {
 		m.Cluster.Targets[i].Secrets = cluster.BackupSecrets{}
 	}

@@ -40,6 +40,11 @@ func (c BeginClusterRestore) apply(s *State) (any, error) {
 			return nil, err
 		}
 	}
+	for _, name := range m.Cluster.NotificationTargets {
+		if s.notificationTargets[name] == nil {
+			r.note("notification target %s is missing, because a backup holds no passwords; add it again", name)
+		}
+	}
 	for _, ct := range m.Cluster.Containers { // a container that needs a new CTID must not take that of a later one
 		s.nextID = max(s.nextID, min(ct.Container, cluster.MaxCTID)+1)
 	}

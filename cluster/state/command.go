@@ -42,7 +42,7 @@ func FreesSpace(c Command) bool {
 		ReportPreflight, AddTemplateCopy, UpdateHost, ReportUsage,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		EndBackup, FinishRestore, SkipBackupItem, ReportData, ReportDiskFault, TickTrash, RevokeAPIToken, DropUser,
-		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC,
+		ReportCertificate, AdvanceRotation, SetPassword, DropOIDC, ReportDelivery, DropNotificationTarget,
 		ClaimFloating, ReportDHCP, DropSnapshotSchedule, SkipScheduledSnapshot:
 		return true
 	case SetDesired:
@@ -173,6 +173,10 @@ var commandTypes = map[Kind]reflect.Type{
 	145: reflect.TypeFor[ReportNetworkFault](),
 	147: reflect.TypeFor[ReportDHCP](),
 	148: reflect.TypeFor[ReportSleep](),
+
+	150: reflect.TypeFor[PutNotificationTarget](),
+	151: reflect.TypeFor[DropNotificationTarget](),
+	152: reflect.TypeFor[ReportDelivery](),
 
 	170: reflect.TypeFor[ReportUsage](),
 }

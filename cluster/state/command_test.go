@@ -175,6 +175,9 @@ func everyCommand() []Command {
 		},
 		ReportCondition{"h2", cluster.TypeHostDown, "why"},
 		addTarget(),
+		PutNotificationTarget{cluster.NotificationTarget{Name: "ops", Webhook: &cluster.WebhookSettings{URL: "u"}}},
+		ReportDelivery{Name: "ops", Status: cluster.DeliveryStatus{Error: "why"}},
+		DropNotificationTarget{"ops"},
 		DropBackupTarget{"nas"},
 		addBackupSchedule(
 			cluster.Schedule{Name: "nightly", EveryMS: 1000, Keep: cluster.Retention{Daily: 7}, Created: at(1)},

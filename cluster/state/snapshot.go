@@ -41,6 +41,8 @@ type snapshot struct {
 	TrashClock int64                       `json:"trash_clock,omitempty"`
 	Receipts   []*cluster.Receipt          `json:"receipts,omitempty"`
 
+	NotificationTargets []*cluster.NotificationTarget `json:"notification_targets,omitempty"`
+
 	BackupTargets   []*cluster.BackupTarget   `json:"backup_targets,omitempty"`
 	BackupSchedules []*cluster.BackupSchedule `json:"backup_schedules,omitempty"`
 
@@ -82,6 +84,8 @@ func (s *State) Snapshot(w io.Writer) error {
 		Abandoned:  s.abandoned,
 		TrashClock: s.trashClock,
 		Receipts:   s.receipts,
+
+		NotificationTargets: s.NotificationTargets(),
 
 		BackupTargets:   s.Backups().Targets(),
 		BackupSchedules: s.Backups().Schedules(),
@@ -138,6 +142,7 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.floating, snap.Floating, func(f *cluster.Floating) string { return f.Network })
 	fill(s.volumes, snap.Volumes, func(v *cluster.Volume) string { return v.Key() })
 	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
+	fill(s.notificationTargets, snap.NotificationTargets, func(t *cluster.NotificationTarget) string { return t.Name })
 	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
 	fill(s.snapshotSchedules, snap.SnapshotSchedules, func(p *cluster.SnapshotSchedule) string { return p.Name })

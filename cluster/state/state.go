@@ -32,6 +32,8 @@ type State struct {
 
 	automation *cluster.Automation // nil: none
 
+	notificationTargets map[string]*cluster.NotificationTarget
+
 	floating     map[string]*cluster.Floating // by network
 	floatingTerm uint64                       // the highest term that a floating address ever had
 
@@ -83,6 +85,8 @@ func NewState() *State {
 		last:       &change{},
 		timeline:   storedTimeline{}.load(),
 		books:      storedBooks{}.load(),
+
+		notificationTargets: map[string]*cluster.NotificationTarget{},
 
 		backupTargets:   map[string]*cluster.BackupTarget{},
 		backupSchedules: map[string]*cluster.BackupSchedule{},

@@ -248,6 +248,8 @@ func rules() []rule {
 			"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"),
 			"it only reads what other parts know", nil,
 		},
+		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it", nil},
+		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test", nil},
 		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{
@@ -384,6 +386,7 @@ func confined() map[string][]string {
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},
 		"github.com/hashicorp/go-hclog":    {"cluster/raftstore"},
 		"github.com/hashicorp/memberlist":  {"cluster/gossip"},
+		"github.com/wneessen/go-mail":      {"agent/notify"},
 		"github.com/prometheus":            {"agent/metrics"},
 		"github.com/containerd/cgroups":    {"runtime/cgroup"},
 		"github.com/checkpoint-restore":    {"runtime/criu"},

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/manifest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/monitor"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/network"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/notify"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/operation"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/session"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/simulator"
@@ -36,7 +37,7 @@ func commands() []*cli.Command {
 		command.Category("CLUSTER", admin.Commands(), operation.Commands()),
 		command.Category("CONTAINERS", container.Commands(), importer.Commands(), manifest.Commands()),
 		command.Category("INSIDE CONTAINERS", session.Commands()),
-		command.Category("MONITORING", monitor.Commands(), support.Commands(diagnoseMachine)),
+		command.Category("MONITORING", monitor.Commands(), notify.Commands(), support.Commands(diagnoseMachine)),
 		command.Category("NETWORKS", network.Commands()),
 		command.Category("STORAGE", storage.Commands(), backup.Commands()),
 		command.Category("THIS MACHINE", login.Commands(), hostCommands(), simulator.Commands(), command.Builtins()),

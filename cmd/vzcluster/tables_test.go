@@ -62,6 +62,10 @@ func largeCluster() map[api.Route]any {
 			Schedule: api.Schedule{Name: longName, Project: project, EveryMS: 1000, Next: at, Error: longText},
 			Target:   longName,
 		}},
+		api.RouteNotificationTargets: []api.NotificationTarget{{
+			Name: longName, Kind: "mail", To: []string{"ops@" + longHost}, Topics: cluster.Topics(), Delivered: at,
+			Error: longText,
+		}},
 		api.RouteSnapshotSchedules: []api.Schedule{
 			{Name: longName, Project: project, EveryMS: 1000, Next: at, Error: longText},
 		},
@@ -144,7 +148,7 @@ func TestEveryTableFits(t *testing.T) {
 		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web",
 		"top --once", "usage", "usage --totals",
 		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes",
-		"get node " + longHost,
+		"get node " + longHost, "notify list",
 		"backup list", "backup show 3fa8", "backup target list", "backup schedule list", "snapshot schedule list",
 	}
 	for _, line := range lines {

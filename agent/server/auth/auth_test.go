@@ -74,7 +74,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 				writes && under(r, "operations projects networks backup-targets backup-schedules snapshot-schedules")):
 			t.Errorf("%s admits the users of a project", r)
 		case ofCluster != cluster.RoleAdmin && ofCluster != "" &&
-			(under(r, "users api-tokens tokens oidc") ||
+			(under(r, "users api-tokens tokens oidc notification-targets") ||
 				writes && under(r, "settings projects orphans backup-targets backup-schedules snapshot-schedules") ||
 				r == api.RouteBackupRestoreCluster ||
 				r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):

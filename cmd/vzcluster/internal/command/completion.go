@@ -159,7 +159,8 @@ func (p *permuter) expectArgument(last string) expectation {
 		return expectation{kind: strings.ToUpper(p.words[1])} // a target or a schedule
 	case topic == "snapshot" && placeholder == "NAME" && len(p.words) > 2 && p.command.Name == "rm":
 		return expectation{kind: "SNAPSHOT-SCHEDULE"}
-	case placeholder == "NAME" && (topic == "backup" || topic == "snapshot" && p.command.Name == "add"):
+	case placeholder == "NAME" && (topic == "backup" || p.command.Name == "add" &&
+		(topic == "snapshot" || topic == "notify")):
 		return expectation{}
 	case strings.Contains(placeholder, "|") && placeholder == strings.ToLower(placeholder):
 		return expectation{choices: strings.Split(placeholder, "|")}
@@ -253,6 +254,9 @@ func listNames(ctx context.Context, cl *client.Client, kind string, args []strin
 	case "TARGET":
 		list, _ := cl.Backups().Targets(ctx)
 		return view.BackupTargets(list).Names
+	case "NOTIFY":
+		list, _ := cl.NotificationTargets(ctx)
+		return view.NotificationTargets(list).Names
 	case "SCHEDULE":
 		list, _ := cl.Backups().Schedules(ctx)
 		return view.Strings(list, func(s api.BackupSchedule) string { return s.Name })

@@ -366,6 +366,31 @@ browserTest("the usage page shows the records of a month and of one project", as
   await containers.getByText("shop").waitFor();
 });
 
+browserTest("a notification target is added, tested and deleted", async (page, expectErrors) => {
+  expectErrors(/status of 500 .*\/test$/);
+  await logIn(page);
+  await choose(page, "Notifications");
+  await button(page, "Add target").click();
+  await submit(page, "Add", {
+    Name: "ops",
+    "SMTP server": "127.0.0.1:1",
+    From: "vz@example",
+    To: "a@example, b@example",
+  });
+  await page.getByRole("row").getByText("mail to a@example, b@example").waitFor();
+  await button(page, "Add target").click();
+  await submit(page, "Add", { Name: "chat", Kind: "webhook", URL: "http://127.0.0.1:1/secret", Headers: "A: secret" });
+  await button(page, "Test chat").click();
+  await notified(page, /Failed to test chat.*connection refused/);
+  assert.doesNotMatch(await page.locator("body").innerText(), /secret/);
+  await screenshot(page, "notifications");
+  for (const name of ["ops", "chat"]) {
+    await button(page, `Delete target ${name}`).click();
+    await submit(page, "Delete target");
+  }
+  await page.getByText("No notification targets").waitFor();
+});
+
 /** Follows the links of the dashboard, and calls `inspect` for one page of each kind. Returns their addresses. */
 async function crawl(page, inspect) {
   // Pages of one kind differ only in the object that they show.

@@ -6,6 +6,7 @@ import { Containers } from "../pages/Containers";
 import { HighAvailability } from "../pages/HighAvailability";
 import { Hosts } from "../pages/Hosts";
 import { Networks } from "../pages/Networks";
+import { Notifications } from "../pages/Notifications";
 import { Overview } from "../pages/Overview";
 import { Plans } from "../pages/Plans";
 import { Projects } from "../pages/Projects";
@@ -35,6 +36,14 @@ export const sections: Section[] = [
   { path: "hosts", title: "Hosts", icon: icons.Server, page: Hosts, group: "Cluster", needs: "cluster" },
   { path: "plans", title: "Plans", icon: icons.Shuffle, page: Plans, group: "Cluster", needs: "cluster" },
   { path: "ha", title: "High availability", icon: icons.ShieldCheck, page: HighAvailability, group: "Cluster" },
+  {
+    path: "notifications",
+    title: "Notifications",
+    icon: icons.Bell,
+    page: Notifications,
+    group: "Cluster",
+    needs: "admin",
+  },
   { path: "templates", title: "Templates", icon: icons.Layers, page: Templates, group: "Resources" },
   { path: "networks", title: "Networks", icon: icons.Network, page: Networks, group: "Resources" },
   { path: "volumes", title: "Volumes", icon: icons.HardDrive, page: Volumes, group: "Resources" },

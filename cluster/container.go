@@ -129,6 +129,8 @@ type Status struct {
 	Host       string  `json:"host"`       // the owner; empty while the container waits for capacity
 	Generation uint64  `json:"generation"` // increases by one with every committed migration
 	Desired    Desired `json:"desired"`
+	// set while its project is suspended: running if it starts when the project is resumed, and otherwise stopped
+	Held Desired `json:"held,omitempty"`
 	// increases with every start, stop and restart that a user requests
 	Epoch   uint64         `json:"epoch"`
 	GraceMS int64          `json:"grace_ms,omitempty"` // time to exit before it is killed; 0: the default
@@ -158,6 +160,12 @@ type Status struct {
 	Trashed     time.Time `json:"trashed,omitzero"`       // when it was destroyed; zero: not in the trash
 	TrashedTick int64     `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 }
+
+// Startable reports whether the container is neither in the trash, nor disabled, nor in a suspended project.
+func (c *Container) Startable() bool { return !c.InTrash() && !c.Disabled && c.Held == "" }
+
+// WantsToRun reports whether the container is to run, at the latest when its project is resumed.
+func (s *Status) WantsToRun() bool { return s.Desired == WantRunning || s.Held == WantRunning }
 
 // StartedBut begins the part of Container.Detail that names the disks that a start could not resize or reserve.
 const StartedBut = "it has started, but "

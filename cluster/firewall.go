@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -122,4 +123,59 @@ func (r FirewallRule) Match() string {
 		return fmt.Sprintf("%s/%d", what, r.First)
 	}
 	return fmt.Sprintf("%s/%d-%d", what, r.First, r.Last)
+}
+
+// Within returns one firewall that allows a connection only if both f and outer do. Either may be nil, and both must be
+// valid.
+func (f *Firewall) Within(outer *Firewall) *Firewall {
+	if outer.Empty() {
+		return f
+	}
+	f = cmp.Or(f, &Firewall{})
+	policies := []FirewallRule{{Action: cmp.Or(f.In, Allow)}, {Action: cmp.Or(f.Out, Allow), Out: true}}
+	both := &Firewall{In: f.In, Out: f.Out}
+	for _, o := range outer.Rules {
+		if o.Action == Deny {
+			both.Rules = append(both.Rules, o)
+			continue
+		}
+		for _, r := range slices.Concat(f.Rules, policies) { // f decides about what o allows
+			if r, ok := r.narrow(o); ok {
+				both.Rules = append(both.Rules, r)
+			}
+		}
+	}
+	for _, r := range f.Rules {
+		if r.Out && outer.Out != Deny || !r.Out && outer.In != Deny {
+			both.Rules = append(both.Rules, r)
+		}
+	}
+	if outer.In == Deny {
+		both.In = Deny
+	}
+	if outer.Out == Deny {
+		both.Out = Deny
+	}
+	return both
+}
+
+// narrow returns r restricted to the connections that o matches too, and whether there are any.
+func (r FirewallRule) narrow(o FirewallRule) (FirewallRule, bool) {
+	if r.Out != o.Out || r.Proto != "" && o.Proto != "" && r.Proto != o.Proto {
+		return r, false
+	}
+	r.Proto = cmp.Or(r.Proto, o.Proto)
+	if o.First != 0 {
+		r.First, r.Last = max(r.First, o.First), min(cmp.Or(r.Last, o.Last), o.Last)
+	}
+	if r.Peer == "" || o.Peer == "" {
+		r.Peer = cmp.Or(r.Peer, o.Peer)
+		return r, r.First <= r.Last
+	}
+	own, _ := netip.ParsePrefix(r.Peer)
+	other, _ := netip.ParsePrefix(o.Peer)
+	if other.Bits() > own.Bits() {
+		r.Peer = o.Peer
+	}
+	return r, r.First <= r.Last && own.Overlaps(other)
 }

@@ -14,13 +14,22 @@ type Project struct {
 	Backups int64     `json:"backups,omitempty"` // see BackupQuota
 	Nesting bool      `json:"nesting,omitempty"` // its users may enable FeatureNesting
 	Created time.Time `json:"created,omitzero"`
+
+	ProjectRules
+	Suspension *Suspension `json:"suspension,omitempty"` // nil: it is not suspended
 }
 
 func (p *Project) Check() error {
 	if p.Backups < 0 {
 		return Refuse(ErrInvalid, "the backup quota cannot be negative; use 0 for the default")
 	}
-	return cmp.Or(p.Quota.Check(), p.Ports.Check())
+	if p.Suspension != nil && StoredProject(p.Name) == "" {
+		return Refuse(ErrInvalid, "the default project cannot be suspended; stop its containers instead")
+	}
+	if p.Suspension != nil && len(p.Suspension.Reason) > MaxText {
+		return Refuse(ErrInvalid, "the reason can have at most %d bytes", MaxText)
+	}
+	return cmp.Or(p.Quota.Check(), p.Ports.Check(), p.ProjectRules.check())
 }
 
 // Qualify returns the name that identifies an object in the whole cluster: "acme/web", or only "web" in the default

@@ -60,6 +60,8 @@ type APIToken struct {
 type Credential struct {
 	Token APIToken `json:"token"`
 	User  User     `json:"user"`
+	// Suspension is that of the user's project. Unless it is nil, the credential gives no rights.
+	Suspension *Suspension `json:"suspension,omitempty"`
 }
 
 // Includes reports whether r has all rights of least. An unknown role includes none, and is included in none.

@@ -123,6 +123,9 @@ type CreateRequest struct {
 	// Spec has requests in place of addresses: "none", or any of "auto" (default), "auto4", "auto6" and pool addresses.
 	// An empty name stands for ct<ID>. A mount that is not on shared storage requires Host.
 	cluster.Spec `json:"-"`
+	// Chosen holds the keys of the limits that were chosen although they have the value of setting.Defaults. Other
+	// limits with that value are omitted, and get the defaults of the project.
+	Chosen []string `json:"-"`
 
 	ID      int    `json:"id,omitempty"`      // 0: the next free one
 	Project string `json:"project,omitempty"` // empty: the selected project

@@ -27,7 +27,7 @@ const (
 	CodeLocked   Code = "locked" // an operation on the container is in progress
 
 	CodeUnauthenticated Code = "unauthenticated" // the API token is missing, invalid, expired or revoked
-	CodeRateLimited     Code = "rate_limited"    // too many failed logins
+	CodeRateLimited     Code = "rate_limited"    // too many failed logins, changes or open requests
 	CodeTOTPRequired    Code = "totp_required"   // the password is right, and the request lacks the TOTP code
 )
 

@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -36,6 +37,29 @@ type Project struct {
 	Nesting bool         `json:"nesting,omitempty"` // the project's users may enable the feature nesting
 	Usage   ProjectUsage `json:"usage"`
 	Created time.Time    `json:"created,omitzero"`
+
+	// Firewall holds the rules that apply to every container besides its own, such as "deny out tcp/25".
+	Firewall []string `json:"firewall,omitempty"`
+	// Defaults holds limits for a new container that omits them, by key and in the text form, such as "ram": "1G".
+	Defaults map[string]string `json:"defaults,omitempty"`
+	Maxima   map[string]string `json:"maxima,omitempty"` // like defaults
+	Networks []NetworkGrant    `json:"networks"`         // sorted by name; the project can also use its own networks
+
+	Suspension *cluster.Suspension `json:"suspension,omitempty"` // omitted: it is not suspended
+	// Notes name the containers that exceed a maximum, or that did not start after a resume. A list has none.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// NetworkGrant lets a project attach containers to a network.
+type NetworkGrant struct {
+	Network   string `json:"network"`   // qualified, unless it belongs to the default project
+	Addresses int64  `json:"addresses"` // the quota; 0 for none
+	Used      int64  `json:"used"`      // including the trash
+}
+
+// SuspendRequest suspends a project.
+type SuspendRequest struct {
+	Reason string `json:"reason,omitempty"` // shown to the project's users
 }
 
 // ProjectUsage is what counts against the quotas of a project.
@@ -46,13 +70,19 @@ type ProjectUsage struct {
 	NoDiskLimit int64 `json:"no_disk_limit,omitempty"` // containers and volumes that are not included in disk
 }
 
-// NewProject converts a stored project and its usage.
-func NewProject(p *cluster.Project, u cluster.Usage) Project {
-	return Project{
-		p.Name, newAmounts(p.Quota), p.Ports, p.Backups, p.Nesting,
-		ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit},
-		p.Created,
+// NewProject converts a stored project and its usage. addressesIn counts its addresses in a network.
+func NewProject(p *cluster.Project, u cluster.Usage, addressesIn func(project, network string) int64) Project {
+	v := Project{
+		Name: p.Name, Amounts: newAmounts(p.Quota), Ports: p.Ports, Backups: p.Backups, Nesting: p.Nesting,
+		Usage: ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, Created: p.Created,
+		Firewall: setting.FormatFirewall(p.Firewall), Defaults: setting.FormatLimits(p.Defaults),
+		Maxima: setting.FormatLimits(p.Maxima), Networks: []NetworkGrant{}, Suspension: p.Suspension,
 	}
+	grants := p.Grants()
+	for _, network := range slices.Sorted(maps.Keys(grants)) {
+		v.Networks = append(v.Networks, NetworkGrant{network, grants[network], addressesIn(p.Name, network)})
+	}
+	return v
 }
 
 // ProjectRequest creates a project.
@@ -61,7 +91,7 @@ type ProjectRequest struct {
 	QuotaRequest
 }
 
-// QuotaRequest changes the quotas of a project. An omitted field keeps its quota, and 0 removes it.
+// QuotaRequest changes the quotas and rules of a project. An omitted field keeps its value, and 0 removes a quota.
 type QuotaRequest struct {
 	Containers *int64              `json:"containers,omitempty"`
 	MilliCPU   *cluster.Millicores `json:"cpus,omitempty"`
@@ -78,6 +108,15 @@ type QuotaRequest struct {
 	Backups *int64 `json:"backups,omitempty"`
 	// Nesting lets the project's users enable the feature nesting. Containers that have it keep it after false.
 	Nesting *bool `json:"nesting,omitempty"`
+
+	// Firewall replaces the rules of the project's firewall, such as "deny out tcp/25". An empty list removes them.
+	Firewall []string `json:"firewall,omitzero"`
+	// Defaults sets defaults by key and in the text form, such as "ram": "1G". An empty text removes one.
+	Defaults map[string]string `json:"defaults,omitempty"`
+	Maxima   map[string]string `json:"maxima,omitempty"` // like defaults
+	// GrantNetworks grants networks by name, each with a quota of addresses or 0. Other grants stay.
+	GrantNetworks  map[string]int64 `json:"grant_networks,omitempty"`
+	RevokeNetworks []string         `json:"revoke_networks,omitempty"` // containers that are in them stay there
 }
 
 // Change converts r to its stored form.

@@ -234,6 +234,9 @@ const (
 	RouteProject       Route = "GET /v1/projects/{name}"
 	RouteProjectSet    Route = "PATCH /v1/projects/{name}"
 	RouteProjectDelete Route = "DELETE /v1/projects/{name}"
+
+	RouteProjectSuspend Route = "POST /v1/projects/{name}/suspend"
+	RouteProjectResume  Route = "POST /v1/projects/{name}/resume"
 )
 
 // Volumes, networks and orphans.
@@ -707,7 +710,13 @@ func Routes() []RouteInfo {
 		{RouteProjects, "List projects", ByLeader, ProjectViewer, nil, []Project{}},
 		{RouteProjectCreate, "Create a project", ByLeader, ClusterAdmin, ProjectRequest{}, Project{}},
 		{RouteProject, "Get a project with its usage", ByLeader, ProjectViewer, nil, Project{}},
-		{RouteProjectSet, "Change the quotas of a project", ByLeader, ClusterAdmin, QuotaRequest{}, Project{}},
+		{RouteProjectSet, "Change a project's quotas and rules", ByLeader, ClusterAdmin, QuotaRequest{}, Project{}},
+		{
+			RouteProjectSuspend, "Stop a project's containers and lock its users out", ByLeader, ClusterAdmin,
+			SuspendRequest{},
+			Project{},
+		},
+		{RouteProjectResume, "Undo the suspension of a project", ByLeader, ClusterAdmin, nil, Project{}},
 		{
 			RouteProjectDelete, "Delete a project; it must have no objects and no users", ByLeader, ClusterAdmin,
 			nil, nil,

@@ -135,6 +135,9 @@ func (r CreateRequest) MarshalJSON() ([]byte, error) {
 		j.State = cluster.WantRunning
 	}
 	all := setting.Diff(&usual, &r.Spec)
+	for _, key := range r.Chosen {
+		all[key] = r.Value(key)
+	}
 	others, _ := json.Marshal(j) // it has only plain values
 	if err := json.Unmarshal(others, &all); err != nil {
 		return nil, err
@@ -156,7 +159,7 @@ func (r *CreateRequest) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	*r = CreateRequest(j.CreateFields)
-	r.Start = j.State == cluster.WantRunning
+	r.Start, r.Chosen = j.State == cluster.WantRunning, patch.UsualLimits()
 	switch r.Spec, err = patch.Apply(setting.Defaults()); {
 	case err != nil:
 		return Errorf(CodeUsage, "", "%v", err)
@@ -166,6 +169,17 @@ func (r *CreateRequest) UnmarshalJSON(b []byte) error {
 		return Errorf(CodeUsage, "", "a disabled container cannot be running")
 	}
 	return nil
+}
+
+// WithDefaults returns the request with the defaults of a project for the limits that it omits.
+func (r CreateRequest) WithDefaults(rules cluster.ProjectRules) CreateRequest {
+	usual := setting.Defaults()
+	values := usual.Changes(&cluster.Spec{Limits: rules.NewLimits(usual.Limits)})
+	maps.DeleteFunc(values, func(key string, _ any) bool {
+		return r.Value(key) != usual.Value(key) || slices.Contains(r.Chosen, key)
+	})
+	r.Spec, _ = r.With(values) // they come from a Spec
+	return r
 }
 
 // SetRequest changes a container; omitted fields stay as they are. It is a setting.Patch, which is applied as a whole

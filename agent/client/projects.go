@@ -81,9 +81,20 @@ func (c *Client) CreateProject(ctx context.Context, r api.ProjectRequest) (api.P
 	return call[api.Project](ctx, c, api.RouteProjectCreate, r)
 }
 
-// SetProject changes the quotas of a project.
+// SetProject changes the quotas and rules of a project.
 func (c *Client) SetProject(ctx context.Context, name string, r api.QuotaRequest) (api.Project, error) {
 	return call[api.Project](ctx, c, api.RouteProjectSet.With(name), r)
+}
+
+// SuspendProject locks the users of a project out, and waits until its containers have stopped. The project is also
+// suspended after an error with api.CodeTimeout.
+func (c *Client) SuspendProject(ctx context.Context, name, reason string) (api.Project, error) {
+	return call[api.Project](ctx, c, api.RouteProjectSuspend.With(name), api.SuspendRequest{Reason: reason})
+}
+
+// ResumeProject undoes SuspendProject, and waits for the containers to start. Notes name those that did not.
+func (c *Client) ResumeProject(ctx context.Context, name string) (api.Project, error) {
+	return call[api.Project](ctx, c, api.RouteProjectResume.With(name), nil)
 }
 
 // DeleteProject deletes a project that has no objects and no users.

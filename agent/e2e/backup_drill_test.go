@@ -88,6 +88,7 @@ func TestBackupDrill(t *testing.T) {
 	k.vz("project", "create", "acme")
 	k.vz("project", "set", "acme", "--containers", "1")
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")
+	k.vz("project", "set", "acme", "--grant-network", "inner=1")
 	k.vz("user", "create", "ann", "--role", "operator", "--project", "acme")
 	k.vz("user", "token", "create", "ann")
 	k.vz("volume", "create", "site", "--size", "128M")

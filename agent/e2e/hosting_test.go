@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -49,6 +50,8 @@ func TestHosting(t *testing.T) {
 		c.failOnNetwork(other)
 		c.failOnHosts()
 	}
+	ann.failToSendMail(admin)
+	ann.getSuspended(admin, bob)
 
 	for c, other := range map[*customer]*customer{ann: bob, bob: ann} {
 		k.waitFor("the administrator's timeline has the events of "+c.user, recoveryTimeout,
@@ -226,6 +229,64 @@ func (c *customer) failOnHosts() {
 		if why := c.fails(exitDenied, command); !strings.Contains(why, "administrator") {
 			c.t.Errorf("%s: %s failed for another reason: %s", c.user, command, why)
 		}
+	}
+}
+
+// failToSendMail has the administrator block a port that the customer's running container has just used.
+func (c *customer) failToSendMail(admin laptop) {
+	c.succeeds("exec", "db", "--", "sh", "-c", "httpd -p 25 -h /tmp && httpd -p 587 -h /tmp")
+	reaches := func(port string) bool {
+		return c.send("", "exec", "web", "--", "nc", "-w", "1", address(c.db), port, "-e", "true").code == 0
+	}
+	if !reaches("25") {
+		c.t.Fatal("port 25 is closed without a rule")
+	}
+	// The most rules that a container can have are combined with the most exceptions that a project can have.
+	own, rules := []string{"set", "web"}, []string{"project", "set", c.project, "--max", "net-out=100mbit"}
+	for i := range cluster.MaxFirewallRules {
+		own = append(own, "--firewall", "allow out all")
+		if i < cluster.MaxProjectAllowRules {
+			rules = append(rules, "--firewall", fmt.Sprintf("allow out all 192.0.2.%d/32", i))
+		}
+	}
+	c.succeeds(own...)
+	admin.succeeds(append(rules, "--firewall", "deny out tcp/25")...)
+	c.waitFor("the project's rule blocks port 25", recoveryTimeout, func() error {
+		if reaches("25") {
+			return errors.New("it is open")
+		}
+		return nil
+	})
+	c.succeeds("set", "web", "--firewall", "allow out tcp/25")
+	if reaches("25") || !reaches("587") {
+		c.t.Error("after the customer's own rule, port 25 is open or port 587 is closed")
+	}
+	c.fails(exitRefused, "set web --net-out 1gbit")
+	c.fails(exitDenied, "project set "+c.project+" --firewall none")
+}
+
+// getSuspended has the administrator suspend and resume a project with a running and a sleeping container.
+func (c *customer) getSuspended(admin laptop, other *customer) {
+	want := func(state cluster.ContainerState) {
+		c.t.Helper()
+		for _, id := range []int{c.web.ID, c.db.ID} {
+			if now := c.show(strconv.Itoa(id)); now.State != state {
+				c.t.Errorf("%s is %s, want %s", now.Name, now.State, state)
+			}
+		}
+	}
+	c.succeeds("set", "db", "--sleep-after", "1h")
+	c.succeeds("sleep", "db")
+	admin.succeeds("project", "suspend", c.project, "--reason", "spam")
+	want(cluster.Stopped)
+	if why := c.fails(exitDenied, "start web"); !strings.Contains(why, "is suspended: spam") {
+		c.t.Errorf("%s is refused with %q", c.user, why)
+	}
+	other.succeeds("exec", "web", "true")
+	admin.succeeds("project", "resume", c.project)
+	want(cluster.Running)
+	if got := c.succeeds("exec", "web", "cat", "/owner"); got != c.user+"\n" {
+		c.t.Errorf("after the suspension, the file has %q", got)
 	}
 }
 

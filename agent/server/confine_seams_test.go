@@ -104,7 +104,9 @@ func TestNoDetourToTheHost(t *testing.T) {
 	hc.customer.Want(http.StatusForbidden, api.RouteCreate, small("bad", `"network":"storage"`))
 	attach := `{"nic":[{"name":"eth1","network":"default/storage"}]}`
 	hc.customer.Want(http.StatusForbidden, api.RouteSet.With(web.ID), attach)
-	hc.operator.Want(http.StatusOK, api.RouteSet.With(web.ID), attach)
+	hc.operator.Want(http.StatusForbidden, api.RouteSet.With(web.ID), attach)
+	hc.admin.Want(http.StatusOK, api.RouteProjectSet.With("acme"), `{"grant_networks":{"storage":0}}`)
+	hc.customer.Want(http.StatusOK, api.RouteSet.With(web.ID), attach)
 
 	half, ports := strings.Repeat("x", 3000), []string{}
 	for port := range 33 {

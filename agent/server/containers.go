@@ -194,14 +194,15 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 	return v, nil
 }
 
-// chooseProject sets the project of a request for new containers, in its stored form.
-func chooseProject(r *http.Request, req *api.CreateRequest) (err error) {
+// chooseProject sets the project of a request for new containers, in its stored form, and adds the project's defaults.
+func (ca *containerAPI) chooseProject(r *http.Request, req *api.CreateRequest) (err error) {
 	req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name)
+	*req = req.WithDefaults(ca.Store.State().RulesOf(req.Project))
 	return err
 }
 
 func (ca *containerAPI) handlePlace(r *http.Request, req api.CreateRequest) (any, error) {
-	if err := chooseProject(r, &req); err != nil {
+	if err := ca.chooseProject(r, &req); err != nil {
 		return nil, err
 	}
 	return ca.Placement.Explain(req)
@@ -236,7 +237,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany),
 			"this route creates one container, but count is %d", req.Count)
 	}
-	if err := chooseProject(r, &req); err != nil {
+	if err := ca.chooseProject(r, &req); err != nil {
 		return nil, err
 	}
 	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req)
@@ -263,7 +264,7 @@ func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, err
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
 	for i := range req.Containers {
 		if err := cmp.Or(containers.CheckHasFiles(req.Containers[i].Template),
-			chooseProject(r, &req.Containers[i])); err != nil {
+			ca.chooseProject(r, &req.Containers[i])); err != nil {
 			return nil, err
 		}
 	}

@@ -3,9 +3,11 @@ package server
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -14,7 +16,8 @@ import (
 
 // projectAPI serves the routes of projects.
 type projectAPI struct {
-	Store *store.Store
+	Store      *store.Store
+	Containers *containers.Controller
 
 	locks store.Locks // by name
 }
@@ -26,11 +29,27 @@ func (pa *projectAPI) handlers() rpc.Handlers {
 		api.RouteProject:       rpc.JSON(pa.get),
 		api.RouteProjectSet:    rpc.WithBody(pa.set),
 		api.RouteProjectDelete: rpc.JSON(pa.remove),
+
+		api.RouteProjectSuspend: rpc.WithBody(pa.suspend),
+		api.RouteProjectResume:  rpc.JSON(pa.resume),
 	}
 }
 
 func (pa *projectAPI) view(p *cluster.Project) api.Project {
-	return api.NewProject(p, pa.Store.State().Usage(p.Name))
+	s := pa.Store.State()
+	return api.NewProject(p, s.Usage(p.Name), s.AddressesIn)
+}
+
+// detail is view with the notes, which take a walk over all containers.
+func (pa *projectAPI) detail(p *cluster.Project) api.Project {
+	v := pa.view(p)
+	for _, c := range containersOf(pa.Store.State(), p) {
+		if keys := p.Exceeded(c.Limits); len(keys) > 0 && !c.InTrash() {
+			v.Notes = append(v.Notes,
+				c.Ref()+" is above the maximum of "+strings.ReplaceAll(strings.Join(keys, ", "), "_", "-"))
+		}
+	}
+	return v
 }
 
 func (pa *projectAPI) list(r *http.Request) (any, error) {
@@ -47,7 +66,7 @@ func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 	return nil, cluster.ErrNoProject(name)
 }
 
-func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.view)(pa.find(r)) }
+func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.detail)(pa.find(r)) }
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
 	if _, err := req.WithSizes(cluster.Quota{}); err != nil { // a new project has no quota to add to
@@ -61,6 +80,10 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 		p.Backups = *req.Backups
 	}
 	p.Nesting = req.Nesting != nil && *req.Nesting
+	var err error
+	if p.ProjectRules, err = changeRules(pa.Store.State(), &p, req.QuotaRequest); err != nil {
+		return nil, err
+	}
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.AddProject{Project: p}))
 }
 
@@ -77,9 +100,13 @@ func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
 	if req, err = req.WithSizes(p.Quota); err != nil {
 		return nil, err
 	}
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{
+	rules, err := changeRules(pa.Store.State(), p, req)
+	if err != nil {
+		return nil, err
+	}
+	return toWire(pa.detail)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, state.SetQuota{
 		Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports, Backups: req.Backups,
-		Nesting: req.Nesting,
+		Nesting: req.Nesting, Rules: &rules,
 	}))
 }
 

@@ -118,7 +118,7 @@ func (s *Server) Restrict(handlers rpc.Handlers, refusal error) {
 func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	vw := &views{svc}
 	fw := &forwarder{svc.Host, svc.Store, svc.Peers, svc.Timing, svc.Log}
-	projects := &projectAPI{Store: svc.Store}
+	projects := &projectAPI{Store: svc.Store, Containers: svc.Containers}
 	sessions := &sessionAPI{host: svc.Host, origin: svc.DashboardURL, store: svc.Store}
 	all := maps.Clone(s.standalone)
 	for _, handlers := range append(host,

@@ -47,7 +47,7 @@ func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 			}
 		}
 		i.Containers = append(i.Containers, all...)
-		i.Filters = append(i.Filters, portFilters(c, all, reserved)...)
+		i.Filters = append(i.Filters, portFilters(s, c, all, reserved)...)
 	}
 	if separate {
 		i.Pools, i.Groups = pools(s), groups(members, s.Policy().ProjectLinks)
@@ -157,11 +157,13 @@ func hostPort(p cluster.PublishedPort) runtime.Port {
 }
 
 // portFilters returns the filters for the published ports of c, which has the addresses at.
-func portFilters(c *cluster.Container, at []netip.Addr, reserved []runtime.Port) (all []runtime.PortFilter) {
+func portFilters(
+	s *state.State, c *cluster.Container, at []netip.Addr, reserved []runtime.Port,
+) (all []runtime.PortFilter) {
 	if len(c.Ports) == 0 || c.InTrash() {
 		return nil
 	}
-	firewall, _ := firewallOf(c.Firewall) // the state has validated it
+	firewall, _ := firewallOf(s, c) // the state has validated it
 	for _, p := range c.Ports {
 		f := runtime.PortFilter{Port: hostPort(p), Clients: clientRules(firewall, p)}
 		if f.Clients == nil {

@@ -45,7 +45,9 @@ func overlay(name string, n int, nat bool) state.Command {
 }
 
 func project(name string) state.Command {
-	return state.AddProject{Project: cluster.Project{Name: name}}
+	return state.AddProject{Project: cluster.Project{Name: name, ProjectRules: cluster.ProjectRules{
+		Networks: map[string]int64{"default": 0, "nat": 0, "closed": 0},
+	}}}
 }
 
 func container(project, name, network string) state.Command {
@@ -206,5 +208,40 @@ func TestZone(t *testing.T) {
 		if got, err := (Builder{Resolver: true}).Build(s, s.Container(id)); err != nil || fmt.Sprint(got.DNS) != want {
 			t.Errorf("container %d has the name servers %v, want %s: %v", id, got.DNS, want, err)
 		}
+	}
+}
+
+func TestProjectFirewall(t *testing.T) {
+	rules := state.SetQuota{Project: "shop", Rules: &cluster.ProjectRules{Firewall: &cluster.Firewall{
+		Rules: []cluster.FirewallRule{
+			{Action: cluster.Deny, Out: true, Proto: "tcp", First: 25, Last: 25},
+			{Action: cluster.Deny, Peer: "192.0.2.0/24"},
+		},
+	}}}
+	before := commit(t, oneHost(t), project("shop"), container("shop", "web", ""), state.SetContainer{
+		ID: 104, NICAdd: []cluster.NIC{{Name: "eth1", Network: "nat"}},
+		Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
+		Values: cluster.Values{
+			"firewall": &cluster.Firewall{Rules: []cluster.FirewallRule{{Action: cluster.Allow, Out: true}}},
+		},
+	})
+	s := commit(t, before, rules)
+	if ids, _ := s.ChangedSince(before); len(ids) != 1 || ids[0] != 104 {
+		t.Errorf("the hosts look at the containers %v, want 104", ids)
+	}
+	nics, err := NICs(s, s.Container(104))
+	if err != nil || len(nics) != 2 {
+		t.Fatal(nics, err)
+	}
+	for _, nic := range nics {
+		if r := nic.Firewall.Rules; len(r) != 4 || !r[0].Hosts || !r[1].Deny || r[1].First != 25 {
+			t.Errorf("%s has the rules %+v", nic.Name, r)
+		}
+	}
+	if f := Isolation(s, h1).Filters; len(f) != 1 || !f[0].Clients[0].Deny {
+		t.Errorf("the published port has the filters %+v", f)
+	}
+	if other, _ := NICs(s, s.Container(101)); other[0].Firewall != nil {
+		t.Errorf("a container of another project has %+v", other[0].Firewall)
 	}
 }

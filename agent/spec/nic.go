@@ -16,7 +16,7 @@ import (
 // NICs returns the network interfaces of c. The first one in a network with a gateway gets the default route.
 func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 	var nics []runtime.NIC
-	firewall, err := firewallOf(c.Firewall)
+	firewall, err := firewallOf(s, c)
 	if err != nil {
 		return nil, fmt.Errorf("invalid firewall of container %d: %w", c.ID, err)
 	}
@@ -103,8 +103,9 @@ func NetworkFingerprint(s *state.State, c *cluster.Container) (string, error) {
 	return Fingerprint(nics), err
 }
 
-// firewallOf converts f for the runtime. It returns nil if f allows all traffic.
-func firewallOf(f *cluster.Firewall) (*runtime.Firewall, error) {
+// firewallOf combines the firewalls of c and of its project for the runtime. It returns nil if they allow all traffic.
+func firewallOf(s *state.State, c *cluster.Container) (*runtime.Firewall, error) {
+	f := c.Firewall.Within(s.RulesOf(c.Project).Firewall)
 	if f.Empty() {
 		return nil, nil
 	}

@@ -212,6 +212,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
 		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
+		state.SetQuota, state.SuspendProject,
 		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}

@@ -58,7 +58,8 @@ const (
 	AdminScope   Scope = "admin" // nowhere: only an administrator of the cluster may change the setting
 )
 
-// Ceiling bounds a number for the users of a project. They may keep a higher value that the container has.
+// Ceiling bounds a number for the users of a project. They may keep a higher value that the container has. A
+// maximum of the project replaces it.
 type Ceiling struct {
 	Name     string // in messages; empty: the setting has no ceiling
 	Most     int64  // 0: the current value, if there is one

@@ -116,7 +116,7 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 		b.addCluster(m)
 	} else if c := s.Container(op.Container); c != nil {
 		r := s.ContainerRecord(c)
-		m.Backup, m.Container, m.Running = b.describe(c), r.Settings, c.Desired == cluster.WantRunning
+		m.Backup, m.Container, m.Running = b.describe(c), r.Settings, c.WantsToRun()
 		m.Container.Snapshots, m.Container.Placement = nil, ""
 		m.Projects = []cluster.Project{*s.Project(c.Project)}
 		if t := s.TemplateOf(c, c.Digest); t != nil {

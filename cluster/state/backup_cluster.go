@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 
@@ -58,7 +57,7 @@ func (r restorer) addProjects(m *cluster.Manifest) error {
 	for _, p := range m.Projects {
 		switch now := r.s.projects[p.Name]; {
 		case now == nil && p.Name == cluster.DefaultProject:
-			if err := cmp.Or(p.Quota.Check(), p.Ports.Check()); err != nil {
+			if err := p.Check(); err != nil {
 				return err
 			}
 			put(r.s, &r.s.projects, p.Name, &p)

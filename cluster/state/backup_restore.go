@@ -173,7 +173,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	s.assignVolumes(&placed)
 	s.putContainer(&placed)
 	if op.Parent == "" { // a restored project may have been above its quota
-		if err := s.withTrashed(original, op.Started).checkProjects(&before); err != nil {
+		if err := s.withTrashed(original, op.Started).checkProjects(&before, original); err != nil {
 			return nil, err
 		}
 	}
@@ -253,9 +253,10 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 	if original != nil {
 		ct.Name, plan.Original, plan.OriginalCreated = r.derive(ct.Name, "restore"), original.ID, original.Created
 		plan.Grants = grantsOf(original)
-		plan.Start = plan.Start || original.Desired == cluster.WantRunning
+		plan.Start = plan.Start || original.WantsToRun()
 		ct.Disabled = ct.Disabled || original.Disabled
 	}
+	r.s.copyRules(&ct, old, r.note)
 	if pin := ct.Rules.Pinned; pin != "" && pin != ct.Host {
 		ct.Rules.Pinned = ct.Host
 		r.note("it is pinned to %s instead of %s", ct.Host, pin)
@@ -682,7 +683,7 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 		return s.similarAddresses(had.AllNICs()[slices.IndexFunc(had.AllNICs(),
 			func(o cluster.NIC) bool { return o.Name == nic.Name })], false)
 	})
-	if s.checkProjects(&before) != nil {
+	if s.checkProjects(&before, nil) != nil {
 		*s = before
 	}
 	for _, name := range slices.Sorted(maps.Keys(job.Volumes)) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -251,7 +252,8 @@ func TestClusterRestore(t *testing.T) {
 	fresh = must(t, fresh, restore("c"), restore("again"))
 	if fresh.Credential("t").User.Project != "acme" || fresh.Network("acme/inner") == nil ||
 		fresh.Volume("empty") == nil || fresh.Policy() != s.Policy() ||
-		*fresh.Project("acme") != *s.Project("acme") || !fresh.Backups().Schedule("nightly").Next().After(at(10)) ||
+		!reflect.DeepEqual(fresh.Project("acme"), s.Project("acme")) ||
+		!fresh.Backups().Schedule("nightly").Next().After(at(10)) ||
 		len(fresh.SnapshotSchedules()) != 1 ||
 		!fresh.Operation("again").Final() {
 		t.Errorf("the restored state is %s", dump(t, fresh))

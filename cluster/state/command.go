@@ -49,6 +49,8 @@ func FreesSpace(c Command) bool {
 		return c.Desired == cluster.WantStopped || c.Desired == cluster.WantDestroyed
 	case MapGroup:
 		return c.Delete
+	case SuspendProject:
+		return c.Suspension != nil
 	case BeginTask:
 		return c.Operation.Kind == cluster.OpDropSnapshot
 	}
@@ -177,6 +179,8 @@ var commandTypes = map[Kind]reflect.Type{
 	150: reflect.TypeFor[PutNotificationTarget](),
 	151: reflect.TypeFor[DropNotificationTarget](),
 	152: reflect.TypeFor[ReportDelivery](),
+
+	165: reflect.TypeFor[SuspendProject](),
 
 	170: reflect.TypeFor[ReportUsage](),
 }

@@ -168,6 +168,11 @@ func everyCommand() []Command {
 
 		AddProject{cluster.Project{Name: "acme", Quota: cluster.Quota{Containers: 2}, Created: at(1)}},
 		SetQuota{Project: "acme", Change: cluster.QuotaChange{RAM: new(gib)}},
+		SetQuota{Project: "acme", Rules: &cluster.ProjectRules{
+			Firewall: &cluster.Firewall{Out: cluster.Deny}, Networks: map[string]int64{},
+			Defaults: cluster.Values{"cpus": cluster.Millicores(500)}, Maxima: cluster.Values{"swap": int64(0)},
+		}},
+		SuspendProject{"acme", &cluster.Suspension{Since: at(1), Reason: "unpaid"}},
 		DropProject{"acme"},
 		RecordEvents{
 			Host: "h1", Run: "r", Batch: 1,

@@ -149,14 +149,14 @@ func (c SetDesired) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "cannot combine a restart with the desired state %s", c.Desired)
 	case c.GraceMS < 0:
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the stop timeout cannot be negative")
-	case c.Desired == old.Desired && !c.Restart:
+	case c.Desired == old.Desired && !c.Restart && old.Held != cluster.WantRunning:
 		return old, nil
 	case old.Desired == cluster.WantDestroyed:
 		return nil, cluster.Refuse(cluster.ErrConflict, "%s is being destroyed; this cannot be undone", old.Ref())
 	case old.InTrash() && c.Desired != cluster.WantDestroyed:
 		return nil, errInTrash(old)
-	case c.Desired == cluster.WantRunning && old.Disabled:
-		return nil, errDisabled(old)
+	case c.Desired == cluster.WantRunning && s.checkMayRun(old) != nil:
+		return nil, s.checkMayRun(old)
 	case c.Desired == cluster.WantRunning && old.AwaitsImport():
 		return nil, old.CheckImported("start")
 	case c.Desired == cluster.WantSuspended && old.Desired != cluster.WantRunning:
@@ -166,8 +166,8 @@ func (c SetDesired) apply(s *State) (any, error) {
 		return nil, err
 	}
 	ct := *old
-	ct.Desired, ct.GraceMS = c.Desired, c.GraceMS
-	if c.Desired == cluster.WantDestroyed && old.Waiting() { // it has no data and no host to report the removal
+	ct.Desired, ct.GraceMS, ct.Held = c.Desired, c.GraceMS, "" // resuming its project must not undo a stop
+	if c.Desired == cluster.WantDestroyed && old.Waiting() {   // it has no data and no host to report the removal
 		s.remove(old)
 		return &ct, nil
 	}
@@ -194,7 +194,7 @@ func (s *State) owned(id int, host string, generation uint64) (*cluster.Containe
 func (c ReportContainer) desiredAfter(old *cluster.Container) cluster.Desired {
 	switch {
 	case c.Resumed && old.Desired == cluster.WantSuspended, c.Booted &&
-		(old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended) && !old.InTrash() && !old.Disabled:
+		(old.Desired == cluster.WantStopped || old.Desired == cluster.WantSuspended) && old.Startable():
 		return cluster.WantRunning
 	case c.Halted && c.State == cluster.Suspended &&
 		(old.Desired == cluster.WantRunning || old.Desired == cluster.WantStopped && old.State == cluster.Stopped):

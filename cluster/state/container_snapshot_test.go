@@ -17,8 +17,8 @@ var switchClasses = map[string]string{
 		"RootLogin",
 
 	"cannot change": "ID Project UIDBase Created UserData AdoptedFrom Origin RestoredFrom",
-	"not a setting": "Host Generation Desired Epoch Arrival State Detail DNSSerial NetworkFault DiskFault Operation " +
-		"Restarted Lost " +
+	"not a setting": "Host Generation Desired Held Epoch Arrival State Detail DNSSerial NetworkFault DiskFault " +
+		"Operation Restarted Lost " +
 		"Placement History Preflight GraceMS Snapshots Trashed Backup HasLayer TrashedTick Replaced " +
 		"DHCPLeases FormerSpace SavedMemory SavedCPUClass Sleep NextRootLogin",
 	"may be another container's by now, or is a privilege": "Name Addresses Network NICs Ports Mounts Features " +

@@ -97,7 +97,7 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 			_, err = AssignStandby{ID: ct.ID, Host: item.Standby}.apply(s)
 		}
 		if err == nil && i == len(out)-1 { // other parts of the batch must not fail with this one
-			err = s.checkProjects(&before)
+			err = s.checkProjects(&before, nil)
 		}
 		if err != nil {
 			*s = before
@@ -159,7 +159,11 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	switch ct.Desired {
 	case "":
 		ct.Desired = cluster.WantStopped
-	case cluster.WantRunning, cluster.WantStopped:
+	case cluster.WantStopped:
+	case cluster.WantRunning:
+		if err := s.checkMayRun(ct); err != nil {
+			return err
+		}
 	default:
 		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q",
 			cluster.WantRunning, cluster.WantStopped, ct.Desired)
@@ -168,7 +172,7 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 	ct.Snapshots, ct.Trashed, ct.HA, ct.DHCPLeases = nil, time.Time{}, cluster.HA{}, nil
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, cluster.BackupStatus{}
 	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, cluster.Origin{}, "", nil
-	ct.NextRootLogin = cluster.RootLogin{}
+	ct.NextRootLogin, ct.Held = cluster.RootLogin{}, ""
 	if err := s.CheckHA(ct); err != nil {
 		return err
 	}

@@ -99,7 +99,8 @@ func TestRestoreGrantsNoExceptions(t *testing.T) {
 	s, m := withWeb(t)
 	s = must(t, s, SetQuota{
 		Project: "acme", Change: cluster.QuotaChange{Containers: new(int64(0)), Addresses: new(int64(0))},
-	}, AddNetwork{cluster.Network{Name: "vlan", Kind: cluster.NetworkVLAN, VLAN: 7}}, allowSources("10.77.0.99"))
+	}, AddNetwork{cluster.Network{Name: "vlan", Kind: cluster.NetworkVLAN, VLAN: 7}}, allowSources("10.77.0.99"),
+		granting("vlan"))
 	m.Container = new(*m.Container)
 	m.Container.FilterOff = []string{"eth0"}
 	renamed := must(t, s, SetContainer{ID: 101, Values: cluster.Values{"name": "old"}})

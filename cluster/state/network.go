@@ -180,6 +180,7 @@ func (c DropNetwork) apply(s *State) (any, error) {
 	}
 	drop(s, &s.networks, c.Name)
 	s.requestFloating(c.Name, nil)
+	s.revokeNetwork(c.Name)
 	return nil, nil
 }
 

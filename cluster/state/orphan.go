@@ -189,6 +189,7 @@ func (a *adopter) container() error {
 		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Key())
 	}
 	ct.Spec = ct.WithoutMACs()
+	s.copyRules(&ct, old, a.addNote)
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
 		return err
 	}

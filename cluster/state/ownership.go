@@ -151,7 +151,7 @@ func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
 	settings.Sleep = cluster.SleepStatus{}
 	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
-	settings.DHCPLeases = nil
+	settings.DHCPLeases, settings.Held = nil, ""
 	r := cluster.OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -80,13 +81,16 @@ func (c AddProject) apply(s *State) (any, error) {
 	return &p, nil
 }
 
-// SetQuota changes the quotas of a project. A quota may be lower than the usage. The result is the *Project.
+// SetQuota changes the quotas and rules of a project. A quota may be lower than the usage. The project's containers are
+// lowered to the maxima for bandwidth and I/O, and keep their other limits. The result is the *Project.
 type SetQuota struct {
 	Project string              `json:"project"`
 	Change  cluster.QuotaChange `json:"change"`
 	Ports   *cluster.HostPorts  `json:"ports,omitempty"`   // nil: unchanged; ports that are already published stay
 	Backups *int64              `json:"backups,omitempty"` // nil: unchanged
 	Nesting *bool               `json:"nesting,omitempty"` // nil: unchanged; containers that have the feature keep it
+
+	Rules *cluster.ProjectRules `json:"rules,omitempty"` // nil: unchanged
 }
 
 func (c SetQuota) apply(s *State) (any, error) {
@@ -97,11 +101,12 @@ func (c SetQuota) apply(s *State) (any, error) {
 	p := *old
 	p.Quota, p.Ports = c.Change.Over(p.Quota), *cmp.Or(c.Ports, &p.Ports)
 	p.Backups, p.Nesting = *cmp.Or(c.Backups, &p.Backups), *cmp.Or(c.Nesting, &p.Nesting)
+	p.ProjectRules = *cmp.Or(c.Rules, &p.ProjectRules)
 	if err := p.Check(); err != nil {
 		return nil, err
 	}
-	if p != *old {
-		put(s, &s.projects, p.Name, &p)
+	if !reflect.DeepEqual(&p, old) {
+		s.putProject(&p, !reflect.DeepEqual(p.ProjectRules, old.ProjectRules))
 	}
 	return &p, nil
 }

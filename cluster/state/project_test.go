@@ -257,7 +257,7 @@ func TestQuotaInBatch(t *testing.T) {
 func TestOwnTemplateAndNetworkWin(t *testing.T) {
 	inner := func(c *cluster.Container) { c.Network = "inner" }
 	s := must(t, must(t, NewState(), threeHosts()...), addProject("acme", cluster.Quota{}),
-		overlayIn("", "inner", "10.8.0"), createIn("acme", 101, "old", inner),
+		overlayIn("", "inner", "10.8.0"), granting("inner"), createIn("acme", 101, "old", inner),
 		overlayIn("acme", "inner", "10.9.0"),
 		PutTemplate{cluster.Template{Name: "deb", Project: "acme", Digest: digest("b")}},
 		createIn("acme", 102, "new", inner))

@@ -8,6 +8,9 @@ import (
 
 // countUsage adds a container to the usage of its project, or subtracts it if sign is -1.
 func (t *table) countUsage(c *cluster.Container, sign int64) {
+	for _, nic := range c.AllNICs() {
+		t.count(&t.taken, takenKey(c.Project, nic.Network), int(sign)*len(nic.AddressRequest()))
+	}
 	key := []byte(c.Project)
 	was, _ := t.projects.get(key)
 	if now := was.Plus(c.Usage(), sign); now != (cluster.Usage{}) {
@@ -59,7 +62,7 @@ func (s *State) HasDiskQuota(project string) bool {
 // recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
 func recordsFact(c Command) bool {
 	switch c := c.(type) {
-	case EndTask, EndBackup, FinishRestore, ReportContainer:
+	case EndTask, EndBackup, FinishRestore, ReportContainer, SuspendProject:
 		return true
 	case BeginClusterRestore: // a project may have been above its quota
 		return true
@@ -78,8 +81,9 @@ func (s *State) written(project string) {
 	}
 }
 
-// checkProjects checks that every project with a written object exists, and has not grown beyond a quota since before.
-func (s *State) checkProjects(before *State) error {
+// checkProjects checks that every project with a written object exists, has not grown beyond a quota since before, and
+// that the written containers follow its rules. replaced is the container that a new one replaces, or nil.
+func (s *State) checkProjects(before *State, replaced *cluster.Container) error {
 	for _, name := range s.writes {
 		switch p := s.Project(name); {
 		case p == nil:
@@ -92,7 +96,7 @@ func (s *State) checkProjects(before *State) error {
 			}
 		}
 	}
-	return nil
+	return s.checkRules(before, replaced)
 }
 
 // setLimits changes the limits, and remembers the size of a layer that has yet to shrink. A rollback returns to the

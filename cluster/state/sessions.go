@@ -25,7 +25,7 @@ func (s *State) credential(t *cluster.APIToken) cluster.Credential {
 	if u == nil || t.HasCreator() && !s.creatorStands(t) {
 		return cluster.Credential{}
 	}
-	c := cluster.Credential{Token: *t, User: *u}
+	c := cluster.Credential{Token: *t, User: *u, Suspension: s.suspension(u.Project)}
 	c.User.Secrets = cluster.UserSecrets{}
 	return c
 }

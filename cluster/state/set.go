@@ -117,6 +117,9 @@ func (c SetContainer) setValues(s *State, old, ct *cluster.Container) error {
 	if err != nil {
 		return err
 	}
+	if c.Rollback { // a maximum may have been lowered meanwhile
+		spec.Limits = s.RulesOf(ct.Project).Throttle(spec.Limits)
+	}
 	if spec.Limits != old.Limits {
 		setLimits(ct, spec.Limits, c.Rollback)
 	}

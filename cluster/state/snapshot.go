@@ -124,6 +124,9 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
 	fill(s.replaced, snap.Replaced, func(t *cluster.Template) string { return replacedKey(t) })
 	fill(s.operations, snap.Operations, func(o *cluster.Operation) string { return o.ID })
+	// putContainer derives fields of a container from these.
+	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
+	s.policy, s.automation = snap.Policy, snap.Automation
 	s.containers.begin()
 	for _, c := range snap.Containers {
 		if c != nil {
@@ -137,11 +140,9 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.apiTokens, snap.APITokens, func(t *cluster.APIToken) string { return t.ID })
 	s.oidc = snap.OIDC
 	maps.Copy(s.moves, snap.Moves)
-	s.policy, s.automation = snap.Policy, snap.Automation
 	fill(s.networks, snap.Networks, func(n *cluster.Network) string { return n.Key() })
 	fill(s.floating, snap.Floating, func(f *cluster.Floating) string { return f.Network })
 	fill(s.volumes, snap.Volumes, func(v *cluster.Volume) string { return v.Key() })
-	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
 	fill(s.notificationTargets, snap.NotificationTargets, func(t *cluster.NotificationTarget) string { return t.Name })
 	fill(s.backupTargets, snap.BackupTargets, func(t *cluster.BackupTarget) string { return t.Name })
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })

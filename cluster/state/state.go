@@ -106,7 +106,7 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n.changed, n.reported = false, nil
 	result, err = c.apply(&n)
 	if err == nil && !recordsFact(c) {
-		err = n.checkProjects(s)
+		err = n.checkProjects(s, nil)
 	}
 	if err != nil {
 		return s, nil, err

@@ -148,6 +148,7 @@ type table struct {
 	digests   tree[int]                // containers per template digest and project, counting snapshots
 	groups    tree[groupCount]         // group, 0, host
 	projects  tree[cluster.Usage]      // by stored project
+	taken     tree[int]                // addresses by stored project, 0, network
 	n         int                      // containers
 
 	// Search hints: nothing below these values is free. They do not affect results.
@@ -167,7 +168,7 @@ func newTable() table {
 		byHost: newTree[*cluster.Container](),
 		use:    newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
 		groups: newTree[groupCount](), ha: newTree[*cluster.Container](), projects: newTree[cluster.Usage](),
-		macs: newTree[int](),
+		macs: newTree[int](), taken: newTree[int](),
 	}
 }
 
@@ -242,6 +243,7 @@ func (t *table) begin() {
 	t.groups.begin()
 	t.ha.begin()
 	t.projects.begin()
+	t.taken.begin()
 }
 
 func (t *table) end() {
@@ -256,6 +258,7 @@ func (t *table) end() {
 	t.groups.end()
 	t.ha.end()
 	t.projects.end()
+	t.taken.end()
 }
 
 // replace exchanges one claim for another. Either may have a nil container.
@@ -390,6 +393,7 @@ func (t *table) addressOwner(a netip.Addr) string {
 // putContainer stores a new or changed container.
 func (s *State) putContainer(c *cluster.Container) {
 	old := s.containers.get(c.ID)
+	s.updateHold(c)
 	updateHA(c, old)
 	updateDiskFault(c, old)
 	c.UpdateDHCP()

@@ -93,8 +93,8 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 				ct.Ref())
 		}
 		// restoring the memory would run it
-		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled {
-			return errDisabled(ct)
+		if kind == cluster.OpSwitch && snap.Memory && !t.DiscardMemory && s.checkMayRun(ct) != nil {
+			return s.checkMayRun(ct)
 		}
 		if kind == cluster.OpSwitch {
 			t.Bytes, err = s.checkSwitch(ct, t)
@@ -132,6 +132,10 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 		as = *as.AtSnapshot(snap)
 		as.Hostname = hostname
 	}
+	if as.Desired == cluster.WantRunning && from.Disabled {
+		return s.checkMayRun(from)
+	}
+	as.Disabled = from.Disabled
 	if err := s.addCopies(from, &as, op); err != nil {
 		return err
 	}
@@ -251,11 +255,6 @@ func resetAfterLayerChange(c *cluster.Container, memory bool) {
 	}
 }
 
-func errDisabled(c *cluster.Container) error {
-	return cluster.Refuse(cluster.ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'",
-		c.Ref(), c.Key())
-}
-
 func fileSettingsOf(c *cluster.Container) *cluster.FileSettings {
 	return &cluster.FileSettings{
 		Template: c.Template, Application: c.Application, Hostname: c.Hostname, RootLogin: c.RootLogin,
@@ -279,7 +278,11 @@ func (s *State) checkSwitch(old *cluster.Container, t *cluster.Task) (growth int
 	if err := s.checkStandbyChange(old, ct); err != nil {
 		return 0, err
 	}
-	if p := s.Project(ct.Project); p != nil && p.Quota != (cluster.Quota{}) {
+	p := s.Project(ct.Project)
+	if err := p.AdmitLimits(old, ct); err != nil {
+		return 0, err
+	}
+	if p.Quota != (cluster.Quota{}) {
 		after := *s
 		after.restoreVolumeSizes(old, t)
 		err = p.Admit(s.Usage(ct.Project), after.Usage(ct.Project).Plus(old.Usage(), -1).Plus(ct.Usage(), 1))

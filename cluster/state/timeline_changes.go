@@ -69,7 +69,7 @@ func changedKeys[V any](old, now map[string]*V) (keys []string) {
 func (s *State) changedContainers(old *State) []int {
 	ids, known := s.ChangedSince(old)
 	if !known {
-		for _, c := range slices.Concat(old.list(), s.list()) {
+		for _, c := range slices.Concat(old.list(), s.containers.all()) {
 			ids = append(ids, c.ID)
 		}
 	}

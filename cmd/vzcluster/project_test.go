@@ -14,6 +14,7 @@ func TestContainersOfTheSameName(t *testing.T) {
 	own.Project, other.Project, other.ID = "default", "acme", 102
 	answers := map[api.Route]any{
 		api.RouteContainers: []api.Container{own, other}, api.RouteContainer: other, api.RouteAction: other,
+		api.RouteProject: api.Project{},
 	}
 	for args, want := range map[string]string{
 		"stop --all":                "/v1/containers/acme%2Fweb/stop",

@@ -331,14 +331,17 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 		return err
 	}
 	wanted := map[string]bool{}
-	for _, nic := range nics {
+	var err error
+	for _, nic := range nics { // a container that breaks one NIC must not keep the old firewall on the others
 		name := naming.Port(id, nic.Index)
 		wanted[name] = true
-		if err := n.changePort(id, pid, name, nic); err != nil {
-			return fmt.Errorf("cannot change NIC %s of container %d: %w", naming.Inside(nic), id, err)
+		if failed := n.changePort(id, pid, name, nic); failed != nil && err == nil {
+			err = fmt.Errorf("cannot change NIC %s of container %d: %w", naming.Inside(nic), id, failed)
 		}
 	}
-	err := n.unplug(slices.DeleteFunc(naming.Ports(id), func(name string) bool { return wanted[name] }))
+	if err == nil {
+		err = n.unplug(slices.DeleteFunc(naming.Ports(id), func(name string) bool { return wanted[name] }))
+	}
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -46,8 +47,12 @@ func attachFilter(fd int, filter []unix.SockFilter) error {
 	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
 }
 
-// admits reports whether a frame is a TCP segment for which the firewall certainly accepts a new connection.
+// admits reports whether the firewall certainly accepts a frame: it denies nothing inbound, or the frame is a TCP
+// segment for which it accepts a new connection.
 func admits(f *runtime.Firewall, frame []byte) bool {
+	if !f.DenyIn && !slices.ContainsFunc(f.Rules, func(r runtime.FirewallRule) bool { return r.Deny && !r.Out }) {
+		return true
+	}
 	var tcp []byte
 	switch peer := sender(frame); {
 	case peer.Is4() && frame[14] == 0x45 && frame[14+9] == unix.IPPROTO_TCP:

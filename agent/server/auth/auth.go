@@ -39,6 +39,7 @@ type Guard struct {
 	member    atomic.Pointer[membership]
 	failures  failureLimiter
 	strangers strangerGate
+	open      openRequests
 }
 
 // membership is what a Guard needs to authenticate remote senders.
@@ -66,6 +67,11 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 		}
 		if err == nil {
 			err = s.selectProject(r.URL.Query().Get("project"))
+		}
+		if err == nil {
+			var done func()
+			done, err = g.open.add(s, route)
+			defer done()
 		}
 		r = s.mark(r)
 		if s.host == "" { // a browser must not keep a user's data on its disk

@@ -81,6 +81,9 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 		return fail(invalid)
 	case !time.Now().Before(c.Token.Expires):
 		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
+	case c.Suspension != nil:
+		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s",
+			c.Suspension.Describe(c.User.Project))
 	}
 	s.Caller = rpc.Caller{
 		User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project,
@@ -92,7 +95,7 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 
 // grants reports whether c still gives the caller the rights that the request began with.
 func (o origin) grants(c cluster.Credential) bool {
-	return c.Token.ID == o.Token && c.User.Role.Includes(o.Role) &&
+	return c.Token.ID == o.Token && c.Suspension == nil && c.User.Role.Includes(o.Role) &&
 		(c.User.Project == "" || o.Confined && c.User.Project == o.Project)
 }
 

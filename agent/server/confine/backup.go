@@ -30,12 +30,6 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	if original == nil && !begin.IsCopy() {
 		ports = c.Ports
 	}
-	nics := slices.DeleteFunc(begin.NICs(s), func(n cluster.NIC) bool {
-		return slices.ContainsFunc(base.AllNICs(), func(o cluster.NIC) bool { return o.Network == n.Network })
-	})
-	for i := range nics {
-		nics[i].Network = cluster.ExactNetwork(nics[i].Network)
-	}
 	settings := c.Spec
 	settings.FilterExceptions = base.FilterExceptions // the state ignores those of the backup
 	var err error
@@ -54,9 +48,8 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 		func(v cluster.Volume) bool { return v.Size == 0 && !hasUnlimited(base, v.Name) }):
 		err = p.deny("create a volume without a size limit")
 	}
-	err = cmp.Or(err,
+	err = cmp.Or(err, p.checkRestoredFiles(begin, original),
 		p.checkEnter(base), p.checkFeatures(base.Features, c.Features), p.checkPorts(ports),
-		p.checkNetworks(begin.Project(), nics),
 		p.checkSharedVolumes(begin), p.checkRecord(&cluster.Container{}, c.Text, c.Labels, len(ports)),
 		p.checkSpec(base.WithoutMACs(), settings.WithoutMACs()), // the state decides about MAC addresses
 		p.checkSize("template's description",
@@ -76,10 +69,6 @@ func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 	if c == nil || !restore.Replaced || !p.caller.Confined {
 		return nil
 	}
-	nics := c.AllNICs()
-	for i := range nics {
-		nics[i].Network = cluster.ExactNetwork(nics[i].Network)
-	}
 	var err error
 	switch {
 	case len(c.Scripts) > 0:
@@ -87,8 +76,7 @@ func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
 	case slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !isHostMount(m) && m.Size == 0 }):
 		err = p.deny("have another volume without a size limit")
 	}
-	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkNetworks(c.Project, nics),
-		p.checkSpec(base.Spec, c.WithoutMACs()))
+	err = cmp.Or(err, p.checkEnter(c), p.checkFeatures(nil, c.Features), p.checkSpec(base.Spec, c.WithoutMACs()))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot take %s out of the trash, because a restored container has taken over its "+
 			"settings: %s", c.Ref(), e.Message)

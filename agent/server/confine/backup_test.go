@@ -98,4 +98,21 @@ func TestReplacedContainerDoesNotDoubleGrants(t *testing.T) {
 			t.Errorf("%+v: %v", restore, err)
 		}
 	}
+
+	// While a container is disabled, only the others can be restored, and only from their own backups in a target.
+	s, _, _ = s.Apply(state.SetContainer{ID: 102, Values: cluster.Values{"disabled": true}})
+	for _, c := range []struct {
+		of           int
+		target, name string
+		allowed      bool
+	}{{101, "nas", "", true}, {101, "", "", false}, {101, "nas", "copy", false}, {102, "nas", "plain", false}} {
+		err := p.CheckRequest(&state.BeginRestore{
+			Operation: cluster.Operation{Backup: &cluster.BackupJob{Target: c.target}},
+			Manifest:  cluster.Manifest{Container: s.Container(c.of), Template: &cluster.Template{}},
+			Options:   cluster.RestoreOptions{Name: c.name, Replace: true},
+		})
+		if c.allowed != (err == nil) || err != nil && !strings.Contains(err.Error(), "is disabled") {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
 }

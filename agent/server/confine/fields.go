@@ -32,7 +32,7 @@ func requestFields() map[reflect.Type]fields {
 	return map[reflect.Type]fields{
 		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
 		reflect.TypeFor[api.CreateRequest](): { // checkSpec checks the settings
-			anyone:    "Project UserData RootAccess Start WaitForCapacity Count",
+			anyone:    "Project Chosen UserData RootAccess Start WaitForCapacity Count",
 			operators: map[string]string{"ID": ctid, "Host": "choose a host"},
 		},
 

@@ -5,10 +5,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 func TestProjectsChooseNoMAC(t *testing.T) {
-	p := &policy{caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "acme", Confined: true}}
+	p := &policy{
+		state:  state.NewState,
+		caller: rpc.Caller{User: "ann", Role: cluster.RoleAdmin, Project: "acme", Confined: true},
+	}
 	const chosen = "bc:24:11:00:00:01"
 	with := func(macs ...string) (s cluster.Spec) {
 		for _, mac := range macs {

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -47,8 +48,13 @@ func (p *policy) CheckRequest(body any) error {
 			return err
 		}
 	case *api.ReinstallRequest:
-		if err := p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText); err != nil {
+		if err := cmp.Or(p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText),
+			p.checkReinstall(req.Template)); err != nil {
 			return err
+		}
+	case *api.ActionRequest:
+		if p.caller.Confined && time.Duration(req.Grace) > maxGrace {
+			return p.deny("give a container more than " + maxGrace.String() + " to stop")
 		}
 	case *state.BeginRestore:
 		return p.checkRestore(req)
@@ -77,7 +83,7 @@ func (p *policy) checkCreate(req api.CreateRequest) error {
 	}
 	return cmp.Or(
 		p.checkMounts(project, spec.Mounts), p.checkFeatures(nil, spec.Features), p.checkPorts(spec.Ports),
-		p.checkNetworks(project, append([]cluster.NIC{{Network: spec.Network}}, spec.NICs...)),
+		p.checkOwnTemplate(spec.Template),
 		p.checkRecord(&cluster.Container{}, spec.Text, spec.Labels, len(spec.Ports)),
 		p.checkFields(req, api.CreateRequest{}), p.checkSpec(setting.Defaults(), spec),
 	)
@@ -120,7 +126,6 @@ func (p *policy) checkSet(patch setting.Patch) error {
 	ports := len(c.Ports) + len(added) - len(setting.Get[[]cluster.PublishedPort](patch, "unpublish"))
 	return cmp.Or(
 		p.checkFeatures(c.Features, next.Features), p.checkPorts(added),
-		p.checkNetworks(c.Project, next.NICs[len(c.NICs):]),
 		p.checkRecord(c, next.Text, setting.Get[map[string]string](patch, "labels"), ports), p.checkSpec(c.Spec, next),
 	)
 }
@@ -143,10 +148,7 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	inherited := c.WithoutMACs()
 	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0
 	inherited.FilterExceptions = cluster.FilterExceptions{}
-	err = cmp.Or(
-		p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited),
-		p.checkNetworks(c.Project, []cluster.NIC{{Network: cluster.ExactNetwork(c.Network)}}),
-	)
+	err = cmp.Or(p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited))
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot clone %s with its settings: %s", c.Ref(), e.Message)
 	}
@@ -168,24 +170,14 @@ func (p *policy) checkMounts(project string, mounts []cluster.Mount) error {
 			return p.deny("mount volume " + v.Name + ", which is a directory of a host")
 		}
 		for _, c := range s.Containers() { // the volume may hold its programs, and even a reader sees its files
-			if reachesHost(c) && slices.ContainsFunc(c.Mounts,
-				func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }) {
+			switch {
+			case !slices.ContainsFunc(c.Mounts, func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }):
+			case reachesHost(c):
 				return p.deny("mount volume " + v.Name + " of " + c.Ref() +
 					", which has a directory or device of its host")
+			case c.Disabled && p.caller.Confined:
+				return p.deny("mount volume " + v.Name + " of " + c.Ref() + ", which is disabled")
 			}
-		}
-	}
-	return nil
-}
-
-// checkNetworks keeps a project's user out of the VLANs and bridges of other projects, because they lead to machines
-// that the isolation between projects does not protect. The handler refuses an unknown network.
-func (p *policy) checkNetworks(project string, nics []cluster.NIC) error {
-	for _, nic := range nics {
-		n := p.state().NetworkFor(project, nic.Network)
-		if p.caller.Confined && n != nil && n.Project != project &&
-			(n.Kind == cluster.NetworkVLAN || n.Kind == cluster.NetworkBridge) {
-			return p.deny(fmt.Sprintf("attach a container to the %s network %s of another project", n.Kind, n.Name))
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package confine
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -14,6 +15,12 @@ import (
 // may keep its value, because 'vzcluster apply' may repeat it.
 func (p *policy) checkSpec(old, now cluster.Spec) error {
 	changed := setting.Diff(&old, &now)
+	if p.caller.Confined { // a new container gets them anyway
+		maps.DeleteFunc(changed, func(key string, value any) bool {
+			usual, set := p.rules().Defaults[key]
+			return set && usual == value
+		})
+	}
 	for _, s := range setting.All() {
 		if value, ok := changed[s.Key]; ok {
 			if err := p.checkSetting(s, s.Get(&old), value); err != nil {
@@ -34,7 +41,7 @@ func (p *policy) checkSpec(old, now cluster.Spec) error {
 func (p *policy) checkSetting(s *setting.Setting, old, now any) error {
 	switch {
 	case s.Access.Scope == setting.ProjectScope, s.ByValue: // checkMounts and checkFeatures see the values
-		return cmp.Or(p.checkFields(now, reflect.Zero(s.Kind.Type).Interface()), p.checkCeiling(s.Ceiling, old, now))
+		return cmp.Or(p.checkFields(now, reflect.Zero(s.Kind.Type).Interface()), p.checkCeiling(s, old, now))
 	case s.Access.Scope != setting.ClusterScope:
 		return p.deny(cmp.Or(s.Access.Action, "set "+s.Name()))
 	case p.caller.Confined:
@@ -44,8 +51,10 @@ func (p *policy) checkSetting(s *setting.Setting, old, now any) error {
 }
 
 // checkCeiling refuses a change by a project's user that removes a limit, or raises one that no quota covers.
-func (p *policy) checkCeiling(c setting.Ceiling, old, now any) error {
-	if c.Name == "" || !p.caller.Confined {
+// If the project has a maximum for the limit, the state decides instead.
+func (p *policy) checkCeiling(s *setting.Setting, old, now any) error {
+	c := s.Ceiling
+	if c.Name == "" || !p.caller.Confined || p.rules().Maxima[s.Key] != nil {
 		return nil
 	}
 	switch is, most := reflect.ValueOf(now).Int(), max(reflect.ValueOf(old).Int(), c.Most); {
@@ -56,3 +65,6 @@ func (p *policy) checkCeiling(c setting.Ceiling, old, now any) error {
 	}
 	return nil
 }
+
+// rules returns the rules of a confined caller's project.
+func (p *policy) rules() cluster.ProjectRules { return p.state().RulesOf(p.caller.Project) }

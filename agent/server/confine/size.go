@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -16,6 +17,10 @@ const (
 	maxPorts     = 32   // of a container
 	maxTemplates = 100  // of a project
 )
+
+// maxGrace bounds the stop timeout of a project's user. A container that ignores the signal runs for that long, even if
+// its project is suspended meanwhile.
+const maxGrace = 5 * time.Minute
 
 // checkSize refuses a size that grows beyond a bound.
 func (p *policy) checkSize(what string, now, old, bound int) error {

@@ -126,7 +126,7 @@ func decide(host string, c *cluster.Container, l observedState) action {
 	if l.Leftover {
 		return action{Do: doCleanUp}
 	}
-	if l.BootPending && c.OnBoot == cluster.BootYes && !l.Running && !c.InTrash() && !c.Disabled {
+	if l.BootPending && c.OnBoot == cluster.BootYes && !l.Running && c.Startable() {
 		return action{Do: doStartOnBoot}
 	}
 	if c.Desired == cluster.WantSuspended {

@@ -75,6 +75,7 @@ func (p *params) applyTo(r *api.CreateRequest) (err error) {
 		r.Addresses = strings.Split(cmp.Or(strings.Join(p.ipAdd, ","), "none"), ",")
 	}
 	r.Spec, err = p.set.Apply(r.Spec)
+	r.Chosen = p.set.UsualLimits()
 	return err
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
+	"slices"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
@@ -21,14 +23,14 @@ import (
 
 func projectCommand() *cli.Command {
 	return &cli.Command{
-		Name: "project", Usage: "manage projects and their quotas",
+		Name: "project", Usage: "manage projects with their quotas and rules",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list projects with their usage and quotas",
 				Action: command.WithClient(0, 0, listProjects),
 			},
 			{
-				Name: "show", Usage: "show the usage and quotas of a project", ArgsUsage: "[NAME]",
+				Name: "show", Usage: "show the usage, quotas and rules of a project", ArgsUsage: "[NAME]",
 				Action: command.WithClient(0, 1, showProject),
 			},
 			{
@@ -41,12 +43,29 @@ Examples:
 				Action: command.WithClient(1, 1, createProject),
 			},
 			{
-				Name: "set", Usage: "change the quotas of a project", ArgsUsage: "NAME", Flags: quotaFlags(),
-				Description: `A quota below the current usage stops nothing, but the usage cannot grow.
+				Name: "set", Usage: "change the quotas and rules of a project", ArgsUsage: "NAME",
+				Flags: quotaFlags(),
+				Description: `A quota below the current usage stops nothing, but the usage cannot grow. A maximum for
+bandwidth or I/O lowers existing containers at once. They keep their other limits.
+
+Examples:
+  vzcluster project set acme --ram 32G --addresses 0
+  vzcluster project set acme --firewall "deny out tcp/25" --max net-out=100mbit
+  vzcluster project set acme --default ram=1G --grant-network public=4`,
+				Action: command.WithClient(1, 1, setProject),
+			},
+			{
+				Name: "suspend", Usage: "stop a project's containers and lock its users out", ArgsUsage: "NAME",
+				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "show `TEXT` to the project's users"}},
+				Description: `No data is deleted. Nobody can start the containers until the project is resumed.
 
 Example:
-  vzcluster project set acme --ram 32G --addresses 0`,
-				Action: command.WithClient(1, 1, setProject),
+  vzcluster project suspend acme --reason "invoice 1042 is unpaid"`,
+				Action: command.WithClient(1, 1, suspendProject),
+			},
+			{
+				Name: "resume", Usage: "undo a suspension, and start the containers that ran", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, resumeProject),
 			},
 			{
 				Name: "rm", Usage: "delete a project that has no objects and no users", ArgsUsage: "NAME",
@@ -57,7 +76,7 @@ Example:
 }
 
 func quotaFlags() []cli.Flag {
-	return []cli.Flag{
+	return append([]cli.Flag{
 		&cli.StringFlag{Name: "containers", Usage: "allow `N` containers (0: no quota)"},
 		&cli.StringFlag{Name: "cpus", Usage: "allow CPU limits of `N` cores in total (0: no quota)"},
 		&cli.StringFlag{Name: "ram", Usage: "allow memory and swap limits of `SIZE` in total (0: no quota)"},
@@ -79,7 +98,7 @@ func quotaFlags() []cli.Flag {
 			Name:  "nesting",
 			Usage: "let the project's users enable the feature nesting, as for Docker; --nesting=false withdraws that",
 		},
-	}
+	}, ruleFlags()...)
 }
 
 func readQuota(c *cli.Context) (api.QuotaRequest, error) {
@@ -114,6 +133,9 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 	}
 	var err error
 	if req.RAM, req.RAMDelta, err = flags.SizeChange(c, "ram"); err != nil {
+		return req, err
+	}
+	if err := readRules(c, &req); err != nil {
 		return req, err
 	}
 	req.Disk, req.DiskDelta, err = flags.SizeChange(c, "disk")
@@ -158,10 +180,15 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if n := (&cluster.Project{Quota: cluster.Quota{Disk: p.Disk}, Backups: p.Backups}).BackupQuota(); n > 0 {
 		backups = "up to " + cluster.Bytes(n) + " in each target"
 	}
+	printWarnings(e, p)
+	rules := ruleTexts(p)
 	return e.Show(c, p, view.View{Names: []string{p.Name}, Fields: []string{
-		"name", p.Name, "containers", row[1], "cpus", row[2] + unlimited(p.Usage.NoCPULimit), "ram", row[3],
+		"name", p.Name, "suspended", suspensionText(p),
+		"containers", row[1], "cpus", row[2] + unlimited(p.Usage.NoCPULimit), "ram", row[3],
 		"disk", row[4] + unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
-		"nesting", quotas(p)["nesting"], "backups", backups, "created", view.Time(p.Created),
+		"nesting", quotas(p)["nesting"], "backups", backups, "networks", cmp.Or(rules["networks"], "none"),
+		"firewall", rules["firewall"], "defaults", rules["defaults"], "maxima", rules["maxima"],
+		"created", view.Time(p.Created),
 	}})
 }
 
@@ -182,8 +209,8 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
-	if q == (api.QuotaRequest{}) {
-		return command.Usagef(c, "nothing to change; give at least one quota")
+	if reflect.ValueOf(q).IsZero() {
+		return command.Usagef(c, "nothing to change; give at least one quota or rule")
 	}
 	old, err := cl.Project(ctx, c.Args().First())
 	if err != nil {
@@ -193,6 +220,7 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
+	printWarnings(e, p)
 	if p.Nesting && !old.Nesting {
 		e.Progressf("warning: the users of %s can now enable nesting: %s", p.Name,
 			cluster.FeatureWarning(cluster.FeatureNesting))
@@ -217,6 +245,7 @@ func quotas(p api.Project) map[string]string {
 		"backups": setting.ExactSize(p.Backups),
 	}
 	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
+	maps.Copy(m, ruleTexts(p))
 	m["ports"] = string(p.Ports)
 	if p.Nesting {
 		m["nesting"] = "allowed"
@@ -253,6 +282,12 @@ func projectsView(ps ...api.Project) view.View {
 			cell(cluster.Bytes, u.RAM, q.RAM),
 			cell(cluster.Bytes, u.Disk, q.Disk), cell(count, u.Addresses, q.Addresses),
 		})
+	}
+	if slices.ContainsFunc(ps, func(p api.Project) bool { return p.Suspension != nil }) {
+		v.Header = append(v.Header, "STATE")
+		for i, p := range ps {
+			v.Rows[i] = append(v.Rows[i], map[bool]string{false: "active", true: "suspended"}[p.Suspension != nil])
+		}
 	}
 	return v
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -62,6 +63,7 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	if err != nil {
 		return r, err
 	}
+	r.Chosen = Chosen(c)
 	word := c.Args().First()
 	if _, err := strconv.Atoi(word); err != nil && r.Template == "" &&
 		(isImage(word) || r.Name != "" && word != r.Name) {
@@ -83,6 +85,12 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		r.Template, err = chooseTemplate(ctx, c, cl, r.Name)
 	}
 	return r, err
+}
+
+// Chosen returns api.CreateRequest.Chosen for flags that Spec has accepted.
+func Chosen(c *cli.Context) []string {
+	p, _ := Patch(c, setting.In(cluster.Limits{})...)
+	return p.UsualLimits()
 }
 
 // chooseTemplate returns the template that has the container's name, the cluster's only template, or the default one if

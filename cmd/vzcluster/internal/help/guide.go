@@ -81,6 +81,11 @@ func FlagGroups(command string) []Selection {
 			selection("Kind of network", "overlay nat encrypt vni vlan bridge routed"),
 			selection("Addresses", "pool first last gateway"),
 		}
+	case "project create", "project set":
+		return []Selection{
+			selection("Quotas", "containers cpus ram disk backups addresses"),
+			selection("Rules", "firewall default max grant-network revoke-network ports nesting"),
+		}
 	case "settings set":
 		return []Selection{
 			selection("Placement", "placement cpu-percent ram-percent disk-percent survive"),

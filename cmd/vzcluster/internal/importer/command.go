@@ -128,6 +128,7 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 	}
 	r.Spec, err = flags.Spec(c, r.Spec, append(setting.In(cluster.Limits{}),
 		setting.Find("ip"), setting.Find("mac"), setting.Find("feature"), setting.Find("labels"))...)
+	r.Chosen = flags.Chosen(c)
 	return err
 }
 

@@ -158,6 +158,14 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 			"it is too small for the files, so the size is "+cluster.Bytes(ample))
 		l.Disk = ample
 	}
+	// A default of the project replaces neither a limit of the source, nor a disk that was sized for the files.
+	kept := setting.Patch(cluster.ValuesOf(*l))
+	kept["disk"] = cmp.Or(l.Disk, ample)
+	for _, key := range kept.UsualLimits() {
+		if key == "ram" || key == "cpus" || key == "disk" || key == "pids" {
+			s.request.Chosen = append(s.request.Chosen, key)
+		}
+	}
 	var given []string
 	for _, limit := range []struct {
 		flag   string

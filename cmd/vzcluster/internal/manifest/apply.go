@@ -222,7 +222,7 @@ func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 		return api.CreateRequest{}, err
 	}
 	spec, err := patch.Apply(setting.Defaults())
-	return api.CreateRequest{Spec: spec, Host: d.host}, err
+	return api.CreateRequest{Spec: spec, Chosen: patch.UsualLimits(), Host: d.host}, err
 }
 
 // diffSettings returns the patch that turns the current settings into the requested ones, and describes it.

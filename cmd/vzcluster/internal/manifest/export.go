@@ -38,15 +38,22 @@ Example:
 				}
 				v, all := view.View{}, []json.RawMessage{}
 				var documents []string
+				projects := map[string]api.Project{}
 				for _, name := range names {
 					ct, err := cl.Container(ctx, name)
 					if err != nil {
 						return err
 					}
+					project := cluster.ProjectName(ct.Project)
+					if _, known := projects[project]; !known {
+						if projects[project], err = cl.Project(ctx, project); err != nil {
+							return err
+						}
+					}
 					if name = cl.NameOf(ct.Project, ct.Name); name == ct.Name {
 						ct.Project = "" // the file can then be applied to any project
 					}
-					text, err := yaml.Marshal(exportDocument(ct))
+					text, err := yaml.Marshal(exportDocument(ct, projects[project]))
 					var same []byte
 					if err == nil {
 						same, err = yaml.YAMLToJSON(text)
@@ -65,8 +72,9 @@ Example:
 	}
 }
 
-// exportDocument returns the settings of a container that differ from the defaults.
-func exportDocument(ct api.Container) yaml.MapSlice {
+// exportDocument returns the settings of a container that differ from the defaults, and the limits for which its
+// project may have another default.
+func exportDocument(ct api.Container, p api.Project) yaml.MapSlice {
 	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
 	if ct.Project != "" {
 		d = append(d, yaml.MapItem{Key: "project", Value: ct.Project})
@@ -78,7 +86,8 @@ func exportDocument(ct api.Container) yaml.MapSlice {
 	fresh, has := view.Settings(setting.Defaults()), view.Settings(ct.Spec)
 	fresh["hostname"], fresh["ip"] = []string{ct.Name}, []string{"auto"}
 	for _, key := range slices.Sorted(maps.Keys(has)) {
-		if !slices.Equal(has[key], fresh[key]) {
+		limit := setting.Find(key).Key
+		if !slices.Equal(has[key], fresh[key]) || p.Defaults[limit]+p.Maxima[limit] != "" {
 			d = append(d, yaml.MapItem{Key: key, Value: yamlValue(key, has[key])})
 		}
 	}

@@ -115,7 +115,7 @@ func TestExport(t *testing.T) {
 	full := fullContainer()
 	f := newAgent(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full,
-		api.RouteNetworks: []api.Network{{Name: "outer"}},
+		api.RouteNetworks: []api.Network{{Name: "outer"}}, api.RouteProject: api.Project{},
 	})
 	file := f.Run("export", "web")
 	if file.Code != 0 {

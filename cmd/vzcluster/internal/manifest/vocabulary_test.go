@@ -47,7 +47,7 @@ func TestOneVocabulary(t *testing.T) {
 		}
 	}
 
-	text, err := yaml.Marshal(exportDocument(ct))
+	text, err := yaml.Marshal(exportDocument(ct, api.Project{}))
 	if err == nil {
 		text, err = yaml.YAMLToJSON(text)
 	}

@@ -137,6 +137,9 @@ func Container(c api.Container, wide bool) View {
 	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state",
 		containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
+		"project suspended", map[cluster.Desired]string{
+			cluster.WantRunning: "yes; it starts when the project is resumed", cluster.WantStopped: "yes",
+		}[c.Held],
 		"generation", strconv.FormatUint(c.Generation, 10), "template", templateName(&c), "template update",
 		templateUpdate(c), "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot",
 		string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c),

@@ -1,8 +1,8 @@
-import { Boxes, Pencil, Plus } from "lucide-preact";
+import { Boxes, Pause, Pencil, Play, Plus, Shield } from "lucide-preact";
 import { api, path, useAccess, useQuery, type Project } from "../api";
 import { bytes, cores, count, sizeInput } from "../format";
 import { Button, Checkbox, Empty, FormDialog, Loaded, Meter, openDialog, Page, Panel, TextField } from "../kit";
-import { toast, useForm } from "../kit";
+import { Badge, confirm, Facts, TextArea, toast, useForm } from "../kit";
 import { DeleteButton } from "./resources/shared";
 import { parseSize } from "./resources/size";
 
@@ -54,6 +54,15 @@ function ProjectPanel({ project }: { project: Project }) {
       >
         Edit quotas
       </Button>
+      <Button
+        small
+        icon={Shield}
+        label={`Edit rules of ${name}`}
+        onClick={() => openDialog(<RulesDialog project={project} />)}
+      >
+        Edit rules
+      </Button>
+      {name !== "default" && <SuspendButton project={project} />}
       {name !== "default" && (
         <DeleteButton what="project" name={name} address={path`/v1/projects/${name}`} blocked={blocked}>
           This deletes the project, its quotas and its granted ports. The cluster refuses this while the project has
@@ -70,6 +79,11 @@ function ProjectPanel({ project }: { project: Project }) {
   ].filter(Boolean);
   return (
     <Panel title={name} actions={actions}>
+      {project.suspension && (
+        <p>
+          <Badge tone="warn">suspended</Badge> {project.suspension.reason}
+        </p>
+      )}
       <div class="stats" style={{ gap: "14px 32px" }}>
         {quotas.map(({ key, label, format }) => (
           <Meter
@@ -81,8 +95,119 @@ function ProjectPanel({ project }: { project: Project }) {
           />
         ))}
       </div>
+      <Facts
+        items={{
+          Networks: grants(project)
+            .map((g) => g.network + (g.addresses ? ` (${g.used} of ${g.addresses} addresses)` : ""))
+            .join(", "),
+          Firewall: project.firewall?.join(", "),
+          Defaults: pairs(project.defaults).join(", "),
+          Maxima: pairs(project.maxima).join(", "),
+        }}
+      />
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
     </Panel>
+  );
+}
+
+function SuspendButton({ project: { name, suspension } }: { project: Project }) {
+  const resume = () =>
+    confirm({
+      title: `Resume project ${name}?`,
+      action: "Resume",
+      text: "This starts the containers that ran before, and lets the project's users in again.",
+      onSubmit: async () => report(`Resumed ${name}.`, await api.post<Project>(path`/v1/projects/${name}/resume`)),
+    });
+  return suspension ? (
+    <Button small icon={Play} label={`Resume ${name}`} onClick={resume}>
+      Resume
+    </Button>
+  ) : (
+    <Button small icon={Pause} label={`Suspend ${name}`} onClick={() => openDialog(<SuspendDialog name={name} />)}>
+      Suspend
+    </Button>
+  );
+}
+
+function SuspendDialog({ name }: { name: string }) {
+  const [form, bind] = useForm({ reason: "" });
+  const submit = async () => {
+    await api.post(path`/v1/projects/${name}/suspend`, form);
+    toast(`Suspended ${name}.`);
+  };
+  return (
+    <FormDialog title={`Suspend project ${name}?`} action="Suspend" danger onSubmit={submit}>
+      <div>This stops the project's containers and locks its users out. No data is deleted.</div>
+      <TextField label="Reason" hint="The project's users see this text." {...bind("reason")} />
+    </FormDialog>
+  );
+}
+
+const report = (text: string, { notes = [] }: Project) => toast([text, ...notes.map((note) => `${note}.`)].join(" "));
+
+const grants = (project: Project) => project.networks ?? [];
+
+const pairs = (values: Record<string, string> = {}) => Object.entries(values).map(([key, value]) => `${key}=${value}`);
+
+const lines = (text: string) =>
+  text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
+
+/** Returns the request that turns `old` into the lines of `text`. An empty value removes a key. */
+function changes(label: string, text: string, old: Record<string, string> = {}) {
+  const values = Object.fromEntries(Object.keys(old).map((key) => [key, ""]));
+  for (const line of lines(text)) {
+    const [, key, value] = /^([\w-]+)\s*=\s*(\S+)$/.exec(line) ?? [];
+    if (!key || !value) throw new Error(`${label}: "${line}" is not of the form LIMIT=VALUE.`);
+    values[key.replaceAll("-", "_")] = value;
+  }
+  return values;
+}
+
+function RulesDialog({ project }: { project: Project }) {
+  const [form, bind] = useForm({
+    firewall: project.firewall?.join("\n") ?? "",
+    defaults: pairs(project.defaults).join("\n"),
+    maxima: pairs(project.maxima).join("\n"),
+    networks: grants(project).map((g) => g.network + (g.addresses ? `=${g.addresses}` : "")).join("\n"),
+  });
+  const submit = async () => {
+    const granted: Record<string, number> = {};
+    for (const line of lines(form.networks)) {
+      const [, network, quota] = /^([^\s=]+)(?:\s*=\s*(\d+))?$/.exec(line) ?? [];
+      if (!network) throw new Error(`Networks: "${line}" is not of the form NAME or NAME=NUMBER.`);
+      granted[network] = Number(quota ?? 0);
+    }
+    const changed = await api.patch<Project>(path`/v1/projects/${project.name}`, {
+      firewall: lines(form.firewall),
+      defaults: changes("Defaults", form.defaults, project.defaults),
+      maxima: changes("Maxima", form.maxima, project.maxima),
+      grant_networks: granted,
+      revoke_networks: grants(project).map((g) => g.network).filter((network) => !(network in granted)),
+    });
+    report(`Changed the rules of ${project.name}.`, changed);
+  };
+  return (
+    <FormDialog title={`Rules of ${project.name}`} action="Save" onSubmit={submit}>
+      <TextArea
+        label="Firewall"
+        hint="One rule per line, such as deny out tcp/25. The project's users cannot get around them."
+        {...bind("firewall")}
+      />
+      <TextArea label="Defaults" hint="One limit of new containers per line, such as ram=1G." {...bind("defaults")} />
+      <TextArea
+        label="Maxima"
+        hint="One per line, such as net_out=100mbit. Those for bandwidth and I/O lower existing containers at once."
+        {...bind("maxima")}
+      />
+      <TextArea
+        label="Networks"
+        hint="The networks that the project may use besides its own, one per line. public=4 allows four addresses."
+        {...bind("networks")}
+      />
+    </FormDialog>
   );
 }
 

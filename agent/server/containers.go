@@ -25,7 +25,7 @@ type containerAPI struct {
 
 func (ca *containerAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RouteContainerSettings: rpc.JSON(handleContainerSettings),
+		api.RouteContainerSettings: rpc.JSON(ca.handleContainerSettings),
 		api.RouteContainers:        rpc.JSON(ca.handleContainers),
 		api.RouteList:              rpc.JSON(ca.handleList),
 		api.RouteContainer:         rpc.JSON(ca.handleContainer),
@@ -119,8 +119,15 @@ func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {
 	return ca.reply(ca.Containers.DeleteSnapshot(r.Context(), r.PathValue("ct"), r.PathValue("name")))
 }
 
-func handleContainerSettings(*http.Request) (any, error) {
-	return api.ConvertAll(setting.All(), api.NewSetting), nil
+// handleContainerSettings lists the settings with the defaults of the selected project.
+func (ca *containerAPI) handleContainerSettings(r *http.Request) (any, error) {
+	usual, own := setting.Defaults(), setting.Defaults()
+	own.Limits = ca.Store.State().RulesOf(rpc.CallerOf(r.Context()).Project).NewLimits(usual.Limits)
+	all, defaults := api.ConvertAll(setting.All(), api.NewSetting), setting.FormatLimits(usual.Changes(&own))
+	for i, s := range all {
+		all[i].Default = cmp.Or(defaults[s.Key], s.Default)
+	}
+	return all, nil
 }
 
 func (ca *containerAPI) handleSettingTexts(r *http.Request) (any, error) {

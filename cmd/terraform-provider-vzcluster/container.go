@@ -108,8 +108,10 @@ func createContainer(s step, o object) (object, error) {
 	if err != nil {
 		return nil, err
 	}
+	patch, _ := parse.All(settingsOf(o)) // newSpec has accepted them
 	ct, err := s.cl.Create(s, api.CreateRequest{
-		Spec: spec, Project: o.text("project"), UserData: o.text("user_data"), RootAccess: rootAccess(o),
+		Spec: spec, Chosen: patch.UsualLimits(), Project: o.text("project"), UserData: o.text("user_data"),
+		RootAccess: rootAccess(o),
 	})
 	if err != nil {
 		return nil, err

@@ -171,7 +171,9 @@ function RulesDialog({ project }: { project: Project }) {
     firewall: project.firewall?.join("\n") ?? "",
     defaults: pairs(project.defaults).join("\n"),
     maxima: pairs(project.maxima).join("\n"),
-    networks: grants(project).map((g) => g.network + (g.addresses ? `=${g.addresses}` : "")).join("\n"),
+    networks: grants(project)
+      .map((g) => g.network + (g.addresses ? `=${g.addresses}` : ""))
+      .join("\n"),
   });
   const submit = async () => {
     const granted: Record<string, number> = {};
@@ -185,7 +187,9 @@ function RulesDialog({ project }: { project: Project }) {
       defaults: changes("Defaults", form.defaults, project.defaults),
       maxima: changes("Maxima", form.maxima, project.maxima),
       grant_networks: granted,
-      revoke_networks: grants(project).map((g) => g.network).filter((network) => !(network in granted)),
+      revoke_networks: grants(project)
+        .map((g) => g.network)
+        .filter((network) => !(network in granted)),
     });
     report(`Changed the rules of ${project.name}.`, changed);
   };

@@ -83,7 +83,7 @@ export function suspend({ id, name }: Container) {
 export function restoreFromTrash({ id, name }: Container) {
   confirm({
     title: `Restore ${name}?`,
-    text: "The container returns to the list, stopped.",
+    text: "The container returns to the list. It does not start.",
     action: "Restore",
     onSubmit: () => api.post(path`/v1/trash/${id}/restore`, {}).then(() => toast(`Restored ${name}.`)),
   });

@@ -125,8 +125,11 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		e.Message, e.Detail = e.Message+"; "+e.Detail, ""
 	}
 	q.attribute(&e, s, fields, reply)
-	if q.route.Route.LogsIn() { // the sender has no user until the response
-		e.User = text(reply, "user")
+	if name := text(reply, "user"); q.route.Route.LogsIn() && name != "" { // the sender has no user until the response
+		e.User = name
+		if u := s.User(name); u != nil && u.Project != "" { // its logins must not displace the administrators' records
+			e.Project, e.Confined = u.Project, true
+		}
 	}
 	for _, s := range []*string{&e.Message, &e.Detail, &e.Request} {
 		*s = redact(*s)

@@ -32,9 +32,17 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	return c
 }
 
+// maxPasswords bounds the CPU time of a request, because each password is hashed before any quota is checked.
+const maxPasswords = 4
+
 // Create creates all containers of reqs, or none. If waits is set, containers that fit nowhere wait for capacity. If a
 // template is replaced concurrently, Create retries once with the new one.
 func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.CreateRequest) ([]state.Created, error) {
+	if len(slices.DeleteFunc(slices.Clone(reqs), func(r api.CreateRequest) bool { return r.Password == "" })) >
+		maxPasswords {
+		return nil, api.Errorf(api.CodeUsage, "send several requests, or use count",
+			"at most %d entries of a request can have a password", maxPasswords)
+	}
 	for again := false; ; again = true {
 		o := &createRequest{key: key, waits: waits}
 		for _, req := range reqs {

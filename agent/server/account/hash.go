@@ -79,9 +79,18 @@ func (h hasher) matches(ctx context.Context, stored, password string) (bool, err
 	return err == nil && equal(computed, stored), err
 }
 
-// deviceKey returns the secret that shows that a client has logged in with the current password before. It allows no
+// deviceKey returns a new secret that shows that a client has logged in with the current password before. It allows no
 // guesses at the password, because the salt in the hash is secret.
-func deviceKey(hash string) string { return derive("device key", hash) }
+func deviceKey(hash string) string {
+	id := rand.Text()
+	return id + "." + derive("device key "+id, hash)
+}
+
+// isDeviceKey reports whether deviceKey has returned key for the hash.
+func isDeviceKey(key, hash string) bool {
+	id, proof, _ := strings.Cut(key, ".")
+	return equal(proof, derive("device key "+id, hash)) && hash != "" && len(id) == len(rand.Text())
+}
 
 // derive returns a value for one purpose that does not reveal the secret.
 func derive(purpose, secret string) string {

@@ -91,9 +91,10 @@ func (p *passwords) handleLogin(r *http.Request, req api.PasswordLogin) (any, er
 	if stored := p.store.State().User(req.User); stored != nil {
 		u = *stored
 	}
-	a, device := strangerAttempt(u, rpc.CallerOf(r.Context()).Address), deviceKey(u.Secrets.Password)
-	if equal(req.Device, device) && u.Secrets.Password != "" {
+	a := strangerAttempt(u, rpc.CallerOf(r.Context()).Address)
+	if isDeviceKey(req.Device, u.Secrets.Password) {
 		a = trustedAttempt("device", u)
+		a.failures = []bucket{{trustedFailures, req.Device}} // a stolen key must not lock out the other devices
 	}
 	err := p.verify(r.Context(), a, u, req.Password, "the user name or the password is wrong")
 	proof := state.Proof{Password: u.Secrets.Password}
@@ -105,7 +106,7 @@ func (p *passwords) handleLogin(r *http.Request, req api.PasswordLogin) (any, er
 	}
 	token, record := auth.NewToken(u.Name, time.Now().UTC(), auth.SessionLifetime)
 	session, err := openSession(r.Context(), p.store, token, state.LogInWithPassword{Session: record, Proof: proof})
-	session.Device = device
+	session.Device = deviceKey(u.Secrets.Password)
 	return session, err
 }
 

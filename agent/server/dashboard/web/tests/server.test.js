@@ -1,14 +1,17 @@
-// Sets up a Debian server in the browser. TestDashboardCreatesAServer in agent/e2e then logs in to it by SSH.
+// Sets up a Debian server in the browser. TestHostingMonth in agent/e2e then logs in to it by SSH.
 import assert from "node:assert/strict";
-import { browserTest, button, choose, expand, heading, link, logIn, more, notified, screenshots } from "./browser.js";
-import { submit, visit, vz } from "./browser.js";
+import { browserTest, button, choose, expand, heading, link, more, notified, screenshots } from "./browser.js";
+import { logInWithPassword, submit, turnOnTOTP, visit, vz } from "./browser.js";
 
-const { PUBLIC_KEY, SECOND_KEY } = process.env;
+const { PUBLIC_KEY, SECOND_KEY, PASSWORD } = process.env;
 
-browserTest("a customer sets up a server", async (page) => {
-  await vz("project", "create", "acme");
-  await vz("user", "create", "ann", "--role", "operator", "--project", "acme");
-  await logIn(page, "--user", "ann");
+browserTest("a customer sets up a server", async (page, expectErrors) => {
+  expectErrors(/status of 40[13] .*\/v1\/(sessions|status|identity|events)|net::ERR_.*\/v1\//);
+  await page.goto(new URL((await vz("ui")).url).origin);
+  await logInWithPassword(page, "ann", PASSWORD);
+  const seed = await turnOnTOTP(page, PASSWORD);
+  await button(page, "Log out").click();
+  await logInWithPassword(page, "ann", PASSWORD, seed);
   await choose(page, "Containers");
   await button(page, "Create container").click();
   for (const title of ["More options", "Firewall", "Start and sleep"]) await expand(page, title);

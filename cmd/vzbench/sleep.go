@@ -243,32 +243,26 @@ func (s *sites) checkNotRestarted(ctx context.Context) error {
 // density visits ten times as many containers as fit on the host, and measures what a sleeping one costs.
 func density(ctx context.Context, b *bench, _ int) ([]result, error) {
 	s, err := b.newSites(ctx)
-	if err == nil {
-		_, err = s.add(ctx, 1) // unpacks the template
-	}
-	if err == nil {
-		err = s.sleep(ctx, s.all...)
-	}
 	if err != nil {
 		return nil, err
 	}
-	count, before := b.sized(300), usedMemory()
-	var awake []float64
+	count := max(b.sized(300), 2*sitesAtOnce)
+	var awake, used []float64 // before each batch; the first one also pays for the template
 	for len(s.all) < count {
-		was := usedMemory()
+		used = append(used, usedMemory())
 		added, err := s.add(ctx, min(count-len(s.all), sitesAtOnce))
 		if err != nil {
 			return nil, err
 		}
-		awake = append(awake, (usedMemory()-was)/float64(len(added)))
+		awake = append(awake, (usedMemory()-last(used))/float64(len(added)))
 		for _, c := range added {
 			err = errors.Join(err, s.vzcluster(ctx, "set", c.Key(), "--sleep-after", "1h"), s.sleep(ctx, c))
 		}
-		if b.logf("%d containers", len(s.all)); err != nil {
+		if b.logf("%d containers sleep, and the machine uses %.0f KiB", len(s.all), usedMemory()); err != nil {
 			return nil, err
 		}
 	}
-	asleep := (usedMemory() - before) / float64(count-1)
+	asleep := (usedMemory() - used[1]) / float64(count-sitesAtOnce)
 	var took []float64
 	for _, i := range rand.Perm(count) {
 		v, err := s.get(s.all[i])
@@ -279,19 +273,17 @@ func density(ctx context.Context, b *bench, _ int) ([]result, error) {
 	}
 	return []result{
 		compare("density-first-byte", took, nil, nil),
-		compare("density-memory-each", []float64{asleep}, awake, new(goalAsleep)).withUnit("KiB"),
+		compare("density-memory-each", []float64{asleep}, awake[1:], new(goalAsleep)).withUnit("KiB"),
 	}, s.checkNotRestarted(ctx)
 }
 
-// usedMemory returns the KiB of this machine's memory that are neither free nor a cache of files. They include what the
-// kernel and the agent hold.
+// usedMemory returns the KiB that this machine's processes and kernel hold, without caches. MemFree is too coarse: it
+// omits the free pages that each CPU keeps.
 func usedMemory() (kib float64) {
 	text, _ := os.ReadFile("/proc/meminfo")
-	for field, sign := range map[string]float64{
-		"MemTotal": 1, "MemFree": -1, "Buffers": -1, "Cached": -1, "SReclaimable": -1, "Shmem": 1,
-	} {
+	for field := range strings.FieldsSeq("AnonPages Shmem SUnreclaim PageTables Percpu VmallocUsed") {
 		mib, _ := parseMemory(string(text), field)
-		kib += sign * mib * 1024
+		kib += mib * 1024
 	}
 	return kib
 }

@@ -74,7 +74,9 @@ func (pc *PreflightChecker) checkDue(ctx context.Context) time.Duration {
 		}
 		l := pc.states[c.ID]
 		if l == nil {
-			l = &checkState{}
+			if l = (&checkState{}); c.Sleep.Wakes > 0 { // it was checked before it slept, and a client is waiting
+				l.due = next
+			}
 		}
 		eligible[c.ID] = l
 		if !start.Before(l.due) {

@@ -165,7 +165,7 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
 	awake := slices.DeleteFunc(s.On(k.Host), func(c *cluster.Container) bool {
 		a := k.Applied.Get(c.ID)
 		if c.SleepAfter == 0 || c.Desired != cluster.WantRunning || c.Operation != "" || !a.Current(c) ||
-			a.Asleep != nil || k.sample(c.ID, earlyIdle) != nil {
+			a.Asleep != nil {
 			return true
 		}
 		k.with(c.ID, func(e *entry) { active[c.ID] = e.active })
@@ -173,8 +173,8 @@ func (k *Keeper) sleepNeighbour(ctx context.Context, s *state.State) bool {
 	})
 	slices.SortFunc(awake, func(a, b *cluster.Container) int { return active[a.ID].Compare(active[b.ID]) })
 	for _, c := range awake {
-		if k.claim(c.ID, func(e *entry) bool { return e.awake(time.Now(), c.SleepSettings, earlyIdle) == "" }) &&
-			k.sleep(ctx, c, false) == nil {
+		idle := func(e *entry) bool { return e.awake(time.Now(), c.SleepSettings, earlyIdle) == "" }
+		if k.sample(c.ID, earlyIdle) == nil && k.claim(c.ID, idle) && k.sleep(ctx, c, false) == nil {
 			return true
 		}
 	}

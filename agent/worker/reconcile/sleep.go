@@ -117,7 +117,8 @@ func asleep(record *runtime.Sleep) *applied.Asleep {
 func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l observedState) error {
 	rc := ss.rc
 	want, err := rc.Spec(c)
-	if err == nil && l.Running { // an agent died before it had killed the saved processes
+	if unfinished := l.Applied.Current(c) && l.Applied.Asleep == nil; err == nil && (l.Running || unfinished) {
+		// An agent died before it had released the resources of the saved processes.
 		err = rc.Lifecycle.Kill(ctx, c.ID)
 	}
 	if err == nil {
@@ -149,6 +150,11 @@ func (ss *SleepSteps) Reattach(ctx context.Context, id int) error {
 		}
 		if err := ss.checkOwner(ctx, c, l); err != nil {
 			return err
+		}
+		if !l.RootLocked && !l.Running { // that agent may have begun to wake it
+			if err := ss.rc.Lifecycle.Kill(ctx, id); err != nil {
+				return err
+			}
 		}
 		return ss.standIn(ctx, c, l)
 	})

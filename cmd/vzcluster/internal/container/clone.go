@@ -70,7 +70,7 @@ func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	if r.ID, r.Name, err = flags.IDOrName(c, c.Args().Get(1)); err != nil {
 		return r, err
 	}
-	if r.IP, err = flags.Value(c, "ip", setting.ParseIP); err != nil {
+	if r.IP, err = flags.Value(c, "ip", setting.ParseIP); err != nil && c.IsSet("ip") {
 		return r, err
 	}
 	if r.Labels, err = setting.ParseLabels(c.StringSlice("label")); err != nil {

@@ -253,10 +253,10 @@ func (a *Agent) wireMigrator(n *node) {
 }
 
 func (a *Agent) wireSleep(n *node) {
-	rt := a.deps.Runtime
+	rt, steps := a.deps.Runtime, reconcile.NewSleepSteps(n.boot)
 	n.sleep = &sleep.Keeper{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
-		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir, Steps: reconcile.NewSleepSteps(n.boot),
+		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir, Steps: steps,
 		Record: n.events.Record, Go: func(f func(context.Context) error) { a.spawn("sleep", f) },
 		Blocker: func(ctx context.Context, id int) (string, error) {
 			found, err := n.migrator.Preflight.Check(ctx, id, runtime.CheckpointKeepsIdentity)
@@ -266,6 +266,7 @@ func (a *Agent) wireSleep(n *node) {
 			return found.Blockers[0].String(), nil
 		},
 	}
+	steps.AdmitStart = n.sleep.AdmitStart
 	n.sleep.Open()
 }
 

@@ -299,6 +299,7 @@ const (
 	RoutePeerSleep        Route = "POST /v1/local/containers/{id}/sleep"
 	RoutePeerWake         Route = "POST /v1/local/containers/{id}/wake"
 	RoutePeerAwake        Route = "GET /v1/local/containers/{id}/awake"
+	RoutePeerHoldSleep    Route = "POST /v1/local/containers/{id}/hold-sleep"
 	RoutePeerRestorable   Route = "POST /v1/local/containers/{id}/restorable"
 	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
 	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
@@ -803,6 +804,7 @@ func Routes() []RouteInfo {
 		},
 		{RoutePeerSleep, "Put the container to sleep", ByMember, PeersOnly, nil, nil},
 		{RoutePeerWake, "Wake the container, and deliver packets to it", ByMember, PeersOnly, nil, nil},
+		{RoutePeerHoldSleep, "Keep the container asleep or awake for a moment", ByMember, PeersOnly, nil, nil},
 		{RoutePeerAwake, "Say why the container does not sleep", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRestorable, "Check that saved memory fits the RAM limit", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},

@@ -293,6 +293,31 @@ func TestSleepAndCommands(t *testing.T) {
 	}
 }
 
+// systemd 257 re-executes itself after each restore.
+func TestSleepAtAwkwardMoments(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "sleeprace", 2)
+	k.ensureTemplate(debian13)
+	k.vz("run", "new", "--template", debian13)
+	for range 3 {
+		k.vz("sleep", "new")
+		k.vz("exec", "new", "--", "systemctl", "is-active", "multi-user.target")
+	}
+	s := k.runSleeper("web")
+	for i := range 10 {
+		s.sleep()
+		answered := make(chan error)
+		go func() {
+			<-time.After(time.Duration(i) * 15 * time.Millisecond)
+			_, err := k.echo("tcp", s.ip+":7", recoveryTimeout)
+			answered <- err
+		}()
+		k.vz("migrate", s.name)
+		k.must(<-answered)
+	}
+	s.checkNotBooted()
+}
+
 func TestSleepSurvivesFaults(t *testing.T) {
 	testenv.NeedLong(t)
 	k := ownLab(t, "sleepfault", 2)
@@ -374,6 +399,18 @@ func TestSleepMakesRoom(t *testing.T) {
 	k.must(<-answered)
 	a.checkNotBooted()
 	b.checkNotBooted()
+
+	// What a stopped container reserves does not hold up a wake, and its start takes the memory back.
+	k.vz("stop", "c")
+	b.sleep()
+	b.answer("udp", b.ip+":7")
+	k.waitFor("the start of c", recoveryTimeout, func() error {
+		if r := k.try("start", "c"); r.code != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	k.awaitState("b", cluster.Sleeping)
 }
 
 func TestSleepAndTimers(t *testing.T) {

@@ -144,7 +144,7 @@ func New(c Config) (e Engine) {
 	}
 	e.Sleeper = &Sleeper{
 		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, standIns: c.StandIns, suspender: e.Suspender,
-		preflight: e.Preflight,
+		preflight: e.Preflight, inspector: e.Inspector,
 	}
 	e.Migration = &Migration{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, cgroups: c.Cgroups,

@@ -31,6 +31,7 @@ type Sleeper struct {
 	standIns  runtime.StandIns
 	suspender *Suspender
 	preflight *Preflight
+	inspector *Inspector
 }
 
 // Notify calls runtime.StandIns.Notify.
@@ -135,6 +136,21 @@ func (sl *Sleeper) EndStandIn(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	return sl.standIns.End(s.ID, s.NICs)
+}
+
+// WaitBooted calls Inspector.WaitBooted.
+func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
+	return sl.inspector.WaitBooted(ctx, s)
+}
+
+// WaitForInit waits until the init of a container that was restored after since takes requests, or ctx ends. systemd
+// refuses them while it re-executes itself, and then creates its socket again.
+func (sl *Sleeper) WaitForInit(ctx context.Context, id int, since time.Time) {
+	st, _ := sl.oci.Status(id) // without a pid, there is nothing to wait for
+	for due := runtime.ReexecutesAfterRestore(st.PID); due && wait.Sleep(ctx, 5*time.Millisecond) == nil; {
+		socket, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/systemd/private", st.PID))
+		due = err != nil || socket.ModTime().Before(since)
+	}
 }
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.

@@ -24,7 +24,7 @@ import (
 )
 
 // needProcesses lists the settings that only a container that is awake can take, or refuse.
-var needProcesses = []string{"hostname", "bind", "volume", "unbind", "feature", "ram", "swap", "pids", setting.DeltaKey}
+var needProcesses = []string{"hostname", "bind", "volume", "unbind", "feature", "pids"}
 
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.

@@ -105,6 +105,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 		return nil, api.Errorf(api.CodeConflict, "repair the host first", "%s, the host of %s, is unhealthy: %s",
 			c.Host, c.Ref(), f.Reason)
 	}
+	c = mc.HoldSleep(ctx, c)
 	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed ||
 		c.State == cluster.Sleeping && c.Desired == cluster.WantRunning ||
 		c.State == cluster.Pending && c.Desired == cluster.WantStopped

@@ -5,9 +5,24 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
+
+// HoldSleep keeps c asleep or awake for long enough to begin its migration, and returns its record then.
+func (mc *Controller) HoldSleep(ctx context.Context, c *cluster.Container) *cluster.Container {
+	if c.State != cluster.Sleeping && c.SleepAfter == 0 {
+		return c
+	}
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	_ = mc.Peers.Call(ctx, c.Host, api.RoutePeerHoldSleep.With(c.ID), nil, nil) // the source checks the state again
+	if now := mc.Store.State().Container(c.ID); now != nil && now.Generation == c.Generation {
+		return now
+	}
+	return c
+}
 
 // wakeRetry is the time between the attempts to move one container.
 const wakeRetry = 5 * time.Second

@@ -226,7 +226,7 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			return withdrawn("%s", why)
 		}
 		mode := cluster.ModeLive
-		if ct.State != cluster.Running {
+		if ct = ex.Migrations.HoldSleep(ctx, ct); ct.State != cluster.Running {
 			mode = cluster.ModeOffline
 		} else if move.Mode != "" {
 			mode = move.Mode

@@ -37,6 +37,9 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 // SleepSteps puts containers to sleep and wakes them. Each transition is a step of the reconciler, but needs no leader:
 // a container that sleeps remains this host's, and should still run.
 type SleepSteps struct {
+	// AdmitStart finds the memory for the start of a container; see sleep.Keeper.
+	AdmitStart func(context.Context, *cluster.Container) (done func(), err error)
+
 	rc       *Reconciler
 	boot     *LeaderlessBoot
 	restores chan struct{} // a semaphore; wakes do not wait behind boots

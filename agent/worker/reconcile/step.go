@@ -297,7 +297,14 @@ func (rc *Reconciler) start(
 	}
 	started := time.Now()
 	resuming := l.Memory == runtime.Suspended || l.Running
-	done.Network, err = rc.startContainer(ctx, now, resuming, &done.Disks)
+	if !l.Running {
+		var admitted func()
+		admitted, err = rc.sleep.AdmitStart(ctx, now)
+		defer admitted()
+	}
+	if err == nil {
+		done.Network, err = rc.startContainer(ctx, now, resuming, &done.Disks)
+	}
 	if runtime.IsKilled(err) && l.Memory == "" && ctx.Err() == nil { // by the OOM killer; memory may be free by now
 		rc.Log.Warn("a process was killed while starting a container; retrying once", "container", c.ID, "error", err)
 		done.Network, err = rc.startContainer(ctx, now, false, &done.Disks)

@@ -18,9 +18,10 @@ import (
 // Handlers returns the handlers of the routes that k serves.
 func (k *Keeper) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerSleep: rpc.JSON(k.handleSleep),
-		api.RoutePeerWake:  rpc.WithBody(k.handleWake),
-		api.RoutePeerAwake: rpc.JSON(k.handleAwake),
+		api.RoutePeerSleep:     rpc.JSON(k.handleSleep),
+		api.RoutePeerWake:      rpc.WithBody(k.handleWake),
+		api.RoutePeerHoldSleep: rpc.JSON(k.handleHold),
+		api.RoutePeerAwake:     rpc.JSON(k.handleAwake),
 	}
 }
 
@@ -64,6 +65,10 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	case <-call.done:
 	}
 	switch {
+	case call.err == nil && !call.restored.IsZero():
+		ctx, cancel := context.WithTimeout(ctx, initPatience)
+		defer cancel()
+		k.Sleeper.WaitForInit(ctx, id, call.restored)
 	case errors.Is(call.err, errGone):
 		err = api.Errorf(api.CodeConflict, "try again", "%s did not wake here: %v", c.Ref(), errGone)
 	case call.err != nil:
@@ -98,13 +103,27 @@ func (k *Keeper) handleWake(r *http.Request, req peer.WakeRequest) (any, error) 
 	return nil, k.Sleeper.Deliver(spec, req.Frames)
 }
 
-// requestPatience is how long a request to sleep waits for a session, a connection or another step to end.
-const requestPatience = 2 * time.Second
+const (
+	// requestPatience is how long a request to sleep waits for a session, a connection or another step to end.
+	requestPatience = 2 * time.Second
+	// bootPatience is how long it waits for a boot, before whose end the services would not wake the container.
+	bootPatience = 20 * time.Second
+	// initPatience is how long a session waits for the init of a container that it has woken.
+	initPatience = 3 * time.Second
+	// holdTime is how long the leader has to begin a migration after handleHold.
+	holdTime = 2 * time.Second
+)
 
 func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 	c, err := k.owned(r)
 	if err != nil {
 		return nil, err
+	}
+	if a := k.Applied.Get(c.ID); a.Asleep == nil && a.Woke == nil {
+		spec, _ := k.Spec(c) // the checkpoint reports the error
+		booting, cancel := context.WithTimeout(r.Context(), bootPatience)
+		k.Sleeper.WaitBooted(booting, spec)
+		cancel()
 	}
 	ctx := context.WithoutCancel(r.Context()) // a checkpoint that has begun must end
 	for end := time.Now().Add(requestPatience); ; {
@@ -136,6 +155,24 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 				api.OneLine(err.Error()))
 		}
 	}
+}
+
+// handleHold delays the next transition of a container, and waits until the state shows its last one. The mode of a
+// migration depends on that state.
+func (k *Keeper) handleHold(r *http.Request) (any, error) {
+	c, err := k.owned(r)
+	for settled := false; err == nil && !settled; {
+		k.with(c.ID, func(e *entry) {
+			now := k.Store.State().Container(c.ID)
+			e.held = time.Now().Add(holdTime)
+			settled = !e.falling && !e.admitted &&
+				(now == nil || (now.State == cluster.Sleeping) == (k.Applied.Get(c.ID).Asleep != nil))
+		})
+		if !settled {
+			err = wait.Sleep(r.Context(), 20*time.Millisecond)
+		}
+	}
+	return nil, err
 }
 
 // handleAwake says why a container does not sleep.

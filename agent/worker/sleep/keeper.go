@@ -59,9 +59,10 @@ type entry struct {
 	sessions  int
 	falling   bool // it is falling asleep
 	waking    *wakeCall
-	admitted  bool      // the host's memory is set aside for its wake
+	admitted  bool      // the host's memory is set aside for its wake or start
 	wantedBy  string    // as in cluster.SleepStatus
 	rest      time.Time // until which no wake is tried, because one has failed
+	held      time.Time // until which no transition begins, because a migration is about to
 	reporting bool
 }
 
@@ -200,7 +201,7 @@ func (k *Keeper) sleepIfIdle(now time.Time, c *cluster.Container) {
 // claim marks a container as falling asleep, if it is not in a transition and may allows it.
 func (k *Keeper) claim(id int, may func(*entry) bool) (ok bool) {
 	k.with(id, func(e *entry) {
-		if ok = !e.falling && e.waking == nil && may(e); ok {
+		if ok = !e.falling && e.waking == nil && time.Now().After(e.held) && may(e); ok {
 			e.falling = true
 		}
 	})

@@ -29,8 +29,9 @@ const (
 
 // wakeCall is a wake in progress, for which any number of requests may wait.
 type wakeCall struct {
-	done chan struct{}
-	err  error
+	done     chan struct{}
+	err      error
+	restored time.Time // when it was requested; zero: the container did not sleep
 }
 
 // Wanted implements runtime.StandInEvents.
@@ -73,6 +74,7 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 			if e.waking, e.admitted, e.wantedBy, e.rest = nil, false, "", (time.Time{}); call.err != nil {
 				e.rest = time.Now().Add(restTime)
 			} else if asleep != nil {
+				call.restored = since
 				e.woke(since.Sub(asleep.Since), planned)
 			}
 		})
@@ -98,7 +100,13 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 			return errGone
 		}
 		var err error
-		if s.ActiveMigration(id) != nil {
+		var held bool
+		k.with(id, func(e *entry) {
+			if held = time.Now().Before(e.held); held {
+				e.admitted = false
+			}
+		})
+		if s.ActiveMigration(id) != nil || held {
 			err, deadline = worker.ErrBusy, time.Now().Add(wakeTimeout)
 		} else if err = k.admit(s, c); err == nil {
 			if err = k.Steps.Wake(ctx, id, cause, since); !errors.Is(err, worker.ErrBusy) {
@@ -115,8 +123,21 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 	}
 }
 
-// admit sets the host's memory aside for the wake of c, or says why it cannot. The containers that are awake may use
-// their whole limits, so those must fit. What sleeping containers reserve serves whichever of them wakes.
+// AdmitStart sets the host's memory aside for the start of c until done is called, which is also due after an error.
+// Containers that have woken may be using what c has reserved.
+func (k *Keeper) AdmitStart(ctx context.Context, c *cluster.Container) (done func(), err error) {
+	if p := k.Store.State().Policy().SleepPercent; p == 0 || p == 100 {
+		return func() {}, nil
+	}
+	k.with(c.ID, func(*entry) {})
+	for err = k.admit(k.Store.State(), c); err != nil && k.sleepNeighbour(ctx, k.Store.State()); {
+		err = k.admit(k.Store.State(), c)
+	}
+	return func() { k.with(c.ID, func(e *entry) { e.admitted = false }) }, err
+}
+
+// admit sets the host's memory aside for c, or says why it cannot. The containers that run may use their whole limits,
+// so those must fit. What the others reserve serves whichever container wakes.
 func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 	available, err := k.Sleeper.FreeMemory()
 	if err != nil {
@@ -124,37 +145,42 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	own := k.Applied.Get(c.ID).Asleep
 	free := s.Free(k.Host).RAM
 	for _, o := range s.On(k.Host) {
 		a, e := k.Applied.Get(o.ID), k.entries[o.ID]
-		waking := e != nil && e.admitted && o != c
-		asleep := a.Asleep != nil || a.Generation != o.Generation && o.State == cluster.Sleeping
-		if o.InTrash() || o.HighlyAvailable() && o != c {
+		admitted := e != nil && e.admitted && o.ID != c.ID
+		runs := o.State == cluster.Running || o.State == cluster.Stopping // according to its former host
+		if a.Generation == o.Generation {
+			runs = a.Asleep == nil && a.Failed == "" &&
+				(o.Desired == cluster.WantRunning && a.Current(o) || runs)
+		}
+		if o.InTrash() || o.HighlyAvailable() && o.ID != c.ID {
 			continue
 		}
-		if free += o.Need().RAM; !asleep || waking || o == c {
+		if free += o.Need().RAM; runs || admitted || o.ID == c.ID {
 			free -= o.Limits.RAM
 		} else {
 			free -= o.Rules.Guarantee
 		}
-		if waking && a.Asleep != nil {
+		if admitted && a.Asleep != nil {
 			available -= a.Asleep.Memory
 		}
 	}
-	if p := s.Policy().SleepPercent; p == 0 || p == 100 || c.HighlyAvailable() {
-		free += c.Limits.RAM // it has reserved its memory, so a host that has shrunk a little must not hold it up
-	}
-	switch {
-	case own == nil:
-	case free < 0:
+	// It has reserved its memory, so a host that has shrunk a little must not hold it up.
+	p := s.Policy().SleepPercent
+	reserved := p == 0 || p == 100 || c.HighlyAvailable()
+	switch own := k.Applied.Get(c.ID); {
+	case own.Asleep == nil && own.Current(c) && own.Failed == "": // it runs
+	case free < 0 && !reserved:
 		return fmt.Errorf("%s lacks %s of memory, and has no idle container that could sleep", k.Host,
 			cluster.Bytes(-free))
-	case available < own.Memory:
+	case own.Asleep != nil && available < own.Asleep.Memory:
 		return fmt.Errorf("%s has %s of free memory, and the container needs %s", k.Host,
-			cluster.Bytes(max(available, 0)), cluster.Bytes(own.Memory))
+			cluster.Bytes(max(available, 0)), cluster.Bytes(own.Asleep.Memory))
 	}
-	k.entries[c.ID].admitted, k.entries[c.ID].wantedBy = true, ""
+	if e := k.entries[c.ID]; e != nil {
+		e.admitted, e.wantedBy = true, ""
+	}
 	return nil
 }
 

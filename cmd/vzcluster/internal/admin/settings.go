@@ -164,6 +164,9 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			*to = int64(c.Int(name))
 		}
 	}
+	if c.IsSet("sleep-percent") && p.SleepPercent == 0 {
+		return command.Usagef(c, "invalid --sleep-percent 0; use 1 to 100")
+	}
 	for name, to := range map[string]*bool{
 		"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park,
 		"post-copy":            &a.PostCopy,

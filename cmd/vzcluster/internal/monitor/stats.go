@@ -91,7 +91,7 @@ func fetchStats(ctx context.Context, cl *client.Client, names []string) ([]api.S
 			func(s api.Stats) bool { return slices.Contains(cl.Refs(s.ID, s.Project, s.Name), name) })
 		if i < 0 {
 			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'",
-				"container %s is not running on a reachable host", name)
+				"container %s is stopped or sleeping, or its host is not reachable", name)
 		}
 		out = append(out, all[i])
 	}

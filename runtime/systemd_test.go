@@ -1,4 +1,4 @@
-package repair
+package runtime
 
 import (
 	"os"
@@ -16,7 +16,7 @@ func TestSystemdLibrary(t *testing.T) {
 			t.Errorf("%q is %q, not %q", maps, got, want)
 		}
 	}
-	if version := systemdVersion(os.Getpid()); version != 0 {
-		t.Errorf("this test is systemd %d", version)
+	if ReexecutesAfterRestore(os.Getpid()) {
+		t.Error("this test is taken for systemd")
 	}
 }

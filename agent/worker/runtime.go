@@ -124,6 +124,8 @@ type Sleeper interface {
 	Sleep(ctx context.Context, spec runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error
 	// Sleeping returns the record of a container that sleeps, or nil, and whether the container has a stand-in.
 	Sleeping(id int) (record *runtime.Sleep, standIn bool, err error)
+	// Release removes what an interrupted sleep or wake has left.
+	Release(ctx context.Context, id int) error
 	// StandIn creates or updates a stand-in. EndStandIn removes it, and passes its frames to the container if that
 	// runs. Both are idempotent.
 	StandIn(spec runtime.Spec, ports runtime.OpenPorts) error

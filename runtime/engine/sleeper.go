@@ -113,6 +113,12 @@ func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err er
 	return record, standIn, nil
 }
 
+// Release removes what an interrupted sleep or wake has left of a sleeping container, except its stand-in (idempotent).
+func (sl *Sleeper) Release(ctx context.Context, id int) error {
+	su := sl.suspender
+	return errors.Join(su.resources.release(ctx, id), su.criu.WaitForCRIU(ctx, filepath.Join(sl.dir.saved(id), memory)))
+}
+
 // StandIn creates or updates the stand-in of a sleeping container (idempotent).
 func (sl *Sleeper) StandIn(s runtime.Spec, ports runtime.OpenPorts) error {
 	return sl.standIns.Begin(s.ID, s.NICs, &ports)

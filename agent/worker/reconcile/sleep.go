@@ -122,7 +122,7 @@ func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l obser
 	want, err := rc.Spec(c)
 	if unfinished := l.Applied.Current(c) && l.Applied.Asleep == nil; err == nil && (l.Running || unfinished) {
 		// An agent died before it had released the resources of the saved processes.
-		err = rc.Lifecycle.Kill(ctx, c.ID)
+		err = rc.Sleeper.Release(ctx, c.ID)
 	}
 	if err == nil {
 		err = rc.Leases.Admit(ctx, c)
@@ -154,8 +154,8 @@ func (ss *SleepSteps) Reattach(ctx context.Context, id int) error {
 		if err := ss.checkOwner(ctx, c, l); err != nil {
 			return err
 		}
-		if !l.RootLocked && !l.Running { // that agent may have begun to wake it
-			if err := ss.rc.Lifecycle.Kill(ctx, id); err != nil {
+		if !l.RootLocked { // that agent may have begun to wake it
+			if err := ss.rc.Sleeper.Release(ctx, id); err != nil {
 				return err
 			}
 		}

@@ -130,8 +130,8 @@ type Sleeper interface {
 	// runs. Both are idempotent.
 	StandIn(spec runtime.Spec, ports runtime.OpenPorts) error
 	EndStandIn(ctx context.Context, spec runtime.Spec) error
-	// WaitBooted waits for the end of a container's boot, if its init reports that. WaitForInit waits until the init of
-	// a container that woke after since takes requests.
+	// WaitBooted waits for the end of a container's boot, if its init reports that. WaitForInit waits until an init that
+	// re-executes itself after a wake has done so after since.
 	WaitBooted(ctx context.Context, spec runtime.Spec) bool
 	WaitForInit(ctx context.Context, id int, since time.Time)
 	// Deliver passes the frames of a stand-in on another host to a running container.

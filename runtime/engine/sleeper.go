@@ -75,6 +75,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		st, _ := sl.oci.Status(s.ID) // OwnRules fails without the pid
 		u, _ := sl.cgroups.Usage(s.ID)
 		record.Memory, record.Ports, record.Timer = u.Own, a.Ports, a.Timer
+		record.Reexecutes = runtime.ReexecutesAfterRestore(st.PID)
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
 			return err
 		}
@@ -149,11 +150,11 @@ func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 	return sl.inspector.WaitBooted(ctx, s)
 }
 
-// WaitForInit waits until the init of a container that was restored after since takes requests, or ctx ends. systemd
-// refuses them while it re-executes itself, and then creates its socket again.
+// WaitForInit waits until a container's systemd has re-executed itself after since, or ctx ends. It refuses requests
+// meanwhile, and then creates its socket again.
 func (sl *Sleeper) WaitForInit(ctx context.Context, id int, since time.Time) {
 	st, _ := sl.oci.Status(id) // without a pid, there is nothing to wait for
-	for due := runtime.ReexecutesAfterRestore(st.PID); due && wait.Sleep(ctx, 5*time.Millisecond) == nil; {
+	for due := st.Running; due && wait.Sleep(ctx, 5*time.Millisecond) == nil; {
 		socket, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/systemd/private", st.PID))
 		due = err != nil || socket.ModTime().Before(since)
 	}

@@ -39,6 +39,8 @@ type Asleep struct {
 	Since  time.Time `json:"since"`
 	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
 	Memory int64     `json:"memory"`
+
+	Reexecutes bool `json:"reexecutes,omitempty"` // as in runtime.Sleep
 }
 
 // Current reports whether a has the generation and epoch of c.

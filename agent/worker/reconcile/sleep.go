@@ -113,7 +113,9 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 }
 
 func asleep(record *runtime.Sleep) *applied.Asleep {
-	return &applied.Asleep{Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory}
+	return &applied.Asleep{
+		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, Reexecutes: record.Reexecutes,
+	}
 }
 
 // standIn makes this host answer for a sleeping container. The caller must know that it is still this host's.

@@ -65,10 +65,10 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	case <-call.done:
 	}
 	switch {
-	case call.err == nil && !call.restored.IsZero():
+	case call.err == nil && !call.reexecutes.IsZero():
 		ctx, cancel := context.WithTimeout(ctx, initPatience)
 		defer cancel()
-		k.Sleeper.WaitForInit(ctx, id, call.restored)
+		k.Sleeper.WaitForInit(ctx, id, call.reexecutes)
 	case errors.Is(call.err, errGone):
 		err = api.Errorf(api.CodeConflict, "try again", "%s did not wake here: %v", c.Ref(), errGone)
 	case call.err != nil:
@@ -128,6 +128,8 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 	ctx := context.WithoutCancel(r.Context()) // a checkpoint that has begun must end
 	for end := time.Now().Add(requestPatience); ; {
 		var sessions int
+		var asleep bool
+		k.with(c.ID, func(e *entry) { asleep = e.waking == nil && k.Applied.Get(c.ID).Asleep != nil })
 		claimed := k.claim(c.ID, func(e *entry) bool {
 			sessions = e.sessions
 			now := k.Store.State().Container(c.ID) // its last wake must be reported first, or it would not be counted
@@ -138,7 +140,7 @@ func (k *Keeper) handleSleep(r *http.Request) (any, error) {
 			err = k.sleep(ctx, c, true)
 		case sessions > 0:
 			err = activeError(openSession)
-		case k.Applied.Get(c.ID).Asleep != nil:
+		case asleep:
 			return nil, nil
 		default:
 			err = worker.ErrBusy

@@ -124,10 +124,16 @@ type Sleeper interface {
 	Sleep(ctx context.Context, spec runtime.Spec, epoch uint64, idle func(runtime.Activity) error) error
 	// Sleeping returns the record of a container that sleeps, or nil, and whether the container has a stand-in.
 	Sleeping(id int) (record *runtime.Sleep, standIn bool, err error)
+	// Release removes what an interrupted sleep or wake has left.
+	Release(ctx context.Context, id int) error
 	// StandIn creates or updates a stand-in. EndStandIn removes it, and passes its frames to the container if that
 	// runs. Both are idempotent.
 	StandIn(spec runtime.Spec, ports runtime.OpenPorts) error
 	EndStandIn(ctx context.Context, spec runtime.Spec) error
+	// WaitBooted waits for the end of a container's boot, if its init reports that. WaitForInit waits until an init that
+	// re-executes itself after a wake has done so after since.
+	WaitBooted(ctx context.Context, spec runtime.Spec) bool
+	WaitForInit(ctx context.Context, id int, since time.Time)
 	// Deliver passes the frames of a stand-in on another host to a running container.
 	Deliver(spec runtime.Spec, frames [][]byte) error
 	// KeepSuspended turns a sleeping container into a suspended one.

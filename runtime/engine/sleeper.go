@@ -31,6 +31,7 @@ type Sleeper struct {
 	standIns  runtime.StandIns
 	suspender *Suspender
 	preflight *Preflight
+	inspector *Inspector
 }
 
 // Notify calls runtime.StandIns.Notify.
@@ -74,6 +75,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		st, _ := sl.oci.Status(s.ID) // OwnRules fails without the pid
 		u, _ := sl.cgroups.Usage(s.ID)
 		record.Memory, record.Ports, record.Timer = u.Own, a.Ports, a.Timer
+		record.Reexecutes = runtime.ReexecutesAfterRestore(st.PID)
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
 			return err
 		}
@@ -112,6 +114,12 @@ func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err er
 	return record, standIn, nil
 }
 
+// Release removes what an interrupted sleep or wake has left of a sleeping container, except its stand-in (idempotent).
+func (sl *Sleeper) Release(ctx context.Context, id int) error {
+	su := sl.suspender
+	return errors.Join(su.resources.release(ctx, id), su.criu.WaitForCRIU(ctx, filepath.Join(sl.dir.saved(id), memory)))
+}
+
 // StandIn creates or updates the stand-in of a sleeping container (idempotent).
 func (sl *Sleeper) StandIn(s runtime.Spec, ports runtime.OpenPorts) error {
 	return sl.standIns.Begin(s.ID, s.NICs, &ports)
@@ -135,6 +143,21 @@ func (sl *Sleeper) EndStandIn(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	return sl.standIns.End(s.ID, s.NICs)
+}
+
+// WaitBooted calls Inspector.WaitBooted.
+func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
+	return sl.inspector.WaitBooted(ctx, s)
+}
+
+// WaitForInit waits until a container's systemd has re-executed itself after since, or ctx ends. It refuses requests
+// meanwhile, and then creates its socket again.
+func (sl *Sleeper) WaitForInit(ctx context.Context, id int, since time.Time) {
+	st, _ := sl.oci.Status(id) // without a pid, there is nothing to wait for
+	for due := st.Running; due && wait.Sleep(ctx, 5*time.Millisecond) == nil; {
+		socket, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/systemd/private", st.PID))
+		due = err != nil || socket.ModTime().Before(since)
+	}
 }
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.

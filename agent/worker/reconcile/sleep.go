@@ -37,6 +37,9 @@ func whileAsleep(c *cluster.Container, l observedState) action {
 // SleepSteps puts containers to sleep and wakes them. Each transition is a step of the reconciler, but needs no leader:
 // a container that sleeps remains this host's, and should still run.
 type SleepSteps struct {
+	// AdmitStart finds the memory for the start of a container; see sleep.Keeper.
+	AdmitStart func(context.Context, *cluster.Container) (done func(), err error)
+
 	rc       *Reconciler
 	boot     *LeaderlessBoot
 	restores chan struct{} // a semaphore; wakes do not wait behind boots
@@ -110,15 +113,18 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 }
 
 func asleep(record *runtime.Sleep) *applied.Asleep {
-	return &applied.Asleep{Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory}
+	return &applied.Asleep{
+		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, Reexecutes: record.Reexecutes,
+	}
 }
 
 // standIn makes this host answer for a sleeping container. The caller must know that it is still this host's.
 func (ss *SleepSteps) standIn(ctx context.Context, c *cluster.Container, l observedState) error {
 	rc := ss.rc
 	want, err := rc.Spec(c)
-	if err == nil && l.Running { // an agent died before it had killed the saved processes
-		err = rc.Lifecycle.Kill(ctx, c.ID)
+	if unfinished := l.Applied.Current(c) && l.Applied.Asleep == nil; err == nil && (l.Running || unfinished) {
+		// An agent died before it had released the resources of the saved processes.
+		err = rc.Sleeper.Release(ctx, c.ID)
 	}
 	if err == nil {
 		err = rc.Leases.Admit(ctx, c)
@@ -149,6 +155,11 @@ func (ss *SleepSteps) Reattach(ctx context.Context, id int) error {
 		}
 		if err := ss.checkOwner(ctx, c, l); err != nil {
 			return err
+		}
+		if !l.RootLocked { // that agent may have begun to wake it
+			if err := ss.rc.Sleeper.Release(ctx, id); err != nil {
+				return err
+			}
 		}
 		return ss.standIn(ctx, c, l)
 	})

@@ -6,7 +6,7 @@ import { logInWithPassword, submit, turnOnTOTP, visit, vz } from "./browser.js";
 const { PUBLIC_KEY, SECOND_KEY, PASSWORD } = process.env;
 
 browserTest("a customer sets up a server", async (page, expectErrors) => {
-  expectErrors(/status of 40[13] .*\/v1\/(sessions|status|identity|events)|net::ERR_.*\/v1\//);
+  expectErrors(/status of 401 |status of 403 .*\/v1\/sessions\/password|net::ERR_.*\/v1\//);
   await page.goto(new URL((await vz("ui")).url).origin);
   await logInWithPassword(page, "ann", PASSWORD);
   const seed = await turnOnTOTP(page, PASSWORD);

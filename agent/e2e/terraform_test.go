@@ -33,6 +33,11 @@ resource "vzcluster_project" "acme" {
   ram   = "4096M"
   cpus  = 2.5
   ports = "20000-20099"
+
+  firewall = ["deny out tcp/25"]
+  defaults = { net-out = "5000kbit", pids = 500 }
+  maxima   = { ram = "1024M", net_out = "50mbit" }
+  networks = { default = 4 }
 }
 
 resource "vzcluster_network" "inner" {
@@ -56,6 +61,7 @@ resource "vzcluster_container" "web" {
   ram      = "0.125G"
   disk     = "100M"
   cpus     = "250m"
+  pids     = 4096
   net_out  = "3M"
   ip       = "auto"
   nic      = ["eth1,network=${vzcluster_network.inner.name}"]
@@ -221,12 +227,13 @@ func TestTerraform(t *testing.T) {
 	w.inside(web, "echo kept >/srv/file; echo kept >/file; httpd -p 127.0.0.1:99")
 	w.edit(`"0.125G"`, `"192M"`, `, "20053:53/udp"`, "", `tier = "front", old = "yes"`, `tier = "back"`,
 		`net_out  = "3M"`, "", "ha       = true", "", `rpo      = "2000ms"`, "", `"65536K"`, `"96M"`, `"4096M"`, `"3G"`,
+		`, pids = 500`, "", `default = 4`, `default = 5`, `["deny out tcp/25"]`, "[]",
 		`pool    =`, "pool6 = \"fd00:9:0::/64\"\n pool =", `name        = "idle"`, `name = "renamed"`,
 		` first"]`, ` first", "`+strings.Replace(terraformKey, "AECAwQF", "AECAwQG", 1)+` second"]`)
 	w.apply("update container.idle", "update container.web", "update network.inner", "update project.acme",
 		"update volume.data")
 	changed := w.show(web)
-	if changed.ID != first.ID || changed.Limits.RAM != 192<<20 || changed.Limits.NetOut != 0 ||
+	if changed.ID != first.ID || changed.Limits.RAM != 192<<20 || changed.Limits.NetOut != 5e6 ||
 		len(changed.Ports) != 1 || changed.HighlyAvailable() ||
 		!maps.Equal(changed.Labels, map[string]string{"tier": "back"}) {
 		t.Errorf("after the change: %+v", changed)
@@ -238,7 +245,7 @@ func TestTerraform(t *testing.T) {
 	t.Log("drift")
 	w.vz("set", web, "--ram", "256M", "--publish", "20022:22", "--description", "by hand", "--firewall", "none")
 	w.vz("stop", web)
-	w.vz("project", "set", "acme", "--containers", "7")
+	w.vz("project", "set", "acme", "--containers", "7", "--firewall", "deny out tcp/26")
 	w.vz("destroy", "--now", "-y", "renamed")
 	w.apply("create container.idle", "update container.web", "update project.acme")
 	if now := w.show(web); len(now.Changes(&changed.Spec)) > 0 || now.State != cluster.Running {
@@ -278,6 +285,7 @@ func TestTerraform(t *testing.T) {
 	}
 	// The cluster does not know these attributes.
 	w.edit("ssh_keys ", "# ", "password ", "# ", "restart_on_change", "# ")
+	w.edit("pids     =", "net_out = \"5mbit\"\n pids =") // it differs from the default without a project
 	w.checkEmptyPlan()
 
 	t.Log("a user of the project, with the context of a login")

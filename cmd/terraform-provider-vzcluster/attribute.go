@@ -25,6 +25,12 @@ type object map[string][]string
 func (o object) text(key string) string { return strings.Join(o[key], ",") }
 func (o object) on(key string) bool     { return o.text(key) == "true" }
 
+// pairs returns the entries of a map.
+func (o object) pairs(key string) map[string]string {
+	m, _ := setting.ParseLabels(o[key]) // wordsOf has written them
+	return m
+}
+
 func (o object) has(key string) bool {
 	_, ok := o[key]
 	return ok
@@ -110,6 +116,7 @@ type attribute struct {
 // Settings of the table whose syntax other attributes use.
 const (
 	asText, asBool, asCount, asSize, asCores, asList = "description", "stay", "inodes", "swap", "cpus", "command"
+	asMap, asFirewall                                = "labels", "firewall"
 )
 
 // define returns an attribute that is no setting of a container. It has the syntax of the setting like, and its

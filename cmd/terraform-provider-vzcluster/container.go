@@ -203,9 +203,27 @@ func patchFor(ct api.Container, changes object) (setting.Patch, error) {
 	return parse.All(words)
 }
 
+// resetLimits gives the limits that were removed from the configuration the defaults of the container's project.
+func resetLimits(s step, o, changes object) error {
+	p, err := s.cl.Project(s, o.text("project"))
+	if err != nil {
+		return err
+	}
+	defaults, err := defaultsIn(p)
+	for _, limit := range setting.In(cluster.Limits{}) {
+		if changes.has(limit.Key) && !o.has(limit.Key) {
+			changes[limit.Key] = limit.Words(&defaults)
+		}
+	}
+	return err
+}
+
 func updateContainer(s step, o, changes object) error {
 	ct, err := ownContainer(s, o)
 	if err != nil {
+		return err
+	}
+	if err := resetLimits(s, o, changes); err != nil {
 		return err
 	}
 	patch, err := patchFor(ct, changes)

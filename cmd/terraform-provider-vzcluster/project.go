@@ -3,10 +3,15 @@ package main
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
 )
 
@@ -24,13 +29,39 @@ func quotaAttributes() []attribute {
 	}
 }
 
+// mergeLimits is setting.MergeDefaults or setting.MergeMaxima.
+type mergeLimits func(cluster.Values, map[string]string) (cluster.Values, error)
+
+func limitsAttribute(key, help string, merge mergeLimits) attribute {
+	a := define(key, asMap, optional, help)
+	a.accepts = func(has, wanted []string) bool {
+		o := object{"has": has, "wanted": wanted}
+		was, errWas := merge(nil, o.pairs("has"))
+		now, errNow := merge(nil, o.pairs("wanted"))
+		return errWas == nil && errNow == nil && maps.Equal(was, now)
+	}
+	return a
+}
+
 func projectKind() kind {
+	networks := define("networks", asMap, optional, "the granted networks, each with a quota of addresses or 0")
+	networks.preset = []string{cluster.DefaultNetwork + "=0"}
+	fresh := object{"networks": networks.preset}
 	return kind{
 		name: "project",
-		attributes: append(quotaAttributes(),
-			define("id", asText, output, "the name"), fixed("name", asText, required, "the name")),
+		attributes: append(quotaAttributes(), networks,
+			define("id", asText, output, "the name"), fixed("name", asText, required, "the name"),
+			define("firewall", asFirewall, optional, "the rules for every container, which its users cannot remove"),
+			limitsAttribute("defaults", "the limits of a new container that omits them", setting.MergeDefaults),
+			limitsAttribute("maxima", "the highest limits of a container", setting.MergeMaxima)),
+		check: func(o object) error {
+			r, err := quotaRequest(fresh, o)
+			_, errDefaults := setting.MergeDefaults(nil, r.Defaults)
+			_, errMaxima := setting.MergeMaxima(nil, r.Maxima)
+			return errors.Join(err, errDefaults, errMaxima)
+		},
 		create: func(s step, o object) (object, error) {
-			quotas, err := quotaRequest(o)
+			quotas, err := quotaRequest(fresh, o)
 			if err != nil {
 				return nil, err
 			}
@@ -45,9 +76,14 @@ func projectKind() kind {
 			return projectObject(p), err
 		},
 		update: func(s step, o, changes object) error {
-			quotas, err := quotaRequest(changes)
+			p, err := s.cl.Project(s, o.text("id"))
+			if err != nil {
+				return err
+			}
+			quotas, err := quotaRequest(projectObject(p), changes)
 			if err == nil {
-				_, err = s.cl.SetProject(s, o.text("id"), quotas)
+				p, err = s.cl.SetProject(s, o.text("id"), quotas)
+				s.warn("project "+o.text("id"), p.Notes...)
 			}
 			return err
 		},
@@ -55,29 +91,77 @@ func projectKind() kind {
 	}
 }
 
-func quotaRequest(o object) (r api.QuotaRequest, err error) {
+// quotaRequest returns the request that makes the changes to a project that has the attributes has.
+func quotaRequest(has, changes object) (r api.QuotaRequest, err error) {
 	fields := setting.Patch{}
 	for _, a := range quotaAttributes() {
-		if o.has(a.Key) {
-			if err := fields.Parse(a.Setting, o[a.Key]...); err != nil {
+		if changes.has(a.Key) {
+			if err := fields.Parse(a.Setting, changes[a.Key]...); err != nil {
 				return r, err
 			}
 		}
 	}
 	b, err := json.Marshal(fields)
-	if err != nil {
+	if err = cmp.Or(err, api.Decode(b, &r)); err != nil {
 		return r, err
 	}
-	err = api.Decode(b, &r)
-	return r, err
+	if changes.has("firewall") {
+		r.Firewall = append([]string{}, changes["firewall"]...) // nil would keep the rules
+	}
+	r.Defaults, r.Maxima = replaceLimits(has, changes, "defaults"), replaceLimits(has, changes, "maxima")
+	if !changes.has("networks") {
+		return r, nil
+	}
+	r.RevokeNetworks = slices.Sorted(maps.Keys(has.pairs("networks"))) // the API grants after it revokes
+	r.GrantNetworks = map[string]int64{}
+	for network, quota := range changes.pairs("networks") {
+		if r.GrantNetworks[network], err = strconv.ParseInt(quota, 10, 64); err != nil {
+			return r, fmt.Errorf("invalid quota %q for network %s; use a number of addresses, or 0", quota, network)
+		}
+	}
+	return r, nil
+}
+
+// replaceLimits returns the entries of a request that turn the current defaults or maxima into the changed ones.
+func replaceLimits(has, changes object, key string) map[string]string {
+	if !changes.has(key) {
+		return nil
+	}
+	entries := map[string]string{}
+	for limit := range has.pairs(key) {
+		entries[limit] = ""
+	}
+	for limit, value := range changes.pairs(key) {
+		entries[strings.ReplaceAll(limit, "-", "_")] = value
+	}
+	return entries
+}
+
+// defaultsIn returns the spec of a new container in a project for which the user has chosen nothing.
+func defaultsIn(p api.Project) (cluster.Spec, error) {
+	defaults, errDefaults := setting.MergeDefaults(nil, p.Defaults)
+	maxima, errMaxima := setting.MergeMaxima(nil, p.Maxima)
+	spec := setting.Defaults()
+	spec.Limits = cluster.ProjectRules{Defaults: defaults, Maxima: maxima}.NewLimits(spec.Limits)
+	return spec, errors.Join(errDefaults, errMaxima)
 }
 
 func projectObject(p api.Project) object {
-	return object{
+	o := object{
 		"id": {p.Name}, "name": {p.Name}, "containers": {fmt.Sprint(p.Containers)},
 		"cpus": {strconv.FormatFloat(float64(p.MilliCPU)/1000, 'f', -1, 64)}, "ram": {setting.ExactSize(p.RAM)},
 		"disk": {setting.ExactSize(p.Disk)}, "addresses": {fmt.Sprint(p.Addresses)},
 		"backups": {setting.ExactSize(p.Backups)}, "ports": {string(p.Ports)},
-		"nesting": {strconv.FormatBool(p.Nesting)},
+		"nesting": {strconv.FormatBool(p.Nesting)}, "firewall": p.Firewall, "networks": nil,
 	}
+	for key, limits := range map[string]map[string]string{"defaults": p.Defaults, "maxima": p.Maxima} {
+		o[key] = nil
+		for limit, value := range limits {
+			o[key] = append(o[key], limit+"="+value)
+		}
+	}
+	for _, grant := range p.Networks {
+		o["networks"] = append(o["networks"], fmt.Sprint(grant.Network, "=", grant.Addresses))
+	}
+	return o
 }

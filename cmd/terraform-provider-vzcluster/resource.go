@@ -36,7 +36,7 @@ type kind struct {
 	check func(o object) error // of a whole configuration; may be nil
 	// create returns the attributes of the new object. update follows with o as the changes, so create may edit o.
 	create func(s step, o object) (object, error)
-	// update applies the changed attributes. A removed one has its default. update may be repeated.
+	// read returns the current attributes that it can know, or errGone. For an import, o has only id.
 	read func(s step, o object) (object, error)
 	// update applies the attributes that the plan changes. A removed one has its default. It may be repeated.
 	update func(s step, o, changes object) error

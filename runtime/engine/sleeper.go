@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -75,7 +76,9 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		st, _ := sl.oci.Status(s.ID) // OwnRules fails without the pid
 		u, _ := sl.cgroups.Usage(s.ID)
 		record.Memory, record.Ports, record.Timer = u.Own, a.Ports, a.Timer
-		record.Reexecutes = runtime.ReexecutesAfterRestore(st.PID)
+		if runtime.ReexecutesAfterRestore(st.PID) {
+			record.InitStack = stackOf(st.PID)
+		}
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
 			return err
 		}
@@ -150,14 +153,28 @@ func (sl *Sleeper) WaitBooted(ctx context.Context, s runtime.Spec) bool {
 	return sl.inspector.WaitBooted(ctx, s)
 }
 
-// WaitForInit waits until a container's systemd has re-executed itself after since, or ctx ends. It refuses requests
-// meanwhile, and then creates its socket again.
-func (sl *Sleeper) WaitForInit(ctx context.Context, id int, since time.Time) {
+// WaitForInit waits until a container's systemd has re-executed itself and takes requests again, or ctx ends. stack is
+// that of runtime.Sleep; a new program has its stack at another address.
+func (sl *Sleeper) WaitForInit(ctx context.Context, id int, stack string) {
 	st, _ := sl.oci.Status(id) // without a pid, there is nothing to wait for
-	for due := st.Running; due && wait.Sleep(ctx, 5*time.Millisecond) == nil; {
-		socket, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/systemd/private", st.PID))
-		due = err != nil || socket.ModTime().Before(since)
+	for st.Running && wait.Sleep(ctx, 10*time.Millisecond) == nil {
+		if stackOf(st.PID) == stack {
+			continue
+		}
+		sockets, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/unix", st.PID))
+		if err != nil || bytes.Contains(sockets, []byte(" /run/systemd/private\n")) {
+			return
+		}
 	}
+}
+
+// stackOf returns "" for a process that has exited.
+func stackOf(pid int) string {
+	const startStack = 25
+	if stat, err := runtime.ReadStat(pid); err == nil && len(stat.Fields) > startStack {
+		return stat.Fields[startStack]
+	}
+	return ""
 }
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.

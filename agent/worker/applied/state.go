@@ -40,7 +40,7 @@ type Asleep struct {
 	Timer  time.Time `json:"timer,omitzero"` // as in runtime.Sleep
 	Memory int64     `json:"memory"`
 
-	Reexecutes bool `json:"reexecutes,omitempty"` // as in runtime.Sleep
+	InitStack string `json:"init_stack,omitempty"` // as in runtime.Sleep
 }
 
 // Current reports whether a has the generation and epoch of c.

@@ -114,7 +114,7 @@ func (ss *SleepSteps) Sleep(ctx context.Context, id int, idle func(runtime.Activ
 
 func asleep(record *runtime.Sleep) *applied.Asleep {
 	return &applied.Asleep{
-		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, Reexecutes: record.Reexecutes,
+		Since: time.Now().UTC(), Timer: record.Timer, Memory: record.Memory, InitStack: record.InitStack,
 	}
 }
 

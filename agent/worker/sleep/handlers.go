@@ -65,10 +65,10 @@ func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), er
 	case <-call.done:
 	}
 	switch {
-	case call.err == nil && !call.reexecutes.IsZero():
+	case call.err == nil && call.initStack != "":
 		ctx, cancel := context.WithTimeout(ctx, initPatience)
 		defer cancel()
-		k.Sleeper.WaitForInit(ctx, id, call.reexecutes)
+		k.Sleeper.WaitForInit(ctx, id, call.initStack)
 	case errors.Is(call.err, errGone):
 		err = api.Errorf(api.CodeConflict, "try again", "%s did not wake here: %v", c.Ref(), errGone)
 	case call.err != nil:

@@ -29,9 +29,9 @@ const (
 
 // wakeCall is a wake in progress, for which any number of requests may wait.
 type wakeCall struct {
-	done       chan struct{}
-	err        error
-	reexecutes time.Time // after which the container's init re-executes itself; zero: it does not
+	done      chan struct{}
+	err       error
+	initStack string // as in runtime.Sleep
 }
 
 // Wanted implements runtime.StandInEvents.
@@ -74,9 +74,7 @@ func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
 			if e.waking, e.admitted, e.wantedBy, e.rest = nil, false, "", (time.Time{}); call.err != nil {
 				e.rest = time.Now().Add(restTime)
 			} else if asleep != nil {
-				if asleep.Reexecutes {
-					call.reexecutes = since
-				}
+				call.initStack = asleep.InitStack
 				e.woke(since.Sub(asleep.Since), planned)
 			}
 		})

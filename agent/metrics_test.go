@@ -2,6 +2,7 @@ package agent_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -180,6 +181,21 @@ func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
 	s.want(1, "container_limit_events_total", `name="web"`)
 	s.want(0.5, "container_cpu_limit_cores", `name="web"`)
 	s.want(8192, "container_disk_available_bytes", `name="web"`)
+	agenttest.Eventually(t, "a wake is recorded", func() error {
+		store := l.Leader().Node().Store
+		c := store.State().Container(102)
+		report := state.ReportSleep{ID: c.ID, Host: c.Host, Generation: c.Generation, Epoch: c.Epoch}
+		for _, report.Woke = range []*cluster.Wake{nil, {Cause: "exec", MS: 250}} {
+			if _, err := store.Commit(t.Context(), report); err != nil {
+				return err
+			}
+		}
+		if store.State().Container(102).Sleep.Wakes == 0 {
+			return errors.New("the host reported its own state in between")
+		}
+		return nil
+	})
+	s.want(0.25, "container_last_wake_seconds", `name="web"`, `cause="exec"`)
 	var text string
 	agenttest.Eventually(t, "the lag is known", func() error {
 		if text = h.As(s.token).Want(http.StatusOK, api.RouteMetrics, ""); !strings.Contains(text, "replication_lag") {

@@ -283,6 +283,7 @@ IP_ADDRESS="10.77.0.9 fd00::9 203.0.113.1"
 				RAM: 1 << 30, MilliCPU: 2000, CPUCount: 2, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096,
 			},
 		},
+		Chosen: []string{"disk"}, // it was sized for the files, so a project's default must not replace it
 	}
 	always := []string{"KMEMSIZE", "DEVNODES=/dev/sda", "the name Old_Mail", "/etc/vzdump/vps.mount"}
 	newAgent(t).expect(t, want,
@@ -290,6 +291,7 @@ IP_ADDRESS="10.77.0.9 fd00::9 203.0.113.1"
 
 	want.ID, want.Name, want.Addresses, want.Network, want.Limits.Disk, want.Limits.PIDs =
 		300, "mail", []string{"192.0.2.7"}, "dmz", 5<<30, 0
+	want.Chosen = nil
 	newAgent(t).expect(t, want, always, file, "300", "--name", "mail", "--ip", "192.0.2.7", "--network", "dmz",
 		"--disk", "5G", "--pids", "0")
 }

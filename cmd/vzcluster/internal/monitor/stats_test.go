@@ -39,7 +39,7 @@ func TestStats(t *testing.T) {
 	if r := f.Run("stats", "101", "--interval", "100ms", "-o", "name"); r.Code != 0 || r.Stdout != "web\n" {
 		t.Errorf("one: %+v", r)
 	}
-	if r := f.Run("stats", "none"); r.Code != 3 || !strings.Contains(r.Stderr, "container none is not running") {
+	if r := f.Run("stats", "none"); r.Code != 3 || !strings.Contains(r.Stderr, "container none is stopped") {
 		t.Errorf("none: %+v", r)
 	}
 	if r := newAgent(t, map[api.Route]any{api.RouteStats: answer()}).Run("stats", "-o",

@@ -58,7 +58,7 @@ type counterSample struct {
 	generation, epoch uint64
 	cpu               int64 // CPU time used
 	beans             map[string]runtime.Bean
-	diskFull          error // why the disk is full, or nil
+	diskFull          string // the text of the event, or "" if the disk has space
 	at                time.Time
 	rateTotals        map[string]int64 // totals by rate name
 }
@@ -171,6 +171,9 @@ func (lw *LimitWatcher) lastHit(container int, resource string) time.Time {
 }
 
 func describeDiskFull(why error) string {
+	if why == nil {
+		return ""
+	}
 	if errors.Is(why, runtime.ErrContainerInodes) {
 		return "it ran out of inodes; raise --disk, which adds inodes, or delete files"
 	}
@@ -203,8 +206,8 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 }
 
 // compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
-// first sample is only a baseline. For other runs it records only OOM kills and refused forks, because every start
-// briefly hits some limit.
+// first sample is only a baseline. For other runs it records only a full disk, OOM kills and refused forks, because
+// every start briefly hits some limit.
 func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now time.Time) (changed bool) {
 	old, known := lw.seen[c.ID]
 	if known = known && old.generation == c.Generation && old.epoch == c.Epoch; !known {
@@ -216,14 +219,14 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 	fresh := !known && lw.inherited[c.ID] != applied.Run{Generation: c.Generation, Epoch: c.Epoch}
 	next := counterSample{
 		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{},
-		rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
+		rateTotals: map[string]int64{}, diskFull: describeDiskFull(lw.DiskStats.DiskFull(c.ID)),
 	}
 	addEvent := func(resource, what string, times int64) {
 		lw.record(c, resource, what, times)
 		changed = true
 	}
-	if known && next.diskFull != nil && old.diskFull == nil {
-		addEvent("disk", describeDiskFull(next.diskFull), 1)
+	if (known || fresh) && next.diskFull != "" && next.diskFull != old.diskFull {
+		addEvent("disk", next.diskFull, 1)
 	}
 	for _, b := range beans {
 		next.beans[b.Name] = b

@@ -42,7 +42,7 @@ func (w *oomWatch) count() int64 {
 // explain adds the kills to the reason for an abort.
 func (w *oomWatch) explain(reason error) error {
 	if n := w.count(); n > 0 {
-		return fmt.Errorf("%w; the OOM killer ended %d of the container's processes during the migration", reason, n)
+		return fmt.Errorf("%w; the OOM killer killed %d of the container's processes during the migration", reason, n)
 	}
 	return reason
 }

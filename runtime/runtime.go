@@ -90,6 +90,8 @@ type Spec struct {
 	Nesting  bool       // it may run containers itself
 	// OnNextLayer mounts the next layer and its volumes (see Layers), so that a restore changes no current disk.
 	OnNextLayer bool `json:"-"`
+	// OnlyFiles says that no process will run on the mounted root, so its volumes may have any device numbers.
+	OnlyFiles bool `json:"-"`
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`

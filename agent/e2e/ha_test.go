@@ -2,8 +2,12 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -50,6 +54,37 @@ func TestHAFailover(t *testing.T) {
 	h.waitProtected()
 	if got := h.inside(old.Name, "cat /srv/kept"); h.ct.Host != old.HA.Standby || strings.TrimSpace(got) != "last" {
 		t.Errorf("after the fault it is on %s, and has %q", h.ct.Host, got)
+	}
+}
+
+// TestHAFilesOfANewContainer copies files into a stopped container, several at once, while its first sync runs.
+func TestHAFilesOfANewContainer(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "hafiles", 3)
+	k.ensureTemplate("busybox")
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, []byte("x"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for round := range 8 {
+		name := fmt.Sprint("new", round)
+		k.vz("volume", "create", name, "--size", "64M")
+		k.vz("create", name, "--template", "busybox", "--ha", "--ram", "64M", "--disk", "64M", "--volume", name+":/srv")
+		var copies sync.WaitGroup
+		for i := range 4 {
+			copies.Go(func() {
+				for _, dir := range []string{"root", "tmp"} {
+					if r := k.try("cp", file, fmt.Sprintf("%s:/%s/copy%d", name, dir, i)); r.code != 0 {
+						t.Errorf("a copy to %s failed: %v", name, r)
+					}
+				}
+			})
+		}
+		copies.Wait()
+		k.vz("start", name)
+		if got := k.inside(name, "cat /root/copy?"); got != "xxxx" {
+			t.Errorf("the four files of %s contain %q", name, got)
+		}
 	}
 }
 

@@ -32,7 +32,7 @@ type Checkpointer struct {
 	cpu        runtime.CPUClass
 	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 
-	pauses  pauses
+	pauses  mutexes
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 

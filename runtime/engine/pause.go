@@ -13,10 +13,10 @@ import (
 // container.
 const pauseMarker = "paused"
 
-// pauses has one mutex for each container, which keeps WhileFrozen and Freeze apart.
-type pauses struct{ locks sync.Map }
+// mutexes has one mutex for each container.
+type mutexes struct{ locks sync.Map }
 
-func (p *pauses) lock(id int) (unlock func()) {
+func (p *mutexes) lock(id int) (unlock func()) {
 	mu, _ := p.locks.LoadOrStore(id, new(sync.Mutex))
 	mu.(*sync.Mutex).Lock()
 	return mu.(*sync.Mutex).Unlock

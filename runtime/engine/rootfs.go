@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/nested"
@@ -16,6 +17,9 @@ type RootFS struct {
 	disks    Disks
 	oci      runtime.OCI
 	openRoot func(root string, uidBase uint32) (runtime.Inside, error)
+
+	mounting mutexes
+	visitors sync.Map // by container, the number of calls of WithRootFS that use its mount; changed under mounting
 }
 
 // mount mounts the container's root and returns its path.
@@ -90,13 +94,10 @@ func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime
 	}
 	path := fmt.Sprintf("/proc/%d/root", st.PID)
 	if !st.Running {
-		if path, err = r.mount(ctx, s); err != nil {
+		if path, err = r.visit(ctx, s); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, r.roots.Unmount(s.ID)) }()
-		if err := nested.Attach(nested.MountPoint(path), path, 0); err != nil {
-			return err
-		}
+		defer func() { err = errors.Join(err, r.leave(s.ID)) }()
 	}
 	root, err := r.openRoot(path, s.UIDBase)
 	if err != nil {
@@ -110,4 +111,34 @@ func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime
 		}
 	}
 	return r.disks.ClassifyDiskFull(s.ID, do(root))
+}
+
+// visit mounts the root of a stopped container, or joins the visitors of that mount. After a success, call leave.
+func (r *RootFS) visit(ctx context.Context, s runtime.Spec) (string, error) {
+	defer r.mounting.lock(s.ID)()
+	s.OnlyFiles = true
+	path, err := r.mount(ctx, s)
+	if err != nil {
+		return "", err
+	}
+	n, joins := r.visitors.Load(s.ID)
+	if !joins {
+		if err := nested.Attach(nested.MountPoint(path), path, 0); err != nil {
+			return "", errors.Join(err, r.roots.Unmount(s.ID))
+		}
+		n = 0
+	}
+	r.visitors.Store(s.ID, n.(int)+1)
+	return path, nil
+}
+
+// leave undoes visit. The last visitor unmounts the root.
+func (r *RootFS) leave(id int) error {
+	defer r.mounting.lock(id)()
+	if n, _ := r.visitors.Load(id); n.(int) > 1 {
+		r.visitors.Store(id, n.(int)-1)
+		return nil
+	}
+	r.visitors.Delete(id)
+	return r.roots.Unmount(id)
 }

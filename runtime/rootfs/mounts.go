@@ -189,6 +189,8 @@ func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at strin
 			return err
 		case time.Now().After(deadline):
 			return volumeDeviceTaken(f.Source, minor)
+		case spec.OnlyFiles && r.storage.Device(image) != 0: // a sync keeps the image on the device that it attached
+			minor = 0
 		case required:
 		case r.storage.Device(image) >= loop.FirstMinor: // another container uses the volume
 			minor = r.storage.Device(image)

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -42,8 +43,16 @@ func (s Images) log() *slog.Logger {
 // incomplete names the file that replaces an image once it is complete.
 func incomplete(image string) string { return image + ".new" }
 
+// creating lets concurrent calls of Create share one image. A second one would replace the first, with its data.
+var creating singleflight.Group
+
 // Create implements runtime.Storage.
 func (s Images) Create(image string, limit runtime.Space) error {
+	_, err, _ := creating.Do(image, func() (any, error) { return nil, s.create(image, limit) })
+	return err
+}
+
+func (s Images) create(image string, limit runtime.Space) error {
 	if _, err := os.Lstat(image); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

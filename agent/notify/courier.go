@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -19,6 +20,7 @@ const (
 	longestWait = 4  // for the problems to stop changing
 	interval    = 10 // between notifications once the burst is used, and the longest time between two attempts
 	burst       = 5
+	patience    = 120 // for a recipient that the mail server defers while it accepts others
 )
 
 // change is the difference between the current problems and those that a target knows.
@@ -96,6 +98,7 @@ type courier struct {
 	send func(context.Context, *cluster.NotificationTarget, change) (delivered bool, err error)
 
 	waiting        []string  // the keys of the change that is not delivered yet
+	deferred       []string  // if set, all other recipients have that change
 	first, changed time.Time // when that change appeared, and when it last grew or shrank
 	updated        time.Time // of the target's settings
 	retry          time.Time
@@ -116,7 +119,7 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		if !co.updated.IsZero() {
 			co.status.Error = ""
 		}
-		co.updated, co.retry = t.Updated, time.Time{}
+		co.updated, co.retry, co.deferred = t.Updated, time.Time{}, nil
 		co.backoff.Reset()
 	}
 	c := compare(t, co.status.Problems, found)
@@ -124,7 +127,10 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		if len(co.waiting) == 0 {
 			co.first = now
 		}
-		co.waiting, co.changed = keys, now
+		if co.deferred != nil { // they must not delay the news for the others
+			co.retry = time.Time{}
+		}
+		co.waiting, co.changed, co.deferred = keys, now, nil
 	}
 	if len(co.waiting) == 0 {
 		co.status.Problems = c.known
@@ -142,7 +148,7 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		}
 		return
 	}
-	delivered, err := co.send(ctx, t, c)
+	delivered, err := co.attempt(ctx, *t, c, now)
 	if co.status.Problems, co.status.Error = c.after(delivered), ""; err != nil {
 		co.status.Error = err.Error()
 	}
@@ -150,9 +156,24 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		co.retry = now.Add(co.backoff.Next())
 		return
 	}
-	co.limiter.AllowN(now, 1)
 	co.backoff.Reset()
-	co.waiting, co.status.Delivered = nil, now.UTC()
+	co.waiting, co.deferred, co.status.Delivered = nil, nil, now.UTC()
+}
+
+// attempt sends a change to the recipients that lack it, and reports whether it needs no further attempt.
+func (co *courier) attempt(ctx context.Context, t cluster.NotificationTarget, c change, now time.Time) (bool, error) {
+	if co.deferred != nil {
+		t.Mail = new(*t.Mail)
+		t.Mail.To = co.deferred
+	}
+	delivered, err := co.send(ctx, &t, c)
+	if delivered && co.deferred == nil {
+		co.limiter.AllowN(now, 1)
+	}
+	if d, ok := errors.AsType[deferral](err); ok {
+		co.deferred, delivered = d.to, false
+	}
+	return delivered || co.deferred != nil && now.Sub(co.first) >= patience*co.unit, err
 }
 
 func keysOf(problems []cluster.Problem) []string { return change{begun: problems}.keys() }

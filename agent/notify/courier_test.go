@@ -133,6 +133,29 @@ func TestFailedDeliveryLosesNothing(t *testing.T) {
 	}
 }
 
+func TestDeferredRecipientIsTriedAgainAlone(t *testing.T) {
+	for refusals, want := range map[int]string{3: "ops grey", 1000: "ops"} {
+		b := newBench(t)
+		b.target.Mail = &cluster.MailSettings{To: []string{"ops", "grey"}}
+		var got []string
+		b.courier.send = func(_ context.Context, t *cluster.NotificationTarget, _ change) (bool, error) {
+			switch b.tries++; {
+			case b.tries > refusals:
+				got = append(got, t.Mail.To...)
+				return true, nil
+			case len(t.Mail.To) == 1:
+				return false, errors.New("try later")
+			}
+			got = append(got, "ops")
+			return true, deferral{errors.New("try later"), []string{"grey"}}
+		}
+		b.run(3*time.Hour, problem(cluster.TopicHost, "down", 0))
+		if strings.Join(got, " ") != want || b.tries > 20 || (b.courier.status.Error == "") != (refusals == 3) {
+			t.Errorf("after %d attempts, %q have the mail, and the status is %+v", b.tries, got, b.courier.status)
+		}
+	}
+}
+
 func TestNewSettingsAreTriedAtOnce(t *testing.T) {
 	b, down := newBench(t), problem(cluster.TopicHost, "down", 0)
 	b.broken = true

@@ -55,6 +55,12 @@ func checkMail(s cluster.MailSettings) (*cluster.MailSettings, error) {
 	return &s, nil
 }
 
+// deferral is the error of a mail that some recipients have, while the server asks to try others again later.
+type deferral struct {
+	error
+	to []string // the others
+}
+
 // sendMail sends one mail to all recipients. If the server refuses some of them, each of the others gets a copy.
 func sendMail(ctx context.Context, s *cluster.MailSettings, conf *tls.Config, m message) (delivered bool, err error) {
 	client, err := dialSMTP(ctx, s, conf)
@@ -84,9 +90,20 @@ func sendMail(ctx context.Context, s *cluster.MailSettings, conf *tls.Config, m 
 	}
 	err = send(s.To...)
 	if refusal, ok := errors.AsType[*mail.SendError](err); ok && refusal.Reason == mail.ErrSMTPRcptTo && len(s.To) > 1 {
+		var later []string
 		err = nil
 		for _, to := range s.To {
-			err = cmp.Or(err, send(to))
+			failure := send(to)
+			if refusal, ok := errors.AsType[*mail.SendError](failure); ok && refusal.ErrorCode() < 500 {
+				later = append(later, to)
+			}
+			err = cmp.Or(err, failure)
+		}
+		if delivered && err != nil {
+			err = fmt.Errorf("some recipients have the mail, but %w", err)
+		}
+		if delivered && later != nil {
+			err = deferral{err, later}
 		}
 	}
 	return delivered, err

@@ -63,9 +63,11 @@ func deliver(ctx context.Context, t *cluster.NotificationTarget, m message) (del
 		err = postWebhook(ctx, t.Webhook, conf, m)
 		delivered = err == nil
 	}
-	switch {
+	switch d, deferred := errors.AsType[deferral](err); {
 	case err == nil:
 		return delivered, nil
+	case deferred:
+		return delivered, deferral{errors.New(oneLine(d.Error())), d.to}
 	case ctx.Err() != nil:
 		return delivered, fmt.Errorf("the server has not answered within %s", sendTimeout)
 	}

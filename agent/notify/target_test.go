@@ -97,13 +97,16 @@ func TestRefusedRecipientStopsNoOther(t *testing.T) {
 	server := mailtest.Serve(t, ln)
 	s := settings{
 		Server: server.Address, TLS: cluster.MailNoTLS, From: "vz@example.com",
-		To: []string{"unknown@example.com", "ops@example.com"},
+		To: []string{"unknown@example.com", "later@example.com", "ops@example.com"},
 	}
 	delivered, err := send(t, request{Mail: &s}, storm())
 	mails := server.Mails()
 	if !delivered || !strings.Contains(fmt.Sprint(err), "unknown@") || len(mails) != 1 ||
 		!strings.Contains(mails[0].Body, "problem 499") {
 		t.Errorf("delivered: %v, error: %v, %d mails", delivered, err, len(mails))
+	}
+	if d, _ := errors.AsType[deferral](err); fmt.Sprint(d.to) != "[later@example.com]" {
+		t.Errorf("the deferred recipients are %q", d.to)
 	}
 	s.TLS = cluster.MailStartTLS
 	if delivered, err := send(t, request{Mail: &s}, storm()); delivered || !strings.Contains(err.Error(), "STARTTLS") {

@@ -35,7 +35,8 @@ func Parse(raw []byte) (Mail, error) {
 	return Mail{msg.Header.Get("To"), subject, string(body)}, err
 }
 
-// Server keeps the mail that it receives. It refuses recipients whose address begins with "unknown".
+// Server keeps the mail that it receives. It refuses recipients whose address begins with "unknown", and
+// defers those whose address begins with "later".
 type Server struct {
 	Address string // HOST:PORT
 
@@ -77,6 +78,8 @@ func (s *Server) converse(c *textproto.Conn) {
 			reply = "221 closing"
 		case strings.HasPrefix(line, "RCPT TO:<unknown"):
 			reply = "550 no such mailbox"
+		case strings.HasPrefix(line, "RCPT TO:<later"):
+			reply = "451 try again later"
 		case line == "DATA":
 			reply = s.receive(c)
 		default:

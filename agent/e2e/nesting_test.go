@@ -124,10 +124,8 @@ func TestGuestRunsDocker(t *testing.T) {
 			k.inside("outer", "cd /root/site; docker-compose up -d web")
 			k.checkDocker("outer", "after a live migration")
 
-			if suite == debian { // as the guide says
-				k.inside("outer", `cp /usr/bin/docker-init /dev/; `+
-					`echo '{"init-path": "/dev/docker-init"}' >/etc/docker/daemon.json; systemctl restart docker`)
-			}
+			k.inside("outer", `cp /usr/bin/docker-init /dev/; `+ // as the guide says
+				`echo '{"init-path": "/dev/docker-init"}' >/etc/docker/daemon.json; systemctl restart docker`)
 			k.inside("outer", "docker run --rm --init box ls")
 		})
 	}

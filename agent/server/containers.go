@@ -204,7 +204,11 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 // chooseProject sets the project of a request for new containers, in its stored form, and adds the project's defaults.
 func (ca *containerAPI) chooseProject(r *http.Request, req *api.CreateRequest) (err error) {
 	req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name)
-	*req = req.WithDefaults(ca.Store.State().RulesOf(req.Project))
+	s := ca.Store.State()
+	*req = req.WithDefaults(s.RulesOf(req.Project))
+	if p := s.Project(req.Project); p != nil && err == nil { // before placement, which would blame the capacity
+		err = p.AdmitLimits(nil, &cluster.Container{Spec: req.Spec})
+	}
 	return err
 }
 

@@ -46,6 +46,8 @@ func TestProjectDefaultsAndMaxima(t *testing.T) {
 	for _, u := range []*agenttest.User{hc.customer, hc.admin} {
 		u.Want(http.StatusForbidden, api.RouteSet.With("web")+"?project=acme", `{"net_out":"51mbit"}`)
 		u.Want(http.StatusForbidden, api.RouteCreate+"?project=acme", small("bad", `"write_rate":0`))
+		u.Want(http.StatusForbidden, api.RouteCreate+"?project=acme", // no host has that capacity
+			`{"name":"huge","template":"tiny","ram":"1T","pids":5001}`)
 	}
 }
 

@@ -25,13 +25,10 @@ func (s *State) checkRules(before *State, replaced *cluster.Container) error {
 			continue
 		}
 		p := s.Project(c.Project) // checkProjects has found it
-		if err := s.admitNICs(before, p, former, c); err != nil {
-			return err
-		}
 		if former != nil && former.InTrash() && !c.InTrash() {
-			former = nil // it has kept its addresses in the trash, but not its share of the other resources
+			former = nil // a container that has replaced it may have kept the same exceptions
 		}
-		if err := p.AdmitLimits(former, c); err != nil {
+		if err := cmp.Or(s.admitNICs(before, p, former, c), p.AdmitLimits(former, c)); err != nil {
 			return err
 		}
 	}

@@ -56,15 +56,30 @@ func TestRulesHoldHoweverAContainerComesToBe(t *testing.T) {
 					t.Errorf("%s may send %s", ct.Ref(), ct.NetOut)
 				}
 			}
-			if name == "trash" { // it has kept its address
+			refuses(t, must(t, s, withRules(cluster.ProjectRules{Networks: map[string]int64{}})), c, cluster.ErrQuota)
+			if name == "trash" { // it has kept its address, which counts for the quota
 				return
 			}
-			for _, grants := range []map[string]int64{{}, {cluster.DefaultNetwork: 2}} {
-				refuses(t, must(t, s, withRules(cluster.ProjectRules{Networks: grants})), c, cluster.ErrQuota)
-			}
+			refuses(t, must(t, s, withRules(cluster.ProjectRules{Networks: map[string]int64{cluster.DefaultNetwork: 2}})),
+				c, cluster.ErrQuota)
 			must(t, s, withRules(cluster.ProjectRules{Networks: map[string]int64{cluster.DefaultNetwork: 3}}), c)
 		})
 	}
+}
+
+func TestSecondInterfaceIsClonedButNotMultipliedUnderAMaximum(t *testing.T) {
+	s, _ := origins(t)
+	create := createIn("acme", 110, "two")
+	create.Container.NICs = []cluster.NIC{{Name: "eth1"}}
+	s = must(t, s, create)
+	cloned := must(t, s, cloneOf(s, 110, ""))
+	if was, is := s.Container(110).NICs[0], cloned.Container(cloned.Operation("task").Task.Clone).NICs; len(is) != 1 ||
+		is[0].MAC == was.MAC || len(is[0].Addresses) != len(was.Addresses) || is[0].Addresses[0] == was.Addresses[0] {
+		t.Errorf("the original has %+v, and the clone has %+v", was, is)
+	}
+	s = must(t, s, withRules(cluster.ProjectRules{Maxima: cluster.Values{"net_out": cluster.BitRate(1e6)}}))
+	refuses(t, s, cloneOf(s, 110, ""), cluster.ErrQuota)
+	refuses(t, must(t, s, TrashContainer{110, at(5)}), RestoreContainer{ID: 110}, cluster.ErrQuota)
 }
 
 func TestCopyOfADisabledContainerIsDisabled(t *testing.T) {

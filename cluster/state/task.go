@@ -142,6 +142,13 @@ func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cl
 	if ip == "" && from.DHCP {
 		ip = strings.Join(s.similarAddresses(from.AllNICs()[0], false), ",")
 	}
+	as.NICs = nil
+	for _, n := range from.NICs {
+		as.NICs = append(as.NICs, cluster.NIC{
+			Index: n.Index, Name: n.Name, Network: cluster.ExactNetwork(n.Network),
+			Addresses: s.similarAddresses(n, false),
+		})
+	}
 	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
 	if err != nil {
 		return err

@@ -147,7 +147,8 @@ const report = (text: string, { notes = [] }: Project) => toast([text, ...notes.
 
 const grants = (project: Project) => project.networks ?? [];
 
-const pairs = (values: Record<string, string> = {}) => Object.entries(values).map(([key, value]) => `${key}=${value}`);
+const pairs = (values: Record<string, string> = {}) =>
+  Object.entries(values).map(([key, value]) => `${key.replaceAll("_", "-")}=${value}`);
 
 const lines = (text: string) =>
   text

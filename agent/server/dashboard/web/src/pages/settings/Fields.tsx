@@ -1,6 +1,6 @@
 import { Plus, X } from "lucide-preact";
 import { path, reword, titleOf, useAccess, useQuery, useStatus } from "../../api";
-import type { Network, Setting, Volume } from "../../api";
+import type { Network, Project, Setting, Volume } from "../../api";
 import { sentence } from "../../format";
 import { Button, Checkbox, Field, SelectField, TextField } from "../../kit";
 import { href } from "../../router";
@@ -161,8 +161,12 @@ function SettingField(props: Bound & { setting: Setting; project: string; locked
   const { setting, project, locked, ...bound } = props;
   const { key, kind, list, unset, help } = setting;
   const { hint = sentence(reword(help.replace(/ \(repeatable\)|repeatable; /, ""))) + ".", ...look } = looks[key] ?? {};
-  const field = { label: titleOf(key), hint, ...bound };
-  const networks = useQuery<Network[]>(key === "network" ? path`/v1/networks?project=${project}` : null).data;
+  const rules = useQuery<Project[]>("/v1/projects").data?.find(({ name }) => name === project);
+  const most = rules?.maxima?.[key];
+  const field = { label: titleOf(key), hint: most ? `At most ${most} in this project. ${hint}` : hint, ...bound };
+  const networks = useQuery<Network[]>(key === "network" ? path`/v1/networks?project=${project}` : null).data?.filter(
+    (n) => !rules || n.project === project || rules.networks?.some((grant) => grant.network === n.name),
+  );
   const hosts = useStatus().data?.hosts?.filter((host) => !host.witness);
   const named = key === "network" ? networks : key === "pin" ? hosts : undefined;
   const choices = look.choices ?? named?.map(({ name }) => name!);

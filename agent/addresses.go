@@ -39,13 +39,12 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 	return api.ReconnectReply{Host: name, Address: address}, err
 }
 
-// updateHostRecord commits this host's capacity, labels, version, CPU class, WireGuard key and boot if its record
-// differs. It then keeps the addresses in the record current until ctx is done, because the replica may have been
-// behind at first.
+// updateHostRecord commits this host's capacity, labels, CPU class, WireGuard key and boot if its record differs. It
+// then keeps the addresses in the record current until ctx is done, because the replica may have been behind at first.
 func (a *Agent) updateHostRecord(ctx context.Context) error {
 	n := a.node.Load()
 	want := state.UpdateHost{
-		Name: a.cfg.Name, Version: a.deps.Version,
+		Name:   a.cfg.Name,
 		Labels: map[string]string{}, // nil would mean unchanged
 	}
 	if !n.witness {
@@ -56,7 +55,7 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 	// A separate command: containers must start even if the addresses are refused.
 	moved := state.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
 	h := n.store.State().Host(want.Name)
-	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity ||
+	if h != nil && (h.Capacity != want.Capacity ||
 		want.Boot != "" && h.Boot != want.Boot || h.WireGuard != want.WireGuard ||
 		h.CPUClass != want.CPUClass || !maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
 		if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {

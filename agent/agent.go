@@ -5,6 +5,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -66,6 +68,7 @@ type Deps struct {
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
 	Log       *slog.Logger                     // nil: discarded
 	Version   string
+	Level     cluster.Level    // only tests set it; zero: cluster.CurrentLevel
 	CPUClass  string           // its name
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
@@ -105,7 +108,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
 	}
-	deps.Timing = deps.Timing.WithDefaults()
+	deps.Timing, deps.Level = deps.Timing.WithDefaults(), cmp.Or(deps.Level, cluster.CurrentLevel)
 	a := &Agent{
 		cfg: cfg, deps: deps, log: deps.Log.With("host", cfg.Name),
 		ready: make(chan struct{}), done: make(chan struct{}),

@@ -156,6 +156,7 @@ func (a *Agent) hostRecord(key string) cluster.Host {
 		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, State: cluster.HostActive,
 		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Key: key,
 		Joined: time.Now().UTC(), Version: a.deps.Version, CPUClass: a.deps.CPUClass, WireGuard: a.wireGuard(),
+		Level: a.deps.Level,
 	}
 }
 

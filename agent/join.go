@@ -97,8 +97,9 @@ func (a *Agent) joinAsHost(ctx context.Context, req api.JoinRequest) error {
 
 // planJoin asks the cluster for its network and chooses how to connect to it. The token stays valid.
 func (a *Agent) planJoin(ctx context.Context, req api.JoinRequest) (connection, error) {
-	reply, err := callEnroll(ctx, req.Address,
-		api.EnrollRequest{Token: req.Token, Name: a.cfg.Name, DryRun: true, WireGuard: a.wireGuard()})
+	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{
+		Token: req.Token, Name: a.cfg.Name, DryRun: true, WireGuard: a.wireGuard(), Level: a.deps.Level,
+	})
 	if err != nil {
 		return connection{}, err
 	}
@@ -166,6 +167,7 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	enroll := api.EnrollRequest{
 		Token: req.Token, Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, CSR: csr,
 		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version, Witness: req.Witness,
+		Level: a.deps.Level,
 	}
 	if !req.Witness {
 		enroll.CPUClass, enroll.WireGuard = a.deps.CPUClass, a.wireGuard()

@@ -122,6 +122,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	n.listener = peer.NewListener(ln, n.peers, a.log)
 	n.listener.Epoch = n.peers.Epoch
 	conf := a.deps.Raft
+	conf.Level, n.peers.Level = a.deps.Level, a.deps.Level
 	conf.MarkFile, conf.Start, conf.HoldVotes = host.Disk.Mark(), host.Disk.Epoch().Start, true
 	conf.Dir, conf.Name, conf.Address, conf.Log = host.Disk.Raft, a.cfg.Name, a.cfg.Advertise, a.log
 	if n.store, err = store.Open(a.ctx, conf, n.listener.For(peer.ProtoRaft), n.peers, a.deps.Timing); err != nil {
@@ -206,6 +207,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("notifications", n.notifier.Run)
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
+	a.spawn("version", afterReplay(a.reportVersion))
 	a.spawn("host record", afterReplay(a.updateHostRecord))
 	if a.deps.Addresses != nil {
 		a.spawn("host addresses", afterReplay(a.reportAddresses))

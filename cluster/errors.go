@@ -15,7 +15,7 @@ var (
 	ErrStale    = errors.New("stale")                      // the owner, generation or operation has changed
 	ErrLocked   = errors.New("locked")                     // an operation is in progress
 	ErrToken    = errors.New("token not valid")            // unknown, used or expired
-	ErrNewer    = errors.New("written by a newer version") // a command or snapshot of a later version
+	ErrNewer    = errors.New("written by a newer version") // data or a request for which an agent is too old
 )
 
 // refusal is an error message for the user that wraps its kind.

@@ -44,6 +44,7 @@ type Host struct {
 	Certificate HostCertificate   `json:"certificate,omitzero"`
 	Joined      time.Time         `json:"joined"`
 	Version     string            `json:"version,omitempty"`
+	Level       Level             `json:"level,omitempty"`     // the feature level of that version
 	CPUClass    string            `json:"cpu_class,omitempty"` // processes can move only between hosts of one class
 	// changes at every boot; a replica that has this value has applied all earlier entries
 	Boot      string   `json:"boot,omitempty"`

@@ -108,7 +108,7 @@ func (m *outgoing) disconnect() {
 
 // hello announces the operation and receives the checksums of the blocks that the target already has.
 func (m *outgoing) hello() (err error) {
-	msg := helloMsg{Version: Version, Operation: m.op.ID}
+	msg := helloMsg{Level: cluster.CurrentLevel, Operation: m.op.ID}
 	if m.Describe != nil {
 		offer, err := m.Describe(m.spec.ID, m.live)
 		offer.PostCopy = m.postCopy

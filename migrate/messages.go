@@ -32,10 +32,10 @@ const (
 )
 
 type helloMsg struct {
-	Version   int         `json:"version"`
-	Operation string      `json:"operation"`
-	Source    *SourceInfo `json:"source,omitempty"`
-	Disks     []int64     `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
+	Level     cluster.Level `json:"level"` // of the source
+	Operation string        `json:"operation"`
+	Source    *SourceInfo   `json:"source,omitempty"`
+	Disks     []int64       `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
 // readyMsg is followed by chunks with the checksums of the disk blocks that the target already has.
@@ -88,6 +88,5 @@ type boot struct {
 
 // reconnectMsg opens a connection that replaces one that broke during post-copy.
 type reconnectMsg struct {
-	Version   int    `json:"version"`
 	Operation string `json:"operation"`
 }

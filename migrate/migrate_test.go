@@ -708,7 +708,7 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	target, src := r.target(r.agents["b"]), r.source(r.agents["a"])
 	src.Describe = func(_ int, live bool) (SourceInfo, error) {
 		return SourceInfo{
-			Version: Version, Host: "a", Live: live,
+			Level: cluster.CurrentLevel, Host: "a", Live: live,
 			Facts: runtime.Facts{CRIU: 40201, CPU: runtime.CPUClass{Kind: "amd64", Features: []string{"avx2"}}},
 		}, nil
 	}

@@ -34,7 +34,7 @@ func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
 
 func TestCopiesCountAgainstTheTargetsMemoryAndDisk(t *testing.T) {
 	const gib = 1 << 30
-	o := SourceInfo{Version: Version, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
+	o := SourceInfo{Level: cluster.CurrentLevel, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
 	o.Need.RAM = gib
 	o.Need.Memory = runtime.Footprint{Used: gib, Sharing: runtime.Sharing{Shared: 8 * gib, Copies: 2 * gib}}
 	for free, want := range map[runtime.Capacity]string{

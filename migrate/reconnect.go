@@ -72,7 +72,7 @@ func (src *Source) servePagesOnce(
 		c.Unthrottle()
 	}
 	s := wire.New(conn)
-	if err := s.Send(msgReconnect, reconnectMsg{Version, op.ID}); err != nil {
+	if err := s.Send(msgReconnect, reconnectMsg{op.ID}); err != nil {
 		return false, err
 	}
 	k, body, err := s.Receive()
@@ -145,9 +145,6 @@ func (t *Target) reconnect(conn io.Closer, s *wire.Stream, body []byte, peer str
 	var msg reconnectMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", peer, err)
-	}
-	if msg.Version != Version {
-		return s.SendError(fmt.Sprintf("%s uses version %d of the migration protocol", t.Name, Version))
 	}
 	t.lazyCopies.mu.Lock()
 	a := t.lazyCopies.copies[msg.Operation]

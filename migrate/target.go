@@ -152,9 +152,8 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 	if err := a.s.Decode(k, body, msgHello, &hello, a.peer); err != nil {
 		return err
 	}
-	if hello.Version != Version {
-		return fmt.Errorf("host %s uses version %d of the migration protocol and %s uses version %d; "+
-			"upgrade the older host", a.peer, hello.Version, a.Name, Version)
+	if err := cluster.CheckPeer(a.Name, a.peer, hello.Level); err != nil {
+		return err
 	}
 	if _, _, err := a.readOperation(ctx, hello.Operation); err != nil {
 		return err

@@ -21,24 +21,29 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		say        func(*wire.Stream)
 		want       string
 	}{
-		"unknown operation": {"a", "b", hello(helloMsg{Version: Version, Operation: "op9"}), "record"},
+		"unknown operation": {"a", "b", hello(helloMsg{Level: cluster.CurrentLevel, Operation: "op9"}), "record"},
 		"another source": {
-			"c", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+			"c", "b", hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation}), "not a running migration",
 		},
 		"another target": {
-			"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+			"a", "c", hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation}), "not a running migration",
 		},
 		"its own target": {
-			"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration",
+			"b", "b", hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation}), "not a running migration",
 		},
-		"version":  {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
+		"distant version": {"a", "b", hello(helloMsg{Level: cluster.CurrentLevel + 2, Operation: operation}), "upgrade b"},
+		"next version": { // it passes the handshake
+			"a", "b", func(s *wire.Stream) {
+				_ = s.Send(msgHello, map[string]any{"level": cluster.CurrentLevel + 1, "operation": "op9", "hint": true})
+			}, "record",
+		},
 		"no hello": {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *wire.Stream) {
-			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
+			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.Send(msgAllow, struct{}{})
 		}, "unexpected message"},
 		"prepare twice": {"a", "b", func(s *wire.Stream) {
-			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
+			hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.Send(msgPrepare, struct{}{})
 			_ = s.Send(msgPrepare, struct{}{})
 		}, "unexpected message"},

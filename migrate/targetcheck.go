@@ -10,15 +10,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Version is the version of the migration protocol.
-const Version = 4
-
 // Blocker describes something that blocks a migration, and its remedy.
 type Blocker = cluster.Blocker
 
 // SourceInfo describes the source host and the container that it wants to send.
 type SourceInfo struct {
-	Version  int                  `json:"version"`
+	Level    cluster.Level        `json:"level"`
 	Host     string               `json:"host"`
 	Live     bool                 `json:"live"`
 	PostCopy bool                 `json:"post_copy,omitempty"`
@@ -61,9 +58,9 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	add := func(remedy, format string, args ...any) {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy})
 	}
-	if o.Version != Version {
-		add("upgrade the older host", "%s uses version %d of the migration protocol and %s uses version %d", o.Host,
-			o.Version, p.Host, Version)
+	if !cluster.CurrentLevel.WorksWith(o.Level) {
+		add("upgrade the older host", "%s has feature level %d and %s has level %d, which are too far apart", o.Host,
+			o.Level, p.Host, cluster.CurrentLevel)
 	}
 	if p.Template != "" {
 		add("start a host that has it, or build it again", "%s cannot fetch the template: %s", p.Host, p.Template)

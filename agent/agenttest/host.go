@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Host is one host of a Cluster. Its engine, its templates and its files survive restarts of its agent.
@@ -32,7 +33,8 @@ type Host struct {
 	Engine  *Engine
 	Images  *Templates
 
-	// Config, Connector and WireGuard may be changed while the agent is stopped.
+	// Config, Level, Connector and WireGuard may be changed while the agent is stopped.
+	Level     cluster.Level // the feature level that the agent claims; zero: that of the build
 	Config    config.Config
 	Connector Connector
 	WireGuard WireGuard
@@ -51,13 +53,16 @@ func (h *Host) deps() agent.Deps {
 		mover: l.Mover,
 	}
 	deps := agent.Deps{
-		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test",
+		Runtime: h.Engine.Runtime(), Connector: h.Connector, Images: h.Images, Version: "test", Level: h.Level,
 		CPUClass: l.CPUClasses[name], WireGuard: &h.WireGuard,
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := migrations
 			f.a = a
 			return &f, &f
 		},
+	}
+	if h.Level != 0 {
+		deps.Version = fmt.Sprintf("0.%d.0", h.Level)
 	}
 	if os.Getenv("VZ_TEST_LOG") != "" {
 		deps.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("test",
@@ -113,6 +118,16 @@ func (h *Host) Start() {
 	}
 	h.Client, err = client.New("unix://"+a.SocketPath(), nil)
 	Must(h.T, err)
+}
+
+// RunUntilFailure runs an agent that is expected to exit by itself, and returns its error.
+func (h *Host) RunUntilFailure() error {
+	h.T.Helper()
+	a, err := agent.New(h.Config, h.deps())
+	Must(h.T, err)
+	ctx, cancel := context.WithTimeout(h.T.Context(), WaitTimeout)
+	defer cancel()
+	return a.Run(ctx)
 }
 
 // Interrupt tells the agent to stop, and does not wait for it. Call Stop afterwards.

@@ -132,7 +132,7 @@ func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 
 func (f *fakeMigrator) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 	return migrate.SourceInfo{
-		Version: migrate.Version, Host: f.a.Config.Name, Live: live,
+		Level: cluster.CurrentLevel, Host: f.a.Config.Name, Live: live,
 		Need: runtime.Requirements{Capacity: runtime.Capacity{RAM: int64(id)}},
 	}, nil
 }

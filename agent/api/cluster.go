@@ -7,6 +7,9 @@ import (
 // HeaderStale is "1" in a response that a host served from its last known state instead of the leader's.
 const HeaderStale = "X-Stale"
 
+// HeaderLevel holds the feature level of the client that sent a request. It is optional.
+const HeaderLevel = "X-Vz-Level"
+
 // Status is an overview of the cluster.
 type Status struct {
 	Host   string `json:"host"`   // the host that was asked
@@ -23,6 +26,11 @@ type Status struct {
 
 	// CAFingerprint is the SHA-256 hash of the cluster's CA certificate, which users confirm when they log in.
 	CAFingerprint string `json:"ca_fingerprint,omitempty"`
+
+	// Level is the highest feature level that the cluster has used. A host cannot go back to a version below it.
+	Level cluster.Level `json:"level,omitempty"`
+	// Upgrade says which hosts have which version, and which of them to upgrade. It is empty if all have the same.
+	Upgrade string `json:"upgrade,omitempty"`
 
 	SleepPercent int64 `json:"sleep_percent,omitempty"` // as in the policy
 
@@ -74,6 +82,7 @@ type EnrollRequest struct {
 	Capacity cluster.Resources `json:"capacity"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Version  string            `json:"version"`
+	Level    cluster.Level     `json:"level,omitempty"` // the feature level of Version
 	CPUClass string            `json:"cpu_class,omitempty"`
 	DryRun   bool              `json:"dry_run,omitempty"` // keep the token valid, and return only the network
 

@@ -26,9 +26,10 @@ const (
 	CodeStale    Code = "stale"  // the owner, generation or operation has changed
 	CodeLocked   Code = "locked" // an operation on the container is in progress
 
-	CodeUnauthenticated Code = "unauthenticated" // the API token is missing, invalid, expired or revoked
-	CodeRateLimited     Code = "rate_limited"    // too many failed logins, changes or open requests
-	CodeTOTPRequired    Code = "totp_required"   // the password is right, and the request lacks the TOTP code
+	CodeUpgradeRequired Code = "upgrade_required" // an agent or the client is too old for the request
+	CodeUnauthenticated Code = "unauthenticated"  // the API token is missing, invalid, expired or revoked
+	CodeRateLimited     Code = "rate_limited"     // too many failed logins, changes or open requests
+	CodeTOTPRequired    Code = "totp_required"    // the password is right, and the request lacks the TOTP code
 )
 
 // Error is an API error. Message says what failed, and Hint says what to do next.
@@ -81,7 +82,7 @@ func (c Code) Exit() int {
 		return 5
 	case CodeTimeout:
 		return 6
-	case CodeRefused, CodeQuota:
+	case CodeRefused, CodeQuota, CodeUpgradeRequired:
 		return 7
 	}
 	return 1
@@ -96,7 +97,7 @@ func (c Code) HTTP() int {
 		return http.StatusNotFound
 	case CodeConflict, CodeStale, CodeLocked:
 		return http.StatusConflict
-	case CodeNoFit, CodeRefused:
+	case CodeNoFit, CodeRefused, CodeUpgradeRequired:
 		return http.StatusUnprocessableEntity
 	case CodeNoQuorum:
 		return http.StatusServiceUnavailable

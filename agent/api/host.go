@@ -26,6 +26,7 @@ type Host struct {
 	Key           string            `json:"key"` // SHA-256 of the host's pinned public key
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
+	Level         cluster.Level     `json:"level"`               // the feature level of Version
 	CPUClass      string            `json:"cpu_class,omitempty"` // live migration needs the same class on both hosts
 	Boot          string            `json:"boot,omitempty"`      // changes when the host boots
 	Orphans       int               `json:"orphans,omitempty"`   // number last reported
@@ -52,6 +53,7 @@ func NewHost(h *cluster.Host) Host {
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
+		Level: h.Level.OrFirst(),
 	}
 }
 

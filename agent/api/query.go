@@ -54,3 +54,12 @@ func (info RouteInfo) CheckQuery(raw string) error {
 	}
 	return nil
 }
+
+// CheckNoBody fails with CodeUsage if a request has data that its route would ignore. Length is the Content-Length.
+func (info RouteInfo) CheckNoBody(length int64) error {
+	if info.Request != nil || length <= int64(len("null\n")) || info.Access == PeersOnly ||
+		info.Access == HostCertificate {
+		return nil
+	}
+	return Errorf(CodeUsage, "send the request without a body", "%s takes no request body", info.Route)
+}

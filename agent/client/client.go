@@ -118,6 +118,7 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	if body != nil {
 		req.Header.Set("Content-Type", string(media))
 	}
+	req.Header.Set(api.HeaderLevel, strconv.Itoa(int(cluster.CurrentLevel)))
 	setIdempotencyKey(req, route)
 	resp, err := c.http.Do(req)
 	if err != nil {

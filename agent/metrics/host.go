@@ -12,6 +12,11 @@ import (
 
 func (s *scrape) host() {
 	s.emit(metric{"build_info", "version goversion", "The agent's version; always 1."}, 1, s.Version, runtime.Version())
+	s.emit(metric{"host_feature_level", "", "The feature level that the agent supports."}, float64(s.Peers.Level))
+	s.emit(metric{"used_feature_level", "", "The highest feature level that the cluster has used."},
+		float64(s.state.Level()))
+	s.emit(metric{"mixed_versions", "", "Whether the hosts have different versions, including those that are off."},
+		oneIf(s.state.DescribeUpgrade() != ""))
 	s.emit(metric{"host_healthy", "", "Whether the host is healthy."}, oneIf(s.Peers.Healthy(s.Host)))
 	h := s.state.Host(s.Host)
 	if h == nil { // it has just joined

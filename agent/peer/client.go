@@ -55,6 +55,8 @@ type Client struct {
 	Epoch string
 	// MissingFor, if set, returns for how long a host is already known to be silent, or 0.
 	MissingFor func(host string) time.Duration
+	// Level is the feature level of this agent.
+	Level cluster.Level
 	// RunID is unique to this run of the agent.
 	RunID string
 	// Transport sends requests to https://HOST/... with this host's certificate.

@@ -55,7 +55,7 @@ func (p *Client) Handlers(ctx context.Context) rpc.Handlers {
 		if ctx.Err() != nil {
 			return PingReply{}, nil
 		}
-		return PingReply{p.RunID}, nil
+		return PingReply{p.RunID, p.Level}, nil
 	})}
 }
 

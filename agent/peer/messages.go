@@ -10,7 +10,8 @@ import (
 
 // PingReply is the response to a liveness probe.
 type PingReply struct {
-	Agent string `json:"agent"` // the agent's run ID; empty while it shuts down
+	Agent string        `json:"agent"`           // the agent's run ID; empty while it shuts down
+	Level cluster.Level `json:"level,omitempty"` // its feature level; 0 while it shuts down
 }
 
 // SyncRequest asks a container's host to respond once it has applied the epoch and, if set, the limits, NICs and DNS

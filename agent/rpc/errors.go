@@ -29,6 +29,7 @@ func errorCodes() []struct {
 		{cluster.ErrInvalid, api.CodeUsage},
 		{cluster.ErrStale, api.CodeStale},
 		{cluster.ErrLocked, api.CodeLocked},
+		{cluster.ErrNewer, api.CodeUpgradeRequired},
 		{cluster.ErrToken, api.CodeDenied},
 		{raftstore.ErrNotLeader, api.CodeNoQuorum},
 		{raftstore.ErrUnknownOutcome, api.CodeNoQuorum},

@@ -29,13 +29,13 @@ func NoRoute(mux *http.ServeMux) http.HandlerFunc {
 			}
 		}
 		if len(allowed) == 0 {
-			Respond(w, nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version",
-				"unknown route %s %s", r.Method, r.URL.Path))
+			Respond(w, nil, ExplainUnknown(r, api.Errorf(api.CodeNotFound,
+				"check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path)))
 			return
 		}
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
-		Respond(w, nil, api.Errorf(api.CodeMethod, "use "+strings.Join(allowed, ", "), "%s does not allow %s",
-			r.URL.Path, r.Method))
+		Respond(w, nil, ExplainUnknown(r, api.Errorf(api.CodeMethod, "use "+strings.Join(allowed, ", "),
+			"%s does not allow %s", r.URL.Path, r.Method)))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // DefaultWait is how long a request waits for its outcome unless it sets its own timeout.
@@ -90,12 +91,18 @@ func ReadBody(r *http.Request) ([]byte, error) {
 	return body, nil
 }
 
-// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields, and what the
-// request's Policy forbids.
+// ReadJSON decodes the request body into to. It accepts an empty body. It rejects unknown fields unless the route is
+// tolerant, and what the request's Policy forbids.
 func ReadJSON(r *http.Request, to any) error {
 	body, err := ReadBody(r)
 	if err == nil && len(bytes.TrimSpace(body)) > 0 {
 		err = api.Decode(body, to)
+	}
+	if cluster.IsUnknownField(err) {
+		if !api.Route(r.Pattern).Tolerant() {
+			return ExplainUnknown(r, err)
+		}
+		err = json.Unmarshal(body, to)
 	}
 	if err != nil {
 		return err

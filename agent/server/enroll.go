@@ -41,7 +41,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
 		return nil, err
 	}
-	joining := &cluster.Host{Name: req.Name, Witness: req.Witness, WireGuard: req.WireGuard}
+	joining := &cluster.Host{Name: req.Name, Witness: req.Witness, WireGuard: req.WireGuard, Level: req.Level}
 	if err := s.CheckMayJoin(joining); err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
 			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness,
-			CPUClass: req.CPUClass, WireGuard: req.WireGuard,
+			CPUClass: req.CPUClass, WireGuard: req.WireGuard, Level: req.Level,
 		},
 		TokenID: token.ID, At: now,
 	})

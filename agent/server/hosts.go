@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -163,7 +164,11 @@ func (ha *hostAPI) handleSettingsUpdate(r *http.Request) (any, error) {
 	if err := rpc.ReadJSON(r, &req); err != nil {
 		return nil, err
 	}
-	if err := req.Policy.Check(); err != nil {
+	s := ha.Store.State()
+	if err := checkClientKnows(r, "the cluster's settings", []any{s.Policy(), s.Automation()}); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(s.CheckHostsHave(cluster.LevelOf(req)), req.Policy.Check()); err != nil {
 		return nil, err
 	}
 	if err := req.Automation.Check(); err != nil {

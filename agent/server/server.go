@@ -6,6 +6,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"log/slog"
@@ -80,8 +81,8 @@ func New(standalone rpc.Handlers) *Server {
 	s := &Server{standalone: standalone, refusal: rpc.ErrNoCluster()}
 	for _, info := range api.Routes() {
 		s.mux.HandleFunc(string(info.Route), s.guard.Wrap(info, func(w http.ResponseWriter, r *http.Request) {
-			if err := info.CheckQuery(r.URL.RawQuery); err != nil {
-				rpc.Respond(w, nil, err)
+			if err := cmp.Or(info.CheckQuery(r.URL.RawQuery), info.CheckNoBody(r.ContentLength)); err != nil {
+				rpc.Respond(w, nil, rpc.ExplainUnknown(r, err))
 				return
 			}
 			s.handler(info.Route)(w, r)
@@ -95,7 +96,9 @@ func New(standalone rpc.Handlers) *Server {
 }
 
 // ServeHTTP implements http.Handler.
-func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.mux.ServeHTTP(w, r) }
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mux.ServeHTTP(w, rpc.WithExplainer(r, s.explainUnknown))
+}
 
 func (s *Server) handler(route api.Route) http.HandlerFunc {
 	if m := s.member.Load(); m != nil {

@@ -25,6 +25,7 @@ func (vw *views) status(r *http.Request) api.Status {
 		Hosts:   vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
 	s.Epoch = vw.Epoch.Number
+	s.Level, s.Upgrade = vw.Store.State().Level(), vw.Store.State().DescribeUpgrade()
 	if settings := vw.Store.State().Settings(); settings != nil {
 		s.CAFingerprint, _ = trust.CAHash(settings.CACert) // the state holds only valid certificates
 	}

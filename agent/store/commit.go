@@ -66,9 +66,15 @@ func CommitAs[R any](ctx context.Context, s *Store, c state.Command) (R, error) 
 	return r, err
 }
 
-// apply is the only caller of the raft node's Apply.
+// apply is the only way to the raft node's Apply.
 func (s *Store) apply(ctx context.Context, c state.Command) (any, error) {
-	result, err := s.node.Apply(ctx, state.Once(c, rpc.IdempotencyKey(ctx)))
+	entry := state.Once(c, rpc.IdempotencyKey(ctx))
+	if level := cluster.LevelOf(entry); level > s.State().Level() {
+		if result, raised, err := s.raiseLevel(ctx, level, entry); !raised {
+			return result, err
+		}
+	}
+	result, err := s.node.Apply(ctx, entry)
 	if err == nil && awaitedByFollowers(c) && len(s.State().Hosts()) > 1 {
 		// Followers learn of a commit with the next entry, which may take long. Without a quorum there is none to tell.
 		go func() { _ = s.node.Barrier(s.ctx) }()

@@ -9,12 +9,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
 // fsm feeds committed log entries to the State. Raft calls it from one goroutine.
 type fsm struct {
 	state     atomic.Pointer[state.State]
+	level     cluster.Level // of this replica
 	failed    chan struct{} // closed by fail
 	failpoint func(point string) error
 	index     atomic.Uint64 // of the last applied command
@@ -58,6 +60,9 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	f.hitFailpoint("raft.committed", command)
 	state := f.state.Load()
 	next, result, err := state.ApplyAt(command, entry.AppendedAt)
+	if err := next.Level().CheckRunsAt(f.level); err != nil {
+		return applied{err: f.fail(err)}
+	}
 	f.state.Store(next)
 	f.advance(position{entry.Index, entry.Term}, next != state)
 	f.index.Store(entry.Index)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -37,6 +38,7 @@ type history struct {
 	dir       string
 	log       raft.LogStore
 	snapshots raft.SnapshotStore
+	level     cluster.Level // of this replica
 }
 
 func (h history) path() string { return filepath.Join(h.dir, "applied") }
@@ -110,6 +112,9 @@ func (h history) replay(end uint64, visit func(index uint64, s *state.State)) er
 			return fmt.Errorf("log entry %d: %w", i, err)
 		}
 		s, _, _ = s.ApplyAt(command, entry.AppendedAt) // a refused command changes nothing
+		if err := s.Level().CheckRunsAt(h.level); err != nil {
+			return err
+		}
 		visit(i, s)
 	}
 	return nil

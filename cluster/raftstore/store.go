@@ -49,6 +49,7 @@ type Config struct {
 	Address string // of this host, as the others dial it
 	Layer   raft.StreamLayer
 	Log     *slog.Logger
+	Level   cluster.Level // the replica stops if the cluster uses a higher one; cluster.CurrentLevel
 
 	MarkFile  string              // holds the Mark; it must be outside of Dir. Empty: the mark is not stored
 	Start     cluster.LogPosition // of the cluster epoch; no older log can win an election
@@ -72,6 +73,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Level = cmp.Or(c.Level, cluster.CurrentLevel)
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 1200*time.Millisecond)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.HeartbeatTimeout)
 	c.LeaderLease = cmp.Or(c.LeaderLease, c.HeartbeatTimeout)
@@ -135,6 +137,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		cfg: cfg, fsm: newFSM(cfg.Failpoint), leader: make(chan bool), stop: make(chan struct{}),
 		replayed: make(chan struct{}),
 	}
+	s.fsm.level = cfg.Level
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()
@@ -171,8 +174,11 @@ func Open(cfg Config) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
-	s.history = history{cfg.Dir, cache, snapshots}
+	s.history = history{cfg.Dir, cache, snapshots, cfg.Level}
 	lastKnown, at, err := s.history.lastKnown()
+	if errors.Is(err, cluster.ErrNewer) {
+		return nil, err
+	}
 	if err != nil {
 		lastKnown = nil
 		cfg.Log.Warn("failed to read the last known state", "error", err)
@@ -186,7 +192,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, markedLog{log, s.guard}, markedStable{terms, s.guard},
 		snapshots, votes)
 	if err != nil {
-		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
+		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, cmp.Or(s.fsm.err(), err))
 	}
 	s.fsm.showLastKnown(lastKnown, at)
 	s.started.Store(s.raft)

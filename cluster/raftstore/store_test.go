@@ -414,10 +414,6 @@ func TestNewerCommandStopsTheReplica(t *testing.T) {
 	}
 	leaderOf(t, s)
 	mustApply(t, s, initCommand())
-	ignorable := append(binary.BigEndian.AppendUint16(nil, uint16(999|state.Ignorable)), "{}"...)
-	if err := s.raft.Apply(ignorable, 0).Error(); err != nil || s.Err() != nil {
-		t.Fatalf("an ignorable command: %v, %v", err, s.Err())
-	}
 	newer := append(binary.BigEndian.AppendUint16(nil, 999), "{}"...)
 	_ = s.raft.Apply(newer, 0).Error()
 	<-s.Failed()

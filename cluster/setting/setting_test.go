@@ -110,3 +110,10 @@ func TestValuesOmitUnchangedHA(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise no container could be created during an upgrade.
+func TestDefaultsNeedNoNewLevel(t *testing.T) {
+	if level := cluster.LevelOf(Defaults()); level != cluster.FirstLevel {
+		t.Errorf("the defaults need feature level %d; the default of a new setting must be its zero value", level)
+	}
+}

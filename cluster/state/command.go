@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -60,11 +61,8 @@ func FreesSpace(c Command) bool {
 // Kind is a command's number in the log.
 type Kind uint16
 
-// Ignorable marks a kind that a version which does not know it may skip without diverging from other replicas.
-const Ignorable Kind = 1 << 15
-
 // commandTypes assigns each command its kind. To add a command, append it with the next number; never reuse or change
-// a number. A new field needs a new command if older versions would get a different state by ignoring the field.
+// a number. A new command or field needs a feature level; see cluster.LevelOf.
 var commandTypes = map[Kind]reflect.Type{
 	1:  reflect.TypeFor[InitCluster](),
 	2:  reflect.TypeFor[AddHost](),
@@ -183,18 +181,12 @@ var commandTypes = map[Kind]reflect.Type{
 	165: reflect.TypeFor[SuspendProject](),
 
 	170: reflect.TypeFor[ReportUsage](),
+
+	180: reflect.TypeFor[RaiseLevel](),
 }
-
-// ignored is an Ignorable command that this version does not know.
-type ignored struct{ kind Kind }
-
-func (ignored) apply(*State) (any, error) { return nil, nil }
 
 // kindOf returns a command's kind, or 0 if it is missing from commandTypes.
 func kindOf(c Command) Kind {
-	if c, ok := c.(ignored); ok {
-		return c.kind
-	}
 	want := reflect.Indirect(reflect.ValueOf(c)).Type()
 	for kind, t := range commandTypes {
 		if t == want {
@@ -217,24 +209,25 @@ func Encode(c Command) ([]byte, error) {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(kind)), body...), nil
 }
 
-// Decode parses a log entry. An unknown Ignorable kind becomes a command that does nothing. Any other unknown kind is
-// ErrNewer, and the replica must then stop, because its State would diverge.
+// Decode parses a log entry. An unknown kind or field is ErrNewer. A replica must then stop, because its State would
+// diverge.
 func Decode(entry []byte) (Command, error) {
 	if len(entry) < 2 {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a log entry of %d bytes is too short for a command", len(entry))
 	}
 	kind, body := Kind(binary.BigEndian.Uint16(entry)), entry[2:]
 	t, known := commandTypes[kind]
-	switch {
-	case known:
-		c := reflect.New(t)
-		if err := json.Unmarshal(body, c.Interface()); err != nil {
-			return nil, fmt.Errorf("failed to decode command %d: %w", kind, err)
-		}
-		return c.Elem().Interface().(Command), nil
-	case kind&Ignorable != 0:
-		return ignored{kind}, nil
+	if !known {
+		return nil, cluster.Refuse(cluster.ErrNewer,
+			"command %d is not known to this version; upgrade this host's agent", kind)
 	}
-	return nil, cluster.Refuse(cluster.ErrNewer,
-		"command %d is not known to this version; upgrade this host's agent", kind)
+	c, d := reflect.New(t), json.NewDecoder(bytes.NewReader(body))
+	d.DisallowUnknownFields()
+	if err := d.Decode(c.Interface()); cluster.IsUnknownField(err) {
+		return nil, cluster.Refuse(cluster.ErrNewer,
+			"command %d has a field that is not known to this version (%v); upgrade this host's agent", kind, err)
+	} else if err != nil {
+		return nil, fmt.Errorf("failed to decode command %d: %w", kind, err)
+	}
+	return c.Elem().Interface().(Command), nil
 }

@@ -205,6 +205,7 @@ func everyCommand() []Command {
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 		ReportSleep{101, "h1", 1, 2, &cluster.Wake{Cause: "a timer", MS: 250}, at(1), "a session", "x86-64-v3"},
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},
+		RaiseLevel{cluster.FirstLevel},
 	}
 }
 
@@ -214,8 +215,7 @@ const firstGroupedKind = 60
 func TestEncodeDecode(t *testing.T) {
 	seen := map[Kind]bool{}
 	for _, c := range everyCommand() {
-		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind < firstGroupedKind &&
-			kind&^Ignorable != want {
+		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind < firstGroupedKind && kind != want {
 			t.Errorf("%T has number %d, want %d: numbers in the log must never change", c, kind, want)
 		}
 		seen[kindOf(c)] = true
@@ -279,22 +279,19 @@ func TestDecodeBadInput(t *testing.T) {
 		entry []byte
 		kind  error
 	}{
-		"empty":    {nil, cluster.ErrInvalid},
-		"one byte": {[]byte{1}, cluster.ErrInvalid},
-		"newer":    {entry(999, "{}"), cluster.ErrNewer},
-		"no JSON":  {entry(kindOf(SetVoter{}), "what"), nil},
-		"no body":  {entry(kindOf(SetVoter{}), ""), nil},
+		"empty":       {nil, cluster.ErrInvalid},
+		"one byte":    {[]byte{1}, cluster.ErrInvalid},
+		"newer":       {entry(999, "{}"), cluster.ErrNewer},
+		"new field":   {entry(kindOf(SetVoter{}), `{"name":"h1","weight":2}`), cluster.ErrNewer},
+		"new setting": {entry(kindOf(SetContainer{}), `{"values":{"novelty":0}}`), cluster.ErrNewer},
+		"no JSON":     {entry(kindOf(SetVoter{}), "what"), nil},
+		"no body":     {entry(kindOf(SetVoter{}), ""), nil},
 	} {
 		c, err := Decode(tc.entry)
 		if err == nil || c != nil || (tc.kind != nil && !errors.Is(err, tc.kind)) {
 			t.Errorf("%s: decoded to %v, %v", name, c, err)
 		}
 	}
-	c, err := Decode(entry(999|Ignorable, "whatever"))
-	if err != nil || kindOf(c) != 999|Ignorable {
-		t.Fatalf("an ignorable command: %v, %v", c, err)
-	}
-	unchanged(t, must(t, NewState(), threeHosts()...), c)
 }
 
 func FuzzDecode(f *testing.F) {

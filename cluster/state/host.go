@@ -190,6 +190,7 @@ type UpdateHost struct {
 	Address   string            `json:"address"`
 	Gossip    string            `json:"gossip"`
 	Version   string            `json:"version"`
+	Level     cluster.Level     `json:"level,omitempty"`
 	Capacity  cluster.Resources `json:"capacity"`
 	Labels    map[string]string `json:"labels"`
 	Boot      string            `json:"boot,omitempty"`      // the agent's ID for this boot of the machine
@@ -209,6 +210,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	setNonZero(&h.Address, c.Address)
 	setNonZero(&h.Gossip, c.Gossip)
 	setNonZero(&h.Version, c.Version)
+	setNonZero(&h.Level, c.Level)
 	setNonZero(&h.Capacity, c.Capacity)
 	setNonZero(&h.Boot, c.Boot)
 	setNonZero(&h.CPUClass, c.CPUClass)
@@ -228,7 +230,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	if err := s.checkHostAddress(&h); err != nil {
 		return nil, err
 	}
-	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version &&
+	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version && h.Level == old.Level &&
 		slices.Equal(h.Addresses, old.Addresses) && slices.Equal(h.MACs, old.MACs) &&
 		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans &&
 		maps.Equal(h.Labels, old.Labels) &&

@@ -17,6 +17,7 @@ const snapshotVersion = 1
 // snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
 type snapshot struct {
 	Version    int                         `json:"version"`
+	Level      cluster.Level               `json:"level,omitempty"`
 	Settings   *cluster.Settings           `json:"settings"`
 	Hosts      []*cluster.Host             `json:"hosts"`
 	Containers []*cluster.Container        `json:"containers"`
@@ -59,6 +60,7 @@ type snapshot struct {
 func (s *State) Snapshot(w io.Writer) error {
 	err := json.NewEncoder(w).Encode(snapshot{
 		Version:    snapshotVersion,
+		Level:      s.level,
 		Settings:   s.settings,
 		Hosts:      s.Hosts(),
 		Containers: s.Containers(),
@@ -107,7 +109,11 @@ func (s *State) Snapshot(w io.Writer) error {
 // ReadState reads the output of Snapshot. It returns ErrNewer for a snapshot from a later version.
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
-	if err := json.NewDecoder(r).Decode(&snap); err != nil {
+	err := json.NewDecoder(r).Decode(&snap)
+	if newer := snap.Level.CheckRunsAt(cluster.CurrentLevel); newer != nil { // also the cause of a failed decoding
+		return nil, newer
+	}
+	if err != nil {
 		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
 	}
 	switch {
@@ -119,6 +125,7 @@ func ReadState(r io.Reader) (*State, error) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()
+	s.level = snap.Level
 	s.settings, s.timeline, s.books = snap.Settings, snap.Timeline.load(), snap.Usage.load()
 	fill(s.hosts, snap.Hosts, func(h *cluster.Host) string { return h.Name })
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })

@@ -13,6 +13,7 @@ import (
 // State is everything that the cluster has agreed on. It is immutable: Apply returns a new State that shares the
 // unchanged parts, so any number of goroutines may read one without a lock.
 type State struct {
+	level      cluster.Level
 	settings   *cluster.Settings
 	hosts      map[string]*cluster.Host
 	containers table

@@ -17,10 +17,11 @@ func (s *State) Encrypts() bool {
 	return s.settings != nil && s.settings.Encrypted
 }
 
-// CheckMayJoin returns ErrConflict if a new host lacks the WireGuard that the cluster's networks need.
+// CheckMayJoin returns ErrNewer if a new host is too old or too new, and ErrConflict if it lacks the WireGuard that the
+// cluster's networks need.
 func (s *State) CheckMayJoin(h *cluster.Host) error {
-	if h.Witness || !s.Encrypts() {
-		return nil
+	if err := s.checkLevelOf(h); err != nil || h.Witness || !s.Encrypts() {
+		return err
 	}
 	return h.WireGuard.Check(h.Name, "join a cluster with an encrypted network")
 }

@@ -127,7 +127,8 @@ func (ps *Service) commit(ctx context.Context, requests []*createRequest, last b
 	left := slices.DeleteFunc(slices.Clone(requests), func(o *createRequest) bool { return o.done })
 	for len(left) > 0 {
 		n, items := 1, len(left[0].items)
-		for n < len(left) && items+len(left[n].items) <= maxEntryItems {
+		level := cluster.LevelOf(left[0].specs) // a request that needs an upgrade must not fail the others
+		for n < len(left) && items+len(left[n].items) <= maxEntryItems && cluster.LevelOf(left[n].specs) == level {
 			items += len(left[n].items)
 			n++
 		}

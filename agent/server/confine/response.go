@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -102,6 +103,9 @@ func each[T any](list []T, filter func(T) T) []T {
 // NoCapacity replaces the scheduler's explanations, which describe the hosts and their other containers.
 const NoCapacity = "the cluster does not have enough free capacity"
 
+// AskForUpgrade replaces the names of the hosts to upgrade.
+const AskForUpgrade = "ask an administrator of the cluster to upgrade the hosts"
+
 func (p *policy) filterError(err error) error {
 	if !p.caller.Confined {
 		return err
@@ -109,6 +113,9 @@ func (p *policy) filterError(err error) error {
 	e := *rpc.ToAPI(err)
 	if e.Code == api.CodeNoFit {
 		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", NoCapacity)
+	}
+	if e.Code == api.CodeUpgradeRequired && !strings.HasSuffix(e.Hint, AskForUpgrade) {
+		return api.Errorf(e.Code, AskForUpgrade, "the request needs a newer version of vzcluster")
 	}
 	e.Message, e.Hint = p.filterText(hidePaths(p.hideTargets(e.Message), p.mountsOf(p.id))), p.filterText(e.Hint)
 	return &e

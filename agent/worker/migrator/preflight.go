@@ -41,7 +41,7 @@ func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
 		need.Shared = max(0, need.Saved-saved)
 	}
 	return migrate.SourceInfo{
-		Version: migrate.Version, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need,
+		Level: cluster.CurrentLevel, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need,
 	}, err
 }
 

@@ -29,8 +29,8 @@ import (
 //
 // A reply with an error may come at any time, and ends the session.
 const (
-	upgradeProtocol = "vzcluster-sync/1"
-	maxMessage      = 64 << 10 // bytes
+	upgradeProtocol = "vzcluster-sync/1" // never changes; hello has the feature level
+	maxMessage      = 64 << 10           // bytes
 )
 
 // assignment identifies whose disks are copied, and for which choice of a standby.
@@ -52,7 +52,8 @@ func (a assignment) sameCopy(b assignment) bool {
 
 type hello struct {
 	assignment
-	Fingerprint string `json:"fingerprint"` // of the owner's images
+	Fingerprint string        `json:"fingerprint"` // of the owner's images
+	Level       cluster.Level `json:"level"`       // of the owner
 }
 
 // offer describes the disks that the owner has opened. It proves that a complete copy with these versions exists.

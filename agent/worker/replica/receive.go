@@ -69,6 +69,9 @@ func (in *incoming) run(ctx context.Context, conn net.Conn) error {
 	if err := errors.Join(in.receive(&in.hello), conn.SetDeadline(time.Time{})); err != nil {
 		return err
 	}
+	if err := cluster.CheckPeer(in.Host, in.owner, in.hello.Level); err != nil {
+		return err
+	}
 	waiting, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
 	_ = in.Store.WaitFor(waiting, func(s *state.State) bool { _, err := in.container(s); return err == nil })

@@ -95,7 +95,7 @@ func (l *link) pause(ctx context.Context, wait func(context.Context)) (time.Dura
 
 // greet reports whether the standby's copy is current.
 func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
-	if err := out.send(hello{out.assignment, fingerprint}); err != nil {
+	if err := out.send(hello{out.assignment, fingerprint, cluster.CurrentLevel}); err != nil {
 		return false, err
 	}
 	r, err := out.reply()

@@ -15,7 +15,9 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -68,7 +70,11 @@ func (s *session) run(ctx context.Context, e worker.Execer, id int) (int, error)
 		return 0, err
 	}
 	var req api.Exec
-	if err := json.Unmarshal(raw, &req); err != nil || len(req.Args) == 0 || !validName(req.Session) {
+	if err = api.Decode(raw, &req); cluster.IsUnknownField(err) {
+		return 0, api.Errorf(api.CodeUpgradeRequired, "check that the container's host is as new as the client", "%s",
+			rpc.ToAPI(err).Message)
+	}
+	if err != nil || len(req.Args) == 0 || !validName(req.Session) {
 		return 0, api.Errorf(api.CodeUsage, "", "the first message of the exec session is not a valid command")
 	}
 	// Pending I/O must outlive the command: canceling a read or write would close the connection before the exit

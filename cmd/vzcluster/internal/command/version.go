@@ -8,16 +8,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 // VersionInfo is the output of 'version -o json'.
 type VersionInfo struct {
-	Version  string `json:"version"`
-	Revision string `json:"revision,omitempty"`
-	Modified bool   `json:"modified,omitempty"` // built from a tree with changes
-	Go       string `json:"go"`
-	Platform string `json:"platform"`
+	Version  string        `json:"version"`
+	Level    cluster.Level `json:"level"` // the feature level
+	Revision string        `json:"revision,omitempty"`
+	Modified bool          `json:"modified,omitempty"` // built from a tree with changes
+	Go       string        `json:"go"`
+	Platform string        `json:"platform"`
 }
 
 // version is the version of the package. `make build` sets it with the linker.
@@ -27,6 +29,7 @@ var version string
 func Version() VersionInfo {
 	v := VersionInfo{
 		Version: cmp.Or(version, "devel"), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		Level: cluster.CurrentLevel,
 	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

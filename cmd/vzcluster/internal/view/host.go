@@ -43,6 +43,15 @@ func Hosts(hs []api.Host) View {
 	} else {
 		v.Optional = append(v.Optional, "CPU CLASS")
 	}
+	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Version != hs[0].Version }) {
+		from, to := slices.Index(v.Header, "VERSION"), len(v.Header)-v.WideColumns
+		for _, row := range append(v.Rows, v.Header) { // moves the column into the narrow table
+			version := row[from]
+			copy(row[to+1:], row[to:from])
+			row[to] = version
+		}
+		v.WideColumns--
+	}
 	// The last column of the narrow table.
 	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) {
 		at := len(v.Header) - v.WideColumns
@@ -109,8 +118,8 @@ func Host(h api.Host) View {
 	}
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
-		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "cpu class", h.CPUClass, "containers",
-		strconv.Itoa(h.Containers),
+		"address", h.Address, "gossip", h.Gossip, "version", h.Version,
+		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass, "containers", strconv.Itoa(h.Containers),
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
 		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
 		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,

@@ -54,6 +54,9 @@ func Status(st api.Status) View {
 	if st.Problem != "" {
 		v.Parts[0].Prose += "PROBLEM: " + st.Problem + "\n"
 	}
+	if st.Upgrade != "" {
+		v.Parts[0].Prose += "PARTLY UPGRADED: " + st.Upgrade + "\n"
+	}
 	v.Parts = append(v.Parts, View{Prose: healthLines(st.Hosts)})
 	if len(st.Containers) > 0 {
 		v.Parts = append(v.Parts, Containers(st.Containers))

@@ -39,7 +39,7 @@ function HostList() {
       }
     >
       <Loaded query={query}>
-        {({ hosts }) => (
+        {({ hosts, upgrade }) => (
           <Panel flush>
             <Table
               label="Hosts"
@@ -51,6 +51,7 @@ function HostList() {
                 { title: "Name", sort: (h) => h.name, cell: (h) => <HostLink name={h.name} /> },
                 { title: "State", sort: conditionOf, cell: (h) => <HostState host={h} /> },
                 { title: "Role", hide: "phone", sort: roleOf, cell: roleOf },
+                !!upgrade && { title: "Version", sort: (h) => h.version ?? "", cell: (h) => h.version },
                 { title: "Containers", hide: "phone", sort: (h) => h.containers, cell: (h) => h.containers },
                 reserved("Memory", "ram"),
                 reserved("CPU", "cpus", "phone"),

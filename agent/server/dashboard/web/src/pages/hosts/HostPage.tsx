@@ -105,7 +105,7 @@ function Summary({ host, containers }: { host: Host; containers: Container[] }) 
               "Power method": host.power?.method,
               Orphans: host.orphans,
               Note: host.detail,
-              Version: host.version,
+              Version: host.version && `${host.version}, feature level ${host.level}`,
               Joined: <Time value={host.joined} />,
             }}
           />

@@ -59,6 +59,7 @@ export function problemsOf(status: Status): Problem[] {
     findings.flatMap((finding) => (finding ? [{ tone: finding[0], subject, text: finding[1], link }] : []));
   const problems = [
     ...about("The cluster", undefined, [!status.quorum && ["bad", because("has no quorum", status.problem)]]),
+    ...about("The cluster", href("hosts"), [!!status.upgrade && ["warn", `is partly upgraded: ${status.upgrade}`]]),
     ...(status.full ?? []).flatMap((name) => about(name, href("hosts", name), [["bad", "has a full disk"]])),
     ...(status.hosts ?? []).flatMap((host) => about(host.name, href("hosts", host.name), ofHost(host))),
     ...(status.containers ?? []).flatMap((c) =>

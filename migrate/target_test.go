@@ -31,10 +31,10 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		"its own target": {
 			"b", "b", hello(helloMsg{Level: cluster.CurrentLevel, Operation: operation}), "not a running migration",
 		},
-		"distant version": {"a", "b", hello(helloMsg{Level: cluster.CurrentLevel + 2, Operation: operation}), "upgrade b"},
+		"distant version": {"a", "b", hello(helloMsg{Level: cluster.CurrentLevel + 2}), "upgrade b"},
 		"next version": { // it passes the handshake
 			"a", "b", func(s *wire.Stream) {
-				_ = s.Send(msgHello, map[string]any{"level": cluster.CurrentLevel + 1, "operation": "op9", "hint": true})
+				_ = s.Send(msgHello, map[string]any{"level": cluster.CurrentLevel + 1, "operation": "op9", "new": 1})
 			}, "record",
 		},
 		"no hello": {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},

@@ -22,8 +22,8 @@ func TestCheckTarget(t *testing.T) {
 		live   bool   // blocks only a live migration
 	}{
 		{"twins", func(*SourceInfo, *TargetInfo) {}, "", false},
-		{"next version", func(o *SourceInfo, _ *TargetInfo) { o.Level++ }, "", false},
-		{"distant version", func(o *SourceInfo, _ *TargetInfo) { o.Level += 2 }, "too far apart", false},
+		{"next version", func(o *SourceInfo, _ *TargetInfo) { o.Level = cluster.CurrentLevel + 1 }, "", false},
+		{"distant version", func(o *SourceInfo, _ *TargetInfo) { o.Level = cluster.CurrentLevel + 2 }, "apart", false},
 		{
 			"no template", func(_ *SourceInfo, p *TargetInfo) { p.Template = "no host that is up has a copy" },
 			"b cannot fetch the template: no host", false,
@@ -134,7 +134,7 @@ func TestCheckTarget(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			o := SourceInfo{Level: cluster.CurrentLevel, Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
+			o := SourceInfo{Host: "a", Live: true, Facts: facts, Need: runtime.Requirements{
 				Capacity: runtime.Capacity{Disk: 1 << 30, RAM: 512 << 20},
 				Devices: []runtime.Device{
 					{Path: "/dev/fuse", Are: []string{"char 10:229 fuse"}},

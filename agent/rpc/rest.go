@@ -30,7 +30,8 @@ func NoRoute(mux *http.ServeMux) http.HandlerFunc {
 		}
 		if len(allowed) == 0 {
 			Respond(w, nil, ExplainUnknown(r, api.Errorf(api.CodeNotFound,
-				"check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path)))
+				"check that the client and the agent have the same version",
+				"unknown route %s %s", r.Method, r.URL.Path)))
 			return
 		}
 		w.Header().Set("Allow", strings.Join(allowed, ", "))

@@ -52,7 +52,7 @@ func TestNewLevelIsUsedOnlyWhenAllHostsHaveIt(t *testing.T) {
 
 	install(other, nextLevel)
 	agenttest.Must(t, use())
-	agenttest.WaitUntil(t, "host2 has the level", func() bool { return other.Node().Store.State().Level() == nextLevel })
+	agenttest.WaitUntil(t, "host2 follows", func() bool { return other.Node().Store.State().Level() == nextLevel })
 	other.Stop()
 	other.Level = cluster.CurrentLevel
 	if err := other.RunUntilFailure(); !errors.Is(err, cluster.ErrNewer) || !strings.Contains(err.Error(), "too old") {
@@ -84,7 +84,8 @@ func TestHostThatWasDowngradedWhileParkedStops(t *testing.T) {
 		agenttest.Must(t, err)
 	}
 	hosts[1].Level = cluster.CurrentLevel
-	if err := hosts[1].RunUntilFailure(); !errors.Is(err, cluster.ErrNewer) || !strings.Contains(err.Error(), "too old") {
+	err := hosts[1].RunUntilFailure()
+	if !errors.Is(err, cluster.ErrNewer) || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("the agent ended with %v", err)
 	}
 }

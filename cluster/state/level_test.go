@@ -61,8 +61,8 @@ func (sc schema) addType(typ reflect.Type, level cluster.Level) {
 			if key == "-" || !f.IsExported() && !f.Anonymous {
 				continue
 			}
-			omitted := strings.Contains(options, "omitzero") ||
-				strings.Contains(options, "omitempty") && f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Array
+			omitted := strings.Contains(options, "omitzero") || strings.Contains(options, "omitempty") &&
+				f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Array
 			if cluster.FieldLevel(f) > level && (!omitted || key == "") {
 				sc.t.Errorf("%s.%s needs a JSON name and omitzero, because older agents reject its key", typ, f.Name)
 			}
@@ -95,7 +95,8 @@ func (sc schema) addValues() {
 				continue
 			}
 			typ := byName[fmt.Sprintf("%s.%v", file.Name, spec.Type)]
-			if literal, _ := spec.Values[0].(*ast.BasicLit); literal != nil && typ != nil && typ.Kind() == reflect.String {
+			literal, _ := spec.Values[0].(*ast.BasicLit)
+			if literal != nil && typ != nil && typ.Kind() == reflect.String {
 				text, _ := strconv.Unquote(literal.Value)
 				level := cluster.LevelOf(reflect.ValueOf(text).Convert(typ).Interface())
 				sc.add(fmt.Sprintf("value %s %s", typ, literal.Value), max(level, sc.types[typ]))
@@ -173,7 +174,9 @@ func TestLevelRules(t *testing.T) {
 		"a raise with older hosts": {[]cluster.Level{1, 2, 1}, []Command{RaiseLevel{2}}, "upgrade h1, h3 first"},
 		"a join before the raise":  {[]cluster.Level{2, 2, 2}, []Command{joinAt(1), RaiseLevel{2}}, "upgrade h4 first"},
 		"a join after the raise":   {[]cluster.Level{2, 2, 2}, []Command{RaiseLevel{2}, joinAt(1)}, "too old"},
-		"the level does not fall":  {[]cluster.Level{2, 2, 2}, []Command{RaiseLevel{2}, RaiseLevel{1}, joinAt(1)}, "old"},
+		"the level does not fall": {
+			[]cluster.Level{2, 2, 2}, []Command{RaiseLevel{2}, RaiseLevel{1}, joinAt(1)}, "too old",
+		},
 		"a join of the next level": {[]cluster.Level{1, 1, 1}, []Command{joinAt(2)}, ""},
 		"a join two levels ahead":  {[]cluster.Level{2, 1, 2}, []Command{joinAt(3)}, "too new"},
 		"a join two levels behind": {[]cluster.Level{2, 3, 2}, []Command{joinAt(1)}, "too old"},
@@ -196,7 +199,8 @@ func TestSnapshotOfAHigherLevelIsRefused(t *testing.T) {
 	if _, err := ReadState(strings.NewReader(dump(t, s))); err != nil {
 		t.Errorf("while the level is unused: %v", err)
 	}
-	if _, err := ReadState(strings.NewReader(dump(t, must(t, s, RaiseLevel{next})))); !errors.Is(err, cluster.ErrNewer) {
+	s = must(t, s, RaiseLevel{next})
+	if _, err := ReadState(strings.NewReader(dump(t, s))); !errors.Is(err, cluster.ErrNewer) {
 		t.Errorf("after its first use: %v", err)
 	}
 }
@@ -205,7 +209,8 @@ func TestDescribeUpgrade(t *testing.T) {
 	for want, s := range map[string]*State{
 		"": withLevels(t, 2, 2, 2),
 		"0.2 on h2; 0.1 on h1, h3. Upgrade h1, h3 to use the new features": withLevels(t, 1, 2, 1),
-		"0.1 on h1, h3; 0.1.1 on h2":                                       must(t, withLevels(t, 1, 1, 1), UpdateHost{Name: "h2", Version: "0.1.1"}),
+
+		"0.1 on h1, h3; 0.1.1 on h2": must(t, withLevels(t, 1, 1, 1), UpdateHost{Name: "h2", Version: "0.1.1"}),
 		"0.3 on h1; 0.2 on h2; 0.1 on h3. " +
 			"Upgrade h3 now: migration and replication with the newest hosts are refused": withLevels(t, 3, 2, 1),
 	} {

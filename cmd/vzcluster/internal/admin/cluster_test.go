@@ -87,6 +87,10 @@ op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 		"leader host1, DISK FULL: only changes that free space are accepted until there is disk space on host1, ") {
 		t.Errorf("with a full disk under the only vote: %s", r.Stdout)
 	}
+	st.Upgrade = "0.2.0 on host1; 0.1.0 on host2"
+	if r := f.Run("status"); !strings.Contains(r.Stdout, "\nPARTLY UPGRADED: "+st.Upgrade+"\n") {
+		t.Errorf("during an upgrade: %s", r.Stdout)
+	}
 	st = api.Status{Host: "host9"}
 	if r := f.Run("status"); r.Stdout !=
 		"host9 is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n" {

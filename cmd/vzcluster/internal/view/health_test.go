@@ -1,6 +1,7 @@
 package view
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,5 +26,15 @@ func TestUnhealthyHost(t *testing.T) {
 	}
 	if text := Status(api.Status{Joined: true, Host: "h2", Hosts: hosts}).Table(); strings.Contains(text, "NO QUORUM") {
 		t.Errorf("an unhealthy host cannot know that there is no quorum:\n%s", text)
+	}
+}
+
+func TestHostsShowDifferentVersions(t *testing.T) {
+	for version, want := range map[string]bool{"0.1.0": false, "0.2.0": true} {
+		v := Hosts([]api.Host{{Name: "a", Version: "0.1.0"}, {Name: "b", Version: version, Unhealthy: "full"}})
+		at := slices.Index(v.Header, "VERSION")
+		if narrow := at < len(v.Header)-v.WideColumns; narrow != want || v.Rows[1][at] != version {
+			t.Errorf("with %s: %+v", version, v)
+		}
 	}
 }

@@ -119,7 +119,8 @@ func Host(h api.Host) View {
 	return View{Names: []string{h.Name}, Fields: []string{
 		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
 		"address", h.Address, "gossip", h.Gossip, "version", h.Version,
-		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass, "containers", strconv.Itoa(h.Containers),
+		"feature level", strconv.Itoa(int(h.Level.OrFirst())), "cpu class", h.CPUClass,
+		"containers", strconv.Itoa(h.Containers),
 		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram",
 		cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
 		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "network", bandwidth,

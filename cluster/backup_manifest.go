@@ -26,7 +26,13 @@ type Manifest struct {
 	Running   bool       `json:"running,omitempty"`  // the container was requested to run
 
 	Cluster *ClusterManifest `json:"cluster,omitempty"`
+
+	Level Level `json:"level,omitempty"` // the feature level that its settings need; 0: the first
 }
+
+// Since implements Leveled. An older agent drops the settings that it does not know when it reads a manifest, but it
+// keeps Level. The restore is then refused.
+func (m Manifest) Since() Level { return m.Level }
 
 // ClusterManifest is what only a backup of the cluster holds. It has no keys of the cluster and no secrets of targets.
 type ClusterManifest struct {

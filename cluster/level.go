@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -41,13 +42,14 @@ func CheckPeer(self, peer string, level Level) error {
 		peer, level.OrFirst(), self, CurrentLevel, older)
 }
 
-// CheckRunsAt fails with ErrNewer if an agent of level own is too old for a cluster that uses level l.
+// CheckRunsAt fails with ErrNewer if an agent of level own is too old for a cluster that uses level l. An own level of
+// zero stands for this build.
 func (l Level) CheckRunsAt(own Level) error {
-	if l <= own.OrFirst() {
+	if own = cmp.Or(own, CurrentLevel); l <= own {
 		return nil
 	}
 	return Refuse(ErrNewer, "this agent is too old for its cluster: the cluster already uses feature level %d, and "+
-		"the agent supports level %d; install the version that the other hosts have", l, own.OrFirst())
+		"the agent supports level %d; install the version that the other hosts have", l, own)
 }
 
 // Leveled is a type that FirstLevel lacks, or of which it lacks some values. Since must have a value receiver.

@@ -45,6 +45,7 @@ func TestLevelOf(t *testing.T) {
 		"in a map":                {record{Named: map[string]part{"a": {1}}}, 3},
 		"a new value as a key":    {record{Colors: map[color]any{"red": nil}}, 4},
 		"a new value as an entry": {Values{"name": color("red")}, 4},
+		"a newer backup":          {struct{ Manifest Manifest }{Manifest{Level: 2}}, 2},
 		"not encoded":             {record{Local: part{1}}, 1},
 	} {
 		if got := LevelOf(c.value); got != c.want {

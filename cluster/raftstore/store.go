@@ -73,7 +73,6 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	c.Level = cmp.Or(c.Level, cluster.CurrentLevel)
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 1200*time.Millisecond)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.HeartbeatTimeout)
 	c.LeaderLease = cmp.Or(c.LeaderLease, c.HeartbeatTimeout)

@@ -137,6 +137,9 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 		return nil
 	}
 	m.Backup.Time, m.Backup.Schedule = at.UTC(), op.Backup.Schedule
+	if level := cluster.LevelOf(m); level > cluster.FirstLevel {
+		m.Level = level
+	}
 	return m
 }
 

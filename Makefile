@@ -14,7 +14,8 @@ build demo check test-unit test-race test test-long: export GOFLAGS += -trimpath
 test test-long: export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build provider package demo check test-unit test-race test test-long fuzz need-go
+.PHONY: help setup machines unsetup dashboard build provider package release demo check test-unit test-race test test-long
+.PHONY: fuzz need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z%-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | sed s/%/SET/ | expand -t 14
@@ -82,10 +83,15 @@ provider: need-go ## build the provider for Terraform and OpenTofu, bin/terrafor
 	CGO_ENABLED=0 $(GO) -C $(PROVIDER) build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(CURDIR)/bin/ .
 
 # Without root, the build tools must be installed already, and CRIU, runc and restic are built below out.
-package: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
+package release: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
 package: build ## write the .deb package, a tar archive and their checksums to dist
 	@sh $(PACKAGING)/programs.sh
 	@sh $(PACKAGING)/package.sh bin/vzcluster '$(VERSION)' dist
+
+# CONTRIBUTING.md explains the variables KEY, PREVIOUS and URL.
+release: VERSION = $(shell sh $(PACKAGING)/version.sh --release)
+release: need-go ## write all files of a release to dist/release, signed with the GnuPG key KEY
+	@sh $(PACKAGING)/release.sh '$(VERSION)' dist/release
 
 check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import rules, the bundle and the macOS build
 	$(GO) vet ./...

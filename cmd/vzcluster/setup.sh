@@ -30,7 +30,7 @@ nftables tar util-linux xz-utils zstd libnet1 libnl-3-200 libprotobuf-c1 libsecc
 openssh-client redis-tools libcap2-bin'
 # What only tests need.
 MACHINES='qemu-system-x86 chromium iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish strace
-xfsprogs btrfs-progs procps dnsmasq-base'
+xfsprogs btrfs-progs procps dnsmasq-base apt-utils gpg gpg-agent'
 
 # This is optional because it lets every user of the host stall the kernel on page faults.
 POST_COPY='vm.unprivileged_userfaultfd = 1'

@@ -37,18 +37,6 @@ put() {
 	cat "$1" >"$usr/$2"
 }
 
-# licenses: reads lines of "NAME DIRECTORY", and copies the licence files in each directory.
-licenses() {
-	sort -u | while read -r name dir; do
-		[ -n "$name" ] || continue
-		mkdir -p "$doc/licenses/$name"
-		find "$dir/" -maxdepth 1 -type f \
-			\( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.go' \
-			-exec install -m 644 -t "$doc/licenses/$name" {} +
-		[ -n "$(ls "$doc/licenses/$name")" ] || { echo "package: found no licence of $name in $dir" >&2; exit 1; }
-	done
-}
-
 add_programs() {
 	install -D -s -t "$usr/bin" "$binary"
 	install -D -s -t "$usr/libexec/vzcluster" "$cache/bin/criu" "$cache/bin/runc" "$cache/bin/restic"
@@ -92,7 +80,6 @@ add_licenses() {
 	tar -x -f "$cache/criu-source.tar.xz" -C "$work" --strip-components=1 \
 		--wildcards --no-wildcards-match-slash '*/COPYING'
 	{
-		echo "vzcluster $PWD"
 		echo "criu $work"
 		CGO_ENABLED=1 "$GO" list -buildvcs=false -deps -tags seccomp,urfave_cli_no_docs -f "$modules" \
 			./cmd/vzcluster github.com/opencontainers/runc
@@ -100,12 +87,8 @@ add_licenses() {
 		CGO_ENABLED=0 "$GO" -C "$restic_dir" list -buildvcs=false -deps -tags disable_grpc_modules \
 			-f "$modules" ./cmd/restic
 	} >"$work/libraries"
-	# Some distributions of Go keep its licence elsewhere.
-	for dir in "$("$GO" env GOROOT)" "$("$GO" list -m -f '{{.Dir}}' golang.org/x/sys)"; do
-		[ ! -f "$dir/LICENSE" ] || { echo "go $dir" >>"$work/libraries" && break; }
-	done
 	put agent/server/dashboard/dist/licenses.txt share/doc/vzcluster/licenses/dashboard.txt
-	licenses <"$work/libraries"
+	sh "$here/licenses.sh" "$doc/licenses" <"$work/libraries"
 }
 
 write_deb() {
@@ -114,7 +97,9 @@ write_deb() {
 	printf 'Source: vzcluster\n' >"$work/debian/control" # dpkg-shlibdeps needs one
 	libraries=$(cd "$work" &&
 		dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster/criu" "$usr/libexec/vzcluster/runc")
-	sed -e "s|@VERSION@|$version|" -e "s|@ARCH@|$arch|" -e "s|@SIZE@|$(du -sk --apparent-size "$usr" | cut -f 1)|" \
+	# du would add the sizes of directories, which differ between file systems.
+	size=$(find "$usr" -printf '%y %s\n' | awk '{ kib += $1 == "f" ? int(($2 + 1023) / 1024) : 1 } END { print kib }')
+	sed -e "s|@VERSION@|$version|" -e "s|@ARCH@|$arch|" -e "s|@SIZE@|$size|" \
 		-e "s|@MAINTAINER@|$(printf %s "$maintainer" | sed 's/[&|\\]/\\&/g')|" -e "s|@LIBRARIES@|${libraries#*=}|" \
 		"$here/control" >"$root/DEBIAN/control"
 	(cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"

@@ -1,6 +1,7 @@
 package packaging
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -36,21 +37,29 @@ func TestVersionsSortUpward(t *testing.T) {
 	}
 	const commit = "git -c user.name=test -c user.email=test@example.org commit -qa --allow-empty -m step"
 	dir, previous := t.TempDir(), "0"
-	for _, step := range []struct{ script, prefix string }{
-		{":", "0.0.0"},
-		{"git init -q; touch file; git add file; " + commit, "0.0.0+1.g"},
-		{"echo change >file", "0.0.0+1.g"},
-		{"for i in 2 3 4 5 6 7 8 9; do " + commit + "; done", "0.0.0+9.g"},
-		{commit, "0.0.0+10.g"},
-		{"git tag v0.1.0-rc1", "0.1.0~rc1"},
-		{commit, "0.1.0~rc1+1.g"},
-		{"git tag v0.1.0", "0.1.0"},
-		{commit + "; git tag other", "0.1.0+1.g"},
+	if got := sh(t, dir, `echo '## 0.1.0' >CHANGELOG.md; sh "$PACKAGING/version.sh"`); got != "0.1.0" {
+		t.Errorf("without git the version is %s, want 0.1.0", got)
+	}
+	// An empty release means that a release has the same version as other builds.
+	for _, step := range []struct{ script, prefix, release string }{
+		{"git init -q; touch file; git add .; " + commit, "0.1.0~1.g", "0.1.0"},
+		{"echo change >file", "0.1.0~1.g", "0.1.0+dirty"},
+		{"for i in 2 3 4 5 6 7 8 9; do " + commit + "; done", "0.1.0~9.g", "0.1.0"},
+		{commit, "0.1.0~10.g", "0.1.0"},
+		{"git tag v0.1.0-rc1", "0.1.0~rc1", ""},
+		{commit, "0.1.0~rc1+1.g", "0.1.0"},
+		{"git tag v0.1.0", "0.1.0", ""},
+		{commit + "; git tag other", "0.1.0+1.g", ""},
+		{`sed -i '1i ## Unreleased' CHANGELOG.md; ` + commit, "0.1.0+2.g", ""},
+		{"sed -i s/Unreleased/0.2.0/ CHANGELOG.md; " + commit, "0.1.0+3.g", "0.2.0"},
 	} {
 		version := sh(t, dir, step.script+`; sh "$PACKAGING/version.sh"`)
 		if !strings.HasPrefix(version, step.prefix) ||
 			exec.Command("dpkg", "--compare-versions", version, "gt", previous).Run() != nil {
 			t.Errorf("after %q the version is %s, want %s... and above %s", step.script, version, step.prefix, previous)
+		}
+		if got, want := sh(t, dir, `sh "$PACKAGING/version.sh" --release`), cmp.Or(step.release, version); got != want {
+			t.Errorf("after %q the version of a release is %s, want %s", step.script, got, want)
 		}
 		previous = version
 	}

@@ -5,6 +5,8 @@
 #   CACHE/criu-source.tar.xz          what CRIU was built from, which packages carry as the GPL requires
 #   CACHE/restic.module               the Go module that restic was built from, as PATH@VERSION
 #
+# `programs.sh none` only installs the build tools.
+#
 #   VZCLUSTER_CACHE   the cache, if it is not /var/cache/vzcluster
 #   CRIU_ARCHIVE      a file with CRIU's source archive (.tar.xz or .tar.gz), to use instead of a download
 #   GO                the go command

@@ -102,7 +102,7 @@ func (a *Agent) reportAddresses(ctx context.Context) error {
 		if err != nil && previous == nil && ctx.Err() == nil {
 			a.log.Warn("failed to record this host's IP addresses", "error", err)
 		}
-		if wait.Sleep(ctx, interval) != nil {
+		if wait.Sleep(ctx, wait.Aligned(interval)) != nil {
 			return nil
 		}
 	}

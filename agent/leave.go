@@ -50,7 +50,7 @@ func (a *Agent) handleLeave(r *http.Request) (any, error) {
 func (a *Agent) watchMembership(ctx context.Context) error {
 	n := a.node.Load()
 	alone := time.Now()
-	for wait.Sleep(ctx, a.deps.Timing.DeadHost/4) == nil {
+	for wait.Sleep(ctx, wait.Aligned(a.deps.Timing.DeadHost/4)) == nil {
 		if leader, _ := n.store.Raft.Leader(); leader != "" {
 			alone = time.Now()
 		} else if time.Since(alone) > a.deps.Timing.DeadHost && a.wasRemoved(ctx, n) {

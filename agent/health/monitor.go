@@ -31,7 +31,12 @@ type Monitor struct {
 
 	ping      atomic.Pointer[ping]
 	diagnosed atomic.Pointer[time.Time] // when Run last began a diagnosis
+	skipped   int                       // calls of pingLeader since the last ping
 }
+
+// skippedPings is the number of intervals without a ping after one that succeeded. Each host pings the same leader. The
+// hosts must still notice its fault within patience/2 intervals of each other, or the first one blames itself.
+const skippedPings = 2
 
 // ping is the result of a call to the leader.
 type ping struct {
@@ -68,7 +73,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 			m.diagnosed.Store(new(time.Now()))
 			own = d.next(m.observe())
 			m.Peers.Gossip.SetHealth(own)
-			tick = time.After(interval)
+			tick = time.After(wait.Aligned(interval))
 		}
 	}
 }
@@ -107,6 +112,11 @@ func (m *Monitor) leader() string {
 
 func (m *Monitor) pingLeader(ctx context.Context) {
 	p := &ping{leader: m.leader()}
+	if last := m.ping.Load(); last != nil && last.leader == p.leader && last.err == nil && m.skipped < skippedPings {
+		m.skipped++
+		return
+	}
+	m.skipped = 0
 	if p.leader != "" && p.leader != m.Host {
 		ctx, cancel := context.WithTimeout(ctx, m.Timing.Unhealthy/2)
 		defer cancel()

@@ -90,8 +90,6 @@ func (l *Loop) lead(ctx context.Context) {
 			defer d.Wait()
 		}
 	}
-	tick := time.NewTicker(tickInterval)
-	defer tick.Stop()
 	for {
 		changed, gossiped := l.Store.Changed(), l.Peers.Gossip.Changed()
 		for _, d := range duties {
@@ -104,7 +102,7 @@ func (l *Loop) lead(ctx context.Context) {
 			return
 		case <-changed:
 		case <-gossiped:
-		case <-tick.C:
+		case <-time.After(wait.Aligned(tickInterval)):
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Membership is what a Finder needs to know about the cluster. Its answers may be stale.
@@ -83,15 +84,16 @@ func (f *Finder) Run(ctx context.Context) error {
 		if err != nil && !failed {
 			f.peers.log.Warn("failed to save the address book", "error", err)
 		}
+		pause := time.Duration(backoff) * f.interval
 		if failed = err != nil; len(addresses) == 0 {
-			backoff = 1
+			backoff, pause = 1, wait.Aligned(2*f.interval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-f.wake:
 			backoff = 0
-		case <-time.After(time.Duration(backoff) * f.interval):
+		case <-time.After(pause):
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // deadPeerTimeout is how long a peer may be unreachable before its connections fail. A host that loses power sends no
@@ -30,8 +32,8 @@ func watchConn(conn net.Conn, timeout time.Duration) error {
 		return fmt.Errorf("failed to enable TCP keepalives: %w", err)
 	}
 	go func() {
-		for {
-			time.Sleep(interval)
+		for pause := timeout; ; {
+			time.Sleep(wait.Aligned(pause))
 			var info *unix.TCPInfo
 			var infoErr error
 			err := raw.Control(func(fd uintptr) {
@@ -44,6 +46,7 @@ func watchConn(conn net.Conn, timeout time.Duration) error {
 				_ = tcp.SetDeadline(time.Unix(1, 0)) // pending reads and writes time out
 				return
 			}
+			pause = max(interval, timeout-time.Duration(info.Last_ack_recv)*time.Millisecond)
 		}
 	}()
 	return nil

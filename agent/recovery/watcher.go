@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // firstRoundWait limits how long a starting agent withholds its vote for hosts that neither answer nor refuse.
@@ -83,7 +84,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	case <-asked:
 	case <-timeout:
 	}
-	tick := time.NewTicker(w.interval())
+	tick := time.NewTimer(w.interval())
 	defer tick.Stop()
 	for warned, current := false, time.Now(); ctx.Err() == nil; {
 		if w.restartIfDue(ctx) {
@@ -101,6 +102,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-w.wake:
 			rounds.Go(func() { w.round(ctx, w.takeAhead(), question{Back: true}) })
 		case <-tick.C:
+			tick.Reset(wait.Aligned(w.interval()))
 			leader, _ := w.Store.Leader()
 			rounds.Go(func() { w.round(ctx, w.addresses(leader == ""), question{}) })
 			w.clearNotice(leader)

@@ -162,6 +162,8 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 	}
 	c.Keyring = g.keyring
 	c.ProbeInterval, c.ProbeTimeout = probeInterval, probeTimeout
+	c.GossipInterval = probeInterval / 2 // every other round shares its wake-up with a probe
+	c.EnableCompression = false          // it would allocate 64 KiB for each packet, to save a few bytes
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, 2
 	c.AwarenessMaxMultiplier = 3
 	c.PushPullInterval = 15 * time.Second

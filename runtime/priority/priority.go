@@ -45,7 +45,7 @@ func Keep(ctx context.Context) error {
 			}
 		}
 		seen = now
-		if wait.Sleep(ctx, interval.Next()) != nil {
+		if wait.Sleep(ctx, wait.Aligned(interval.Next())) != nil {
 			return nil
 		}
 	}

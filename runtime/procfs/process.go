@@ -41,6 +41,8 @@ type Process struct {
 const (
 	checkInterval = time.Second
 	startTimeout  = 10 * time.Second
+	// A request wakes the server, so most checks only look whether its process exists.
+	roundsPerRequest = 10
 )
 
 // Ensure starts the server unless it is running, and waits until it serves.
@@ -67,16 +69,17 @@ func (p *Process) Ensure(ctx context.Context) error {
 // Run restarts the server whenever it dies, until ctx is done. The server keeps running afterwards.
 func (p *Process) Run(ctx context.Context) error {
 	lastErr, pause, retry := "", checkInterval, wait.Backoff{First: 2 * checkInterval, Max: time.Minute}
-	for wait.Sleep(ctx, pause) == nil {
-		dead := !p.Serves()
-		err := p.Ensure(ctx)
-		switch {
+	for round := 1; wait.Sleep(ctx, wait.Aligned(pause)) == nil; round++ {
+		if round%roundsPerRequest != 0 && lastErr == "" && p.runningPID() != 0 || p.Serves() {
+			continue
+		}
+		switch err := p.Ensure(ctx); {
 		case err != nil && ctx.Err() == nil:
 			if pause = retry.Next(); err.Error() != lastErr {
 				p.Log.Warn("failed to start the procfs server; containers see the host's values in /proc", "error", err)
 			}
 			lastErr = err.Error()
-		case dead && err == nil:
+		case err == nil:
 			p.Log.Info("restarted the procfs server")
 			lastErr, pause = "", checkInterval
 			retry.Reset()
@@ -98,12 +101,19 @@ func (p *Process) Serves() bool {
 func (p *Process) logFile() string { return p.Dir + ".log" }
 func (p *Process) pidFile() string { return p.Dir + ".pid" }
 
+// runningPID returns the PID of the server, or 0 if it has exited.
+func (p *Process) runningPID() int {
+	b, _ := os.ReadFile(p.pidFile()) // missing before the first start
+	if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && p.isServer(pid) {
+		return pid
+	}
+	return 0
+}
+
 // clear kills a server that no longer serves and removes its mounts.
 func (p *Process) clear() error {
-	if b, err := os.ReadFile(p.pidFile()); err == nil {
-		if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && p.isServer(pid) {
-			_ = unix.Kill(pid, unix.SIGKILL)
-		}
+	if pid := p.runningPID(); pid != 0 {
+		_ = unix.Kill(pid, unix.SIGKILL)
 	}
 	for {
 		err := unix.Unmount(p.Dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)

@@ -14,13 +14,21 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	return Bell(nil).Sleep(ctx, d)
 }
 
-// Every calls f until stop is closed. It waits for the interval before each call.
+// Aligned returns the delay of a poll with the given interval. It shortens the interval so that it ends at a whole
+// second, or at a multiple of an interval that is shorter. The polls of a process then share their wake-ups, which cost
+// more CPU time than most polls do. The result is positive if the interval is.
+func Aligned(interval time.Duration) time.Duration {
+	now := time.Now()
+	return now.Add(interval).Truncate(min(interval, time.Second)).Sub(now)
+}
+
+// Every calls f until stop is closed. It waits for the Aligned interval before each call.
 func Every(stop <-chan struct{}, interval time.Duration, f func()) {
 	for {
 		select {
 		case <-stop:
 			return
-		case <-time.After(interval):
+		case <-time.After(Aligned(interval)):
 			f()
 		}
 	}

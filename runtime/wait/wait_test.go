@@ -46,6 +46,20 @@ func TestEvery(t *testing.T) {
 	})
 }
 
+func TestAligned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		time.Sleep(300 * ms) // after a whole second
+		for interval, want := range map[time.Duration]time.Duration{
+			0: 0, 100 * ms: 100 * ms, 250 * ms: 200 * ms, 1000 * ms: 700 * ms, 2500 * ms: 1700 * ms,
+		} {
+			if got := Aligned(interval); got != want {
+				t.Errorf("Aligned(%v) = %v, want %v", interval, got, want)
+			}
+		}
+	})
+}
+
 func TestBackoff(t *testing.T) {
 	b := Backoff{First: 2, Max: 10}
 	got := []time.Duration{b.Next(), b.Next(), b.Next(), b.Next(), b.Next()}

@@ -16,7 +16,7 @@ func (r *Enforcer) Run(ctx context.Context) error {
 	r.tasks.Go(func() { r.claimMissing(ctx) })
 	tick := time.NewTicker(r.Duration.Renew())
 	defer tick.Stop()
-	for due, woken := true, false; ; {
+	for due, woken, ticks := true, false, tick.C; ; {
 		replicated := r.Store.Changed()
 		r.apply(func(h *protocol.Holder, now time.Duration) {
 			s := r.Store.State()
@@ -29,10 +29,16 @@ func (r *Enforcer) Run(ctx context.Context) error {
 		}
 		changed, expires := r.enforce(ctx, due || woken)
 		due, woken = false, false
+		if r.unused() {
+			ticks = nil // a new lease signals changed, and a new standby replicated
+		} else if ticks == nil {
+			tick.Reset(r.Duration.Renew())
+			ticks = tick.C
+		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case at := <-tick.C:
+		case at := <-ticks:
 			if due = true; time.Since(at) > r.Duration.Renew()/5 && r.needed() {
 				r.late(time.Since(at))
 			}
@@ -69,6 +75,13 @@ func (r *Renewer) apply(change func(h *protocol.Holder, now time.Duration)) {
 	if err != nil {
 		r.Log.Error("failed to apply the leases", "error", err)
 	}
+}
+
+// unused reports whether this host has no record of a lease, and grants none.
+func (r *Renewer) unused() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.holder.Leases()) == 0 && len(r.stored) == 0 && len(r.Store.State().StandbysOn(r.Host)) == 0
 }
 
 // needed reports whether this host holds or grants any lease.

@@ -24,7 +24,7 @@ type DiskWatcher struct {
 	Disks  worker.Disks
 	Health worker.DiskHealth
 	Log    *slog.Logger
-	// Interval is the shortest time between two checks, and Patience how long a disk may complete no request.
+	// Interval is the usual time between two checks, and Patience how long a disk may complete no request.
 	Interval, Patience time.Duration
 	// Unsynced returns the time whose writes the standby of a container lacks.
 	Unsynced func(*cluster.Container) time.Duration
@@ -37,7 +37,7 @@ type DiskWatcher struct {
 // Run checks the disks until ctx is done.
 func (dw *DiskWatcher) Run(ctx context.Context) error {
 	for took := time.Duration(0); ; {
-		if wait.Sleep(ctx, min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval)) != nil {
+		if wait.Sleep(ctx, wait.Aligned(min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval))) != nil {
 			return nil
 		}
 		start, users := time.Now(), map[string][]*cluster.Container{}

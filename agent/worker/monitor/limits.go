@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // LimitWatcher records an event when a container of this host hits a limit. It also trims the boot logs.
@@ -71,16 +72,8 @@ func (lw *LimitWatcher) Open() {
 
 // Run polls the counters until ctx is done.
 func (lw *LimitWatcher) Run(ctx context.Context) error {
-	tick := time.NewTicker(max(lw.Timing.Survey/10, 10*time.Millisecond))
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			lw.poll(time.Now().UTC())
-		}
-	}
+	wait.Every(ctx.Done(), max(lw.Timing.Survey/10, 10*time.Millisecond), func() { lw.poll(time.Now().UTC()) })
+	return nil
 }
 
 // poll checks the counters of every running container once.
@@ -88,8 +81,8 @@ func (lw *LimitWatcher) poll(now time.Time) {
 	lw.pollMu.Lock()
 	defer lw.pollMu.Unlock()
 	here := map[int]bool{}
-	for _, c := range lw.Store.State().Containers() {
-		if c.Host != lw.Host || c.State != cluster.Running {
+	for _, c := range lw.Store.State().On(lw.Host) {
+		if c.State != cluster.Running {
 			continue
 		}
 		cpu, err := lw.Stats.CPUTime(c.ID)

@@ -38,8 +38,8 @@ type networkCheck struct {
 func (nw *NetworkWatcher) Run(ctx context.Context) error {
 	checks := map[int]networkCheck{}
 	for took := time.Duration(0); ; {
-		if wait.Sleep(ctx, max(nw.Timing.Survey/30, 50*time.Millisecond,
-			min(networkIdleFactor*took, nw.Timing.Survey))) != nil {
+		if wait.Sleep(ctx, wait.Aligned(max(nw.Timing.Survey/30, 50*time.Millisecond,
+			min(networkIdleFactor*took, nw.Timing.Survey)))) != nil {
 			return nil
 		}
 		s, start, last := nw.Store.State(), time.Now(), checks

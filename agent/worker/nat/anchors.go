@@ -57,7 +57,7 @@ func (an *Anchors) remove(gateway string, ends []runtime.FlowEnd) error {
 
 // Run checks the anchors until ctx ends.
 func (an *Anchors) Run(ctx context.Context) error {
-	for wait.Sleep(ctx, 20*an.Timing.Retry) == nil {
+	for wait.Sleep(ctx, wait.Aligned(20*an.Timing.Retry)) == nil {
 		if err := an.check(ctx); err != nil && ctx.Err() == nil {
 			an.Log.Warn("failed to check the connections through NAT on other hosts", "error", err)
 		}

@@ -18,7 +18,7 @@ type LeaderlessRestart struct{ Boot *LeaderlessBoot }
 // reconciler of an agent that has never reached a leader watches no container.
 func (lr LeaderlessRestart) Run(ctx context.Context) error {
 	rc := lr.Boot.rc
-	for since := time.Now(); wait.Sleep(ctx, 10*rc.Timing.Retry) == nil; {
+	for since := time.Now(); wait.Sleep(ctx, wait.Aligned(10*rc.Timing.Retry)) == nil; {
 		if !lr.Boot.leaderless() {
 			since = time.Now()
 		}

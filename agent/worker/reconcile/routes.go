@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // RouteSyncer keeps the host's routes and firewall rules in line with the replicated state.
@@ -41,7 +42,7 @@ const (
 // Run updates the host's routes whenever the state changes, until ctx ends.
 func (rs *RouteSyncer) Run(ctx context.Context) error {
 	applied := ""
-	rules := time.NewTicker(ruleCheckInterval)
+	rules := time.NewTimer(ruleCheckInterval)
 	defer rules.Stop()
 	for {
 		changed := rs.Store.Changed()
@@ -70,6 +71,7 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 		case <-changed:
 		case <-again:
 		case <-rules.C:
+			rules.Reset(wait.Aligned(ruleCheckInterval))
 			if rs.checkFlushed(ctx) {
 				applied = ""
 				rs.mu.Lock()

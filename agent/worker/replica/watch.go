@@ -17,7 +17,7 @@ const watchInterval = 3 * time.Second
 // It changes no copy, so one whose disk is mounted late can still take over.
 func (k *Keeper) Watch(ctx context.Context) error {
 	var missed map[int]bool // the copies that the previous check did not find
-	for wait.Sleep(ctx, watchInterval) == nil {
+	for wait.Sleep(ctx, wait.Aligned(watchInterval)) == nil {
 		s, missing := k.Store.State(), map[int]bool{}
 		for _, c := range s.StandbysOn(k.Host) {
 			if !c.HA.Leased() {

@@ -26,7 +26,7 @@ func detectAdvertise(cfg config.Config) string {
 // watchAddress returns errAddressChanged once detect has returned the same new address twice in a row, which ignores
 // the steps of a reconfiguration. Detect returns "" if it finds no address. The result is nil if ctx is done first.
 func watchAddress(ctx context.Context, current string, detect func() string) error {
-	for last := current; wait.Sleep(ctx, addressInterval) == nil; {
+	for last := current; wait.Sleep(ctx, wait.Aligned(addressInterval)) == nil; {
 		now := detect()
 		if now != "" && now != current && now == last {
 			return errAddressChanged

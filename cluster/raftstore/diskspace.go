@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Errors of a leader whose disk is full. Nothing was changed.
@@ -127,8 +129,6 @@ func (s *Store) soleVoter() bool { return len(s.otherVoters()) == 0 }
 
 // watchSpace keeps space reserved for the log, and transfers leadership when the disk is full.
 func (s *Store) watchSpace() {
-	tick := time.NewTicker(s.cfg.HeartbeatTimeout / 2) // faster than it could be re-elected
-	defer tick.Stop()
 	for was := false; ; {
 		full := s.Full()
 		if full && !was {
@@ -142,10 +142,14 @@ func (s *Store) watchSpace() {
 			next := others[rand.IntN(len(others))]
 			_ = s.TransferTo(next.Name)
 		}
+		interval := s.cfg.HeartbeatTimeout
+		if full {
+			interval /= 2 // faster than it could be re-elected
+		}
 		select {
 		case <-s.stop:
 			return
-		case <-tick.C:
+		case <-time.After(wait.Aligned(interval)):
 		}
 	}
 }

@@ -53,21 +53,43 @@ func (s *Store) watchLeader() {
 		} else if late > step/2 {
 			start = start.Add(late) // this process did not run, so it could not receive anything
 		}
-		silent := time.Since(start)
-		if silent >= s.cfg.HeartbeatTimeout && leader != "" && leader != s.cfg.Name {
+		silent, timeout := time.Since(start), s.adjustTimeout()
+		if silent >= timeout && leader != "" && leader != s.cfg.Name {
 			s.lost.Store(&lostLeader{leader, contact})
 		}
 		leader, wait = cmp.Or(name, leader), step
-		if s.raft.State() != raft.Follower {
+		// Nothing can be due before the last step of the timeout. The shorter timeout applies after a promotion.
+		quiet := s.cfg.HeartbeatTimeout - step
+		if state := s.raft.State(); state != raft.Follower {
+			if state == raft.Leader {
+				wait = quiet // the timeout begins when it steps down
+			}
 			continue
 		}
-		left := s.cfg.HeartbeatTimeout + time.Duration(campaignRank(s.Members(), s.cfg.Name, leader))*step - silent
+		left := timeout + time.Duration(campaignRank(s.Members(), s.cfg.Name, leader))*step - silent
 		if left > 0 && !s.soleVoter() {
-			wait = min(step, left)
+			wait = min(max(step, timeout-step-silent), quiet, left)
 		} else {
 			s.checkHeartbeat()
 		}
 	}
+}
+
+// adjustTimeout sets and returns the time after which this replica gives up a silent leader. A replica without a vote
+// gets fewer heartbeats, and waits twice as long. No election waits for it.
+func (s *Store) adjustTimeout() time.Duration {
+	s.reloading.Lock()
+	defer s.reloading.Unlock()
+	c := s.raft.ReloadableConfig()
+	want := c
+	want.HeartbeatTimeout, want.ElectionTimeout = s.cfg.HeartbeatTimeout, s.cfg.ElectionTimeout
+	if lacksVote(s.raft, raft.ServerID(s.cfg.Name)) {
+		want.HeartbeatTimeout, want.ElectionTimeout = 2*want.HeartbeatTimeout, 2*want.ElectionTimeout
+	}
+	if want != c {
+		_ = s.raft.ReloadConfig(want) // it is valid if the configuration was
+	}
+	return want.HeartbeatTimeout
 }
 
 // campaignRank returns the position of a voter in the order in which the voters campaign after they lost leader. It is
@@ -80,9 +102,11 @@ func campaignRank(members []Member, name, leader string) int {
 	return max(0, slices.IndexFunc(voters, func(m Member) bool { return m.Name == name }))
 }
 
-// checkHeartbeat makes raft compare the time of its last contact with HeartbeatTimeout now. Raft does that whenever the
-// timeout is lowered.
+// checkHeartbeat makes raft compare the time of its last contact with HeartbeatTimeout now, or as a leader request its
+// next heartbeats at once. Raft does that whenever the timeout is lowered.
 func (s *Store) checkHeartbeat() {
+	s.reloading.Lock()
+	defer s.reloading.Unlock()
 	normal := s.raft.ReloadableConfig()
 	raised := normal
 	raised.HeartbeatTimeout++

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 )
@@ -25,6 +26,9 @@ func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		to = slog.LevelInfo
 	case hclog.Warn, hclog.Error:
 		to = slog.LevelWarn
+	}
+	if slices.Contains(args, any(ErrNotLeader)) { // a heartbeat that waited while this replica stepped down
+		to = slog.LevelDebug
 	}
 	s.log.Log(context.Background(), to, msg, args...)
 }

@@ -138,10 +138,21 @@ func (s *Store) checkStall() {
 func (c guardedTransport) AppendEntries(
 	id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	heartbeat := req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 && len(req.Entries) == 0
+	if r := c.store.started.Load(); r != nil && heartbeat {
+		// A heartbeat of a former leader would delay the election.
+		if c.store.pacer.awaitBeat(r, id); r.State() != raft.Leader || r.CurrentTerm() != req.Term {
+			return ErrNotLeader
+		}
+	}
 	if c.store.muted.Load() {
 		return errStalled
 	}
+	sent := time.Now()
 	err := c.NetworkTransport.AppendEntries(id, to, req, resp)
+	if heartbeat {
+		c.store.pacer.record(id, sent, err)
+	}
 	if err == nil {
 		c.store.heardFrom(string(id))
 	}
@@ -154,7 +165,7 @@ func (c guardedTransport) AppendEntriesPipeline(id raft.ServerID, to raft.Server
 	if err != nil {
 		return nil, err
 	}
-	return guardedPipeline{p, c.store}, nil
+	return &pacedPipeline{AppendPipeline: guardedPipeline{p, c.store}, pacer: c.store.pacer, follower: id}, nil
 }
 
 // guardedPipeline sends nothing while its replica is muted. Followers count every request as a heartbeat.

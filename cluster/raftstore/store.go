@@ -112,6 +112,7 @@ type Store struct {
 	fsm       *fsm
 	history   history
 	guard     *Guard
+	pacer     *pacer
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry
 	stop      chan struct{} // closed by Close
@@ -120,6 +121,7 @@ type Store struct {
 	closers   []io.Closer
 	closeOnce sync.Once
 	closeErr  error
+	reloading sync.Mutex // serializes the changes of raft's timeouts
 
 	started atomic.Pointer[raft.Raft] // raft, for the goroutines that raft starts before Open has set the field
 	disk    *diskWatch
@@ -137,6 +139,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		replayed: make(chan struct{}),
 	}
 	s.fsm.level = cfg.Level
+	s.pacer = &pacer{store: s, followers: map[raft.ServerID]*follower{}}
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()
@@ -183,7 +186,7 @@ func Open(cfg Config) (_ *Store, err error) {
 		cfg.Log.Warn("failed to read the last known state", "error", err)
 	}
 	notify := make(chan bool)
-	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
+	log := guardedLog{pacedLog{cache, s.pacer}, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
 	if s.guard, err = newGuard(s, db); err != nil {
 		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
 	}
@@ -205,7 +208,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.workers.Go(func() { s.relay(notify) })
 	s.workers.Go(s.watchSpace)
 	s.workers.Go(s.watchLeader)
-	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/2, s.probeDisk) })
+	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout*2/5, s.probeDisk) })
 	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/stallTicks, s.checkStall) })
 	end := s.raft.LastIndex()
 	s.workers.Go(func() { s.watchReplay(log, end) })

@@ -578,7 +578,7 @@ type neverSleeps struct{ worker.Sleeper }
 func (neverSleeps) Notify(runtime.StandInEvents) {}
 
 // Activity implements worker.Sleeper.
-func (neverSleeps) Activity(int) (runtime.Activity, error) {
+func (neverSleeps) Activity(int, *runtime.Activity) (runtime.Activity, error) {
 	return runtime.Activity{}, errors.ErrUnsupported
 }
 

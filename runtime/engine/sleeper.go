@@ -38,8 +38,8 @@ type Sleeper struct {
 // Notify calls runtime.StandIns.Notify.
 func (sl *Sleeper) Notify(events runtime.StandInEvents) { sl.standIns.Notify(events) }
 
-// Activity returns a sample of a running container.
-func (sl *Sleeper) Activity(id int) (a runtime.Activity, err error) {
+// Activity returns a sample of a running container. If last is an earlier sample, the result may lack TCP listeners.
+func (sl *Sleeper) Activity(id int, last *runtime.Activity) (a runtime.Activity, err error) {
 	st, err := sl.oci.Status(id)
 	if err == nil && !st.Running {
 		err = fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
@@ -49,8 +49,12 @@ func (sl *Sleeper) Activity(id int) (a runtime.Activity, err error) {
 	}
 	pids, unlisted := sl.cgroups.PIDs(id)
 	u, unmeasured := sl.cgroups.Usage(id)
-	a, err = activity.Read(st.PID, pids)
-	a.CPU, a.Disk = time.Duration(u.CPUUsec)*time.Microsecond, u.Read+u.Written
+	cpu := time.Duration(u.CPUUsec) * time.Microsecond
+	if last != nil && cpu < last.CPU { // it has restarted
+		last = nil
+	}
+	a, err = activity.Read(st.PID, pids, last)
+	a.CPU, a.Disk = cpu, u.Read+u.Written
 	return a, errors.Join(unlisted, unmeasured, err)
 }
 
@@ -66,7 +70,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		return nil
 	}
 	frozen := func() error {
-		a, err := sl.Activity(s.ID)
+		a, err := sl.Activity(s.ID, nil)
 		if err != nil {
 			return err
 		}

@@ -288,7 +288,7 @@ func (ss *SleepSteps) bootInstead(ctx context.Context, c *cluster.Container, was
 		return err
 	}
 	for end := time.Now().Add(listenTimeout); time.Now().Before(end) && wait.Sleep(ctx, 20*time.Millisecond) == nil; {
-		if a, err := rc.Sleeper.Activity(c.ID); err != nil || len(a.Ports.Listeners) >= len(was.Ports.Listeners) {
+		if a, err := rc.Sleeper.Activity(c.ID, nil); err != nil || len(a.Ports.Listeners) >= len(was.Ports.Listeners) {
 			break
 		}
 	}

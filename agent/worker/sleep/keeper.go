@@ -93,12 +93,13 @@ func (k *Keeper) Run(ctx context.Context) error {
 		changed, recorded := k.Store.Changed(), k.Applied.Changed()
 		var tick <-chan time.Time
 		if k.pass(time.Now()) {
-			tick = time.After(time.Second)
+			tick = time.After(wait.Aligned(time.Second))
 		}
 		select {
 		case <-changed:
 		case <-recorded:
 		case <-tick:
+			continue
 		case <-k.bell:
 		case <-ctx.Done():
 		}
@@ -155,10 +156,15 @@ func (k *Keeper) pass(now time.Time) (poll bool) {
 // sample observes a running container, unless its last sample is younger than age.
 func (k *Keeper) sample(id int, age time.Duration) (err error) {
 	var due bool
-	k.with(id, func(e *entry) { due = time.Since(e.sampled) >= age && !e.falling && e.waking == nil })
+	var last *runtime.Activity
+	k.with(id, func(e *entry) {
+		if due = time.Since(e.sampled) >= age && !e.falling && e.waking == nil; due && !e.sampled.IsZero() {
+			last = new(e.last)
+		}
+	})
 	if due {
 		var a runtime.Activity
-		if a, err = k.Sleeper.Activity(id); err == nil {
+		if a, err = k.Sleeper.Activity(id, last); err == nil {
 			k.with(id, func(e *entry) { e.observe(time.Now(), a) })
 		}
 	}
@@ -257,7 +263,7 @@ func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle fu
 	} else if why != "" {
 		return runtime.UnsupportedError(why)
 	}
-	a, err := k.Sleeper.Activity(id)
+	a, err := k.Sleeper.Activity(id, nil)
 	if err != nil {
 		return errors.Join(worker.ErrBusy, err)
 	}

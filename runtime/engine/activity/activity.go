@@ -23,10 +23,16 @@ import (
 )
 
 // Read returns the counters, sockets and timer of a container's activity. pids are its processes, and init is one of
-// them.
-func Read(init int, pids []int) (a runtime.Activity, err error) {
+// them. last is an earlier sample of the same run, or nil. If the container had no connection then and has opened none
+// since, the result lacks its TCP listeners.
+func Read(init int, pids []int, last *runtime.Activity) (a runtime.Activity, err error) {
 	files := map[string]string{}
-	for _, name := range []string{"snmp", "snmp6", "netstat", "dev", "tcp", "tcp6", "udp", "udp6"} {
+	// The counters come first, so that a connection is either in the tables or counted in the next sample.
+	for _, name := range []string{"snmp", "snmp6", "netstat", "dev", "udp", "udp6", "tcp", "tcp6"} {
+		// For each TCP table the kernel walks the hash table of the whole host, which takes milliseconds.
+		if name == "tcp" && last != nil && !last.Peer.IsValid() && opened(counters(files["snmp"])) == last.Opened {
+			break
+		}
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", init, name))
 		if err != nil && !strings.HasSuffix(name, "6") { // the host may have no IPv6
 			return a, fmt.Errorf("failed to read the network activity: %w", err)
@@ -41,7 +47,7 @@ func Read(init int, pids []int) (a runtime.Activity, err error) {
 // parse takes the files of /proc/net by name.
 func parse(files map[string]string) (a runtime.Activity) {
 	n := counters(files["snmp"] + files["netstat"] + files["snmp6"])
-	a.Opened = n["TcpActiveOpens"] + n["TcpPassiveOpens"]
+	a.Opened = opened(n)
 	a.Datagrams = n["UdpInDatagrams"] + n["UdpOutDatagrams"] + n["Udp6InDatagrams"] + n["Udp6OutDatagrams"]
 	a.Incidental = n["IpExtInMcastPkts"] + n["IpExtOutMcastPkts"] + n["IpExtInBcastPkts"] + n["IpExtOutBcastPkts"] +
 		n["Ip6InMcastPkts"] + n["Ip6OutMcastPkts"]
@@ -62,6 +68,8 @@ func parse(files map[string]string) (a runtime.Activity) {
 	a.Ports.Listeners = slices.Compact(a.Ports.Listeners)
 	return a
 }
+
+func opened(n map[string]int64) int64 { return n["TcpActiveOpens"] + n["TcpPassiveOpens"] }
 
 // counters parses both formats of the SNMP files: a line of names followed by a line of values, and one pair per line.
 func counters(text string) map[string]int64 {

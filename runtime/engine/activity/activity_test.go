@@ -5,10 +5,13 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func TestSockets(t *testing.T) {
@@ -32,6 +35,30 @@ func TestSockets(t *testing.T) {
 	}
 }
 
+func TestReadSkipsTCPOnlyWithoutConnections(t *testing.T) {
+	ln, err := net.Listen("tcp", ":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	now, _ := Read(os.Getpid(), nil, nil)
+	readsTCP := func(last runtime.Activity) bool {
+		a, _ := Read(os.Getpid(), nil, &last)
+		now = a
+		return slices.ContainsFunc(a.Ports.Listeners,
+			func(l runtime.Listener) bool { return l.Proto == unix.IPPROTO_TCP })
+	}
+	if !readsTCP(runtime.Activity{Opened: now.Opened - 1}) ||
+		!readsTCP(runtime.Activity{Opened: now.Opened, Peer: netip.MustParseAddrPort("192.0.2.1:80")}) {
+		t.Error("it skipped the TCP tables after a connection")
+	}
+	for try := 0; readsTCP(runtime.Activity{Opened: now.Opened}); try++ { // other programs also open connections
+		if try == 100 {
+			t.Fatal("it always reads the TCP tables")
+		}
+	}
+}
+
 func TestReadCountsAndFindsTheTimer(t *testing.T) {
 	self, due := os.Getpid(), time.Now().Add(time.Hour)
 	set := func(clock, flags int, at int64) {
@@ -48,7 +75,7 @@ func TestReadCountsAndFindsTheTimer(t *testing.T) {
 	set(unix.CLOCK_REALTIME, 0, int64(time.Minute))
 	set(unix.CLOCK_REALTIME, unix.TFD_TIMER_ABSTIME, due.Add(time.Hour).UnixNano())
 	set(unix.CLOCK_REALTIME, unix.TFD_TIMER_ABSTIME, due.UnixNano())
-	before, err := Read(self, []int{self})
+	before, err := Read(self, []int{self}, nil)
 	if err != nil || before.Timer.Sub(due).Abs() > time.Minute {
 		t.Fatalf("the timer is at %s, want %s: %v", before.Timer, due, err)
 	}
@@ -58,7 +85,7 @@ func TestReadCountsAndFindsTheTimer(t *testing.T) {
 	}
 	defer c.Close()
 	fmt.Fprint(c, "x")
-	if after, _ := Read(self, nil); after.Datagrams <= before.Datagrams || after.Incidental <= before.Incidental {
+	if after, _ := Read(self, nil, nil); after.Datagrams <= before.Datagrams || after.Incidental <= before.Incidental {
 		t.Errorf("a datagram on the loopback interface changed %+v to %+v", before, after)
 	}
 }

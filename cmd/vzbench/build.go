@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,7 @@ type build struct {
 	name   string // "ours" or "baseline"
 	binary string
 	criu   string // replaces the installed CRIU in its lab; may be empty
+	via    string // the host that gets the commands; empty: host1
 }
 
 func (v *build) labName() string { return labName + "-" + v.name }
@@ -33,7 +35,7 @@ func (v *build) labName() string { return labName + "-" + v.name }
 func (v *build) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, v.binary, args...)
 	cmd.Env = append(os.Environ(),
-		"VZCLUSTER_HOST=unix://"+filepath.Join(lab.DefaultDir, v.labName(), "host1", "agent.sock"))
+		"VZCLUSTER_HOST=unix://"+filepath.Join(lab.DefaultDir, v.labName(), cmp.Or(v.via, "host1"), "agent.sock"))
 	return cmd
 }
 
@@ -132,8 +134,8 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 	})
 }
 
-// builds returns our build and the baseline, each with a new lab of that many hosts.
-func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*build, error) {
+// bothBuilds returns our build and the baseline, without labs.
+func (b *bench) bothBuilds() ([]*build, error) {
 	if b.options.baseline == "" {
 		return nil, errors.New("this case needs another vzcluster binary to compare with; name it with -baseline")
 	}
@@ -141,9 +143,17 @@ func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*buil
 	if err != nil {
 		return nil, err
 	}
-	both := []*build{
+	return []*build{
 		{name: "ours", binary: b.options.binary},
 		{name: "baseline", binary: baseline, criu: b.options.baselineCRIU},
+	}, nil
+}
+
+// builds returns our build and the baseline, each with a new lab of that many hosts.
+func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*build, error) {
+	both, err := b.bothBuilds()
+	if err != nil {
+		return nil, err
 	}
 	for _, v := range both {
 		if err := v.up(ctx, hosts, flags...); err != nil {

@@ -40,11 +40,13 @@ const (
 	downtimeSet  = "downtime"
 	storageSet   = "storage"
 	sleepSet     = "sleep"
+	scaleSet     = "scale"
 )
 
 func sets() []string {
 	return []string{
 		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
+		scaleSet,
 	}
 }
 
@@ -66,6 +68,8 @@ func benchmarks() []benchmark {
 		{name: "dlrm", set: schedulerSet, runs: 1, traces: true, run: pinned(dlrm)},
 		{name: "durable", set: schedulerSet, runs: 3, run: durable},
 		{name: "idle", set: runtimeSet, runs: 1, run: idle},
+		{name: "idle-three", set: scaleSet, runs: 5, run: idleThree},
+		{name: "idle-twenty", set: scaleSet, runs: 2, run: idleTwenty},
 		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
 		{name: "failover", set: haSet, runs: 20, run: failover},
 		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},

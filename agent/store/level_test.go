@@ -45,6 +45,11 @@ func TestNewLevelIsUsedOnlyWhenAllHostsHaveIt(t *testing.T) {
 	}
 
 	install(other, nextLevel)
+	invalid := state.BeginRestore{Manifest: cluster.Manifest{Level: nextLevel}}
+	if _, err := leader.Node().Store.Commit(t.Context(), invalid); err == nil || errors.Is(err, cluster.ErrNewer) ||
+		leader.Node().Store.State().Level() == nextLevel {
+		t.Fatalf("a command that is refused for another reason must not raise the level: %v", err)
+	}
 	other.Stop() // it may be in the middle of a downgrade
 	agenttest.WantError(t, use(), api.CodeUpgradeRequired, "no confirmation from host2")
 	install(other, cluster.CurrentLevel) // nothing new was used, so it can go back

@@ -80,6 +80,10 @@ func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 			"the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
 	}
 	out = append(out, checkCPU(o, p)...)
+	if o.Need.Droppable && p.Facts.NoDroppable {
+		add("choose another host, or discard the memory with 'vzcluster stop --force'",
+			"its saved processes need Linux 6.11 or later (MAP_DROPPABLE), and %s has an older kernel", p.Host)
+	}
 	if !o.Live {
 		return out
 	}

@@ -106,6 +106,9 @@ func TestCheckTarget(t *testing.T) {
 		{"suspended on another CPU", func(o *SourceInfo, _ *TargetInfo) {
 			o.Live, o.Need.SavedCPU = false, &runtime.CPUClass{Kind: "intel"}
 		}, "its memory was saved on CPU class intel-", false},
+		{"suspended on a newer kernel", func(o *SourceInfo, p *TargetInfo) {
+			o.Live, o.Need.Droppable, p.Facts.NoDroppable = false, true, true
+		}, "need Linux 6.11", false},
 		{"suspended before its host's CPU changed", func(o *SourceInfo, _ *TargetInfo) {
 			o.Facts.CPU, o.Need.SavedCPU = runtime.CPUClass{Kind: "intel"}, &class
 		}, "", false},

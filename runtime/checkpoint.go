@@ -88,6 +88,8 @@ type Checkpointer interface {
 	Ready(images string, pid int) error
 	// WaitForCRIU waits until no Dump or Restore uses these images, including one that a dead agent started.
 	WaitForCRIU(ctx context.Context, images string) error
+	// HasDroppable reports whether a checkpoint has a mapping with MAP_DROPPABLE, which needs Linux 6.11.
+	HasDroppable(images string) bool
 	// Warm probes the kernel's features in advance, so that no migration waits for that.
 	Warm(ctx context.Context) error
 	// Version returns CRIU's version as 10000*major + 100*minor + patch, or an error if CRIU is unusable.

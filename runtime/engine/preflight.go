@@ -68,8 +68,9 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	}
 	scan, _, err := p.scanner.processes(id, p.scanner.criu.Inventory)
 	if errors.Is(err, runtime.ErrNotRunning) {
-		if saved, err := runtime.LoadCPUClass(filepath.Join(p.dir.saved(id), memory)); err == nil {
-			n.SavedCPU = &saved
+		images := filepath.Join(p.dir.saved(id), memory)
+		if saved, err := runtime.LoadCPUClass(images); err == nil {
+			n.SavedCPU, n.Droppable = &saved, p.criu.HasDroppable(images)
 		}
 		return n, nil
 	}
@@ -162,6 +163,10 @@ func (p *Preflight) Facts() (runtime.Facts, error) {
 	f.Time = err == nil
 	allowed, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
 	f.Userfault = err == nil && strings.TrimSpace(string(allowed)) == "1"
+	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_NONE, unix.MAP_DROPPABLE|unix.MAP_ANONYMOUS)
+	if f.NoDroppable = errors.Is(err, unix.EINVAL); err == nil {
+		_ = unix.Munmap(page) // cannot fail for a whole mapping
+	}
 	f.Devices, f.FileSystems = drivers("/proc", modulesDir())
 	if f.CRIU, err = p.criu.Version(); err != nil {
 		f.CRIU, f.Fault = 0, err.Error()

@@ -114,7 +114,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 		ready: make(chan struct{}), done: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	a.server = server.New(rpc.Handlers{
+	a.server = server.New(a.withUpgrade(rpc.Handlers{
 		api.RouteInit:         rpc.WithBody(a.handleInit),
 		api.RouteInitProposal: rpc.WithBody(a.handleProposal),
 		api.RouteJoin:         rpc.WithBody(a.handleJoin),
@@ -122,7 +122,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 		api.RouteDoctor:       rpc.JSON(a.handleDoctor),
 		api.RouteStatus:       rpc.JSON(a.handleStatus),
 		api.RouteHealth:       a.handleHealth,
-	})
+	}))
 	return a, nil
 }
 

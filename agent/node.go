@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/timeline"
+	"github.com/vzcluster/vzcluster/agent/upgrade"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/applied"
 	"github.com/vzcluster/vzcluster/agent/worker/backup"
@@ -54,6 +55,7 @@ type node struct {
 	recovery *recovery.Watcher
 	events   *timeline.Recorder
 	notifier *notify.QuorumWatcher
+	upgrade  *upgrade.Gate
 
 	// The leader side.
 	services server.Services
@@ -151,6 +153,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	handlers = append(handlers, a.wireNotifications(n)...)
 	a.wireLeader(n)
+	a.wireUpgrade(n)
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(),
 		rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
 	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(),
@@ -206,6 +209,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("events", n.events.Run)
 	a.spawn("notifications", n.notifier.Run)
 	a.spawn("leader", n.loop.Run)
+	a.spawn("upgrades", afterReplay(n.upgrade.Run))
 	a.spawn("membership", a.watchMembership)
 	a.spawn("version", afterReplay(a.reportVersion))
 	a.spawn("host record", afterReplay(a.updateHostRecord))

@@ -57,7 +57,7 @@ func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
 // runFenced runs a host that a newer cluster epoch does not include.
 func (a *Agent) runFenced(h recovery.Host) {
 	fenced := &recovery.Fenced{Host: h}
-	handlers := fenced.Handlers()
+	handlers := a.withUpgrade(fenced.Handlers())
 	handlers[api.RouteDoctor], handlers[api.RouteShutdown] = rpc.JSON(a.handleDoctor), rpc.WithBody(a.handleShutdown)
 	handlers[api.RouteHealth] = a.handleHealth
 	handlers[api.RouteStatus] = rpc.JSON(func(*http.Request) (any, error) {

@@ -53,6 +53,8 @@ type Host struct {
 	MACs      []string `json:"macs,omitempty"`      // of the interfaces that have those addresses
 
 	WireGuard WireGuard `json:"wireguard,omitzero"` // zero on a witness
+
+	Restarting bool `json:"restarting,omitempty"` // its agent is about to restart, so no operation begins on it
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

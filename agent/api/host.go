@@ -84,6 +84,18 @@ type ShutdownReply struct {
 	Reset      int `json:"reset,omitempty"` // connections through the host's NAT that did not close in time
 }
 
+// UpgradeRequest prepares a host for the restart of its agent. The programs of other releases send it too.
+type UpgradeRequest struct {
+	Level cluster.Level `json:"level,omitempty"` // feature level of the version to install; 0 if it is unknown
+	Force bool          `json:"force,omitempty"` // the restart follows even if there is something to wait for
+}
+
+// UpgradeReply says whether a host is ready for the restart of its agent.
+type UpgradeReply struct {
+	Waiting []string `json:"waiting,omitempty"` // what the restart would interrupt; empty if the host is ready
+	Warning string   `json:"warning,omitempty"`
+}
+
 // Finding is the result of one doctor check.
 type Finding struct {
 	Name    string `json:"name"`

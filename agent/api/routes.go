@@ -54,6 +54,8 @@ const (
 	RouteRecover        Route = "POST /v1/recover"
 	RouteRejoin         Route = "POST /v1/rejoin"
 	RouteShutdown       Route = "POST /v1/shutdown"
+	RouteUpgradePrepare Route = "POST /v1/upgrade/prepare"
+	RouteUpgradeCancel  Route = "POST /v1/upgrade/cancel"
 	RouteDoctor         Route = "GET /v1/doctor"
 	RouteStatus         Route = "GET /v1/status"
 	RouteOpenAPI        Route = "GET /v1/openapi.json"
@@ -418,6 +420,13 @@ func Routes() []RouteInfo {
 			ShutdownRequest{},
 			ShutdownReply{},
 		},
+		{
+			RouteUpgradePrepare, "Hold back new operations on this host, and list what a restart would interrupt",
+			ByStandalone, SocketOnly,
+			UpgradeRequest{},
+			UpgradeReply{},
+		},
+		{RouteUpgradeCancel, "Let operations begin on this host again", ByStandalone, SocketOnly, nil, nil},
 		{RouteDoctor, "Check the requirements of this host", ByStandalone, ClusterViewer, nil, []Finding{}},
 		{RouteStatus, "Get the status of the cluster", ByStandalone, ProjectViewer, nil, Status{}},
 		{RouteOpenAPI, "Get the OpenAPI document of this API", ByMember, Public, nil, MediaJSON},

@@ -540,6 +540,16 @@ func (c *Client) Shutdown(ctx context.Context, r api.ShutdownRequest) (api.Shutd
 	return call[api.ShutdownReply](ctx, c, api.RouteShutdown, r)
 }
 
+// PrepareUpgrade holds back new operations on the agent's host. Repeat it until the reply has nothing to wait for.
+func (c *Client) PrepareUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeReply, error) {
+	return call[api.UpgradeReply](ctx, c, api.RouteUpgradePrepare, r)
+}
+
+// CancelUpgrade undoes PrepareUpgrade.
+func (c *Client) CancelUpgrade(ctx context.Context) error {
+	return c.Call(ctx, api.RouteUpgradeCancel, nil, nil)
+}
+
 // Doctor checks the requirements of the agent's host.
 func (c *Client) Doctor(ctx context.Context) ([]api.Finding, error) {
 	return call[[]api.Finding](ctx, c, api.RouteDoctor, nil)

@@ -154,6 +154,8 @@ func hostCommand(s *state.State, host string, c state.Command) (result any, allo
 		return &cluster.Container{}, c.Host == host
 	case state.ReportSleep:
 		return &cluster.Container{}, c.Host == host
+	case state.ReportRestart:
+		return &struct{}{}, c.Host == host
 	case state.ReportDHCP:
 		return &struct{}{}, c.Host == host
 	case state.ReportStandby:
@@ -218,7 +220,7 @@ func awaitedByFollowers(c state.Command) bool {
 		state.RemoveHost, state.BeginRotation, state.AdvanceRotation, state.InstallCertificate,
 		state.AssignStandby, state.ReportCopy, state.BeginFailover, state.AbortFailover, state.CommitFailover,
 		state.ReportPowerOff, state.ReportDHCP, state.PutNotificationTarget, state.DropNotificationTarget,
-		state.SetQuota, state.SuspendProject,
+		state.SetQuota, state.SuspendProject, state.ReportRestart,
 		state.ReportDiskFault, state.BlockFailover:
 		return true
 	}

@@ -188,6 +188,9 @@ func (b Backups) lock(op *cluster.Operation) error {
 	if err := b.s.checkUnlocked(old); err != nil {
 		return err
 	}
+	if err := b.s.checkNotRestarting(op.From); err != nil {
+		return err
+	}
 	if err := b.admitCopy(op, old); err != nil {
 		return err
 	}

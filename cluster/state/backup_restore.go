@@ -148,7 +148,7 @@ func (c BeginRestore) apply(s *State) (any, error) {
 		return nil, err
 	}
 	ct := c.settings(r, original)
-	if err := cmp.Or(c.addNetworks(r, &ct), c.addVolumes(r, &ct, original)); err != nil {
+	if err := cmp.Or(s.checkNotRestarting(ct.Host), c.addNetworks(r, &ct), c.addVolumes(r, &ct, original)); err != nil {
 		return nil, err
 	}
 	c.addTemplate(s, &ct)

@@ -204,6 +204,7 @@ func everyCommand() []Command {
 		ReportUsage{"h1", 7, []billing.Use{{Key: billing.Key{ID: 101, Created: 1}, Month: 2, CPUTime: 3}}},
 		ReportNetworkFault{101, "h1", 7, "eth0 is down"},
 		ReportSleep{101, "h1", 1, 2, &cluster.Wake{Cause: "a timer", MS: 250}, at(1), "a session", "x86-64-v3"},
+		ReportRestart{"h1", true},
 		ReportDHCP{101, "h1", at(1), cluster.DHCPLease{NIC: "eth0", Address: "10.77.0.50/24", Expires: at(60)}},
 		RaiseLevel{cluster.FirstLevel},
 	}

@@ -25,6 +25,11 @@ func (c RaiseLevel) apply(s *State) (any, error) {
 	if err := s.CheckHostsHave(c.Level); err != nil {
 		return nil, err
 	}
+	for _, h := range s.hostList() { // it may be about to go back
+		if err := s.checkNotRestarting(h.Name); err != nil {
+			return nil, err
+		}
+	}
 	s.level = c.Level
 	s.touch()
 	return nil, nil

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if op.To == op.From {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
 	}
-	if err := s.checkFits(op.To, old); err != nil {
+	if err := cmp.Or(s.checkFits(op.To, old), s.checkNotRestarting(op.From, op.To)); err != nil {
 		return nil, err
 	}
 	op.Volumes = s.MigratingVolumes(old)

@@ -41,6 +41,9 @@ func (c BeginTask) apply(s *State) (any, error) {
 	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
 	}
+	if err := s.checkNotRestarting(op.From); err != nil {
+		return nil, err
+	}
 	task := *op.Task
 	op.Task, op.To = &task, ""
 	if err := s.checkTask(old, op.Kind, &task); err != nil {

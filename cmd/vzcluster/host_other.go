@@ -14,7 +14,7 @@ import (
 
 // hostCommands returns hidden commands that explain why those of a host are missing.
 func hostCommands() (all []*cli.Command) {
-	for _, name := range []string{"agent", "demo", "doctor", "lab", "setup", "shutdown"} {
+	for _, name := range []string{"agent", "demo", "doctor", "lab", "setup", "shutdown", "upgrade"} {
 		all = append(all,
 			&cli.Command{Name: name, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
 				return api.Errorf(api.CodeUsage, "run it on a host", "'vzcluster %s' needs Linux", name)

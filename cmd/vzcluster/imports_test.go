@@ -134,6 +134,7 @@ func rules() []rule {
 		{"runtime/disk/anondev", []string{"runtime"}, library, nil},
 		{"runtime/cpu", []string{"runtime"}, "it only describes the CPU", nil},
 		{"runtime/openfiles", nil, library, nil},
+		{"runtime/handover", nil, library, nil},
 		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/packet", nil, library, nil},
@@ -250,6 +251,7 @@ func rules() []rule {
 		},
 		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it", nil},
 		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test", nil},
+		{"agent/upgrade", shared, "it only reads the state, and reports one fact", nil},
 		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{

@@ -26,6 +26,8 @@ type DNS struct {
 	Domain   string                                // empty: "vz"
 	Zone     func(client netip.Addr) *runtime.Zone // what a client may see; nil refuses the client
 	Upstream []string                              // servers for all other names, as host or host:port, tried in order
+	// Bind may return an existing UDP socket for Addr instead of calling listen. It may be nil.
+	Bind func(address string, listen func() (net.PacketConn, error)) (net.PacketConn, error)
 }
 
 // ttl is the lifetime of an answer in seconds. It is short because containers are created and removed often.
@@ -37,7 +39,12 @@ func ServeDNS(ctx context.Context, d DNS) error {
 		d.Domain = "vz"
 	}
 	listen := net.ListenConfig{Control: freeBind}
-	udp, err := listen.ListenPacket(context.WithoutCancel(ctx), "udp", d.Addr)
+	if d.Bind == nil {
+		d.Bind = func(_ string, listen func() (net.PacketConn, error)) (net.PacketConn, error) { return listen() }
+	}
+	udp, err := d.Bind(d.Addr, func() (net.PacketConn, error) {
+		return listen.ListenPacket(context.WithoutCancel(ctx), "udp", d.Addr)
+	})
 	if err != nil {
 		return fmt.Errorf("cannot serve DNS: %w", err)
 	}

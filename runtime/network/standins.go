@@ -21,6 +21,7 @@ type standIns struct {
 	network *Network
 	events  runtime.StandInEvents
 	taps    sync.Map // the name of an interface to its *standin.Tap
+	bridged sync.Map // the name of a port that is not routed to the []netlink.Neigh of its addresses
 }
 
 // StandIns returns the stand-ins of this host.
@@ -94,6 +95,13 @@ func (s *standIns) connect(id int, nic runtime.NIC, ports *runtime.OpenPorts) er
 	if nic.Segment.Routed {
 		return isolatePort(link, mac)
 	}
+	var neighbours []netlink.Neigh
+	for _, a := range identity.Addresses {
+		neighbours = append(neighbours, netlink.Neigh{
+			LinkIndex: bridge.Attrs().Index, State: netlink.NUD_REACHABLE, HardwareAddr: mac, IP: a.AsSlice(),
+		})
+	}
+	s.bridged.Store(port, neighbours)
 	// Sticky, because the container may still send, which would move the entry back.
 	err = netlink.NeighSet(&netlink.Neigh{
 		LinkIndex: link.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP,
@@ -118,6 +126,8 @@ func joinAsStandIn(tap, bridge netlink.Link) error {
 		if err != nil {
 			return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
 		}
+	} else if err := netlink.LinkSetBrNeighSuppress(tap, false); err != nil { // undoes LeaveStandIns
+		return fmt.Errorf("cannot set up %s: %w", name, err)
 	}
 	// Without learning, a late reply of the tap does not take the traffic from a container that has woken.
 	err := errors.Join(netlink.LinkSetLearning(tap, false), netlink.LinkSetFlood(tap, false), netlink.LinkSetUp(tap))
@@ -126,6 +136,27 @@ func joinAsStandIn(tap, bridge netlink.Link) error {
 	}
 	_, _ = netlink.LinkByName(name) // a query applies a pending change of the carrier
 	return waitForwarding(name)
+}
+
+// LeaveStandIns makes the bridges answer address resolution for the sleeping containers, until the next agent serves
+// their taps. Other frames are dropped meanwhile, and clients repeat them. Without those answers, a client or its
+// router would report the address as unreachable after three seconds. The entries expire like any others. Routed
+// addresses need none, because the kernel always answers for them.
+func (n *Network) LeaveStandIns() (failed error) {
+	n.standIns.bridged.Range(func(port, neighbours any) bool {
+		tap, err := find(naming.StandIn(port.(string)))
+		if tap != nil {
+			err = netlink.LinkSetBrNeighSuppress(tap, true)
+			for _, neighbour := range neighbours.([]netlink.Neigh) {
+				err = errors.Join(err, netlink.NeighSet(&neighbour))
+			}
+		}
+		if err != nil {
+			failed = fmt.Errorf("cannot make the bridge answer for %s: %w", port, err)
+		}
+		return true
+	})
+	return failed
 }
 
 // tap returns the open tap of a port, or nil.
@@ -187,6 +218,7 @@ func (s *standIns) End(id int, nics []runtime.NIC) (err error) {
 
 // remove deletes the tap of a port (idempotent).
 func (s *standIns) remove(port string) error {
+	s.bridged.Delete(port)
 	if tap := s.tap(port); tap != nil {
 		s.taps.Delete(port)
 		_ = tap.Close() // nothing is buffered for writing

@@ -238,8 +238,9 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			op.MaxDowntimeMS = int64(ct.Rules.MaxDowntimeMS)
 		}
 		_, err := ex.Migrations.Begin(ctx, ct, op)
-		switch {
-		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil:
+		switch s := ex.Store.State(); {
+		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil,
+			err != nil && (s.Restarting(move.From) || s.Restarting(move.To)):
 			return stepResult{err: errors.Join(err, ctx.Err())}
 		case err != nil:
 			return withdrawn("%v", err)

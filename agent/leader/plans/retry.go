@@ -66,10 +66,13 @@ func latestSteps(steps []cluster.Move) (out []cluster.Move) {
 }
 
 // waitForHosts waits for down hosts, whose agents may be restarting. It stops waiting once a host has been down for
-// Timing.DeadHost, counted across calls.
+// Timing.DeadHost, counted across calls. It also waits for a host that is being upgraded.
 func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...string) {
 	for _, host := range hosts {
-		for !ex.Peers.Follows(host) && ex.isRunning(plan) {
+		for (!ex.Peers.Follows(host) || ex.Store.State().Restarting(host)) && ex.isRunning(plan) {
+			if ex.Peers.Follows(host) {
+				ex.downSince.Delete(host)
+			}
 			since, _ := ex.downSince.LoadOrStore(host, time.Now())
 			if time.Since(since.(time.Time)) >= ex.Timing.DeadHost {
 				return

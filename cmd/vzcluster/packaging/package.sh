@@ -94,6 +94,9 @@ add_licenses() {
 write_deb() {
 	mkdir "$root/DEBIAN"
 	install -t "$root/DEBIAN" "$here/postinst" "$here/prerm" "$here/postrm"
+	level=$("$binary" version -o json | sed -n 's/.*"level": *\([0-9][0-9]*\).*/\1/p')
+	sed "s|@LEVEL@|${level:?}|" "$here/preinst" >"$root/DEBIAN/preinst"
+	chmod 755 "$root/DEBIAN/preinst"
 	printf 'Source: vzcluster\n' >"$work/debian/control" # dpkg-shlibdeps needs one
 	libraries=$(cd "$work" &&
 		dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster/criu" "$usr/libexec/vzcluster/runc")

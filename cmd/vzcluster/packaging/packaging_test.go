@@ -125,6 +125,8 @@ func TestContents(t *testing.T) {
 		"readelf -W --dyn-syms deb/usr/libexec/vzcluster/criu | grep __wrap_exit": "FUNC",
 		"dpkg-deb -f dist/*.deb Depends":                                          "libprotobuf-c1 (>=",
 
+		"test -x deb/DEBIAN/preinst && grep -cE -e '--level [0-9]+ ' deb/DEBIAN/preinst": "1",
+
 		"grep -h ^Exec local/lib/systemd/system/*": "ExecStart=/usr/local/bin/vzcluster agent",
 
 		"readelf -d deb/usr/libexec/vzcluster/criu | grep -cE 'gnutls|nftables|PATH' || :": "0",

@@ -37,6 +37,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/handover"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/inside"
 	"github.com/vzcluster/vzcluster/runtime/network"
@@ -153,13 +154,15 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		injector.Host = cfg.Name
 	}
 	var deps agent.Deps
+	fillers := gapFillers{sockets: handover.Receive(filepath.Join(cfg.RunDir, "sockets.json"))}
+	defer fillers.sockets.Close()
 	if agent.IsWitness(cfg) {
 		deps.NoRuntime = errors.New("it is a witness")
 	} else if devices, err := anondev.New(cfg.Storage.DeviceNumbers); err != nil {
 		deps.NoRuntime = fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
 	} else {
 		defer devices.Close()
-		if deps, err = agentDeps(cfg, devices, log, injector); err != nil {
+		if deps, err = agentDeps(cfg, devices, &fillers, log, injector); err != nil {
 			deps.NoRuntime = err
 		}
 	}
@@ -189,12 +192,12 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	}()
 	go renewReservations(ctx, cfg.ContainersDir(), log)
 	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
-	return a.Run(ctx)
+	return runUntilExit(ctx, a, log, fillers.leave)
 }
 
 // agentDeps returns the agent's real dependencies. The fault injector is nil outside tests.
 func agentDeps(
-	cfg config.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector,
+	cfg config.Config, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger, injector *fault.Injector,
 ) (agent.Deps, error) {
 	// Container users must be able to traverse the directory to reach their root file systems.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
@@ -204,12 +207,13 @@ func agentDeps(
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	return hostDeps(cfg, images, devices, log, injector)
+	return hostDeps(cfg, images, devices, fillers, log, injector)
 }
 
 // hostDeps connects the adapters of this host.
 func hostDeps(
-	cfg config.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector,
+	cfg config.Config, images *image.Store, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger,
+	injector *fault.Injector,
 ) (agent.Deps, error) {
 	containers := cfg.ContainersDir()
 	roots, err := rootfs.New(rootfs.Config{
@@ -253,8 +257,8 @@ func hostDeps(
 		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 		CPU:         class,
 	}
-	deps := agent.Deps{Connector: nics, Images: images, Resolver: resolver(cfg, log), CPUClass: class.Name()}
-	deps.WireGuard = nics.WireGuard()
+	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
+	deps.Resolver, fillers.network = resolver(cfg, fillers.sockets, log), nics
 	var hook migrate.Hook
 	tracer, copies := newTracer(log), runtime.Layers(layers)
 	if injector != nil {
@@ -344,7 +348,7 @@ func tunnel(cfg config.Config) *wireguard.Tunnel {
 }
 
 // resolver serves the containers' names on the bridge's address and in the overlays.
-func resolver(cfg config.Config, log *slog.Logger) agent.Resolver {
+func resolver(cfg config.Config, sockets *handover.Sockets, log *slog.Logger) agent.Resolver {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	if p, err := netip.ParsePrefix(cfg.Network.Address); err == nil {
 		host = p.Addr().String()
@@ -357,6 +361,7 @@ func resolver(cfg config.Config, log *slog.Logger) agent.Resolver {
 				err := network.ServeDNS(ctx,
 					network.DNS{
 						Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone,
+						Bind: sockets.Bind,
 					})
 				if err != nil && !errors.Is(err, syscall.EAFNOSUPPORT) { // a host may have no IPv6
 					log.Error("failed to serve DNS for containers", "address", at, "error", err)

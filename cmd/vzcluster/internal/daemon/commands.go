@@ -1,5 +1,5 @@
-// Package daemon implements the commands that run on a host: the agent and its helper processes, setup, doctor and
-// shutdown. It connects the agent to the real adapters of package runtime.
+// Package daemon implements the commands that run on a host: the agent and its helper processes, setup, doctor,
+// shutdown and upgrade. It connects the agent to the real adapters of package runtime.
 //
 // The one rule for callers: wire host adapters here and nowhere else.
 package daemon
@@ -9,8 +9,7 @@ import "github.com/urfave/cli/v2"
 // Commands returns the commands of this package in the order of the help. The setup command runs setupScript.
 func Commands(setupScript string) []*cli.Command {
 	return []*cli.Command{
-		setupCommand(setupScript), agentCommand(), shutdownCommand(), doctorCommand(), memoryGuardCommand(),
-		procFSCommand(),
-		tracerCommand(),
+		setupCommand(setupScript), agentCommand(), shutdownCommand(), upgradeCommand(), doctorCommand(),
+		memoryGuardCommand(), procFSCommand(), tracerCommand(),
 	}
 }

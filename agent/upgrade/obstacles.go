@@ -1,0 +1,68 @@
+package upgrade
+
+import (
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/state"
+)
+
+// obstacles lists what a restart of the agent of a host would interrupt or endanger. Each entry completes the sentence
+// "waiting for ...".
+func obstacles(s *state.State, host string, importing func(id int) bool, down func(host string) bool) (found []string) {
+	for _, op := range s.Operations() {
+		if interrupts(op, host, down) {
+			name := fmt.Sprint("container ", op.Container)
+			if c := s.Container(op.Container); c != nil {
+				name = c.Ref()
+			}
+			found = append(found, fmt.Sprintf("operation %s (%s) of %s", op.ID, op.Kind, name))
+		}
+	}
+	neededForQuorum := quorumNeeds(s, host, down)
+	for _, c := range s.Containers() {
+		failover := c.HA.Failover
+		switch owns := c.Host == host; {
+		case owns && importing(c.ID):
+			found = append(found, "the import of "+c.Ref())
+		case failover.Pending() && failover.Blocked == "" && (owns || c.HA.Standby == host):
+			found = append(found, "the failover of "+c.Ref())
+		// Its lease now comes from the quorum, which needs an election or an aborted failover after the restart.
+		case c.HA.Leased() && c.Desired == cluster.WantRunning && (owns || neededForQuorum) && down(c.HA.Standby) &&
+			!down(c.Host):
+			found = append(found, fmt.Sprintf("a standby of %s, because %s is down", c.Ref(), c.HA.Standby))
+		}
+	}
+	return found
+}
+
+func interrupts(op *cluster.Operation, host string, down func(host string) bool) bool {
+	switch {
+	case op.Final() || op.From == "":
+		return false
+	case op.Kind == cluster.OpMigrate: // it cannot end while its other host is down
+		return op.From == host && !down(op.To) || op.To == host && !down(op.From)
+	case op.Status == cluster.OpCommitted: // a restore whose data is complete
+		return false
+	case op.Backup != nil && op.Backup.Target == "": // a backup file may pass through any host
+		return !down(op.From)
+	}
+	return op.From == host
+}
+
+// quorumNeeds reports whether the other voters that are up are too few for a quorum.
+func quorumNeeds(s *state.State, host string, down func(host string) bool) bool {
+	if h := s.Host(host); h == nil || !h.Voter {
+		return false
+	}
+	voters, others := 0, 0
+	for _, h := range s.Hosts() {
+		if !h.Voter {
+			continue
+		}
+		if voters++; h.Name != host && !down(h.Name) {
+			others++
+		}
+	}
+	return others <= voters/2
+}

@@ -26,7 +26,13 @@ type haLab struct {
 // newHALab creates the container with a volume at /srv. A busybox container also serves a counter.
 func newHALab(t *testing.T, name string, hosts int, template string, flags ...string) *haLab {
 	t.Helper()
-	h := &haLab{kit: ownLab(t, name, hosts)}
+	return ownLab(t, name, hosts).runHA(template, flags...)
+}
+
+// runHA is newHALab in an existing lab.
+func (k *kit) runHA(template string, flags ...string) *haLab {
+	k.t.Helper()
+	h := &haLab{kit: k}
 	h.observer = h.observe()
 	h.ensureTemplate(template)
 	h.vz("volume", "create", "data", "--size", "512M")

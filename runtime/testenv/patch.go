@@ -2,6 +2,8 @@ package testenv
 
 import (
 	"encoding/json"
+	"errors"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,10 +33,12 @@ func Overlay(t testing.TB, root, patch string) string {
 	for _, m := range patched.FindAllStringSubmatch(string(text), -1) {
 		original, copied := filepath.Join(root, m[1]), filepath.Join(dir, m[1])
 		b, err := os.ReadFile(original)
+		if replace[original] = copied; errors.Is(err, fs.ErrNotExist) {
+			continue // the patch creates it
+		}
 		must(err)
 		must(os.MkdirAll(filepath.Dir(copied), 0o755))
 		must(os.WriteFile(copied, b, 0o600))
-		replace[original] = copied
 	}
 	apply := exec.Command("git", "apply", patch)
 	apply.Dir = dir

@@ -91,6 +91,12 @@ func ownLab(t *testing.T, o vm.Options) *kit {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
 	defer cancel()
 	l, err := vm.Up(ctx, o)
+	return useLab(t, l, err)
+}
+
+// useLab takes the result of starting a lab, and removes the lab after the test.
+func useLab(t *testing.T, l *vm.Lab, err error) *kit {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}

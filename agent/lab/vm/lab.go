@@ -60,7 +60,7 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 		return nil, err
 	}
 	o.Progress("cluster")
-	if err := l.form(ctx, api.InitRequest{Encrypt: o.Encrypt}); err != nil {
+	if err := l.Form(ctx, api.InitRequest{Encrypt: o.Encrypt}); err != nil {
 		return nil, errors.Join(err, l.Down())
 	}
 	return l, nil
@@ -182,8 +182,8 @@ func (l *Lab) OnLAN(f func() error) error { return l.lan.do(f) }
 // Client returns a client for the machine's agent.
 func (m *Machine) Client() (*client.Client, error) { return client.New("unix://"+m.Socket(), nil) }
 
-// form joins all hosts into one cluster and waits until it has its voters.
-func (l *Lab) form(ctx context.Context, init api.InitRequest) error {
+// Form joins all hosts into one cluster and waits until it has its voters. Up calls it, and UpFresh does not.
+func (l *Lab) Form(ctx context.Context, init api.InitRequest) error {
 	first, err := l.machines[0].Client()
 	if err != nil {
 		return err

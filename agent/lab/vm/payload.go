@@ -34,13 +34,21 @@ func agentFiles(binary string, hosts int) (copies, texts map[string]string, err 
 		"sysctl.conf": packaging.Sysctls,
 	}
 	for n := 1; n <= hosts; n++ {
-		text, err := yaml.Marshal(agentConfig(hostName(n), hostAddress(n)))
-		if err != nil {
-			return nil, nil, fmt.Errorf("failed to encode the configuration of %s: %w", hostName(n), err)
+		m := Machine{Name: hostName(n), Address: hostAddress(n)}
+		if texts["hosts/"+m.Name+".yaml"], err = m.Config(); err != nil {
+			return nil, nil, err
 		}
-		texts["hosts/"+hostName(n)+".yaml"] = string(text)
 	}
 	return copies, texts, nil
+}
+
+// Config returns the agent.yaml that Up gives a machine. Its containers are then on the LAN.
+func (m *Machine) Config() (string, error) {
+	text, err := yaml.Marshal(agentConfig(m.Name, m.Address))
+	if err != nil {
+		return "", fmt.Errorf("failed to encode the configuration of %s: %w", m.Name, err)
+	}
+	return string(text), nil
 }
 
 // buildPayload creates the second disk, which all machines share read-only at /opt/lab. It holds the start script, the

@@ -12,6 +12,10 @@ build demo check test-unit test-race test test-long: export GOFLAGS += -trimpath
 
 # These targets install what their tests need, so a missing prerequisite is a failure. See runtime/testenv.
 test test-long: export VZCLUSTER_TEST_STRICT = 1
+fixtures: export VZCLUSTER_TEST_STRICT = 1
+fixtures: export CGO_ENABLED = 0
+fixtures: export GOFLAGS += -trimpath
+.PHONY: fixtures
 
 .DEFAULT_GOAL := help
 .PHONY: help setup machines unsetup dashboard build provider package release demo check test-unit test-race test test-long
@@ -137,6 +141,16 @@ test-long: machines dashboard package ## run all tests in their long form, for h
 	$(GO) -C $(PROVIDER) test ./...
 	VZCLUSTER_TEST_LONG=1 VZCLUSTER_TEST_SEED='$(SEED)' VZCLUSTER_TEST_DURATION='$(DURATION)' \
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
+
+# Each release stores samples of its formats once, and every later version must read them.
+FIXTURES = runtime/format/testdata/$(RELEASE)
+fixtures: need-go ## write and seal the test fixtures of RELEASE, such as RELEASE=0.1 (needs root and setup)
+	@echo '$(RELEASE)' | grep -Eqx '[0-9]+(\.[0-9]+){1,2}' || { echo 'name the release, as in RELEASE=0.1'; exit 1; }
+	@[ ! -e $(FIXTURES)/SHA256SUMS ] || { echo '$(FIXTURES) is released and must never change'; exit 1; }
+	rm -rf $(FIXTURES)
+	$(GO) test -count=1 -run '^TestFixture' $$(grep -rl --include='*_test.go' '^func TestFixture' . | \
+		xargs dirname | sort -u) -write-fixtures=$(RELEASE)
+	cd $(FIXTURES) && sums=$$(sha256sum *) && echo "$$sums" >SHA256SUMS
 
 fuzz: need-go ## run each fuzz test for DURATION, 1m by default (needs root)
 	@failed=0; for t in $$(grep -rEo '^func Fuzz\w+' --include='*_test.go' . | sed 's,/[^/]*:func ,:,' | sort); do \

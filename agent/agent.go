@@ -127,7 +127,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 }
 
 // Run serves until ctx is done, Close is called or a component fails, and waits for all components to exit. Call it
-// only once. After ErrLeft or ErrRestart, the caller should run a new agent.
+// only once, and only after CheckFormats. After ErrLeft or ErrRestart, the caller should run a new agent.
 func (a *Agent) Run(ctx context.Context) error {
 	defer close(a.done)
 	defer a.cancel()
@@ -143,6 +143,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+	a.recordFormats()
 	if a.deps.Connector != nil {
 		if err := a.settleConnection(); err != nil {
 			a.log.Error("failed to clean up after an interrupted init or join", "error", err)

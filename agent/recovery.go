@@ -18,9 +18,11 @@ import (
 // run a new agent.
 var ErrRestart = errors.New("the agent must be restarted")
 
+const raftDir = "raft" // in the data directory
+
 func (a *Agent) recoveryPaths() recovery.Paths {
 	return recovery.Paths{
-		Identity: a.identityDir(), Raft: filepath.Join(a.cfg.DataDir, "raft"),
+		Identity: a.identityDir(), Raft: filepath.Join(a.cfg.DataDir, raftDir),
 		Applied: filepath.Join(a.cfg.RunDir, "containers"),
 	}
 }

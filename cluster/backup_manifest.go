@@ -3,10 +3,9 @@ package cluster
 import (
 	"slices"
 	"strings"
-)
 
-// ManifestVersion must be incremented when an older version could no longer restore a backup correctly.
-const ManifestVersion = 1
+	"github.com/vzcluster/vzcluster/runtime/format"
+)
 
 // MaxManifest limits the JSON of a container's manifest, in bytes. It does not apply to that of a cluster.
 const MaxManifest = 1 << 20
@@ -14,7 +13,7 @@ const MaxManifest = 1 << 20
 // Manifest is stored with each backup. It holds all settings that are needed to restore the backup in any cluster.
 // A manifest that was read from a repository or a file is untrusted.
 type Manifest struct {
-	Version int    `json:"version"`
+	Version int    `json:"version"` // of format.Backup; it must stay the first key
 	Backup  Backup `json:"backup"`
 
 	Projects []Project `json:"projects,omitempty"` // of the container, or all
@@ -84,11 +83,11 @@ func (m *Manifest) Omissions() (notes []string) {
 // Check returns ErrNewer for a manifest of a later version, and ErrInvalid unless it is a consistent one of this kind.
 // The names of its volumes and the digest of its template are then safe to use in paths.
 func (m *Manifest) Check(kind BackupKind) error {
+	if err := format.Backup.Check("the backup", m.Version); err != nil {
+		return err
+	}
 	c := m.Container
 	switch {
-	case m.Version > ManifestVersion:
-		return Refuse(ErrNewer, "the backup has version %d, and this agent reads up to %d; upgrade the agents",
-			m.Version, ManifestVersion)
 	case m.Version > 0 && m.Backup.Kind == BackupOfCluster && kind != BackupOfCluster:
 		return Refuse(ErrInvalid,
 			"this is a backup of the cluster's state, not of a container; 'vzcluster backup ls' shows both kinds")

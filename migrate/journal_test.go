@@ -1,8 +1,11 @@
 package migrate
 
 import (
+	"errors"
 	"os"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 func TestJournal(t *testing.T) {
@@ -26,4 +29,19 @@ func TestJournal(t *testing.T) {
 	if !(&Target{Disk: LocalDisk{}, Dir: dir}).HasJournal("op") {
 		t.Error("a corrupt journal was reported as absent")
 	}
+}
+
+func TestFixtureJournal(t *testing.T) {
+	formattest.Fixture(t, "migration", func(dir string) {
+		if err := (journal{"op", 101, "boot", stagePrepared}).save(LocalDisk{}, dir); err != nil {
+			t.Fatal(err)
+		}
+	}, func(t *testing.T, dir string) any {
+		j, _, err := loadJournal(LocalDisk{}, dir, "op")
+		unfinished, unlisted := Unfinished(LocalDisk{}, dir)
+		if err := errors.Join(err, unlisted); err != nil {
+			t.Fatal(err)
+		}
+		return []any{j, j.Stage == stagePrepared, unfinished}
+	})
 }

@@ -100,6 +100,7 @@ func (h *Host) deps() agent.Deps {
 // Start starts a new agent, and waits until it serves its socket. It does not wait for a leader.
 func (h *Host) Start() {
 	h.T.Helper()
+	Must(h.T, agent.CheckFormats(h.Config))
 	a, err := agent.New(h.Config, h.deps())
 	Must(h.T, err)
 	ctx, cancel := context.WithCancel(context.Background())

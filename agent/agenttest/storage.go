@@ -52,7 +52,7 @@ func (e *Engine) CheckOpenFiles(ctx context.Context, _ runtime.Spec, _ string) e
 	return e.at(ctx, "check")
 }
 
-func (e *Engine) CheckCPU(string) error { return nil }
+func (e *Engine) CheckRestore(string) error { return nil }
 
 func (e *Engine) RestoreHeld(ctx context.Context, _ runtime.Spec, _ string) error {
 	return e.at(ctx, "restore")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -19,6 +20,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -364,6 +367,44 @@ func TestSleepSurvivesFaults(t *testing.T) {
 	k.waitForText("saved memory could not be restored", "events", s.name)
 	s.mark()
 	s.checkWakes(s.ip, "7")
+}
+
+// An agent that meets the data of a newer version leaves it for that version.
+func TestNewerDataIsKept(t *testing.T) {
+	testenv.NeedLong(t)
+	k := ownLab(t, "newer", 1)
+	s, data := k.runSleeper("sleeper"), filepath.Join(filepath.Dir(k.lab.Log("host1")), "data")
+	memory := fmt.Sprintf("%s/containers/%d/saved/memory", data, s.id)
+	restart := func(kind format.Kind, dir string, version int) map[string]string {
+		k.must(k.lab.Kill(t.Context(), "host1", true))
+		k.must(os.WriteFile(filepath.Join(dir, kind.File()), fmt.Appendln(nil, version), 0o600))
+		return formattest.Tree(t, memory, data+"/raft", data+"/identity")
+	}
+	s.sleep()
+
+	before := restart(format.DataDir, data, format.DataDir.Newest()+1)
+	if out, code := k.on("host1", "vzcluster agent"); code != 65 || strings.Contains(out, "\n") ||
+		!maps.Equal(before, formattest.Tree(t, memory, data+"/raft", data+"/identity")) {
+		t.Fatalf("the agent has changed its files, or exited with %d: %s", code, out)
+	}
+	k.must(os.Remove(filepath.Join(data, format.DataDir.File())))
+
+	restart(format.Checkpoint, memory, format.Checkpoint.Newest()+1)
+	before = formattest.Tree(t, memory)
+	k.must(k.lab.Start(t.Context(), "host1"))
+	k.leader()
+	if c := k.awaitState(s.name, cluster.Failed); !strings.Contains(c.Detail, "has format version") ||
+		!maps.Equal(before, formattest.Tree(t, memory)) {
+		t.Fatalf("the memory has changed, or the detail is %q", c.Detail)
+	}
+
+	restart(format.Checkpoint, memory, format.First)
+	k.must(k.lab.Start(t.Context(), "host1"))
+	k.leader()
+	k.waitForPing(s.ip)
+	s.answer("udp", s.ip+":7")
+	k.awaitState(s.name, cluster.Running)
+	s.checkNotBooted()
 }
 
 func TestSleepMakesRoom(t *testing.T) {

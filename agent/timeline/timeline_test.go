@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 // replica applies commands to a real state, without raft.
@@ -253,4 +254,20 @@ func TestReadBackwards(t *testing.T) {
 			t.Errorf("before=%s is accepted", before)
 		}
 	}
+}
+
+func TestFixtureSpool(t *testing.T) {
+	open := func(dir string) *Recorder {
+		return NewRecorder("host1", nil, filepath.Join(dir, "events.json"), slog.New(slog.DiscardHandler))
+	}
+	formattest.Fixture(t, "events", func(dir string) {
+		rc := open(dir)
+		rc.Record(cluster.TimelineEvent{Type: "limit.hit", Container: 101, Name: "web", Resource: "numproc"})
+		rc.next(time.Now())
+		rc.Record(cluster.TimelineEvent{Type: "limit.hit", Container: 102, Name: "db", Resource: "physpages"})
+		rc.save()
+	}, func(_ *testing.T, dir string) any {
+		rc := open(dir)
+		return []any{rc.batch, rc.queue.waiting}
+	})
 }

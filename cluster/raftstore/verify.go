@@ -42,7 +42,7 @@ func Verify(dir string) error {
 	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
 		return nil
 	}
-	err = withoutPanic(func() error { return verifyPages(path) })
+	err = withoutPanic(func() error { return verifyPages(path, readOnly()) })
 	if err == nil {
 		err = withoutPanic(func() error { return verifyEntries(path, snapshot) })
 	}
@@ -148,8 +148,8 @@ func (l checkedLog) GetLog(index uint64, e *raft.Log) error {
 }
 
 // verifyPages checks the B+ trees of a bbolt file, as bbolt does in a goroutine when it opens the file for writing.
-func verifyPages(path string) error {
-	db, err := bbolt.Open(path, 0o600, readOnly())
+func verifyPages(path string, options *bbolt.Options) error {
+	db, err := bbolt.Open(path, 0o600, options)
 	if err != nil {
 		return err
 	}

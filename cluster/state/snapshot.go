@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,12 +10,11 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
-// snapshotVersion must be incremented when an older version could no longer read a snapshot correctly.
-const snapshotVersion = 1
-
-// snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
+// snapshot is the State as JSON; lists are sorted, so equal States write equal bytes. The version must stay the first
+// key, so that it is known even if the rest cannot be decoded.
 type snapshot struct {
 	Version    int                         `json:"version"`
 	Level      cluster.Level               `json:"level,omitempty"`
@@ -59,7 +59,7 @@ type snapshot struct {
 // Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
 func (s *State) Snapshot(w io.Writer) error {
 	err := json.NewEncoder(w).Encode(snapshot{
-		Version:    snapshotVersion,
+		Version:    format.First,
 		Level:      s.level,
 		Settings:   s.settings,
 		Hosts:      s.Hosts(),
@@ -110,18 +110,14 @@ func (s *State) Snapshot(w io.Writer) error {
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
 	err := json.NewDecoder(r).Decode(&snap)
-	if newer := snap.Level.CheckRunsAt(cluster.CurrentLevel); newer != nil { // also the cause of a failed decoding
+	newer := cmp.Or(format.State.Check("the snapshot", snap.Version), snap.Level.CheckRunsAt(cluster.CurrentLevel))
+	if newer != nil { // also the cause of a failed decoding
 		return nil, newer
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
 	}
-	switch {
-	case snap.Version > snapshotVersion:
-		return nil, cluster.Refuse(cluster.ErrNewer,
-			"the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
-			snap.Version, snapshotVersion)
-	case snap.Version < 1:
+	if snap.Version < format.First {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()

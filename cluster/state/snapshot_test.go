@@ -1,13 +1,19 @@
 package state
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 func fullState(t testing.TB) *State {
@@ -76,7 +82,7 @@ func TestReadStateBadInput(t *testing.T) {
 		"nothing":    {"", nil},
 		"no JSON":    {"hello", nil},
 		"no version": {"{}", cluster.ErrInvalid},
-		"newer":      {fmt.Sprintf(`{"version": %d}`, snapshotVersion+1), cluster.ErrNewer},
+		"newer":      {fmt.Sprintf(`{"version": %d, "hosts": 7}`, format.State.Newest()+1), cluster.ErrNewer},
 		"cut off":    {dump(t, fullState(t))[:300], nil},
 	} {
 		s, err := ReadState(strings.NewReader(tc.text))
@@ -91,4 +97,41 @@ func TestReadStateBadInput(t *testing.T) {
 	if _, ct := apply[*cluster.Container](t, must(t, s, threeHosts()...), create(0, "h1")); ct.ID != cluster.FirstCTID {
 		t.Errorf("a snapshot without a counter led to CTID %d", ct.ID)
 	}
+}
+
+func TestFixtureState(t *testing.T) {
+	formattest.Fixture(t, "state", func(dir string) {
+		log, err := os.ReadFile("testdata/replay.json") // it has more kinds of records
+		replayed, unread := ReadState(bytes.NewReader(log))
+		if err = errors.Join(err, unread); err != nil {
+			t.Fatal(err)
+		}
+		files := map[string][]byte{"full": []byte(dump(t, fullState(t))), "replayed": []byte(dump(t, replayed))}
+		for i, c := range everyCommand() {
+			files[fmt.Sprintf("command-%03d", i)], _ = Encode(c) // the reader reports an empty file
+		}
+		for name, content := range files {
+			if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}, func(t *testing.T, dir string) any {
+		found := map[string]any{}
+		files, _ := os.ReadDir(dir)
+		for _, f := range files {
+			raw, _ := os.ReadFile(filepath.Join(dir, f.Name()))
+			if !strings.HasPrefix(f.Name(), "command") {
+				s, err := ReadState(bytes.NewReader(raw))
+				if err != nil {
+					t.Fatal(err)
+				}
+				found[f.Name()] = json.RawMessage(dump(t, s))
+			} else if c, err := Decode(raw); err != nil {
+				t.Errorf("%s: %v", f.Name(), err)
+			} else {
+				found[f.Name()] = []any{kindOf(c), c}
+			}
+		}
+		return found
+	})
 }

@@ -136,6 +136,7 @@ func rules() []rule {
 		{"runtime/openfiles", nil, library, nil},
 		{"runtime/handover", nil, library, nil},
 		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
+		{"runtime/format/...", nil, "every package may import it, so it knows no stored data", nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/packet", nil, library, nil},
 		{"runtime/nested", []string{"runtime", "runtime/fstree", "runtime/idmap"}, library, nil},
@@ -367,7 +368,7 @@ func importFaults(all []goFile) []string {
 			if ours == "agent/agenttest" {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
-			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" &&
+			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && ours != "runtime/format" &&
 				!slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/format"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
@@ -95,13 +96,20 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 // the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
 
-// CheckCPU returns a runtime.CPUClassError unless the processes of a checkpoint can continue on this host's CPU. It
-// returns nil if there is no such checkpoint.
-func (c *Checkpointer) CheckCPU(images string) error {
+// CheckRestore returns format.ErrNewer for a checkpoint of a newer version, and a runtime.CPUClassError unless its
+// processes can continue on this host's CPU. It returns nil if there is no such checkpoint.
+func (c *Checkpointer) CheckRestore(images string) error {
 	if !exists(images) {
 		return nil
 	}
-	return c.cpu.CheckRestore(images)
+	return checkRestore(c.cpu, images)
+}
+
+func checkRestore(cpu runtime.CPUClass, images string) error {
+	if err := format.Checkpoint.CheckDir(images); err != nil {
+		return err
+	}
+	return cpu.CheckRestore(images)
 }
 
 // ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
@@ -241,7 +249,8 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 		return err
 	}
 	saved := runtime.Async(func() error {
-		return errors.Join(c.saveNetworkState(s, pid, images), c.identities.save(s, images, false), c.cpu.Save(images))
+		return errors.Join(c.saveNetworkState(s, pid, images), c.identities.save(s, images, false), c.cpu.Save(images),
+			format.Checkpoint.RaiseNoSync(images, format.First))
 	})
 	var edited error
 	err = c.criu.Dump(ct, pid, images, func() {

@@ -23,7 +23,7 @@ type restorer struct {
 }
 
 func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, opts restoreOptions) (err error) {
-	if err := r.cpu.CheckRestore(images); err != nil { // callers check earlier, but every restore passes here
+	if err := checkRestore(r.cpu, images); err != nil { // callers check earlier, but every restore passes here
 		return err
 	}
 	var plug errgroup.Group

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
+	"github.com/vzcluster/vzcluster/runtime/format"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
@@ -108,8 +109,10 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 // Sleeping returns the record of a container that sleeps, or nil, and whether the container has a stand-in.
 func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err error) {
 	standIn = sl.standIns.Exists(id)
-	b, err := readImageFile(filepath.Join(sl.dir.saved(id), memory), sleepFile)
-	if errors.Is(err, fs.ErrNotExist) {
+	images := filepath.Join(sl.dir.saved(id), memory)
+	b, err := readImageFile(images, sleepFile)
+	// A wake that fails boots from the disk. Newer memory counts as suspended, because a resume that fails keeps it.
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(format.Checkpoint.CheckDir(images), format.ErrNewer) {
 		return nil, standIn, nil
 	}
 	if err != nil {

@@ -1,7 +1,10 @@
 package engine_test
 
 import (
+	"encoding/json"
 	"errors"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -10,6 +13,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 // counting starts a counter in a file of the container and returns a function that reads it.
@@ -209,8 +214,9 @@ func TestResumeNoticesChangedFiles(t *testing.T) {
 	}
 }
 
-// The engine itself refuses memory of another CPU class, as it must when a host resumes its containers at boot.
-func TestResumeOnAnotherCPU(t *testing.T) {
+// The engine itself refuses memory of another CPU class or of a newer format, as it must when a host resumes its
+// containers at boot.
+func TestResumeOfUnusableMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -229,6 +235,18 @@ func TestResumeOnAnotherCPU(t *testing.T) {
 
 	h.cfg.CPU.XSaveSize--
 	h.rewire()
+	images := h.Checkpointer.MemoryDir(s.ID)
+	marker := filepath.Join(images, format.Checkpoint.File())
+	own, err := os.ReadFile(marker)
+	must(t, errors.Join(err, format.Checkpoint.Raise(images, format.Checkpoint.Newest()+1)))
+	before := formattest.Tree(t, images)
+	for _, err := range []error{h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, images)} {
+		if !errors.Is(err, format.ErrNewer) || h.running() || !maps.Equal(before, formattest.Tree(t, images)) {
+			t.Errorf("the restore returns %v; it runs: %v, or its memory has changed", err, h.running())
+		}
+	}
+
+	must(t, os.WriteFile(marker, own, 0o600))
 	must(t, h.Lifecycle.Start(ctx, s))
 	if h.run("hostname") != "remembered" {
 		t.Error("it has lost its memory")
@@ -281,4 +299,33 @@ func TestRestoreOnNextLayer(t *testing.T) {
 	if got := h.run("cat /root/file"); got != "later" {
 		t.Errorf("after a restart it has %q", got)
 	}
+}
+
+// The fixture has only our own files of a checkpoint. CRIU's images can be restored only on the same CPU class.
+func TestFixtureCheckpoint(t *testing.T) {
+	formattest.Fixture(t, "checkpoint", func(dir string) {
+		h, s := newHost(t)
+		h.cfg.CPU = runtime.CPUClass{Kind: "amd-x86-64-v3", Features: []string{"avx2"}, XSaveSize: 832, XSaveMask: 7}
+		h.rewire()
+		must(t, h.Lifecycle.Start(t.Context(), s))
+		h.run("httpd -p 80; echo text >/root/deleted; " +
+			"setsid sh -c 'exec 3</root/deleted; rm /root/deleted; exec sleep 1000' </dev/null >/dev/null 2>&1 &")
+		h.eventually("a deleted file is open", func() bool {
+			return strings.Contains(h.run("ls -l /proc/[0-9]*/fd 2>&1 || :"), "/root/deleted (deleted)")
+		})
+		must(t, h.Suspender.Suspend(t.Context(), s))
+		images := h.Checkpointer.MemoryDir(s.ID)
+		ours, _ := fs.Glob(os.DirFS(images), "vz-*")
+		for _, name := range append(ours, "footprint.json") {
+			content, err := os.ReadFile(filepath.Join(images, name))
+			must(t, errors.Join(err, os.WriteFile(filepath.Join(dir, name), content, 0o600)))
+		}
+	}, func(t *testing.T, dir string) any {
+		class, err := runtime.LoadCPUClass(dir)
+		footprint, unread := runtime.LoadFootprint(dir, 1<<30)
+		var identity runtime.Identity
+		raw, _ := os.ReadFile(filepath.Join(dir, "vz-identity.img"))
+		must(t, errors.Join(err, unread, json.Unmarshal(raw, &identity), format.Checkpoint.CheckDir(dir)))
+		return []any{class.Name(), class, footprint, identity}
+	})
 }

@@ -103,8 +103,11 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 // RestoreHeld restores the processes of a checkpoint on this host's disk, and leaves them frozen with their ports
 // closed. The container must not run. After an error the caller must release its resources.
 func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images string) error {
+	if err := su.checkpointer.CheckRestore(images); err != nil {
+		return err
+	}
 	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
-	if err := errors.Join(err, memoryError(footprint), su.checkpointer.CheckCPU(images)); err != nil {
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
 		return err
 	}
 	err = su.restoreFrozen(ctx, s, images)

@@ -185,7 +185,7 @@ func (rs *Repositories) upload(
 ) (id string, added int64, err error) {
 	b, in := c.manifest.Backup, c.inventory
 	b.Bytes, b.TemplateBytes = in.Bytes, c.manifest.Template.Size
-	id, added, err = rs.store(ctx, t, b,
+	id, added, err = rs.store(ctx, t, c.manifest.Version, b,
 		restic.Source{
 			Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent,
 		}, progress)

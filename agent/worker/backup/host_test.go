@@ -26,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
+	"github.com/vzcluster/vzcluster/runtime/format"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
@@ -110,13 +111,16 @@ func (h *host) container(id int, m *cluster.Manifest) *container {
 	}}
 }
 
-func (h *host) newContainer() *container {
+func (h *host) newContainer() *container { return h.containerWithProgram(256 << 10) }
+
+// containerWithProgram returns a container whose template has a file of random bytes.
+func (h *host) containerWithProgram(size int) *container {
 	dir, file, link := imagetest.Dir, imagetest.File, imagetest.Hardlink
 	private := dir("opt/private")
 	private.Mode, private.Uid = 0o710, 33
 	private2 := private
 	private2.Name = "lib/a/private"
-	random := make([]byte, 256<<10)
+	random := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // the same on every host
 	info, err := h.images.Import(h.t.Context(), bytes.NewReader(imagetest.Tiny(
 		dir("opt"), private, dir("opt/deleted"), dir("opt/replaced"), dir("srv"), dir("srv/data"), dir("run"),
@@ -133,7 +137,7 @@ func (h *host) newContainer() *container {
 	)), image.ImportOptions{})
 	must(h.t, err)
 	c := h.container(101, &cluster.Manifest{
-		Version: cluster.ManifestVersion,
+		Version: format.First,
 		Backup:  cluster.Backup{Kind: cluster.BackupOfContainer, Name: "web", Container: 101},
 		Container: &cluster.Container{Spec: cluster.Spec{Name: "web", Mounts: []cluster.Mount{
 			{Volume: "data", Source: "data.101", Path: "/srv/data"}, {Source: "/shared", Path: "/mnt/host"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
 // The files of a backup, apart from those of package tree.
@@ -35,7 +36,11 @@ var errDamagedManifest = cluster.Refuse(cluster.ErrInvalid, "the manifest of the
 
 func parseManifest(raw []byte) (*manifest, error) {
 	m := &manifest{}
-	if json.Unmarshal(raw, m) != nil {
+	err := json.Unmarshal(raw, m)
+	if newer := format.Backup.Check("the backup", m.Version); newer != nil { // its other keys may have other types
+		return nil, newer
+	}
+	if err != nil {
 		return nil, errDamagedManifest
 	}
 	return m, nil

@@ -19,6 +19,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	restic "github.com/vzcluster/vzcluster/runtime/backup"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
 // Repositories works on the repositories of targets from this host. It is safe for concurrent use.
@@ -48,6 +50,7 @@ type Repositories struct {
 const (
 	ourTag         = "vzcluster"
 	descriptionTag = "backup=" // followed by a cluster.Backup, so that a list needs no manifests
+	formatTag      = "format=" // followed by the version of the manifest, so that a prune needs none either
 )
 
 // idLength is the number of hex digits of a snapshot's ID that make the ID of its backup.
@@ -119,11 +122,7 @@ func (rs *Repositories) read(ctx context.Context, t *cluster.BackupTarget, do fu
 
 // List returns the complete backups, oldest first.
 func (rs *Repositories) List(ctx context.Context, t *cluster.BackupTarget) (all []cluster.Backup, err error) {
-	var snapshots []restic.Snapshot
-	err = rs.read(ctx, t, func(r restic.Repository) (err error) {
-		snapshots, err = r.Snapshots(ctx, ourTag)
-		return err
-	})
+	snapshots, err := rs.snapshots(ctx, t)
 	for _, s := range snapshots {
 		if b, ok := description(s); ok && err == nil {
 			all = append(all, b)
@@ -131,6 +130,24 @@ func (rs *Repositories) List(ctx context.Context, t *cluster.BackupTarget) (all 
 	}
 	slices.SortStableFunc(all, func(a, b cluster.Backup) int { return a.Time.Compare(b.Time) })
 	return all, err
+}
+
+func (rs *Repositories) snapshots(ctx context.Context, t *cluster.BackupTarget) (all []restic.Snapshot, err error) {
+	err = rs.read(ctx, t, func(r restic.Repository) (err error) {
+		all, err = r.Snapshots(ctx, ourTag)
+		return err
+	})
+	return all, err
+}
+
+// formatOf returns the format version of a snapshot, or 0 if no tag has it.
+func formatOf(s restic.Snapshot) (version int) {
+	for _, tag := range s.Tags {
+		if text, found := strings.CutPrefix(tag, formatTag); found {
+			version, _ = strconv.Atoi(text)
+		}
+	}
+	return version
 }
 
 func description(s restic.Snapshot) (b cluster.Backup, ok bool) {
@@ -146,14 +163,18 @@ func description(s restic.Snapshot) (b cluster.Backup, ok bool) {
 
 // store is the one place that writes a snapshot. It returns the ID of the backup, and the bytes that it added.
 func (rs *Repositories) store(
-	ctx context.Context, t *cluster.BackupTarget, b cluster.Backup, s restic.Source, progress restic.Progress,
+	ctx context.Context, t *cluster.BackupTarget, version int, b cluster.Backup, s restic.Source,
+	progress restic.Progress,
 ) (id string, added int64, err error) {
 	raw, err := json.Marshal(b)
 	if err != nil {
 		return "", 0, err
 	}
 	s.Time, s.Host = b.Time, rs.Host
-	s.Tags = []string{ourTag, string(b.Kind), descriptionTag + base64.RawURLEncoding.EncodeToString(raw)}
+	s.Tags = []string{
+		ourTag, string(b.Kind), descriptionTag + base64.RawURLEncoding.EncodeToString(raw),
+		formatTag + strconv.Itoa(version),
+	}
 	if b.Name != "" {
 		s.Tags = append(s.Tags, "name="+b.Key()) // for people who use restic itself
 	}
@@ -178,7 +199,8 @@ func (rs *Repositories) SaveManifest(
 		err = rs.Probe(ctx, t)
 	}
 	if err == nil {
-		id, _, err = rs.store(ctx, t, b, restic.Source{Dir: dir, Paths: []string{manifestFile}, Files: 1}, nil)
+		id, _, err = rs.store(ctx, t, m.Version, b, restic.Source{Dir: dir, Paths: []string{manifestFile}, Files: 1},
+			nil)
 	}
 	return id, err
 }
@@ -221,14 +243,18 @@ func (w *limitedWriter) Write(p []byte) (int, error) {
 }
 
 // Prune deletes those of the backups that exist, and then all data that no backup needs. That includes templates.
+// If one of them has a newer format, it deletes nothing and returns format.ErrNewer.
 func (rs *Repositories) Prune(ctx context.Context, t *cluster.BackupTarget, ids []string) error {
-	all, err := rs.List(ctx, t)
+	all, err := rs.snapshots(ctx, t)
 	if err != nil {
 		return err
 	}
 	var existing []string
-	for _, b := range all {
-		if slices.Contains(ids, b.ID) {
+	for _, s := range all {
+		if b, ok := description(s); ok && slices.Contains(ids, b.ID) {
+			if err := format.Backup.Check("backup "+b.ID, formatOf(s)); err != nil {
+				return err
+			}
 			existing = append(existing, b.ID)
 		}
 	}

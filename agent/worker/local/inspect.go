@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/format"
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
@@ -246,7 +247,10 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 			worker.SnapshotMemory), "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}
-	if err := ca.Checkpointer.CheckCPU(images); err != nil && !req.NewLimit {
+	if err := ca.Checkpointer.CheckRestore(images); errors.Is(err, format.ErrNewer) {
+		return nil, api.Errorf(api.CodeRefused, "or "+discard, "cannot %s container %d on %s: %v", action, id, ca.Host,
+			err)
+	} else if err != nil && !req.NewLimit {
 		hint := "migrate the container to a host of the saved class ('vzcluster host ls'), or " + discard
 		return nil, api.Errorf(api.CodeRefused, hint, "cannot %s container %d on %s: %v", action, id, ca.Host, err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/billing"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 // world is a kernel and a real state with one running container, which both outlive meters.
@@ -278,4 +279,23 @@ func TestReusedCTID(t *testing.T) {
 	if got := tl.take(); len(got) != 2 || got[0].Created != 1 || got[0].CPUTime != 5 || got[1].CPUTime != 7 {
 		t.Errorf("the uses are %+v", got)
 	}
+}
+
+func TestFixtureTally(t *testing.T) {
+	open := func(dir string) *Meter {
+		m := &Meter{File: filepath.Join(dir, "meter.json"), Log: slog.New(slog.DiscardHandler)}
+		m.Open()
+		return m
+	}
+	formattest.Fixture(t, "meter", func(dir string) {
+		m, traffic := open(dir), cluster.Traffic{LocalIn: 1, OutsideOut: 2}
+		uses := []billing.Use{{Key: billing.Key{ID: 101, Created: 3}, Month: 4, CPUTime: 5, Traffic: traffic}}
+		m.dirty, m.tally = true, tally{
+			Readings: map[int]reading{101: {counters{6, traffic}, 3, true}}, Swept: 7, Number: 8,
+			Waiting: map[int][]billing.Use{101: uses}, Report: &state.ReportUsage{Host: "host1", Number: 8, Uses: uses},
+		}
+		if err := m.save(); err != nil {
+			t.Fatal(err)
+		}
+	}, func(_ *testing.T, dir string) any { return open(dir).tally })
 }

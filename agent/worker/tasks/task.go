@@ -181,7 +181,8 @@ func (t *task) removeSnapshot(ctx context.Context, dir string) error {
 // switchTo replaces the layer and volumes with copies of the snapshot's. Next has the settings of the snapshot.
 func (t *task) switchTo(ctx context.Context, r replacement, next runtime.Spec) error {
 	dir := t.snapshotDir(t.params.Snapshot)
-	if err := t.runner.Checkpointer.CheckCPU(filepath.Join(dir, worker.SnapshotMemory)); err != nil && r.withMemory() {
+	memory := filepath.Join(dir, worker.SnapshotMemory)
+	if err := t.runner.Checkpointer.CheckRestore(memory); err != nil && r.withMemory() {
 		return fmt.Errorf("%w; use --discard-memory to boot from the snapshot's disk", err)
 	}
 	if err := t.runner.Checkpointer.ClearImages(ctx, r.images()); err != nil {

@@ -1,9 +1,12 @@
 package procstate
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 func TestPinnedThreadsFindCPUsOnAnyHost(t *testing.T) {
@@ -68,5 +71,15 @@ func FuzzDecode(f *testing.F) {
 			pinned := s.pinnedCPUs()
 			newCPUMap(pinned, s.CPUs, []int{0}).translate(pinned)
 		}
+	})
+}
+
+func TestReadsTheCheckpointsOfEveryRelease(t *testing.T) {
+	formattest.Each(t, "checkpoint", func(t *testing.T, dir string) {
+		s, err := load(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		formattest.Compare(t, filepath.Join(dir, imageName), s)
 	})
 }

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 func must(t *testing.T, err error) {
@@ -155,4 +157,13 @@ func TestHolesOfDeletedFilesTakeNoSpace(t *testing.T) {
 	if st, _ := to.Stat(); err != nil || string(got) != "data" || st.Size() != size {
 		t.Errorf("read %q from %d bytes: %v", got, st.Size(), err)
 	}
+}
+
+func TestReadsTheCheckpointsOfEveryRelease(t *testing.T) {
+	formattest.Each(t, "checkpoint", func(t *testing.T, dir string) {
+		var files []deletedFile
+		_, err := imagefile.ReadJSON(filepath.Join(dir, deletedImage), maxDeletedSize, &files)
+		must(t, err)
+		formattest.Compare(t, filepath.Join(dir, deletedImage), files)
+	})
 }

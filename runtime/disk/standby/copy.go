@@ -20,6 +20,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
 // Files in the directory of a copy, beside the images.
@@ -116,7 +117,7 @@ func (c Copy) SetLabel(value any) error {
 	if _, err := os.Stat(c.Dir); err != nil {
 		parent := filepath.Dir(c.Dir)
 		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent),
-			atomicfile.Sync(filepath.Dir(parent))); err != nil {
+			atomicfile.Sync(filepath.Dir(parent)), format.Standby.Raise(c.Dir, format.First)); err != nil {
 			return err
 		}
 	}
@@ -182,7 +183,7 @@ func (c Copy) Release() ([]Disk, error) {
 	}), nil
 }
 
-// Empty deletes everything but the label.
+// Empty deletes everything but the label and the format version.
 func (c Copy) Empty() error { return errors.Join(c.Invalidate(), c.removeExcept(nil)) }
 
 // Remove deletes the copy.
@@ -193,12 +194,12 @@ func (c Copy) Remove() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// removeExcept deletes all files of an incomplete copy but its label and the images of some disks.
+// removeExcept deletes all files of an incomplete copy but its label, its format and the images of some disks.
 func (c Copy) removeExcept(disks []Disk) error {
 	entries, err := os.ReadDir(c.Dir)
 	for _, e := range entries {
 		name := c.path(e.Name())
-		if e.Name() != labelFile &&
+		if e.Name() != labelFile && e.Name() != format.Standby.File() &&
 			!slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
 			err = errors.Join(err, os.RemoveAll(name))
 		}

@@ -15,6 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
 )
 
@@ -245,4 +247,31 @@ func TestReleaseContinuesAfterACrash(t *testing.T) {
 		}
 		must(t, os.Remove(c.Image(left[0])))
 	}
+}
+
+// The fixture is a copy whose host died after the commit of a sync, so that the journal must be replayed.
+func TestFixtureStandby(t *testing.T) {
+	image := func(text string) []byte { return bytes.Repeat([]byte(text), mib/len(text)) }
+	formattest.Fixture(t, "standby", func(dir string) {
+		c := newCopy(t, dir)
+		mustSend(t, c, version{image("old."), image("same")})
+		c.failpoint = func(step string) error {
+			return map[string]error{"journal committed": errors.New("crash")}[step]
+		}
+		_, _, _ = send(t, c, version{image("new."), image("same")}, noSeed)
+		_, err := os.Stat(c.path(journalFile))
+		must(t, err)
+	}, func(t *testing.T, dir string) any {
+		c := Copy{Dir: filepath.Join(dir, "101"), WriteImage: thin.Write}
+		var label string
+		_, unlabeled := c.Label(&label)
+		st, err := c.Status()
+		must(t, errors.Join(err, unlabeled, format.Standby.CheckDir(c.Dir)))
+		if !release(t, c).equal(version{image("new."), image("same")}) {
+			t.Error("the images are not those of the last sync")
+		}
+		_, err = os.Stat(c.path(format.Standby.File()))
+		must(t, err)
+		return []any{label, st.Complete, st.SyncedAt.UTC()}
+	})
 }

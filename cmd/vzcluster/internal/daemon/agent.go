@@ -37,6 +37,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/format"
 	"github.com/vzcluster/vzcluster/runtime/handover"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/inside"
@@ -50,6 +51,9 @@ import (
 )
 
 const defaultConfig = "/etc/vzcluster/agent.yaml"
+
+// exitNewerData is EX_DATAERR of sysexits.h. vzcluster.service does not restart an agent that exits with it.
+const exitNewerData = 65
 
 // The agent has little long-lived memory, but a migration allocates a lot within a second. With the default settings,
 // collecting and returning that memory took nearly a fifth of the agent's time, including during the downtime.
@@ -142,6 +146,12 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	}
 	if os.Geteuid() != 0 {
 		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
+	}
+	// This must come first, because the adapters clean up their directories when they are opened.
+	if err := agent.CheckFormats(cfg); errors.Is(err, format.ErrNewer) {
+		return cli.Exit("the agent did not start, and changed nothing: "+err.Error(), exitNewerData)
+	} else if err != nil {
+		return err
 	}
 	var tail diagnostics.Tail
 	log := cfg.Log.Logger(&tail)

@@ -1,12 +1,23 @@
 package daemon
 
 import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestAgentPrintsItsConfiguration(t *testing.T) {
@@ -33,4 +44,58 @@ func TestAgentRefusesABadConfiguration(t *testing.T) {
 	if r := newAgent(t, nil).Run("agent", "--config", absent); r.Code != 2 || !strings.Contains(r.Stderr, absent) {
 		t.Errorf("%+v, want exit code 2 and the file's name", r)
 	}
+}
+
+// An agent must refuse the data of a newer version before anything opens a database or cleans up a directory.
+func TestAgentRefusesNewerData(t *testing.T) {
+	testenv.NeedRoot(t)
+	raise := func(kind format.Kind, dir string) func(string) error {
+		return func(top string) error {
+			dir := filepath.Join(top, dir)
+			return errors.Join(os.MkdirAll(dir, 0o700), kind.Raise(dir, kind.Newest()+1))
+		}
+	}
+	for dir, change := range map[string]func(top string) error{
+		"data":                         raise(format.DataDir, "data"),
+		"data/containers":              raise(format.DataDir, "data/containers"),
+		"data/containers/standbys/107": raise(format.Standby, "data/containers/standbys/107"),
+		"run":                          raise(format.RunDir, "run"),
+		"data/raft":                    appendUnknownCommand,
+	} {
+		formattest.Each(t, "host", func(t *testing.T, top string) {
+			file := filepath.Join(top, "agent.yaml")
+			text := fmt.Sprintf("name: host1\nadvertise: 127.0.0.1:7443\ndata_dir: %s/data\nrun_dir: %[1]s/run\n", top)
+			if err := errors.Join(change(top), os.WriteFile(file, []byte(text), 0o600),
+				os.MkdirAll(filepath.Join(top, "data/templates/.new-1"), 0o700)); err != nil {
+				t.Fatal(err)
+			}
+			before := formattest.Tree(t, top)
+			// If the check fails to stop the agent, the invalid fault directory does, before it touches this machine.
+			r := newAgent(t, nil).Run("agent", "--config", file, "--fault-dir", "/dev/null/faults")
+			if r.Code != exitNewerData || strings.Count(r.Stderr, "\n") != 1 ||
+				!strings.Contains(r.Stderr, filepath.Join(top, dir)+" has ") {
+				t.Errorf("%s: %+v", dir, r)
+			}
+			if diff := cmp.Diff(before, formattest.Tree(t, top)); diff != "" {
+				t.Errorf("%s: the agent has changed its files:\n%s", dir, diff)
+			}
+		})
+	}
+	unit, _ := os.ReadFile("../../packaging/vzcluster.service")
+	if want := fmt.Sprintf("\nRestartPreventExitStatus=%d\n", exitNewerData); !strings.Contains(string(unit), want) {
+		t.Errorf("the unit lacks %q, so systemd would restart the agent forever", want)
+	}
+}
+
+// appendUnknownCommand adds an entry with a valid checksum to the raft log below top.
+func appendUnknownCommand(top string) error {
+	db, err := raftboltdb.NewBoltStore(filepath.Join(top, "data/raft/raft.db"))
+	if err != nil {
+		return err
+	}
+	last, err := db.LastIndex()
+	e := &raft.Log{Index: last + 1, Data: []byte("\x7f\xff{}")}
+	head := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{byte(e.Type)}, e.Index), e.Term)
+	e.Extensions = binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(append(head, e.Data...)))
+	return errors.Join(err, db.StoreLog(e), db.Close())
 }

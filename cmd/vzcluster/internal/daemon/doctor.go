@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
 func doctorCommand() *cli.Command {
@@ -76,7 +78,14 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 		cfg, _ = config.Default().Resolve()
 		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)...), nil
 	}
-	return hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context), nil
+	found := hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)
+	if err := agent.CheckFormats(cfg); errors.Is(err, format.ErrNewer) {
+		found = append(found, api.Finding{
+			Name: "stored data", Found: err.Error(), Impact: "the agent does not start",
+			Remedy: "upgrade vzcluster on this host",
+		})
+	}
+	return found, nil
 }
 
 // hostDoctor returns a function that checks this host against a resolved configuration. If witness is set or the

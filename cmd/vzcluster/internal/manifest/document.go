@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -19,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
 // document describes one container. Omitted settings are left unchanged.
@@ -151,11 +153,27 @@ func scalarText(n ast.Node) (string, error) {
 	return "", errors.New("expected a scalar, a list of scalars or a map of scalars")
 }
 
+// checkFormat checks the optional format version of a document.
+func checkFormat(value yamlValues) error {
+	if value == nil {
+		return nil
+	}
+	version, err := strconv.Atoi(strings.Join(value, ","))
+	if err != nil || version < format.First {
+		return fmt.Errorf("invalid format %q; use %d, or omit the key", strings.Join(value, ","), format.First)
+	}
+	return format.Manifest.Check("it", version)
+}
+
 func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
+	if err := checkFormat(says["format"]); err != nil {
+		return d, err
+	}
 	project := ""
 	own := map[string]*string{
 		"name": &d.name, "project": &project, "state": &d.state, "host": &d.host, "user-data": &d.userData,
+		"format": new(string),
 	}
 	known := slices.Sorted(maps.Keys(view.Settings(cluster.Spec{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {

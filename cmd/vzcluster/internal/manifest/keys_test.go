@@ -3,11 +3,15 @@ package manifest
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -15,6 +19,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/format/formattest"
 )
 
 // A flag of create or set that is no setting cannot be in a manifest, so it needs a reason here.
@@ -173,5 +179,36 @@ func TestDocumentedExample(t *testing.T) {
 	if r := f.RunWith(nil, file, "diff", "-f", "-"); r.Code != 1 ||
 		!strings.Contains(r.Stdout, "web        create from debian-12\n") {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestFixtureExport(t *testing.T) {
+	formattest.Fixture(t, "export", func(dir string) {
+		text, err := yaml.Marshal(exportDocument(fullContainer(), api.Project{}))
+		if err := errors.Join(err, os.WriteFile(filepath.Join(dir, "web.yaml"), text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}, func(t *testing.T, dir string) any {
+		var all yamlDocument
+		text, err := os.ReadFile(filepath.Join(dir, "web.yaml"))
+		if err := errors.Join(err, yaml.Unmarshal(text, &all)); err != nil {
+			t.Fatal(err)
+		}
+		d, err := newDocument(all[0])
+		patch, unparsed := parse.All(d.settings)
+		spec, unapplied := patch.Apply(cluster.Spec{Name: d.name})
+		if err := errors.Join(err, unparsed, unapplied); err != nil {
+			t.Fatal(err)
+		}
+		return []any{d.state, spec}
+	})
+}
+
+func TestNewerFormatIsRefused(t *testing.T) {
+	f := newAgent(t, nil)
+	text := fmt.Sprintf("name: db\nformat: 1\n---\nname: web\ncolor: red\nformat: %d\n", format.Manifest.Newest()+1)
+	if r := f.RunWith(nil, text, "apply", "-f", "-"); r.Code == 0 || len(f.Requests) > 0 ||
+		!strings.Contains(r.Stderr, "document 2: it has format version") {
+		t.Errorf("%+v after %v", r, f.Requests)
 	}
 }

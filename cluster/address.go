@@ -8,6 +8,14 @@ const (
 	LastUID      = 1<<32 - 2*UIDsPerRange // the very last range holds uid -1
 )
 
+// What limits the size of a cluster.
+const (
+	MaxContainers = (LastUID-FirstUID)/UIDsPerRange + 1 // each has its own UID range
+	MaxHosts      = 1000                                // whose member list fits in a gossip stream; not enforced
+	BridgePorts   = 1022                                // for containers; Linux allows 1,023 with the uplink
+	VolumeDevices = 8192                                // managed volumes that have device numbers of their own
+)
+
 // AddressPool is the range of a network, from First to Last, that containers get addresses from.
 type AddressPool struct {
 	Prefix  string `json:"prefix"` // CIDR

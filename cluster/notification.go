@@ -17,12 +17,15 @@ const (
 	TopicBackup        Topic = "backup"         // a backup or a schedule has failed or is overdue
 	TopicDisk          Topic = "disk"           // the disk of a host is nearly full, or has failed
 	TopicContainerDisk Topic = "container-disk" // the private layer of a container is nearly full
+	TopicLimit         Topic = "limit"          // the cluster is close to a limit of its size
 	TopicContainer     Topic = "container"      // a container has failed
 )
 
 // DefaultTopics returns the topics of a target that names none.
 func DefaultTopics() []Topic {
-	return []Topic{TopicHost, TopicQuorum, TopicFailover, TopicUnprotected, TopicBackup, TopicDisk, TopicContainerDisk}
+	return []Topic{
+		TopicHost, TopicQuorum, TopicFailover, TopicUnprotected, TopicBackup, TopicDisk, TopicContainerDisk, TopicLimit,
+	}
 }
 
 // Topics returns all topics.

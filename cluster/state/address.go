@@ -169,17 +169,6 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 	return SetContainer{Publish: publish}.setPorts(s, ct)
 }
 
-func (s *State) freeUIDs() (uint32, error) {
-	for base := uint64(max(cluster.FirstUID,
-		s.containers.lowUID)); base <= cluster.LastUID; base += cluster.UIDsPerRange {
-		if _, used := s.containers.uids.get(uint32Key(uint32(base))); !used {
-			s.containers.lowUID = uint32(base)
-			return uint32(base), nil
-		}
-	}
-	return 0, cluster.Refuse(cluster.ErrConflict, "all user id ranges are taken; destroy a container first")
-}
-
 // Keywords in address requests.
 const (
 	autoAddress  = "auto"  // one free address from each pool
@@ -370,7 +359,7 @@ func (c *addressChooser) auto(word string) error {
 		a, ok := c.existing(p)
 		if !ok {
 			var err error
-			if a, err = c.s.lowestFree(p, c.chosen, c.others); err != nil {
+			if a, err = c.s.lowestFree(p, c.taken); err != nil {
 				return err
 			}
 		}
@@ -396,22 +385,10 @@ func (c *addressChooser) existing(pool *addressPool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// lowestFree returns the lowest address of a pool that is neither used nor already chosen.
-func (s *State) lowestFree(p *addressPool, chosen []netip.Prefix, others []netip.Addr) (netip.Addr, error) {
-	from := p.first
-	if low, ok := s.containers.low[p.prefix]; ok && from.Less(low) {
-		from = low
-	}
-	for a := from; a.IsValid() && !p.last.Less(a); a = a.Next() {
-		if p.reserved(a) == "" && s.addressOwner(a) == "" && !slices.Contains(others, a) &&
-			!slices.Contains(chosen, netip.PrefixFrom(a, p.bits())) {
-			s.containers.setLowestFree(p.prefix, a)
-			return a, nil
-		}
-	}
-	return netip.Addr{}, cluster.Refuse(cluster.ErrConflict,
-		"all addresses from %s to %s are taken; destroy a container, or create this one with --ip none",
-		p.first, p.last)
+// taken reports whether the container already has an address, or is about to get it.
+func (c *addressChooser) taken(a netip.Addr) bool {
+	return slices.Contains(c.others, a) ||
+		slices.ContainsFunc(c.chosen, func(p netip.Prefix) bool { return p.Addr() == a })
 }
 
 // parseAddress reads an address with or without its prefix length.

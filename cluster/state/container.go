@@ -320,9 +320,7 @@ func (c RemoveContainer) apply(s *State) (any, error) {
 func (s *State) remove(ct *cluster.Container) {
 	s.generation = max(s.generation, ct.Generation)
 	s.dropContainer(ct)
-	if s.moves[ct.ID] != nil {
-		drop(s, &s.moves, ct.ID)
-	}
+	s.moves.drop(uint32Key(uint32(ct.ID)))
 	s.dropUnused(ct.Digest)
 	for _, snap := range ct.Snapshots {
 		s.dropUnused(snap.Digest)

@@ -97,7 +97,7 @@ func (s *State) checkLease(id int, was, now cluster.DHCPLease) error {
 		return nil
 	}
 	who := s.leaseConflict(s.Network(now.Network), a)
-	for _, o := range s.list() {
+	for o := range s.With(AllowsSources) {
 		for _, word := range o.AllowedSources {
 			if source, _ := cluster.ParseAllowedSource(word); o.ID != id && source.Takes(now) {
 				who = "an allowed source of " + describeAsOwner(o)

@@ -119,7 +119,7 @@ func (s *State) CheckAllowedSource(ct *cluster.Container, a cluster.AllowedSourc
 	if err != nil || !a.Claimable(n) {
 		return err
 	}
-	for _, o := range s.list() {
+	for o := range s.With(UsesDHCP) {
 		if o.ID != ct.ID && slices.ContainsFunc(o.DHCPLeases, a.Takes) {
 			return refuse(cluster.ErrConflict, "%s has leased an address in it; choose addresses outside of the DHCP "+
 				"server's range", describeAsOwner(o))

@@ -438,6 +438,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	s.freeFloating()
 	s.dropInvalidLogins()
 	s.hostsChanged()
+	s.containers.free.forgetAddresses()
 	// The host knows the secrets.
 	s.changeSettings(func(set *cluster.Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true })
 	s.removeTemplateCopies(c.Name)

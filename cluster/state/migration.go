@@ -115,11 +115,13 @@ func (c CommitMigration) apply(s *State) (any, error) {
 		ct.Detail = ""
 	}
 	op.Status = cluster.OpCommitted
-	for _, v := range s.Volumes() {
-		if slices.Contains(op.Volumes, v.Source) {
-			moved := *v
-			moved.Generation++
-			s.moveVolume(&moved, op.To)
+	if len(op.Volumes) > 0 { // Volumes sorts all volumes of the cluster
+		for _, v := range s.Volumes() {
+			if slices.Contains(op.Volumes, v.Source) {
+				moved := *v
+				moved.Generation++
+				s.moveVolume(&moved, op.To)
+			}
 		}
 	}
 	s.putContainer(&ct)
@@ -201,7 +203,7 @@ func (c FinishMigration) apply(s *State) (any, error) {
 				op.From, op.To)
 		}
 	})
-	put(s, &s.moves, op.Container, &result)
+	s.moves.put(uint32Key(uint32(op.Container)), &result)
 	s.finishOperation(&op)
 	return &op, nil
 }

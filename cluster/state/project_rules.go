@@ -19,7 +19,7 @@ func (s *State) RulesOf(project string) cluster.ProjectRules {
 // checkRules checks the containers that were written since before against the maxima and the networks of their
 // projects. A container may keep what it had, and a new one what the container had that it replaces, if any.
 func (s *State) checkRules(before *State, replaced *cluster.Container) error {
-	for _, id := range s.changedContainers(before) {
+	for _, id := range s.ChangedContainers(before) {
 		c, former := s.Container(id), cmp.Or(before.Container(id), replaced)
 		if c == nil || c == former {
 			continue

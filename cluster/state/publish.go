@@ -50,7 +50,7 @@ func (s *State) checkPort(ct *cluster.Container, p cluster.PublishedPort) error 
 // portOwner returns the container that a host port forwards to, or nil. ct overrides its stored version. Containers in
 // the trash own no ports.
 func (s *State) portOwner(p cluster.PublishedPort, ct *cluster.Container) *cluster.Container {
-	for _, o := range append(s.containers.all(), ct) {
+	for _, o := range append(slices.Collect(s.With(PublishesPorts)), ct) {
 		if o.ID == ct.ID && o != ct || o.InTrash() {
 			continue
 		}

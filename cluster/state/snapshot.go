@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -73,7 +74,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Users:      s.Users(),
 		APITokens:  s.APITokens(""),
 		OIDC:       s.oidc,
-		Moves:      s.moves,
+		Moves:      s.lastMoves(),
 		Policy:     s.policy,
 		Automation: s.automation,
 		Networks:   s.Networks()[1:],
@@ -142,7 +143,9 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.users, snap.Users, func(u *cluster.User) string { return u.Name })
 	fill(s.apiTokens, snap.APITokens, func(t *cluster.APIToken) string { return t.ID })
 	s.oidc = snap.OIDC
-	maps.Copy(s.moves, snap.Moves)
+	for id, last := range snap.Moves {
+		s.moves.put(uint32Key(uint32(id)), last)
+	}
 	fill(s.networks, snap.Networks, func(n *cluster.Network) string { return n.Key() })
 	fill(s.floating, snap.Floating, func(f *cluster.Floating) string { return f.Network })
 	fill(s.volumes, snap.Volumes, func(v *cluster.Volume) string { return v.Key() })
@@ -157,6 +160,15 @@ func ReadState(r io.Reader) (*State, error) {
 		snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })
 	return s, nil
+}
+
+func (s *State) lastMoves() map[int]*cluster.MoveResult {
+	byID := make(map[int]*cluster.MoveResult, s.moves.Len())
+	s.moves.root().Walk(func(key []byte, last *cluster.MoveResult) bool {
+		byID[int(binary.BigEndian.Uint32(key))] = last
+		return false
+	})
+	return byID
 }
 
 func fill[K comparable, V any](m map[K]*V, list []*V, key func(*V) K) {

@@ -21,7 +21,7 @@ type State struct {
 	replaced   map[string]*cluster.Template // by project and digest: replaced under their name, but still in use
 	operations map[string]*cluster.Operation
 	tokens     map[string]*cluster.Token
-	moves      map[int]*cluster.MoveResult // last finished migration of each container
+	moves      tree[*cluster.MoveResult] // by CTID: the last finished migration
 	policy     cluster.Policy
 	networks   map[string]*cluster.Network // without the default one
 	volumes    map[string]*cluster.Volume
@@ -77,7 +77,7 @@ func NewState() *State {
 		tokens:     map[string]*cluster.Token{},
 		users:      map[string]*cluster.User{},
 		apiTokens:  map[string]*cluster.APIToken{},
-		moves:      map[int]*cluster.MoveResult{},
+		moves:      newTree[*cluster.MoveResult](),
 		networks:   map[string]*cluster.Network{},
 		floating:   map[string]*cluster.Floating{},
 		volumes:    map[string]*cluster.Volume{},
@@ -138,10 +138,12 @@ func (s *State) hostsChanged() {
 		return list
 	})
 	s.hostAddresses = sync.OnceValue(func() map[netip.Addr]string { return addressesOf(hosts) })
-	s.containers.low = nil // a host may have released its address
 }
 
 func (s *State) putHost(h *cluster.Host) {
+	if old := s.hosts[h.Name]; old != nil && (old.Address != h.Address || old.Gossip != h.Gossip) {
+		s.containers.free.forgetAddresses()
+	}
 	put(s, &s.hosts, h.Name, h)
 	s.hostsChanged()
 }
@@ -266,7 +268,10 @@ func (s *State) lockingOperation(ct int) *cluster.Operation {
 }
 
 // LastMove returns the measurements of the container's last finished migration, or nil.
-func (s *State) LastMove(ct int) *cluster.MoveResult { return s.moves[ct] }
+func (s *State) LastMove(ct int) *cluster.MoveResult {
+	last, _ := s.moves.get(uint32Key(uint32(ct)))
+	return last
+}
 
 // Token returns a join token, or nil.
 func (s *State) Token(id string) *cluster.Token { return s.tokens[id] }

@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"encoding/binary"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -149,11 +148,10 @@ type table struct {
 	groups    tree[groupCount]         // group, 0, host
 	projects  tree[cluster.Usage]      // by stored project
 	taken     tree[int]                // addresses by stored project, 0, network
+	traits    tree[*cluster.Container] // Trait, CTID
 	n         int                      // containers
 
-	// Search hints: nothing below these values is free. They do not affect results.
-	lowUID uint32
-	low    map[netip.Prefix]netip.Addr // by pool
+	free freeHints
 }
 
 // hostUse is what containers, standbys and incoming migrations reserve on a host.
@@ -168,7 +166,8 @@ func newTable() table {
 		byHost: newTree[*cluster.Container](),
 		use:    newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
 		groups: newTree[groupCount](), ha: newTree[*cluster.Container](), projects: newTree[cluster.Usage](),
-		macs: newTree[int](), taken: newTree[int](),
+		macs: newTree[int](), taken: newTree[int](), traits: newTree[*cluster.Container](),
+		free: freeHints{uids: newTree[struct{}](), addresses: newTree[netip.Addr]()},
 	}
 }
 
@@ -244,6 +243,7 @@ func (t *table) begin() {
 	t.ha.begin()
 	t.projects.begin()
 	t.taken.begin()
+	t.traits.begin()
 }
 
 func (t *table) end() {
@@ -259,6 +259,7 @@ func (t *table) end() {
 	t.ha.end()
 	t.projects.end()
 	t.taken.end()
+	t.traits.end()
 }
 
 // replace exchanges one claim for another. Either may have a nil container.
@@ -268,6 +269,10 @@ func (t *table) replace(old, now claim) {
 	}
 	if now.c != nil {
 		t.take(now)
+		t.updateHints(now.c)
+	}
+	if old.c != nil {
+		t.updateHints(old.c)
 	}
 }
 
@@ -288,6 +293,7 @@ func (t *table) take(k claim) {
 	t.reserve(k, 1)
 	t.countUsage(c, 1)
 	t.indexMACs(c, 1)
+	t.indexTraits(c, 1)
 	t.count(&t.uids, uint32Key(c.UIDBase), 1)
 	for _, a := range c.BareAddresses() {
 		t.addresses.put(a.AsSlice(), c.ID)
@@ -311,11 +317,10 @@ func (t *table) release(k claim) {
 	t.reserve(k, -1)
 	t.countUsage(c, -1)
 	t.indexMACs(c, -1)
+	t.indexTraits(c, -1)
 	t.count(&t.uids, uint32Key(c.UIDBase), -1)
-	t.lowUID = min(t.lowUID, c.UIDBase)
 	for _, a := range c.BareAddresses() {
 		t.addresses.drop(a.AsSlice())
-		t.maybeFree(a)
 	}
 }
 
@@ -356,29 +361,6 @@ func (t *table) reserve(k claim, sign int) {
 	}
 	if standby := k.c.HA.Standby; standby != "" && standby != k.to {
 		change(standby, 0, false) // it does not run, so it is no member of its group
-	}
-}
-
-// setLowestFree records that no address of a pool below a is free.
-func (t *table) setLowestFree(pool netip.Prefix, a netip.Addr) {
-	if t.low[pool] == a {
-		return
-	}
-	low := maps.Clone(t.low)
-	if low == nil {
-		low = map[netip.Prefix]netip.Addr{}
-	}
-	low[pool] = a
-	t.low = low
-}
-
-// maybeFree lowers the search hint to an address that may now be free.
-func (t *table) maybeFree(a netip.Addr) {
-	for pool, low := range t.low {
-		if pool.Contains(a) && a.Less(low) {
-			t.setLowestFree(pool, a)
-			return // pools do not overlap
-		}
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"time"
 
@@ -37,7 +36,7 @@ func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err e
 			next.countMigration(s.operations[id], op)
 		}
 	}
-	for _, id := range next.changedContainers(s) {
+	for _, id := range next.ChangedContainers(s) {
 		events = append(events, containerEvents(s.Container(id), next.Container(id))...)
 		next.countFailover(s.Container(id), next.Container(id))
 	}
@@ -51,7 +50,7 @@ func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err e
 
 // changedKeys returns the sorted keys whose records were added, replaced or removed.
 func changedKeys[V any](old, now map[string]*V) (keys []string) {
-	if reflect.ValueOf(old).UnsafePointer() == reflect.ValueOf(now).UnsafePointer() {
+	if sameMap(old, now) {
 		return nil
 	}
 	for _, m := range []map[string]*V{old, now} {
@@ -65,8 +64,8 @@ func changedKeys[V any](old, now map[string]*V) (keys []string) {
 	return slices.Compact(keys)
 }
 
-// changedContainers returns the sorted CTIDs of at least those containers that differ from old.
-func (s *State) changedContainers(old *State) []int {
+// ChangedContainers returns the sorted CTIDs of at least those containers that differ from old.
+func (s *State) ChangedContainers(old *State) []int {
 	ids, known := s.ChangedSince(old)
 	if !known {
 		for _, c := range slices.Concat(old.list(), s.containers.all()) {

@@ -71,10 +71,10 @@ func (c ReportUsage) apply(s *State) (any, error) {
 // keepBooks updates the usage records for a command that has turned old into s at a time, in Unix milliseconds.
 func (s *State) keepBooks(old *State, c Command, now int64) {
 	b := &s.books
-	changed := s.changedContainers(old)
+	changed := s.ChangedContainers(old)
 	if len(b.months) == 0 { // a snapshot may have had containers, but no records
 		old = NewState()
-		changed = s.changedContainers(old)
+		changed = s.ChangedContainers(old)
 	} else {
 		now = max(now, b.months[0].Start().UnixMilli())
 	}

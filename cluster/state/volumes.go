@@ -161,7 +161,7 @@ func (c DropVolume) apply(s *State) (any, error) {
 	if err := checkNoStaleWriter(v); err != nil { // otherwise it could be added and written under another name
 		return nil, err
 	}
-	for _, ct := range s.list() {
+	for ct := range s.With(HasMounts) {
 		if ct.MountsVolume(v, false) {
 			return nil, cluster.Refuse(cluster.ErrConflict,
 				"%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
@@ -326,7 +326,7 @@ func (s *State) pinToVolume(v *cluster.Volume, ct *cluster.Container) error {
 // containers outside the trash. A trashed container counts until its host reports it stopped, while it is suspended
 // (its memory depends on the files), and while the volume migrates with it.
 func (s *State) volumeUser(volume *cluster.Volume, except int, writes bool) (trashed *cluster.Container) {
-	for _, ct := range s.containers.all() { // s.list lacks the containers of the current batch
+	for ct := range s.With(HasMounts) {
 		switch {
 		case ct.ID == except || !ct.MountsVolume(volume, writes):
 		case !ct.InTrash():
@@ -421,11 +421,18 @@ func (s *State) CheckNoUnusedVolumes(host string) error {
 // StrayVolumes returns the sources that a host does not need: it does not own the volume, and no migration from or to
 // it includes the volume.
 func (s *State) StrayVolumes(host string, sources []string) []string {
+	if len(sources) == 0 {
+		return sources
+	}
+	assigned := map[string]bool{}
+	for _, v := range s.volumes {
+		if v.Host == host {
+			assigned[v.Source] = true
+		}
+	}
 	return slices.DeleteFunc(slices.Clone(sources), func(source string) bool {
-		for _, v := range s.volumes {
-			if v.Source == source && v.Host == host {
-				return true
-			}
+		if assigned[source] {
+			return true
 		}
 		for _, op := range s.operations {
 			if !op.Final() && (op.From == host || op.To == host) && slices.Contains(op.Volumes, source) {

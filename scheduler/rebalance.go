@@ -51,13 +51,14 @@ func (r *rebalancing) pressure(h int) float64 { return r.model.load(h) + r.model
 // byPressure lists the available hosts, highest pressure first.
 func (r *rebalancing) byPressure() []int {
 	var hosts []int
+	pressure := make([]float64, len(r.model.hosts))
 	for h := range r.model.hosts {
 		if r.model.unavailable[h] == "" {
-			hosts = append(hosts, h)
+			hosts, pressure[h] = append(hosts, h), r.pressure(h)
 		}
 	}
 	slices.SortFunc(hosts, func(x, y int) int {
-		return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.model.byRank(x, y))
+		return cmp.Or(cmp.Compare(pressure[y], pressure[x]), r.model.byRank(x, y))
 	})
 	return hosts
 }
@@ -101,44 +102,66 @@ type option struct {
 // maxOptions limits how many of the best options are tried.
 const maxOptions = 20
 
-// best returns the options with enough net gain, best first.
-func (r *rebalancing) best(all []option) []option {
-	all = slices.DeleteFunc(all, func(x option) bool { return x.net < r.snap.minGain() })
-	slices.SortFunc(all, func(x, y option) int {
-		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back),
-			r.model.byRank(x.to, y.to))
-	})
-	return all[:min(len(all), maxOptions)]
+// compare orders options, the best first.
+func (r *rebalancing) compare(x, y option) int {
+	if c := cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back)); c != 0 {
+		return c
+	}
+	return r.model.byRank(x.to, y.to)
+}
+
+// keepBest adds an option with enough net gain to a sorted list, and keeps at most maxOptions.
+func (r *rebalancing) keepBest(best []option, x option) []option {
+	if x.net < r.snap.minGain() || len(best) == maxOptions && r.compare(x, best[maxOptions-1]) > 0 {
+		return best
+	}
+	at, _ := slices.BinarySearchFunc(best, x, r.compare)
+	return slices.Insert(best[:min(len(best), maxOptions-1)], at, x)
+}
+
+// promising returns the containers that may be worth moving off a host, the best first. Each option has no target, and
+// the gain of the host alone. No move or swap of that container gains more.
+func (r *rebalancing) promising(src int) (all []option) {
+	pressure := r.pressure(src)
+	for _, i := range r.model.hostItems[src] {
+		it := &r.model.items[i]
+		if gain := (pressure - r.pressureWith(src, &Item{}, it)) * 100; !it.fixed && gain-it.price >= r.snap.minGain() {
+			all = append(all, option{int(i), -1, src, gain, gain - it.price})
+		}
+	}
+	slices.SortFunc(all, r.compare)
+	return all
+}
+
+// pressureWith returns the pressure of a host after one item has come and another has gone.
+func (r *rebalancing) pressureWith(h int, comes, goes *Item) float64 {
+	share, _ := freeShare(r.model.free[h].Add(goes.Need).Sub(comes.Need), r.model.capacity[h])
+	return 1 - share + r.model.busyWith(h, comes.use-goes.use)
 }
 
 // gain returns the drop in the higher pressure of two hosts, in percentage points, if src gives one item and gets
 // another.
 func (r *rebalancing) gain(src, dst int, gives, gets *Item) float64 {
-	with := func(h int, comes, goes *Item) float64 {
-		share, _ := freeShare(r.model.free[h].Add(goes.Need).Sub(comes.Need), r.model.capacity[h])
-		return 1 - share + r.model.busyWith(h, comes.use-goes.use)
-	}
-	return (r.pressure(src) - max(with(src, gets, gives), with(dst, gives, gets))) * 100
+	return (r.pressure(src) - max(r.pressureWith(src, gets, gives), r.pressureWith(dst, gives, gets))) * 100
 }
 
 // moveOne moves one container off a host.
 func (r *rebalancing) moveOne(src int, hosts []int, restart bool) bool {
-	var all []option
-	for _, i := range r.model.hostItems[src] {
-		it := &r.model.items[i]
-		if it.fixed {
-			continue
+	var best []option
+	for _, most := range r.promising(src) {
+		if len(best) == maxOptions && r.compare(most, best[maxOptions-1]) > 0 {
+			break
 		}
-		cost := price(r.snap.cost(r.containers[i]))
+		it := &r.model.items[most.item]
 		for _, dst := range hosts {
 			allowed := restart && it.class.mayLeave || !r.model.leavesClass(it, dst)
 			if dst != src && r.model.free[dst].Fits(it.Need) && allowed {
 				gain := r.gain(src, dst, it, &Item{})
-				all = append(all, option{int(i), -1, dst, gain, gain - cost})
+				best = r.keepBest(best, option{most.item, -1, dst, gain, gain - it.price})
 			}
 		}
 	}
-	for _, x := range r.best(all) {
+	for _, x := range best {
 		why := r.whyFull(src, x.to)
 		if r.model.tryMove(x.item, x.to) {
 			r.moves = append(r.moves, r.move(Step{x.item, src, x.to}, why, x.gain))
@@ -161,27 +184,25 @@ func (r *rebalancing) whyFull(src, dst int) string {
 
 // swap exchanges a container of src with a smaller one from an emptier host.
 func (r *rebalancing) swap(src int, hosts []int) bool {
-	var all []option
+	var best []option
+	promising := r.promising(src)
 	for _, dst := range hosts[max(0, len(hosts)-swapHosts):] {
 		if dst == src {
 			continue
 		}
-		for _, i := range r.model.hostItems[src] {
+		for _, most := range promising {
 			for _, j := range r.model.hostItems[dst] {
-				x, y := &r.model.items[i], &r.model.items[j]
-				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use ||
+				x, y := &r.model.items[most.item], &r.model.items[j]
+				if y.fixed || x.Need == y.Need && x.use == y.use ||
 					r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)
-				cost := price(r.snap.cost(r.containers[i])) + price(r.snap.cost(r.containers[j]))
-				if gain-cost >= r.snap.minGain() {
-					all = append(all, option{int(i), int(j), dst, gain, gain - cost})
-				}
+				best = r.keepBest(best, option{most.item, int(j), dst, gain, gain - (x.price + y.price)})
 			}
 		}
 	}
-	for _, x := range r.best(all) {
+	for _, x := range best {
 		steps, stuck := orderSteps(r.model, []Step{{x.item, src, x.to}, {x.back, x.to, src}})
 		if len(stuck) > 0 {
 			r.model.Undo(steps)

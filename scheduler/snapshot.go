@@ -120,8 +120,9 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		m.unavailable[i] = v.unavailable()
 	}
 	m.wasteTable = newWasteTable(m.capacity)
-	cs := slices.SortedFunc(slices.Values(s.Containers),
-		func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
+	cs := slices.Clone(s.Containers)
+	slices.SortFunc(cs, func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
+	m.items = make([]Item, 0, len(cs)+len(cs)/8)
 	for i := range cs {
 		need := cs[i].Need()
 		if cores, raised := s.cores[cs[i].ID]; raised {

@@ -11,6 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/state"
 )
 
@@ -52,10 +53,10 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 	if len(hosts) == 0 {
 		return nil
 	}
-	votes := map[string]bool{}
+	votes, configured := map[string]bool{}, map[raftstore.Member]bool{}
 	members := vt.Store.Raft.Members()
 	for _, r := range members {
-		if r.Voter {
+		if configured[r] = true; r.Voter {
 			votes[r.Name] = true
 		}
 	}
@@ -67,8 +68,14 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 		if slices.Contains(voters, h.Name) != vote {
 			return nil
 		}
-		if err := vt.Store.Raft.SetMember(h.Name, h.Name, vote); err != nil || h.Voter == vote {
-			return err
+		// SetMember reads all members, even if it has nothing to do.
+		if !configured[raftstore.Member{Name: h.Name, Address: h.Name, Voter: vote}] {
+			if err := vt.Store.Raft.SetMember(h.Name, h.Name, vote); err != nil {
+				return err
+			}
+		}
+		if h.Voter == vote {
+			return nil
 		}
 		_, err := vt.Store.Commit(ctx, state.SetVoter{Name: h.Name, Voter: vote})
 		return err

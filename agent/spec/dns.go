@@ -97,7 +97,7 @@ func findName(s *state.State, project, name string) *cluster.Container {
 	if c := s.FindIn(cluster.ProjectName(project), name); c != nil && c.Project == project {
 		return c
 	}
-	for _, c := range s.Containers() {
+	for c := range s.With(state.HasOwnHostname) {
 		if c.Project == project && c.Hostname == name && !c.InTrash() {
 			return c
 		}

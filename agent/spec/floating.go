@@ -38,8 +38,8 @@ func addFloating(r *runtime.Routes, s *state.State, reserved func(runtime.Forwar
 // forwardsInto returns the published ports of the containers with an address in a pool. Clients keep their address
 // unless the container has a second NIC, through which it might answer them.
 func forwardsInto(s *state.State, pool netip.Prefix) (all []runtime.Forward) {
-	for _, c := range s.Containers() {
-		if len(c.Ports) == 0 || c.InTrash() {
+	for c := range s.With(state.PublishesPorts) {
+		if c.InTrash() {
 			continue
 		}
 		var own []netip.Addr

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -17,6 +18,30 @@ import (
 
 // Isolation returns whom containers may reach, for the host with the configuration cfg.
 func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
+	return isolation(s, cfg, s.Containers())
+}
+
+// SameNetwork reports whether Isolation and Routes return for s what they return for an earlier state, which may be
+// nil. Its cost does not depend on the number of containers that have not changed. It may report false although the
+// results are equal.
+func SameNetwork(earlier, s *state.State, cfg config.Config) bool {
+	if earlier == nil || !s.SameTopology(earlier) {
+		return false
+	}
+	var was, is []*cluster.Container
+	for _, id := range s.ChangedContainers(earlier) {
+		old, now := earlier.Container(id), s.Container(id)
+		if old == nil || now == nil {
+			return false
+		}
+		was, is = append(was, old), append(is, now)
+	}
+	return len(is) == 0 || reflect.DeepEqual(isolation(earlier, cfg, was), isolation(s, cfg, is)) &&
+		reflect.DeepEqual(routes(earlier, cfg, was), routes(s, cfg, is))
+}
+
+// isolation is Isolation for a cluster that has only the given containers.
+func isolation(s *state.State, cfg config.Config, containers []*cluster.Container) runtime.Isolation {
 	i := runtime.Isolation{Hosts: hostAddresses(s), ClusterPorts: clusterPorts(s, cfg, !s.Policy().ContainerAPIAccess)}
 	i.FirstMAC, i.LastMAC = cluster.MACRange()
 	for _, n := range s.Networks() {
@@ -26,7 +51,7 @@ func Isolation(s *state.State, cfg config.Config) runtime.Isolation {
 	}
 	reserved, separate := clusterPorts(s, cfg, true), SeparatesProjects(s)
 	members := map[string][]runtime.Member{}
-	for _, c := range s.Containers() {
+	for _, c := range containers {
 		var all []netip.Addr
 		for _, n := range c.AllNICs() {
 			if slices.Contains(c.FilterOff, n.Name) {

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -243,5 +245,43 @@ func TestProjectFirewall(t *testing.T) {
 	}
 	if other, _ := NICs(s, s.Container(101)); other[0].Firewall != nil {
 		t.Errorf("a container of another project has %+v", other[0].Firewall)
+	}
+}
+
+func TestSameNetwork(t *testing.T) {
+	s := commit(t, withProjects(t),
+		state.AddToken{Token: cluster.Token{ID: "t", Hash: "h", Expires: time.Unix(9, 0)}},
+		state.AddHost{TokenID: "t", Host: cluster.Host{
+			Name: "h2", Address: "10.77.0.12:7443",
+			Capacity: cluster.Resources{MilliCPU: 8000, RAM: 1 << 34, Disk: 1 << 40},
+		}})
+	begin := func(id int) state.Command {
+		return state.BeginMigration{Operation: cluster.Operation{
+			ID: "m", Container: id, From: "h1", Generation: 1, Migration: cluster.Migration{To: "h2"},
+		}}
+	}
+	for name, c := range map[string]struct {
+		commands []state.Command
+		same     bool
+	}{
+		"start":      {[]state.Command{state.SetDesired{ID: 101, Desired: cluster.WantRunning}}, true},
+		"usage":      {[]state.Command{state.ReportUsage{Host: "h1", Number: 1}}, true},
+		"in the LAN": {[]state.Command{begin(101), state.CommitMigration{Operation: "m"}}, true},
+		"in overlay": {[]state.Command{begin(102), state.CommitMigration{Operation: "m"}}, false},
+		"creation":   {[]state.Command{container("shop", "new", "")}, false},
+		"address":    {[]state.Command{state.SetContainer{ID: 104, IP: new("10.77.1.50")}}, false},
+		"port": {[]state.Command{state.SetContainer{
+			ID: 101, Publish: []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}},
+		}}, false},
+		"host":    {[]state.Command{state.UpdateHost{Name: "h2", Address: "10.77.0.13:7443"}}, false},
+		"policy":  {[]state.Command{state.SetPolicy{Policy: cluster.Policy{ProjectLinks: "shop:db"}}}, false},
+		"network": {[]state.Command{overlay("other", 14, true)}, false},
+	} {
+		now := commit(t, s, c.commands...)
+		equal := reflect.DeepEqual(Isolation(s, h1), Isolation(now, h1)) &&
+			reflect.DeepEqual(Routes(s, h1), Routes(now, h1))
+		if got := SameNetwork(s, now, h1); got != c.same || equal != c.same {
+			t.Errorf("%s: SameNetwork is %v, and the results are equal: %v; want %v", name, got, equal, c.same)
+		}
 	}
 }

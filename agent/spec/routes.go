@@ -12,7 +12,10 @@ import (
 )
 
 // Routes returns the routes, overlay peers, NAT rules and port forwards for the host with the configuration cfg.
-func Routes(s *state.State, cfg config.Config) runtime.Routes {
+func Routes(s *state.State, cfg config.Config) runtime.Routes { return routes(s, cfg, s.Containers()) }
+
+// routes is Routes for a cluster that has only the given containers, apart from the ports of floating addresses.
+func routes(s *state.State, cfg config.Config, containers []*cluster.Container) runtime.Routes {
 	host := cfg.Name
 	r := runtime.Routes{
 		Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s),
@@ -35,20 +38,22 @@ func Routes(s *state.State, cfg config.Config) runtime.Routes {
 			}
 		}
 	}
+	others, listed := map[string]netip.Addr{}, map[netip.Addr]bool{} // empty without overlays
 	for _, h := range s.Workers() {
-		if at, ok := hostAddress(s,
-			h.Name); ok && h.Name != host && len(r.Overlays) > 0 && !slices.Contains(r.Hosts, at) {
-			r.Hosts = append(r.Hosts, at)
+		if len(r.Overlays) == 0 || h.Name == host {
+			continue
+		}
+		if at, ok := hostAddress(s, h.Name); ok {
+			if others[h.Name] = at; !listed[at] {
+				r.Hosts, listed[at] = append(r.Hosts, at), true
+			}
 		}
 	}
 	r.Encrypted, r.Peers = encryption(s, host)
 	r.Self, r.Gateways = gateways(s, host, r.Exits)
-	for _, c := range s.Containers() {
+	for _, c := range containers {
 		r.Forwards = append(r.Forwards, forwardsTo(s, c, host)...)
-		if c.Host == host || len(r.Overlays) == 0 {
-			continue
-		}
-		at, ok := hostAddress(s, c.Host)
+		at, ok := others[c.Host]
 		if !ok {
 			continue
 		}

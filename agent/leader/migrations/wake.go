@@ -32,20 +32,13 @@ type WakeDuty struct {
 	*Controller
 	Record func(cluster.TimelineEvent)
 
-	seen  *state.State      // a state without such containers
 	tried map[int]time.Time // the last attempt, by CTID
 }
 
 // Tick starts the migrations. For a container that fits nowhere, it records why, once.
 func (d *WakeDuty) Tick(ctx context.Context, now time.Time) error {
 	s, tried := d.Store.State(), map[int]time.Time{}
-	if s == d.seen {
-		return nil
-	}
-	for _, c := range s.Containers() {
-		if c.Sleep.WantedBy == "" {
-			continue
-		}
+	for c := range s.With(state.WaitsToWake) {
 		last, before := d.tried[c.ID]
 		if tried[c.ID] = last; c.Operation != "" {
 			tried[c.ID] = now // its new host gets time to wake it
@@ -59,8 +52,6 @@ func (d *WakeDuty) Tick(ctx context.Context, now time.Time) error {
 				c.Host+" lacks the memory, and it cannot move: "+err.Error()))
 		}
 	}
-	if d.tried, d.seen = tried, nil; len(tried) == 0 {
-		d.seen = s
-	}
+	d.tried = tried
 	return nil
 }

@@ -72,6 +72,7 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 		snap.Hosts[i].HasTemplate = t != nil && slices.Contains(t.Hosts, v.Name)
 		snap.Hosts[i].Use = used[v.Name]
 	}
+	snap.Containers = make([]cluster.Container, 0, s.Count())
 	for _, c := range s.Containers() {
 		snap.Containers = append(snap.Containers, *s.Constrained(c))
 		if last := s.LastMove(c.ID); last != nil {
@@ -79,6 +80,18 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 		}
 	}
 	return snap
+}
+
+// ConcurrencyLimits returns the limits for the given steps of a plan. It does not visit the other containers.
+func (ps *Service) ConcurrencyLimits(steps []cluster.Move) scheduler.ConcurrencyLimits {
+	s := ps.Store.State()
+	snap := scheduler.Snapshot{Policy: s.Policy(), Hosts: ps.hostViews(s)}
+	for _, step := range steps {
+		if c := s.Container(step.Container); c != nil {
+			snap.Containers = append(snap.Containers, *c)
+		}
+	}
+	return snap.ConcurrencyLimits()
 }
 
 // hostViews returns the scheduler's view of the hosts.

@@ -31,7 +31,7 @@ type Automation struct {
 	neededSince time.Time            // since when a plan has been needed
 	wanted      []string             // the hosts that this plan fills
 	emptySince  map[string]time.Time // by host
-	nextSearch  time.Time            // for a consolidation, after a slow search that found none
+	nextSearch  time.Time            // after a slow search
 }
 
 // Tick parks or wakes hosts and starts at most one plan. A plan starts only inside the window, after the cooldown, and
@@ -46,19 +46,18 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		au.neededSince, au.wanted = time.Time{}, nil
 		return nil
 	}
+	if now.Before(au.nextSearch) {
+		return nil
+	}
 	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Plan: cluster.Plan{Automatic: true}}, scheduler.Plan{}
+	began := time.Now()
 	if a.Consolidate {
 		op.Kind, op.Park = cluster.OpConsolidate, a.Park
-		if now.Before(au.nextSearch) {
-			return nil
-		}
-		began := time.Now()
-		if plan = au.consolidation(s, a, now); plan.Empty() {
-			au.nextSearch = now.Add(pauseAfterSearch(time.Since(began)))
-		}
+		plan = au.consolidation(s, a, now)
 	} else {
 		plan = scheduler.Rebalance(au.SteadySnapshot(a, now), a.Imbalance)
 	}
+	au.nextSearch = now.Add(pauseAfterSearch(time.Since(began)))
 	au.wanted = targets(plan.Moves, plan.Standbys)
 	switch {
 	case plan.Empty():
@@ -78,10 +77,10 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// pauseAfterSearch returns how long to wait after a search that found no plan. The other duties wait during a search,
-// so slow searches get at most 5% of the time.
+// pauseAfterSearch returns how long to wait after a search. The other duties wait during a search, so slow searches
+// get at most 5% of the time.
 func pauseAfterSearch(took time.Duration) time.Duration {
-	if took < time.Second {
+	if took < 200*time.Millisecond {
 		return 0
 	}
 	return 19 * took

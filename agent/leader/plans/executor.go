@@ -121,7 +121,7 @@ func (ex *Executor) runSteps(ctx context.Context, plan *cluster.Operation) (fail
 	results := make(chan stepResult)
 	running := 0
 	for {
-		limits := ex.Placement.Snapshot("").ConcurrencyLimits()
+		limits := ex.Placement.ConcurrencyLimits(plan.Steps)
 		for failed == nil && err == nil && running < max(plan.Parallel, 1) && ex.isRunning(plan.ID) {
 			i := limits.Next(plan.Steps, started, finished)
 			if i < 0 {

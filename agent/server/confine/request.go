@@ -169,7 +169,7 @@ func (p *policy) checkMounts(project string, mounts []cluster.Mount) error {
 		if !v.Managed() {
 			return p.deny("mount volume " + v.Name + ", which is a directory of a host")
 		}
-		for _, c := range s.Containers() { // the volume may hold its programs, and even a reader sees its files
+		for c := range s.With(state.HasMounts) { // the volume may hold its programs, and a reader sees its files
 			switch {
 			case !slices.ContainsFunc(c.Mounts, func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }):
 			case reachesHost(c):

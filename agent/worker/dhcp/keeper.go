@@ -135,7 +135,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // jobsOf returns the interfaces that use DHCP, by MAC address.
 func jobsOf(s *state.State) map[string]job {
 	jobs := map[string]job{}
-	for _, c := range s.Containers() {
+	for c := range s.With(state.UsesDHCP) {
 		for _, l := range c.DHCPLeases {
 			client := runtime.DHCPClient{Segment: spec.Segment(s.Network(l.Network)), MAC: l.MAC}
 			// A server may publish the name in the LAN's DNS, where other projects must not claim names.

@@ -238,8 +238,10 @@ func outcomeOf(was, now *cluster.Container) outcome {
 }
 
 func (tr *Translator) endLost(ctx context.Context, was, now *state.State) error {
-	if !slices.ContainsFunc(was.Containers(),
-		func(c *cluster.Container) bool { return outcomeOf(c, now.Container(c.ID)) != kept }) {
+	if !slices.ContainsFunc(now.ChangedContainers(was), func(id int) bool {
+		c := was.Container(id)
+		return c != nil && outcomeOf(c, now.Container(id)) != kept
+	}) {
 		return nil
 	}
 	all, err := tr.Flows.Flows()

@@ -43,6 +43,7 @@ const (
 func (rs *RouteSyncer) Run(ctx context.Context) error {
 	applied := ""
 	rules := time.NewTimer(ruleCheckInterval)
+	var routed *state.State // the state that applied was last compared with
 	defer rules.Stop()
 	for {
 		changed := rs.Store.Changed()
@@ -50,7 +51,8 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 		if failed != nil {
 			rs.Log.Warn("failed to update the isolation of containers", "error", failed)
 		}
-		if s := rs.Store.State(); s.Settings() != nil {
+		s := rs.Store.State()
+		if s.Settings() != nil && (applied == "" || !spec.SameNetwork(routed, s, rs.Config)) {
 			r := spec.Routes(s, rs.Config)
 			raw, _ := json.Marshal(r) // plain values always marshal
 			if string(raw) != applied {
@@ -61,6 +63,7 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 				}
 			}
 		}
+		routed = s
 		again := make(<-chan time.Time)
 		if applied == "" || failed != nil {
 			again = time.After(routeRetry)
@@ -96,7 +99,8 @@ func (rs *Isolator) isolate() error {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	s := rs.Store.State()
-	if s.Settings() == nil || rs.isolated != nil && s == rs.checked {
+	if s.Settings() == nil || rs.isolated != nil && spec.SameNetwork(rs.checked, s, rs.Config) {
+		rs.checked = s
 		return nil
 	}
 	if want := spec.Isolation(s, rs.Config); !reflect.DeepEqual(&want, rs.isolated) {

@@ -72,6 +72,9 @@ type Deps struct {
 	CPUClass  string           // its name
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
+
+	// CoverDevices reserves the device numbers of all containers up to a device index. It may be nil.
+	CoverDevices func(index int) error
 }
 
 // Agent is the daemon of one host.

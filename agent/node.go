@@ -219,6 +219,11 @@ func (a *Agent) runNode(n *node, key string) {
 	if n.witness {
 		return
 	}
+	if a.deps.CoverDevices != nil {
+		a.spawn("device numbers", func(ctx context.Context) error {
+			return reconcile.KeepDeviceNumbers(ctx, n.store, a.deps.CoverDevices, a.log)
+		})
+	}
 	a.spawn("leases", n.enforcer.Run)
 	a.spawn("floating addresses", n.floating.Run)
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))

@@ -79,7 +79,7 @@ type Trash struct {
 // Storage configures the disk images of layers and volumes.
 type Storage struct {
 	Thin          bool `yaml:"thin" doc:"do not reserve each container's --disk in advance; if the host's disk then fills up, writes fail and a container's disk may become read-only until it is restarted"`
-	DeviceNumbers int  `yaml:"device_numbers" doc:"reserve the anonymous device numbers below this one for containers (5 KiB each); use the same value on all hosts, 1,200 more than the number of containers in the cluster; 0: none, for agents that share a kernel"`
+	DeviceNumbers int  `yaml:"device_numbers" doc:"reserve the anonymous device numbers below this one for containers (5 KiB each), and more when the cluster needs them; use the same value on all hosts; 0: none, for agents that share a kernel"`
 }
 
 // Network configures the container network on this host. Only init uses the pool.

@@ -166,7 +166,7 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) er
 // The loop devices of volumes have minor numbers from two ranges: one that the cluster allocates, and one from which
 // a volume gets a random number if its own is in use.
 const (
-	allocatedMinors = 8192
+	allocatedMinors = 8192 // the cluster warns before it has more volumes; see VolumeDevices in package cluster
 	randomMinors    = (1<<20-loop.FirstMinor)/loop.MinorStep - allocatedMinors
 )
 

@@ -25,9 +25,18 @@ const (
 	first = 1024
 	// spares are the highest numbers of a pool. A container gets one of them if its own number is in use.
 	spares = 128
-	// MinSize and MaxSize bound the size of a pool. MaxSize also bounds the numbers that a checkpoint can ask for.
+	// MinSize and MaxSize bound the size with which a pool starts.
 	MinSize = first + 2*spares
 	MaxSize = 1 << 16
+
+	// A pool grows by blocks. The other mounts of the host, about twenty for each container with systemd, have the
+	// numbers just above the pool. So the lowest third of a block is never assigned, and the rest from the top down.
+	blockSize = 24 << 10
+	maxBlocks = 4 // enough for the highest index of a container
+	// maxMinor bounds the numbers that a checkpoint can ask for.
+	maxMinor = MaxSize + maxBlocks*blockSize
+	// otherFiles is the number of file descriptors that a growing pool leaves to the rest of the process.
+	otherFiles = 8 << 10
 
 	// A pool that shares its kernel must occupy the lower numbers at each mount, at about 60 microseconds each.
 	sharedFirst = 512
@@ -44,9 +53,11 @@ const (
 
 // Pool hands out the device numbers of one host's container roots. It is safe for concurrent use.
 type Pool struct {
-	size uint32
+	size  uint32 // at the start
+	block uint32 // blockSize, except in tests
 
 	mu       sync.Mutex
+	blocks   uint32         // by how many it has grown
 	held     map[uint32]int // minor number -> descriptor of its placeholder
 	reserved map[uint32]int // minor number -> the container that has a checkpoint with it
 	expected map[int]bool   // containers that are about to be mounted
@@ -62,7 +73,10 @@ func New(size int) (*Pool, error) {
 	if size != 0 && (size < MinSize || size > MaxSize) {
 		return nil, fmt.Errorf("%d device numbers cannot be reserved: use 0, or %d to %d", size, MinSize, MaxSize)
 	}
-	p := &Pool{size: uint32(size), held: map[uint32]int{}, reserved: map[uint32]int{}, expected: map[int]bool{}}
+	p := &Pool{
+		size: uint32(size), block: blockSize, held: map[uint32]int{}, reserved: map[uint32]int{},
+		expected: map[int]bool{},
+	}
 	if size > 0 {
 		if err := p.fill(p.size - 1); err != nil {
 			p.Close()
@@ -76,13 +90,63 @@ func New(size int) (*Pool, error) {
 // Shared reports whether the pool was created with size 0.
 func (p *Pool) Shared() bool { return p.size == 0 }
 
-// Number returns the minor number for a container's cluster-wide index. Numbers repeat when there are more containers
-// than the pool has numbers.
+// Number returns the minor number for a container's cluster-wide index. It is the same on all hosts whose pools started
+// with the same size. Numbers repeat only if the pool cannot grow.
 func (p *Pool) Number(index int) uint32 {
 	if p.Shared() {
 		return sharedFirst + uint32(index)%sharedCount
 	}
-	return first + uint32(index)%(p.size-first-spares)
+	if p.Cover(index) != nil { // the caller of Cover for the whole cluster reports that
+		index %= int(p.capacity(0))
+	}
+	if uint32(index) < p.capacity(0) {
+		return first + uint32(index)
+	}
+	beyond := uint32(index) - p.capacity(0)
+	return p.size + (beyond/p.perBlock()+1)*p.block - 1 - beyond%p.perBlock()
+}
+
+func (p *Pool) perBlock() uint32 { return p.block / 3 * 2 }
+
+// capacity returns for how many containers the pool has numbers after it has grown by that many blocks.
+func (p *Pool) capacity(blocks uint32) uint32 { return p.size - first - spares + blocks*p.perBlock() }
+
+// end returns the lowest number above the pool.
+func (p *Pool) end() uint32 { return p.size + p.blocks*p.block }
+
+// Cover grows the pool until it has the numbers of all containers up to an index. Call it with the highest index in the
+// cluster, because any container may migrate to this host. Each block takes 120 MiB of kernel memory.
+//
+// It delays all mounts meanwhile: those of a starting container would take numbers out of the new block.
+func (p *Pool) Cover(index int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for !p.Shared() && !p.closed && uint32(index) >= p.capacity(p.blocks) {
+		if err := p.grow(); err != nil {
+			return fmt.Errorf("cannot reserve device numbers for more than %d containers: %w", p.capacity(p.blocks),
+				err)
+		}
+	}
+	return nil
+}
+
+func (p *Pool) grow() error {
+	var files unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
+		return err
+	}
+	if need := uint64(p.end() + p.block + otherFiles); files.Cur < need {
+		return fmt.Errorf("the agent may open %d files and needs %d; raise LimitNOFILE of its service", files.Cur, need)
+	}
+	if p.blocks == maxBlocks {
+		return errors.New("the pool has its largest size")
+	}
+	defer p.trim()
+	if err := p.fill(p.end() + p.block - 1); err != nil {
+		return err
+	}
+	p.blocks++
+	return nil
 }
 
 // Mount calls mount, which must mount one file system on dir, so that the file system gets the minor number want. If
@@ -133,7 +197,7 @@ func (p *Pool) tryMount(id int, want uint32, required bool, dir string, mount fu
 // be free by now, and the mounts of a starting container would take it while the lower numbers are occupied.
 func (p *Pool) highestReserved() (last uint32) {
 	for minor := range p.reserved {
-		if minor < MaxSize {
+		if minor < maxMinor {
 			last = max(last, minor)
 		}
 	}
@@ -159,7 +223,7 @@ func (p *Pool) substitute(id int, want uint32) (uint32, error) {
 			}
 		}
 	}
-	for from := max(want, p.size); ; {
+	for from := max(want, p.end()); ; {
 		for _, n := range slices.Sorted(maps.Keys(p.held)) {
 			if n >= from && p.usable(id, n) {
 				return n, nil
@@ -251,12 +315,12 @@ func (p *Pool) locked(do func()) {
 func (p *Pool) keeps(minor uint32) bool {
 	_, reserved := p.reserved[minor]
 	expects := len(p.expected) > 0 || time.Now().Before(p.lingers)
-	return !p.closed && (minor < p.size || reserved || expects && minor < sharedFirst-sharedMargin)
+	return !p.closed && (minor < p.end() || reserved || expects && minor < sharedFirst-sharedMargin)
 }
 
 // fill occupies every free number up to and including last, and usually one more.
 func (p *Pool) fill(last uint32) error {
-	if last >= MaxSize {
+	if last >= maxMinor {
 		return runtime.ErrDeviceTaken
 	}
 	for {

@@ -2,6 +2,7 @@ package anondev
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -87,4 +88,49 @@ func TestPoolKeepsOtherMountsOutOfItsRange(t *testing.T) {
 			t.Errorf("the pool has not taken %d back", want)
 		}
 	})
+}
+
+func TestEveryContainerHasItsOwnNumber(t *testing.T) {
+	const containers = 65519
+	p := &Pool{size: 4096, block: blockSize, blocks: maxBlocks}
+	seen := map[uint32]bool{}
+	for index := range containers {
+		n := p.Number(index)
+		if spare := n >= p.size-spares && n < p.size; seen[n] || spare || n < first || n >= p.end() {
+			t.Fatalf("container %d has the number %d", index, n)
+		}
+		seen[n] = true
+	}
+}
+
+func TestPoolGrowsAroundOtherMounts(t *testing.T) {
+	p := newPool(t, high)
+	p.block = 300
+	above, _, err := mount(t, newPool(t, 0), 1, high, false) // where a mount of a running container would be
+	if err != nil {
+		t.Fatal(err)
+	}
+	index := int(p.capacity(0))
+	if err := p.Cover(index); err != nil {
+		t.Fatal(err)
+	}
+	want := p.Number(index)
+	p.locked(func() {
+		if _, held := p.held[want]; !held || want == above || want == first {
+			t.Errorf("the pool does not hold %d for the container; another mount has %d", want, above)
+		}
+	})
+	if got, _, err := mount(t, p, 2, want, true); err != nil || got != want {
+		t.Errorf("got %d, want %d: %v", got, want, err)
+	}
+}
+
+func TestPoolThatCannotGrowRepeatsNumbers(t *testing.T) {
+	p := &Pool{size: 4096, block: 1 << 31} // more than a process may open
+	if err := p.Cover(2944); err == nil || !strings.Contains(err.Error(), "LimitNOFILE") {
+		t.Errorf("the error is %v", err)
+	}
+	if got := p.Number(2944); got != first {
+		t.Errorf("got %d", got)
+	}
 }

@@ -175,6 +175,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		if deps, err = agentDeps(cfg, devices, &fillers, log, injector); err != nil {
 			deps.NoRuntime = err
 		}
+		deps.CoverDevices = devices.Cover
 	}
 	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
 	deps.Addresses, deps.MACs, deps.RecentLog = network.HostAddresses, network.HostMACs, recentLog(&tail)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,21 +18,29 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
-// formTimeout bounds how long a cluster may take to form.
-const formTimeout = 60 * time.Second
+const (
+	// formTimeout bounds how long an agent may take to start. A cluster may take that long to form, and perHost longer
+	// for each host.
+	formTimeout = 60 * time.Second
+	perHost     = 5 * time.Second
+	// maxJoins limits the concurrent joins. A new host shakes hands with every other one, and all share the machine's
+	// cores. If they are late with their gossip, they declare each other dead, which causes still more work.
+	maxJoins = 2
+)
 
 // Client returns a client for a host's agent.
 func (l *Lab) Client(host string) (*client.Client, error) { return client.New(l.Endpoint(host), nil) }
 
-// form joins all hosts into one cluster and waits until it has its voters.
-func (l *Lab) form(ctx context.Context, progress func(string)) error {
-	ctx, cancel := context.WithTimeout(ctx, formTimeout)
-	defer cancel()
+// form joins all hosts but the last spare ones into one cluster, and waits until it has its voters.
+func (l *Lab) form(ctx context.Context, spare int, progress func(string)) error {
 	hosts := l.Hosts()
+	ctx, cancel := context.WithTimeout(ctx, formTimeout+time.Duration(len(hosts))*perHost)
+	defer cancel()
 	progress("agents")
-	if err := l.forEach(hosts, func(h string) error { return l.WaitReady(ctx, h) }); err != nil {
+	if err := forEach(ctx, hosts, l.WaitReady); err != nil {
 		return err
 	}
+	hosts = hosts[:len(hosts)-spare]
 	progress("cluster")
 	first, err := l.Client(hosts[0])
 	if err != nil {
@@ -40,7 +50,7 @@ func (l *Lab) form(ctx context.Context, progress func(string)) error {
 	if _, err := first.Init(ctx, api.InitRequest{}); err != nil {
 		return fmt.Errorf("failed to create the cluster on %s: %w", hosts[0], err)
 	}
-	if err := l.forEach(hosts[1:], func(h string) error { return l.join(ctx, first, h) }); err != nil {
+	if err := forEach(ctx, hosts[1:], l.Join); err != nil {
 		return err
 	}
 	return pollFor(ctx, "timed out waiting for the cluster's voters", func() error {
@@ -61,7 +71,13 @@ func (l *Lab) form(ctx context.Context, progress func(string)) error {
 	})
 }
 
-func (l *Lab) join(ctx context.Context, first *client.Client, host string) error {
+// Join adds a host to the cluster of the first host; see Options.Spare.
+func (l *Lab) Join(ctx context.Context, host string) error {
+	first, err := l.Client(l.Hosts()[0])
+	if err != nil {
+		return err
+	}
+	defer first.Close()
 	token, err := first.CreateToken(ctx, 10*time.Minute)
 	if err != nil {
 		return fmt.Errorf("failed to create a join token for %s: %w", host, err)
@@ -78,13 +94,26 @@ func (l *Lab) join(ctx context.Context, first *client.Client, host string) error
 	return nil
 }
 
-// forEach calls f for all hosts concurrently.
-func (l *Lab) forEach(hosts []string, f func(host string) error) error {
-	var g errgroup.Group
+// forEach calls f for all hosts, maxJoins at a time. The first error cancels the other calls.
+func forEach(ctx context.Context, hosts []string, f func(ctx context.Context, host string) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxJoins)
 	for _, h := range hosts {
-		g.Go(func() error { return f(h) })
+		g.Go(func() error { return f(ctx, h) })
 	}
 	return g.Wait()
+}
+
+// checkNeighborTable returns an error if the kernel's ARP table is too small for hosts that all talk to each other. All
+// network namespaces share it, and a full table drops packets without an error.
+func checkNeighborTable(hosts int) error {
+	const key = "net.ipv4.neigh.default.gc_thresh3"
+	raw, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/")) // only the first namespace has the file
+	if have, err := strconv.Atoi(strings.TrimSpace(string(raw))); err == nil && have < hosts*(hosts+1) {
+		return fmt.Errorf("a lab of %d hosts needs %d ARP entries, but %s is %d; raise it with 'vzcluster setup'",
+			hosts, hosts*(hosts+1), key, have)
+	}
+	return nil
 }
 
 // WaitReady waits until a host's agent answers.

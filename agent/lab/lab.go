@@ -41,6 +41,7 @@ type Options struct {
 	Name       string   // unique on the machine, regardless of Dir; empty: DefaultName
 	Dir        string   // parent directory of all labs; empty: DefaultDir
 	Hosts      int      // 0: three
+	Spare      int      // how many of the last hosts stay outside of the cluster until Join
 	CPUs       float64  // cores that each host offers; 0: its share of the machine
 	RAM        int64    // bytes that each host offers; 0: its share
 	Disk       int64    // bytes that each host offers; 0: its share
@@ -68,6 +69,9 @@ func (o *Options) setDefaults() error {
 	}
 	if o.Hosts < 1 || o.Hosts > MaxHosts {
 		return fmt.Errorf("a lab must have between 1 and %d hosts, not %d", MaxHosts, o.Hosts)
+	}
+	if o.Spare < 0 || o.Spare >= o.Hosts {
+		return fmt.Errorf("%d of %d hosts cannot be spare", o.Spare, o.Hosts)
 	}
 	if o.CPUs < 0 || o.RAM < 0 || o.Disk < 0 {
 		return errors.New("the CPUs, RAM and disk of a host must not be negative")
@@ -101,6 +105,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("a lab needs root; run it with sudo")
 	}
+	if err := checkNeighborTable(o.Hosts); err != nil {
+		return nil, err
+	}
 	tree, err := cgroup.OpenTree("")
 	if err != nil {
 		return nil, err
@@ -128,7 +135,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		return nil, err
 	}
 	if len(o.Agent) == 0 {
-		if err := l.form(ctx, o.Progress); err != nil {
+		if err := l.form(ctx, o.Spare, o.Progress); err != nil {
 			return nil, l.withLogs(err)
 		}
 	}

@@ -208,9 +208,12 @@ func splitAddress(address string) (host string, port int, err error) {
 // partition would never heal.
 func (g *Gossip) keepJoining(ctx context.Context) {
 	for {
-		if missing := g.missing(); len(missing) > 0 {
-			if _, err := g.list.Join(missing); err != nil {
-				g.cfg.Log.Debug("failed to join some hosts", "hosts", missing, "err", err)
+		for _, address := range g.missing() {
+			if ctx.Err() != nil || g.aliveAt(address) { // one exchange usually reveals all other hosts
+				continue
+			}
+			if _, err := g.list.Join([]string{address}); err != nil {
+				g.cfg.Log.Debug("failed to join a host", "address", address, "err", err)
 			}
 		}
 		wait := rejoinSlow
@@ -230,17 +233,29 @@ func (g *Gossip) missing() []string {
 	if g.cfg.Seeds == nil {
 		return nil
 	}
-	seeds := slices.Clone(g.cfg.Seeds())
+	skip := map[string]bool{"": true, g.cfg.Advertise: true}
 	for _, m := range g.Members() {
-		if m.Alive {
-			seeds = slices.DeleteFunc(seeds, func(s string) bool { return s == m.Address })
-		}
+		skip[m.Address] = skip[m.Address] || m.Alive
 	}
-	return slices.DeleteFunc(seeds, func(s string) bool { return s == "" || s == g.cfg.Advertise })
+	return slices.DeleteFunc(slices.Clone(g.cfg.Seeds()), func(s string) bool { return skip[s] })
 }
 
-// Contact exchanges state with the host at a gossip address, in the background.
-func (g *Gossip) Contact(address string) { g.verifyDead(address) }
+// aliveAt reports whether a live member has a gossip address.
+func (g *Gossip) aliveAt(address string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, m := range g.members {
+		if m.Alive && m.Address == address {
+			return true
+		}
+	}
+	return false
+}
+
+// Contact exchanges state with the host at a gossip address, in the background, until it is seen alive.
+func (g *Gossip) Contact(address string) {
+	g.verifyDead(address, func() bool { return g.aliveAt(address) })
+}
 
 // Address returns the advertised host:port.
 func (g *Gossip) Address() string { return g.list.LocalNode().Address() }
@@ -346,9 +361,14 @@ func (g *Gossip) record(n *memberlist.Node, alive bool) {
 		return
 	}
 	version := g.versions[m.Name]
+	refuted := func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.versions[m.Name] != version
+	}
 	go func() {
 		select {
-		case <-g.verifyDead(m.Address):
+		case <-g.verifyDead(m.Address, refuted):
 		case <-time.After(probeInterval):
 		}
 		g.mu.Lock()
@@ -361,13 +381,17 @@ func (g *Gossip) record(n *memberlist.Node, alive bool) {
 
 // verifyDead exchanges state with a host that was declared dead. The first exchange informs it, and later ones fetch
 // its refutation. A ping is unsuitable because it piggybacks, and so uses up, broadcasts queued for live hosts.
-func (g *Gossip) verifyDead(address string) <-chan struct{} {
+//
+// It stops as soon as refuted reports true. Each exchange carries all members, and every host verifies every death.
+func (g *Gossip) verifyDead(address string, refuted func() bool) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		<-g.listening
 		for i := range 3 {
-			time.Sleep(time.Duration(i) * refuteTime)
+			if time.Sleep(time.Duration(i) * refuteTime); refuted() {
+				return
+			}
 			if _, err := g.list.Join([]string{address}); err != nil {
 				return
 			}

@@ -135,6 +135,7 @@ type limit struct {
 
 // limits returns the same limits as sysctl.conf of the package; a test compares them.
 func limits() []limit {
+	const neighbors = "many containers or hosts: by default, a host and its containers share 1024 neighbor entries"
 	return []limit{
 		{
 			"fs.inotify.max_user_instances", 8192,
@@ -150,6 +151,10 @@ func limits() []limit {
 		{"kernel.keys.maxbytes", 2000000, "many containers: each service has a session keyring"},
 		{"fs.pipe-max-size", 4194304, "post-copy migration from this host"},
 		{"fs.pipe-user-pages-soft", 0, "post-copy migration from this host"},
+		{"net.ipv4.neigh.default.gc_thresh2", 65536, neighbors},
+		{"net.ipv4.neigh.default.gc_thresh3", 131072, neighbors},
+		{"net.ipv6.neigh.default.gc_thresh2", 65536, neighbors},
+		{"net.ipv6.neigh.default.gc_thresh3", 131072, neighbors},
 	}
 }
 

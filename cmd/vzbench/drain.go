@@ -49,7 +49,7 @@ func drain(ctx context.Context, b *bench, runs int) ([]result, error) {
 	var totals, baseline, firsts, lasts []float64
 	from := b.roles.owner
 	for range runs {
-		total, downtimes, err := b.drainOnce(ctx, from)
+		total, downtimes, err := b.drainOnce(ctx, from, len(all))
 		if err != nil {
 			return nil, err
 		}
@@ -70,8 +70,9 @@ func drain(ctx context.Context, b *bench, runs int) ([]result, error) {
 	}, nil
 }
 
-// drainOnce drains a host. It returns the total time, and the downtimes in the order in which the migrations finished.
-func (b *bench) drainOnce(ctx context.Context, host string) (total float64, downtimes []float64, err error) {
+// drainOnce drains a host that has count containers. It returns the total time in ms, and the downtimes in the order in
+// which the migrations finished.
+func (b *bench) drainOnce(ctx context.Context, host string, count int) (total float64, downtimes []float64, err error) {
 	begin := time.Now()
 	op, err := b.client().Drain(ctx, host, api.PlanRequest{})
 	for err == nil && !op.Final() {
@@ -94,8 +95,8 @@ func (b *bench) drainOnce(ctx context.Context, host string) (total float64, down
 			downtimes = append(downtimes, o.Result.DowntimeMS)
 		}
 	}
-	if len(downtimes) < b.sized(drained) {
-		return 0, nil, fmt.Errorf("only %d of %d containers were migrated", len(downtimes), b.sized(drained))
+	if len(downtimes) < count {
+		return 0, nil, fmt.Errorf("only %d of %d containers were migrated", len(downtimes), count)
 	}
 	return total, downtimes, nil
 }

@@ -79,6 +79,8 @@ func benchmarks() []benchmark {
 		{name: "wake", set: sleepSet, runs: 50, run: wake},
 		{name: "wake-random", set: sleepSet, runs: 1000, run: wakeAtRandom},
 		{name: "density", set: sleepSet, runs: 1, run: density},
+		{name: "simulated-cluster", set: scaleSet, runs: 1, run: simulatedCluster},
+		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
 	}, append(workloadCases(), storageCases()...)...)

@@ -34,6 +34,9 @@ type Status struct {
 
 	SleepPercent int64 `json:"sleep_percent,omitempty"` // as in the policy
 
+	// NearLimits describes each limit of the cluster's size of which 90% or more is used.
+	NearLimits []string `json:"near_limits,omitempty"`
+
 	Project string `json:"project,omitempty"` // confines the caller, who sees no hosts
 
 	Epoch   uint64 `json:"epoch,omitempty"`   // the cluster epoch: how often the cluster was recovered

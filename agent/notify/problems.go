@@ -66,6 +66,7 @@ func findProblems(o observation) []finding {
 		backupDelay = extended
 	}
 	fs.ofBackups(o.state)
+	fs.ofAllowances(o.state)
 	for _, c := range o.state.Containers() {
 		if c.InTrash() || c.Desired == cluster.WantDestroyed {
 			continue
@@ -134,6 +135,16 @@ func (fs *findings) ofDisk(topic cluster.Topic, key string, delay int, owner str
 			fmt.Sprintf("%d%% is used, and %s is free.", percent, cluster.Bytes(s.Available)))
 	case percent >= freePercent || !measured:
 		fs.add(topic, key, uncertain, "", "")
+	}
+}
+
+func (fs *findings) ofAllowances(s *state.State) {
+	for _, a := range s.Allowances() {
+		if key := "limit/" + a.Key; a.NearlyUsedUp() {
+			fs.add(cluster.TopicLimit, key, 0, "The "+a.What+" are nearly used up", a.String()+". "+a.Beyond)
+		} else if a.Percent() >= freePercent {
+			fs.add(cluster.TopicLimit, key, uncertain, "", "")
+		}
 	}
 }
 

@@ -21,6 +21,7 @@ type world struct {
 	Ops       []*cluster.Operation      `json:"operations"`
 	Targets   []*cluster.BackupTarget   `json:"backup_targets"`
 	Schedules []*cluster.BackupSchedule `json:"backup_schedules"`
+	Settings  *cluster.Settings         `json:"settings"`
 
 	down, sick string
 	disks      map[string]DiskUsage
@@ -107,6 +108,12 @@ func TestFindProblems(t *testing.T) {
 		"disk fault": {
 			func(_ *world, c *ct) { c.State, c.DiskFault = cluster.Failed, &cluster.DiskFault{Reason: "I/O error"} },
 			"container/101/disk-fault:0", "I/O error",
+		},
+		"addresses": {
+			func(w *world, c *ct) {
+				w.Settings = &cluster.Settings{Pool: "10.1.0.0/24", PoolFirst: "10.1.0.9", PoolLast: "10.1.0.9"}
+				c.Addresses = []string{"10.1.0.9/24"}
+			}, "limit/pool/10.1.0.0/24:0", "1 of 1 addresses",
 		},
 		"failed": {func(_ *world, c *ct) { c.State = cluster.Failed }, "container/101/failed:0", "has failed"},
 	} {

@@ -26,6 +26,11 @@ func (vw *views) status(r *http.Request) api.Status {
 	}
 	s.Epoch = vw.Epoch.Number
 	s.Level, s.Upgrade = vw.Store.State().Level(), vw.Store.State().DescribeUpgrade()
+	for _, a := range vw.Store.State().Allowances() {
+		if a.NearlyUsedUp() {
+			s.NearLimits = append(s.NearLimits, a.String()+". "+a.Beyond)
+		}
+	}
 	if settings := vw.Store.State().Settings(); settings != nil {
 		s.CAFingerprint, _ = trust.CAHash(settings.CACert) // the state holds only valid certificates
 	}

@@ -49,8 +49,8 @@ func addCommand() *cli.Command {
 A webhook needs --url-file. Secrets are never shown again. Add a target again to replace
 all of its settings.
 
-The topics are host, quorum, failover, unprotected, backup, disk, container-disk and
-container. The default is all but container.
+The topics are host, quorum, failover, unprotected, backup, disk, container-disk, limit
+and container. The default is all but container.
 
 Examples:
   vzcluster notify add ops --smtp mail.example.com --from vz@example.com \

@@ -16,6 +16,7 @@ const topicLabels: Record<Topic, string> = {
   backup: "Failed or overdue backups",
   disk: "Full or failed host disks",
   "container-disk": "Full container disks",
+  limit: "Limits of the cluster's size",
   container: "Failed containers",
 };
 const allTopics = Object.keys(topicLabels) as Topic[];

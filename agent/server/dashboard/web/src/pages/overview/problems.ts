@@ -60,6 +60,9 @@ export function problemsOf(status: Status): Problem[] {
   const problems = [
     ...about("The cluster", undefined, [!status.quorum && ["bad", because("has no quorum", status.problem)]]),
     ...about("The cluster", href("hosts"), [!!status.upgrade && ["warn", `is partly upgraded: ${status.upgrade}`]]),
+    ...(status.near_limits ?? []).flatMap((text) =>
+      about("The cluster", undefined, [["warn", `is close to a limit: ${text}`]]),
+    ),
     ...(status.full ?? []).flatMap((name) => about(name, href("hosts", name), [["bad", "has a full disk"]])),
     ...(status.hosts ?? []).flatMap((host) => about(host.name, href("hosts", host.name), ofHost(host))),
     ...(status.containers ?? []).flatMap((c) =>

@@ -50,6 +50,7 @@ type simulation struct {
 	random  *rand.Rand
 	now     time.Time
 	serial  int // for names, IDs and ports
+	created int // containers
 	figures figures
 	err     error
 }
@@ -126,7 +127,7 @@ func (s *simulation) create(host string) (id int) {
 		Template: "debian",
 		Limits:   cluster.Limits{RAM: int64(1+s.random.IntN(4)) * gib / 4, MilliCPU: 100, Disk: 10 * gib},
 	}}
-	if s.state.CountOn(host)%25 == 1 {
+	if s.created++; s.created/s.size.hosts%25 == 1 {
 		c.Limits.RAM, c.Limits.MilliCPU = 4*gib, 1000
 	}
 	if n%100 == 0 {

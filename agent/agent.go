@@ -5,6 +5,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -66,9 +68,13 @@ type Deps struct {
 	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
 	Log       *slog.Logger                     // nil: discarded
 	Version   string
+	Level     cluster.Level    // only tests set it; zero: cluster.CurrentLevel
 	CPUClass  string           // its name
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
+
+	// CoverDevices reserves the device numbers of all containers up to a device index. It may be nil.
+	CoverDevices func(index int) error
 }
 
 // Agent is the daemon of one host.
@@ -105,13 +111,13 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
 	}
-	deps.Timing = deps.Timing.WithDefaults()
+	deps.Timing, deps.Level = deps.Timing.WithDefaults(), cmp.Or(deps.Level, cluster.CurrentLevel)
 	a := &Agent{
 		cfg: cfg, deps: deps, log: deps.Log.With("host", cfg.Name),
 		ready: make(chan struct{}), done: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	a.server = server.New(rpc.Handlers{
+	a.server = server.New(a.withUpgrade(rpc.Handlers{
 		api.RouteInit:         rpc.WithBody(a.handleInit),
 		api.RouteInitProposal: rpc.WithBody(a.handleProposal),
 		api.RouteJoin:         rpc.WithBody(a.handleJoin),
@@ -119,12 +125,12 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 		api.RouteDoctor:       rpc.JSON(a.handleDoctor),
 		api.RouteStatus:       rpc.JSON(a.handleStatus),
 		api.RouteHealth:       a.handleHealth,
-	})
+	}))
 	return a, nil
 }
 
 // Run serves until ctx is done, Close is called or a component fails, and waits for all components to exit. Call it
-// only once. After ErrLeft or ErrRestart, the caller should run a new agent.
+// only once, and only after CheckFormats. After ErrLeft or ErrRestart, the caller should run a new agent.
 func (a *Agent) Run(ctx context.Context) error {
 	defer close(a.done)
 	defer a.cancel()
@@ -140,6 +146,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+	a.recordFormats()
 	if a.deps.Connector != nil {
 		if err := a.settleConnection(); err != nil {
 			a.log.Error("failed to clean up after an interrupted init or join", "error", err)

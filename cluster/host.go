@@ -44,6 +44,7 @@ type Host struct {
 	Certificate HostCertificate   `json:"certificate,omitzero"`
 	Joined      time.Time         `json:"joined"`
 	Version     string            `json:"version,omitempty"`
+	Level       Level             `json:"level,omitempty"`     // the feature level of that version
 	CPUClass    string            `json:"cpu_class,omitempty"` // processes can move only between hosts of one class
 	// changes at every boot; a replica that has this value has applied all earlier entries
 	Boot      string   `json:"boot,omitempty"`
@@ -52,6 +53,8 @@ type Host struct {
 	MACs      []string `json:"macs,omitempty"`      // of the interfaces that have those addresses
 
 	WireGuard WireGuard `json:"wireguard,omitzero"` // zero on a witness
+
+	Restarting bool `json:"restarting,omitempty"` // its agent is about to restart, so no operation begins on it
 }
 
 // MaxWatts limits the power draw of a host; higher values are probably typos.

@@ -118,6 +118,7 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	if body != nil {
 		req.Header.Set("Content-Type", string(media))
 	}
+	req.Header.Set(api.HeaderLevel, strconv.Itoa(int(cluster.CurrentLevel)))
 	setIdempotencyKey(req, route)
 	resp, err := c.http.Do(req)
 	if err != nil {
@@ -537,6 +538,16 @@ func (c *Client) OperationLog(ctx context.Context, id string, w io.Writer) error
 // Shutdown suspends or stops the containers on the agent's host before the host shuts down.
 func (c *Client) Shutdown(ctx context.Context, r api.ShutdownRequest) (api.ShutdownReply, error) {
 	return call[api.ShutdownReply](ctx, c, api.RouteShutdown, r)
+}
+
+// PrepareUpgrade holds back new operations on the agent's host. Repeat it until the reply has nothing to wait for.
+func (c *Client) PrepareUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeReply, error) {
+	return call[api.UpgradeReply](ctx, c, api.RouteUpgradePrepare, r)
+}
+
+// CancelUpgrade undoes PrepareUpgrade.
+func (c *Client) CancelUpgrade(ctx context.Context) error {
+	return c.Call(ctx, api.RouteUpgradeCancel, nil, nil)
 }
 
 // Doctor checks the requirements of the agent's host.

@@ -49,6 +49,7 @@ type Config struct {
 	Address string // of this host, as the others dial it
 	Layer   raft.StreamLayer
 	Log     *slog.Logger
+	Level   cluster.Level // the replica stops if the cluster uses a higher one; cluster.CurrentLevel
 
 	MarkFile  string              // holds the Mark; it must be outside of Dir. Empty: the mark is not stored
 	Start     cluster.LogPosition // of the cluster epoch; no older log can win an election
@@ -111,6 +112,7 @@ type Store struct {
 	fsm       *fsm
 	history   history
 	guard     *Guard
+	pacer     *pacer
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry
 	stop      chan struct{} // closed by Close
@@ -119,6 +121,7 @@ type Store struct {
 	closers   []io.Closer
 	closeOnce sync.Once
 	closeErr  error
+	reloading sync.Mutex // serializes the changes of raft's timeouts
 
 	started atomic.Pointer[raft.Raft] // raft, for the goroutines that raft starts before Open has set the field
 	disk    *diskWatch
@@ -135,6 +138,8 @@ func Open(cfg Config) (_ *Store, err error) {
 		cfg: cfg, fsm: newFSM(cfg.Failpoint), leader: make(chan bool), stop: make(chan struct{}),
 		replayed: make(chan struct{}),
 	}
+	s.fsm.level = cfg.Level
+	s.pacer = &pacer{store: s, followers: map[raft.ServerID]*follower{}}
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()
@@ -171,14 +176,17 @@ func Open(cfg Config) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
-	s.history = history{cfg.Dir, cache, snapshots}
+	s.history = history{cfg.Dir, cache, snapshots, cfg.Level}
 	lastKnown, at, err := s.history.lastKnown()
+	if errors.Is(err, cluster.ErrNewer) {
+		return nil, err
+	}
 	if err != nil {
 		lastKnown = nil
 		cfg.Log.Warn("failed to read the last known state", "error", err)
 	}
 	notify := make(chan bool)
-	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
+	log := guardedLog{pacedLog{cache, s.pacer}, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
 	if s.guard, err = newGuard(s, db); err != nil {
 		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
 	}
@@ -186,7 +194,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, markedLog{log, s.guard}, markedStable{terms, s.guard},
 		snapshots, votes)
 	if err != nil {
-		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
+		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, cmp.Or(s.fsm.err(), err))
 	}
 	s.fsm.showLastKnown(lastKnown, at)
 	s.started.Store(s.raft)
@@ -200,7 +208,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	s.workers.Go(func() { s.relay(notify) })
 	s.workers.Go(s.watchSpace)
 	s.workers.Go(s.watchLeader)
-	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/2, s.probeDisk) })
+	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout*2/5, s.probeDisk) })
 	s.workers.Go(func() { wait.Every(s.stop, cfg.StallTimeout/stallTicks, s.checkStall) })
 	end := s.raft.LastIndex()
 	s.workers.Go(func() { s.watchReplay(log, end) })

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if op.To == op.From {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
 	}
-	if err := s.checkFits(op.To, old); err != nil {
+	if err := cmp.Or(s.checkFits(op.To, old), s.checkNotRestarting(op.From, op.To)); err != nil {
 		return nil, err
 	}
 	op.Volumes = s.MigratingVolumes(old)
@@ -114,11 +115,13 @@ func (c CommitMigration) apply(s *State) (any, error) {
 		ct.Detail = ""
 	}
 	op.Status = cluster.OpCommitted
-	for _, v := range s.Volumes() {
-		if slices.Contains(op.Volumes, v.Source) {
-			moved := *v
-			moved.Generation++
-			s.moveVolume(&moved, op.To)
+	if len(op.Volumes) > 0 { // Volumes sorts all volumes of the cluster
+		for _, v := range s.Volumes() {
+			if slices.Contains(op.Volumes, v.Source) {
+				moved := *v
+				moved.Generation++
+				s.moveVolume(&moved, op.To)
+			}
 		}
 	}
 	s.putContainer(&ct)
@@ -200,7 +203,7 @@ func (c FinishMigration) apply(s *State) (any, error) {
 				op.From, op.To)
 		}
 	})
-	put(s, &s.moves, op.Container, &result)
+	s.moves.put(uint32Key(uint32(op.Container)), &result)
 	s.finishOperation(&op)
 	return &op, nil
 }

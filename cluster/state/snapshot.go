@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,14 +11,14 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/format"
 )
 
-// snapshotVersion must be incremented when an older version could no longer read a snapshot correctly.
-const snapshotVersion = 1
-
-// snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
+// snapshot is the State as JSON; lists are sorted, so equal States write equal bytes. The version must stay the first
+// key, so that it is known even if the rest cannot be decoded.
 type snapshot struct {
 	Version    int                         `json:"version"`
+	Level      cluster.Level               `json:"level,omitempty"`
 	Settings   *cluster.Settings           `json:"settings"`
 	Hosts      []*cluster.Host             `json:"hosts"`
 	Containers []*cluster.Container        `json:"containers"`
@@ -58,7 +60,8 @@ type snapshot struct {
 // Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
 func (s *State) Snapshot(w io.Writer) error {
 	err := json.NewEncoder(w).Encode(snapshot{
-		Version:    snapshotVersion,
+		Version:    format.First,
+		Level:      s.level,
 		Settings:   s.settings,
 		Hosts:      s.Hosts(),
 		Containers: s.Containers(),
@@ -71,7 +74,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Users:      s.Users(),
 		APITokens:  s.APITokens(""),
 		OIDC:       s.oidc,
-		Moves:      s.moves,
+		Moves:      s.lastMoves(),
 		Policy:     s.policy,
 		Automation: s.automation,
 		Networks:   s.Networks()[1:],
@@ -107,18 +110,19 @@ func (s *State) Snapshot(w io.Writer) error {
 // ReadState reads the output of Snapshot. It returns ErrNewer for a snapshot from a later version.
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
-	if err := json.NewDecoder(r).Decode(&snap); err != nil {
+	err := json.NewDecoder(r).Decode(&snap)
+	newer := cmp.Or(format.State.Check("the snapshot", snap.Version), snap.Level.CheckRunsAt(cluster.CurrentLevel))
+	if newer != nil { // also the cause of a failed decoding
+		return nil, newer
+	}
+	if err != nil {
 		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
 	}
-	switch {
-	case snap.Version > snapshotVersion:
-		return nil, cluster.Refuse(cluster.ErrNewer,
-			"the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
-			snap.Version, snapshotVersion)
-	case snap.Version < 1:
+	if snap.Version < format.First {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()
+	s.level = snap.Level
 	s.settings, s.timeline, s.books = snap.Settings, snap.Timeline.load(), snap.Usage.load()
 	fill(s.hosts, snap.Hosts, func(h *cluster.Host) string { return h.Name })
 	fill(s.templates, snap.Templates, func(t *cluster.Template) string { return t.Key() })
@@ -139,7 +143,9 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.users, snap.Users, func(u *cluster.User) string { return u.Name })
 	fill(s.apiTokens, snap.APITokens, func(t *cluster.APIToken) string { return t.ID })
 	s.oidc = snap.OIDC
-	maps.Copy(s.moves, snap.Moves)
+	for id, last := range snap.Moves {
+		s.moves.put(uint32Key(uint32(id)), last)
+	}
 	fill(s.networks, snap.Networks, func(n *cluster.Network) string { return n.Key() })
 	fill(s.floating, snap.Floating, func(f *cluster.Floating) string { return f.Network })
 	fill(s.volumes, snap.Volumes, func(v *cluster.Volume) string { return v.Key() })
@@ -154,6 +160,15 @@ func ReadState(r io.Reader) (*State, error) {
 		snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })
 	return s, nil
+}
+
+func (s *State) lastMoves() map[int]*cluster.MoveResult {
+	byID := make(map[int]*cluster.MoveResult, s.moves.Len())
+	s.moves.root().Walk(func(key []byte, last *cluster.MoveResult) bool {
+		byID[int(binary.BigEndian.Uint32(key))] = last
+		return false
+	})
+	return byID
 }
 
 func fill[K comparable, V any](m map[K]*V, list []*V, key func(*V) K) {

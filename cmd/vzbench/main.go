@@ -40,11 +40,13 @@ const (
 	downtimeSet  = "downtime"
 	storageSet   = "storage"
 	sleepSet     = "sleep"
+	scaleSet     = "scale"
 )
 
 func sets() []string {
 	return []string{
 		generalSet, migrateSet, schedulerSet, runtimeSet, haSet, backupSet, downtimeSet, storageSet, sleepSet,
+		scaleSet,
 	}
 }
 
@@ -66,6 +68,8 @@ func benchmarks() []benchmark {
 		{name: "dlrm", set: schedulerSet, runs: 1, traces: true, run: pinned(dlrm)},
 		{name: "durable", set: schedulerSet, runs: 3, run: durable},
 		{name: "idle", set: runtimeSet, runs: 1, run: idle},
+		{name: "idle-three", set: scaleSet, runs: 5, run: idleThree},
+		{name: "idle-twenty", set: scaleSet, runs: 2, run: idleTwenty},
 		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
 		{name: "failover", set: haSet, runs: 20, run: failover},
 		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},
@@ -75,6 +79,8 @@ func benchmarks() []benchmark {
 		{name: "wake", set: sleepSet, runs: 50, run: wake},
 		{name: "wake-random", set: sleepSet, runs: 1000, run: wakeAtRandom},
 		{name: "density", set: sleepSet, runs: 1, run: density},
+		{name: "simulated-cluster", set: scaleSet, runs: 1, run: simulatedCluster},
+		{name: "large-lab", set: scaleSet, runs: 1, run: largeLab},
 		{name: "drain-limited", set: downtimeSet, runs: 10, run: drainCase{"drain-limited", "2G", 0.6}.compare},
 		{name: "drain-unlimited", set: downtimeSet, runs: 10, run: drainCase{"drain-unlimited", "0", 0.2}.compare},
 	}, append(workloadCases(), storageCases()...)...)

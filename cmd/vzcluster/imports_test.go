@@ -134,7 +134,9 @@ func rules() []rule {
 		{"runtime/disk/anondev", []string{"runtime"}, library, nil},
 		{"runtime/cpu", []string{"runtime"}, "it only describes the CPU", nil},
 		{"runtime/openfiles", nil, library, nil},
+		{"runtime/handover", nil, library, nil},
 		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
+		{"runtime/format/...", nil, "every package may import it, so it knows no stored data", nil},
 		{"runtime/rootdir", nil, library, nil},
 		{"runtime/packet", nil, library, nil},
 		{"runtime/nested", []string{"runtime", "runtime/fstree", "runtime/idmap"}, library, nil},
@@ -250,6 +252,7 @@ func rules() []rule {
 		},
 		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it", nil},
 		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test", nil},
+		{"agent/upgrade", shared, "it only reads the state, and reports one fact", nil},
 		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{
@@ -365,7 +368,7 @@ func importFaults(all []goFile) []string {
 			if ours == "agent/agenttest" {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
-			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" &&
+			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && ours != "runtime/format" &&
 				!slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))

@@ -121,7 +121,7 @@ func (ex *Executor) runSteps(ctx context.Context, plan *cluster.Operation) (fail
 	results := make(chan stepResult)
 	running := 0
 	for {
-		limits := ex.Placement.Snapshot("").ConcurrencyLimits()
+		limits := ex.Placement.ConcurrencyLimits(plan.Steps)
 		for failed == nil && err == nil && running < max(plan.Parallel, 1) && ex.isRunning(plan.ID) {
 			i := limits.Next(plan.Steps, started, finished)
 			if i < 0 {
@@ -238,8 +238,9 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			op.MaxDowntimeMS = int64(ct.Rules.MaxDowntimeMS)
 		}
 		_, err := ex.Migrations.Begin(ctx, ct, op)
-		switch {
-		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil:
+		switch s := ex.Store.State(); {
+		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil,
+			err != nil && (s.Restarting(move.From) || s.Restarting(move.To)):
 			return stepResult{err: errors.Join(err, ctx.Err())}
 		case err != nil:
 			return withdrawn("%v", err)

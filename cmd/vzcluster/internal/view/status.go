@@ -54,6 +54,9 @@ func Status(st api.Status) View {
 	if st.Problem != "" {
 		v.Parts[0].Prose += "PROBLEM: " + st.Problem + "\n"
 	}
+	if st.Upgrade != "" {
+		v.Parts[0].Prose += "PARTLY UPGRADED: " + st.Upgrade + "\n"
+	}
 	v.Parts = append(v.Parts, View{Prose: healthLines(st.Hosts)})
 	if len(st.Containers) > 0 {
 		v.Parts = append(v.Parts, Containers(st.Containers))
@@ -62,6 +65,9 @@ func Status(st api.Status) View {
 		v.Parts = append(v.Parts, Operations(st.Operations))
 	}
 	v.Parts = append(v.Parts, View{Prose: haWarnings(st)}, View{Prose: orphanLine(st.Hosts)})
+	for _, text := range st.NearLimits {
+		v.Parts = append(v.Parts, View{Prose: "warning: " + text + "\n"})
+	}
 	if st.CAFingerprint != "" {
 		v.Parts = append(v.Parts, View{Prose: "CA fingerprint: " + st.CAFingerprint + "\n"})
 	}

@@ -60,8 +60,8 @@ func TestRulesHoldHoweverAContainerComesToBe(t *testing.T) {
 			if name == "trash" { // it has kept its address, which counts for the quota
 				return
 			}
-			refuses(t, must(t, s, withRules(cluster.ProjectRules{Networks: map[string]int64{cluster.DefaultNetwork: 2}})),
-				c, cluster.ErrQuota)
+			two := map[string]int64{cluster.DefaultNetwork: 2}
+			refuses(t, must(t, s, withRules(cluster.ProjectRules{Networks: two})), c, cluster.ErrQuota)
 			must(t, s, withRules(cluster.ProjectRules{Networks: map[string]int64{cluster.DefaultNetwork: 3}}), c)
 		})
 	}

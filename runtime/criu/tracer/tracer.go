@@ -168,9 +168,14 @@ func (t thread) holdsNoPins() bool {
 	case "", "Z", "X", "T", "t":
 		return true
 	case "S":
-		wchan := t.read("wchan")
-		waitsIn := func(function string) bool { return strings.Contains(wchan, function) }
-		return !waitsIn("fuse") && !waitsIn("request_wait_answer") && !waitsIn("userfault")
+		return waitsWithoutPins(t.read("wchan"))
 	}
 	return false
+}
+
+// waitsWithoutPins is holdsNoPins for a sleeping thread with that wait channel. The kernel shows "0" while the thread
+// is still, or again, on a run queue; it may then be in any wait.
+func waitsWithoutPins(wchan string) bool {
+	waitsIn := func(function string) bool { return strings.Contains(wchan, function) }
+	return wchan != "0" && !waitsIn("fuse") && !waitsIn("request_wait_answer") && !waitsIn("userfault")
 }

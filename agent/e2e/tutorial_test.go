@@ -78,8 +78,10 @@ func TestTutorial(t *testing.T) {
 	requireLab(t)
 	const counterCommand = "while sleep"
 	substitutions := map[string]string{
-		"apt install ./vzcluster*.deb": "true",
-		"make setup build":             "mkdir bin; ln -s " + shared.vzcluster + " bin/",
+		"wget -O /etc/apt/sources.list.d/vzcluster.sources " +
+			"https://github.com/vzcluster/vzcluster/releases/latest/download/vzcluster.sources": "true",
+		"apt update && apt install vzcluster": "true",
+		"make setup build":                    "mkdir bin; ln -s " + shared.vzcluster + " bin/",
 		"vzcluster template build debian-12 --include nginx": "vzcluster template build debian-12 --include " +
 			recipes[debian].packages,
 	}
@@ -104,10 +106,10 @@ func TestTutorial(t *testing.T) {
 	var pids []string
 	for _, step := range readTutorial(t) {
 		line := step.command
-		if other, ok := substitutions[line]; ok {
-			delete(substitutions, line)
+		if other, ok := substitutions[singleSpaced(line)]; ok {
+			delete(substitutions, singleSpaced(line))
 			line = other
-		} else if strings.HasPrefix(line, "apt ") || strings.HasPrefix(line, "make ") {
+		} else if slices.Contains([]string{"apt", "make", "wget"}, strings.Split(line, " ")[0]) {
 			t.Fatalf("%q would change this machine; give it a substitution", line)
 		}
 		if strings.Contains(line, counterCommand) {

@@ -8,10 +8,10 @@ import (
 	"log/slog"
 	"maps"
 	"sync"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/wait"
 )
 
 // Agent is the part of the host's agent that a Manager uses.
@@ -45,14 +45,15 @@ type Manager struct {
 	claimed  map[string]func() // unlocks the container, by operation in progress
 	swept    map[string]bool   // final operations whose files were removed
 	finished map[string]bool   // operations that are done here but not yet final in the replica
-	wake     wait.Bell         // rings when an operation is released
+	released chan struct{}     // closed and replaced when an operation is released
 }
 
 // NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
 func NewManager(a Agent, source *Source, target *Target) *Manager {
 	return &Manager{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
-		claimed: map[string]func(){}, swept: map[string]bool{}, finished: map[string]bool{}, wake: wait.NewBell(),
+		claimed: map[string]func(){}, swept: map[string]bool{}, finished: map[string]bool{},
+		released: make(chan struct{}),
 	}
 }
 
@@ -71,7 +72,7 @@ func (mgr *Manager) Run(ctx context.Context) error {
 	for {
 		changed, state := mgr.agent.Changed(), mgr.agent.State()
 		mgr.mu.Lock() // drop operations that have left the state
-		remembered := len(mgr.swept)
+		released, remembered := mgr.released, len(mgr.swept)
 		maps.DeleteFunc(mgr.swept, func(id string, _ bool) bool { return state.Operation(id) == nil })
 		mgr.source.Progress.prune(func(id string) bool { return state.Operation(id) != nil })
 		forgotten := len(mgr.swept) < remembered
@@ -97,7 +98,7 @@ func (mgr *Manager) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-mgr.wake:
+		case <-released:
 		}
 	}
 }
@@ -128,8 +129,11 @@ func (mgr *Manager) Handle(ctx context.Context, conn io.ReadWriteCloser, peer st
 	var op *cluster.Operation // set once claimed
 	err := mgr.target.Serve(ctx, conn, peer, func(operation string) error {
 		known := mgr.agent.State().Operation(operation)
-		if known == nil || !mgr.claim(known) {
-			return fmt.Errorf("operation %s is already in progress", operation)
+		if known == nil {
+			return fmt.Errorf("unknown operation %s: %w", operation, cluster.ErrNotFound)
+		}
+		if err := mgr.awaitClaim(ctx, known); err != nil {
+			return err
 		}
 		op = known
 		return nil
@@ -144,6 +148,35 @@ func (mgr *Manager) Handle(ctx context.Context, conn io.ReadWriteCloser, peer st
 		mgr.done(op) // before release, or Run would pick it up again
 	}
 	mgr.release(op)
+}
+
+// cleanUpTimeout is how long an incoming migration waits for the end of an earlier one of the same container.
+const cleanUpTimeout = 5 * time.Minute
+
+// awaitClaim claims an operation, and waits while an earlier migration holds the container's lock. That migration is
+// final in the cluster before this host has flushed or removed its copy.
+func (mgr *Manager) awaitClaim(ctx context.Context, op *cluster.Operation) error {
+	late := time.NewTimer(cleanUpTimeout)
+	defer late.Stop()
+	for {
+		mgr.mu.Lock()
+		released, duplicate := mgr.released, mgr.claimed[op.ID] != nil || mgr.finished[op.ID]
+		mgr.mu.Unlock()
+		if duplicate {
+			return fmt.Errorf("operation %s is already in progress", op.ID)
+		}
+		if mgr.claim(op) {
+			return nil
+		}
+		select {
+		case <-released:
+		case <-late.C:
+			return fmt.Errorf("the cleanup after an earlier migration of container %d has not ended within %s; "+
+				"check the disk of this host, and try again", op.Container, cleanUpTimeout)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // claim reserves an operation and reports whether it succeeded.
@@ -165,9 +198,10 @@ func (mgr *Manager) release(op *cluster.Operation) {
 	mgr.mu.Lock()
 	mgr.claimed[op.ID]()
 	delete(mgr.claimed, op.ID)
+	close(mgr.released)
+	mgr.released = make(chan struct{})
 	mgr.mu.Unlock()
 	mgr.agent.Enqueue(op.Container)
-	mgr.wake.Ring()
 }
 
 // done records that this process has finished an operation, which the replica may not show yet.

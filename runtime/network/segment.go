@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -291,22 +290,8 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC, r runtime.Rou
 			remote = append(remote, runtime.RemoteNIC{MAC: g.MAC, Host: g.Endpoint})
 		}
 	}
-	wanted := map[string]bool{}
-	for _, f := range remote {
-		if port, err := find(naming.Port(f.ID, f.Index)); err != nil ||
-			port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
-			continue // it has just migrated here, and the caller's state is stale
-		}
-		mac, err := net.ParseMAC(f.MAC)
-		if err != nil {
-			return err
-		}
-		wanted[mac.String()] = true
-		if err := addRemoteNIC(bridge, vxlan, mac, f); err != nil {
-			return err
-		}
-	}
-	return pruneRemoteNICs(bridge, vxlan, wanted, remote)
+	entries, err := readOverlayEntries(bridge, vxlan)
+	return errors.Join(err, entries.sync(remote)) // an interrupted dump must not delay a migrated container
 }
 
 // dropMovedEndpoint deletes an overlay's VXLAN interface if it sends from a former address of this host.
@@ -318,66 +303,4 @@ func (n *Network) dropMovedEndpoint(vni int) error {
 		}
 	}
 	return err
-}
-
-// addRemoteNIC sends a NIC's frames to its host and answers address resolution for it locally.
-func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.RemoteNIC) error {
-	index := vxlan.Attrs().Index
-	err := errors.Join(
-		netlink.NeighSet(&netlink.Neigh{
-			LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF,
-			HardwareAddr: mac, IP: f.Host.AsSlice(),
-		}),
-		netlink.NeighSet(&netlink.Neigh{
-			LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER,
-			HardwareAddr: mac,
-		}),
-	)
-	for _, a := range f.Addresses {
-		err = errors.Join(err, netlink.NeighSet(&netlink.Neigh{
-			LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
-		}))
-	}
-	if err != nil {
-		return fmt.Errorf("cannot add an entry for %s on %s: %w", mac, f.Host, err)
-	}
-	return nil
-}
-
-// pruneRemoteNICs removes the forwarding and neighbour entries that belong to no remote NIC.
-func pruneRemoteNICs(bridge, vxlan netlink.Link, wanted map[string]bool, remote []runtime.RemoteNIC) error {
-	entries, err := netlink.NeighList(vxlan.Attrs().Index, unix.AF_BRIDGE)
-	if err != nil {
-		return err
-	}
-	var failed []error
-	for _, e := range entries {
-		if wanted[e.HardwareAddr.String()] || e.HardwareAddr.String() == vxlan.Attrs().HardwareAddr.String() ||
-			e.HardwareAddr[0]&1 != 0 {
-			continue
-		}
-		if err := netlink.NeighDel(&e); err != nil && !errors.Is(err, syscall.ENOENT) {
-			failed = append(failed, err)
-		}
-	}
-	known := map[netip.Addr]bool{}
-	for _, f := range remote {
-		for _, a := range f.Addresses {
-			known[a] = true
-		}
-	}
-	neighbours, err := netlink.NeighList(bridge.Attrs().Index, netlink.FAMILY_ALL)
-	if err != nil {
-		return err
-	}
-	for _, e := range neighbours {
-		a, ok := netip.AddrFromSlice(e.IP)
-		if !ok || e.State&netlink.NUD_PERMANENT == 0 || known[a.Unmap()] {
-			continue
-		}
-		if err := netlink.NeighDel(&e); err != nil && !errors.Is(err, syscall.ENOENT) {
-			failed = append(failed, err)
-		}
-	}
-	return errors.Join(failed...)
 }

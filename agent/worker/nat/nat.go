@@ -196,10 +196,16 @@ const maxBatch = 4000
 // Run ends the connections of containers that lose their sockets, until ctx ends. Without it, a client that waits for
 // an answer would wait for ever.
 func (tr *Translator) Run(ctx context.Context) error {
+	fresh := firstBoots{}
 	for was := tr.Store.State(); ; {
-		changed, now := tr.Store.Changed(), tr.Store.State()
-		if err := tr.endLost(ctx, was, now); err != nil && ctx.Err() == nil {
-			tr.Log.Warn("failed to end the connections of stopped and restarted containers", "error", err)
+		changed, now, affected := tr.Store.Changed(), tr.Store.State(), false
+		for _, id := range now.ChangedContainers(was) {
+			affected = fresh.affects(id, was.Container(id), now.Container(id)) || affected
+		}
+		if affected {
+			if err := tr.endLost(ctx, was); err != nil && ctx.Err() == nil {
+				tr.Log.Warn("failed to end the connections of stopped and restarted containers", "error", err)
+			}
 		}
 		was = now
 		if wait.Sleep(ctx, 5*tr.Timing.Retry) != nil { // bounds the readings of the conntrack table
@@ -237,15 +243,24 @@ func outcomeOf(was, now *cluster.Container) outcome {
 	return kept
 }
 
-func (tr *Translator) endLost(ctx context.Context, was, now *state.State) error {
-	if !slices.ContainsFunc(now.ChangedContainers(was), func(id int) bool {
-		c := was.Container(id)
-		return c != nil && outcomeOf(c, now.Container(id)) != kept
-	}) {
-		return nil
+// firstBoots is the set of containers that boot for the first time. They had no connections before, so no host needs to
+// read its conntrack table when they run.
+type firstBoots map[int]bool
+
+// affects notes a change of a container's record, and reports whether it may have cost the container its sockets.
+// A record is nil if the container does not exist.
+func (f firstBoots) affects(id int, was, now *cluster.Container) bool {
+	first := was == nil || !was.HasLayer || f[id]
+	first = first && now != nil && now.Restarted == 0 && (was == nil || now.Epoch == was.Epoch)
+	if delete(f, id); first && now.State == cluster.Starting {
+		f[id] = true
 	}
+	return was != nil && outcomeOf(was, now) != kept && !(first && now.State == cluster.Running)
+}
+
+func (tr *Translator) endLost(ctx context.Context, was *state.State) error {
 	all, err := tr.Flows.Flows()
-	now = tr.Store.State() // a container that has started since may own some of the flows
+	now := tr.Store.State() // a container that has started since may own some of the flows
 	var reset []runtime.Flow
 	var probe []runtime.FlowEnd
 	for _, f := range open(all) {

@@ -34,3 +34,33 @@ func TestOutcomeForSockets(t *testing.T) {
 		t.Errorf("destroyed: got %d", got)
 	}
 }
+
+func TestOnlyTheFirstBootIsSkipped(t *testing.T) {
+	record := func(s cluster.ContainerState, restarted int) *cluster.Container {
+		return &cluster.Container{Status: cluster.Status{
+			HasLayer: true, State: s, Desired: cluster.WantRunning, Restarted: restarted,
+		}}
+	}
+	starting, running := record(cluster.Starting, 0), record(cluster.Running, 0)
+	for name, c := range map[string]struct {
+		records []*cluster.Container
+		want    int // changes that affect sockets
+	}{
+		"first boot":        {[]*cluster.Container{nil, {}, starting, starting, running}, 0},
+		"second boot":       {[]*cluster.Container{nil, starting, running, starting, running}, 1},
+		"unknown past":      {[]*cluster.Container{starting, running}, 1},
+		"restart meanwhile": {[]*cluster.Container{nil, starting, record(cluster.Running, 1)}, 1},
+		"failed boot":       {[]*cluster.Container{nil, starting, record(cluster.Failed, 0)}, 1},
+		"destroyed":         {[]*cluster.Container{nil, starting, nil}, 1},
+	} {
+		fresh, got := firstBoots{}, 0
+		for i, now := range c.records[1:] {
+			if fresh.affects(101, c.records[i], now) {
+				got++
+			}
+		}
+		if got != c.want || len(fresh) != 0 {
+			t.Errorf("%s: %d changes affect sockets, want %d; %v is left", name, got, c.want, fresh)
+		}
+	}
+}

@@ -20,8 +20,8 @@ import (
 const (
 	labHosts      = 50
 	labContainers = 2000
-	fewestHosts   = 4 // three voters and the one that joins
-	labStarts     = 2 // at a time
+	fewestHosts   = 4  // three voters and the one that joins
+	labStarts     = 16 // at a time
 	labSamples    = 10
 	labSettle     = 20 * time.Second
 	labWatch      = time.Minute // long enough to include the work that an agent does once a minute
@@ -87,29 +87,35 @@ func smallestContainer(start bool) api.CreateRequest {
 	}
 }
 
-// fill starts the containers on the hosts that the scheduler chooses.
+// fill starts the containers on the hosts that the scheduler chooses. It starts the last ones singly, and times them.
 func (l *labRun) fill(ctx context.Context) error {
-	starts, ctx := errgroup.WithContext(ctx)
+	start := func(ctx context.Context, i int) error {
+		c, err := l.client().Create(ctx, smallestContainer(true))
+		if err == nil && c.State != cluster.Running {
+			err = fmt.Errorf("it is %s on %s: %s", c.State, c.Host, c.Detail)
+		}
+		if err != nil {
+			return fmt.Errorf("failed to start container %d of %d: %w", i+1, l.size.containers, err)
+		}
+		if i%100 == 99 {
+			l.logf("%s: started container %d", l.size, i+1)
+		}
+		return nil
+	}
+	starts, running := errgroup.WithContext(ctx)
 	starts.SetLimit(labStarts)
-	took := make([]float64, l.size.containers)
-	for i := 0; i < len(took) && ctx.Err() == nil; i++ {
-		starts.Go(func() error {
-			begin := time.Now()
-			c, err := l.client().Create(ctx, smallestContainer(true))
-			if err == nil && c.State != cluster.Running {
-				err = fmt.Errorf("it is %s on %s: %s", c.State, c.Host, c.Detail)
-			}
-			if err != nil {
-				return fmt.Errorf("failed to start container %d of %d: %w", i+1, len(took), err)
-			}
-			if took[i] = ms(time.Since(begin)); i%100 == 99 {
-				l.logf("%s: container %d took %.0f ms", l.size, i+1, took[i])
-			}
-			return nil
-		})
+	first := max(0, l.size.containers-labSamples)
+	for i := 0; i < first && running.Err() == nil; i++ {
+		starts.Go(func() error { return start(running, i) })
 	}
 	err := starts.Wait()
-	l.figures.add("run, last tenth", "ms", took[len(took)*9/10:]...)
+	var took []float64
+	for i := first; i < l.size.containers && err == nil; i++ {
+		begin := time.Now()
+		err = start(ctx, i)
+		took = append(took, ms(time.Since(begin)))
+	}
+	l.figures.add("run", "ms", took...)
 	return err
 }
 

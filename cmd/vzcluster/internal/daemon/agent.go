@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	goruntime "runtime"
-	"runtime/debug"
 	"sync"
 	"syscall"
 	"time"
@@ -55,13 +54,6 @@ const defaultConfig = "/etc/vzcluster/agent.yaml"
 // exitNewerData is EX_DATAERR of sysexits.h. vzcluster.service does not restart an agent that exits with it.
 const exitNewerData = 65
 
-// The agent has little long-lived memory, but a migration allocates a lot within a second. With the default settings,
-// collecting and returning that memory took nearly a fifth of the agent's time, including during the downtime.
-const (
-	gcPercent   = 200
-	memoryLimit = 256 << 20 // bytes, soft
-)
-
 func agentCommand() *cli.Command {
 	return &cli.Command{
 		Name: "agent", Usage: "run the agent on this host",
@@ -87,6 +79,7 @@ func agentCommand() *cli.Command {
 			}
 			notifier := &notifier{log: cfg.Log.Logger()}
 			go notifier.feedWatchdog(c.Context)
+			tuneCollector(c.Context, leastMemoryLimit)
 			for {
 				ctx, stop := context.WithCancelCause(c.Context)
 				if file, _ := config.Load(c.String("config")); file.Advertise == "" { // the default file may be missing
@@ -139,8 +132,6 @@ func loadConfig(file string, required bool) (config.Config, error) {
 // runAgent runs the agent with cfg, which was read from file. faults is the directory of a fault.Injector, or empty
 // outside tests.
 func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *notifier) error {
-	debug.SetGCPercent(gcPercent)
-	debug.SetMemoryLimit(memoryLimit)
 	if goruntime.GOMAXPROCS(0) < 2 {
 		goruntime.GOMAXPROCS(2) // with one, starting a program blocks all goroutines, also those that renew leases
 	}

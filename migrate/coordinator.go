@@ -72,12 +72,12 @@ func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string
 func (l *ClusterCoordinator) Read(
 	ctx context.Context, operation string,
 ) (*cluster.Operation, *cluster.Container, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	op, err := l.record(ctx, operation)
 	if err != nil {
 		return nil, nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
 	ct, err := l.Cluster.Read(ctx, op.Container)
 	if err != nil {
 		return nil, nil, err
@@ -97,8 +97,14 @@ func (l *ClusterCoordinator) Read(
 	return &now, ct, nil
 }
 
+// replicaTimeout limits the wait for an operation to reach this host's replica. After a host was down, the leader of
+// hashicorp/raft 1.8 pauses for up to 10.24 s before it sends the log again, although heartbeats resume at once.
+const replicaTimeout = 20 * time.Second
+
 // record waits until the replica contains the operation. The status in the result may be stale.
 func (l *ClusterCoordinator) record(ctx context.Context, operation string) (*cluster.Operation, error) {
+	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
+	defer cancel()
 	for {
 		changed := l.Cluster.Changed()
 		if op := l.Cluster.State().Operation(operation); op != nil {
@@ -107,7 +113,9 @@ func (l *ClusterCoordinator) record(ctx context.Context, operation string) (*clu
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("unknown operation %s: %w", operation, cluster.ErrNotFound)
+			return nil, fmt.Errorf(
+				"operation %s is %w in this host's copy of the cluster state; check 'vzcluster status'",
+				operation, cluster.ErrNotFound)
 		}
 	}
 }

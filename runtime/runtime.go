@@ -341,7 +341,9 @@ type Edits struct {
 	TimeZone  string            // such as "Europe/Berlin"; empty: unchanged
 	// ResolvConf, Hostname and Hosts replace these files in /etc unless they are empty.
 	ResolvConf, Hostname, Hosts string
-	Check                       bool // only check that the edits are possible
+	// KnownResolvConf, if set, has all lines that /etc/resolv.conf may have. Any other file is left as it is.
+	KnownResolvConf string
+	Check           bool // only check that the edits are possible
 	// RootLogin is written before the other edits, unless the files have had it.
 	RootLogin RootLogin
 }

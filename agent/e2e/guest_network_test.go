@@ -57,7 +57,7 @@ var networkManagers = []struct {
 // networkOf returns the addresses, routes, routing rules and name servers of a container.
 func (k *kit) networkOf(name string) string {
 	k.t.Helper()
-	return k.inside(name, `ip -o address show scope global | cut -d' ' -f2-8; grep ^nameserver /etc/resolv.conf
+	return k.inside(name, `ip -o address show scope global | cut -d' ' -f2-8; grep ^nameserver /etc/resolv.conf | sort
 		for v in -4 -6; do ip $v route show table all | grep -v 'table local\|^fe80'; ip $v rule; done | sort`)
 }
 

@@ -71,6 +71,9 @@ func (r *Root) Edit(e runtime.Edits) error {
 		}
 		e.Hostname += "\n"
 	}
+	if e.KnownResolvConf != "" && !r.hasOnlyLines("/etc/resolv.conf", e.KnownResolvConf) {
+		e.ResolvConf = ""
+	}
 	for _, f := range [][2]string{
 		{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts},
 	} {
@@ -91,6 +94,13 @@ func (r *Root) Edit(e runtime.Edits) error {
 		r.replace("/etc/localtime", zone, 0o644, 0, 0),
 		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
 		r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone))
+}
+
+// hasOnlyLines reports whether a file can be read, and has no line that known lacks.
+func (r *Root) hasOnlyLines(file, known string) bool {
+	text, _, err := r.read(file)
+	unknown := func(line string) bool { return !slices.Contains(strings.Split(known, "\n"), line) }
+	return err == nil && !slices.ContainsFunc(strings.Split(string(text), "\n"), unknown)
 }
 
 // loginRecord names the runtime.RootLogin that the files have had. It is one of those files, so it is also right for a

@@ -94,6 +94,15 @@ func TestEdit(t *testing.T) {
 				linked, content(t, resolver), err)
 		}
 	}
+	for _, step := range []struct{ known, want string }{
+		{"nameserver ::1\nnameserver ::3\n", "nameserver ::2\n"}, // the file has a line of the user
+		{"nameserver ::3\nnameserver ::2\n", "nameserver ::3\n"},
+	} {
+		must(t, r.Edit(runtime.Edits{ResolvConf: "nameserver ::3\n", KnownResolvConf: step.known}))
+		if got := content(t, resolver); got != step.want {
+			t.Errorf("if %q is known, resolv.conf has %q", step.known, got)
+		}
+	}
 	// Neither a rejected edit nor a query changes anything.
 	before := content(t, filepath.Join(dir, "etc/shadow"))
 	must(t, r.Edit(runtime.Edits{Passwords: map[string]string{"root": "$6$y"}, Check: true}))

@@ -193,7 +193,7 @@ func TestDecideConverges(t *testing.T) {
 }
 
 func TestARestartBeforeTheAdoptionIsCarriedOut(t *testing.T) {
-	for epoch, want := range map[uint64]verb{5: doNothing, 6: doStop} {
+	for epoch, want := range map[uint64]verb{5: doResolve, 6: doStop} {
 		c := &cluster.Container{
 			Status: cluster.Status{
 				Host: "a", Generation: 2, Epoch: epoch,
@@ -220,6 +220,8 @@ func simulateAction(c **cluster.Container, l *observedState, a action) {
 		l.Applied.Failed = "it ended"
 	case doUpdate:
 		l.Applied.Limits = (*c).Limits
+	case doResolve:
+		l.Applied.DNS = ""
 	case doReport:
 		(*c).State, (*c).Detail = a.State, a.Detail
 	case doDestroy:

@@ -94,16 +94,23 @@ func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appl
 // unknownDNS is the fingerprint of a resumed container, which keeps the resolver settings that it was suspended with.
 const unknownDNS = "?"
 
+// migratedDNS is the fingerprint of a container that a live migration has brought. It may ask its old host first, and
+// each lookup would wait for a timeout while that host is off.
+const migratedDNS = ">"
+
 // updateResolver rewrites /etc/resolv.conf of a running container. It records a failure for handleSync.
 func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, a applied.State) error {
 	want, err := rc.Spec(c)
 	if err != nil {
 		return err
 	}
-	a.DNS, a.DNSError = spec.ResolverFingerprint(c), ""
-	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error {
-		return root.Edit(runtime.Edits{ResolvConf: want.ResolvConf()})
-	})
+	edits, fingerprint := runtime.Edits{ResolvConf: want.ResolvConf()}, spec.ResolverFingerprint(c)
+	if a.DNS == migratedDNS && fingerprint == "" { // nobody has asked for a change, so the user's own edits stay
+		want.DNS = append(spec.HostNameServers(rc.Store.State()), want.DNS...)
+		edits.KnownResolvConf = want.ResolvConf()
+	}
+	a.DNS, a.DNSError = fingerprint, ""
+	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

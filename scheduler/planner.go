@@ -26,8 +26,12 @@ func newPlanner(snap Snapshot) *planner {
 // move converts a step to a cluster.Move.
 func (p *planner) move(s Step, why string, gain float64) cluster.Move {
 	c := p.containers[s.Item]
+	name := c.Name
+	if c.InTrash() { // another container may have that name now
+		name += " (in the trash)"
+	}
 	return cluster.Move{
-		Container: c.ID, Name: c.Name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain,
+		Container: c.ID, Name: name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain,
 		Cost: p.snap.cost(c),
 	}
 }

@@ -41,6 +41,18 @@ func (d *Dir) Run(ctx context.Context, name string, args ...string) error {
 	return RunProgram(ctx, path, args...)
 }
 
+// Check returns an error with api.CodeRefused if Run could not start the named hook.
+func (d *Dir) Check(name string) error {
+	err := cluster.CheckHook(name)
+	if err == nil {
+		_, err = d.find(name)
+	}
+	if err == nil || errors.As(err, new(*api.Error)) {
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "check the name, or put the hook on that host", "%v", err)
+}
+
 // find returns the path of a hook after checking its owner and permissions.
 func (d *Dir) find(name string) (string, error) {
 	path := filepath.Join(d.Path, name)

@@ -40,6 +40,8 @@ type HookRequest struct {
 	Key  string `json:"key"` // idempotency key, the same for each retry
 	Hook string `json:"hook"`
 	Boot string `json:"boot"` // boot ID when the host's maintenance started; another ID means the hook has run
+	// Check only asks whether the hook can run. The answer is an error with api.CodeRefused if it cannot.
+	Check bool `json:"check,omitempty"`
 }
 
 // FlowCount holds the number of open TCP connections through NAT that depend on a host, and how long that host waits

@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"slices"
@@ -29,6 +30,12 @@ func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	}
 	if slices.Contains(args, any(ErrNotLeader)) { // a heartbeat that waited while this replica stepped down
 		to = slog.LevelDebug
+	}
+	args = slices.Clone(args)
+	for i, arg := range args {
+		if f, ok := arg.(hclog.Format); ok && len(f) > 0 {
+			args[i] = fmt.Sprintf(fmt.Sprint(f[0]), f[1:]...)
+		}
 	}
 	s.log.Log(context.Background(), to, msg, args...)
 }

@@ -371,4 +371,6 @@ func TestMaintenance(t *testing.T) {
 	if err == nil {
 		t.Error("a hook outside the directory was accepted")
 	}
+	_, err = hosts[0].Maintain(ctx, api.PlanRequest{Hosts: []string{"host2"}, Hook: "swicth"})
+	agenttest.WantError(t, err, api.CodeRefused, "cannot run hook swicth on host2")
 }

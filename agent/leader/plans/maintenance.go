@@ -82,12 +82,13 @@ func (ex *Executor) drainForMaintenance(
 	if !ex.Store.QuorumWithout(h.Name) {
 		return false, ex.pause(ctx, plan, "another voter is down: without "+h.Name+" there would be no quorum")
 	}
+	resume := "run 'vzcluster plan resume " + plan.ID + "'"
 	ended, err := ex.releaseFlows(ctx, plan.ID, h.Name, maint.Hook != "")
 	if !ex.isRunning(plan.ID) || ctx.Err() != nil {
 		return false, ctx.Err()
 	}
 	if err != nil {
-		return false, ex.pause(ctx, plan, err.Error()+"; run 'vzcluster plan resume' to try again")
+		return false, ex.pause(ctx, plan, err.Error()+"; "+resume+" to try again")
 	}
 	notes, maint.Notes = append(notes, ended...), slices.Concat(maint.Notes, ended)
 	if maint.Hook == "" {
@@ -96,7 +97,7 @@ func (ex *Executor) drainForMaintenance(
 			return false, err
 		}
 		return false, ex.pause(ctx, plan,
-			strings.Join(append(notes, h.Name+" is empty; run 'vzcluster plan resume' after the maintenance"), "; "))
+			strings.Join(append(notes, h.Name+" is empty; "+resume+" after the maintenance"), "; "))
 	}
 	var boot string
 	if err := ex.Peers.Call(ctx, h.Name, api.RoutePeerBootID, nil, &boot); err != nil {
@@ -147,13 +148,26 @@ func (ex *Executor) runMaintenanceHook(
 	var apiErr *api.Error
 	if err != nil && errors.As(err, &apiErr) && ctx.Err() == nil {
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed,
-			fmt.Sprintf("the hook failed on %s, which stays cordoned: %v", host, err))
+			fmt.Sprintf("the hook failed on %s, which stays cordoned: %v; "+
+				"'vzcluster host activate %[1]s' puts it back into service",
+				host, err))
 	}
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
 	maint.Stage = cluster.MaintenanceWait
 	return true, ex.extend(ctx, plan, nil, &maint)
+}
+
+// checkHook fails if a host reports that it cannot run a hook. A host that does not answer is found out at its turn.
+func checkHook(ctx context.Context, peers *peer.Client, host, hook string) error {
+	ctx, cancel := context.WithTimeout(ctx, peer.DialTimeout)
+	defer cancel()
+	err := peers.Call(ctx, host, api.RoutePeerMaintenanceHook, peer.HookRequest{Hook: hook, Check: true}, nil)
+	if refusal := new(api.Error); errors.As(err, &refusal) && refusal.Code == api.CodeRefused {
+		return refusal
+	}
+	return nil
 }
 
 // waitForReturn blocks until host is reachable or the plan is no longer running.

@@ -315,6 +315,11 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		if s.Host(host) == nil {
 			return nil, rpc.NotFound("host", host, "vzcluster host ls")
 		}
+		if req.Hook != "" && pl.Peers.Alive(host) {
+			if err := checkHook(ctx, pl.Peers, host, req.Hook); err != nil {
+				return nil, err
+			}
+		}
 		drain := planDrain(pl.Placement.Snapshot(""), host, req.Offline)
 		plan.Unplaced = append(plan.Unplaced, drain.Unplaced...)
 		if len(drain.Unplaced) > 0 {

@@ -45,6 +45,9 @@ func (ha *HostAPI) handlePoweroff(r *http.Request) (any, error) {
 
 // handleHook runs a maintenance hook. A repeated request with the same key does not rerun a hook that succeeded.
 func (ha *HostAPI) handleHook(r *http.Request, req peer.HookRequest) (any, error) {
+	if req.Check {
+		return nil, ha.Hooks.Check(req.Hook)
+	}
 	if req.Boot != ha.BootID {
 		return nil, nil // the hook rebooted the host
 	}

@@ -67,7 +67,7 @@ ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   PORTS
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  -
 102  db    host1  stopped  -             2G    -     busybox    -
 
-ID   KIND     STATUS   TARGET              STARTED               ERROR
+ID   KIND     STATUS   TARGET              STARTED               DETAIL
 op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 `
 	if r := f.Run("status"); r.Stdout != want {

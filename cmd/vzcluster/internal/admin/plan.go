@@ -111,7 +111,7 @@ func maintainCommand() *cli.Command {
 		ArgsUsage: "[HOST...]",
 		Description: `Without HOST, all hosts are maintained, one at a time. The hook is a program in the host's
 hooks_dir. If it reboots the host, the plan waits for the host to return. Without a hook,
-the plan pauses whenever a host is empty; continue it with 'vzcluster plan resume'.
+the plan pauses whenever a host is empty; continue it with 'vzcluster plan resume ID'.
 
 Example:
   vzcluster maintain host2 host3 --hook upgrade`,

@@ -107,3 +107,22 @@ func TestReadPlan(t *testing.T) {
 		}
 	}
 }
+
+func TestPauseIsPrintedOnce(t *testing.T) {
+	plan := func(status cluster.OperationStatus) api.Operation {
+		return api.Operation{Operation: cluster.Operation{
+			ID: "p1", Kind: cluster.OpMaintain, Status: status, Error: "h1 is empty",
+		}}
+	}
+	next := []cluster.OperationStatus{cluster.OpPaused, cluster.OpPaused, cluster.OpDone}
+	r := newAgent(t, map[api.Route]any{
+		api.RouteMaintain: plan(cluster.OpRunning),
+		api.RouteOperation: func() any {
+			defer func() { next = next[1:] }()
+			return plan(next[0])
+		},
+	}).Run("maintain", "--yes")
+	if strings.Count(r.Stderr, "paused: h1 is empty; continue it with 'vzcluster plan resume p1'") != 1 {
+		t.Errorf("%+v", r)
+	}
+}

@@ -2,7 +2,9 @@ package container
 
 import (
 	"context"
+	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -57,7 +59,9 @@ Example:
 		Action: command.WithClient(1,
 			1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 				ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
-				if err != nil {
+				if err != nil && strings.HasSuffix(err.Error(), "choose another name") {
+					return fmt.Errorf("%w with --name", err)
+				} else if err != nil {
 					return err
 				}
 				return e.ShowContainer(c, ct)

@@ -3,6 +3,7 @@ package operation
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -147,9 +148,9 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	return Err(op, "operation "+op.ID)
 }
 
-// FollowPlan waits for a plan and prints each change of a step, with its downtime.
+// FollowPlan waits for a plan and prints each change of a step, with its downtime, and each pause.
 func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation) (api.Operation, error) {
-	seen, waiting := map[int]string{}, ""
+	seen, waiting, paused := map[int]string{}, "", false
 	ask := func() (api.Operation, error) { return cl.Watch(ctx, op.ID, time.Second) }
 	return poll(ctx, e, op, ask, func(op api.Operation) {
 		for i, s := range op.Steps {
@@ -173,6 +174,14 @@ func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.O
 			waiting = p.Stages[0].Name
 			e.Progressf("%s", waiting)
 		}
+		if op.Status == cluster.OpPaused && !paused {
+			why := op.Error
+			if resume := "'vzcluster plan resume " + op.ID + "'"; !strings.Contains(why, resume) {
+				why = strings.TrimPrefix(why+"; continue it with "+resume, "; ")
+			}
+			e.Progressf("the plan is paused: %s\nUse another terminal, or press Ctrl-C; the plan stays as it is.", why)
+		}
+		paused = op.Status == cluster.OpPaused
 	})
 }
 

@@ -19,7 +19,7 @@ func TestOperations(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteOperations: []api.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain,
 	})
-	want := `ID   KIND     STATUS  TARGET               STARTED               ERROR
+	want := `ID   KIND     STATUS  TARGET               STARTED               DETAIL
 m    migrate  done    101 host2 -> host1   2026-03-01T12:00:00Z  -
 op9  drain    failed  host2, 2 migrations  2026-03-01T12:00:00Z  -
 `

@@ -66,7 +66,7 @@ func maintenanceProgress(o api.Operation) string {
 
 func Operations(ops []api.Operation) View {
 	v := View{
-		Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "ERROR", "DURATION"}, WideColumns: 1,
+		Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "DETAIL", "DURATION"}, WideColumns: 1,
 		Optional: []string{"STARTED"}, CutLast: true,
 	}
 	for _, o := range ops {

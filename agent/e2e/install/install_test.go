@@ -46,12 +46,7 @@ type scenario struct {
 }
 
 func TestPackage(t *testing.T) {
-	testenv.NeedLong(t)
-	debs, _ := filepath.Glob(testenv.Path("dist/*.deb"))
-	if len(debs) != 1 {
-		testenv.Missing(t, "needs one package in dist; run `make package`")
-	}
-	s := boot(t, debs[0])
+	s := boot(t, builtPackage(t))
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T)
@@ -78,12 +73,29 @@ func TestPackage(t *testing.T) {
 	}
 }
 
-// boot starts the machines. They reach no mirror, so this machine builds the default template for their cache.
-func boot(t *testing.T, deb string) *scenario {
+// builtPackage checks what a test with machines needs, and returns the path of the package.
+func builtPackage(t *testing.T) string {
+	testenv.NeedLong(t)
 	testenv.NeedRoot(t)
 	if err := vm.CheckHost(); err != nil {
 		testenv.Missing(t, err)
 	}
+	debs, _ := filepath.Glob(testenv.Path("dist/*.deb"))
+	if len(debs) != 1 {
+		testenv.Missing(t, "needs one package in dist; run `make package`")
+	}
+	return debs[0]
+}
+
+// imagePackages returns the packages of the machines' images. They include the dependencies of the package, because
+// installing those under emulation takes many minutes.
+func imagePackages(t *testing.T, deb string) []string {
+	depends := local(t, `dpkg-deb -f "$1" Depends | sed 's/([^)]*)//g; s/,/ /g'`, deb)
+	return append(strings.Fields(depends), "ifupdown", "isc-dhcp-client", "man-db")
+}
+
+// boot starts the machines. They reach no mirror, so this machine builds the default template for their cache.
+func boot(t *testing.T, deb string) *scenario {
 	template, err := image.Build(t.Context(), "debian-12", image.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -97,10 +109,8 @@ func boot(t *testing.T, deb string) *scenario {
 	local(t,
 		`dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: `+
 			`.*/&+1/' "$2.d/DEBIAN/control" && dpkg-deb -Znone -b "$2.d" "$2"`, deb, newer)
-	// The images have the package's dependencies, because installing them under emulation takes many minutes.
-	packages := strings.Fields(local(t, `dpkg-deb -f "$1" Depends | sed 's/([^)]*)//g; s/,/ /g'`, deb))
 	s.lab, err = vm.UpFresh(t.Context(), vm.FreshOptions{
-		Suites: []string{"bookworm", "trixie"}, Packages: append(packages, "ifupdown", "isc-dhcp-client", "man-db"),
+		Suites: []string{"bookworm", "trixie"}, Packages: imagePackages(t, deb),
 		Memory: 1536 << 20,
 		Files: map[string]string{
 			filepath.Base(deb): deb, "newer.deb": newer, s.template: template, "busybox.tar.zst": busybox,

@@ -75,11 +75,7 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 // datagram has ports, so the others follow it.
 func (v ipVersion) steer() chain {
 	accept, words := verdict(expr.VerdictAccept), v.key.Bytes/4
-	to := func(name string) []expr.Any {
-		return join([]expr.Any{
-			&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: name + v.suffix},
-		}, readdress())
-	}
+	to := func(name string) []expr.Any { return join(valueOf(name+v.suffix), readdress()) }
 	const first = unix.NFT_REG32_00
 	datagram := []expr.Any{
 		&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: v.source, Len: v.key.Bytes},
@@ -107,6 +103,11 @@ func (v ipVersion) steer() chain {
 		join(later, accept),
 		join(v.loadFlow(false), to(anchorSet), more, datagram, remember),
 	}}
+}
+
+// valueOf replaces the key in the first register with its value in a map. It does not match if the map lacks the key.
+func valueOf(name string) []expr.Any {
+	return []expr.Any{&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: name}}
 }
 
 // readdress sets the destination MAC of a frame to the first register.
@@ -184,8 +185,8 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 		if len(exits) == 0 {
 			continue
 		}
-		keeps := join(notFromThisHost(), v.notIn(v.source, hostSet), v.in(v.destination, presentSet),
-			v.loadFlow(true), lookup(anchorSet+v.suffix, true))
+		keeps := join(notFromThisHost(), v.notIn(v.source, hostSet), v.load(v.destination),
+			valueOf(presentSet+v.suffix), v.loadFlow(true), lookup(anchorSet+v.suffix, true))
 		for _, pool := range r.Pools { // the receiver would drop the address of another project
 			if v.has(pool.First) {
 				keeps = join(keeps, v.inRange(v.source, pool, expr.CmpOpNeq))
@@ -211,7 +212,7 @@ func sourceRules(r runtime.Routes, anchors map[runtime.FlowEnd]string, present m
 			}
 		}
 		t.sets[presentSet+v.suffix], t.sets[anchorSet+v.suffix], t.sets[hostSet+v.suffix] =
-			here, v.anchorSet(anchors), v.gatewaySet(r)
+			here, v.anchorSet(anchors).keys(), v.gatewaySet(r).keys()
 	}
 	if len(out.rules) > 0 {
 		t.chains = []chain{out}

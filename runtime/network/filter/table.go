@@ -55,6 +55,15 @@ func (s set) in(t *nftables.Table, name string) *nftables.Set {
 	return out
 }
 
+// keys returns s without its values.
+func (s set) keys() set {
+	out := set{key: s.key, elements: map[string]string{}}
+	for key := range s.elements {
+		out.elements[key] = ""
+	}
+	return out
+}
+
 // without returns the elements that o does not have, in batches that fit into a netlink attribute.
 func (s set) without(o set, values bool) [][]nftables.SetElement {
 	const batch = 256
@@ -167,10 +176,22 @@ func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
 	}
 	for _, ch := range want.chains {
 		for _, r := range ch.rules {
+			err = errors.Join(err, want.checkLookups(r))
 			c.AddRule(&nftables.Rule{Table: t, Chain: &nftables.Chain{Name: ch.name, Table: t}, Exprs: r})
 		}
 	}
 	return err
+}
+
+// checkLookups refuses a rule that uses a map as a set. Linux 6.1 answers such a rule with EINVAL (nft_lookup_init in
+// net/netfilter/nft_lookup.c). Linux 6.12 accepts it, so tests on a newer kernel would not notice.
+func (want table) checkLookups(rule []expr.Any) error {
+	for _, e := range rule {
+		if l, ok := e.(*expr.Lookup); ok && !l.IsDestRegSet && want.sets[l.SetName].in(nil, l.SetName).IsMap {
+			return fmt.Errorf("a rule uses the map %s as a set", l.SetName)
+		}
+	}
+	return nil
 }
 
 // largeBuffers lets a connection carry a transaction with thousands of rules, and the kernel's replies to them.

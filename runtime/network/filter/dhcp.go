@@ -58,6 +58,7 @@ func dhcpRules() [][]expr.Any {
 	}
 	toServer4, toServer6 := to(unix.ETH_P_IP, dhcp4Server), to(unix.ETH_P_IPV6, dhcp6Server)
 	rules := [][]expr.Any{
+		join(frameType(unix.ETH_P_IP), laterFragment(), pass), // Linux 6.1 would read its data as ports
 		join(to(unix.ETH_P_IP, dhcp4Client), drop),
 		join(toServer4, transport(udpHeaderSize, []byte{bootRequest}), transport(relayAddress, make([]byte, 4)), pass),
 		join(toServer4, drop),

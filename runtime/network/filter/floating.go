@@ -101,7 +101,8 @@ func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) t
 		return table{}
 	}
 	t := table{
-		sets: map[string]set{hostSet + v.suffix: v.gatewaySet(r)}, chains: []chain{published, out, input, forward},
+		sets:   map[string]set{hostSet + v.suffix: v.gatewaySet(r).keys()},
+		chains: []chain{published, out, input, forward},
 	}
 	arriving := func(name string, hook *nftables.ChainHook) chain {
 		return chain{

@@ -190,8 +190,10 @@ func linkHead(index, flags, change uint32) []byte {
 // MTU is capped at that of this host's network.
 func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 	for _, w := range want {
+		rename := false // createInterfaces has named those that it created
 		if at := slices.IndexFunc(have, func(h iface) bool { return h.Index == here[w.Index] }); at >= 0 {
 			h := have[at]
+			rename = w.Name != h.Name
 			if w.IsNIC {
 				w.Flags, w.MTU = w.Flags|unix.IFF_UP, min(w.MTU, h.MTU)
 			}
@@ -204,8 +206,16 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 		if w.ChangedMAC {
 			m = append(m, attr(unix.IFLA_ADDRESS, w.MAC[:min(len(w.MAC), 6)])...)
 		}
-		if err := cmp.Or(execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, append(m, w.named()...)),
-			w.setPort(here)); err != nil {
+		// Linux 6.1 refuses a name for an interface that is up, even the one that it has.
+		if rename {
+			m = append(m, w.named()...)
+		}
+		set := func(m []byte) error { return execute(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m) }
+		err := set(m)
+		if rename && errors.Is(err, unix.EBUSY) {
+			err = cmp.Or(set(linkHead(here[w.Index], 0, unix.IFF_UP)), set(m))
+		}
+		if err := cmp.Or(err, w.setPort(here)); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("failed to configure interface %s: %w", w.Name, err))
 		}
 	}

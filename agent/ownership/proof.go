@@ -104,6 +104,9 @@ func (g *Guard) open(ctx context.Context, c *cluster.Container) error {
 			}
 		}
 		for _, disk := range unknown {
+			branch := g.branches.lock(g.Store, disk)
+			disk.Version = g.Store.version(disk) // again, because the standby may have received a sync meanwhile
+			branch.Unlock()
 			if disk.Version != "" && disk.Version.Compare(find(standby, disk).Version) == cluster.Older {
 				return &OutdatedError{c}
 			}

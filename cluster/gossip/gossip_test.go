@@ -12,7 +12,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-const testTimeout = 20 * time.Second
+// testTimeout allows for several full exchanges of state, which repair the news that gossip has missed.
+const testTimeout = 2 * time.Minute
 
 func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 

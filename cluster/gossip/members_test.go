@@ -21,7 +21,9 @@ func TestFourHosts(t *testing.T) {
 		if i > 0 {
 			seeds = []string{all[i-1].Address()}
 		}
-		all = append(all, start(t, name, key(1), seeds...))
+		g := start(t, name, key(1), seeds...)
+		until(t, g, "joined", func() bool { return g.Alive("a") })
+		all = append(all, g)
 	}
 	for _, g := range all {
 		until(t, g, "all alive", func() bool {

@@ -69,7 +69,13 @@ func growSpare(f *os.File, from, to int64) error {
 
 // releaseSpare returns the first bytes of a file's spare to the host (idempotent).
 func releaseSpare(f *os.File, bytes int64) error {
-	return fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
+	// XFS needs a few free blocks to punch a hole, and other writers may hold the last ones for a moment.
+	for start := time.Now(); ; time.Sleep(watchInterval) {
+		err := fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, spareOffset, bytes)
+		if !errors.Is(err, unix.ENOSPC) || time.Since(start) > 2*time.Second {
+			return err
+		}
+	}
 }
 
 // separation ends the sharing of a file, which may be in use. No step changes the contents of a file, so a separation

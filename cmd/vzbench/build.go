@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -134,28 +133,27 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 	})
 }
 
-// bothBuilds returns our build and the baseline, without labs.
-func (b *bench) bothBuilds() ([]*build, error) {
-	if b.options.baseline == "" {
-		return nil, errors.New("this case needs another vzcluster binary to compare with; name it with -baseline")
-	}
-	baseline, err := filepath.Abs(b.options.baseline)
-	if err != nil {
-		return nil, err
-	}
-	return []*build{
-		{name: "ours", binary: b.options.binary},
-		{name: "baseline", binary: baseline, criu: b.options.baselineCRIU},
-	}, nil
+// samples holds the measurements of each build, by its name.
+type samples map[string][]float64
+
+func (s samples) add(v *build, value float64) { s[v.name] = append(s[v.name], value) }
+
+func (s samples) compare(name string, goal *float64) result {
+	return compare(name, s["ours"], s["baseline"], goal)
 }
 
-// builds returns our build and the baseline, each with a new lab of that many hosts.
-func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*build, error) {
-	both, err := b.bothBuilds()
-	if err != nil {
-		return nil, err
+// builds returns our build, and then the baseline if there is one. They have no labs yet.
+func (o options) builds() []*build {
+	all := []*build{{name: "ours", binary: o.binary}}
+	if o.baseline != "" {
+		all = append(all, &build{name: "baseline", binary: o.baseline, criu: o.baselineCRIU})
 	}
-	for _, v := range both {
+	return all
+}
+
+// builds returns the builds of the options, each with a new lab of that many hosts.
+func (b *bench) builds(ctx context.Context, hosts int, flags ...string) ([]*build, error) {
+	for _, v := range b.options.builds() {
 		if err := v.up(ctx, hosts, flags...); err != nil {
 			return nil, err
 		}

@@ -137,19 +137,16 @@ func (d drainCase) compare(ctx context.Context, b *bench, pairs int) ([]result, 
 			}
 		}
 	}
-	took, order := map[*build][]float64{}, slices.Clone(builds)
-	for range pairs {
-		for _, v := range order {
-			t, err := d.measure(ctx, v, b.sized(drained))
-			if err != nil {
-				return nil, err
-			}
-			took[v] = append(took[v], ms(t))
+	took := samples{}
+	err = alternate(builds, pairs, func(v *build) error {
+		t, err := d.measure(ctx, v, b.sized(drained))
+		if err == nil {
+			took.add(v, ms(t))
 			b.logf("%s, %s: %.0f ms", d.name, v.name, ms(t))
 		}
-		slices.Reverse(order)
-	}
-	return []result{compare(d.name, took[builds[0]], took[builds[1]], &d.goal)}, nil
+		return err
+	})
+	return []result{took.compare(d.name, &d.goal)}, err
 }
 
 func (d drainCase) create(host, name string) []string {

@@ -7,8 +7,10 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -18,11 +20,12 @@ import (
 // Sizes and goals of the idle case.
 const (
 	idleContainers = 1000
-	goalThousandth = 1.2   // start time of the last containers over that of the first
-	goalIdleMemory = 256.0 // KiB of agent memory per container
-	goalLs         = 50.0  // ms
-	goalIdleCPU    = 2.0   // percent of one CPU
-	idleSample     = 20    // number of first and last starts to compare
+	goalThousandth = 1.2    // start time of the last containers over that of the first
+	goalIdleMemory = 256.0  // KiB of agent memory per container
+	goalLs         = 50.0   // ms
+	goalIdleCPU    = 2.0    // percent of one CPU
+	goalRestart    = 5000.0 // ms; a longer restart can fence containers
+	idleSample     = 20     // number of first and last starts to compare
 	idleWatch      = 20 * time.Second
 	idleRAM        = 16 << 20
 	idleOffered    = 4 << 40 // capacity that the host offers; it is never used
@@ -78,13 +81,38 @@ func idle(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
+	restart, err := b.restartAgent(ctx, host, pid)
+	if err != nil {
+		return nil, err
+	}
 	return []result{
 		compare("thousandth-start", starts[count-sample:], starts[:sample], new(goalThousandth)),
 		compare("thousandth-runc-run", crowded, alone, nil),
 		absolute("idle-memory-each", "KiB", []float64{(after - before) * 1024 / float64(count)}, goalIdleMemory),
 		absolute("idle-ls", "ms", lists, goalLs),
 		absolute("idle-agent-cpu", "%", []float64{busy}, goalIdleCPU),
+		absolute("idle-agent-restart", "ms", []float64{restart}, goalRestart),
 	}, nil
+}
+
+// restartAgent restarts an agent as an upgrade does, and returns the time in ms until the next one answers.
+func (b *bench) restartAgent(ctx context.Context, host string, pid int) (float64, error) {
+	if _, err := b.clients[host].PrepareUpgrade(ctx, api.UpgradeRequest{}); err != nil {
+		return 0, err
+	}
+	begin := time.Now()
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		return 0, fmt.Errorf("failed to stop the agent of %s: %w", host, err)
+	}
+	err := waitUntil(ctx, "the next agent to answer", 10*time.Millisecond, func() (bool, error) {
+		if now, _ := b.lab.AgentPID(host); now == pid {
+			return false, nil
+		}
+		_ = b.lab.Start(ctx, host) // the lab would wait before it starts the agent
+		_, err := b.clients[host].Hosts(ctx)
+		return err == nil, nil
+	})
+	return ms(time.Since(begin)), err
 }
 
 // timeStarts starts and removes the container n times, and returns each start time in ms.

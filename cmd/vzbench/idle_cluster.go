@@ -75,15 +75,11 @@ func idleTwenty(ctx context.Context, b *bench, runs int) ([]result, error) {
 func (b *bench) alternateLabs(
 	ctx context.Context, hosts, runs int, measure func(*build, idleSamples) error,
 ) (ours, baseline idleSamples, err error) {
-	both, err := b.bothBuilds()
-	if err != nil {
-		return nil, nil, err
-	}
-	samples := []idleSamples{{}, {}}
-	for run := range 2 * runs {
-		v := both[run%2]
+	builds, samples := b.options.builds(), []idleSamples{{}, {}}
+	for run := range len(builds) * runs {
+		v := builds[run%len(builds)]
 		if err = v.up(ctx, hosts); err == nil {
-			err = measure(v, samples[run%2])
+			err = measure(v, samples[run%len(builds)])
 		}
 		if err := errors.Join(err, v.down()); err != nil {
 			return nil, nil, err

@@ -114,7 +114,8 @@ func main() {
 	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"),
 		"directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
 	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
-	flag.StringVar(&o.baseline, "baseline", "", "vzcluster binary that the downtime and storage sets compare with")
+	flag.StringVar(&o.baseline, "baseline", "",
+		"vzcluster binary that the downtime, storage and scale sets compare with (default: none)")
 	flag.StringVar(&o.baselineCRIU, "baseline-criu", "",
 		"CRIU that the -baseline binary runs with (default: the installed one)")
 	flag.IntVar(&o.shrink, "shrink", 1,
@@ -193,6 +194,11 @@ func run(o options) (err error) {
 	}
 	if err != nil {
 		return fmt.Errorf("build vzcluster first (`make build`): %w", err)
+	}
+	if o.baseline != "" {
+		if o.baseline, err = filepath.Abs(o.baseline); err != nil {
+			return err
+		}
 	}
 	dir, err := os.MkdirTemp("", "vzbench-")
 	if err != nil {

@@ -27,8 +27,12 @@ type result struct {
 	Runs        int      `json:"runs"`
 }
 
-// compare reports ours against a baseline from the same run. The goal applies to the ratio of the medians.
+// compare reports ours against a baseline from the same run. The goal applies to the ratio of the medians, so there
+// is none without a baseline.
 func compare(name string, ours, baseline []float64, goal *float64) result {
+	if len(baseline) == 0 {
+		goal = nil
+	}
 	r := result{Case: name, Unit: "ms", Ours: median(ours), OursP99: percentile(ours, 99), Goal: goal, Runs: len(ours)}
 	if f := median(baseline); len(baseline) > 0 && f > 0 {
 		ratio := r.Ours / f
@@ -53,8 +57,9 @@ func absolute(name, unit string, ours []float64, goal float64) result {
 
 // withBaseline adds a baseline for information. The goal still applies to Ours.
 func (r result) withBaseline(baseline []float64) result {
-	f := median(baseline)
-	r.Baseline = &f
+	if len(baseline) > 0 {
+		r.Baseline = new(median(baseline))
+	}
 	return r
 }
 

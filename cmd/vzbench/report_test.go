@@ -36,6 +36,9 @@ func TestCheckGoal(t *testing.T) {
 	if r := compare("failed", nil, nil, &goal); r.Met != nil || r.Ratio != nil {
 		t.Errorf("a case without runs was judged: %+v", r)
 	}
+	if r := compare("alone", []float64{2}, nil, &goal).withBaseline(nil); r.Met != nil || r.Baseline != nil {
+		t.Errorf("a case without a baseline was judged: %+v", r)
+	}
 	if r := absolute("exact", "processes", []float64{0}, 0); !*r.Met {
 		t.Errorf("0 does not meet a goal of 0")
 	}

@@ -124,7 +124,7 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 		{[]string{"snapshot", "create", "c", "s"}, []string{"snapshot", "rm", "c", "s"}},
 		{[]string{"clone", "c", "copy"}, []string{"destroy", "-y", "--now", "copy"}},
 	} {
-		name, times, space := "xfs-"+d.name+"-"+c.create[0], map[*build][]float64{}, map[*build][]float64{}
+		name, times, space := "xfs-"+d.name+"-"+c.create[0], samples{}, samples{}
 		err := alternate(builds, pairs, func(v *build) error {
 			before, err := v.usedSpace(ctx)
 			if err != nil {
@@ -138,15 +138,16 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 			if err != nil {
 				return err
 			}
-			times[v], space[v] = append(times[v], took), append(space[v], after-before)
+			times.add(v, took)
+			space.add(v, after-before)
 			b.logf("%s, %s: %.0f ms, %.0f MiB", name, v.name, took, after-before)
 			return v.runAll(ctx, c.remove)
 		})
 		if err != nil {
 			return nil, err
 		}
-		results = append(results, compare(name, times[builds[0]], times[builds[1]], new(goalCopyTime)),
-			compare(name+"-space", space[builds[0]], space[builds[1]], d.space).withUnit("MiB"))
+		results = append(results, times.compare(name, new(goalCopyTime)),
+			space.compare(name+"-space", d.space).withUnit("MiB"))
 	}
 	return results, nil
 }
@@ -214,7 +215,7 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return nil, err
 		}
 	}
-	times := map[*build][]float64{}
+	times := samples{}
 	err = alternate(builds, pairs, func(v *build) error {
 		took, err := v.timed(ctx, "run", "c", "--template", template, "--host", "host2", "--wait")
 		if err == nil {
@@ -223,7 +224,7 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 		if err != nil {
 			return err
 		}
-		times[v] = append(times[v], took)
+		times.add(v, took)
 		b.logf("first-run, %s: %.0f ms", v.name, took)
 		return waitUntil(ctx, "host2 to delete the template", time.Second, func() (bool, error) {
 			_, _ = v.run(ctx, nil, "template", "gc", "--older", "0s") // it keeps a copy during a cleanup
@@ -231,5 +232,5 @@ func firstRun(ctx context.Context, b *bench, pairs int) ([]result, error) {
 			return len(left) == 0, err
 		})
 	})
-	return []result{compare("first-run", times[builds[0]], times[builds[1]], new(goalFirstRun))}, err
+	return []result{times.compare("first-run", new(goalFirstRun))}, err
 }

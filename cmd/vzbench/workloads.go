@@ -92,7 +92,10 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 		}
 		order = append(order, t)
 	}
-	ours, base := order[0], order[1]
+	ours, base := order[0], new(trial)
+	if len(order) > 1 {
+		base = order[1]
+	}
 	for range pairs {
 		for _, t := range order {
 			if err := t.measure(ctx, b); err != nil {

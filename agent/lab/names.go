@@ -61,6 +61,9 @@ func (l *Lab) errPoweredOff(host string) error {
 }
 
 func (l *Lab) errNotUp() error {
+	if running := List(filepath.Dir(l.dir)); l.name == DefaultName && len(running) > 0 && running[0] != l.name {
+		return fmt.Errorf("%s: %w; select a running one with `--name %s`", l.name, ErrNotUp, running[0])
+	}
 	return fmt.Errorf("%s: %w; start it with `vzcluster lab up%s`", l.name, ErrNotUp, l.nameFlag())
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	agentlab "github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
@@ -130,6 +131,10 @@ func TestNoAgentAnswers(t *testing.T) {
 	if want := "; start it with `vzcluster agent` or set VZCLUSTER_HOST; to use the running lab: " +
 		"eval \"$(vzcluster lab env)\"\n"; r.Code != 1 || !strings.HasSuffix(r.Stderr, want) {
 		t.Errorf("with a lab: %+v, want %q", r, want)
+	}
+	r = f.RunWith(aLab, "", "ls", "-H", "unix://"+agentlab.DefaultDir+"/none/host2/agent.sock")
+	if want := "`vzcluster lab start --name none host2`"; !strings.Contains(r.Stderr, want) {
+		t.Errorf("with a host of a lab: %+v, want %q", r, want)
 	}
 	r = f.Run("ls", "-H", "https://127.0.0.1:1")
 	if r.Code != 1 || !strings.Contains(r.Stderr, "not logged in to https://127.0.0.1:1") {

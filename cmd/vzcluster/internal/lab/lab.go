@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"strconv"
 	"strings"
 	"time"
@@ -199,12 +200,18 @@ func list(e *command.Env, c *cli.Context) error {
 // Running returns the names of the labs that are running on this machine.
 func Running() []string { return lab.List(lab.DefaultDir) }
 
-// AddHint extends an error about an unreachable local agent with the command that selects a running lab.
+// AddHint extends an error about an unreachable local agent with the command that selects a running lab. For a
+// host of a lab, it names the command that starts the host.
 func AddHint(err error, running func() []string) error {
 	var a *api.Error
 	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") ||
-		strings.Contains(a.Message, "https://") || strings.Contains(a.Message, lab.DefaultDir) {
+		strings.Contains(a.Message, "https://") {
 		return err
+	}
+	if _, socket, ok := strings.Cut(a.Message, lab.DefaultDir+"/"); ok {
+		name, host := path.Split(path.Dir(socket))
+		return api.Errorf(a.Code, fmt.Sprintf("start it with `vzcluster lab start --name %s %s` or set VZCLUSTER_HOST",
+			path.Clean(name), host), "%s", a.Message)
 	}
 	names := running()
 	if len(names) == 0 {

@@ -31,6 +31,9 @@ type Host struct {
 	Boot          string            `json:"boot,omitempty"`      // changes when the host boots
 	Orphans       int               `json:"orphans,omitempty"`   // number last reported
 
+	// Restarting is set from 'upgrade prepare' until the agent has restarted. No operation begins on it meanwhile.
+	Restarting bool `json:"restarting,omitempty"`
+
 	WireGuard cluster.WireGuard `json:"wireguard,omitzero"` // its public key for encrypted networks, or why it has none
 
 	Leader      bool              `json:"leader"`
@@ -53,7 +56,7 @@ func NewHost(h *cluster.Host) Host {
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness, Watts: h.Watts, CPUClass: h.CPUClass, WireGuard: h.WireGuard,
-		Level: h.Level.OrFirst(),
+		Level: h.Level.OrFirst(), Restarting: h.Restarting,
 	}
 }
 

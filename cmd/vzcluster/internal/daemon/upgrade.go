@@ -98,6 +98,7 @@ func prepareRestart(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 			tell("warning: " + err.Error())
 			return nil
 		case waiting == "":
+			tell("this host is ready for the restart of its agent")
 			return nil
 		case force:
 			tell("warning: no longer waiting for " + waiting)

@@ -38,3 +38,14 @@ func TestHostsShowDifferentVersions(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusShowsPreparedUpgrade(t *testing.T) {
+	for _, restarting := range []bool{true, false} {
+		h := api.NewHost(&cluster.Host{Name: "h1", Restarting: restarting})
+		h.Alive = true
+		text := Status(api.Status{Joined: true, Hosts: []api.Host{h}}).Table()
+		if strings.Contains(text, "h1 begins no operation") != restarting {
+			t.Errorf("with restarting %v:\n%s", restarting, text)
+		}
+	}
+}

@@ -25,12 +25,16 @@ func orphanLine(hosts []api.Host) string {
 	return strings.Join(parts, ", ") + ": data that no container or volume uses; see 'vzcluster orphan ls'\n"
 }
 
-// healthLines returns a line with the reason for each unhealthy host.
+// healthLines returns a line for each host that is unhealthy, or prepared for an upgrade.
 func healthLines(hosts []api.Host) string {
 	var b strings.Builder
 	for _, h := range hosts {
 		if h.Unhealthy != "" {
 			fmt.Fprintf(&b, "%s is unhealthy: %s\n", h.Name, h.Unhealthy)
+		}
+		if h.Restarting && h.Alive {
+			fmt.Fprintf(&b, "%s begins no operation until its agent restarts; %s\n", h.Name,
+				"to end that, run 'vzcluster upgrade cancel' there")
 		}
 	}
 	return b.String()

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // hclogTo returns an hclog logger for raft that writes to log.
@@ -28,7 +30,7 @@ func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	case hclog.Warn, hclog.Error:
 		to = slog.LevelWarn
 	}
-	if slices.Contains(args, any(ErrNotLeader)) { // a heartbeat that waited while this replica stepped down
+	if slices.ContainsFunc(args, expected) {
 		to = slog.LevelDebug
 	}
 	args = slices.Clone(args)
@@ -39,3 +41,7 @@ func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	}
 	s.log.Log(context.Background(), to, msg, args...)
 }
+
+// expected reports whether arg is an error of a heartbeat that waited while this replica stepped down, or of an agent
+// that stops.
+func expected(arg any) bool { return arg == ErrNotLeader || arg == net.ErrClosed || arg == raft.ErrTransportShutdown }

@@ -44,4 +44,6 @@ func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 
 // expected reports whether arg is an error of a heartbeat that waited while this replica stepped down, or of an agent
 // that stops.
-func expected(arg any) bool { return arg == ErrNotLeader || arg == net.ErrClosed || arg == raft.ErrTransportShutdown }
+func expected(arg any) bool {
+	return arg == ErrNotLeader || arg == net.ErrClosed || arg == raft.ErrTransportShutdown
+}

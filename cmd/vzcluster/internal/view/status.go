@@ -33,8 +33,8 @@ func healthLines(hosts []api.Host) string {
 			fmt.Fprintf(&b, "%s is unhealthy: %s\n", h.Name, h.Unhealthy)
 		}
 		if h.Restarting && h.Alive {
-			fmt.Fprintf(&b, "%s begins no operation until its agent restarts; %s\n", h.Name,
-				"to end that, run 'vzcluster upgrade cancel' there")
+			fmt.Fprintf(&b, "%s begins no operation because it is being upgraded; %s\n", h.Name,
+				"to cancel the upgrade, run 'vzcluster upgrade cancel' there")
 		}
 	}
 	return b.String()

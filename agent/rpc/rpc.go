@@ -85,6 +85,8 @@ func ReadBody(r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxBody))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 		return nil, api.Errorf(api.CodeTooLarge, "", "the request body exceeds %d bytes", tooLarge.Limit)
+	} else if refusal := (*api.Error)(nil); errors.As(err, &refusal) {
+		return nil, refusal
 	} else if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "", "failed to read the request: %v", err)
 	}

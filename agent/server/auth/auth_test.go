@@ -158,6 +158,41 @@ func TestLeaderDecidesOnTokens(t *testing.T) {
 	})
 }
 
+// The replica misses the revocation, so only a check at the end of the body can notice it.
+func TestRevocationDuringTheBody(t *testing.T) {
+	for _, info := range api.Routes() {
+		if info.Request == nil {
+			continue
+		}
+		info.Access = api.ProjectViewer
+		for want, leader := range map[int]*state.State{
+			http.StatusUnauthorized: state.NewState(), http.StatusServiceUnavailable: nil,
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				f, _, token := newGuard(t, nil)
+				var g Guard
+				g.Attach(f, time.Second, nil)
+				body, sender := io.Pipe()
+				go func() {
+					_, _ = io.WriteString(sender, "{}")
+					synctest.Wait()
+					f.leader.Store(leader)
+					sender.Close()
+				}()
+				w, r := httptest.NewRecorder(), httptest.NewRequest(info.Route.Method(), "/", body)
+				r.Header.Set("Authorization", "Bearer "+token)
+				g.Wrap(info, func(w http.ResponseWriter, r *http.Request) {
+					_, err := rpc.ReadBody(r)
+					rpc.Respond(w, nil, err)
+				})(w, r)
+				if w.Code != want {
+					t.Errorf("%s: status %d, want %d", info.Route, w.Code, want)
+				}
+			})
+		}
+	}
+}
+
 func TestFailedLoginsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -75,8 +76,7 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 	c, err := m.ReadCredential(ctx, id)
 	switch {
 	case err != nil && matches(m.State().Credential(id), secret):
-		return api.Errorf(api.CodeNoQuorum, "try again later; an administrator can use the socket of a host",
-			"cannot check the API token: this host has no leader")
+		return errNoLeader()
 	case err != nil, !matches(c, secret):
 		return fail(invalid)
 	case !time.Now().Before(c.Token.Expires):
@@ -93,6 +93,11 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 	return nil
 }
 
+func errNoLeader() error {
+	return api.Errorf(api.CodeNoQuorum, "try again later; an administrator can use the socket of a host",
+		"cannot check the API token: this host has no leader")
+}
+
 // grants reports whether c still gives the caller the rights that the request began with.
 func (o origin) grants(c cluster.Credential) bool {
 	return c.Token.ID == o.Token && c.Suspension == nil && c.User.Role.Includes(o.Role) &&
@@ -107,7 +112,8 @@ const (
 )
 
 // whileValid runs next. If the API token stops being valid, it cancels the request with the cause rpc.ErrRevoked, and
-// makes all I/O on the connection fail.
+// makes all I/O on the connection fail. That takes a moment, in which the rest of a body could arrive. A body therefore
+// ends only after the leader has confirmed the token again.
 func (m *membership) whileValid(s sender, w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	done := make(chan struct{})
@@ -124,8 +130,44 @@ func (m *membership) whileValid(s sender, w http.ResponseWriter, r *http.Request
 		cancel(nil)
 		<-done
 	}()
-	next(w, r.WithContext(ctx))
+	r = r.WithContext(ctx)
+	if r.Body != http.NoBody {
+		r.Body = confirmedBody{r.Body, sync.OnceValue(func() error { return m.confirm(ctx, s.origin) })}
+	}
+	next(w, r)
 }
+
+// confirmedBody withholds the end of a body if confirm fails, and returns that error instead.
+type confirmedBody struct {
+	io.ReadCloser
+	confirm func() error
+}
+
+func (b confirmedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
+		if err := b.confirm(); err != nil {
+			return 0, err
+		}
+	}
+	return n, err
+}
+
+// confirm asks the leader whether o's token is still valid.
+func (m *membership) confirm(ctx context.Context, o origin) error {
+	ctx, cancel := context.WithTimeout(ctx, leaderlessGrace)
+	defer cancel()
+	c, err := m.ReadCredential(ctx, o.Token)
+	if err != nil {
+		return errNoLeader()
+	}
+	if !o.grants(c) || !time.Now().Before(o.Expires) {
+		return errRevoked()
+	}
+	return nil
+}
+
+func errRevoked() error { return api.Errorf(api.CodeUnauthenticated, "", "%v", rpc.ErrRevoked) }
 
 // afterBody runs next once the whole JSON body has arrived, unless the API token has stopped being valid by then. A
 // sender could otherwise hold a request open, and finish it after the revocation. Next itself may revoke the token.
@@ -138,7 +180,7 @@ func (m *membership) afterBody(s sender, w http.ResponseWriter, r *http.Request,
 		body, err = rpc.ReadBody(r)
 	})
 	if errors.Is(context.Cause(reading), rpc.ErrRevoked) {
-		err = api.Errorf(api.CodeUnauthenticated, "", "%v", rpc.ErrRevoked)
+		err = errRevoked()
 	}
 	if err != nil {
 		refuse(w, err)
@@ -163,10 +205,7 @@ func (m *membership) waitInvalid(ctx context.Context, o origin) {
 		}
 		seen = valid
 		if leader, _ := m.Leader(); !valid || leader == "" { // the replica may be behind
-			ask, done := context.WithTimeout(ctx, leaderlessGrace)
-			c, err := m.ReadCredential(ask, o.Token)
-			done()
-			if err != nil || !o.grants(c) {
+			if m.confirm(ctx, o) != nil {
 				return
 			}
 		}

@@ -102,9 +102,13 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-w.wake:
 			rounds.Go(func() { w.round(ctx, w.takeAhead(), question{Back: true}) })
 		case <-tick.C:
-			tick.Reset(wait.Aligned(w.interval()))
 			leader, _ := w.Store.Leader()
-			rounds.Go(func() { w.round(ctx, w.addresses(leader == ""), question{}) })
+			rounds.Go(func() {
+				w.round(ctx, w.addresses(leader == ""), question{})
+				// Without a leader, a round costs a TLS handshake with every host. Rounds that overlap on a busy host
+				// would take the CPU time that the election needs.
+				tick.Reset(wait.Aligned(w.interval()))
+			})
 			w.clearNotice(leader)
 		}
 	}

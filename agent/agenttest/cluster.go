@@ -109,6 +109,12 @@ func (l *Cluster) Grow(n int) {
 	}
 	_, err = first.PutTemplate(t.Context(), "tiny", nil, strings.NewReader("a tiny root"))
 	Must(t, err)
+	// A join returns before the earlier hosts have heard of it.
+	for _, h := range l.Hosts {
+		WaitUntil(t, h.Config.Name+" sees all hosts", func() bool {
+			return !slices.ContainsFunc(l.Hosts, func(o *Host) bool { return !h.Node().Peers.Alive(o.Config.Name) })
+		})
+	}
 }
 
 // AddHost starts the agent of a new host with four cores and 10 GiB of disk space. The host does not join the cluster.

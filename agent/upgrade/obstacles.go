@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
@@ -33,7 +34,29 @@ func obstacles(s *state.State, host string, importing func(id int) bool, down fu
 			found = append(found, fmt.Sprintf("a standby of %s, because %s is down", c.Ref(), c.HA.Standby))
 		}
 	}
-	return found
+	return append(found, slowRestart(s.Containers(), host)...)
+}
+
+// maxRunning is the number of running containers up to which an agent restarts well within a lease. A restart with that
+// many took 2 s on two cores, and a lease allows 5 s.
+const maxRunning = 500
+
+// slowRestart returns an obstacle if a host runs more than maxRunning containers, and one of them has a lease.
+func slowRestart(containers []*cluster.Container, host string) []string {
+	var leased []string
+	running := 0
+	for _, c := range containers {
+		if c.Host == host && c.State == cluster.Running {
+			if running++; c.HA.Leased() {
+				leased = append(leased, c.Ref())
+			}
+		}
+	}
+	if running <= maxRunning || leased == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("at most %d running containers, because a restart with %d could fence %s; "+
+		"interrupt the upgrade and migrate those with --ha", maxRunning, running, strings.Join(leased, ", "))}
 }
 
 func interrupts(op *cluster.Operation, host string, down func(host string) bool) bool {

@@ -61,8 +61,8 @@ out/tools/tofu: | need-go
 		CGO_ENABLED=0 $(GO) -C "$$($(GO) env GOMODCACHE)/$$tofu" build -o $(CURDIR)/$@ ./cmd/tofu; \
 	fi
 
-out/tools/s3server: $(wildcard runtime/backup/testdata/s3server/*) | need-go
-	CGO_ENABLED=0 $(GO) -C runtime/backup/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
+out/tools/s3server: $(wildcard runtime/files/backup/testdata/s3server/*) | need-go
+	CGO_ENABLED=0 $(GO) -C runtime/files/backup/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
 
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
@@ -143,7 +143,7 @@ test-long: machines dashboard package ## run all tests in their long form, for h
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
 
 # Each release stores samples of its formats once, and every later version must read them.
-FIXTURES = runtime/format/testdata/$(RELEASE)
+FIXTURES = runtime/sys/format/testdata/$(RELEASE)
 fixtures: need-go ## write and seal the test fixtures of RELEASE, such as RELEASE=0.1 (needs root and setup)
 	@echo '$(RELEASE)' | grep -Eqx '[0-9]+(\.[0-9]+){1,2}' || { echo 'name the release, as in RELEASE=0.1'; exit 1; }
 	@[ ! -e $(FIXTURES)/SHA256SUMS ] || { echo '$(FIXTURES) is released and must never change'; exit 1; }

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster/trust"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // ErrLeft is returned by Run when the host is no longer a member of its cluster. Its templates, layers and volumes

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // MaxManifest limits the JSON of a container's manifest, in bytes. It does not apply to that of a cluster.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // The kinds of error, for errors.Is. The message of a returned error is complete without them.

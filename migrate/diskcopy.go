@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Before the freeze, the source redials a broken connection and the copy continues. It dials at most maxDials times and

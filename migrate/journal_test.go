@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
 )
 
 func TestJournal(t *testing.T) {

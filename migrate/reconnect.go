@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/migrate/wire"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // A connection that breaks during post-copy only costs time. The source's copy stays frozen, the source reconnects, and

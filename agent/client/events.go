@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // EventPage returns the first page of the events that q selects.

@@ -15,7 +15,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Streams are the caller's side of an exec session.

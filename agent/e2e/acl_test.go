@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/tarfile/tartest"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile/tartest"
 )
 
 // checkCopy checks that a directory of a container has the same files, ACLs and holes as sample.

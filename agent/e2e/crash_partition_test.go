@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 )
 
 // partition separates the hosts of a migration. Each pair names two roles that cannot reach each other.

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
-	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

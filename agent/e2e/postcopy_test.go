@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

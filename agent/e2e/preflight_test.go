@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/preflight"
-	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 )
 
 // testProgram builds a program of testdata in a directory that the lab's hosts can see.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
-	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

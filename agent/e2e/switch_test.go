@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/sys/fault"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

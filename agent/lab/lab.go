@@ -229,7 +229,7 @@ func (l *Lab) Endpoint(host string) string { return "unix://" + l.Socket(host) }
 // Log returns the path of a host's agent log.
 func (l *Lab) Log(host string) string { return filepath.Join(l.dir, host, "agent.log") }
 
-// FaultDir returns the directory that controls fault injection in a host's agent; see package runtime/fault.
+// FaultDir returns the directory that controls fault injection in a host's agent; see package runtime/sys/fault.
 func (l *Lab) FaultDir(host string) string { return filepath.Join(l.dir, host, faultsDir) }
 
 // MachineStatus is the status of one machine of a lab.

@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // QuorumWatcher tells the targets of the last known state when this host has no leader, and when it has one again.

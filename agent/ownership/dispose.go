@@ -12,7 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Unclaimed reports whether a CTID has a directory that this host does not need, according to a state.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Engine checks, renames and deletes the directories of containers and volumes. runtime/engine implements it.

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 var reasonTakeover = cluster.Ruling{Reason: "a takeover needed its directory"}

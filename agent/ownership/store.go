@@ -23,7 +23,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Names below Store.Dir. Everything is on the file system of the data, so that a rename moves a directory and a record

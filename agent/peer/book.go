@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Contact says where a host can be reached.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster/connlimit"
 	"github.com/vzcluster/vzcluster/cluster/trust"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // ALPN protocols of the agent's TCP port. The default is HTTP.

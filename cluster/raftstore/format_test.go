@@ -14,8 +14,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/format"
-	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
 )
 
 // The fixture has a snapshot, a log that continues it, the applied position and a mark.

@@ -23,7 +23,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Errors for requests that raft did not complete.

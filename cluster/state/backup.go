@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // Backups is the part of a State that concerns backups. The repositories alone know which backups exist.

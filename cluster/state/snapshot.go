@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // snapshot is the State as JSON; lists are sorted, so equal States write equal bytes. The version must stay the first

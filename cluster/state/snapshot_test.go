@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/format"
-	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
 )
 
 func fullState(t testing.TB) *State {

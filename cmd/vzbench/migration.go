@@ -9,7 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Sizes and goals of the live migration cases. The goals are ratios.

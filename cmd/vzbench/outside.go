@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // echoPeriod is the delay between lines sent over the SSH session.

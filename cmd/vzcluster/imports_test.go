@@ -127,67 +127,67 @@ func rules() []rule {
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
 		{"runtime/disk/loop", []string{"runtime"}, library, nil},
-		{"runtime/disk/blockcopy", []string{"runtime", "runtime/fstree"}, library, nil},
-		{"runtime/idmap", []string{"runtime"}, library, nil},
+		{"runtime/disk/blockcopy", []string{"runtime", "runtime/files/fstree"}, library, nil},
+		{"runtime/rootfs/idmap", []string{"runtime"}, library, nil},
 		{"runtime/disk/blocktrace", []string{"runtime"}, library, nil},
-		{"runtime/disk/standby", []string{"runtime", "runtime/disk/blockcopy", "runtime/atomicfile"}, library, nil},
+		{"runtime/disk/standby", []string{"runtime", "runtime/disk/blockcopy", "runtime/sys/atomicfile"}, library, nil},
 		{"runtime/disk/anondev", []string{"runtime"}, library, nil},
-		{"runtime/cpu", []string{"runtime"}, "it only describes the CPU", nil},
-		{"runtime/openfiles", nil, library, nil},
-		{"runtime/handover", nil, library, nil},
-		{"runtime/wait", nil, "every package may import it, so it imports nothing of ours", nil},
-		{"runtime/format/...", nil, "every package may import it, so it knows no stored data", nil},
-		{"runtime/rootdir", nil, library, nil},
-		{"runtime/packet", nil, library, nil},
-		{"runtime/nested", []string{"runtime", "runtime/fstree", "runtime/idmap"}, library, nil},
-		{"runtime/guest", []string{"runtime"}, library, nil},
-		{"runtime/fstree", []string{"runtime", "runtime/tarfile"}, "it is a library for hosts and for the client", nil},
-		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
+		{"runtime/host/cpu", []string{"runtime"}, "it only describes the CPU", nil},
+		{"runtime/checkpoint/openfiles", nil, library, nil},
+		{"runtime/host/handover", nil, library, nil},
+		{"runtime/sys/wait", nil, "every package may import it, so it imports nothing of ours", nil},
+		{"runtime/sys/format/...", nil, "every package may import it, so it knows no stored data", nil},
+		{"runtime/files/rootdir", nil, library, nil},
+		{"runtime/network/packet", nil, library, nil},
+		{"runtime/rootfs/nested", []string{"runtime", "runtime/files/fstree", "runtime/rootfs/idmap"}, library, nil},
+		{"runtime/rootfs/guest", []string{"runtime"}, library, nil},
+		{"runtime/files/fstree", []string{"runtime", "runtime/files/tarfile"}, "it is a library for hosts and for the client", nil},
+		{"runtime/files/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
 		{
-			"runtime/criu",
-			[]string{"runtime", "runtime/criu/..."},
-			"the packages below runtime/criu are parts of that adapter", nil,
+			"runtime/checkpoint/criu",
+			[]string{"runtime", "runtime/checkpoint/criu/..."},
+			"the packages below runtime/checkpoint/criu are parts of that adapter", nil,
 		},
-		{"runtime/criu/proc", []string{"runtime"}, library, nil},
-		{"runtime/criu/imagefile", nil, library, nil},
+		{"runtime/sys/proc", []string{"runtime"}, library, nil},
+		{"runtime/checkpoint/imagefile", nil, library, nil},
 		{
-			"runtime/criu/tracer",
-			[]string{"runtime", "runtime/criu/proc", "runtime/criu/imagefile"},
+			"runtime/checkpoint/keep/tracer",
+			[]string{"runtime", "runtime/sys/proc", "runtime/checkpoint/imagefile"},
 			"its helper process needs nothing of a dump", nil,
 		},
 		{
-			"runtime/criu/repair", []string{
-				"runtime", "runtime/criu/proc", "runtime/criu/imagefile", "runtime/criu/scan",
-			}, "only runtime/criu talks to CRIU", nil,
+			"runtime/checkpoint/keep/repair", []string{
+				"runtime", "runtime/sys/proc", "runtime/checkpoint/imagefile", "runtime/checkpoint/scan",
+			}, "only runtime/checkpoint/criu talks to CRIU", nil,
 		},
 		{
-			"runtime/criu/...", []string{
-				"runtime", "runtime/criu/proc", "runtime/criu/procstate", "runtime/criu/taskinfo",
-				"runtime/criu/inflight", "runtime/criu/inject", "runtime/packet", "runtime/nested",
+			"runtime/checkpoint/criu/...", []string{
+				"runtime", "runtime/sys/proc", "runtime/checkpoint/keep/procstate", "runtime/sys/taskinfo",
+				"runtime/checkpoint/keep/inflight", "runtime/sys/inject", "runtime/network/packet", "runtime/rootfs/nested",
 			}, "they work on processes, and neither talk to CRIU nor edit its images", nil,
 		},
 		{
 			"runtime/network",
-			[]string{"runtime", "runtime/network/...", "runtime/packet"},
+			[]string{"runtime", "runtime/network/...", "runtime/network/packet"},
 			"the packages below runtime/network are parts of that adapter", nil,
 		},
-		{"runtime/network/wireguard", []string{"runtime", "runtime/atomicfile"}, library, nil},
+		{"runtime/network/wireguard", []string{"runtime", "runtime/sys/atomicfile"}, library, nil},
 		{
 			"runtime/network/...", []string{
-				"runtime", "runtime/network/naming", "runtime/network/flows", "runtime/packet",
+				"runtime", "runtime/network/naming", "runtime/network/flows", "runtime/network/packet",
 			}, "only runtime/network combines links, rules and a container's own state", nil,
 		},
 		{
 			"runtime/engine/...", []string{
-				"runtime", "runtime/engine/...", "runtime/openfiles", "runtime/rootdir", "runtime/atomicfile",
-				"runtime/nested",
+				"runtime", "runtime/engine/...", "runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/sys/atomicfile",
+				"runtime/rootfs/nested",
 			}, "the engine knows adapters only through interfaces", nil,
 		},
 		{
 			"runtime/...", []string{
-				"runtime", "runtime/guest", "runtime/fstree", "runtime/tarfile", "runtime/idmap", "runtime/disk/loop",
-				"runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/openfiles",
-				"runtime/rootdir", "runtime/nested",
+				"runtime", "runtime/rootfs/guest", "runtime/files/fstree", "runtime/files/tarfile", "runtime/rootfs/idmap", "runtime/disk/loop",
+				"runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/anondev", "runtime/checkpoint/openfiles",
+				"runtime/files/rootdir", "runtime/rootfs/nested",
 			}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil,
 		},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
@@ -276,18 +276,18 @@ func rules() []rule {
 		},
 		{
 			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
-				"runtime/idmap", "runtime/openfiles", "runtime/rootdir", "runtime/tarfile", "runtime/nested"),
+				"runtime/rootfs/idmap", "runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/files/tarfile", "runtime/rootfs/nested"),
 			"it reaches the leader only through the store, and copies files between layers itself", nil,
 		},
 		{
-			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/backup/...",
-				"runtime/disk/blockcopy", "runtime/inside", "runtime/disk/loop", "runtime/tarfile", "runtime/nested"),
+			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/files/backup/...",
+				"runtime/disk/blockcopy", "runtime/rootfs/inside", "runtime/disk/loop", "runtime/files/tarfile", "runtime/rootfs/nested"),
 			"it reaches the leader only through the store, and works on files itself", nil,
 		},
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
-				"scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/rootdir",
-				"runtime/disk/standby", "runtime/nested"),
+				"scheduler/load", "migrate/...", "runtime/image", "runtime/disk/blockcopy", "runtime/files/rootdir",
+				"runtime/disk/standby", "runtime/rootfs/nested"),
 			"a worker reaches the leader only through the store and peers, and its host only through interfaces", nil,
 		},
 		{
@@ -322,20 +322,20 @@ func rules() []rule {
 			"the demo builds a template and runs a lab", nil,
 		},
 		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent", nil},
-		{cliDir + "/backup", append(commands, "runtime/atomicfile"), "an export replaces a local file", nil},
+		{cliDir + "/backup", append(commands, "runtime/sys/atomicfile"), "an export replaces a local file", nil},
 		{cliDir + "/simplestreams", nil, "it only reads an image server", nil},
 		{
-			cliDir + "/importer", append(commands, "runtime/image", "runtime/tarfile", "cmd/vzcluster/vzctl"),
+			cliDir + "/importer", append(commands, "runtime/image", "runtime/files/tarfile", "cmd/vzcluster/vzctl"),
 			"dumps are read locally", nil,
 		},
 		{cliDir + "/storage", append(commands, "runtime/image"), "templates are built and verified locally", nil},
 		{
-			cliDir + "/...", append(commands, "runtime/fstree", "runtime/tarfile"),
+			cliDir + "/...", append(commands, "runtime/files/fstree", "runtime/files/tarfile"),
 			"client commands use only the API", nil,
 		},
 		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands", nil},
 		{"runtime/testenv", nil, "the tests of every package may import it, so it imports nothing of ours", nil},
-		{"runtime/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
+		{"runtime/sys/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"cmd/...", []string{"..."}, "programs wire", nil},
 	}
 }
@@ -368,7 +368,7 @@ func importFaults(all []goFile) []string {
 			if ours == "agent/agenttest" {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
-			} else if is && ours != "runtime/atomicfile" && ours != "runtime/wait" && ours != "runtime/format" &&
+			} else if is && ours != "runtime/sys/atomicfile" && ours != "runtime/sys/wait" && ours != "runtime/sys/format" &&
 				!slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
@@ -381,7 +381,7 @@ func importFaults(all []goFile) []string {
 // confined lists third-party packages and their permitted importers, so that each can be replaced in one place.
 func confined() map[string][]string {
 	return map[string][]string{
-		"github.com/google/renameio":    {"runtime/atomicfile"},
+		"github.com/google/renameio":    {"runtime/sys/atomicfile"},
 		"github.com/danielgtaylor/huma": {"agent/api/openapi"},
 		"github.com/urfave/cli":         {"cmd/..."},
 		// agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
@@ -392,7 +392,7 @@ func confined() map[string][]string {
 		"github.com/wneessen/go-mail":      {"agent/notify"},
 		"github.com/prometheus":            {"agent/metrics"},
 		"github.com/containerd/cgroups":    {"runtime/cgroup"},
-		"github.com/checkpoint-restore":    {"runtime/criu"},
+		"github.com/checkpoint-restore":    {"runtime/checkpoint/criu"},
 
 		"github.com/hashicorp/terraform-plugin-framework": {providerDir},
 		"github.com/hashicorp/terraform-plugin-go":        {providerDir},
@@ -539,7 +539,7 @@ func TestArchitectureCanFail(t *testing.T) {
 		"adapter on its contract":   {"cluster/gossip/x.go", fine + ours("cluster"), ""},
 		"cluster knows a host":      {"cluster/x.go", fine + ours("runtime"), "cluster/x.go imports runtime"},
 		"runtime knows the cluster": {"runtime/x.go", fine + ours("cluster"), "runtime/x.go imports cluster"},
-		"adapters know each other":  {"runtime/runc/x.go", fine + ours("runtime/criu"), "imports runtime/criu"},
+		"adapters know each other":  {"runtime/runc/x.go", fine + ours("runtime/checkpoint/criu"), "imports runtime/checkpoint/criu"},
 		"cluster's adapters do":     {"cluster/gossip/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
 		"engine knows an adapter":   {"runtime/engine/x.go", fine + ours("runtime/network"), "imports runtime/network"},
 		"scheduler knows the agent": {"scheduler/x.go", fine + ours("agent"), "scheduler/x.go imports agent"},

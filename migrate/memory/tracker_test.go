@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

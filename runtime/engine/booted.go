@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // bootedMessage is what systemd writes to the boot log when every unit of the boot has started or failed.

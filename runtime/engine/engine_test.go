@@ -19,8 +19,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
-	"github.com/vzcluster/vzcluster/runtime/criu"
-	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/image"

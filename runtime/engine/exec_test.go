@@ -122,7 +122,7 @@ func TestProgramMatchesItsSource(t *testing.T) {
 		strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)
 	}
-	for _, source := range []string{"session/helper", "supervisor/init", "../criu/exitkill"} {
+	for _, source := range []string{"session/helper", "supervisor/init", "../checkpoint/criu/exitkill"} {
 		name, dir := filepath.Base(source)+"-"+goruntime.GOARCH, t.TempDir()
 		if out, err := exec.Command("make", "-C", source, "OUT="+dir, dir+"/"+name).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/reaper"
+	"github.com/vzcluster/vzcluster/runtime/host/reaper"
 )
 
 // A reboot, a halt and a killed init are told apart: by init's exit status as its parent, and later by its log.

@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
-	"github.com/vzcluster/vzcluster/runtime/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 )
 
 // Lifecycle starts and stops containers.

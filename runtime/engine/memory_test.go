@@ -17,7 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

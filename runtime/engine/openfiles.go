@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/openfiles"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
 )
 
 // openFilesImage is the file of a checkpoint that holds the versions of its open files in volumes and host directories.

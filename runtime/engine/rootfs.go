@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // RootFS mounts the root file systems of containers and gives the host access to them.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/format"
-	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
 )
 
 // counting starts a counter in a file of the container and returns a function that reads it.

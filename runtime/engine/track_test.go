@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/criu/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

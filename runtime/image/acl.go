@@ -11,8 +11,8 @@ import (
 	"path"
 	"slices"
 
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 const (

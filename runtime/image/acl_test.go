@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile/tartest"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
-	"github.com/vzcluster/vzcluster/runtime/tarfile/tartest"
 )
 
 // sampleRoot is a root file system with ACLs and sparse files.

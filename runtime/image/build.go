@@ -24,8 +24,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // DefaultCacheDir is where Build caches archives.

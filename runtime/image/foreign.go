@@ -17,7 +17,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // Paths in the archives of other systems.

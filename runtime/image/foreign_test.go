@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // registryPrefix marks a source as an image in a registry.

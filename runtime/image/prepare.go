@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
 )
 
 // sandbox is a systemd drop-in for all services. Each of these options gives a service its own namespace or mounts,

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 const (

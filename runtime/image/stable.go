@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 )
 
 // errChanged returns the error for a source that changed during the import. The template would be an inconsistent mix.

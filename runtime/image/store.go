@@ -28,8 +28,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Parts of a template's directory.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // TarDir writes a local directory as a tar archive for Import. It keeps numeric owners, extended attributes, ACLs,

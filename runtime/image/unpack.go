@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // maxPathBytes limits the memory for the paths that an import keeps until its end. Each path counts with pathOverhead.

@@ -18,9 +18,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
-	"github.com/vzcluster/vzcluster/runtime/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 func with(e imagetest.Entry, x tarfile.Xattrs) imagetest.Entry {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // hostMountsDir contains the mount points of MountOnHost: one for the root and one per snapshot.

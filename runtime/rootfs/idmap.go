@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/idmap"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
 )
 
 // mapping is the user namespace for a container's idmapped mounts. It is cached because creating it takes a process,

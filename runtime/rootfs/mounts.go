@@ -14,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/idmap"
-	"github.com/vzcluster/vzcluster/runtime/nested"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // nestedCopy is the directory of a layer's image that holds an incomplete copy of a data directory.

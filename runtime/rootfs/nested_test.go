@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // bootWith boots the container with or without nesting.

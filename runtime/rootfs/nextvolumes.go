@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // The next image of a volume is the file next.SOURCE.img beside the next layer. It is created after that layer and

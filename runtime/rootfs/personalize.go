@@ -23,10 +23,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/guest"
-	"github.com/vzcluster/vzcluster/runtime/rootdir"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.

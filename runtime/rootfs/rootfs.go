@@ -28,7 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // busyWait bounds how long Mount waits for the kernel to release a layer. The mount namespace of a dead container is

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // These empty files are next to volumeData. They are part of the image, so migrations and standbys copy them.

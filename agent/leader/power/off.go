@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // offTimeout limits one attempt to switch a failed host off.

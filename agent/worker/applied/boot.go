@@ -9,7 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // bootFile lists the containers that were here at boot, until all are handled. It lets the next agent continue if this

@@ -19,7 +19,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Records holds the applied states of a host. It is safe for concurrent use.

@@ -18,9 +18,9 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/backup"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // A backup file is a tar archive in a single zstd frame with a checksum, so that a reader notices a missing end and any

@@ -18,11 +18,11 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/backup"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/inside"
-	"github.com/vzcluster/vzcluster/runtime/nested"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/inside"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // Files writes a file or directory to w as a tar archive, as the container saw it: from its layer, its template or a

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // The files of a backup, apart from those of package tree.

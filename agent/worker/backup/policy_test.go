@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // checkDropped restores a backup with the device /disk, and with a directory /marked that has trusted.note.

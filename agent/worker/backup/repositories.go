@@ -27,8 +27,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
-	restic "github.com/vzcluster/vzcluster/runtime/backup"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // Repositories works on the repositories of targets from this host. It is safe for concurrent use.

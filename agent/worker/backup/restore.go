@@ -13,10 +13,10 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
-	restic "github.com/vzcluster/vzcluster/runtime/backup"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // source is a backup that is being read, from a repository or from a file. Its methods are called in this order.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/inside"
+	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/inside"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 

@@ -22,9 +22,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
-	"github.com/vzcluster/vzcluster/runtime/mounttest"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
 func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }

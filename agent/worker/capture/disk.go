@@ -13,7 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/nested"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // fileID identifies a file among all disks of a container.

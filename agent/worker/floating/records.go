@@ -9,7 +9,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // records is a file with one value for each network. Its methods may be called concurrently.

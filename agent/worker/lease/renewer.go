@@ -28,8 +28,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Renewer holds the leases of this host's containers. Set all exported fields, then call Open.

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // ageTick is the time that one Expiry.Tick counts.

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/idmap"
-	"github.com/vzcluster/vzcluster/runtime/nested"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
 // keeper copies paths from the upper directory of a container into that of its next layer.

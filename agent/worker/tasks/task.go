@@ -14,9 +14,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // partialSuffix ends the name of a snapshot that is not complete yet.

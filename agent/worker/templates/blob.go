@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // An interrupted download is resumed up to maxResumes times, each after resumeDelay.

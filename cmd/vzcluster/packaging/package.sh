@@ -76,7 +76,7 @@ add_licenses() {
 	modules='{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}{{end}}'
 	put "$here/copyright" share/doc/vzcluster/copyright
 	install -D -m 644 -t "$doc/source" "$cache/criu-source.tar.xz" "$here/programs.sh"
-	install -D -m 644 -t "$doc/source/criu" "$here"/criu/*
+	install -D -m 644 -t "$doc/source/criu" runtime/checkpoint/criu/patches/*
 	tar -x -f "$cache/criu-source.tar.xz" -C "$work" --strip-components=1 \
 		--wildcards --no-wildcards-match-slash '*/COPYING'
 	{

@@ -81,13 +81,13 @@ func TestPatchesOfCRIUNeedTheirContext(t *testing.T) {
 	dir := t.TempDir()
 	const unpack = `rm -rf criu-*; tar -x -f "${VZCLUSTER_CACHE:-/var/cache/vzcluster}/criu-source.tar.xz"; cd criu-*; `
 	got := sh(t, dir, unpack+`sed -i '1i /* a new line */' criu/*.c
-		sh "$PACKAGING/criu/extend.sh" .
+		sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .
 		head -n 1 criu/cr-service.c`)
 	if want := `"vzcluster counters devices nodev omit quick share stage streams"`; !strings.HasSuffix(got, want) {
 		t.Errorf("CRIU would report %s, want %s", got, want)
 	}
 	got = sh(t, dir, unpack+`sed -i 's/rst_file_params/renamed/' criu/eventfd.c
-		if sh "$PACKAGING/criu/extend.sh" .; then exit 1; fi`)
+		if sh "$PACKAGING/../../../runtime/checkpoint/criu/patches/extend.sh" .; then exit 1; fi`)
 	if !strings.Contains(got, "counters-eventfd.patch does not apply") {
 		t.Errorf("the script printed %q", got)
 	}

@@ -41,7 +41,7 @@ CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 GO=${GO:-go}
 wanted=${*:-criu runc restic}
 checkout=$(cd "$(dirname "$0")/../../.." && pwd)
-extensions=$(cd "$(dirname "$0")/criu" && pwd)
+extensions=$checkout/runtime/checkpoint/criu/patches
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { say "$*" >&2; exit 1; }

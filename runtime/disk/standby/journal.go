@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // journal is a sync that is being received. Its file holds one line with the disks as JSON, and then one pass of

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
 
 // Images implements runtime.Storage. The zero value reserves space and logs nothing.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/packet"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // A TCP end accepts a reset only with the exact sequence number (RFC 5961), which the conntrack table does not show.

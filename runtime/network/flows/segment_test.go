@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/packet"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // agent/e2e/nat_test.go checks that kernels accept the segments.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/packet"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 // etherHeader is the length of an Ethernet header.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/packet"
+	"github.com/vzcluster/vzcluster/runtime/network/packet"
 )
 
 var (

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/wait"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Env is a command's access to the outside world. Tests replace its fields.

@@ -16,13 +16,13 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/cpu"
-	"github.com/vzcluster/vzcluster/runtime/criu"
-	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 	"github.com/vzcluster/vzcluster/runtime/disk/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
-	"github.com/vzcluster/vzcluster/runtime/doctor"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/host/cpu"
+	"github.com/vzcluster/vzcluster/runtime/host/doctor"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
 func doctorCommand() *cli.Command {

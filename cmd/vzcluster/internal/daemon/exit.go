@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime/handover"
+	"github.com/vzcluster/vzcluster/runtime/host/handover"
 	"github.com/vzcluster/vzcluster/runtime/network"
 )
 

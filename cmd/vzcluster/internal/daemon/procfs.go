@@ -9,8 +9,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/cgroup/procfs"
 	"github.com/vzcluster/vzcluster/runtime/engine"
-	"github.com/vzcluster/vzcluster/runtime/procfs"
 )
 
 // procFSCommand is started by the agent to serve /proc files that reflect each container's limits.

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/image"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // maxID is the highest user or group ID in a container.

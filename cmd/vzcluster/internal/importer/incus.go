@@ -14,8 +14,8 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/image"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // incusIndex is the index.yaml of an export of Incus or LXD.

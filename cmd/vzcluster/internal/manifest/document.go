@@ -20,7 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
 )
 
 // document describes one container. Omitted settings are left unchanged.

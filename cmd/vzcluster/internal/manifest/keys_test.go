@@ -19,8 +19,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/format"
-	"github.com/vzcluster/vzcluster/runtime/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
 )
 
 // A flag of create or set that is no setting cannot be in a manifest, so it needs a reason here.

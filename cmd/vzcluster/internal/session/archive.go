@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/vzcluster/vzcluster/runtime/fstree"
-	"github.com/vzcluster/vzcluster/runtime/tarfile"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 
 // packTree writes a local file or directory as a tar archive. Entry names start with its base name. The host drops

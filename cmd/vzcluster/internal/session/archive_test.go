@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/tarfile/tartest"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile/tartest"
 )
 
 func TestCpKeepsACLsAndHoles(t *testing.T) {

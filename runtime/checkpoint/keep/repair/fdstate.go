@@ -1,0 +1,119 @@
+package repair
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// fdStateImage is our image of descriptor state.
+const fdStateImage = "vz-fdstate.img"
+
+// Upper bounds per kind of descriptor. Further ones are restored without our corrections.
+const (
+	maxFDStates    = 1 << 16
+	maxFDStateSize = 16 << 20 // bytes of the image
+)
+
+// fdState is the state of open files that CRIU's images omit or get wrong.
+type fdState struct {
+	Timers   []absoluteTimer
+	Triggers []psiTrigger
+	Streams  []journalStream
+}
+
+// saveFDState writes fdStateImage. It also makes the kernel update expired timers, so that CRIU sees their tick count
+// and next expiry. The processes must be frozen.
+func saveFDState(pids []int, images string) error {
+	var all fdState
+	for _, pid := range pids {
+		all.add(pid)
+	}
+	if len(all.Timers)+len(all.Triggers)+len(all.Streams) == 0 {
+		return nil
+	}
+	all.Timers, all.Triggers =
+		all.Timers[:min(len(all.Timers), maxFDStates)], all.Triggers[:min(len(all.Triggers), maxFDStates)]
+	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
+	if err := imagefile.WriteJSON(filepath.Join(images, fdStateImage), all); err != nil {
+		return fmt.Errorf("failed to record the container's timers: %w", err)
+	}
+	return nil
+}
+
+// add adds the descriptors of a process.
+func (o *fdState) add(pid int) {
+	fds, _ := runtime.Descriptors(pid)
+	process, journal := -1, isJournal(pid)
+	for _, f := range fds {
+		fd, target := f.FD, f.Target
+		if journal && strings.HasPrefix(target, "socket:") {
+			o.Streams = append(o.Streams, journalStream{proc.Status(pid).InnerPID(), fd, streamName(pid, fd)})
+		}
+		if target != timerLink && !isPressure(target) {
+			continue
+		}
+		if target != timerLink {
+			o.Triggers = append(o.Triggers, psiTrigger{PID: proc.Status(pid).InnerPID(), FD: fd})
+			continue
+		}
+		if process < 0 {
+			var err error
+			if process, err = unix.PidfdOpen(pid, 0); err != nil {
+				return // it has exited
+			}
+			defer unix.Close(process)
+		}
+		if m, ok := refreshTimer(process, fd); ok {
+			m.PID = proc.Status(pid).InnerPID()
+			o.Timers = append(o.Timers, m)
+		}
+	}
+}
+
+// RestoreDescriptors applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not
+// of the recorded kind.
+func RestoreDescriptors(pids []int, images string) error {
+	var all fdState
+	found, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &all)
+	if err != nil {
+		return fmt.Errorf("failed to read the container's timers: %w", err)
+	}
+	if !found {
+		return nil
+	}
+	of := map[int][]func(process int){}
+	for _, m := range all.Timers {
+		of[m.PID] = append(of[m.PID], m.set)
+	}
+	for _, t := range all.Triggers {
+		of[t.PID] = append(of[t.PID], t.set)
+	}
+	for _, pid := range pids {
+		inside := proc.Status(pid).InnerPID()
+		if its := slices.DeleteFunc(slices.Clone(all.Streams),
+			func(s journalStream) bool { return s.PID != inside }); len(its) > 0 {
+			renameStreams(pid, its)
+		}
+		some := of[inside]
+		if len(some) == 0 {
+			continue
+		}
+		process, err := unix.PidfdOpen(pid, 0)
+		if err != nil {
+			return fmt.Errorf("failed to set the timers of process %d: %w", pid, err)
+		}
+		for _, set := range some {
+			set(process)
+		}
+		unix.Close(process)
+	}
+	return nil
+}

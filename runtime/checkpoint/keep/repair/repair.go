@@ -1,0 +1,153 @@
+// Package repair corrects what CRIU would dump or restore wrongly: deleted and watched files, timers, pressure
+// triggers, the cgroups inside a container, its next PID, and what systemd remembers of them. It edits CRIU's images
+// and adds its own. The state that must be set from inside a process belongs to package procstate.
+//
+// The one rule for callers: the processes must not run during a call, unless its comment allows that.
+package repair
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// Record saves the state of descriptors and cgroups that CRIU's images omit.
+func Record(ct runtime.Checkpoint, pids []int, images string) error {
+	return errors.Join(saveFDState(pids, images), dumpSubCgroups(ct, images))
+}
+
+// Files is the part of a dump that handles deleted and watched files. The zero value is ready to use.
+type Files struct {
+	watchPins
+	deletedDump
+}
+
+// Inspect examines the files of the processes. It is called when they are frozen, and may be called once before that:
+// the second call then need not repeat the searches of the first.
+func (d *Files) Inspect(ct runtime.Checkpoint, init int, pids []int, frozen bool) error {
+	var refs fileRefs
+	for _, pid := range pids {
+		refs.add(pid)
+	}
+	if frozen { // first, because the searches below can cause events
+		if err := scan.CheckQueues(refs.watchers); err != nil {
+			return err
+		}
+	}
+	if err := d.pin(ct, init, refs.watchers); err != nil {
+		return fmt.Errorf("failed to find the container's watched files: %w", err)
+	}
+	if err := d.plan(ct, init, pids, refs.deleted); err != nil {
+		return fmt.Errorf("failed to find the container's deleted files: %w", err)
+	}
+	return nil
+}
+
+// EditImages corrects what CRIU has written about open files. Its images are complete.
+func (d *Files) EditImages(images string) error {
+	files, err := readEntryImage(filepath.Join(images, filesImage), imagefile.Files)
+	if err != nil {
+		return err
+	}
+	remaps, err := readEntryImage(filepath.Join(images, remapImage), imagefile.Remap)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(d.editFiles(files, remaps), separateExecutables(images, files, remaps)); err != nil {
+		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
+	}
+	return errors.Join(files.write(), remaps.write())
+}
+
+// entryImage is an image of CRIU that is written back only if it has changed.
+type entryImage struct {
+	file    string
+	magic   imagefile.Magic
+	entries []imagefile.Message
+	changed bool
+}
+
+// readEntryImage reads an image. One that does not exist has no entries: CRIU writes no empty images.
+func readEntryImage(file string, magic imagefile.Magic) (*entryImage, error) {
+	b, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	entries, ok := magic.Decode(b)
+	if !ok && len(b) > 0 {
+		return nil, imagefile.Invalid(file)
+	}
+	return &entryImage{file: file, magic: magic, entries: entries}, nil
+}
+
+func (im *entryImage) set(i int, entry imagefile.Message) { im.entries[i], im.changed = entry, true }
+
+func (im *entryImage) add(entry imagefile.Message) {
+	im.entries, im.changed = append(im.entries, entry), true
+}
+
+func (im *entryImage) write() error {
+	if !im.changed {
+		return nil
+	}
+	return im.magic.Write(im.file, im.entries...)
+}
+
+// fileRefs lists the files of processes that need attention in a dump.
+type fileRefs struct {
+	deleted  []procLink
+	watchers []scan.Queue
+}
+
+// procLink is a link in /proc to a file that a process uses.
+type procLink struct{ link, target string }
+
+// add adds the descriptors, mappings, executable and directories of a process. It ignores a process that has exited.
+func (r *fileRefs) add(pid int) {
+	dir := proc.Path(pid, "")
+	fds, _ := runtime.Descriptors(pid)
+	for _, fd := range fds {
+		r.addTarget(dir+"fd/"+strconv.Itoa(fd.FD), fd.Target)
+		if fd.Target == proc.Inotify || fd.Target == proc.Fanotify {
+			r.watchers = append(r.watchers, scan.Queue{PID: pid, FD: fd.FD})
+		}
+	}
+	for _, name := range []string{"exe", "cwd", "root"} {
+		r.addLink(dir + name)
+	}
+	for line := range strings.Lines(proc.Read(pid, "maps")) {
+		var start, end uint64
+		if !strings.HasSuffix(line, proc.Deleted+"\n") || isAnonymous(line[max(0, strings.IndexByte(line, '/')):]) {
+			continue
+		}
+		if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err == nil {
+			r.addLink(fmt.Sprintf("%smap_files/%x-%x", dir, start, end))
+		}
+	}
+}
+
+func (r *fileRefs) addLink(link string) {
+	target, _ := os.Readlink(link)
+	r.addTarget(link, target)
+}
+
+func (r *fileRefs) addTarget(link, target string) {
+	if strings.HasSuffix(target, proc.Deleted) && !isAnonymous(target) {
+		r.deleted = append(r.deleted, procLink{link, target})
+	}
+}
+
+// isAnonymous reports whether the kernel shows this path for memory that never had a name.
+func isAnonymous(target string) bool {
+	return strings.HasPrefix(target, "/memfd:") || strings.HasPrefix(target, "/SYSV") ||
+		strings.HasPrefix(target, "/dev/zero"+proc.Deleted) || strings.HasPrefix(target, "/[aio]")
+}

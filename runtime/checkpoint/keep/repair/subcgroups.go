@@ -1,0 +1,221 @@
+package repair
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+)
+
+// subCgroupsImage lists the cgroups below the container's, with their owners and limits. CRIU recreates only those that
+// have processes, but systemd uses the empty ones too. CRIU also drops the limits of cgroup v2 and the owners of most
+// files.
+const subCgroupsImage = "vz-cgroups.img"
+
+// subCgroup describes one cgroup of a container.
+type subCgroup struct {
+	Name string `json:"name"` // relative to the container's cgroup, which is "."
+	// by file name; only values that differ from the kernel's defaults
+	Limits      map[string]string `json:"limits,omitempty"`
+	Controllers string            `json:"controllers,omitempty"` // enabled for its children
+	Hierarchy   string            `json:"hierarchy,omitempty"`   // a key of managedCgroups
+	Access      cgroupAccess      `json:"access"`
+}
+
+// limits returns the limit files that systemd in a container writes, with the kernel's defaults.
+func limits() map[string]string {
+	return map[string]string{
+		"cpu.max": "max 100000", "cpu.weight": "100", "io.weight": "default 100", "pids.max": "max",
+		"memory.high": "max", "memory.max": "max", "memory.swap.max": "max", "memory.low": "0", "memory.min": "0",
+		"memory.oom.group": "0",
+	}
+}
+
+const controllersFile = "cgroup.subtree_control"
+
+// Upper bounds for a container's cgroups, far above what systemd creates.
+const (
+	maxSubCgroups     = 4096
+	maxSubCgroupsSize = 16 << 20 // bytes of the image
+)
+
+// managedCgroups returns the container's cgroup in each hierarchy that the container manages, by the name of the
+// hierarchy. On a host with cgroup v2 only, that name is empty.
+func managedCgroups(ct runtime.Checkpoint) map[string]string {
+	if ct.Unified() {
+		return map[string]string{"": ct.Freezer}
+	}
+	dirs := map[string]string{}
+	for _, name := range []string{"systemd", "unified", "devices"} {
+		dir := filepath.Join(filepath.Dir(ct.Hierarchy()), name, ct.Cgroup)
+		if _, err := os.Stat(dir); err == nil {
+			dirs[name] = dir
+		}
+	}
+	return dirs
+}
+
+// dumpSubCgroups writes subCgroupsImage.
+func dumpSubCgroups(ct runtime.Checkpoint, images string) error {
+	var cgroups []subCgroup
+	for hierarchy, top := range managedCgroups(ct) {
+		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
+			if err != nil || !d.IsDir() || hierarchy != "" && path == top {
+				return err
+			}
+			if len(cgroups) > maxSubCgroups {
+				return fmt.Errorf("there are more than %d", maxSubCgroups)
+			}
+			rel, err := filepath.Rel(top, path)
+			if err != nil {
+				return err
+			}
+			f, err := describeSubCgroup(path, subCgroup{Name: rel, Hierarchy: hierarchy})
+			cgroups = append(cgroups, f)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("failed to list the container's cgroups: %w", err)
+		}
+	}
+	if len(cgroups) == 0 {
+		return nil
+	}
+	if err := imagefile.WriteJSON(filepath.Join(images, subCgroupsImage), cgroups); err != nil {
+		return fmt.Errorf("failed to record the container's cgroups: %w", err)
+	}
+	return nil
+}
+
+// describeSubCgroup reads the settings of one cgroup. It skips the limits of the container's own cgroup, which the host
+// sets.
+func describeSubCgroup(path string, f subCgroup) (_ subCgroup, err error) {
+	// On v1 these hierarchies have no controllers.
+	if f.Access, err = readAccess(path); err != nil || f.Hierarchy != "" {
+		return f, err
+	}
+	if f.Controllers, err = readSetting(path, controllersFile); err != nil || f.Name == "." {
+		return f, err
+	}
+	for file, usual := range limits() {
+		v, err := readSetting(path, file)
+		if err != nil {
+			return f, err
+		}
+		if v != "" && v != usual {
+			if f.Limits == nil {
+				f.Limits = map[string]string{}
+			}
+			f.Limits[file] = v
+		}
+	}
+	return f, nil
+}
+
+// readSetting reads a cgroup file. It returns "" if the file is missing because its controller is disabled.
+func readSetting(path, file string) (string, error) {
+	b, err := os.ReadFile(filepath.Join(path, file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return strings.TrimSpace(string(b)), err
+}
+
+// RestoreCgroups creates the cgroups that Record has saved, parents first, and reports whether one of them limits
+// memory. The list comes from another host.
+//
+// The returned function sets their limits. Call it only after init has reached its cgroup: init passes through the
+// container's own cgroup, which accepts no process once it enables controllers for its children.
+func RestoreCgroups(ct runtime.Checkpoint, images string) (limitsMemory bool, limit func() error, err error) {
+	var cgroups []subCgroup
+	if _, err := imagefile.ReadJSON(filepath.Join(images, subCgroupsImage), maxSubCgroupsSize, &cgroups); err != nil {
+		return false, nil, fmt.Errorf("failed to read the container's cgroups: %w", err)
+	}
+	tops := managedCgroups(ct)
+	if len(cgroups) > maxSubCgroups+1 ||
+		slices.ContainsFunc(cgroups, func(f subCgroup) bool { return tops[f.Hierarchy] == "" }) {
+		return false, nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks",
+			len(cgroups))
+	}
+	each := func(hierarchy string, do func(*os.Root, subCgroup, uint32) error) error {
+		root, err := os.OpenRoot(tops[hierarchy])
+		if err != nil {
+			return fmt.Errorf("failed to create the container's cgroups: %w", err)
+		}
+		defer root.Close()
+		for _, f := range cgroups {
+			if f.Hierarchy != hierarchy {
+				continue
+			}
+			if err := do(root, f, ct.UID); err != nil {
+				return fmt.Errorf("failed to create the container's cgroup %q: %w", f.Name, err)
+			}
+		}
+		return nil
+	}
+	for hierarchy := range tops {
+		if err := each(hierarchy, createSubCgroup); err != nil {
+			return false, nil, err
+		}
+	}
+	limitsMemory = slices.ContainsFunc(cgroups, func(c subCgroup) bool {
+		return c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
+	})
+	if !ct.Unified() {
+		return limitsMemory, func() error { return nil }, nil
+	}
+	return limitsMemory, func() error { return each("", limitSubCgroup) }, nil
+}
+
+// createSubCgroup creates one cgroup, whose parent must exist. It sets the owners immediately: processes have cgroup
+// files open for writing, and CRIU reopens them as the container's root user.
+func createSubCgroup(root *os.Root, f subCgroup, base uint32) error {
+	if !filepath.IsLocal(f.Name) {
+		return errors.New("invalid name")
+	}
+	known := limits()
+	for file := range f.Limits {
+		if _, ok := known[file]; !ok || f.Name == "." {
+			return fmt.Errorf("%q is not a limit that it may set", file)
+		}
+	}
+	if f.Name == "." {
+		return nil
+	}
+	if err := root.Mkdir(f.Name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return f.Access.apply(root, f.Name, base)
+}
+
+// limitSubCgroup sets the limits of a cgroup and enables controllers for its children. Its parent must already have
+// enabled the controllers.
+func limitSubCgroup(root *os.Root, f subCgroup, base uint32) error {
+	if f.Name != "." { // the controllers' files have appeared since createSubCgroup
+		if err := f.Access.apply(root, f.Name, base); err != nil {
+			return err
+		}
+	}
+	for file, v := range f.Limits {
+		if err := root.WriteFile(filepath.Join(f.Name, file), []byte(v), 0); err != nil {
+			return fmt.Errorf("failed to set a limit: %w", err)
+		}
+	}
+	var on []string
+	for _, c := range strings.Fields(f.Controllers) {
+		on = append(on, "+"+c)
+	}
+	if len(on) == 0 {
+		return nil
+	}
+	if err := root.WriteFile(filepath.Join(f.Name, controllersFile), []byte(strings.Join(on, " ")), 0); err != nil {
+		return fmt.Errorf("failed to enable %s: %w", f.Controllers, err)
+	}
+	return nil
+}

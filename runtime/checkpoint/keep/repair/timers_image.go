@@ -1,0 +1,77 @@
+package repair
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+)
+
+// filesImage is CRIU's image of open files.
+const (
+	filesImage  = "files.img"
+	maxFilesImg = 256 << 20
+)
+
+// originalFilesImage keeps the unmodified filesImage, because a restore may be retried.
+const originalFilesImage = "vz-files.img"
+
+// FixTimers corrects the timers in the images before a restore. It is idempotent.
+func FixTimers(images string) error {
+	file, kept := filepath.Join(images, filesImage), filepath.Join(images, originalFilesImage)
+	from := kept
+	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
+		from = file
+	}
+	b, err := imagefile.Read(from, maxFilesImg)
+	if err != nil {
+		return err
+	}
+	b, changed, err := fixTimers(b)
+	if err != nil || !changed && from == file {
+		return err
+	}
+	if from == file {
+		err = os.Rename(file, kept)
+	}
+	if err == nil {
+		err = os.WriteFile(file, b, 0o644)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to edit the checkpoint's open files: %w", err)
+	}
+	return nil
+}
+
+// fixTimers corrects the timers in an image.
+func fixTimers(image []byte) (out []byte, changed bool, err error) {
+	const filesTimer = 12 // in file_entry
+	entries, ok := imagefile.Files.Decode(image)
+	for i, entry := range entries {
+		ok = ok && entry.Valid()
+		entries[i] = entry.Within(filesTimer, func(timer imagefile.Message) imagefile.Message {
+			ok = ok && timer.Valid()
+			return fixTimer(timer)
+		})
+	}
+	if !ok {
+		return nil, false, imagefile.Invalid(filesImage)
+	}
+	out = imagefile.Files.Encode(entries...)
+	return out, !bytes.Equal(out, image), nil
+}
+
+// fixTimer changes a timerfd_entry so that CRIU restores it correctly.
+func fixTimer(t imagefile.Message) imagefile.Message {
+	const ticks, flags, vsec, vnsec, isec, insec = 5, 6, 7, 8, 9, 10
+	if t.Varint(vsec) == 0 && t.Varint(vnsec) == 0 && t.Varint(ticks) > 0 { // it fired after refreshTimer
+		t = t.WithVarint(vsec, t.Varint(isec)).WithVarint(vnsec, t.Varint(insec))
+	}
+	return t.WithVarint(flags, t.Varint(flags)&^unix.TFD_TIMER_ABSTIME) // the value is the remaining time
+}

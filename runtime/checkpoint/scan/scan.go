@@ -1,0 +1,239 @@
+// Package scan finds the state of a container's processes that affects a checkpoint: what blocks it, what delays the
+// freeze, and how much memory a restore needs. It changes nothing, and does not decide what the findings mean.
+//
+// The one rule for callers: pass all processes of the container, because any other counts as foreign.
+package scan
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// Scanner implements the methods of runtime.ProcessScanner that do not depend on the build of CRIU.
+type Scanner struct{}
+
+// namespaceKinds are the namespaces that a scan compares.
+var namespaceKinds = []string{"cgroup", "ipc", "net", "pid", "time", "user", "uts"}
+
+// transientTimeout is how long a scan waits for a transient condition to clear: an uninterruptible sleep, an unread
+// message, or an exiting process whose main thread is already gone. A busy database is in uninterruptible sleep most of
+// the time, but not always.
+const transientTimeout = time.Second
+
+// Full is runtime.ProcessScanner.Scan for a CRIU with certain extensions. It skips processes that exit meanwhile. It
+// never accesses a file system that the container may serve itself, because that could block forever.
+func Full(init int, pids []int, hasExtension func(name string) bool) (runtime.Scan, error) {
+	s, err := readProcesses(init, pids)
+	if err != nil {
+		return s.scan, err
+	}
+	s.scan.Queues = messageQueues(init)
+	s.devices(hasExtension)
+	s.connections(init)
+	s.waitForTransient()
+	err = s.obstacles()
+	return s.scan, err
+}
+
+// Inventory implements runtime.ProcessScanner.
+func (Scanner) Inventory(init int, pids []int) (runtime.Scan, error) {
+	s, err := readProcesses(init, pids)
+	return s.scan, err
+}
+
+func readProcesses(init int, pids []int) (*reader, error) {
+	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
+	s.scan.Init, s.databases = init, newDatabaseFinder(init)
+	if err := s.readMounts(init); err != nil {
+		return s, err
+	}
+	for _, pid := range pids {
+		if id := proc.Link(pid, "ns/mnt"); id != "" && !s.seen[id] {
+			_ = s.readMounts(pid) // it may have exited
+		}
+	}
+	for _, pid := range pids {
+		if p, err := s.process(pid); err == nil { // otherwise it has exited
+			s.scan.Processes = append(s.scan.Processes, p)
+		}
+	}
+	return s, nil
+}
+
+// ExecProcesses implements runtime.ProcessScanner.
+func (Scanner) ExecProcesses(init int, pids []int) []runtime.Process {
+	var out []runtime.Process
+	for _, pid := range pids {
+		st := proc.Status(pid)
+		if st != "" && pid != init && !slices.Contains(pids, st.Int("PPid")) {
+			out = append(out, runtime.Process{PID: pid, Name: st.Text("Name"), Unit: unit(pid), Foreign: true})
+		}
+	}
+	return out
+}
+
+// reader reads one container.
+type reader struct {
+	scan   runtime.Scan
+	pids   []int
+	mounts map[int]string  // file system type by mount ID, for all of the container's mount namespaces
+	seen   map[string]bool // mount namespaces that were read
+
+	databases *databaseFinder
+}
+
+func (s *reader) process(pid int) (p runtime.Process, err error) {
+	st := proc.Status(pid)
+	if st == "" {
+		return p, unix.ESRCH
+	}
+	p = runtime.Process{
+		PID: pid, Name: st.Text("Name"), Unit: unit(pid), Namespaces: map[string]string{},
+		Traced: st.Int("TracerPid") > 0, Stuck: isStuck(st), Headless: isHeadless(st),
+		Foreign: pid != s.scan.Init && !slices.Contains(s.pids, st.Int("PPid")), New: pid != s.scan.Init && isNew(pid),
+	}
+	if st.Word("State") == "Z" {
+		return p, nil
+	}
+	p.AtLimit = atFileLimit(pid)
+	p.Stopped = st.Int("Threads") > 1 && partlyStopped(pid)
+	for _, kind := range namespaceKinds {
+		if id := proc.Link(pid, "ns/"+kind); id != "" {
+			p.Namespaces[kind] = id
+		}
+	}
+	if p.Files, err = s.files(pid); err != nil {
+		return p, err
+	}
+	maps, err := os.ReadFile(proc.Path(pid, "maps"))
+	p.Mapped, p.Sealed = mapped(maps), sealed(maps)
+	p.Databases = s.databases.find(pid, maps)
+	return p, err
+}
+
+func isStuck(status proc.Fields) bool { return status.Word("State") == "D" }
+
+func isHeadless(status proc.Fields) bool {
+	return status.Word("State") == "Z" && status.Int("Threads") > 1
+}
+
+// startupTime is how long a service may take to start. Until then, its processes may have temporary namespaces, mounts
+// and descriptors.
+const startupTime = 5 * time.Second
+
+// isNew reports whether a process started less than startupTime ago.
+func isNew(pid int) bool {
+	const startTime, perSecond = 19, 100 // USER_HZ
+	f := proc.Stat(pid)
+	var now unix.Timespec
+	if len(f) <= startTime || unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) != nil {
+		return true // it has exited
+	}
+	began, err := strconv.ParseInt(f[startTime], 10, 64)
+	return err == nil && time.Duration(now.Nano())-time.Duration(began)*time.Second/perSecond < startupTime
+}
+
+// partlyStopped reports whether some threads of a process are stopped and others are not.
+func partlyStopped(pid int) bool {
+	threads, _ := filepath.Glob(proc.Path(pid, "task/*/status"))
+	stopped := 0
+	for _, t := range threads {
+		if proc.ReadFields(t).Word("State") == "T" {
+			stopped++
+		}
+	}
+	return stopped > 0 && stopped < len(threads)
+}
+
+// mapped lists the special files that a process has mapped, which a checkpoint may not support.
+func mapped(maps []byte) (out []string) {
+	for line := range bytes.Lines(maps) {
+		i := bytes.IndexAny(line, "/[")
+		if j := bytes.Index(line, []byte("anon_inode:")); j >= 0 {
+			i = j
+		}
+		if i < 0 {
+			continue
+		}
+		from := line[i : len(line)-1]
+		odd := bytes.HasPrefix(from, []byte("anon_inode:")) || string(from) == "[uprobes]" ||
+			bytes.HasPrefix(from, []byte("/secretmem")) ||
+			bytes.HasPrefix(from, []byte("/dev/")) && !bytes.HasPrefix(from, []byte("/dev/zero")) &&
+				!bytes.HasPrefix(from, []byte("/dev/shm/")) &&
+				!bytes.HasPrefix(from, []byte("/dev/.")) // not a device: the helper that holds exec sessions
+		if odd && !slices.Contains(out, string(from)) {
+			out = append(out, string(from))
+		}
+	}
+	return out
+}
+
+// sealed reports whether the first executable mapping of a process is shared and read-only.
+func sealed(maps []byte) bool {
+	for line := range bytes.Lines(maps) {
+		if f := bytes.Fields(line); len(f) > 1 && len(f[1]) == 4 && f[1][2] == 'x' {
+			return f[1][1] != 'w' && f[1][3] == 's'
+		}
+	}
+	return false
+}
+
+// waitForTransient checks transient conditions again until they clear or transientTimeout expires.
+func (s *reader) waitForTransient() {
+	for end := time.Now().Add(transientTimeout); s.hasTransient() &&
+		time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		unread := s.unreadNetlink()
+		found, _ := procstate.UnreadUnixSockets(s.scan.Init)
+		for target := range found {
+			unread[target] = true
+		}
+		for i := range s.scan.Processes {
+			p := &s.scan.Processes[i]
+			p.AtLimit = p.AtLimit && atFileLimit(p.PID)
+			if p.Stuck || p.Headless {
+				st := proc.Status(p.PID)
+				p.Stuck, p.Headless = p.Stuck && isStuck(st), p.Headless && isHeadless(st)
+			}
+			for j := range p.Files {
+				p.Files[j].Events = p.Files[j].Events &&
+					slices.ContainsFunc(inotifyQueues([]int{p.PID}), Queue.unread)
+				p.Files[j].Unread = p.Files[j].Unread && unread[p.Files[j].Target]
+			}
+		}
+	}
+}
+
+// hasTransient reports whether a transient condition still blocks a checkpoint.
+func (s *reader) hasTransient() bool {
+	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
+		return p.Stuck || p.Headless || p.AtLimit ||
+			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread || f.Events })
+	})
+}
+
+// unit returns the systemd unit of a process: the last service or scope in its cgroup path.
+func unit(pid int) string {
+	for line := range strings.Lines(proc.Read(pid, "cgroup")) {
+		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(f) != 3 || f[1] != "" && f[1] != "name=systemd" {
+			continue
+		}
+		for _, part := range slices.Backward(strings.Split(f[2], "/")) {
+			if strings.HasSuffix(part, ".service") || strings.HasSuffix(part, ".scope") {
+				return part
+			}
+		}
+	}
+	return ""
+}

@@ -1,0 +1,77 @@
+package scan
+
+import (
+	"fmt"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// Connecting implements runtime.ProcessScanner.
+func (Scanner) Connecting(init int, pids []int) (bool, error) {
+	if slices.ContainsFunc(pids, atFileLimit) { // usually sshd, while a client authenticates
+		return true, nil
+	}
+	unread, err := procstate.UnreadUnixSockets(init)
+	if err != nil {
+		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
+	}
+	for _, messages := range unread {
+		if !messages {
+			return true, nil
+		}
+	}
+	if len(unread) == 0 {
+		return false, nil
+	}
+	if slices.ContainsFunc(pids, func(pid int) bool { return len(socketsWithSenderInfo(pid, unread)) > 0 }) {
+		return true, nil
+	}
+	return unsettled(init, pids)
+}
+
+// markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets
+// that it created for a service, so a socket is attributed to the newest process that has it.
+func (s *reader) markUnreadUnix() {
+	unread, _ := procstate.UnreadUnixSockets(s.scan.Init) // on error, the dump reports the problem
+	if len(unread) == 0 {
+		return
+	}
+	for _, p := range slices.Backward(s.scan.Processes) {
+		for _, target := range socketsWithSenderInfo(p.PID, unread) {
+			i := slices.IndexFunc(p.Files, func(f runtime.File) bool { return f.Target == target })
+			if i >= 0 {
+				p.Files[i].Unread = true
+			}
+			delete(unread, target)
+		}
+	}
+}
+
+// socketsWithSenderInfo returns those of the sockets on which a process receives the credentials or timestamp of each
+// message, as systemd, journald and syslog do.
+func socketsWithSenderInfo(pid int, sockets map[string]bool) (out []string) {
+	fds, _ := runtime.Descriptors(pid) // it may have exited
+	for _, f := range fds {
+		if sockets[f.Target] && wantsSenderInfo(pid, f.FD) {
+			out = append(out, f.Target)
+		}
+	}
+	return out
+}
+
+func wantsSenderInfo(pid, n int) bool {
+	fd, err := proc.Dup(pid, n)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	return slices.ContainsFunc([]int{unix.SO_PASSCRED, unix.SO_PASSPIDFD, unix.SO_TIMESTAMP}, func(option int) bool {
+		on, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, option)
+		return err == nil && on != 0
+	})
+}

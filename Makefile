@@ -61,8 +61,8 @@ out/tools/tofu: | need-go
 		CGO_ENABLED=0 $(GO) -C "$$($(GO) env GOMODCACHE)/$$tofu" build -o $(CURDIR)/$@ ./cmd/tofu; \
 	fi
 
-out/tools/s3server: $(wildcard runtime/files/backup/testdata/s3server/*) | need-go
-	CGO_ENABLED=0 $(GO) -C runtime/files/backup/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
+out/tools/s3server: $(wildcard runtime/files/restic/testdata/s3server/*) | need-go
+	CGO_ENABLED=0 $(GO) -C runtime/files/restic/testdata/s3server build -trimpath -buildvcs=false -o $(CURDIR)/$@ .
 
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
@@ -104,7 +104,7 @@ check: need-go $(NODE_MODULES) ## run the linters, and check formatting, import 
 	$(GO) -C $(PROVIDER) list -deps . >/dev/null
 	@bad=$$($(GO) tool gofumpt -l .) || exit 1; if [ -n "$$bad" ]; then \
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
-	$(GO) test -run TestArchitecture ./cmd/vzcluster/
+	$(GO) test ./cmd/internal/repocheck
 	cd $(WEB) && npm run --silent check
 	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do \
 		sh -n $$f || exit 1; done
@@ -143,7 +143,7 @@ test-long: machines dashboard package ## run all tests in their long form, for h
 	VZCLUSTER_TEST_ONLY='$(value ONLY)' $(GO) test -count=1 -timeout 0 -p 1 -v -run '$(value RUN)' $(or $(PKG),./...)
 
 # Each release stores samples of its formats once, and every later version must read them.
-FIXTURES = runtime/sys/format/testdata/$(RELEASE)
+FIXTURES = runtime/sys/formatversion/testdata/$(RELEASE)
 fixtures: need-go ## write and seal the test fixtures of RELEASE, such as RELEASE=0.1 (needs root and setup)
 	@echo '$(RELEASE)' | grep -Eqx '[0-9]+(\.[0-9]+){1,2}' || { echo 'name the release, as in RELEASE=0.1'; exit 1; }
 	@[ ! -e $(FIXTURES)/SHA256SUMS ] || { echo '$(FIXTURES) is released and must never change'; exit 1; }

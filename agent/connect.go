@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/agent/proposal"
+	"github.com/vzcluster/vzcluster/agent/defaultnetwork"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
@@ -50,7 +50,7 @@ func Connection(cfg config.Config) (at runtime.Attachment, lan bool) {
 }
 
 // surveyHost returns what the choice of a network depends on.
-func (a *Agent) surveyHost() (h proposal.Host, err error) {
+func (a *Agent) surveyHost() (h defaultnetwork.Host, err error) {
 	h.Config = a.cfg.Network
 	h.Survey, err = a.deps.Connector.Survey()
 	return h, err

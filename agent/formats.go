@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // CheckFormats returns format.ErrNewer if a host has data that only a later version can use, and another error if the
@@ -17,14 +17,14 @@ import (
 // It leaves checkpoints to their restore, because one of them must not stop the other containers.
 func CheckFormats(cfg config.Config) error {
 	// The containers may be on a file system of their own, which a newer host may have used.
-	if err := cmp.Or(format.DataDir.CheckDir(cfg.DataDir), format.DataDir.CheckDir(cfg.ContainersDir()),
-		format.RunDir.CheckDir(cfg.RunDir)); err != nil {
+	if err := cmp.Or(formatversion.DataDir.CheckDir(cfg.DataDir), formatversion.DataDir.CheckDir(cfg.ContainersDir()),
+		formatversion.RunDir.CheckDir(cfg.RunDir)); err != nil {
 		return err
 	}
 	standbys := filepath.Join(cfg.ContainersDir(), runtime.Standbys)
 	copies, _ := os.ReadDir(standbys) // the keeper of the copies handles damage
 	for _, c := range copies {
-		if err := format.Standby.CheckDir(filepath.Join(standbys, c.Name())); errors.Is(err, format.ErrNewer) {
+		if err := formatversion.Standby.CheckDir(filepath.Join(standbys, c.Name())); errors.Is(err, formatversion.ErrNewer) {
 			return err
 		}
 	}
@@ -34,8 +34,8 @@ func CheckFormats(cfg config.Config) error {
 // recordFormats gives a version to the directories that have none. It must always be format.First, because a start
 // alone must not prevent going back. That is also what a missing version means, so a full disk does not stop the agent.
 func (a *Agent) recordFormats() {
-	if err := errors.Join(format.DataDir.Raise(a.cfg.DataDir, format.First),
-		format.RunDir.Raise(a.cfg.RunDir, format.First)); err != nil {
+	if err := errors.Join(formatversion.DataDir.Raise(a.cfg.DataDir, formatversion.First),
+		formatversion.RunDir.Raise(a.cfg.RunDir, formatversion.First)); err != nil {
 		a.log.Warn("failed to record the format version of a directory", "error", err)
 	}
 }

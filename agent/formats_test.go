@@ -14,9 +14,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
-	"github.com/vzcluster/vzcluster/runtime/image"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // An agent starts on the data directory of each release, finds everything in it, and leaves its version alone.
@@ -49,12 +49,12 @@ func TestFixtureHost(t *testing.T) {
 		h := (&agenttest.Cluster{T: t}).AddHost("host1")
 		h.Stop()
 		replace(t, filepath.Join(dir, "data"), h.Config.DataDir)
-		version, err := os.ReadFile(h.DataPath(format.DataDir.File()))
+		version, err := os.ReadFile(h.DataPath(formatversion.DataDir.File()))
 		agenttest.Must(t, err)
 		disk := ownership.Store{Dir: h.Config.ContainersDir()}
 		record, err := disk.Record(cluster.FirstCTID)
 		agenttest.Must(t, err)
-		_, err = h.Images.Import(t.Context(), strings.NewReader("a tiny root"), image.ImportOptions{}) // only in memory
+		_, err = h.Images.Import(t.Context(), strings.NewReader("a tiny root"), template.ImportOptions{}) // only in memory
 		agenttest.Must(t, err)
 		h.Start()
 

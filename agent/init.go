@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/proposal"
+	"github.com/vzcluster/vzcluster/agent/defaultnetwork"
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -57,7 +57,7 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 }
 
 // found saves the connection, the first command and the identity of a new cluster, and starts the node.
-func (a *Agent) found(p proposal.Proposal, first state.InitCluster, id *trust.Identity) error {
+func (a *Agent) found(p defaultnetwork.Proposal, first state.InitCluster, id *trust.Identity) error {
 	if err := a.saveConnection(connection{p.Attachment, p.NAT}); err != nil {
 		return err
 	}
@@ -100,10 +100,10 @@ func (a *Agent) handleProposal(_ *http.Request, req api.InitRequest) (any, error
 	}, err
 }
 
-func (a *Agent) propose(req api.InitRequest) (proposal.Proposal, error) {
+func (a *Agent) propose(req api.InitRequest) (defaultnetwork.Proposal, error) {
 	host, err := a.surveyHost()
 	if err != nil {
-		return proposal.Proposal{}, err
+		return defaultnetwork.Proposal{}, err
 	}
 	return host.Init(req)
 }
@@ -116,7 +116,7 @@ func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile
 
 // newCluster generates the CA, keys and settings, and validates them against an empty state. It writes only the
 // host's WireGuard key.
-func (a *Agent) newCluster(p proposal.Proposal) (state.InitCluster, *trust.Identity, error) {
+func (a *Agent) newCluster(p defaultnetwork.Proposal) (state.InitCluster, *trust.Identity, error) {
 	var first state.InitCluster
 	var err error
 	pool := cluster.Settings{

@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/defaultnetwork"
 	"github.com/vzcluster/vzcluster/agent/peer"
-	"github.com/vzcluster/vzcluster/agent/proposal"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
@@ -101,7 +101,7 @@ func TestInterruptedInitIsFinished(t *testing.T) {
 	t.Parallel()
 	l := &agenttest.Cluster{T: t}
 	h := l.AddHost("host1")
-	first, id, err := agent.NewCluster(h.Agent, proposal.Proposal{})
+	first, id, err := agent.NewCluster(h.Agent, defaultnetwork.Proposal{})
 	agenttest.Must(t, err)
 	h.Stop()
 	// Simulate a crash just before raft is bootstrapped.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // MaxManifest limits the JSON of a container's manifest, in bytes. It does not apply to that of a cluster.
@@ -83,7 +83,7 @@ func (m *Manifest) Omissions() (notes []string) {
 // Check returns ErrNewer for a manifest of a later version, and ErrInvalid unless it is a consistent one of this kind.
 // The names of its volumes and the digest of its template are then safe to use in paths.
 func (m *Manifest) Check(kind BackupKind) error {
-	if err := format.Backup.Check("the backup", m.Version); err != nil {
+	if err := formatversion.Backup.Check("the backup", m.Version); err != nil {
 		return err
 	}
 	c := m.Container

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // The kinds of error, for errors.Is. The message of a returned error is complete without them.
@@ -17,7 +17,7 @@ var (
 	ErrStale    = errors.New("stale")           // the owner, generation or operation has changed
 	ErrLocked   = errors.New("locked")          // an operation is in progress
 	ErrToken    = errors.New("token not valid") // unknown, used or expired
-	ErrNewer    = format.ErrNewer               // data or a request for which an agent is too old
+	ErrNewer    = formatversion.ErrNewer        // data or a request for which an agent is too old
 )
 
 // refusal is an error message for the user that wraps its kind.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 func TestJournal(t *testing.T) {

@@ -1,6 +1,6 @@
 package runtime
 
-// ProcFSType is the type of the file system that package procfs serves.
+// ProcFSType is the type of the file system that package procview serves.
 const ProcFSType = "fuse.vzcluster"
 
 // ProcStats holds the limits and usage of a container that its /proc shows.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // Templates is a template store in memory.
@@ -37,13 +37,13 @@ func (t *Templates) Archive(digest string) (io.ReadCloser, int64, error) {
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), nil
 }
 
-func (t *Templates) Import(_ context.Context, r io.Reader, o image.ImportOptions) (image.Info, error) {
+func (t *Templates) Import(_ context.Context, r io.Reader, o template.ImportOptions) (template.Info, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
-		return image.Info{}, err
+		return template.Info{}, err
 	}
 	if bytes.Contains(b, []byte("hostile")) {
-		return image.Info{}, errors.New("the archive is hostile")
+		return template.Info{}, errors.New("the archive is hostile")
 	}
 	sum := sha256.Sum256(b)
 	digest := "sha256:" + hex.EncodeToString(sum[:])
@@ -54,11 +54,11 @@ func (t *Templates) Import(_ context.Context, r io.Reader, o image.ImportOptions
 	if o.Init == nil {
 		o.Init = []string{"/init"}
 	}
-	return image.Info{Digest: digest, Size: int64(len(b)), Init: o.Init, Systemd: true, Bundle: digest}, nil
+	return template.Info{Digest: digest, Size: int64(len(b)), Init: o.Init, Systemd: true, Bundle: digest}, nil
 }
 
-func (t *Templates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
-	info, err := t.Import(ctx, r, image.ImportOptions{})
+func (t *Templates) Fetch(ctx context.Context, digest string, r io.Reader) (template.Info, error) {
+	info, err := t.Import(ctx, r, template.ImportOptions{})
 	if err == nil && info.Digest != digest {
 		err = errors.New("another digest")
 	}
@@ -90,12 +90,12 @@ func (t *Templates) Remove(digest string) error {
 	return nil
 }
 
-func (t *Templates) List() ([]image.Info, error) {
+func (t *Templates) List() ([]template.Info, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var out []image.Info
+	var out []template.Info
 	for d := range t.blobs {
-		out = append(out, image.Info{Digest: d, Size: int64(len(t.blobs[d])), Used: t.used[d]})
+		out = append(out, template.Info{Digest: d, Size: int64(len(t.blobs[d])), Used: t.used[d]})
 	}
 	return out, nil
 }

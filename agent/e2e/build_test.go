@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // recipes are the templates that tests build from packages. Each one takes a minute or two until it is cached, so add
@@ -26,8 +26,8 @@ func TestTemplatesBuild(t *testing.T) {
 	requireLab(t)
 	for _, name := range []string{workloads, debian13} { // the first test of the shared lab builds debian
 		r := recipes[name]
-		options := image.BuildOptions{Include: strings.Split(r.packages, ",")}
-		if _, err := image.Build(t.Context(), r.suite, options); err != nil {
+		options := template.BuildOptions{Include: strings.Split(r.packages, ",")}
+		if _, err := template.Build(t.Context(), r.suite, options); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

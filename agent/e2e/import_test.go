@@ -15,14 +15,14 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // withBusyboxTree runs a script in a new directory whose subdirectory root holds the files of the busybox template.
 func withBusyboxTree(t *testing.T, script string) (dir string) {
 	t.Helper()
-	archive, err := image.Build(t.Context(), "busybox", image.BuildOptions{})
+	archive, err := template.Build(t.Context(), "busybox", template.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
+	"github.com/vzcluster/vzcluster/runtime/template/templatetest"
 )
 
 // TestRenamedDirectories renames a directory of the template, and follows it through all that copies or reads a layer.
@@ -104,7 +104,7 @@ func TestRenamedDirectories(t *testing.T) {
 	k.vz("reinstall", "-y", "renamer", "--template", "busybox", "--keep", "/srv")
 	k.inside("renamer", "mkdir -p /opt")
 	checkFiles("renamer", "after a reinstall")
-	device := imagetest.Tar(imagetest.Device("null", tar.TypeChar, 1, 3))
+	device := templatetest.Tar(templatetest.Device("null", tar.TypeChar, 1, 3))
 	if r := k.at("host1", bytes.NewReader(device), "cp", "-", "renamer:/srv"); r.code != 0 ||
 		!strings.Contains(r.stderr, `"/srv/null"`) {
 		t.Errorf("cp does not report a device: %v", r)

@@ -21,8 +21,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/network"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -375,21 +375,21 @@ func TestNewerDataIsKept(t *testing.T) {
 	k := ownLab(t, "newer", 1)
 	s, data := k.runSleeper("sleeper"), filepath.Join(filepath.Dir(k.lab.Log("host1")), "data")
 	memory := fmt.Sprintf("%s/containers/%d/saved/memory", data, s.id)
-	restart := func(kind format.Kind, dir string, version int) map[string]string {
+	restart := func(kind formatversion.Kind, dir string, version int) map[string]string {
 		k.must(k.lab.Kill(t.Context(), "host1", true))
 		k.must(os.WriteFile(filepath.Join(dir, kind.File()), fmt.Appendln(nil, version), 0o600))
 		return formattest.Tree(t, memory, data+"/raft", data+"/identity")
 	}
 	s.sleep()
 
-	before := restart(format.DataDir, data, format.DataDir.Newest()+1)
+	before := restart(formatversion.DataDir, data, formatversion.DataDir.Newest()+1)
 	if out, code := k.on("host1", "vzcluster agent"); code != 65 || strings.Contains(out, "\n") ||
 		!maps.Equal(before, formattest.Tree(t, memory, data+"/raft", data+"/identity")) {
 		t.Fatalf("the agent has changed its files, or exited with %d: %s", code, out)
 	}
-	k.must(os.Remove(filepath.Join(data, format.DataDir.File())))
+	k.must(os.Remove(filepath.Join(data, formatversion.DataDir.File())))
 
-	restart(format.Checkpoint, memory, format.Checkpoint.Newest()+1)
+	restart(formatversion.Checkpoint, memory, formatversion.Checkpoint.Newest()+1)
 	before = formattest.Tree(t, memory)
 	k.must(k.lab.Start(t.Context(), "host1"))
 	k.leader()
@@ -398,7 +398,7 @@ func TestNewerDataIsKept(t *testing.T) {
 		t.Fatalf("the memory has changed, or the detail is %q", c.Detail)
 	}
 
-	restart(format.Checkpoint, memory, format.First)
+	restart(formatversion.Checkpoint, memory, formatversion.First)
 	k.must(k.lab.Start(t.Context(), "host1"))
 	k.leader()
 	k.waitForPing(s.ip)

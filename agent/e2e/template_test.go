@@ -16,14 +16,14 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/runtime/image"
-	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
+	"github.com/vzcluster/vzcluster/runtime/template"
+	"github.com/vzcluster/vzcluster/runtime/template/templatetest"
 )
 
 // busyboxTar returns the uncompressed archive of the busybox template.
 func busyboxTar(t *testing.T) []byte {
 	t.Helper()
-	path, err := image.Build(t.Context(), "busybox", image.BuildOptions{})
+	path, err := template.Build(t.Context(), "busybox", template.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +245,7 @@ func (k *kit) templateFiles(host string) []string {
 func TestBadArchivesAreRefused(t *testing.T) {
 	k := sharedLab(t)
 	k.ensureTemplate("busybox")
-	bad := imagetest.Hostile()
+	bad := templatetest.Hostile()
 	var gz bytes.Buffer
 	w := gzip.NewWriter(&gz)
 	if _, err := w.Write(busyboxTar(t)); err != nil {

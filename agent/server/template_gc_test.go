@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/agenttest"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // collected returns, for each host, why its copy of a template was kept, or "gone".
@@ -138,7 +138,7 @@ func TestCollectKeepsTheLastCopy(t *testing.T) {
 		}
 		return nil
 	})
-	_, err = h.Images.Import(ctx, strings.NewReader("nobody knows this one"), image.ImportOptions{})
+	_, err = h.Images.Import(ctx, strings.NewReader("nobody knows this one"), template.ImportOptions{})
 	agenttest.Must(t, err)
 	images, err := h.Images.List()
 	agenttest.Must(t, err)

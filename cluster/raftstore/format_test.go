@@ -14,8 +14,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 // The fixture has a snapshot, a log that continues it, the applied position and a mark.
@@ -47,7 +47,7 @@ func TestFixtureRaft(t *testing.T) {
 }
 
 func TestCheckFormatTellsNewerDataFromDamage(t *testing.T) {
-	newer := fmt.Appendf(nil, `{"version": %d, "hosts": 7}`, format.State.Newest()+1)
+	newer := fmt.Appendf(nil, `{"version": %d, "hosts": 7}`, formatversion.State.Newest()+1)
 	addEntry := func(dir string, checked bool) error {
 		db := openForWriting(t, Config{Dir: dir}.logPath())
 		last, err := db.LastIndex()

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // Backups is the part of a State that concerns backups. The repositories alone know which backups exist.
@@ -112,7 +112,7 @@ func (b Backups) describe(c *cluster.Container) cluster.Backup {
 // Manifest returns the manifest for an operation of kind OpBackup, which shows the instant at. Call it while the
 // operation locks its container. It returns nil if the container no longer exists.
 func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest {
-	s, m := b.s, &cluster.Manifest{Version: format.First}
+	s, m := b.s, &cluster.Manifest{Version: formatversion.First}
 	if op.Container == 0 {
 		b.addCluster(m)
 	} else if c := s.Container(op.Container); c != nil {

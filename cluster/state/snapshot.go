@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // snapshot is the State as JSON; lists are sorted, so equal States write equal bytes. The version must stay the first
@@ -60,7 +60,7 @@ type snapshot struct {
 // Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
 func (s *State) Snapshot(w io.Writer) error {
 	err := json.NewEncoder(w).Encode(snapshot{
-		Version:    format.First,
+		Version:    formatversion.First,
 		Level:      s.level,
 		Settings:   s.settings,
 		Hosts:      s.Hosts(),
@@ -111,14 +111,14 @@ func (s *State) Snapshot(w io.Writer) error {
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
 	err := json.NewDecoder(r).Decode(&snap)
-	newer := cmp.Or(format.State.Check("the snapshot", snap.Version), snap.Level.CheckRunsAt(cluster.CurrentLevel))
+	newer := cmp.Or(formatversion.State.Check("the snapshot", snap.Version), snap.Level.CheckRunsAt(cluster.CurrentLevel))
 	if newer != nil { // also the cause of a failed decoding
 		return nil, newer
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
 	}
-	if snap.Version < format.First {
+	if snap.Version < formatversion.First {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()

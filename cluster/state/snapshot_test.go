@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 func fullState(t testing.TB) *State {
@@ -82,7 +82,7 @@ func TestReadStateBadInput(t *testing.T) {
 		"nothing":    {"", nil},
 		"no JSON":    {"hello", nil},
 		"no version": {"{}", cluster.ErrInvalid},
-		"newer":      {fmt.Sprintf(`{"version": %d, "hosts": 7}`, format.State.Newest()+1), cluster.ErrNewer},
+		"newer":      {fmt.Sprintf(`{"version": %d, "hosts": 7}`, formatversion.State.Newest()+1), cluster.ErrNewer},
 		"cut off":    {dump(t, fullState(t))[:300], nil},
 	} {
 		s, err := ReadState(strings.NewReader(tc.text))

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // labName is the name of the lab that vzbench owns.
@@ -182,11 +182,11 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 
 // buildTemplate returns the path of a template's archive, and builds it unless it is cached.
 func buildTemplate(ctx context.Context, name string) (string, error) {
-	recipe, options := name, image.BuildOptions{Log: os.Stderr}
+	recipe, options := name, template.BuildOptions{Log: os.Stderr}
 	if packages, ok := debianPackages[name]; ok {
 		recipe, options.Include = "debian-12", packages
 	}
-	return image.Build(ctx, recipe, options)
+	return template.Build(ctx, recipe, options)
 }
 
 // prepare copies a template to a host by running one unmeasured container there.

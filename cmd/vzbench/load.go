@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // Paths and port of the load program.
@@ -40,7 +40,7 @@ func (b *bench) loadTemplate(ctx context.Context, mib int) (string, error) {
 	if err := b.copyProgram(ctx, lab.Outside, program, outsideLoad); err != nil {
 		return "", err
 	}
-	base, err := image.Build(ctx, "busybox", image.BuildOptions{Log: os.Stderr})
+	base, err := template.Build(ctx, "busybox", template.BuildOptions{Log: os.Stderr})
 	if err != nil {
 		return "", err
 	}

@@ -15,6 +15,10 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
+const repository = "../.."
+
+var markdownCode = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+
 var (
 	// invocation matches the program where a shell expects a command.
 	invocation = regexp.MustCompile(

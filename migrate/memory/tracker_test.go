@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -30,11 +30,11 @@ func TestTracerHelper(t *testing.T) {
 	if flag.NArg() == 0 {
 		t.Skip("only for the other tests")
 	}
-	must(t, tracer.RunHelper(flag.Args()))
+	must(t, waits.RunHelper(flag.Args()))
 }
 
-func newTracer(t *testing.T) tracer.Tracer {
-	return tracer.Tracer{
+func newTracer(t *testing.T) waits.Tracer {
+	return waits.Tracer{
 		Helper: []string{os.Args[0], "-test.run=^TestTracerHelper$"},
 		Log:    slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -106,7 +106,7 @@ func (c *Checkpointer) CheckRestore(images string) error {
 }
 
 func checkRestore(cpu runtime.CPUClass, images string) error {
-	if err := format.Checkpoint.CheckDir(images); err != nil {
+	if err := formatversion.Checkpoint.CheckDir(images); err != nil {
 		return err
 	}
 	return cpu.CheckRestore(images)
@@ -250,7 +250,7 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 	}
 	saved := runtime.Async(func() error {
 		return errors.Join(c.saveNetworkState(s, pid, images), c.identities.save(s, images, false), c.cpu.Save(images),
-			format.Checkpoint.RaiseNoSync(images, format.First))
+			formatversion.Checkpoint.RaiseNoSync(images, formatversion.First))
 	})
 	var edited error
 	err = c.criu.Dump(ct, pid, images, func() {

@@ -20,13 +20,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/engine"
-	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -40,7 +40,7 @@ const (
 // TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == tracerArg {
-		_ = tracer.RunHelper(os.Args[2:]) // the test sees that answers are missing
+		_ = waits.RunHelper(os.Args[2:]) // the test sees that answers are missing
 		return
 	}
 	if os.Getenv(child) != "" {
@@ -113,14 +113,14 @@ func newHost(t *testing.T) (*host, runtime.Spec) {
 
 func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	t.Helper()
-	images, err := image.Open(filepath.Join(dir, "templates"))
+	images, err := template.Open(filepath.Join(dir, "templates"))
 	must(t, err)
-	archive, err := image.Build(t.Context(), "busybox", image.BuildOptions{CacheDir: dir, Log: &bytes.Buffer{}})
+	archive, err := template.Build(t.Context(), "busybox", template.BuildOptions{CacheDir: dir, Log: &bytes.Buffer{}})
 	must(t, err)
 	f, err := os.Open(archive)
 	must(t, err)
 	defer f.Close()
-	info, err := images.Import(t.Context(), f, image.ImportOptions{})
+	info, err := images.Import(t.Context(), f, template.ImportOptions{})
 	must(t, err)
 	containers := filepath.Join(dir, "containers")
 	roots, err := rootfs.New(rootfs.Config{

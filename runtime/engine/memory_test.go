@@ -17,7 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -138,7 +138,7 @@ func (h *host) moveMemory(s runtime.Spec, afterRounds func()) (began time.Time, 
 	must(t, err)
 	must(t, os.Chmod(images, 0o755))
 	send, read := memory.NewSender(),
-		memory.NewReader(tracer.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
+		memory.NewReader(waits.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: slog.Default()})
 	defer read.Close()
 	var passes [3]bytes.Buffer // this host can be the target only once the source is gone
 	var first int64

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -112,7 +112,7 @@ func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err er
 	images := filepath.Join(sl.dir.saved(id), memory)
 	b, err := readImageFile(images, sleepFile)
 	// A wake that fails boots from the disk. Newer memory counts as suspended, because a resume that fails keeps it.
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(format.Checkpoint.CheckDir(images), format.ErrNewer) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(formatversion.Checkpoint.CheckDir(images), formatversion.ErrNewer) {
 		return nil, standIn, nil
 	}
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 // counting starts a counter in a file of the container and returns a function that reads it.
@@ -236,12 +236,12 @@ func TestResumeOfUnusableMemory(t *testing.T) {
 	h.cfg.CPU.XSaveSize--
 	h.rewire()
 	images := h.Checkpointer.MemoryDir(s.ID)
-	marker := filepath.Join(images, format.Checkpoint.File())
+	marker := filepath.Join(images, formatversion.Checkpoint.File())
 	own, err := os.ReadFile(marker)
-	must(t, errors.Join(err, format.Checkpoint.Raise(images, format.Checkpoint.Newest()+1)))
+	must(t, errors.Join(err, formatversion.Checkpoint.Raise(images, formatversion.Checkpoint.Newest()+1)))
 	before := formattest.Tree(t, images)
 	for _, err := range []error{h.Lifecycle.Start(ctx, s), h.Migration.Restore(ctx, s, images)} {
-		if !errors.Is(err, format.ErrNewer) || h.running() || !maps.Equal(before, formattest.Tree(t, images)) {
+		if !errors.Is(err, formatversion.ErrNewer) || h.running() || !maps.Equal(before, formattest.Tree(t, images)) {
 			t.Errorf("the restore returns %v; it runs: %v, or its memory has changed", err, h.running())
 		}
 	}
@@ -325,7 +325,7 @@ func TestFixtureCheckpoint(t *testing.T) {
 		footprint, unread := runtime.LoadFootprint(dir, 1<<30)
 		var identity runtime.Identity
 		raw, _ := os.ReadFile(filepath.Join(dir, "vz-identity.img"))
-		must(t, errors.Join(err, unread, json.Unmarshal(raw, &identity), format.Checkpoint.CheckDir(dir)))
+		must(t, errors.Join(err, unread, json.Unmarshal(raw, &identity), formatversion.Checkpoint.CheckDir(dir)))
 		return []any{class.Name(), class, footprint, identity}
 	})
 }

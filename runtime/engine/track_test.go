@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/e2e/shadowtest"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -88,7 +88,7 @@ func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {
 	ctx := t.Context()
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	send := memory.NewSender()
-	read := memory.NewReader(tracer.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: log})
+	read := memory.NewReader(waits.Tracer{Helper: []string{"/proc/self/exe", tracerArg}, Log: log})
 	defer read.Close()
 	for range 3 {
 		pids, err := h.Migration.PIDs(s.ID)

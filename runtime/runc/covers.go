@@ -32,7 +32,7 @@ const (
 // tmpfs instead. A checkpoint declares that mount as external, so it is not saved, and a restore puts a cover there.
 const procFSDir = "/proc/fs"
 
-// diskStats is covered unless package procfs serves it.
+// diskStats is covered unless package procview serves it.
 const diskStats = "/proc/diskstats"
 
 // covers returns the hidden paths and their covers. Every host has these paths, so a restore can cover them again. That
@@ -68,7 +68,7 @@ func readOnlyBind(path, source string) specs.Mount {
 	}
 }
 
-// served returns the file that package procfs serves for a path, or "".
+// served returns the file that package procview serves for a path, or "".
 func (r *Runc) served(path string) string {
 	source := filepath.Join(r.cfg.ProcFS.Dir, path)
 	if r.cfg.ProcFS.Dir == "" || !slices.Contains(r.cfg.ProcFS.Files, path) {

@@ -35,7 +35,7 @@ type Config struct {
 	ExpectCommand func()
 }
 
-// ProcFS describes the files of package procfs, which are bind-mounted over the container's.
+// ProcFS describes the files of package procview, which are bind-mounted over the container's.
 type ProcFS struct {
 	Dir   string   // mount point on this host; empty: none
 	Files []string // paths below Dir and in the container

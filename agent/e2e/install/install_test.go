@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -96,15 +96,15 @@ func imagePackages(t *testing.T, deb string) []string {
 
 // boot starts the machines. They reach no mirror, so this machine builds the default template for their cache.
 func boot(t *testing.T, deb string) *scenario {
-	template, err := image.Build(t.Context(), "debian-12", image.BuildOptions{})
+	debian, err := template.Build(t.Context(), "debian-12", template.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	busybox, err := image.Build(t.Context(), "busybox", image.BuildOptions{})
+	busybox, err := template.Build(t.Context(), "busybox", template.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scenario{version: local(t, `dpkg-deb -f "$1" Version`, deb), template: filepath.Base(template)}
+	s := &scenario{version: local(t, `dpkg-deb -f "$1" Version`, deb), template: filepath.Base(debian)}
 	newer := filepath.Join(t.TempDir(), "newer.deb")
 	local(t,
 		`dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: `+
@@ -113,7 +113,7 @@ func boot(t *testing.T, deb string) *scenario {
 		Suites: []string{"bookworm", "trixie"}, Packages: imagePackages(t, deb),
 		Memory: 1536 << 20,
 		Files: map[string]string{
-			filepath.Base(deb): deb, "newer.deb": newer, s.template: template, "busybox.tar.zst": busybox,
+			filepath.Base(deb): deb, "newer.deb": newer, s.template: debian, "busybox.tar.zst": busybox,
 		},
 		Progress: func(step string) { t.Log(step) },
 	})
@@ -185,7 +185,7 @@ func (s *scenario) createCluster(t *testing.T) {
 }
 
 func (s *scenario) runContainer(t *testing.T) {
-	on(t, s.first, "mkdir -p "+image.DefaultCacheDir+" && ln -s /opt/lab/"+s.template+" "+image.DefaultCacheDir)
+	on(t, s.first, "mkdir -p "+template.DefaultCacheDir+" && ln -s /opt/lab/"+s.template+" "+template.DefaultCacheDir)
 	on(t, s.first, "vzcluster run web")
 	// A small container goes to the second host, because that host would take minutes to unpack Debian.
 	on(t, s.first, `

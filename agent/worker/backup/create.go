@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/capture"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 )
 
 // captured is the tree of a backup that is not stored yet. It no longer depends on its container.

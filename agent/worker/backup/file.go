@@ -18,8 +18,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 

@@ -18,10 +18,10 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
-	"github.com/vzcluster/vzcluster/runtime/rootfs/inside"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
 )
 
@@ -227,7 +227,7 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 	if err := nested.Attach(filepath.Join(files.Dir, tree.Nested), root, 0); err != nil {
 		return nil, err
 	}
-	view, err := inside.Open(root, 0)
+	view, err := access.Open(root, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -48,7 +48,7 @@ func TestFixtureDisksAndBackups(t *testing.T) {
 			must(t, errors.Join(err, os.WriteFile(dir+"/web.vzbackup", c.export(), 0o600),
 				os.WriteFile(dir+"/repository-id", []byte(target.Repository), 0o600)))
 			c.backUp(target)
-			_, err = h.SaveManifest(t.Context(), target, clusterManifest(format.First, c.manifest.Backup))
+			_, err = h.SaveManifest(t.Context(), target, clusterManifest(formatversion.First, c.manifest.Backup))
 			must(t, err)
 		})
 	}, func(t *testing.T, dir string) any {
@@ -99,9 +99,9 @@ func TestNewerBackupFileIsNotCalledDamaged(t *testing.T) {
 			if h.Name != manifestFile {
 				return content
 			}
-			return fmt.Appendf(nil, `{"version": %d, "backup": 7}`, format.Backup.Newest()+1)
+			return fmt.Appendf(nil, `{"version": %d, "backup": 7}`, formatversion.Backup.Newest()+1)
 		})
-		if _, err := ReadManifest(bytes.NewReader(newer)); !errors.Is(err, format.ErrNewer) {
+		if _, err := ReadManifest(bytes.NewReader(newer)); !errors.Is(err, formatversion.ErrNewer) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -112,12 +112,12 @@ func TestNewerDataIsNeitherReadNorPruned(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
 	target := h.newTarget()
-	id, err := h.SaveManifest(t.Context(), target, clusterManifest(format.Backup.Newest()+1))
+	id, err := h.SaveManifest(t.Context(), target, clusterManifest(formatversion.Backup.Newest()+1))
 	must(t, err)
 	before := formattest.Tree(t, target.URL)
 	_, unread := h.Manifest(t.Context(), target, id)
 	for _, err := range []error{unread, h.Prune(t.Context(), target, []string{id})} {
-		if !errors.Is(err, format.ErrNewer) {
+		if !errors.Is(err, formatversion.ErrNewer) {
 			t.Errorf("got %v", err)
 		}
 	}

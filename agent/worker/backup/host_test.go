@@ -26,10 +26,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
-	"github.com/vzcluster/vzcluster/runtime/image"
-	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/template"
+	"github.com/vzcluster/vzcluster/runtime/template/templatetest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
@@ -49,7 +49,7 @@ type host struct {
 	t      *testing.T
 	dir    string
 	roots  *rootfs.Roots
-	images *image.Store
+	images *template.Store
 }
 
 type idle struct{ worker.Checkpointer }
@@ -63,7 +63,7 @@ func newHost(t *testing.T) *host {
 	h := &host{t: t, dir: filepath.Join(t.TempDir(), "data [*]")}
 	disks, volatile := storage.Images{Thin: true}, []runtime.Dir{{Path: "run"}}
 	var err error
-	h.images, err = image.Open(filepath.Join(h.dir, "templates"))
+	h.images, err = template.Open(filepath.Join(h.dir, "templates"))
 	must(t, err)
 	h.roots, err = rootfs.New(rootfs.Config{Dir: filepath.Join(h.dir, "containers"), Storage: disks})
 	must(t, err)
@@ -115,18 +115,18 @@ func (h *host) newContainer() *container { return h.containerWithProgram(256 << 
 
 // containerWithProgram returns a container whose template has a file of random bytes.
 func (h *host) containerWithProgram(size int) *container {
-	dir, file, link := imagetest.Dir, imagetest.File, imagetest.Hardlink
+	dir, file, link := templatetest.Dir, templatetest.File, templatetest.Hardlink
 	private := dir("opt/private")
 	private.Mode, private.Uid = 0o710, 33
 	private2 := private
 	private2.Name = "lib/a/private"
 	random := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // the same on every host
-	info, err := h.images.Import(h.t.Context(), bytes.NewReader(imagetest.Tiny(
+	info, err := h.images.Import(h.t.Context(), bytes.NewReader(templatetest.Tiny(
 		dir("opt"), private, dir("opt/deleted"), dir("opt/replaced"), dir("srv"), dir("srv/data"), dir("run"),
 		file("opt/kept", "template"), file("opt/changed", "template"), file("opt/gone", "template"),
 		file("opt/moved", "template"),
-		file("opt/deleted/file", "template"), file("opt/replaced/old", "template"), imagetest.Symlink("short", "/opt"),
+		file("opt/deleted/file", "template"), file("opt/replaced/old", "template"), templatetest.Symlink("short", "/opt"),
 		file("opt/a1", "a"), link("opt/a2", "opt/a1"), link("opt/private/a3", "opt/a1"),
 		link("opt/replaced/a4", "opt/a1"),
 		file("opt/b1", "b"), link("opt/private/b2", "opt/b1"), link("opt/private/b3", "opt/b1"),
@@ -134,10 +134,10 @@ func (h *host) containerWithProgram(size int) *container {
 		dir("lib/a"), dir("lib/a/inner"), private2, dir("lib/b"), file("lib/a/gone", "template"),
 		file("lib/a/inner/f", "inner"),
 		file("lib/b/f", "b"), link("lib/a/private/a5", "opt/a1"), link("lib/a/inner/a6", "opt/a1"),
-	)), image.ImportOptions{})
+	)), template.ImportOptions{})
 	must(h.t, err)
 	c := h.container(101, &cluster.Manifest{
-		Version: format.First,
+		Version: formatversion.First,
 		Backup:  cluster.Backup{Kind: cluster.BackupOfContainer, Name: "web", Container: 101},
 		Container: &cluster.Container{Spec: cluster.Spec{Name: "web", Mounts: []cluster.Mount{
 			{Volume: "data", Source: "data.101", Path: "/srv/data"}, {Source: "/shared", Path: "/mnt/host"},

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // The files of a backup, apart from those of package tree.
@@ -37,7 +37,7 @@ var errDamagedManifest = cluster.Refuse(cluster.ErrInvalid, "the manifest of the
 func parseManifest(raw []byte) (*manifest, error) {
 	m := &manifest{}
 	err := json.Unmarshal(raw, m)
-	if newer := format.Backup.Check("the backup", m.Version); newer != nil { // its other keys may have other types
+	if newer := formatversion.Backup.Check("the backup", m.Version); newer != nil { // its other keys may have other types
 		return nil, newer
 	}
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
+	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
 )
 
 // progress holds the stages of an operation, and its notes for the user. It is safe for concurrent use.

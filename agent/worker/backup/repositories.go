@@ -27,8 +27,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
-	restic "github.com/vzcluster/vzcluster/runtime/files/backup"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	restic "github.com/vzcluster/vzcluster/runtime/files/restic"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // Repositories works on the repositories of targets from this host. It is safe for concurrent use.
@@ -252,7 +252,7 @@ func (rs *Repositories) Prune(ctx context.Context, t *cluster.BackupTarget, ids 
 	var existing []string
 	for _, s := range all {
 		if b, ok := description(s); ok && slices.Contains(ids, b.ID) {
-			if err := format.Backup.Check("backup "+b.ID, formatOf(s)); err != nil {
+			if err := formatversion.Backup.Check("backup "+b.ID, formatOf(s)); err != nil {
 				return err
 			}
 			existing = append(existing, b.ID)

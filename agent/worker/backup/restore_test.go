@@ -17,8 +17,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/files/backup/tree"
-	"github.com/vzcluster/vzcluster/runtime/rootfs/inside"
+	"github.com/vzcluster/vzcluster/runtime/files/restic/tree"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -144,7 +144,7 @@ func TestSingleFiles(t *testing.T) {
 	must(t, err)
 	before, beforeInside := c.view("/srv/data/files"), c.sh(listInside)
 	c.sh("rm -r srv/data/files")
-	root, err := inside.Open(c.root, c.spec.UIDBase)
+	root, err := access.Open(c.root, c.spec.UIDBase)
 	must(t, err)
 	defer root.Close()
 	must(t, root.Unpack("/", archive, runtime.UnpackOptions{}))

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 func TestFixtureRecords(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 // An upgraded agent must continue the leases and honor the takeovers of its predecessor.

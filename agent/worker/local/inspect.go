@@ -22,7 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -247,7 +247,7 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 			worker.SnapshotMemory), "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}
-	if err := ca.Checkpointer.CheckRestore(images); errors.Is(err, format.ErrNewer) {
+	if err := ca.Checkpointer.CheckRestore(images); errors.Is(err, formatversion.ErrNewer) {
 		return nil, api.Errorf(api.CodeRefused, "or "+discard, "cannot %s container %d on %s: %v", action, id, ca.Host,
 			err)
 	} else if err != nil && !req.NewLimit {

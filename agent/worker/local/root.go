@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // handleRootPut gives an imported container its files.
@@ -94,7 +94,7 @@ func (ca *ContainerAPI) unpackLayer(
 	if err != nil {
 		return nil, rpc.Explain(ca.Host, err)
 	}
-	info, err := image.UnpackRoot(ctx, archive, upper)
+	info, err := template.UnpackRoot(ctx, archive, upper)
 	switch {
 	case runtime.IsDiskFull(err) && ca.DiskStats.DiskFull(c.ID) != nil:
 		err = api.Errorf(api.CodeFailed, "import it with a larger --disk or --inodes",

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/billing"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 // world is a kernel and a real state with one running container, which both outlive meters.

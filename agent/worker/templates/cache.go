@@ -1,5 +1,5 @@
 // Package templates keeps the templates of this host: it imports them, fetches them from other hosts, and deletes the
-// unused ones. The archive formats belong to package image.
+// unused ones. The archive formats belong to package template.
 //
 // The one rule for callers: a template is protected from deletion only if Ensure or Use was called after its container
 // was assigned to this host.
@@ -32,8 +32,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // Cache manages the local copies of templates. It is safe for concurrent use.
@@ -68,16 +68,16 @@ type Images interface {
 	// Archive returns the compressed archive and its size, -1 when unknown.
 	Archive(digest string) (io.ReadCloser, int64, error)
 	// Fetch stores an archive that another host sent, and checks its digest.
-	Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error)
+	Fetch(ctx context.Context, digest string, r io.Reader) (template.Info, error)
 	// OpenBundle returns the finished image with its archive, if they have the digest bundle.
 	OpenBundle(digest, bundle string) (io.ReadSeekCloser, error)
 	// FetchBundle stores what another host's OpenBundle returned, and checks its digest.
 	FetchBundle(ctx context.Context, digest, bundle string, r io.Reader) error
 	// Import stores and prepares an archive that a user uploaded.
-	Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error)
+	Import(ctx context.Context, r io.Reader, o template.ImportOptions) (template.Info, error)
 	Remove(digest string) error
 	// List includes each template's time of last use, which Touch updates.
-	List() ([]image.Info, error)
+	List() ([]template.Info, error)
 	Touch(digest string) error
 }
 
@@ -122,16 +122,16 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
-	o := image.ImportOptions{MaxBytes: allowance(tc.Store.State(), t)}
+	o := template.ImportOptions{MaxBytes: allowance(tc.Store.State(), t)}
 	if o.MaxBytes > 0 { // a file or directory takes a block, however little of the archive it takes
-		o.MaxEntries = int(min(o.MaxBytes/4096+1024, image.DefaultMaxEntries))
+		o.MaxEntries = int(min(o.MaxBytes/4096+1024, template.DefaultMaxEntries))
 	}
 	if init := r.URL.Query().Get("init"); init != "" {
 		o.Init = strings.Fields(init)
 	}
 	info, err := tc.Images.Import(r.Context(), r.Body, o)
 	switch {
-	case errors.Is(err, image.ErrTooLarge) && o.MaxBytes > 0:
+	case errors.Is(err, template.ErrTooLarge) && o.MaxBytes > 0:
 		return errBeyondQuota(tc.Store.State(), t, o.MaxBytes)
 	case runtime.IsDiskFull(err):
 		return api.Errorf(api.CodeFailed, "", "failed to store template %q: %s", t.Name, runtime.Explain(err, tc.Host))

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 func (tc *Cache) handleCollect(r *http.Request, req api.CollectRequest) (any, error) {
@@ -85,7 +85,7 @@ func (tc *Cache) leftovers() (string, error) {
 }
 
 // whyKept returns why a copy must stay according to the local replica of the state, or "".
-func (tc *Cache) whyKept(i image.Info, older time.Duration) string {
+func (tc *Cache) whyKept(i template.Info, older time.Duration) string {
 	s := tc.Store.State()
 	if err := s.MayRemoveCopy(i.Digest, tc.Host); err != nil {
 		return err.Error()

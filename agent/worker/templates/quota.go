@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // allowance returns the bytes that the disk quota leaves for the archive of t, so that an upload stops before it fills
@@ -22,7 +22,7 @@ func allowance(s *state.State, t *cluster.Template) int64 {
 	if without, _, err := s.Apply(state.DropTemplate{Name: t.Key()}); err == nil { // t replaces an unused template
 		s = without
 	}
-	if left := p.Quota.Disk - s.Usage(t.Project).Disk; left < image.DefaultMaxBytes {
+	if left := p.Quota.Disk - s.Usage(t.Project).Disk; left < template.DefaultMaxBytes {
 		return max(left, 1)
 	}
 	return 0

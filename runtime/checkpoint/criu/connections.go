@@ -7,18 +7,18 @@ import (
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/inflight"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 )
 
 // connections orders the parts of a restore that affect TCP connections. While something is in flight, the container
 // must not send until all its sockets and then its firewall exist.
 type connections struct {
-	saved  *inflight.Restore
+	saved  *tcp.Restore
 	locked bool
 }
 
 func (c *connections) load(images string) (err error) {
-	c.saved, err = inflight.Load(images)
+	c.saved, err = tcp.Load(images)
 	return err
 }
 

@@ -23,8 +23,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tracer"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/waits"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/scan"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
@@ -220,7 +220,7 @@ func (c *Criu) Sharing(pids []int, tolerance int64) runtime.Sharing {
 }
 
 // WaitForIO implements runtime.Checkpointer.
-func (*Criu) WaitForIO(pids []int) error { return procstate.WaitForIO(pids) }
+func (*Criu) WaitForIO(pids []int) error { return process.WaitForIO(pids) }
 
 // Waits implements runtime.Checkpointer.
-func (*Criu) Waits() runtime.Waits { return tracer.NewWaits() }
+func (*Criu) Waits() runtime.Waits { return waits.NewWaits() }

@@ -10,9 +10,9 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/inflight"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 )
 
 // Dump implements runtime.Checkpointer. An error includes the first error line of CRIU. The full log is dump.log in the
@@ -40,9 +40,9 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	}
 	recorded := runtime.Async(func() error { return repair.Record(ct, before, images) })
 	defer func() { _ = recorded() }() // it writes to the images directory
-	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
+	capture := process.StartCapture(process.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
-	inFlight := runtime.Async(func() error { return inflight.Save(pid, images) })
+	inFlight := runtime.Async(func() error { return tcp.Save(pid, images) })
 	defer func() { _ = inFlight() }() // and this
 	inspected := runtime.Async(func() error { return s.files.Inspect(ct, pid, before, true) })
 	saved := runtime.Async(func() error {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
 )
 
@@ -72,8 +72,8 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return 0, markFailure(runtime.ErrRestoreFailed, err)
 	}
 	defer func() { err = errors.Join(err, deletedFiles.Finish(err == nil)) }()
-	var saved procstate.Saved
-	loaded := runtime.Async(func() (err error) { saved, err = procstate.Load(images); return err })
+	var saved process.Saved
+	loaded := runtime.Async(func() (err error) { saved, err = process.Load(images); return err })
 	var tcp connections
 	defer tcp.close()
 	fixed := make(chan error, 1)
@@ -96,7 +96,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			}
 			counted := runtime.Async(func() error { return repair.RestoreLastPID(pids) })
 			apply := func() error {
-				return saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs})
+				return saved.Apply(process.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs})
 			}
 			if err := tcp.finish(apply, func() error { return h.Firewall(int(s.init.Load())) }); err != nil {
 				return errors.Join(err, counted())

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -194,7 +194,7 @@ func (s *reader) waitForTransient() {
 	for end := time.Now().Add(transientTimeout); s.hasTransient() &&
 		time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		unread := s.unreadNetlink()
-		found, _ := procstate.UnreadUnixSockets(s.scan.Init)
+		found, _ := process.UnreadUnixSockets(s.scan.Init)
 		for target := range found {
 			unread[target] = true
 		}

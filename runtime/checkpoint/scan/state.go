@@ -6,13 +6,13 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
-// containerOf describes the processes under init to package procstate.
-func containerOf(init int, pids []int) (procstate.Container, error) {
-	c := procstate.Container{PIDs: pids}
+// containerOf describes the processes under init to package process.
+func containerOf(init int, pids []int) (process.Container, error) {
+	c := process.Container{PIDs: pids}
 	b, err := os.ReadFile(proc.Path(init, "uid_map"))
 	if err == nil {
 		_, err = fmt.Sscan(string(b), new(uint32), &c.UIDBase)
@@ -23,13 +23,13 @@ func containerOf(init int, pids []int) (procstate.Container, error) {
 	return c, nil
 }
 
-// obstacles adds the state that CRIU would drop without an error and that package procstate cannot keep.
+// obstacles adds the state that CRIU would drop without an error and that package process cannot keep.
 func (s *reader) obstacles() error {
 	c, err := containerOf(s.scan.Init, s.pids)
 	if err != nil {
 		return err
 	}
-	found, err := procstate.Check(c)
+	found, err := process.Check(c)
 	for _, o := range found {
 		if i := slices.IndexFunc(s.scan.Processes, func(p runtime.Process) bool { return p.PID == o.PID }); i >= 0 {
 			s.scan.Processes[i].Obstacles = append(s.scan.Processes[i].Obstacles, o.Obstacle)
@@ -38,11 +38,11 @@ func (s *reader) obstacles() error {
 	return err
 }
 
-// unsettled reports whether frozen processes have something in transit that procstate cannot keep.
+// unsettled reports whether frozen processes have something in transit that package process cannot keep.
 func unsettled(init int, pids []int) (bool, error) {
 	c, err := containerOf(init, pids)
 	if err != nil {
 		return false, err
 	}
-	return procstate.Unsettled(c)
+	return process.Unsettled(c)
 }

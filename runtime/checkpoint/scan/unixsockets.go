@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/procstate"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -16,7 +16,7 @@ func (Scanner) Connecting(init int, pids []int) (bool, error) {
 	if slices.ContainsFunc(pids, atFileLimit) { // usually sshd, while a client authenticates
 		return true, nil
 	}
-	unread, err := procstate.UnreadUnixSockets(init)
+	unread, err := process.UnreadUnixSockets(init)
 	if err != nil {
 		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
 	}
@@ -37,7 +37,7 @@ func (Scanner) Connecting(init int, pids []int) (bool, error) {
 // markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets
 // that it created for a service, so a socket is attributed to the newest process that has it.
 func (s *reader) markUnreadUnix() {
-	unread, _ := procstate.UnreadUnixSockets(s.scan.Init) // on error, the dump reports the problem
+	unread, _ := process.UnreadUnixSockets(s.scan.Init) // on error, the dump reports the problem
 	if len(unread) == 0 {
 		return
 	}

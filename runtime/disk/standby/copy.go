@@ -20,7 +20,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // Files in the directory of a copy, beside the images.
@@ -117,7 +117,7 @@ func (c Copy) SetLabel(value any) error {
 	if _, err := os.Stat(c.Dir); err != nil {
 		parent := filepath.Dir(c.Dir)
 		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), atomicfile.Sync(parent),
-			atomicfile.Sync(filepath.Dir(parent)), format.Standby.Raise(c.Dir, format.First)); err != nil {
+			atomicfile.Sync(filepath.Dir(parent)), formatversion.Standby.Raise(c.Dir, formatversion.First)); err != nil {
 			return err
 		}
 	}
@@ -199,7 +199,7 @@ func (c Copy) removeExcept(disks []Disk) error {
 	entries, err := os.ReadDir(c.Dir)
 	for _, e := range entries {
 		name := c.path(e.Name())
-		if e.Name() != labelFile && e.Name() != format.Standby.File() &&
+		if e.Name() != labelFile && e.Name() != formatversion.Standby.File() &&
 			!slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
 			err = errors.Join(err, os.RemoveAll(name))
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 	"github.com/vzcluster/vzcluster/runtime/testenv/mounttest"
 )
 
@@ -266,11 +266,11 @@ func TestFixtureStandby(t *testing.T) {
 		var label string
 		_, unlabeled := c.Label(&label)
 		st, err := c.Status()
-		must(t, errors.Join(err, unlabeled, format.Standby.CheckDir(c.Dir)))
+		must(t, errors.Join(err, unlabeled, formatversion.Standby.CheckDir(c.Dir)))
 		if !release(t, c).equal(version{image("new."), image("same")}) {
 			t.Error("the images are not those of the last sync")
 		}
-		_, err = os.Stat(c.path(format.Standby.File()))
+		_, err = os.Stat(c.path(formatversion.Standby.File()))
 		must(t, err)
 		return []any{label, st.Complete, st.SyncedAt.UTC()}
 	})

@@ -30,7 +30,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
-	"github.com/vzcluster/vzcluster/runtime/cgroup/procfs"
+	"github.com/vzcluster/vzcluster/runtime/cgroup/procview"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/criu"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
@@ -39,14 +39,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/host/handover"
 	"github.com/vzcluster/vzcluster/runtime/host/priority"
 	"github.com/vzcluster/vzcluster/runtime/host/reaper"
-	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/network/wireguard"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
-	"github.com/vzcluster/vzcluster/runtime/rootfs/inside"
+	"github.com/vzcluster/vzcluster/runtime/rootfs/access"
 	"github.com/vzcluster/vzcluster/runtime/runc"
 	"github.com/vzcluster/vzcluster/runtime/sys/fault"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 const defaultConfig = "/etc/vzcluster/agent.yaml"
@@ -139,7 +139,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
 	}
 	// This must come first, because the adapters clean up their directories when they are opened.
-	if err := agent.CheckFormats(cfg); errors.Is(err, format.ErrNewer) {
+	if err := agent.CheckFormats(cfg); errors.Is(err, formatversion.ErrNewer) {
 		return cli.Exit("the agent did not start, and changed nothing: "+err.Error(), exitNewerData)
 	} else if err != nil {
 		return err
@@ -205,7 +205,7 @@ func agentDeps(
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
 		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
 	}
-	images, err := image.Open(filepath.Join(cfg.DataDir, "templates"))
+	images, err := template.Open(filepath.Join(cfg.DataDir, "templates"))
 	if err != nil {
 		return agent.Deps{}, err
 	}
@@ -214,7 +214,7 @@ func agentDeps(
 
 // hostDeps connects the adapters of this host.
 func hostDeps(
-	cfg config.Config, images *image.Store, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger,
+	cfg config.Config, images *template.Store, devices *anondev.Pool, fillers *gapFillers, log *slog.Logger,
 	injector *fault.Injector,
 ) (agent.Deps, error) {
 	containers := cfg.ContainersDir()
@@ -249,14 +249,14 @@ func hostDeps(
 	}
 	oci := runc.New(runc.Config{
 		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()}, ExpectCommand: cgroups.ExpectCommand,
+		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procview.Files()}, ExpectCommand: cgroups.ExpectCommand,
 	})
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
 		Network: nics, Leases: nics.Leases(), StandIns: nics.StandIns(), Cgroups: cgroups, OCI: oci,
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
-		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+		OpenRoot:    func(root string, uids uint32) (runtime.Inside, error) { return access.Open(root, uids) },
 		CPU:         class,
 	}
 	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
@@ -291,16 +291,16 @@ func hostDeps(
 
 // faultyTemplates adds the template.* failpoints to a store.
 type faultyTemplates struct {
-	*image.Store
+	*template.Store
 	injector *fault.Injector
 }
 
-func (t faultyTemplates) Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error) {
+func (t faultyTemplates) Import(ctx context.Context, r io.Reader, o template.ImportOptions) (template.Info, error) {
 	info, err := t.Store.Import(ctx, t.injector.Reader("template.read", r), o)
 	return info, errors.Join(err, t.injector.At("template.imported"))
 }
 
-func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
+func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (template.Info, error) {
 	info, err := t.Store.Fetch(ctx, digest, t.injector.Reader("template.read", r))
 	return info, errors.Join(err, t.injector.At("template.fetched"))
 }

@@ -15,8 +15,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -49,17 +49,17 @@ func TestAgentRefusesABadConfiguration(t *testing.T) {
 // An agent must refuse the data of a newer version before anything opens a database or cleans up a directory.
 func TestAgentRefusesNewerData(t *testing.T) {
 	testenv.NeedRoot(t)
-	raise := func(kind format.Kind, dir string) func(string) error {
+	raise := func(kind formatversion.Kind, dir string) func(string) error {
 		return func(top string) error {
 			dir := filepath.Join(top, dir)
 			return errors.Join(os.MkdirAll(dir, 0o700), kind.Raise(dir, kind.Newest()+1))
 		}
 	}
 	for dir, change := range map[string]func(top string) error{
-		"data":                         raise(format.DataDir, "data"),
-		"data/containers":              raise(format.DataDir, "data/containers"),
-		"data/containers/standbys/107": raise(format.Standby, "data/containers/standbys/107"),
-		"run":                          raise(format.RunDir, "run"),
+		"data":                         raise(formatversion.DataDir, "data"),
+		"data/containers":              raise(formatversion.DataDir, "data/containers"),
+		"data/containers/standbys/107": raise(formatversion.Standby, "data/containers/standbys/107"),
+		"run":                          raise(formatversion.RunDir, "run"),
 		"data/raft":                    appendUnknownCommand,
 	} {
 		formattest.Each(t, "host", func(t *testing.T, top string) {

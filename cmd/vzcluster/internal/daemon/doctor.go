@@ -21,7 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/storage"
 	"github.com/vzcluster/vzcluster/runtime/host/cpu"
 	"github.com/vzcluster/vzcluster/runtime/host/doctor"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
@@ -79,7 +79,7 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)...), nil
 	}
 	found := hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)
-	if err := agent.CheckFormats(cfg); errors.Is(err, format.ErrNewer) {
+	if err := agent.CheckFormats(cfg); errors.Is(err, formatversion.ErrNewer) {
 		found = append(found, api.Finding{
 			Name: "stored data", Found: err.Error(), Impact: "the agent does not start",
 			Remedy: "upgrade vzcluster on this host",

@@ -9,7 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
-	"github.com/vzcluster/vzcluster/runtime/cgroup/procfs"
+	"github.com/vzcluster/vzcluster/runtime/cgroup/procview"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 )
 
@@ -23,13 +23,13 @@ func procFSCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		return procfs.Serve(c.Args().Get(1), groups)
+		return procview.Serve(c.Args().Get(1), groups)
 	}}
 }
 
 // newProcFS returns the supervisor of that process.
-func newProcFS(cfg config.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
-	return &procfs.Process{
+func newProcFS(cfg config.Config, e *engine.Inspector, log *slog.Logger) *procview.Process {
+	return &procview.Process{
 		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: procFSDir(cfg), Log: log,
 		Adopt: func(pid int) error {
 			tree, err := cgroup.OpenTree("")

@@ -21,7 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 const (
@@ -206,7 +206,7 @@ func (d *demo) labDown(ctx context.Context, failed error) error {
 func (d *demo) buildTree(ctx context.Context) (path string, age time.Duration, err error) {
 	start := time.Now()
 	log := &lineWriter{emit: func(s string) { d.log.line("%s", s) }}
-	path, err = image.Build(ctx, recipe, image.BuildOptions{Include: packages(), Fresh: d.fresh, Log: log})
+	path, err = template.Build(ctx, recipe, template.BuildOptions{Include: packages(), Fresh: d.fresh, Log: log})
 	if err != nil {
 		return "", 0, err
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // maxID is the highest user or group ID in a container.
@@ -42,7 +42,7 @@ type dump struct {
 
 // survey reads a source to its end. It fails unless the source is the complete archive of a system container.
 func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump, error) {
-	root, err := image.RootOf(source)
+	root, err := template.RootOf(source)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func survey(ctx context.Context, source string, aclIDs map[string]string) (*dump
 		lost: map[string][]string{}, counts: map[string]int{}, omitted: map[string]bool{},
 		acls: aclNames{given: aclIDs, named: map[string]string{}, accounts: map[string]string{}},
 	}
-	if err := image.Walk(ctx, source, d.visit); err != nil {
+	if err := template.Walk(ctx, source, d.visit); err != nil {
 		return nil, err
 	}
 	init := path.Join(d.resolve("sbin"), "init")
@@ -84,8 +84,8 @@ func (d *dump) resolve(name string) string {
 }
 
 func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error) {
-	name, inside := image.Below(d.root, entry)
-	switch _, vzdump := image.Below(image.VzdumpDir, entry); {
+	name, inside := template.Below(d.root, entry)
+	switch _, vzdump := template.Below(template.VzdumpDir, entry); {
 	case !inside:
 		return d.visitIncus(entry, in)
 	case vzdump:
@@ -106,7 +106,7 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 		}
 		return nil
 	case h.Typeflag == tar.TypeReg && accountFiles()[name] != "":
-		text, err := in.Bytes(image.MaxConfig)
+		text, err := in.Bytes(template.MaxConfig)
 		if err != nil {
 			return err
 		}
@@ -136,10 +136,10 @@ func validOwner(id int) bool { return id >= 0 && id <= maxID }
 func (d *dump) visitVzdump(name string, h *tar.Header, in *tarfile.Reader) (err error) {
 	switch {
 	case h.Size == 0:
-	case name == image.ProxmoxConfig && d.proxmox == nil:
-		d.proxmox, err = in.Bytes(image.MaxConfig)
-	case name == image.OpenVZConfig && d.openVZ == nil:
-		d.openVZ, err = in.Bytes(image.MaxConfig)
+	case name == template.ProxmoxConfig && d.proxmox == nil:
+		d.proxmox, err = in.Bytes(template.MaxConfig)
+	case name == template.OpenVZConfig && d.openVZ == nil:
+		d.openVZ, err = in.Bytes(template.MaxConfig)
 	case path.Base(name) == "pct.fw":
 		d.lose("the firewall rules, so all traffic is allowed; set them with 'vzcluster firewall'", name)
 	case strings.HasPrefix(path.Base(name), "vps."):
@@ -180,11 +180,11 @@ func (d *dump) losses() (notes []string) {
 // files returns the root file system as an archive.
 func (d *dump) files(ctx context.Context) io.ReadCloser {
 	var again tarfile.Policy // the host then has nothing to report a second time
-	return image.Subtree(ctx, d.source, d.root, func(name string, h *tar.Header, in *tarfile.Reader) error {
+	return template.Subtree(ctx, d.source, d.root, func(name string, h *tar.Header, in *tarfile.Reader) error {
 		if d.omitted[name] || !again.Admit(tarfile.Files, name, h) {
-			return image.ErrSkip
+			return template.ErrSkip
 		}
 		d.acls.number(h, d.proxmox != nil)
-		return image.SkipVzdump(name, h, in)
+		return template.SkipVzdump(name, h, in)
 	})
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-const foreign = "../../../../runtime/image/testdata/foreign/"
+const foreign = "../../../../runtime/template/testdata/foreign/"
 
 // agent records what an import sends.
 // The CTID 101 and the address 10.77.0.9 are taken, and the feature fuse is denied.

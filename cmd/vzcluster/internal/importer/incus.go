@@ -15,7 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // incusIndex is the index.yaml of an export of Incus or LXD.
@@ -48,7 +48,7 @@ type incusInstance struct {
 // visitIncus reads an entry of an export that is outside the container's root file system.
 func (d *dump) visitIncus(name string, in *tarfile.Reader) error {
 	read := func(to any) error {
-		text, err := in.Bytes(image.MaxConfig)
+		text, err := in.Bytes(template.MaxConfig)
 		if err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (d *dump) visitIncus(name string, in *tarfile.Reader) error {
 		return nil
 	}
 	switch parts := strings.Split(name, "/"); {
-	case name == image.IncusIndex:
+	case name == template.IncusIndex:
 		earlier := cmp.Or(d.incus, &incusIndex{}).Config
 		d.incus = &incusIndex{}
 		if err := read(d.incus); err != nil {
@@ -82,7 +82,7 @@ func (d *dump) visitIncus(name string, in *tarfile.Reader) error {
 func (i *incusIndex) check() error {
 	switch {
 	case i.Type == "virtual-machine":
-		return image.ErrMachine
+		return template.ErrMachine
 	case i.Type != "container" && i.Type != "":
 		return fmt.Errorf("it is the export of a storage volume or bucket (type %s), not of a container", i.Type)
 	case i.Optimized:

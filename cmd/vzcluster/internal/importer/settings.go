@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/setting"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // notMapped starts a note about a setting or data that the new container does not have.
@@ -120,7 +120,7 @@ func (s *settings) setDevice(file string) error {
 }
 
 func (s *settings) checkArchitecture(architecture string) {
-	if warning := image.ArchitectureWarning(architecture); warning != "" {
+	if warning := template.ArchitectureWarning(architecture); warning != "" {
 		s.notef("%s", warning)
 	}
 }

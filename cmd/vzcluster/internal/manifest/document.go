@@ -20,7 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 )
 
 // document describes one container. Omitted settings are left unchanged.
@@ -159,10 +159,10 @@ func checkFormat(value yamlValues) error {
 		return nil
 	}
 	version, err := strconv.Atoi(strings.Join(value, ","))
-	if err != nil || version < format.First {
-		return fmt.Errorf("invalid format %q; use %d, or omit the key", strings.Join(value, ","), format.First)
+	if err != nil || version < formatversion.First {
+		return fmt.Errorf("invalid format %q; use %d, or omit the key", strings.Join(value, ","), formatversion.First)
 	}
-	return format.Manifest.Check("it", version)
+	return formatversion.Manifest.Check("it", version)
 }
 
 func newDocument(says map[string]yamlValues) (document, error) {

@@ -19,8 +19,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/sys/format"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 // A flag of create or set that is no setting cannot be in a manifest, so it needs a reason here.
@@ -206,7 +206,7 @@ func TestFixtureExport(t *testing.T) {
 
 func TestNewerFormatIsRefused(t *testing.T) {
 	f := newAgent(t, nil)
-	text := fmt.Sprintf("name: db\nformat: 1\n---\nname: web\ncolor: red\nformat: %d\n", format.Manifest.Newest()+1)
+	text := fmt.Sprintf("name: db\nformat: 1\n---\nname: web\ncolor: red\nformat: %d\n", formatversion.Manifest.Newest()+1)
 	if r := f.RunWith(nil, text, "apply", "-f", "-"); r.Code == 0 || len(f.Requests) > 0 ||
 		!strings.Contains(r.Stderr, "document 2: it has format version") {
 		t.Errorf("%+v after %v", r, f.Requests)

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/simplestreams"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 func templateCommand() *cli.Command {
@@ -76,7 +76,7 @@ Example:
 			},
 			{
 				Name: "build", Usage: "build a template from distribution packages and upload it", ArgsUsage: "NAME",
-				Description: "NAME is one of " + strings.Join(image.Recipes(), ", ") + ".\n" +
+				Description: "NAME is one of " + strings.Join(template.Recipes(), ", ") + ".\n" +
 					"With --suite, NAME can be any name. The build runs on this machine.",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "include", Usage: "install these comma-separated `PACKAGES` too"},
@@ -119,7 +119,7 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		recipe = name
 	}
 	include := strings.FieldsFunc(c.String("include"), func(r rune) bool { return r == ',' || r == ' ' })
-	if err := image.CheckBuild(recipe, include); err != nil {
+	if err := template.CheckBuild(recipe, include); err != nil {
 		return command.Usagef(c, "%v", err)
 	}
 	if _, err := cl.Templates(ctx); err != nil {
@@ -127,15 +127,15 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	}
 	options := buildOptions(e)
 	options.Include, options.Fresh = include, c.Bool("fresh")
-	file, err := image.Build(ctx, recipe, options)
+	file, err := template.Build(ctx, recipe, options)
 	if err != nil {
 		return err
 	}
 	return uploadTemplate(ctx, e, c, cl, templateSource{name: name, path: file})
 }
 
-func buildOptions(e *command.Env) image.BuildOptions {
-	options := image.BuildOptions{Log: e.Stderr}
+func buildOptions(e *command.Env) template.BuildOptions {
+	options := template.BuildOptions{Log: e.Stderr}
 	if cache, err := os.UserCacheDir(); err == nil && os.Geteuid() != 0 { // only root can write to the default
 		options.CacheDir = filepath.Join(cache, "vzcluster", "templates")
 	}
@@ -181,8 +181,8 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	if err != nil {
 		return fmt.Errorf("failed to copy %s for verification (set TMPDIR to use another directory): %w", s.path, err)
 	}
-	key, err := image.Verify(ctx, io.NewSectionReader(checked, 0, size), signature, keyring)
-	if errors.Is(err, image.ErrUnsigned) {
+	key, err := template.Verify(ctx, io.NewSectionReader(checked, 0, size), signature, keyring)
+	if errors.Is(err, template.ErrUnsigned) {
 		return api.Errorf(api.CodeRefused, "download the archive and the key from their publisher again",
 			"cannot import %s: %v", s.path, err)
 	} else if err != nil {
@@ -197,7 +197,7 @@ func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 type templateSource struct {
 	name    string
 	path    string // a file, a directory, an image reference, or - for stdin
-	options image.OpenOptions
+	options template.OpenOptions
 }
 
 func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
@@ -231,8 +231,8 @@ func (s templateSource) open(ctx context.Context, e *command.Env) (io.ReadCloser
 		return io.NopCloser(e.Stdin), nil
 	case strings.HasPrefix(s.path, remotePrefix):
 		return openRemote(ctx, e, s)
-	case image.RegistrySource(s.path):
+	case template.RegistrySource(s.path):
 		e.Progressf("downloading %s", s.path)
 	}
-	return image.OpenSource(ctx, s.path, s.options)
+	return template.OpenSource(ctx, s.path, s.options)
 }

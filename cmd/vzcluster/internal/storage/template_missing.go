@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 // WithTemplate calls create, which sends r. If that fails because the cluster lacks a template that has a recipe or
@@ -57,7 +57,7 @@ func WithTemplate(
 		return create()
 	}
 	e.Progressf("the cluster has no template %s yet; building it, which can take a few minutes", r.Template)
-	file, err := image.Build(ctx, r.Template, buildOptions(e))
+	file, err := template.Build(ctx, r.Template, buildOptions(e))
 	if err != nil && ctx.Err() == nil {
 		return api.Errorf(api.CodeFailed, "run "+build+" as root on a host, or use 'vzcluster template import'",
 			"%v", err)
@@ -72,6 +72,6 @@ func WithTemplate(
 }
 
 // HasRecipe reports whether WithTemplate can build or download a missing template.
-func HasRecipe(template string) bool {
-	return slices.Contains(image.Recipes(), template) || strings.HasPrefix(template, flags.RemotePrefix)
+func HasRecipe(name string) bool {
+	return slices.Contains(template.Recipes(), name) || strings.HasPrefix(name, flags.RemotePrefix)
 }

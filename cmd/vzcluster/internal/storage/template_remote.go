@@ -19,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/simplestreams"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
-	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/template"
 )
 
 const (
@@ -91,7 +91,7 @@ func openRemote(ctx context.Context, e *command.Env, s templateSource) (io.ReadC
 	if err := errors.Join(server.Download(ctx, found.Root, f), f.Close()); err != nil {
 		return nil, api.Errorf(api.CodeFailed, "", "%v", errors.Join(err, os.Remove(f.Name())))
 	}
-	archive, err := image.OpenSource(ctx, f.Name(), s.options)
+	archive, err := template.OpenSource(ctx, f.Name(), s.options)
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(f.Name()))
 	}

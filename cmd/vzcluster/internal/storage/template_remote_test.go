@@ -16,7 +16,7 @@ import (
 )
 
 func TestRemoteImages(t *testing.T) {
-	unified, err := os.ReadFile("../../../../runtime/image/testdata/foreign/unified.tar.xz")
+	unified, err := os.ReadFile("../../../../runtime/template/testdata/foreign/unified.tar.xz")
 	if err != nil {
 		t.Fatal(err)
 	}

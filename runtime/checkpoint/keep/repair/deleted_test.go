@@ -14,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
-	"github.com/vzcluster/vzcluster/runtime/sys/format/formattest"
+	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
 func must(t *testing.T, err error) {

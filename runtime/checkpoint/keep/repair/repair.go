@@ -1,6 +1,6 @@
 // Package repair corrects what CRIU would dump or restore wrongly: deleted and watched files, timers, pressure
 // triggers, the cgroups inside a container, its next PID, and what systemd remembers of them. It edits CRIU's images
-// and adds its own. The state that must be set from inside a process belongs to package procstate.
+// and adds its own. The state that must be set from inside a process belongs to package process.
 //
 // The one rule for callers: the processes must not run during a call, unless its comment allows that.
 package repair

@@ -1,0 +1,230 @@
+package process
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+)
+
+// Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint.
+type Capture struct {
+	seized      func()
+	ready, done func() error
+}
+
+// StartCapture starts reading the state of a container for the checkpoint in the directory images.
+func StartCapture(c Container, images string) *Capture {
+	seized, ready, done := make(chan struct{}), make(chan error, 1), make(chan error, 1)
+	r := &reader{}
+	go func() {
+		err := r.begin(c)
+		<-seized
+		// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
+		if slices.ContainsFunc(c.PIDs, hasExited) {
+			r.close()
+			r = &reader{}
+			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasExited)
+			err = r.begin(c)
+		}
+		if err == nil {
+			err = r.eachProcess(r.readAffinities)
+		}
+		ready <- err
+		if err == nil {
+			err = r.finish(images)
+		}
+		r.close()
+		done <- err
+	}()
+	wait := func(result chan error, then func() error) func() error {
+		return sync.OnceValue(func() error {
+			err := <-result
+			if err == nil && then != nil {
+				err = then()
+			}
+			if err != nil {
+				return fmt.Errorf("failed to save the state of the processes: %w", err)
+			}
+			return nil
+		})
+	}
+	unchanged := func() error { return r.aioUnchanged() }
+	return &Capture{
+		seized: sync.OnceFunc(func() { close(seized) }), ready: wait(ready, nil), done: wait(done, unchanged),
+	}
+}
+
+// Ready must be called when CRIU has attached to all processes. It waits until CRIU may run its own code in them and
+// read their sockets.
+func (c *Capture) Ready() error {
+	c.seized()
+	return c.ready()
+}
+
+// Wait waits until the state is in the checkpoint. It must be called when CRIU has saved all processes, and after
+// a failed dump too.
+func (c *Capture) Wait() error {
+	c.seized()
+	return c.done()
+}
+
+type reader struct {
+	*inventory
+	checker *checker
+	state   state // its processes are in the order of the inventory's tasks
+	options optionReader
+	groups  []group
+}
+
+func (r *reader) close() {
+	if r.inventory != nil {
+		r.inventory.close()
+	}
+}
+
+// begin reads what CRIU changes while it dumps: the lists of descriptors, unix sockets and leases.
+func (r *reader) begin(c Container) (err error) {
+	if r.inventory, err = takeInventory(c); err != nil {
+		return err
+	}
+	r.checker = &checker{inventory: r.inventory, frozen: true}
+	if err := r.checker.run(r.checker.checkUnixSockets, r.checker.checkLeases); err != nil {
+		return err
+	}
+	r.options.pidfd = r.init().pidfd
+	r.state.Processes = make([]process, len(r.tasks))
+	if err := r.readPending(); err != nil {
+		return err
+	}
+	return r.eachProcess(func(t *task, p *process) error {
+		return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) != nil })
+	})
+}
+
+// readAffinities lists the threads of a process with their CPUs. CRIU pins each thread to one CPU while it dumps it.
+func (*reader) readAffinities(t *task, p *process) error {
+	tids, err := t.threadIDs()
+	for _, tid := range tids {
+		cpus, err := getAffinity(tid)
+		if err != nil {
+			return fmt.Errorf("thread %d: failed to read the CPU affinity: %w", tid, err)
+		}
+		p.Threads = append(p.Threads, thread{host: tid, CPUs: cpus})
+	}
+	return err
+}
+
+// finish reads the rest while CRIU dumps, and writes the image.
+func (r *reader) finish(images string) (err error) {
+	if err := r.checker.run(r.checker.checkProcesses, r.checker.checkRest); err != nil {
+		return err
+	}
+	if r.state.CPUs, err = r.CPUs(); err != nil {
+		return err
+	}
+	if r.groups, err = joinedGroups(r.init()); err != nil {
+		return err
+	}
+	if err := r.eachProcess(r.readProcess); err != nil {
+		return err
+	}
+	if err := runtime.SaveDroppedDatagrams(images, r.checker.datagrams+tcp.Fragments(r.init().pid)); err != nil {
+		return err
+	}
+	return r.state.save(images)
+}
+
+func (r *reader) eachProcess(read func(*task, *process) error) error {
+	for i, t := range r.tasks {
+		if err := read(t, &r.state.Processes[i]); err != nil {
+			return fmt.Errorf("process %d: %w", t.pid, err)
+		}
+	}
+	return nil
+}
+
+func (r *reader) readProcess(t *task, p *process) error {
+	filter, err := readNumber(t.path("coredump_filter"), 16)
+	if err != nil {
+		return err
+	}
+	p.PID, p.CoredumpFilter = t.inner, uint32(filter)
+	for i := range p.Threads {
+		th := &p.Threads[i]
+		if err := th.capture(r.state.CPUs); err != nil {
+			return fmt.Errorf("thread %d: %w", th.host, err)
+		}
+	}
+	for _, l := range r.checker.locks[t] {
+		p.Locks = append(p.Locks, l.lock)
+	}
+	if p.OneShots, err = t.readOneShots(); err != nil {
+		return err
+	}
+	if err := r.readHidden(t, p); err != nil {
+		return err
+	}
+	return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) == nil })
+}
+
+// readFiles reads the selected sockets and pipes of a process.
+func (r *reader) readFiles(t *task, p *process, selected func(descriptor) bool) error {
+	for _, d := range t.descriptors {
+		if !r.isFirstHolder(t, d) || !selected(d) {
+			continue
+		}
+		if err := t.withFile(d.n, func(fd int) error { return r.readFile(p, d, fd) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readFile adds a socket or a pipe, of which fd is a copy, to a process.
+func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return err
+	}
+	f := file{FD: d.n, Failure: r.checker.failures[d.link]}
+	f.UID, _ = r.innerID(st.Uid)
+	f.GID, _ = r.innerID(st.Gid)
+	var k kind
+	if d.isSocket() {
+		if k, err = kindOf(fd); err != nil {
+			return err
+		}
+		if f.Options, err = r.options.read(fd, k); err != nil {
+			return err
+		}
+	}
+	if k.isIP() && !k.isTCP() {
+		if f.Interfaces, err = readInterfaceOptions(fd); err != nil {
+			return err
+		}
+		if f.Groups, err = readMemberships(fd, k, r.groups); err != nil {
+			return err
+		}
+	}
+	if s := r.unixSocketOf(d); s != nil && !r.isOddPair(s) {
+		if f.Peer, err = r.peerOf(fd); err != nil {
+			return err
+		}
+		// CRIU gives every unconnected datagram socket root's credentials. Such a socket must not become part of a
+		// pair.
+		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
+			f.Peer = nil
+		}
+		f.Reset = !s.datagram() && s.shutdown == receiveShutdown|sendShutdown && pollNow(fd)&unix.POLLERR != 0
+	}
+	if f.UID != 0 || f.GID != 0 || f.Peer != nil || f.Failure != "" ||
+		len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+		p.Files = append(p.Files, f)
+	}
+	return nil
+}

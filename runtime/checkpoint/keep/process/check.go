@@ -1,0 +1,158 @@
+package process
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
+)
+
+// Obstacle is state of a process that a checkpoint can neither keep nor drop without harm.
+type Obstacle struct {
+	PID int // in the caller's pid namespace
+	runtime.Obstacle
+	transient bool // it usually ends within milliseconds
+}
+
+func (o Obstacle) Error() string { return fmt.Sprintf("process %d: %s; %s", o.PID, o.What, o.Remedy) }
+
+// transientTimeout is how long a transient obstacle must last until Check reports it.
+const transientTimeout = time.Second
+
+// Check returns the obstacles in a running container, and does not disturb it. It takes a second if it finds one that
+// may end by itself. Capture repeats the checks when the container is frozen.
+func Check(c Container) ([]Obstacle, error) {
+	found, err := checkOnce(c)
+	// An error can come from a process that has exited meanwhile.
+	unsettled := func() bool {
+		return err != nil || slices.ContainsFunc(found, func(o Obstacle) bool { return o.transient })
+	}
+	for end := time.Now().Add(transientTimeout); unsettled() && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+		again, failed := checkOnce(c)
+		switch {
+		case err != nil:
+			found, err = again, failed
+		case failed == nil:
+			found = slices.DeleteFunc(found, func(o Obstacle) bool { return !slices.Contains(again, o) })
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("failed to check the state of the processes: %w", err)
+	}
+	return found, nil
+}
+
+func checkOnce(container Container) ([]Obstacle, error) {
+	in, err := takeInventory(container)
+	if err != nil {
+		return nil, err
+	}
+	defer in.close()
+	c := &checker{inventory: in}
+	err = c.run(c.checkUnixSockets, c.checkLeases, c.checkProcesses, c.checkRest)
+	return c.found, err
+}
+
+// Unsettled reports whether a frozen container has messages or connections in transit that would make Capture fail. The
+// caller should let it run for a moment and freeze it again.
+func Unsettled(container Container) (bool, error) {
+	in, err := takeInventory(container)
+	if err != nil {
+		return false, err
+	}
+	defer in.close()
+	c := &checker{inventory: in, frozen: true}
+	err = c.checkUnixSockets()
+	return slices.ContainsFunc(c.found, func(o Obstacle) bool { return o.transient }), err
+}
+
+// checker collects obstacles.
+type checker struct {
+	*inventory
+	frozen bool
+	found  []Obstacle
+
+	// The checks leave these for Capture.
+	datagrams   int                    // that are dropped
+	failures    map[string]tcp.Failure // by the link of the socket
+	locks       map[*task][]lockLine
+	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
+	threads     map[*task][]taskinfo.Thread
+	adjustments map[*task][]taskinfo.Adjustment
+}
+
+const offline = "stop it, or migrate the container with --offline"
+
+func (c *checker) add(o Obstacle) {
+	if !slices.Contains(c.found, o) {
+		c.found = append(c.found, o)
+	}
+}
+
+func (c *checker) lasting(t *task, what, remedy string) {
+	c.add(Obstacle{PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: remedy}})
+}
+
+func (c *checker) transient(t *task, what string) {
+	c.add(Obstacle{
+		PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: "try again, " + offline}, transient: true,
+	})
+}
+
+// run runs checks until one returns an error. In a frozen container the first obstacle is an error too.
+func (c *checker) run(checks ...func() error) error {
+	for _, check := range checks {
+		if err := check(); err != nil {
+			return err
+		}
+		if c.frozen && len(c.found) > 0 {
+			return c.found[0]
+		}
+	}
+	return nil
+}
+
+// checkRest runs the checks that a dump does not disturb.
+func (c *checker) checkRest() error {
+	return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys, c.checkQueued)
+}
+
+// checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
+func (c *checker) checkProcesses() error {
+	objects, err := readIPCObjects(c.init())
+	if err != nil {
+		return err
+	}
+	if c.info, err = taskinfo.Open(); err != nil {
+		c.lasting(c.init(),
+			"this host cannot see whether the processes use Landlock or SEM_UNDO, which would be lost: "+err.Error(),
+			"use Linux 6.1 or later with BTF, or migrate the container with --offline")
+		return nil
+	}
+	sets := map[int]int{}
+	for _, o := range objects {
+		if c.checkCreator(o); o.kind == semaphoreSet && o.used {
+			sets[o.id] = o.semaphores
+		}
+	}
+	c.threads, c.adjustments = map[*task][]taskinfo.Thread{}, map[*task][]taskinfo.Adjustment{}
+	for _, t := range c.tasks {
+		if c.threads[t], err = c.info.Threads(t.pid); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(c.threads[t], func(th taskinfo.Thread) bool { return th.Landlock }) {
+			c.lasting(t, "it has restricted itself with Landlock, and a restore would lift the restriction", offline)
+		}
+		if len(sets) == 0 {
+			continue
+		}
+		if c.adjustments[t], err = c.info.Adjustments(t.pid, sets); err != nil {
+			c.lasting(t, "vzcluster "+err.Error(), offline)
+		}
+	}
+	return nil
+}

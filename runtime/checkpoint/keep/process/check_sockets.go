@@ -1,0 +1,260 @@
+package process
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// gone reports whether an error only says that a running process has closed the descriptor or has exited.
+func (c *checker) gone(err error) bool {
+	return !c.frozen && (errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOTSOCK))
+}
+
+// checkUnixSockets finds the unix sockets that a restore would give wrong credentials or a wrong sender.
+func (c *checker) checkUnixSockets() error {
+	namedSenders := map[uint32]bool{} // sockets to which a socket with an address is connected
+	for _, s := range c.unix {
+		namedSenders[s.peer] = namedSenders[s.peer] || s.name != ""
+	}
+	for _, s := range c.unix {
+		holders := c.holders[s.link()]
+		if len(holders) == 0 || s.listens() || !s.unread && !s.unaccepted() && !c.isOddPair(s) {
+			continue
+		}
+		h := holders[0]
+		err := h.with(func(fd int) error {
+			if s.unaccepted() && (!c.ownedByRoot(fd) || !c.runsAsRoot(h.task)) {
+				c.transient(h.task,
+					"its connection over a unix socket is not accepted yet, and would get other credentials")
+			}
+			if c.isOddPair(s) {
+				if peer, err := c.peerOf(fd); err != nil || peer != nil && !peer.isRoot() {
+					c.lasting(h.task, "it has bound or reconnected one end of a datagram socket pair, "+
+						"which would get other peer credentials", offline)
+				}
+			}
+			if !s.unread {
+				return nil
+			}
+			return c.checkQueue(h, fd, s.datagram() && !c.unix.paired(s), namedSenders[s.inode])
+		})
+		if err != nil && !c.gone(err) {
+			return fmt.Errorf("process %d: %w", h.pid, err)
+		}
+	}
+	return c.checkUnixPending()
+}
+
+// isOddPair reports whether a datagram socket, if socketpair has made it, cannot be replaced by a new pair.
+func (in *inventory) isOddPair(s *unixSocket) bool {
+	if !s.datagram() {
+		return false
+	}
+	if in.unix.paired(s) {
+		hasPath := func(s *unixSocket) bool { return s.name != "" && s.name[0] != 0 }
+		return hasPath(s) || hasPath(in.unix[s.peer])
+	}
+	return s.peer != 0 || s.name != ""
+}
+
+func (c *checker) ownedByRoot(fd int) bool {
+	var st unix.Stat_t
+	if unix.Fstat(fd, &st) != nil {
+		return false
+	}
+	uid, _ := c.innerID(st.Uid)
+	gid, _ := c.innerID(st.Gid)
+	return uid == 0 && gid == 0
+}
+
+// checkQueue inspects the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
+// which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
+func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
+	info, err := readFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
+	if err != nil || !anyoneMaySend && info.Word("scm_fds") == "0" {
+		return err
+	}
+	return c.peek(fd, func(rights []int, sender string) {
+		if anyoneMaySend && (namedSender || sender != "" && sender != "@") {
+			c.transient(h.task, "it has unread datagrams on a unix socket, whose sender address would change")
+		}
+		for _, right := range rights {
+			if _, err := kindOf(right); err == nil {
+				c.transient(h.task,
+					"it has not yet received a socket that was sent to it, which would get other credentials")
+			}
+			if info, _ := readFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
+				c.transient(h.task,
+					"it has not yet received a locked file that was sent to it, which would lose the lock")
+			}
+		}
+	})
+}
+
+// peek visits the unread messages of a socket. In a running container it visits only the first one: going further
+// changes SO_PEEK_OFF.
+func (c *checker) peek(fd int, visit func(rights []int, sender string)) (err error) {
+	offset, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF)
+	if err != nil || !c.frozen && offset >= 0 {
+		return err
+	}
+	if c.frozen {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF, 0); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEEK_OFF, offset)) }()
+	}
+	buf := make([]byte, 64<<10)
+	for {
+		n, rights, sender, err := receive(fd, buf, unix.MSG_PEEK)
+		if err == unix.EAGAIN || err == unix.ECONNRESET {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		visit(rights, sender)
+		closeAll(rights)
+		if n == 0 || !c.frozen {
+			return nil
+		}
+	}
+}
+
+// checkIPSockets finds TCP sockets with keys, and sockets that the container's firewall would take for root's.
+func (c *checker) checkIPSockets() error {
+	var userSocket *task
+	extraMemory := map[string]*task{} // TCP sockets that may have MD5 keys
+	for _, t := range c.tasks {
+		for _, d := range t.descriptors {
+			if !d.isSocket() || !c.isFirstHolder(t, d) || c.unixSocketOf(d) != nil {
+				continue
+			}
+			err := t.withFile(d.n, func(fd int) error {
+				k, err := kindOf(fd)
+				if err == nil && k.hasQueues() {
+					err = c.checkPending(t, d, fd)
+				}
+				if err != nil || !k.isIP() {
+					return err
+				}
+				if userSocket == nil && !c.ownedByRoot(fd) {
+					if listens, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN); listens == 0 {
+						userSocket = t
+					}
+				}
+				if k.isTCP() && c.checkTCP(t, fd) {
+					extraMemory[d.link] = t
+				}
+				return nil
+			})
+			if err != nil && !c.gone(err) {
+				return fmt.Errorf("process %d: %w", t.pid, err)
+			}
+		}
+	}
+	if userSocket != nil && firewallMatchesOwners(c.init()) {
+		c.lasting(userSocket, "the container's firewall has rules for socket owners (-m owner, skuid, skgid), "+
+			"and they would take its restored sockets for root's", offline)
+	}
+	if len(extraMemory) == 0 {
+		return nil
+	}
+	signed, err := signedSockets(c.init())
+	for _, link := range signed {
+		if t := extraMemory[link]; t != nil {
+			c.lasting(t, "it has a socket with TCP-MD5 keys, which a checkpoint would drop", offline)
+		}
+	}
+	return err
+}
+
+// checkTCP finds kernel TLS and TCP-AO. It reports whether the socket has memory for options, as MD5 keys need.
+func (c *checker) checkTCP(t *task, fd int) bool {
+	var buf [64]byte
+	if name, _ := getOption(fd, unix.SOL_TCP, unix.TCP_ULP, buf[:]); len(name) > 0 {
+		c.lasting(t, "it has a TCP socket that uses "+unix.ByteSliceToString(name)+" in the kernel, "+
+			"which a checkpoint would drop", offline)
+	}
+	memory, _ := getOption(fd, unix.SOL_SOCKET, unix.SO_MEMINFO, buf[:])
+	if len(memory) < 4*(unix.SK_MEMINFO_OPTMEM+1) ||
+		binary.NativeEndian.Uint32(memory[4*unix.SK_MEMINFO_OPTMEM:]) == 0 {
+		return false
+	}
+	const tcpAOInfo = 40
+	if _, err := getOption(fd, unix.SOL_TCP, tcpAOInfo, make([]byte, 48)); err == nil {
+		c.lasting(t, "it has a socket with TCP-AO keys, which a checkpoint would drop", offline)
+	}
+	return true
+}
+
+// signedSockets returns the links of the TCP sockets that have MD5 keys.
+func signedSockets(t *task) (links []string, err error) {
+	const infoAttr, md5Attr, header, inode = 2, 18, 72, 68 // see struct inet_diag_msg
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		request := make([]byte, 56) // struct inet_diag_req_v2
+		request[0], request[1], request[2] = family, unix.IPPROTO_TCP, 1<<(infoAttr-1)
+		binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
+		answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
+		if err != nil {
+			return nil, fmt.Errorf("failed to list the TCP sockets: %w", err)
+		}
+		for _, m := range answers {
+			for attribute := range attributes(m.Data, header) {
+				if attribute == md5Attr {
+					links = append(links, fmt.Sprintf("socket:[%d]", binary.NativeEndian.Uint32(m.Data[inode:])))
+				}
+			}
+		}
+	}
+	return links, nil
+}
+
+// firewallMatchesOwners reports whether a rule of nftables tests who has created a socket. The kernel takes that from
+// credentials that nothing can change.
+func firewallMatchesOwners(t *task) bool {
+	const header = 4 // struct nfgenmsg
+	// The request fails if the kernel has no nftables.
+	rules, _ := dump(t, unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETRULE, make([]byte, header))
+	for _, rule := range rules {
+		for _, expression := range attributes(attribute(rule.Data, header, unix.NFTA_RULE_EXPRESSIONS), 0) {
+			data := attribute(expression, 0, unix.NFTA_EXPR_DATA)
+			switch strings.TrimRight(string(attribute(expression, 0, unix.NFTA_EXPR_NAME)), "\x00") {
+			case "match":
+				if bytes.Equal(attribute(data, 0, unix.NFTA_MATCH_NAME), []byte("owner\x00")) {
+					return true
+				}
+			case "meta":
+				key := attribute(data, 0, unix.NFTA_META_KEY)
+				owners := []uint32{unix.NFT_META_SKUID, unix.NFT_META_SKGID}
+				if len(key) == 4 && slices.Contains(owners, binary.BigEndian.Uint32(key)) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// attribute returns the value of the first netlink attribute of a type.
+func attribute(b []byte, header int, want uint16) []byte {
+	for kind, value := range attributes(b, header) {
+		if kind == want {
+			return value
+		}
+	}
+	return nil
+}
+
+func (c *checker) runsAsRoot(t *task) bool {
+	root := strconv.Itoa(int(c.UIDBase))
+	ids := slices.Concat(t.status.Words("Uid"), t.status.Words("Gid"))
+	return !slices.ContainsFunc(ids, func(id string) bool { return id != root })
+}

@@ -1,0 +1,156 @@
+package process
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
+)
+
+const epollLink = "anon_inode:[eventpoll]"
+
+// watch is an entry of an epoll set, as one process sees it.
+type watch struct {
+	task        *task
+	epoll, fd   int
+	events      uint32
+	data, inode uint64
+}
+
+func (t *task) watches(epoll int) (out []watch, err error) {
+	info, err := t.fdinfo(epoll)
+	// tfd: 5 events: 19 data: 5 pos:0 ino:1a2b sdev:8
+	for _, words := range info.All("tfd") {
+		if len(words) < 7 {
+			return nil, fmt.Errorf("cannot parse the epoll entry %q", words)
+		}
+		w := watch{task: t, epoll: epoll}
+		w.fd, _ = strconv.Atoi(words[0])
+		events, _ := strconv.ParseUint(words[2], 16, 32)
+		w.events = uint32(events)
+		w.data, _ = strconv.ParseUint(words[4], 16, 64)
+		w.inode, _ = strconv.ParseUint(strings.TrimPrefix(words[6], "ino:"), 16, 64)
+		out = append(out, w)
+	}
+	return out, err
+}
+
+// disarmed reports whether an EPOLLONESHOT entry has fired. Every other entry has EPOLLERR.
+func (w watch) disarmed() bool { return w.events&unix.EPOLLERR == 0 }
+
+func (w watch) control(r *remote, operation uintptr, events uint32) error {
+	event := unix.EpollEvent{Events: events, Fd: int32(w.data), Pad: int32(w.data >> 32)}
+	return r.callWith(ptrace.Bytes(&event), unix.SYS_EPOLL_CTL, uintptr(w.epoll), operation, uintptr(w.fd), r.Scratch())
+}
+
+// socketWatches returns the epoll entries of sockets, by the link of the socket.
+func (in *inventory) socketWatches() (map[string][]watch, error) {
+	out := map[string][]watch{}
+	for _, t := range in.tasks {
+		for _, d := range t.descriptors {
+			if d.link != epollLink {
+				continue
+			}
+			watches, err := t.watches(d.n)
+			if err != nil {
+				return nil, err
+			}
+			for _, w := range watches {
+				if link := t.descriptor(w.fd).link; link == fmt.Sprintf("socket:[%d]", w.inode) {
+					out[link] = append(out[link], w)
+				}
+			}
+		}
+	}
+	return out, nil
+}
+
+// oneShots lists the disarmed entries of an epoll set. CRIU arms them for errors and hang-ups, which would hand a
+// descriptor to a second thread while the first one still works on it.
+type oneShots struct {
+	Epoll int   `json:"epoll"`
+	FDs   []int `json:"fds"`
+}
+
+func (t *task) readOneShots() (out []oneShots, err error) {
+	for _, d := range t.descriptors {
+		if d.link != epollLink {
+			continue
+		}
+		watches, err := t.watches(d.n)
+		if err != nil {
+			return nil, err
+		}
+		o := oneShots{Epoll: d.n}
+		for _, w := range watches {
+			if w.disarmed() {
+				o.FDs = append(o.FDs, w.fd)
+			}
+		}
+		if len(o.FDs) > 0 {
+			slices.Sort(o.FDs)
+			out = append(out, o)
+		}
+	}
+	return out, nil
+}
+
+// disarm makes the entries fire, which is the only way to disarm one. That needs a descriptor that is readable or
+// writable; other entries stay as CRIU has made them.
+func (o oneShots) disarm(r *remote) error {
+	before, err := r.task.watches(o.Epoll)
+	if err != nil || len(before) == 0 || slices.ContainsFunc(before, watch.belongsToAnother) {
+		return err
+	}
+	listed := func(w watch) bool { _, found := slices.BinarySearch(o.FDs, w.fd); return found }
+	for _, w := range before {
+		if listed(w) {
+			if err := w.control(r, unix.EPOLL_CTL_MOD, w.events|unix.EPOLLIN|unix.EPOLLOUT); err != nil {
+				return err
+			}
+		}
+	}
+	fired := map[uint64]bool{} // by data
+	err = r.task.withFile(o.Epoll, func(fd int) error {
+		events := make([]unix.EpollEvent, len(before))
+		n, err := unix.EpollWait(fd, events, 0)
+		for _, e := range events[:max(n, 0)] {
+			fired[uint64(uint32(e.Fd))|uint64(e.Pad)<<32] = true
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	after, err := r.task.watches(o.Epoll)
+	if err != nil || len(after) != len(before) {
+		return fmt.Errorf("failed to read the epoll set again: %w", cmp.Or(err, error(unix.EAGAIN)))
+	}
+	for i, w := range before {
+		switch {
+		case listed(w) && !after[i].disarmed():
+			err = w.control(r, unix.EPOLL_CTL_MOD, w.events)
+		case !listed(w) && fired[w.data] && w.events&(unix.EPOLLET|unix.EPOLLONESHOT) != 0:
+			// We have taken its event. EPOLL_CTL_MOD would fail for EPOLLEXCLUSIVE.
+			if err = w.control(r, unix.EPOLL_CTL_DEL, 0); err == nil {
+				err = w.control(r, unix.EPOLL_CTL_ADD, w.events)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// belongsToAnother reports whether the watched file is not at that descriptor of this process.
+func (w watch) belongsToAnother() bool {
+	var st unix.Statx_t
+	path := w.task.path("fd/" + strconv.Itoa(w.fd))
+	return unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st) != nil || st.Ino != w.inode
+}

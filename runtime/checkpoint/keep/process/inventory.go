@@ -1,0 +1,85 @@
+package process
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// inventory lists the processes of a container and their descriptors.
+type inventory struct {
+	Container
+	tasks   []*task
+	byPID   map[int]*task       // by the pid in our namespace
+	holders map[string][]holder // of each socket and pipe, by its link
+	unix    unixSockets
+}
+
+// holder is a descriptor of a process.
+type holder struct {
+	*task
+	fd int
+}
+
+func (h holder) with(use func(fd int) error) error { return h.withFile(h.fd, use) }
+
+// takeInventory skips processes that have exited. The result must be closed.
+func takeInventory(c Container) (*inventory, error) {
+	in := &inventory{Container: c, byPID: map[int]*task{}, holders: map[string][]holder{}}
+	for _, pid := range c.PIDs {
+		t, err := openTask(pid)
+		if err != nil && hasExited(pid) {
+			continue
+		}
+		if err != nil {
+			in.close()
+			return nil, fmt.Errorf("process %d: %w", pid, err)
+		}
+		in.tasks, in.byPID[pid] = append(in.tasks, t), t
+		for _, d := range t.descriptors {
+			if d.isSocket() || d.isPipe() {
+				in.holders[d.link] = append(in.holders[d.link], holder{t, d.n})
+			}
+		}
+	}
+	if len(in.tasks) == 0 {
+		return nil, fmt.Errorf("the container has no processes: %w", unix.ESRCH)
+	}
+	var err error
+	if in.unix, err = listUnixSockets(in.init()); err != nil {
+		in.close()
+		return nil, err
+	}
+	return in, nil
+}
+
+func (in *inventory) close() {
+	for _, t := range in.tasks {
+		unix.Close(t.pidfd)
+	}
+}
+
+// init returns process 1 of the container, or else the first one.
+func (in *inventory) init() *task {
+	for _, t := range in.tasks {
+		if t.inner == 1 {
+			return t
+		}
+	}
+	return in.tasks[0]
+}
+
+// isFirstHolder reports whether a descriptor is the one under which its socket or pipe is recorded.
+func (in *inventory) isFirstHolder(t *task, d descriptor) bool {
+	all := in.holders[d.link]
+	return len(all) > 0 && all[0] == holder{t, d.n}
+}
+
+// unixSocketOf returns nil if the descriptor is not a unix socket.
+func (in *inventory) unixSocketOf(d descriptor) *unixSocket {
+	number, _ := strings.CutPrefix(d.link, "socket:[")
+	inode, _ := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32)
+	return in.unix[uint32(inode)]
+}

@@ -1,0 +1,197 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
+)
+
+// lock is a file lock or a lease that a process holds through a descriptor.
+type lock struct {
+	FD    int    `json:"fd"`
+	Kind  string `json:"kind"` // POSIX, OFDLCK, FLOCK or LEASE
+	Write bool   `json:"write,omitempty"`
+	Start int64  `json:"start,omitempty"`
+	Len   int64  `json:"len,omitempty"` // 0: to the end of the file
+}
+
+// lockLine is a line of /proc/locks or of an fdinfo file, such as "1: POSIX ADVISORY WRITE 123 08:01:456 0 EOF".
+type lockLine struct {
+	lock
+	pid  int
+	file string // major:minor:inode
+
+	writeLease bool
+}
+
+// parseLock reports false for a request that waits.
+func parseLock(words []string) (l lockLine, ok bool) {
+	if len(words) != 8 || words[1] == "->" {
+		return l, false
+	}
+	l.Kind, l.file = words[1], words[5]
+	l.Write = words[3] == "WRITE" && l.Kind != "LEASE" // the type of a lease changes while it is being broken
+	l.writeLease = words[3] == "WRITE" && l.Kind == "LEASE"
+	l.pid, _ = strconv.Atoi(words[4])
+	l.Start, _ = strconv.ParseInt(words[6], 10, 64)
+	if last, err := strconv.ParseInt(words[7], 10, 64); err == nil {
+		l.Len = last - l.Start + 1
+	}
+	return l, true
+}
+
+func (t *task) locksOf(fd int) (out []lockLine, err error) {
+	info, err := t.fdinfo(fd)
+	for _, words := range info.All("lock") {
+		if l, ok := parseLock(words); ok {
+			l.FD = fd
+			out = append(out, l)
+		}
+	}
+	return out, err
+}
+
+// locks returns the locks on all files that the process has open.
+func (t *task) locks() (out []lockLine, err error) {
+	for _, d := range t.descriptors {
+		if !strings.HasPrefix(d.link, "/") {
+			continue
+		}
+		some, err := t.locksOf(d.n)
+		if err != nil && !os.IsNotExist(err) { // a running process may have closed it
+			return nil, err
+		}
+		out = append(out, some...)
+	}
+	return out, nil
+}
+
+// restoreLocks takes the POSIX locks again that the restore has lost, and fails if any other lock is missing. CRIU
+// closes a descriptor of each mapped file after it has taken the locks, and that releases the POSIX locks on the file.
+func restoreLocks(rs *remotes, t *task, locks []lock) error {
+	held := map[lock]bool{}
+	for i, l := range locks {
+		if i == 0 || locks[i-1].FD != l.FD {
+			lines, err := t.locksOf(l.FD)
+			if err != nil {
+				return err
+			}
+			for _, line := range lines {
+				held[line.lock] = true
+			}
+		}
+		if held[l] {
+			continue
+		}
+		if l.Kind != "POSIX" {
+			return fmt.Errorf("the lock (%.10s) on descriptor %d was not restored", l.Kind, l.FD)
+		}
+		r, err := rs.of(t)
+		if err != nil {
+			return err
+		}
+		request := unix.Flock_t{Type: unix.F_RDLCK, Start: l.Start, Len: l.Len}
+		if l.Write {
+			request.Type = unix.F_WRLCK
+		}
+		if err := r.callWith(ptrace.Bytes(&request), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK,
+			r.Scratch()); err != nil {
+			return fmt.Errorf("failed to take the lock on descriptor %d: %w", l.FD, err)
+		}
+	}
+	return nil
+}
+
+// mappedFiles returns the path of each mapped file that is not on the given device, by major:minor:inode.
+func (t *task) mappedFiles(except uint64) map[string]string {
+	out, skipped := map[string]string{}, fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
+	maps, _ := os.ReadFile(t.path("maps")) // it has exited
+	for line := range strings.Lines(string(maps)) {
+		head, path, named := strings.Cut(line, " /")
+		if !named || strings.Contains(head, " "+skipped+" ") {
+			continue
+		}
+		anonymous := slices.ContainsFunc([]string{"dev/zero", "memfd:/dev/zero", "SYSV", "memfd:CRIUMFD"},
+			func(prefix string) bool { return strings.HasPrefix(path, prefix) })
+		if words := strings.Fields(head); len(words) == 5 && !anonymous {
+			out[words[3]+":"+words[4]] = "/" + strings.TrimSpace(path)
+		}
+	}
+	return out
+}
+
+// checkLeases finds write leases that a dump would break: CRIU opens each file that is long enough to be an ELF file.
+func (c *checker) checkLeases() (err error) {
+	const elfMagicSize = 4
+	c.locks = map[*task][]lockLine{}
+	for _, t := range c.tasks {
+		if c.locks[t], err = t.locks(); err != nil && !c.gone(err) {
+			return fmt.Errorf("process %d: %w", t.pid, err)
+		}
+		for _, l := range c.locks[t] {
+			var st unix.Statx_t
+			path := t.path("fd/" + strconv.Itoa(l.FD))
+			if l.writeLease && unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &st) == nil &&
+				st.Size > elfMagicSize {
+				name, _ := os.Readlink(path)
+				c.lasting(t, "it holds a write lease on "+name+", which a checkpoint would break", offline)
+			}
+		}
+	}
+	return nil
+}
+
+// checkMappedLocks finds locks whose file is closed and only kept open by a mapping. CRIU finds a lock only through a
+// descriptor. A mapping does not keep a file of an overlay open, so the root is left out: reading /proc/locks is slow.
+func (c *checker) checkMappedLocks() error {
+	var root unix.Stat_t
+	if err := unix.Stat(c.init().path("root"), &root); err != nil {
+		return err
+	}
+	var fs unix.Statfs_t
+	if unix.Statfs(c.init().path("root"), &fs) != nil || fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
+		root.Dev = 0
+	}
+	type mapping struct {
+		task *task
+		path string
+	}
+	mapped := map[string]mapping{}
+	for _, t := range c.tasks {
+		for file, path := range t.mappedFiles(root.Dev) {
+			mapped[file] = mapping{t, path}
+		}
+	}
+	if len(mapped) == 0 {
+		return nil
+	}
+	table, err := os.ReadFile("/proc/locks")
+	if err != nil {
+		return err
+	}
+	var suspects []lockLine
+	for line := range strings.Lines(string(table)) {
+		l, ok := parseLock(strings.Fields(line))
+		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !hasExited(l.pid)
+		if ok && l.Kind != "POSIX" && mapped[l.file].task != nil && !outsider {
+			suspects = append(suspects, l)
+		}
+	}
+	for _, visible := range c.locks {
+		for _, l := range visible {
+			l.FD = 0
+			suspects = slices.DeleteFunc(suspects, func(s lockLine) bool { return s == l })
+		}
+	}
+	for _, l := range suspects {
+		m := mapped[l.file]
+		c.transient(m.task, "it holds a lock on "+m.path+" only through a memory mapping, which would be lost")
+	}
+	return nil
+}

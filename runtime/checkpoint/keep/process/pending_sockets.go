@@ -1,0 +1,84 @@
+package process
+
+import (
+	"fmt"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+)
+
+// hasQueues reports whether tcp.Inspect can read sockets of this kind.
+func (k kind) hasQueues() bool { return k.isIP() || k.family == unix.AF_PACKET }
+
+// checkPending finds what is pending on an IP or packet socket and cannot be kept. It records the rest for Capture.
+func (c *checker) checkPending(t *task, d descriptor, fd int) error {
+	if c.info == nil { // checkProcesses has reported that
+		return nil
+	}
+	p, err := tcp.Inspect(fd)
+	switch {
+	case err != nil:
+		return err
+	case p.Lasting:
+		c.lasting(t, p.Obstacle, offline)
+	case p.Obstacle != "":
+		c.transient(t, p.Obstacle)
+	}
+	if c.datagrams += p.Datagrams; p.Failure != "" {
+		if c.failures == nil {
+			c.failures = map[string]tcp.Failure{}
+		}
+		c.failures[d.link] = p.Failure
+	}
+	return nil
+}
+
+func pollNow(fd int) int16 {
+	all := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}
+	for {
+		if _, err := unix.Poll(all, 0); err != unix.EINTR {
+			return all[0].Revents
+		}
+	}
+}
+
+// checkUnixPending finds urgent data, and the data that waits in the queue of a listener. CRIU reads neither.
+func (c *checker) checkUnixPending() error {
+	for _, s := range c.unix {
+		holders := c.holders[s.link()]
+		if len(holders) == 0 || s.datagram() {
+			continue
+		}
+		h := holders[0]
+		switch {
+		case s.abandoned:
+			c.transient(h.task, "it has not accepted a unix connection whose client has closed it")
+		case s.unaccepted() && s.backlog > 0: // for a connection, that is the memory of the sent data
+			c.transient(h.task, "it has sent data over a unix connection that is not accepted yet")
+		case s.unread && !s.listens():
+			err := h.with(func(fd int) error {
+				events := pollNow(fd)
+				if events&unix.POLLPRI != 0 {
+					c.transient(h.task, "it has not read the urgent data on a unix socket")
+				}
+				if events&unix.POLLERR != 0 { // CRIU would fetch the error and fail
+					c.transient(h.task, "it has unread data on a unix connection that was reset")
+				}
+				return nil
+			})
+			if err != nil && !c.gone(err) {
+				return fmt.Errorf("process %d: %w", h.pid, err)
+			}
+		}
+	}
+	return nil
+}
+
+// NeedsLock reports whether Apply restores the error of a TCP connection, for which the container must not send.
+func (s Saved) NeedsLock() bool {
+	return slices.ContainsFunc(s.state.Processes, func(p process) bool {
+		return slices.ContainsFunc(p.Files, func(f file) bool { return f.Failure != "" })
+	})
+}

@@ -1,0 +1,155 @@
+// Package process keeps the state of processes that CRIU drops or changes without an error, such as socket options,
+// peer credentials, locks and CPU affinity. Capture reads it from frozen processes, a file in the checkpoint carries
+// it, and Apply sets it on the restored processes. Check finds the state that cannot be kept.
+//
+// The one rule for callers: the processes must not run during Capture or Apply.
+package process
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+)
+
+// imageName is the file in the checkpoint's directory.
+const imageName = "vz-procstate.img"
+
+// maxImageSize limits that file, in bytes. A socket takes about 100 of them.
+const maxImageSize = 64 << 20
+
+// Container describes the processes to read or to change.
+type Container struct {
+	PIDs    []int  // all of its processes, in the caller's pid namespace
+	UIDBase uint32 // host id of its root user and root group
+	// CPUs returns the CPUs that the container may use on this host. Apply calls it only if a thread is pinned,
+	// and Check never does.
+	CPUs func() ([]int, error)
+}
+
+// state is the content of the image. All ids in it are those that the container sees.
+type state struct {
+	CPUs      []int     `json:"cpus,omitempty"` // that the container could use
+	Processes []process `json:"processes"`
+}
+
+type process struct {
+	PID            int        `json:"pid"`
+	CoredumpFilter uint32     `json:"coredump_filter"`
+	Threads        []thread   `json:"threads"`
+	Files          []file     `json:"files,omitempty"`
+	Locks          []lock     `json:"locks,omitempty"`
+	OneShots       []oneShots `json:"one_shots,omitempty"`
+	hidden
+	pending
+}
+
+// file is a socket or a pipe. One that several descriptors share is listed once.
+type file struct {
+	FD         int               `json:"fd"`
+	UID        uint32            `json:"uid,omitempty"`
+	GID        uint32            `json:"gid,omitempty"`
+	Options    map[string][]byte `json:"options,omitempty"`    // by name; values as getsockopt returns them
+	Interfaces map[string]string `json:"interfaces,omitempty"` // options whose value is a network interface
+	Groups     []membership      `json:"groups,omitempty"`
+	Peer       *identity         `json:"peer,omitempty"`
+	Failure    tcp.Failure       `json:"failure,omitempty"` // pending on a TCP socket
+	Reset      bool              `json:"reset,omitempty"`   // ECONNRESET is pending on a unix socket
+}
+
+func (s *state) save(images string) error {
+	b, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if len(b) > maxImageSize {
+		return fmt.Errorf("it takes more than %d MiB; close some sockets, or migrate with --offline", maxImageSize>>20)
+	}
+	return os.WriteFile(filepath.Join(images, imageName), b, 0o644)
+}
+
+func load(images string) (*state, error) {
+	f, err := os.Open(filepath.Join(images, imageName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("the checkpoint has no %s", imageName)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	s, err := decode(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s is invalid: %w", imageName, err)
+	}
+	return s, nil
+}
+
+// decode reads and validates an image. It comes from another host, and Apply acts on it as the host's root.
+func decode(r io.Reader) (*state, error) {
+	var s state
+	d := json.NewDecoder(io.LimitReader(r, maxImageSize))
+	d.DisallowUnknownFields() // state that this version cannot apply must not be dropped
+	if err := d.Decode(&s); err != nil {
+		return nil, err
+	}
+	if err := validateCPUs(s.CPUs); err != nil {
+		return nil, err
+	}
+	for _, p := range s.Processes {
+		if err := p.validate(); err != nil {
+			return nil, fmt.Errorf("process %d: %w", p.PID, err)
+		}
+	}
+	return &s, nil
+}
+
+func (p process) validate() error {
+	for _, t := range p.Threads {
+		if err := t.validate(); err != nil {
+			return fmt.Errorf("thread %d: %w", t.TID, err)
+		}
+	}
+	for _, f := range p.Files {
+		if err := f.validate(); err != nil {
+			return fmt.Errorf("descriptor %d: %w", f.FD, err)
+		}
+	}
+	return errors.Join(p.hidden.validate(), p.pending.validate())
+}
+
+func (f file) validate() error {
+	for _, m := range f.Groups {
+		if err := m.validate(); err != nil {
+			return err
+		}
+	}
+	if f.Peer != nil {
+		if err := f.Peer.validate(); err != nil {
+			return err
+		}
+	}
+	return errors.Join(validateIDs(f.UID, f.GID), validateOptions(f))
+}
+
+func validateIDs(ids ...uint32) error {
+	for _, id := range ids {
+		if id >= runtime.UIDs {
+			return fmt.Errorf("the id %d is outside of the container's range", id)
+		}
+	}
+	return nil
+}
+
+// innerID translates a user or group id of the host. It reports whether the container has that id.
+func (c Container) innerID(host uint32) (uint32, bool) {
+	if host < c.UIDBase || host-c.UIDBase >= runtime.UIDs {
+		return 0, false
+	}
+	return host - c.UIDBase, true
+}

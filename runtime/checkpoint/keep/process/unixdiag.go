@@ -1,0 +1,128 @@
+package process
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// dump returns the answers to a netlink dump request in the network namespace of a process.
+func dump(t *task, protocol int, request netlink.HeaderType, data []byte) ([]netlink.Message, error) {
+	ns, err := os.Open(t.path("ns/net"))
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	conn, err := netlink.Dial(protocol, &netlink.Config{NetNS: int(ns.Fd())})
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	header := netlink.Header{Type: request, Flags: netlink.Request | netlink.Dump}
+	return conn.Execute(netlink.Message{Header: header, Data: data})
+}
+
+// attributes yields type and value of the netlink attributes that follow a header of this size.
+func attributes(b []byte, header int) func(yield func(uint16, []byte) bool) {
+	return func(yield func(uint16, []byte) bool) {
+		d, err := netlink.NewAttributeDecoder(b[min(header, len(b)):])
+		for err == nil && d.Next() && yield(d.Type(), d.Bytes()) {
+		}
+	}
+}
+
+// unixSocket is what sock_diag(7) says of a unix socket.
+type unixSocket struct {
+	inode, peer uint32 // peer is 0 if there is none, if it is closed, and if it was not accepted yet
+	socketType  int
+	state       uint8
+	name        string // it begins with a zero byte in the abstract namespace
+	unread      bool
+	abandoned   bool   // the client of a connection in the queue of this listener has closed its socket
+	backlog     uint32 // of a listener
+	shutdown    uint8
+	reset       bool // set by a restore: it must get the pending error ECONNRESET
+}
+
+// Bits of unixSocket.shutdown.
+const (
+	receiveShutdown = 1
+	sendShutdown    = 2
+)
+
+func (s *unixSocket) link() string   { return fmt.Sprintf("socket:[%d]", s.inode) }
+func (s *unixSocket) listens() bool  { return s.state == unix.BPF_TCP_LISTEN }
+func (s *unixSocket) datagram() bool { return s.socketType == unix.SOCK_DGRAM }
+
+// unaccepted reports whether the socket has connected to a listener that has not accepted it yet.
+func (s *unixSocket) unaccepted() bool {
+	return !s.datagram() && s.state == unix.BPF_TCP_ESTABLISHED && s.peer == 0 &&
+		s.shutdown != receiveShutdown|sendShutdown
+}
+
+// unixSockets holds the sockets of a network namespace by inode number.
+type unixSockets map[uint32]*unixSocket
+
+// paired reports whether the socket and its peer are connected to each other.
+func (all unixSockets) paired(s *unixSocket) bool {
+	return all[s.peer] != nil && all[s.peer].peer == s.inode && s.peer != s.inode
+}
+
+func listUnixSockets(t *task) (unixSockets, error) {
+	const (
+		nameAttr, peerAttr, clientsAttr, queueAttr, shutdownAttr = 0, 2, 3, 4, 6
+		header                                                   = 16 // struct unix_diag_msg
+	)
+	request := make([]byte, 24) // struct unix_diag_req
+	request[0] = unix.AF_UNIX
+	binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
+	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<clientsAttr|1<<queueAttr)
+	answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
+	if err != nil {
+		return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
+	}
+	all := unixSockets{}
+	for _, m := range answers {
+		if len(m.Data) < header {
+			continue
+		}
+		s := &unixSocket{socketType: int(m.Data[1]), state: m.Data[2], inode: binary.NativeEndian.Uint32(m.Data[4:])}
+		for attribute, value := range attributes(m.Data, header) {
+			switch {
+			case attribute == nameAttr:
+				s.name = string(value)
+			case attribute == peerAttr && len(value) == 4:
+				s.peer = binary.NativeEndian.Uint32(value)
+			case attribute == queueAttr && len(value) == 8:
+				s.unread, s.backlog = binary.NativeEndian.Uint32(value) > 0, binary.NativeEndian.Uint32(value[4:])
+			case attribute == clientsAttr: // their inode numbers
+				for inode := range slices.Chunk(value, 4) {
+					s.abandoned = s.abandoned || string(inode) == "\x00\x00\x00\x00"
+				}
+			case attribute == shutdownAttr && len(value) == 1:
+				s.shutdown = value[0]
+			}
+		}
+		if s.inode != 0 {
+			all[s.inode] = s
+		}
+	}
+	return all, nil
+}
+
+// UnreadUnixSockets returns the links of the unix sockets with a non-empty receive queue in the network namespace of a
+// process. The value is true if the queue holds messages, and false if it holds connections.
+func UnreadUnixSockets(pid int) (map[string]bool, error) {
+	all, err := listUnixSockets(&task{pid: pid})
+	unread := map[string]bool{}
+	for _, s := range all {
+		if s.unread {
+			unread[s.link()] = !s.listens() || s.datagram()
+		}
+	}
+	return unread, err
+}

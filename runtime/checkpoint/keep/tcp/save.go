@@ -1,0 +1,309 @@
+package tcp
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
+)
+
+// Save adds the connections without a descriptor in the network namespace of a process to the checkpoint in the
+// directory images. It must end before CRIU reads the other sockets: data that moves over loopback in between is then
+// sent twice, and not lost.
+func Save(pid int, images string) error {
+	s, err := read(pid)
+	if err == nil {
+		err = s.save(images)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to save the TCP connections that have no descriptor: %w", err)
+	}
+	return nil
+}
+
+func read(pid int) (s *state, err error) {
+	kernel, err := taskinfo.Open()
+	if err != nil {
+		return nil, err
+	}
+	ns, err := namespaceOf(pid)
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	err = inNamespace(ns, func() error {
+		const tries = 20 // the timers of a frozen container's sockets still run
+		for try := 1; ; try++ {
+			r := reader{View: kernel.View(), places: map[uint64]int{}}
+			if s = r.all(); !errors.Is(r.Err, taskinfo.ErrChanged) || try == tries {
+				return r.Err
+			}
+		}
+	})
+	return s, err
+}
+
+// reader reads the TCP sockets of the current network namespace.
+type reader struct {
+	*taskinfo.View
+	net    uint64         // address of the namespace
+	places map[uint64]int // address of an unaccepted socket -> its place in the queues, from 1
+	busy   bool
+}
+
+// maxEntries ends the walk of a list or tree that has changed into a cycle.
+const maxEntries = 1 << 20
+
+func (r *reader) all() *state {
+	var sockets []uint64
+	r.net, sockets = r.TCPSockets()
+	for _, at := range sockets {
+		if r.Follow(at, "sock_common.skc_state") == unix.BPF_TCP_LISTEN {
+			r.listener(at)
+		}
+	}
+	slices.SortStableFunc(sockets, func(a, b uint64) int { return cmp.Compare(r.places[a], r.places[b]) })
+	s, total := &state{}, 0
+	for _, at := range sockets {
+		c, pieces := r.socket(at)
+		if c.Stage == "" || r.Err != nil {
+			continue
+		}
+		if total += int(c.Size); total > maxData {
+			r.Fail(runtime.UnsupportedError(
+				fmt.Sprintf("closed and unaccepted connections hold more than %d MiB; try again later", maxData>>20)))
+			break
+		}
+		data := r.gather(pieces, c.Size)
+		// Memory that the socket refers to both before and after the copy was not freed in between.
+		if again, same := r.socket(at); !reflect.DeepEqual(c, again) || !slices.Equal(pieces, same) {
+			r.Fail(taskinfo.ErrChanged)
+		}
+		if c.data = data; c.Timestamps {
+			c.Clock = r.clock(at)
+		}
+		s.Connections = append(s.Connections, c)
+	}
+	s.Busy = r.busy
+	return s
+}
+
+// listener records the order of a listener's queue.
+func (r *reader) listener(at uint64) {
+	request := r.Follow(at, "inet_connection_sock.icsk_accept_queue.rskq_accept_head")
+	for n := 0; request != 0 && n < maxEntries; n++ {
+		r.places[r.Follow(request, "request_sock.sk")] = len(r.places) + 1
+		request = r.Follow(request, "request_sock.dl_next")
+	}
+}
+
+// socket describes a connection and where its data is. The stage is empty if there is nothing to keep.
+func (r *reader) socket(at uint64) (c connection, pieces []piece) {
+	common := r.Load("sock_common", at)
+	if common.Get("sock_common.skc_net") != r.net || common.Get("sock_common.skc_refcnt") == 0 {
+		r.Fail(taskinfo.ErrChanged)
+	}
+	switch common.Get("sock_common.skc_state") {
+	case unix.BPF_TCP_LISTEN:
+	case unix.BPF_TCP_CLOSE:
+		r.Fail(taskinfo.ErrChanged) // another socket may have taken its place
+	case unix.BPF_TCP_NEW_SYN_RECV:
+		// The request of a listener that was closed stays until its next timer.
+		if listener := common.Get("sock_common.skc_listener"); r.Follow(listener,
+			"sock_common.skc_state") == unix.BPF_TCP_LISTEN {
+			c = request(r.Load("tcp_request_sock", at))
+		}
+	case unix.BPF_TCP_TIME_WAIT:
+		if r.Follow(at, "inet_timewait_sock.tw_substate") == unix.BPF_TCP_FIN_WAIT2 {
+			c.Stage, c.Send = finished, uint32(common.Get("sock_common.skc_tw_snd_nxt"))-1
+			c.Receive = uint32(common.Get("sock_common.skc_tw_rcv_nxt"))
+		}
+	default:
+		c, pieces = r.full(at)
+	}
+	if c.Stage != "" {
+		c.endpoints = r.endpoints(common)
+	}
+	return c, pieces
+}
+
+func (r *reader) endpoints(o taskinfo.Object) (e endpoints) {
+	local, _ := netip.AddrFromSlice(o.Bytes("sock_common.skc_rcv_saddr"))
+	remote, _ := netip.AddrFromSlice(o.Bytes("sock_common.skc_daddr"))
+	if o.Get("sock_common.skc_family") == unix.AF_INET6 {
+		local, _ = netip.AddrFromSlice(o.Bytes("sock_common.skc_v6_rcv_saddr"))
+		remote, _ = netip.AddrFromSlice(o.Bytes("sock_common.skc_v6_daddr"))
+	}
+	e.Local = netip.AddrPortFrom(local.Unmap(), uint16(o.Get("sock_common.skc_num")))
+	e.Remote = netip.AddrPortFrom(remote.Unmap(), binary.BigEndian.Uint16(o.Bytes("sock_common.skc_dport")))
+	if index := int(o.Get("sock_common.skc_bound_dev_if")); index != 0 {
+		if device, err := net.InterfaceByIndex(index); err == nil { // otherwise it was deleted
+			e.Device = device.Name
+		}
+	}
+	return e
+}
+
+func request(o taskinfo.Object) connection {
+	return connection{
+		Stage: halfOpen, Send: uint32(o.Get("tcp_request_sock.snt_isn")) + 1,
+		Receive: uint32(o.Get("tcp_request_sock.rcv_isn")) + 1,
+		options: options{
+			MSS: uint16(o.Get("request_sock.mss")), SACK: o.Get("inet_request_sock.sack_ok") != 0,
+			Scaling:   o.Get("inet_request_sock.wscale_ok") != 0,
+			PeerScale: uint8(o.Get("inet_request_sock.snd_wscale")),
+			OwnScale:  uint8(o.Get("inet_request_sock.rcv_wscale")),
+		},
+	}
+}
+
+// full describes a socket that has a struct tcp_sock.
+func (r *reader) full(at uint64) (c connection, pieces []piece) {
+	o := r.Load("tcp_sock", at)
+	get := func(member string) uint32 { return uint32(o.Get("tcp_sock." + member)) }
+	tcpState := o.Get("sock_common.skc_state")
+	hasDescriptor, sent := o.Get("sock.sk_socket") != 0, get("snd_nxt")-get("snd_una")
+	if hasDescriptor {
+		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || get("write_seq") != get("snd_una")
+		if sent == 0 || tcpState != unix.BPF_TCP_ESTABLISHED && tcpState != unix.BPF_TCP_CLOSE_WAIT {
+			return c, nil
+		}
+	}
+	c.Offered = uint16(min(get("rcv_wnd")>>get("rx_opt.rcv_wscale"), 65535))
+	c.Send, c.Receive, c.Window = get("snd_una"), get("rcv_nxt"), get("snd_wnd")
+	c.options = options{
+		MSS: uint16(get("rx_opt.mss_clamp")), SACK: get("rx_opt.sack_ok") != 0, Scaling: get("rx_opt.wscale_ok") != 0,
+		PeerScale: uint8(get("rx_opt.snd_wscale")), OwnScale: uint8(get("rx_opt.rcv_wscale")),
+	}
+	switch tcpState {
+	case unix.BPF_TCP_CLOSE_WAIT, unix.BPF_TCP_CLOSING, unix.BPF_TCP_LAST_ACK:
+		c.PeerFIN = true
+		c.Receive--
+	}
+	q := queue{View: r.View, start: c.Send}
+	if hasDescriptor {
+		c.Stage, c.Size, c.Sent = unacknowledged, min(sent, maxRepeated), min(sent, maxRepeated)
+		q.tree(o.Get("sock.tcp_rtx_queue"))
+		return c, q.pieces
+	}
+	switch tcpState {
+	case unix.BPF_TCP_ESTABLISHED, unix.BPF_TCP_CLOSE_WAIT, unix.BPF_TCP_SYN_RECV: // the last with TCP Fast Open
+		c.Stage, c.Size, c.Receive = unaccepted, c.Receive-get("copied_seq"), get("copied_seq")
+		q.start = c.Receive
+		q.list(at + r.Offset("sock.sk_receive_queue"))
+		if get("urg_data") != 0 {
+			r.Fail(runtime.UnsupportedError("a connection that is not accepted yet has urgent data; try again later"))
+		}
+	case unix.BPF_TCP_FIN_WAIT2:
+		c.Stage, c.Send = finished, c.Send-1
+	default:
+		c.Stage, c.Size, c.Sent = closed, get("write_seq")-1-c.Send, sent
+		c.Timestamps = get("rx_opt.tstamp_ok") != 0
+		q.tree(o.Get("sock.tcp_rtx_queue"))
+		q.list(at + r.Offset("sock.sk_write_queue"))
+		if int32(get("snd_up")-c.Send) > 0 {
+			r.Fail(runtime.UnsupportedError("a closed connection has urgent data to send; try again later"))
+		}
+	}
+	if int32(c.Size) < 0 {
+		r.Fail(taskinfo.ErrChanged)
+	}
+	return c, q.pieces
+}
+
+// clock returns a value for TCP_TIMESTAMP that is not before any timestamp that the socket has sent. Its lowest bit
+// selects microseconds as the unit.
+func (r *reader) clock(at uint64) uint32 {
+	offset := uint32(r.Follow(at, "tcp_sock.tsoffset"))
+	if r.Has("tcp_sock.tcp_usec_ts") && r.Follow(at, "tcp_sock.tcp_usec_ts") != 0 {
+		return (uint32(r.Clock()/1e3) + offset + 2) | 1
+	}
+	return (uint32(r.Clock()/1e6) + offset + 2) &^ 1
+}
+
+// gather copies size bytes of a stream from its pieces, which may overlap.
+func (r *reader) gather(pieces []piece, size uint32) []byte {
+	data, done := make([]byte, size), int64(0)
+	for _, p := range pieces {
+		if end := min(p.position+p.size, int64(size)); p.position <= done && done < end {
+			r.Copy(data[done:end], p.address+uint64(done-p.position))
+			done = end
+		}
+	}
+	if done != int64(size) {
+		r.Fail(taskinfo.ErrChanged)
+	}
+	return data
+}
+
+// piece is contiguous kernel memory that holds a part of a stream.
+type piece struct {
+	address        uint64
+	position, size int64
+}
+
+// queue collects the pieces of a stream from socket buffers.
+type queue struct {
+	*taskinfo.View
+	start   uint32 // the sequence number at position 0
+	pieces  []piece
+	entries int
+}
+
+func (q *queue) more() bool {
+	if q.entries++; q.entries > maxEntries {
+		q.Fail(taskinfo.ErrChanged)
+	}
+	return q.Err == nil
+}
+
+// list adds the buffers of a struct sk_buff_head.
+func (q *queue) list(head uint64) {
+	for at := q.Follow(head, "sk_buff.next"); at != head && q.more(); at = q.Follow(at, "sk_buff.next") {
+		q.segment(at)
+	}
+}
+
+// tree adds the buffers of a red-black tree in order.
+func (q *queue) tree(node uint64) {
+	for ; node != 0 && q.more(); node = q.Follow(node, "rb_node.rb_right") {
+		q.tree(q.Follow(node, "rb_node.rb_left"))
+		q.segment(node - q.Offset("sk_buff.rbnode"))
+	}
+}
+
+func (q *queue) segment(at uint64) {
+	sequence := uint32(q.Follow(at+q.Offset("sk_buff.cb"), "tcp_skb_cb.seq"))
+	q.buffer(at, int64(int32(sequence-q.start)))
+}
+
+// buffer adds the linear part, the pages and the chained buffers of a struct sk_buff. It returns the next position.
+func (q *queue) buffer(at uint64, position int64) int64 {
+	add := func(address, size uint64) {
+		q.pieces = append(q.pieces, piece{address, position, int64(size)})
+		position += int64(size)
+	}
+	o := q.Load("sk_buff", at)
+	add(o.Get("sk_buff.data"), o.Get("sk_buff.len")-o.Get("sk_buff.data_len"))
+	shared := q.Load("skb_shared_info", o.Get("sk_buff.head")+o.Get("sk_buff.end"))
+	const fragmentSize = 16 // skb_frag_t: a page, a length and an offset. Their names differ between versions.
+	fragments := shared.Bytes("skb_shared_info.frags")
+	used := min(len(fragments), fragmentSize*int(shared.Get("skb_shared_info.nr_frags")))
+	for f := range slices.Chunk(fragments[:used], fragmentSize) {
+		native := binary.NativeEndian
+		add(q.Contents(native.Uint64(f))+uint64(native.Uint32(f[12:])), uint64(native.Uint32(f[8:])))
+	}
+	for next := shared.Get("skb_shared_info.frag_list"); next != 0 && q.more(); next = q.Follow(next, "sk_buff.next") {
+		position = q.buffer(next, position)
+	}
+	return position
+}

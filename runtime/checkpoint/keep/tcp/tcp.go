@@ -1,0 +1,165 @@
+// Package tcp keeps the TCP state of a container that CRIU does not see. CRIU saves the sockets that have a
+// descriptor. The kernel also holds connections whose socket was closed before the peer had all data, connections that
+// no process has accepted, and handshakes in progress. Save reads them from the kernel's memory without changing them,
+// and a Restore recreates them in the new network namespace. Inspect reports what is pending on a socket that does have
+// a descriptor.
+//
+// The one rule for callers: the container must be frozen, with its ports closed, during Save and a Restore.
+package tcp
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// imageName is the file in the checkpoint's directory. It has one line of JSON, followed by the data of all
+// connections.
+const imageName = "vz-inflight.img"
+
+// maxData limits the data of all connections together, in bytes.
+const maxData = 1 << 30
+
+// maxFields limits the JSON fields of all connections together. It allows about 130,000 connections.
+const maxFields = 1 << 21
+
+// stage says why a connection has no descriptor.
+type stage string
+
+const (
+	halfOpen   stage = "half-open"  // the listener waits for the peer's ACK, or for data with TCP_DEFER_ACCEPT
+	unaccepted stage = "unaccepted" // it is in the queue of a listener
+	closed     stage = "closed"     // the peer has not acknowledged all data and the FIN
+	finished   stage = "finished"   // the peer has acknowledged the FIN, but has not sent its own
+	// CRIU restores an unacknowledged connection, which has a descriptor. Its data is only the start of what it has
+	// sent.
+	unacknowledged stage = "unacknowledged"
+)
+
+// state is the content of the image.
+type state struct {
+	// Busy says that a socket with a descriptor has something to send or is opening or closing.
+	Busy        bool         `json:"busy,omitempty"`
+	Connections []connection `json:"connections,omitempty"` // unaccepted ones in the order of their queues
+}
+
+// connection is a TCP connection without a descriptor.
+type connection struct {
+	Stage stage `json:"stage"`
+	endpoints
+	// Send is the sequence number of the first byte or FIN that the peer has not acknowledged, or that of the FIN of a
+	// finished connection. Receive is that of the first unread byte or FIN from the peer.
+	Send    uint32 `json:"send"`
+	Receive uint32 `json:"receive"`
+	Size    uint32 `json:"size,omitempty"`     // of the data to send if it is closed, and of the unread data otherwise
+	Sent    uint32 `json:"sent,omitempty"`     // how much of the data was transmitted; Size+1 includes the FIN
+	PeerFIN bool   `json:"peer_fin,omitempty"` // the peer has sent its FIN
+	Window  uint32 `json:"window,omitempty"`   // that the peer has offered, in bytes
+	Offered uint16 `json:"offered,omitempty"`  // the window field of its own segments
+	options
+
+	data []byte
+}
+
+// endpoints identifies a connection.
+type endpoints struct {
+	Local  netip.AddrPort `json:"local"`
+	Remote netip.AddrPort `json:"remote"`
+	Device string         `json:"device,omitempty"` // the interface to which it is bound
+}
+
+func (e endpoints) String() string { return fmt.Sprintf("from %s to %s", e.Local, e.Remote) }
+
+// options holds what the handshake has negotiated.
+type options struct {
+	MSS        uint16 `json:"mss,omitempty"`
+	SACK       bool   `json:"sack,omitempty"`
+	Scaling    bool   `json:"scaling,omitempty"`
+	PeerScale  uint8  `json:"peer_scale,omitempty"`
+	OwnScale   uint8  `json:"own_scale,omitempty"`
+	Timestamps bool   `json:"timestamps,omitempty"`
+	Clock      uint32 `json:"clock,omitempty"` // the argument of TCP_TIMESTAMP
+}
+
+func (s *state) save(images string) error {
+	f, err := os.OpenFile(filepath.Join(images, imageName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	err = json.NewEncoder(f).Encode(s)
+	for _, c := range s.Connections {
+		if err == nil && len(c.data) > 0 {
+			_, err = f.Write(c.data)
+		}
+	}
+	return errors.Join(err, f.Close())
+}
+
+func load(images string) (*state, error) {
+	f, err := os.Open(filepath.Join(images, imageName))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, 2*maxData))
+	if err != nil {
+		return nil, err
+	}
+	s, err := decode(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s is invalid: %w", imageName, err)
+	}
+	return s, nil
+}
+
+// decode validates an image, which comes from another host.
+func decode(b []byte) (*state, error) {
+	line, data, _ := bytes.Cut(b, []byte("\n"))
+	if bytes.Count(line, []byte(",")) > maxFields { // each one may allocate a connection
+		return nil, errors.New("it has too many connections")
+	}
+	var s state
+	if err := json.Unmarshal(line, &s); err != nil {
+		return nil, err
+	}
+	for i := range s.Connections {
+		c := &s.Connections[i]
+		const maxScale = 14
+		known := c.Stage == halfOpen || c.Stage == unaccepted || c.Stage == closed || c.Stage == finished ||
+			c.Stage == unacknowledged
+		if !known || !c.valid() || uint64(c.Size) > uint64(len(data)) || c.Sent > c.Size+1 ||
+			max(c.PeerScale, c.OwnScale) > maxScale {
+			return nil, fmt.Errorf("the connection %s is inconsistent", c.endpoints)
+		}
+		c.data, data = data[:c.Size], data[c.Size:]
+	}
+	if len(data) > 0 {
+		return nil, errors.New("it has data that belongs to no connection")
+	}
+	return &s, nil
+}
+
+func (e endpoints) valid() bool {
+	return e.Local.IsValid() && e.Remote.IsValid() && e.Local.Addr().Is4() == e.Remote.Addr().Is4()
+}
+
+// inNamespace runs f on a thread in a network namespace.
+func inNamespace(ns *os.File, f func() error) error {
+	return runtime.OnThread(func() error {
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
+			return fmt.Errorf("failed to enter a network namespace: %w", err)
+		}
+		return f()
+	})
+}
+
+func namespaceOf(pid int) (*os.File, error) { return os.Open(fmt.Sprintf("/proc/%d/ns/net", pid)) }

@@ -1,0 +1,91 @@
+package access
+
+import (
+	"archive/tar"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+)
+
+// Find implements runtime.Inside. It does not follow a link in the last element.
+func (r *Root) Find(name string) error {
+	e, err := r.files.Lookup(fstree.Clean(name))
+	if err != nil {
+		return err
+	}
+	return e.Close()
+}
+
+// Pack implements runtime.Inside. Owners and the ids in ACLs are those that the container sees. It keeps holes and
+// omits sockets and devices. It packs a link as a link, unless name ends in a slash.
+func (r *Root) Pack(name string, w io.Writer) error {
+	at := fstree.Clean(name)
+	if strings.HasSuffix(name, "/") {
+		at += "/"
+	}
+	top, err := r.files.Lookup(at)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	top.Name = path.Base(at)
+	out, in := tarfile.NewWriter(w), fstree.Reader{Live: true}
+	err = in.Read(context.Background(), top, func(e *fstree.Entry, h *tar.Header) error {
+		if e.IsDevice() {
+			return nil
+		}
+		if err := r.ids.ToContainer(h); err != nil {
+			return fmt.Errorf("%s: %w", e.Name, err)
+		}
+		h.AccessTime = time.Time{}
+		return e.Pack(out, h)
+	})
+	if err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// Unpack implements runtime.Inside. The directory must exist, unless o.Rename is set: then the archive's top entry gets
+// the last element of name. Existing files are replaced, but a directory only by a directory. Every entry gets exactly
+// the ACLs that it has in the archive, and its times, user attributes and capabilities. tarfile.Policy decides what
+// is dropped.
+func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
+	top, rename := path.Join("/", name), ""
+	dir, err := r.openDir(top)
+	if err != nil && o.Rename && !strings.HasSuffix(name, "/") {
+		top, rename = path.Dir(top), path.Base(top)
+		dir, err = r.openDir(top)
+	}
+	if err != nil {
+		return err
+	}
+	dir.Close()
+	var policy tarfile.Policy
+	accounts := &tarfile.Accounts{ReadFile: func(name string) ([]byte, error) {
+		content, _, err := r.read(name)
+		return content, err
+	}}
+	err = r.writer().Unpack(archive, top, rename, func(h *tar.Header) error {
+		if !policy.Admit(tarfile.Files, "/"+h.Name, h) {
+			return fstree.ErrOmit
+		}
+		if o.AsRoot {
+			h.Uid, h.Gid = 0, 0
+		}
+		return r.ids.ToHost(h, accounts)
+	})
+	for _, note := range policy.Notes() {
+		if o.Dropped != nil {
+			o.Dropped(note)
+		}
+	}
+	return err
+}

@@ -1,0 +1,81 @@
+//go:build linux
+
+package template
+
+import (
+	"archive/tar"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
+	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
+)
+
+const (
+	maxACLBytes    = 64 << 20 // of all distinct ACLs of an archive
+	maxAccountFile = 64 << 20 // bytes of /etc/passwd or /etc/group
+)
+
+// pendingACLs holds the ACLs of a tree until all of it is unpacked. A default ACL that was set earlier would be
+// inherited by later entries, and names can be resolved only when /etc/passwd and /etc/group are final.
+type pendingACLs struct {
+	byName   map[string]*tarfile.ACLs
+	distinct map[tarfile.ACLs]*tarfile.ACLs
+	bytes    int
+}
+
+// record stores the ACLs of an entry, replacing those of an earlier entry with the same name.
+func (p *pendingACLs) record(name string, h *tar.Header) error {
+	delete(p.byName, name)
+	acls, err := tarfile.HeaderACLs(h)
+	switch {
+	case err != nil:
+		return err
+	case h.Typeflag == tar.TypeLink:
+		if target := p.byName[path.Clean(h.Linkname)]; target != nil {
+			p.byName[name] = target
+		}
+		return nil
+	case h.Typeflag == tar.TypeSymlink, acls.Size() == 0:
+		return nil
+	case p.byName == nil:
+		p.byName, p.distinct = map[string]*tarfile.ACLs{}, map[tarfile.ACLs]*tarfile.ACLs{}
+	}
+	if p.distinct[acls] == nil {
+		if p.bytes += acls.Size(); p.bytes > maxACLBytes {
+			return fmt.Errorf("the archive's ACLs are larger than %d bytes in total", maxACLBytes)
+		}
+		p.distinct[acls] = &acls
+	}
+	p.byName[name] = p.distinct[acls]
+	return nil
+}
+
+// apply sets the recorded ACLs in the tree.
+func (p *pendingACLs) apply(tree fstree.Confined) error {
+	root, err := os.OpenRoot(tree.Dir.Name())
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	read := func(name string) ([]byte, error) { return readRegular(root, name, maxAccountFile) }
+	ids := fstree.IDRange(0).HostIDs(&tarfile.Accounts{ReadFile: read})
+	for _, name := range slices.Sorted(maps.Keys(p.byName)) {
+		e, err := tree.Lookup(name)
+		if fstree.NotThere(err) {
+			continue // a later layer removed it
+		}
+		if err == nil {
+			x, invalid := p.byName[name].Xattrs(ids)
+			err = errors.Join(invalid, e.SetXattrs(x), e.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("entry %q: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+//go:build linux
+
+package template
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path"
+)
+
+// originalsDir is where an imported container keeps the files that were replaced.
+const originalsDir = "var/backups/vzcluster-import"
+
+// UnpackRoot unpacks the root file system of one container into an empty directory, whose file system limits its size.
+// It prepares the tree like a template, but keeps the machine ID and the ssh host keys, and saves every file that it
+// replaces. The result has no digest. After an error, the directory is incomplete.
+func UnpackRoot(ctx context.Context, r io.Reader, dir string) (info Info, err error) {
+	plain, closePlain, err := decompress(contextReader{ctx, r})
+	if err != nil {
+		return info, err
+	}
+	defer closePlain()
+	if err := os.Remove(dir); err != nil {
+		return info, err
+	}
+	end := &tail{}
+	all := bufio.NewReaderSize(io.TeeReader(plain, end), 256<<10)
+	dropped, err := unpack(all, dir, ImportOptions{MaxBytes: math.MaxInt64, MaxEntries: math.MaxInt}, nil)
+	if err == nil {
+		_, err = io.Copy(io.Discard, all)
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) || err == nil && !end.zero() {
+		return info, errTruncated
+	} else if err != nil {
+		return info, err
+	}
+	info.recordDropped(dropped)
+	return info, prepareRoot(dir, &info)
+}
+
+func prepareRoot(tree string, info *Info) error {
+	root, err := os.OpenRoot(tree)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	p := preparer{Root: root, info: info, imported: true}
+	if !p.exists("sbin/init") {
+		return errors.New("the archive has no /sbin/init")
+	}
+	for _, name := range []string{"etc/hostname", "etc/hosts", "etc/resolv.conf"} {
+		if err := p.saveOriginal(name); err != nil {
+			return err
+		}
+	}
+	p.record("/etc/hostname, /etc/hosts and /etc/resolv.conf are written at every start.")
+	if err := p.run(nil); err != nil {
+		return err
+	}
+	p.record("The originals of all replaced files are in /%s.", originalsDir)
+	return nil
+}
+
+// saveOriginal links a file of an imported container into originalsDir, unless that has a version already.
+func (p preparer) saveOriginal(name string) error {
+	to := path.Join(originalsDir, name)
+	if st, err := p.Lstat(name); !p.imported || err != nil || st.IsDir() || p.exists(to) {
+		return nil
+	}
+	err := p.mkdirAll(path.Dir(to))
+	if err == nil {
+		err = p.Chmod(originalsDir, 0o700) // the original's directory may have been private
+	}
+	if err == nil {
+		err = p.Link(name, to)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to save /%s: %w", name, err)
+	}
+	return nil
+}

@@ -111,7 +111,8 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
 	}
-	deps.Timing, deps.Level = deps.Timing.WithDefaults(), cmp.Or(deps.Level, cluster.CurrentLevel)
+	deps.Timing = deps.Timing.WithDefaults()
+	deps.Level = cmp.Or(deps.Level, cluster.CurrentLevel)
 	a := &Agent{
 		cfg: cfg, deps: deps, log: deps.Log.With("host", cfg.Name),
 		ready: make(chan struct{}), done: make(chan struct{}),

@@ -125,7 +125,8 @@ func (a *Agent) newCluster(p defaultnetwork.Proposal) (state.InitCluster, *trust
 	}
 	raw := make([]byte, 8)
 	_, _ = rand.Read(raw) // never fails
-	pool.ID, pool.GossipKey = hex.EncodeToString(raw), trust.NewGossipKey()
+	pool.ID = hex.EncodeToString(raw)
+	pool.GossipKey = trust.NewGossipKey()
 	if pool.CACert, pool.CAKey, err = trust.NewCA(pool.ID); err != nil {
 		return first, nil, err
 	}

@@ -183,7 +183,8 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	id := &trust.Identity{
 		Name: a.cfg.Name, CertPEM: reply.Cert, KeyPEM: key, CACertPEM: reply.CACert, GossipKey: reply.GossipKey,
 	}
-	id.OtherGossipKey, id.Admissions = reply.OtherGossipKey, reply.Admissions
+	id.OtherGossipKey = reply.OtherGossipKey
+	id.Admissions = reply.Admissions
 	id.Roster = trust.Roster{Version: reply.TrustVersion, Lineage: reply.Epoch.ID, Keys: reply.HostKeys}
 	return id, reply, nil
 }

@@ -16,7 +16,8 @@ import (
 
 // wireLeases creates the components that hold and grant leases, and those that copy disks to standbys.
 func (a *Agent) wireLeases(n *node) error {
-	rt, duration := a.deps.Runtime, protocol.Duration(a.deps.Timing.Lease)
+	rt := a.deps.Runtime
+	duration := protocol.Duration(a.deps.Timing.Lease)
 	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
 	epoch := fmt.Sprintf("%.16s/%s", n.peers.Credentials.Founder, n.peers.Epoch)
 	n.renewer = &lease.Renewer{

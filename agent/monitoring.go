@@ -74,10 +74,12 @@ func (a *Agent) wireNotifications(n *node) []rpc.Handlers {
 // handleHealth says whether this host belongs to a cluster, knows a leader and is healthy. Anybody may ask, so it reads
 // only memory and gives no reason.
 func (a *Agent) handleHealth(w http.ResponseWriter, _ *http.Request) {
-	status, text := http.StatusServiceUnavailable, "unavailable\n"
+	status := http.StatusServiceUnavailable
+	text := "unavailable\n"
 	if n := a.node.Load(); n != nil && n.store.Replayed() && n.peers.Healthy(a.cfg.Name) {
 		if leader, _ := n.store.Leader(); leader != "" {
-			status, text = http.StatusOK, "ok\n"
+			status = http.StatusOK
+			text = "ok\n"
 		}
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

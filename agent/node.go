@@ -126,7 +126,10 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	conf := a.deps.Raft
 	conf.Level, n.peers.Level = a.deps.Level, a.deps.Level
 	conf.MarkFile, conf.Start, conf.HoldVotes = host.Disk.Mark(), host.Disk.Epoch().Start, true
-	conf.Dir, conf.Name, conf.Address, conf.Log = host.Disk.Raft, a.cfg.Name, a.cfg.Advertise, a.log
+	conf.Dir = host.Disk.Raft
+	conf.Name = a.cfg.Name
+	conf.Address = a.cfg.Advertise
+	conf.Log = a.log
 	if n.store, err = store.Open(a.ctx, conf, n.listener.For(peer.ProtoRaft), n.peers, a.deps.Timing); err != nil {
 		return nil, err
 	}

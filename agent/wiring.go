@@ -52,7 +52,11 @@ import (
 
 // wireLeader creates the components that decide while this host is the leader. Call it after wireWorker.
 func (a *Agent) wireLeader(n *node) {
-	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
+	host := a.cfg.Name
+	st := n.store
+	peers := n.peers
+	timing := a.deps.Timing
+	log := a.log
 	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
 	assigner := &standbys.Assigner{
 		Store: st, Peers: peers, Placement: placer, Log: log, Retention: a.failoverRetention(),
@@ -71,7 +75,9 @@ func (a *Agent) wireLeader(n *node) {
 	var observe func(*cluster.Container) (cluster.ContainerState, string)
 	var fenced func(id int) bool
 	if !n.witness {
-		repositories, observe, fenced = n.backups.Repositories, n.boot.Observe, n.renewer.Fenced
+		repositories = n.backups.Repositories
+		observe = n.boot.Observe
+		fenced = n.renewer.Fenced
 	}
 	n.services = server.Services{
 		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
@@ -135,13 +141,19 @@ func (a *Agent) wireLeader(n *node) {
 // wireWorker creates the components that run this host's containers, and returns their handlers. Each component gets
 // only those that were created before it.
 func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
-	host, st, peers, log, rt := a.cfg.Name, n.store, n.peers, a.log, a.deps.Runtime
+	host := a.cfg.Name
+	st := n.store
+	peers := n.peers
+	log := a.log
+	rt := a.deps.Runtime
 	if n.applied, err = applied.Open(a.recoveryPaths().Applied, log); err != nil {
 		return nil, err
 	}
-	builder, sweep := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}, wait.NewBell()
+	builder := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}
+	sweep := wait.NewBell()
 	n.spec = func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
-	n.locks, n.pacer = &lock.Table{Host: host, State: st.State, Log: log}, pace.New()
+	n.locks = &lock.Table{Host: host, State: st.State, Log: log}
+	n.pacer = pace.New()
 	n.guard = &ownership.Guard{
 		Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log,
 		Removed: n.applied.Remove, OrphansChanged: sweep.Ring,
@@ -240,7 +252,8 @@ func (a *Agent) wireReconciler(n *node) {
 }
 
 func (a *Agent) wireMigrator(n *node) {
-	rt, rc := a.deps.Runtime, n.reconciler
+	rt := a.deps.Runtime
+	rc := n.reconciler
 	host := &migrator.Host{
 		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
 		Locks: n.locks, Leases: n.renewer, Keeper: n.keeper, Guard: n.guard, Scripts: rc.Scripts, Scripted: rc.Scripted,
@@ -258,7 +271,8 @@ func (a *Agent) wireMigrator(n *node) {
 }
 
 func (a *Agent) wireSleep(n *node) {
-	rt, steps := a.deps.Runtime, reconcile.NewSleepSteps(n.boot)
+	rt := a.deps.Runtime
+	steps := reconcile.NewSleepSteps(n.boot)
 	n.sleep = &sleep.Keeper{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Applied: n.applied, Spec: n.spec,
 		Sleeper: rt.Sleeper, MemoryDir: rt.Checkpointer.MemoryDir, Steps: steps,
@@ -276,7 +290,9 @@ func (a *Agent) wireSleep(n *node) {
 }
 
 func (a *Agent) wireMonitor(n *node) {
-	host, timing, rt := a.cfg.Name, a.deps.Timing, a.deps.Runtime
+	host := a.cfg.Name
+	timing := a.deps.Timing
+	rt := a.deps.Runtime
 	n.limits = &monitor.LimitWatcher{
 		Runtime: rt, Host: host, Store: n.store, Timing: timing, Applied: n.applied, Record: n.events.Record,
 	}

@@ -37,7 +37,8 @@ func (a Application) Over(image Application) Application {
 		StopSignal: cmp.Or(a.StopSignal, image.StopSignal),
 	}
 	if len(a.Entrypoint) > 0 { // the image's command was meant for the image's entry point
-		out.Entrypoint, out.Command = a.Entrypoint, nil
+		out.Entrypoint = a.Entrypoint
+		out.Command = nil
 	}
 	if slices.Equal(out.Entrypoint, []string{""}) {
 		out.Entrypoint = nil
@@ -157,9 +158,11 @@ func (a Application) Signal() int {
 	}
 	base := 0
 	if offset, ok := strings.CutPrefix(name, "RTMIN"); ok {
-		base, name = rtMin, cmp.Or(offset, "0")
+		base = rtMin
+		name = cmp.Or(offset, "0")
 	} else if offset, ok := strings.CutPrefix(name, "RTMAX"); ok {
-		base, name = rtMax, cmp.Or(offset, "0")
+		base = rtMax
+		name = cmp.Or(offset, "0")
 	}
 	if n, err := strconv.Atoi(name); err == nil && base+n > 0 && base+n <= rtMax {
 		return base + n

@@ -63,7 +63,8 @@ func (c *Container) Need() Resources {
 	}
 	need.Guaranteed = c.Rules.Guarantee
 	if p := c.Sleep.ReservedPercent; p != 0 {
-		need.RAM, need.MilliCPU = max(need.RAM*p/100, need.Guaranteed), need.MilliCPU*p/100
+		need.RAM = max(need.RAM*p/100, need.Guaranteed)
+		need.MilliCPU = need.MilliCPU * p / 100
 	}
 	for _, m := range c.Mounts {
 		if !m.ReadOnly {

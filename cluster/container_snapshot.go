@@ -40,9 +40,14 @@ func (c *Container) AtSnapshot(snap *Snapshot) *Container {
 	ct := *c
 	ct.Digest = snap.Digest
 	if f := snap.Settings; f != nil {
-		ct.Template, ct.Application, ct.Hostname, ct.RootLogin = f.Template, f.Application, f.Hostname, f.RootLogin
-		ct.Limits.Disk, ct.Limits.Files = f.Disk, f.Files
-		ct.Limits.SoftDisk, ct.Limits.SoftFiles = f.SoftDisk, f.SoftFiles
+		ct.Template = f.Template
+		ct.Application = f.Application
+		ct.Hostname = f.Hostname
+		ct.RootLogin = f.RootLogin
+		ct.Limits.Disk = f.Disk
+		ct.Limits.Files = f.Files
+		ct.Limits.SoftDisk = f.SoftDisk
+		ct.Limits.SoftFiles = f.SoftFiles
 	}
 	return &ct
 }
@@ -86,7 +91,8 @@ func (s *Snapshot) RestoredVolumes(t *Task) []Mount {
 // AfterSwitch returns a copy of the container with the settings and the sizes of volumes that a switch restores.
 func (c *Container) AfterSwitch(t *Task) *Container {
 	snap := c.Snapshot(t.Snapshot)
-	ct, restored := c.AtSnapshot(snap), snap.RestoredVolumes(t)
+	ct := c.AtSnapshot(snap)
+	restored := snap.RestoredVolumes(t)
 	ct.Mounts = slices.Clone(ct.Mounts)
 	for i, m := range ct.Mounts {
 		if j := slices.IndexFunc(restored, m.SameSource); j >= 0 {

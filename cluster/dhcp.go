@@ -81,7 +81,9 @@ func (c *Container) UpdateDHCP() {
 		if l.Network != n.Network {
 			l = DHCPLease{}
 		}
-		l.NIC, l.Network, l.MAC = n.Name, n.Network, n.MAC
+		l.NIC = n.Name
+		l.Network = n.Network
+		l.MAC = n.MAC
 		if n.Addresses = n.StaticAddresses(); l.Address != "" {
 			n.Addresses = slices.Insert(n.Addresses, 0, l.Address)
 		}

@@ -25,9 +25,11 @@ type AllowedSource struct {
 
 // ParseAllowedSource parses [INTERFACE=]ADDR[/BITS]. Errors match ErrInvalid.
 func ParseAllowedSource(word string) (AllowedSource, error) {
-	nic, text := "eth0", word
+	nic := "eth0"
+	text := word
 	if i := strings.LastIndex(word, "="); i >= 0 {
-		nic, text = word[:i], word[i+1:]
+		nic = word[:i]
+		text = word[i+1:]
 	}
 	p, err := netip.ParsePrefix(text)
 	if a, failed := netip.ParseAddr(text); failed == nil && a.Zone() == "" {

@@ -100,7 +100,8 @@ func ParseFirewallRule(what string) (r FirewallRule, err error) {
 		if errA != nil || errB != nil || a == 0 {
 			return r, Refuse(ErrInvalid, "invalid port %q; use a value such as tcp/80 or udp/5000-5010", ports)
 		}
-		r.First, r.Last = uint16(a), uint16(b)
+		r.First = uint16(a)
+		r.Last = uint16(b)
 	}
 	probe := r
 	probe.Action = Allow
@@ -166,7 +167,8 @@ func (r FirewallRule) narrow(o FirewallRule) (FirewallRule, bool) {
 	}
 	r.Proto = cmp.Or(r.Proto, o.Proto)
 	if o.First != 0 {
-		r.First, r.Last = max(r.First, o.First), min(cmp.Or(r.Last, o.Last), o.Last)
+		r.First = max(r.First, o.First)
+		r.Last = min(cmp.Or(r.Last, o.Last), o.Last)
 	}
 	if r.Peer == "" || o.Peer == "" {
 		r.Peer = cmp.Or(r.Peer, o.Peer)

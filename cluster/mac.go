@@ -47,7 +47,8 @@ func ParseMAC(text string) (string, error) {
 
 // WithoutMACs returns the spec with requests for assigned MAC addresses on all interfaces.
 func (s Spec) WithoutMACs() Spec {
-	s.MAC, s.NICs = "", slices.Clone(s.NICs)
+	s.MAC = ""
+	s.NICs = slices.Clone(s.NICs)
 	for i := range s.NICs {
 		s.NICs[i].MAC = ""
 	}

@@ -37,7 +37,10 @@ func (s *Spec) NIC(name string) (NIC, bool) {
 // PutNIC replaces the interface that has the index of n. It does not change the list of NICs in place.
 func (s *Spec) PutNIC(n NIC) {
 	if n.Index == 0 {
-		s.Network, s.MAC, s.Addresses, s.DHCP = n.Network, n.MAC, n.Addresses, n.DHCP
+		s.Network = n.Network
+		s.MAC = n.MAC
+		s.Addresses = n.Addresses
+		s.DHCP = n.DHCP
 	} else if i := slices.IndexFunc(s.NICs, func(o NIC) bool { return o.Index == n.Index }); i >= 0 {
 		s.NICs = slices.Clone(s.NICs)
 		s.NICs[i] = n

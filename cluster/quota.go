@@ -81,7 +81,8 @@ func (c *Container) Usage() (u Usage) {
 	if c.InTrash() {
 		return u
 	}
-	u.Containers, u.RAM = 1, Charge(Charge(c.Limits.RAM)+Charge(c.Limits.Swap))
+	u.Containers = 1
+	u.RAM = Charge(Charge(c.Limits.RAM) + Charge(c.Limits.Swap))
 	if u.MilliCPU = Charge(int64(c.Limits.MilliCPU)); u.MilliCPU == 0 {
 		u.NoCPULimit = 1
 	}
@@ -116,7 +117,9 @@ func dimensions() []dimension {
 // Admit returns ErrQuota if the usage grows beyond a quota. Usage that does not grow is always admitted.
 func (p *Project) Admit(before, after Usage) error {
 	for _, d := range dimensions() {
-		limit, was, now := d.of(p.Quota), d.of(before.Quota), d.of(after.Quota)
+		limit := d.of(p.Quota)
+		was := d.of(before.Quota)
+		now := d.of(after.Quota)
 		if limit > 0 && now > was && now > limit {
 			return Refuse(ErrQuota,
 				"the %s quota of project %s is %s: %s in use, %s more requested; "+

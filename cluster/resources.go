@@ -71,7 +71,8 @@ func (r Resources) Lacks(need Resources) string {
 // String formats the rate in powers of 1000.
 func (b BitRate) String() string {
 	units := []string{"bit/s", "kbit/s", "Mbit/s", "Gbit/s"}
-	f, i := float64(b), 0
+	f := float64(b)
+	i := 0
 	for max(f, -f) >= 1000 && i < len(units)-1 {
 		f /= 1000
 		i++
@@ -91,7 +92,8 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 	valid := suffix == ""
 	for i, prefix := range []string{"", "K", "M", "G", "T"} {
 		if suffix == prefix+"B" || i > 0 && (suffix == prefix || suffix == prefix+"I" || suffix == prefix+"IB") {
-			unit, valid = 1<<(10*i), true
+			unit = 1 << (10 * i)
+			valid = true
 		}
 	}
 	if err != nil || !valid {
@@ -107,10 +109,12 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 func Bytes(n int64) string {
 	sign := ""
 	if n < 0 {
-		sign, n = "-", -n
+		sign = "-"
+		n = -n
 	}
 	units := []string{"", "K", "M", "G", "T", "P"}
-	f, i := float64(n), 0
+	f := float64(n)
+	i := 0
 	for f >= 1024 && i < len(units)-1 {
 		f /= 1024
 		i++

@@ -168,9 +168,11 @@ func ParseConstraint(s string) (Constraint, error) {
 	} else if key, values, ok := strings.Cut(s, "="); ok {
 		c = Constraint{Key: key, Op: OpIn, Values: strings.Split(values, ",")}
 		if k, not := strings.CutSuffix(key, "!"); not {
-			c.Key, c.Op = k, OpNotIn
+			c.Key = k
+			c.Op = OpNotIn
 		} else if k, min := strings.CutSuffix(key, ">"); min {
-			c.Key, c.Op = k, OpMin
+			c.Key = k
+			c.Op = OpMin
 		}
 	}
 	return c, c.check()
@@ -189,7 +191,8 @@ func ParseAffinity(s string) (Affinity, error) {
 			return a, Refuse(ErrInvalid, "invalid affinity weight %q; use a number from -%d to %d", s[i+1:], MaxWeight,
 				MaxWeight)
 		}
-		a.Weight, text = n, s[:i]
+		a.Weight = n
+		text = s[:i]
 	}
 	var err error
 	if a.Constraint, err = ParseConstraint(text); err != nil {
@@ -201,22 +204,26 @@ func ParseAffinity(s string) (Affinity, error) {
 // compareNatural compares two strings, treating runs of digits as numbers.
 func compareNatural(a, b string) int {
 	for a != "" && b != "" {
-		x, y := digits(a), digits(b)
+		x := digits(a)
+		y := digits(b)
 		if x > 0 && y > 0 {
-			m, n := strings.TrimLeft(a[:x], "0"), strings.TrimLeft(b[:y], "0")
+			m := strings.TrimLeft(a[:x], "0")
+			n := strings.TrimLeft(b[:y], "0")
 			if len(m) != len(n) {
 				return len(m) - len(n)
 			}
 			if d := strings.Compare(m, n); d != 0 {
 				return d
 			}
-			a, b = a[x:], b[y:]
+			a = a[x:]
+			b = b[y:]
 			continue
 		}
 		if a[0] != b[0] {
 			return int(a[0]) - int(b[0])
 		}
-		a, b = a[1:], b[1:]
+		a = a[1:]
+		b = b[1:]
 	}
 	return len(a) - len(b)
 }
@@ -274,7 +281,8 @@ func ParseWindow(s string) (w Window, err error) {
 	wrong := Refuse(ErrInvalid, "invalid window %q; use 22:00-04:00 (UTC), or with days 'sat,sun 22:00-04:00'", s)
 	times := s
 	if days, rest, ok := strings.Cut(s, " "); ok {
-		w.Days, times = strings.Split(days, ","), rest
+		w.Days = strings.Split(days, ",")
+		times = rest
 	}
 	from, to, ok := strings.Cut(times, "-")
 	if !ok {

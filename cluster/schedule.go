@@ -107,16 +107,20 @@ func expired[T any](k Retention, series []T, timeOf func(T) time.Time) (out []T)
 	if k == (Retention{}) {
 		return nil
 	}
-	left, last := k.counts(), [6]string{}
+	left := k.counts()
+	last := [6]string{}
 	for n, entry := range series {
-		t, keep := timeOf(entry).UTC(), false
+		t := timeOf(entry).UTC()
+		keep := false
 		year, week := t.ISOWeek()
 		for i, period := range [6]string{
 			fmt.Sprint(n), t.Format("2006010215"), t.Format("20060102"), fmt.Sprint(year, week), t.Format("200601"),
 			t.Format("2006"),
 		} {
 			if left[i] > 0 && last[i] != period {
-				left[i], last[i], keep = left[i]-1, period, true
+				left[i] = left[i] - 1
+				last[i] = period
+				keep = true
 			}
 		}
 		if !keep {

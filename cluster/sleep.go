@@ -53,7 +53,8 @@ func (s *Status) ShouldRun() bool { return s.Desired == WantRunning && s.State !
 // everything, because a failover boots it. So does one that needs memory to wake, so that a target must have it.
 func (c *Container) UpdateSleep(p Policy) {
 	if c.Sleep.ReservedPercent = 0; c.State != Sleeping {
-		c.Sleep.Since, c.Sleep.WantedBy = time.Time{}, ""
+		c.Sleep.Since = time.Time{}
+		c.Sleep.WantedBy = ""
 	} else if p.SleepPercent < 100 && !c.HighlyAvailable() && c.Sleep.WantedBy == "" {
 		c.Sleep.ReservedPercent = p.SleepPercent
 	}

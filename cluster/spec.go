@@ -78,7 +78,8 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 
 // ValuesOf returns all fields of a Spec, or of one of its parts, such as Limits.
 func ValuesOf(part any) Values {
-	v, values := reflect.ValueOf(part), Values{}
+	v := reflect.ValueOf(part)
+	values := Values{}
 	for key, f := range jsonFields(v.Type()) {
 		values[key] = nilIfEmpty(v.FieldByIndex(f.Index)).Interface()
 	}

@@ -114,7 +114,8 @@ func (c Constraint) check() error {
 			return err
 		}
 	}
-	n, ok := len(c.Values), false
+	n := len(c.Values)
+	ok := false
 	switch c.Op {
 	case OpIn, OpNotIn:
 		ok = n >= 1 && n <= maxRules

@@ -85,7 +85,8 @@ const (
 
 // Compare says how v relates to other.
 func (v Version) Compare(other Version) Order {
-	a, b := v.parse(), other.parse()
+	a := v.parse()
+	b := other.parse()
 	switch included, known := a.includes(b); {
 	case included:
 		return NotOlder
@@ -102,7 +103,8 @@ func (h history) includes(other history) (included, known bool) {
 	if len(other.branches) == 0 {
 		return true, true
 	}
-	tip, at := other.branches[len(other.branches)-1], other.dropped+len(other.branches)-1-h.dropped
+	tip := other.branches[len(other.branches)-1]
+	at := other.dropped + len(other.branches) - 1 - h.dropped
 	if at < 0 || at >= len(h.branches) {
 		return false, at >= 0
 	}

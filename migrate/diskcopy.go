@@ -78,8 +78,10 @@ func (m *outgoing) dial(ctx context.Context) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.conn, m.s = conn, wire.New(conn)
-	m.s.Bytes, m.s.OnSend = m.sent, m.progress.sent
+	m.conn = conn
+	m.s = wire.New(conn)
+	m.s.Bytes = m.sent
+	m.s.OnSend = m.progress.sent
 	m.unthrottle()
 	if ctx.Err() != nil {
 		conn.Close()
@@ -115,7 +117,8 @@ func (m *outgoing) hello() (err error) {
 		if err != nil {
 			return err
 		}
-		msg.Source, m.need = &offer, offer.Need
+		msg.Source = &offer
+		m.need = offer.Need
 	}
 	m.closeDisks() // left open by a broken connection
 	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.

@@ -137,11 +137,13 @@ func (m *outgoing) addPrediction(r *cluster.MoveResult) {
 	if !m.live {
 		return
 	}
-	r.PredictedMS, r.MaxDowntimeMS = milliseconds(m.predicted.total()), m.op.MaxDowntimeMS
+	r.PredictedMS = milliseconds(m.predicted.total())
+	r.MaxDowntimeMS = m.op.MaxDowntimeMS
 	r.FixedMS = max(r.DowntimeMS-milliseconds(m.predicted.memory), r.DowntimeMS/10)
 	r.MemoryMS = milliseconds(m.predicted.memory + m.predicted.avoided)
 	r.Layer = m.need.Disk
 	if m.precopy != nil {
-		r.Memory, r.DirtyRate = m.precopy.measured.First.Read, m.precopy.dirtyRate
+		r.Memory = m.precopy.measured.First.Read
+		r.DirtyRate = m.precopy.dirtyRate
 	}
 }

@@ -70,9 +70,11 @@ func (mgr *Manager) Run(ctx context.Context) error {
 		})
 	}
 	for {
-		changed, state := mgr.agent.Changed(), mgr.agent.State()
+		changed := mgr.agent.Changed()
+		state := mgr.agent.State()
 		mgr.mu.Lock() // drop operations that have left the state
-		released, remembered := mgr.released, len(mgr.swept)
+		released := mgr.released
+		remembered := len(mgr.swept)
 		maps.DeleteFunc(mgr.swept, func(id string, _ bool) bool { return state.Operation(id) == nil })
 		mgr.source.Progress.prune(func(id string) bool { return state.Operation(id) != nil })
 		forgotten := len(mgr.swept) < remembered
@@ -160,7 +162,8 @@ func (mgr *Manager) awaitClaim(ctx context.Context, op *cluster.Operation) error
 	defer late.Stop()
 	for {
 		mgr.mu.Lock()
-		released, duplicate := mgr.released, mgr.claimed[op.ID] != nil || mgr.finished[op.ID]
+		released := mgr.released
+		duplicate := mgr.claimed[op.ID] != nil || mgr.finished[op.ID]
 		mgr.mu.Unlock()
 		if duplicate {
 			return fmt.Errorf("operation %s is already in progress", op.ID)

@@ -88,7 +88,8 @@ func (a *incoming) openPages(limit *budget) error {
 	}
 	open := a.Memory
 	if a.cached != nil {
-		open, a.cached = a.cached.Resume, nil
+		open = a.cached.Resume
+		a.cached = nil
 	}
 	pages, err := open(dir, limit.charge)
 	if err != nil { // pages may be a non-nil interface that holds nil

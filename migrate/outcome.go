@@ -44,7 +44,8 @@ func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *clu
 	_, err = retryUntilKnown(ctx, func() (Outcome, error) {
 		now, _, err = src.Coordinator.Read(ctx, op.ID)
 		if errors.Is(err, cluster.ErrNotFound) {
-			now, err = nil, nil
+			now = nil
+			err = nil
 		}
 		return Undecided, err
 	})

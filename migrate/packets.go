@@ -118,7 +118,8 @@ func splitPackets(body []byte) ([][]byte, error) {
 		if body = body[4:]; uint64(n) > uint64(len(body)) {
 			return nil, errors.New("a buffered packet is truncated")
 		}
-		packets, body = append(packets, body[:n]), body[n:]
+		packets = append(packets, body[:n])
+		body = body[n:]
 	}
 	return packets, nil
 }

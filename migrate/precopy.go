@@ -58,9 +58,11 @@ func (m *outgoing) copyMemory(ctx context.Context) error {
 	if m.precopy == nil {
 		return nil
 	}
-	before, tookBefore := int64(math.MaxInt64), time.Duration(0)
+	before := int64(math.MaxInt64)
+	tookBefore := time.Duration(0)
 	for i := range maxMemoryRounds {
-		started, paused := time.Now(), m.throttledTime()
+		started := time.Now()
+		paused := m.throttledTime()
 		total := int64(0)
 		if i == 0 {
 			total = m.need.RAM

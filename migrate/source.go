@@ -369,7 +369,8 @@ func (m *outgoing) beginCheckpoint(ctx context.Context) (err error) {
 
 // checkpoint dumps the container while the last disk pass is sent, and then sends the images.
 func (m *outgoing) checkpoint(ctx context.Context) error {
-	complete, ended := make(chan struct{}), make(chan struct{})
+	complete := make(chan struct{})
+	ended := make(chan struct{})
 	passCtx, stop := context.WithCancel(ctx)
 	defer stop()
 	var dumpErr error // valid once ended is closed
@@ -492,7 +493,8 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	if incomplete == nil {
 		m.cacheMemory(ctx)
 	}
-	id, kills := m.spec.ID, m.oom.count()
+	id := m.spec.ID
+	kills := m.oom.count()
 	if err := m.Host.Kill(ctx, id); err != nil {
 		m.Log.Error("failed to kill the source's copy", "container", id, "error", err)
 	}
@@ -529,7 +531,8 @@ func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 		r.DowntimeMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
 	default: // the clocks were not compared, so only durations of the target count
 		down := m.answered.Sub(m.frozen)
-		r.DowntimeMS, r.Restart = milliseconds(down), &cluster.RestartTimes{
+		r.DowntimeMS = milliseconds(down)
+		r.Restart = &cluster.RestartTimes{
 			ShutdownMS: milliseconds(m.shutdown), TransferMS: milliseconds(down - m.shutdown - resumed.Boot.Took),
 			BootMS: milliseconds(resumed.Boot.Took), Booted: resumed.Boot.Finished,
 		}

@@ -50,7 +50,8 @@ func (m *outgoing) compareClocks() error {
 			return err
 		}
 		if took := time.Since(asked); took < best {
-			best, m.offset = took, time.Unix(0, answer.Clock).Sub(asked.Add(took/2))
+			best = took
+			m.offset = time.Unix(0, answer.Clock).Sub(asked.Add(took / 2))
 		}
 	}
 	return nil

@@ -42,7 +42,8 @@ func (p TargetInfo) WithoutCached(kept ...CachedLayer) TargetInfo {
 	for _, k := range kept {
 		p.Free.Disk += k.Disk
 		if p.SeparateDisk {
-			p.Free.Disk, p.CheckpointSpace = p.Free.Disk-k.Memory, p.CheckpointSpace+k.Memory
+			p.Free.Disk = p.Free.Disk - k.Memory
+			p.CheckpointSpace = p.CheckpointSpace + k.Memory
 		}
 	}
 	return p
@@ -134,9 +135,12 @@ func kernelLacks(need runtime.Requirements, kernel runtime.Facts) []string {
 
 // checkCPU refuses a target on which the container's processes, running or suspended, are not known to continue.
 func checkCPU(o SourceInfo, p TargetInfo) []Blocker {
-	class, whose, remedy := o.Facts.CPU, o.Host+" has", "migrate the container with --offline, which restarts it"
+	class := o.Facts.CPU
+	whose := o.Host + " has"
+	remedy := "migrate the container with --offline, which restarts it"
 	if o.Need.SavedCPU != nil {
-		class, whose = *o.Need.SavedCPU, "its memory was saved on"
+		class = *o.Need.SavedCPU
+		whose = "its memory was saved on"
 		remedy = "discard the memory with 'vzcluster stop --force'"
 	} else if !o.Live {
 		return nil

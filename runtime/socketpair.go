@@ -13,7 +13,8 @@ func SocketPair(kind int) (ours *net.UnixConn, theirs *os.File, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	file, theirs := os.NewFile(uintptr(fds[0]), "socket"), os.NewFile(uintptr(fds[1]), "socket")
+	file := os.NewFile(uintptr(fds[0]), "socket")
+	theirs = os.NewFile(uintptr(fds[1]), "socket")
 	defer file.Close()
 	conn, err := net.FileConn(file)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 func cheapestHosts(m *Model, c compaction) []Step {
 	s := hostSearch{model: m, limits: c, before: m.cost.inUse, cost: m.cost.inUse}
 	var used, all []int
-	class, work := make([]float64, len(m.hosts)), make([]float64, len(m.hosts))
+	class := make([]float64, len(m.hosts))
+	work := make([]float64, len(m.hosts))
 	for h := range m.hosts {
 		if len(m.hostItems[h]) > 0 {
 			used = append(used, h)
@@ -24,7 +25,8 @@ func cheapestHosts(m *Model, c compaction) []Step {
 		all = append(all, h)
 		if m.unavailable[h] == "" { // a cordoned host receives nothing, so it ranks last
 			efficiency := m.efficiency(h, &m.demand)
-			class[h], work[h] = math.Round(math.Log(efficiency)/math.Log(similarEfficiency)), m.load(h)*efficiency
+			class[h] = math.Round(math.Log(efficiency) / math.Log(similarEfficiency))
+			work[h] = m.load(h) * efficiency
 		} else {
 			class[h] = math.Inf(-1)
 		}
@@ -60,7 +62,8 @@ func (s *hostSearch) tryPrefixes(ranking []int) {
 		n++
 	}
 	for extra := 0; n+extra < len(order); extra += 1 + extra/2 {
-		stay, leave := order[:n+extra], order[n+extra:]
+		stay := order[:n+extra]
+		leave := order[n+extra:]
 		var cost int64
 		for _, h := range stay {
 			cost += m.cost.of[h]
@@ -77,7 +80,8 @@ func (s *hostSearch) tryPrefixes(ranking []int) {
 // keptFirst moves the hosts that must stay in use to the front of a ranking, and returns their number. The limits on
 // hosts and moves are spent on the last hosts.
 func (s *hostSearch) keptFirst(ranking []int) (order []int, kept int) {
-	m, c := s.model, s.limits
+	m := s.model
+	c := s.limits
 	var rest []int
 	for _, h := range slices.Backward(ranking) {
 		switch n := len(m.hostItems[h]); {
@@ -86,7 +90,9 @@ func (s *hostSearch) keptFirst(ranking []int) (order []int, kept int) {
 		case c.keep[h] || c.hosts == 0 || n > c.moves:
 			order = append(order, h)
 		default:
-			rest, c.hosts, c.moves = append(rest, h), c.hosts-1, c.moves-n
+			rest = append(rest, h)
+			c.hosts = c.hosts - 1
+			c.moves = c.moves - n
 		}
 	}
 	slices.Reverse(rest)
@@ -95,14 +101,16 @@ func (s *hostSearch) keptFirst(ranking []int) (order []int, kept int) {
 
 // consider keeps applied steps as the best result if they are, and reverts them.
 func (s *hostSearch) consider(steps []Step) {
-	m, cost := s.model, s.model.cost.inUse
+	m := s.model
+	cost := s.model.cost.inUse
 	better := cost < s.cost && s.limits.pays(m, s.before-cost, steps) && s.limits.safe()
 	m.Undo(steps)
 	if !better {
 		return
 	}
 	if ordered, ok := hostByHost(m, steps); ok {
-		s.cost, s.steps = cost, ordered
+		s.cost = cost
+		s.steps = ordered
 	}
 }
 
@@ -142,7 +150,8 @@ func moveAll(m *Model, stay, leave []int, choose targetRule) (steps []Step) {
 	}
 	slices.SortFunc(items, m.bySize)
 	stay = slices.Clone(stay)
-	stays, left := map[int]bool{}, map[int][]Step{}
+	stays := map[int]bool{}
+	left := map[int][]Step{}
 	for _, i := range items {
 		from := m.Host(i)
 		if stays[from] {
@@ -153,11 +162,13 @@ func moveAll(m *Model, stay, leave []int, choose targetRule) (steps []Step) {
 		if to < 0 {
 			m.Put(i, from)
 			m.Undo(left[from])
-			stays[from], stay = true, append(stay, from)
+			stays[from] = true
+			stay = append(stay, from)
 			continue
 		}
 		m.Put(i, to)
-		steps, left[from] = append(steps, Step{i, from, to}), append(left[from], Step{i, from, to})
+		steps = append(steps, Step{i, from, to})
+		left[from] = append(left[from], Step{i, from, to})
 	}
 	return slices.DeleteFunc(steps, func(s Step) bool { return stays[s.From] })
 }
@@ -183,8 +194,10 @@ func replaceHosts(m *Model, c compaction) (steps []Step) {
 			more := moveAll(m, []int{to}, []int{h}, tightestOf)
 			if len(more) > 0 && c.pays(m, m.cost.of[h]-m.cost.of[to], more) {
 				if c.safe() {
-					steps, empty = append(steps, more...), slices.Delete(empty, k, k+1)
-					c.hosts, c.moves = c.hosts-1, c.moves-len(more)
+					steps = append(steps, more...)
+					empty = slices.Delete(empty, k, k+1)
+					c.hosts = c.hosts - 1
+					c.moves = c.moves - len(more)
 					break
 				}
 				unsafe++

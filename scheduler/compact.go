@@ -37,7 +37,8 @@ func (c compaction) after(m *Model, steps []Step) compaction {
 			emptied[s.From] = true
 		}
 	}
-	c.hosts, c.moves = c.hosts-len(emptied), c.moves-len(steps)
+	c.hosts = c.hosts - len(emptied)
+	c.moves = c.moves - len(steps)
 	return c
 }
 
@@ -62,10 +63,15 @@ const displacePercent = 5
 // emptySingleHosts empties one host at a time and displaces containers where that helps. It picks the most expensive
 // host, and then the one that leaves free capacity least fragmented, so that more hosts can follow.
 func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
-	freed, moved, tries, unsafe := 0, before, 0, 0
+	freed := 0
+	moved := before
+	tries := 0
+	unsafe := 0
 	for tries < maxHostTries && unsafe < maxUnsafe && freed < c.hosts {
 		var best []Step
-		bestCost, bestScore, found := int64(0), -1.0, 0
+		bestCost := int64(0)
+		bestScore := -1.0
+		found := 0
 		for _, h := range lightestFirst(m, c) {
 			if tries++; tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
 				break
@@ -87,7 +93,9 @@ func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 				found++
 				if score := contiguity(m); m.cost.of[h] > bestCost || m.cost.of[h] == bestCost && score > bestScore {
 					if c.safe() {
-						best, bestCost, bestScore = more, m.cost.of[h], score
+						best = more
+						bestCost = m.cost.of[h]
+						bestScore = score
 					} else {
 						unsafe++
 					}
@@ -105,7 +113,8 @@ func emptySingleHosts(m *Model, c compaction, before int) (steps []Step) {
 				moved--
 			}
 		}
-		steps, freed = append(steps, best...), freed+1
+		steps = append(steps, best...)
+		freed = freed + 1
 	}
 	return steps
 }
@@ -189,7 +198,9 @@ func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except
 		to := choose(m, it, host)
 		if to < 0 && spare > 0 {
 			if s, ok := displace(m, it, host); ok {
-				steps, to, spare = append(steps, s), s.From, spare-1
+				steps = append(steps, s)
+				to = s.From
+				spare = spare - 1
 			}
 		}
 		if to < 0 {
@@ -253,6 +264,7 @@ func Lightest(m *Model, n int) []int {
 }
 
 func lighter(m *Model, x, y int) bool {
-	f, g := m.free[x].MilliCPU*m.capacity[y].MilliCPU, m.free[y].MilliCPU*m.capacity[x].MilliCPU
+	f := m.free[x].MilliCPU * m.capacity[y].MilliCPU
+	g := m.free[y].MilliCPU * m.capacity[x].MilliCPU
 	return f > g || f == g && m.rank[x] < m.rank[y]
 }

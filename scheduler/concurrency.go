@@ -69,10 +69,12 @@ func (t ConcurrencyLimits) dependsOn(step, earlier cluster.Move) bool {
 func (t ConcurrencyLimits) hasBandwidth(step cluster.Move, running []cluster.Move) bool {
 	total := rate(step)
 	for _, host := range []string{step.From, step.To} {
-		moves, bytes := 0, rate(step)
+		moves := 0
+		bytes := rate(step)
 		for _, u := range running {
 			if u.From == host || u.To == host {
-				moves, bytes = moves+1, bytes+rate(u)
+				moves = moves + 1
+				bytes = bytes + rate(u)
 			}
 		}
 		if t.PerHost > 0 && moves >= t.PerHost || t.HostRate > 0 && moves > 0 && bytes > t.HostRate {

@@ -166,7 +166,8 @@ func (c *consolidation) survivable() bool {
 			c.model.unavailable[h] = "free"
 		}
 	}
-	after, ok := newSurvival(c.model), true
+	after := newSurvival(c.model)
+	ok := true
 	for h := range c.model.hosts {
 		ok = ok && after.lost[h] <= c.before.lost[h]
 	}
@@ -181,10 +182,12 @@ func (c *consolidation) survivable() bool {
 func (c *consolidation) movesOf(steps []Step) (moves []cluster.Move) {
 	m := c.model
 	for _, s := range steps {
-		why, gain := c.why(s), m.cost.points(m.cost.of[s.From])/float64(max(len(c.on[s.From]), 1))
+		why := c.why(s)
+		gain := m.cost.points(m.cost.of[s.From]) / float64(max(len(c.on[s.From]), 1))
 		if len(m.hostItems[s.From]) > 0 {
-			why, gain = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host",
-				c.containers[s.Item].Name, m.Name(s.From)), 0
+			why = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host",
+				c.containers[s.Item].Name, m.Name(s.From))
+			gain = 0
 		}
 		moves = append(moves, c.move(s, why, gain))
 	}
@@ -206,7 +209,9 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 		memory[c.containers[i].ID] = c.containers[i].Limits.RAM
 	}
 	var bytes int64
-	receivers, migrations, gross := map[string]bool{}, 0, 0.0
+	receivers := map[string]bool{}
+	migrations := 0
+	gross := 0.0
 	for _, m := range moves {
 		if gross += m.Gain; m.Container >= 0 { // a standby has a negative CTID
 			bytes += memory[m.Container]
@@ -231,14 +236,18 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 
 // why returns the reason for a step that empties its source.
 func (c *consolidation) why(s Step) string {
-	ct, from, to := &c.containers[s.Item], c.model.Name(s.From), c.model.Name(s.To)
+	ct := &c.containers[s.Item]
+	from := c.model.Name(s.From)
+	to := c.model.Name(s.To)
 	if isStandby(*ct) {
 		return fmt.Sprintf("%s can be freed; %s goes to %s", from, ct.Name, to)
 	}
-	n, memory := 0, int64(0)
+	n := 0
+	memory := int64(0)
 	for _, i := range c.on[s.From] {
 		if c.containers[i].ID >= 0 {
-			n, memory = n+1, memory+c.model.items[i].Need.RAM
+			n = n + 1
+			memory = memory + c.model.items[i].Need.RAM
 		}
 	}
 	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", from,

@@ -28,7 +28,9 @@ const defaultGain = 1.0
 func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 	last := s.LastMoves[c.ID]
 	cost := cluster.MoveCost{Assumed: last == nil}
-	rate, memory, dirty := float64(assumedRate), int64(0), 0.0
+	rate := float64(assumedRate)
+	memory := int64(0)
+	dirty := 0.0
 	if last != nil && last.Bytes > 0 && last.TotalMS > last.DowntimeMS {
 		rate = max(float64(last.Bytes)/(last.TotalMS/1000), 1<<20)
 	}
@@ -39,7 +41,8 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 		memory = c.Limits.RAM
 		cost.DowntimeMS = PredictDowntime(last, 0) // growth is no reason not to try; it is measured before the freeze
 		if last != nil && last.Memory > 0 {
-			memory, dirty = min(memory, last.Memory), last.DirtyRate
+			memory = min(memory, last.Memory)
+			dirty = last.DirtyRate
 		}
 	}
 	cost.Bytes += memory

@@ -85,7 +85,8 @@ func (s Snapshot) markRestarts(moves []cluster.Move) {
 	if !s.MayRestart {
 		return
 	}
-	class, running := map[string]string{}, map[int]bool{}
+	class := map[string]string{}
+	running := map[int]bool{}
 	for _, h := range s.Hosts {
 		class[h.Name] = h.CPUClass
 	}

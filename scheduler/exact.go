@@ -23,7 +23,8 @@ type subset struct {
 // every set greedily, and then backtracks on the better ones, so that hard sets cannot use up the work before an easy
 // one is found. It applies the steps to the model. It returns false if the work did not suffice for the greedy pass.
 func bestSubset(m *Model, c compaction) (best []Step, ok bool) {
-	sets, deadline := subsets(m, c), m.work+exactWork
+	sets := subsets(m, c)
+	deadline := m.work + exactWork
 	for _, backtracks := range []int{0, packBacktracks / 20, packBacktracks} {
 		for k, set := range sets {
 			if m.work > deadline {
@@ -31,7 +32,9 @@ func bestSubset(m *Model, c compaction) (best []Step, ok bool) {
 			}
 			ok = ok || k == len(sets)-1
 			if steps := set.empty(m, c, backtracks); steps != nil {
-				best, sets, ok = steps, sets[:k], true
+				best = steps
+				sets = sets[:k]
+				ok = true
 				break
 			}
 		}
@@ -49,8 +52,10 @@ func subsets(m *Model, c compaction) (sets []subset) {
 		for i, h := range freeable {
 			switch in, n := bits&(1<<i) != 0, len(m.hostItems[h]); {
 			case in && n > 0:
-				set.hosts, set.saved, set.moves, freed =
-					append(set.hosts, h), set.saved+m.cost.of[h], set.moves+n, freed+1
+				set.hosts = append(set.hosts, h)
+				set.saved = set.saved + m.cost.of[h]
+				set.moves = set.moves + n
+				freed = freed + 1
 			case in:
 				set.hosts = append(set.hosts, h)
 			case n == 0:

@@ -49,7 +49,8 @@ func (m *Model) protectedOn(host int) []int {
 		}
 	}
 	slices.SortFunc(is, func(x, y int) int {
-		p, q := &m.items[x], &m.items[y]
+		p := &m.items[x]
+		q := &m.items[y]
 		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(m.size(q), m.size(p)),
 			cmp.Compare(x, y))
 	})
@@ -59,8 +60,10 @@ func (m *Model) protectedOn(host int) []int {
 // withoutHost calls do with a host and its items removed, so that they count in no group. do receives the protected
 // items and may place them elsewhere. The model is restored afterwards.
 func (m *Model) withoutHost(host int, do func(protected []int)) {
-	protected, all := m.protectedOn(host), slices.Clone(m.hostItems[host])
-	free, unavailable := m.free[host], m.unavailable[host]
+	protected := m.protectedOn(host)
+	all := slices.Clone(m.hostItems[host])
+	free := m.free[host]
+	unavailable := m.unavailable[host]
 	m.unavailable[host] = down
 	for _, i := range all {
 		m.Take(int(i))
@@ -74,7 +77,8 @@ func (m *Model) withoutHost(host int, do func(protected []int)) {
 		}
 		m.Put(int(i), host)
 	}
-	m.free[host], m.unavailable[host] = free, unavailable
+	m.free[host] = free
+	m.unavailable[host] = unavailable
 }
 
 // failoverTargets finds new hosts for the protected items of a failed host.

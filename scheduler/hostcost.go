@@ -19,7 +19,8 @@ func newHostCosts(hosts []*cluster.Host) hostCosts {
 	var sum, given int64
 	for _, h := range hosts {
 		if h.Watts > 0 {
-			sum, given = sum+h.Watts, given+1
+			sum = sum + h.Watts
+			given = given + 1
 		}
 	}
 	c := hostCosts{of: make([]int64, len(hosts)), mean: 1, inWatts: given > 0}

@@ -101,7 +101,8 @@ func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model 
 }
 
 func (m *Model) setCapacity(i int, offer cluster.Resources) {
-	m.capacity[i], m.free[i] = offer, offer
+	m.capacity[i] = offer
+	m.free[i] = offer
 	invert := func(n int64) float64 {
 		if n <= 0 {
 			return 0
@@ -113,7 +114,8 @@ func (m *Model) setCapacity(i int, offer cluster.Resources) {
 
 // Add registers an unplaced container and returns its index.
 func (m *Model) Add(it Item) int {
-	it.host, it.cores = -1, it.Need.Cores
+	it.host = -1
+	it.cores = it.Need.Cores
 	if it.Rules == nil {
 		it.Rules = noRules()
 	}
@@ -145,7 +147,8 @@ func (m *Model) rebuildWaste() {
 	var offer cluster.Resources
 	for h, c := range m.capacity {
 		if len(m.hostItems[h]) > 0 {
-			offer.MilliCPU, offer.RAM = offer.MilliCPU+c.MilliCPU, offer.RAM+c.RAM
+			offer.MilliCPU = offer.MilliCPU + c.MilliCPU
+			offer.RAM = offer.RAM + c.RAM
 		}
 	}
 	m.wasteTable.rebuild(m.demand, offer)
@@ -192,7 +195,8 @@ func (m *Model) Put(item, host int) {
 			m.free[host] = m.free[host].Sub(it.Need)
 		}
 		m.use[host] += it.use
-		m.demand, m.work = m.demand.Add(it.Need), m.work+1
+		m.demand = m.demand.Add(it.Need)
+		m.work = m.work + 1
 		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
 		it.Need.Cores = cluster.RequiredCores(it.cores, m.capacity[host].Cores)
@@ -332,7 +336,8 @@ func (m *Model) Check(item, host int) string {
 func (m *Model) candidate(r *cluster.Rules, host int) cluster.Candidate {
 	site := cluster.Candidate{Host: m.hosts[host], Free: m.free[host]}
 	if g := m.groups[r.Group]; r.Group != "" && g != nil {
-		site.OnHost, site.InZone = g.onHost[host], g.inZone[m.zone[host]]
+		site.OnHost = g.onHost[host]
+		site.InZone = g.inZone[m.zone[host]]
 	}
 	return site
 }

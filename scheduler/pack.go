@@ -23,7 +23,8 @@ func packOnto(m *Model, items, hosts []int, backtracks int) bool {
 	var need cluster.Resources
 	for _, i := range items {
 		it := &m.items[i]
-		need, p.plain = need.Add(it.Need), p.plain && it.Rules.Unrestricted() && !it.ha
+		need = need.Add(it.Need)
+		p.plain = p.plain && it.Rules.Unrestricted() && !it.ha
 	}
 	return m.couldHold(hosts, need) && p.place(items)
 }
@@ -62,7 +63,8 @@ func (p *packing) place(items []int) bool {
 
 // candidates returns the hosts that fit an item, tightest first. The score is the share that stays free.
 func (p *packing) candidates(item int) (cs []scoredHost) {
-	m, need := p.model, &p.model.items[item].Need
+	m := p.model
+	need := &p.model.items[item].Need
 	for _, h := range p.hosts {
 		same := func(c scoredHost) bool {
 			return m.free[c.host] == m.free[h] && m.capacity[c.host] == m.capacity[h] &&

@@ -23,7 +23,8 @@ const (
 // choosePack returns the best used host. It returns the best empty host if no used host fits, if affinities prefer it,
 // or if the used host would waste too much.
 func (m *Model) choosePack(it *Item, skip func(int) bool) int {
-	used, affinity := m.best(it, skip, true), len(it.Rules.Affinities) > 0
+	used := m.best(it, skip, true)
+	affinity := len(it.Rules.Affinities) > 0
 	if used.host >= 0 && !affinity && m.addedWaste(used.host, &it.Need) <= m.wasteTolerance() {
 		return used.host
 	}
@@ -45,7 +46,8 @@ func (m *Model) addedWaste(h int, need *cluster.Resources) float64 {
 // later containers fill both hosts, so the usable capacity is limited to a small share of the used hosts. The share is
 // larger at first if batches with per-host limits arrive, because they cannot use much of that capacity.
 func (m *Model) wasteTolerance() float64 {
-	w, used := m.wasteTable, float64(m.used)
+	w := m.wasteTable
+	used := float64(m.used)
 	target := used * (usableTarget + batchTarget*w.batched*math.Exp(-float64(w.count)/warmupCount))
 	if m.used < wasteHosts || m.usable+1 > target+usableExcess*used {
 		return math.Inf(1)
@@ -61,7 +63,8 @@ func (m *Model) packScore(h int, need *cluster.Resources) float64 {
 	if len(m.hostItems[h]) == 0 {
 		return m.openingScore(h, need)/2 - emptyHostPenalty
 	}
-	free, p := &m.free[h], &m.invCapacity[h]
+	free := &m.free[h]
+	p := &m.invCapacity[h]
 	left := (float64(free.MilliCPU-need.MilliCPU)*p.cpu + float64(free.RAM-need.RAM)*p.ram) / 2
 	if m.used < wasteHosts {
 		return -left / 2
@@ -73,7 +76,8 @@ func (m *Model) packScore(h int, need *cluster.Resources) float64 {
 // openingScore rates an empty host from 0 to 1, by how much of the cluster's workload it holds per cost. The larger
 // host wins a tie.
 func (m *Model) openingScore(h int, need *cluster.Resources) float64 {
-	w, demand := m.wasteTable, m.demand.Add(*need)
+	w := m.wasteTable
+	demand := m.demand.Add(*need)
 	demand.MilliCPU += int64(priorDemand * cpuCells / w.cpu)
 	demand.RAM += int64(priorDemand * ramCells / w.ram)
 	cpu, ram := w.shares(&demand)

@@ -113,7 +113,8 @@ func place(m *Model, views []HostView, req Request) Decision {
 // would make a host loss unsurvivable.
 func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting int) {
 	for {
-		best, fitting = nil, 0
+		best = nil
+		fitting = 0
 		for i := range hosts {
 			if r := &hosts[i]; r.Fits {
 				fitting++
@@ -129,7 +130,10 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 		if why == "" {
 			return best, fitting
 		}
-		best.Fits, best.Score, best.topic, best.Reason = false, 0, why, why
+		best.Fits = false
+		best.Score = 0
+		best.topic = why
+		best.Reason = why
 	}
 }
 
@@ -171,7 +175,8 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 			left = left.Sub(req.Need)
 		}
 		share, scarcest := freeShare(left, h.Capacity)
-		r.Fits, r.Score = true, share
+		r.Fits = true
+		r.Score = share
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))
 		if policy := m.placement(&req.Rules); policy != cluster.Spread {
 			r.Score = m.score(host, &req.Need, policy)

@@ -73,7 +73,8 @@ func (p *Placer) Confirm(it Placement, id int) { p.items[id] = it.item }
 
 // Set updates a container in the model. A nil c removes it.
 func (p *Placer) Set(id int, c *cluster.Container) {
-	host, rules := -1, noRules()
+	host := -1
+	rules := noRules()
 	if c != nil {
 		host, *rules = p.model.Find(c.Host), c.PlacementRules()
 	}

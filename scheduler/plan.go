@@ -52,7 +52,8 @@ func drain(snap Snapshot, host string) Plan {
 	now := snap
 	for { // a departed container may have blocked another member of its group
 		moves, left := drainOnce(now, host)
-		plan.Moves, plan.Unplaced = append(plan.Moves, moves...), left
+		plan.Moves = append(plan.Moves, moves...)
+		plan.Unplaced = left
 		if len(moves) == 0 || len(left) == 0 {
 			break
 		}
@@ -105,7 +106,8 @@ func drainOnce(snap Snapshot, host string) (moves []cluster.Move, left []Unplace
 	moves, left = p.markDrained(src).spread(src, moving)
 	if len(left) > 0 {
 		if packed, still := newPlanner(snap).markDrained(src).packTightly(src, moving); len(still) < len(left) {
-			moves, left = packed, still
+			moves = packed
+			left = still
 		}
 	}
 	return moves, append(stay, left...)
@@ -182,7 +184,8 @@ func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left
 		p.model.Put(i, src)
 	}
 	for k, i := range moving {
-		c, s := p.containers[i], Step{i, src, to[k]}
+		c := p.containers[i]
+		s := Step{i, src, to[k]}
 		if !p.model.tryMove(i, to[k]) {
 			left = append(left, Unplaced{c.ID, c.Name, p.whyStuck(s)})
 			continue

@@ -72,7 +72,8 @@ func (s Snapshot) planUntilStable(plan func(Snapshot) []cluster.Move) []cluster.
 		if len(more) == 0 {
 			break
 		}
-		all, now = append(all, more...), now.after(more)
+		all = append(all, more...)
+		now = now.after(more)
 	}
 	return s.mergeMoves(all)
 }
@@ -82,7 +83,8 @@ const maxRounds = 10
 
 // mergeMoves sends each container directly to its final host, if that gives a feasible plan with fewer moves.
 func (s Snapshot) mergeMoves(moves []cluster.Move) []cluster.Move {
-	first, last := map[int]int{}, map[int]int{}
+	first := map[int]int{}
+	last := map[int]int{}
 	gain := map[int]float64{}
 	var order []int
 	for i, m := range moves {
@@ -149,10 +151,12 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 	steps, stuck := orderSteps(p.model, pending)
 	for _, s := range steps {
 		m := why[s.Item]
-		reason, gain := m.Why, m.Gain
+		reason := m.Why
+		gain := m.Gain
 		if to := p.model.Find(m.To); s.To != to {
-			reason, gain = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other",
-				m.Name, p.model.Name(s.To), m.To), 0
+			reason = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other",
+				m.Name, p.model.Name(s.To), m.To)
+			gain = 0
 		}
 		move := p.move(s, reason, gain)
 		move.Mode = m.Mode

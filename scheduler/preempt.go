@@ -112,7 +112,8 @@ func (r *preemptSearch) markMovable(offline bool) (lower int, why string) {
 		}
 		lower++
 		if offline {
-			c.Preflight, c.Rules.MaxDowntimeMS = nil, 0
+			c.Preflight = nil
+			c.Rules.MaxDowntimeMS = 0
 		}
 		blocker := r.snap.autoMoveBlocker(c)
 		if c.InTrash() {
@@ -248,10 +249,12 @@ func (r *preemptSearch) exact(host int, left, chosen []int, k int, shortfall res
 func (r *preemptSearch) greedy(host int, victims []int) {
 	var chosen []int
 	for r.model.Check(r.item, host) != "" && len(chosen) < len(victims) && len(chosen) < maxPreemptMoves {
-		best, limit := -1, -1.0
+		best := -1
+		limit := -1.0
 		for _, v := range victims {
 			if gain := r.gain(v, host); !slices.Contains(chosen, v) && gain > limit {
-				best, limit = v, gain
+				best = v
+				limit = gain
 			}
 		}
 		chosen = append(chosen, best)
@@ -276,7 +279,8 @@ func (r *preemptSearch) greedy(host int, victims []int) {
 // gain returns the share of the shortfall that a victim covers, summed over resources. A member of the same group gets
 // a bonus if the group limit blocks the request.
 func (r *preemptSearch) gain(v, host int) (sum float64) {
-	shortfall, gives := r.shortfall(host), vectorOf(r.model.items[v].Need)
+	shortfall := r.shortfall(host)
+	gives := vectorOf(r.model.items[v].Need)
 	for k, n := range shortfall {
 		if n > 0 {
 			sum += float64(min(gives[k], n)) / float64(n)
@@ -352,7 +356,8 @@ func (r *preemptSearch) moveEach(
 		to := r.model.Choose(v, func(h int) bool { return h == host })
 		if to < 0 && displace != nil {
 			if s, ok := displace(v, host); ok {
-				steps, to = append(steps, s), s.From
+				steps = append(steps, s)
+				to = s.From
 			}
 		}
 		if to < 0 {
@@ -399,7 +404,8 @@ func (r *preemptSearch) plan() Preemption {
 	var bytes int64
 	for _, s := range r.best.steps {
 		c := &r.containers[s.Item]
-		from, to := r.model.Name(s.From), r.model.Name(s.To)
+		from := r.model.Name(s.From)
+		to := r.model.Name(s.To)
 		why := fmt.Sprintf("it frees capacity on %s for a container of priority %d; its own priority is %d", p.Host,
 			r.req.Rules.Priority, c.Rules.Priority)
 		if from != p.Host {
@@ -408,7 +414,8 @@ func (r *preemptSearch) plan() Preemption {
 		}
 		move := cluster.Move{Container: c.ID, Name: c.Name, From: from, To: to, Why: why, Cost: r.snap.cost(*c)}
 		if blocker := cmp.Or(c.Immovable(), r.snap.OverBudget(*c)); blocker != "" && c.State == cluster.Running {
-			move.Mode, move.Why = cluster.ModeNearLive, move.Why+"; it is stopped for the migration: "+blocker
+			move.Mode = cluster.ModeNearLive
+			move.Why = move.Why + "; it is stopped for the migration: " + blocker
 		}
 		p.Moves = append(p.Moves, move)
 		bytes += r.cost(s.Item)

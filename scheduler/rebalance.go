@@ -54,7 +54,8 @@ func (r *rebalancing) byPressure() []int {
 	pressure := make([]float64, len(r.model.hosts))
 	for h := range r.model.hosts {
 		if r.model.unavailable[h] == "" {
-			hosts, pressure[h] = append(hosts, h), r.pressure(h)
+			hosts = append(hosts, h)
+			pressure[h] = r.pressure(h)
 		}
 	}
 	slices.SortFunc(hosts, func(x, y int) int {
@@ -192,7 +193,8 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 		}
 		for _, most := range promising {
 			for _, j := range r.model.hostItems[dst] {
-				x, y := &r.model.items[most.item], &r.model.items[j]
+				x := &r.model.items[most.item]
+				y := &r.model.items[j]
 				if y.fixed || x.Need == y.Need && x.use == y.use ||
 					r.model.leavesClass(x, dst) || r.model.leavesClass(y, src) {
 					continue

@@ -13,7 +13,8 @@ func (m *Model) Choose(item int, skip func(host int) bool) int {
 	if m.placement(it.Rules) == cluster.Pack {
 		return m.choosePack(it, skip)
 	}
-	used, empty := m.best(it, skip, true), m.best(it, skip, false)
+	used := m.best(it, skip, true)
+	empty := m.best(it, skip, false)
 	switch {
 	case used.host < 0:
 		return empty.host
@@ -58,7 +59,8 @@ func (m *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
 // bestAmong is best for the given policy and hosts.
 func (m *Model) bestAmong(it *Item, policy cluster.Placement, hosts []int, skip func(int) bool, used bool) scoredHost {
 	best := scoredHost{host: -1}
-	ok, need := m.eligibleHosts(it.Rules), &it.Need
+	ok := m.eligibleHosts(it.Rules)
+	need := &it.Need
 	affinity := len(it.Rules.Affinities) > 0
 	for _, h := range hosts {
 		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] ||
@@ -83,7 +85,9 @@ func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) 
 		return m.packScore(h, need)
 	}
 	p := &m.invCapacity[h]
-	cpu, ram, disk := 1.0, 1.0, 1.0
+	cpu := 1.0
+	ram := 1.0
+	disk := 1.0
 	if p.cpu > 0 {
 		cpu = float64(free.MilliCPU-need.MilliCPU) * p.cpu
 	}
@@ -133,7 +137,8 @@ func (m *Model) bestFit(it *Item, except int) int {
 
 // bestFitAmong is bestFit for the given hosts. With usedOnly it ignores empty hosts.
 func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) int {
-	best, least := -1, 0.0
+	best := -1
+	least := 0.0
 	ok := m.eligibleHosts(it.Rules)
 	for _, h := range hosts {
 		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) ||
@@ -147,7 +152,8 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 		left += m.classPenalty(it, h)
 		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) &&
 			m.staysApart(it, h) {
-			best, least = h, left
+			best = h
+			least = left
 		}
 	}
 	return best

@@ -80,7 +80,8 @@ type Snapshot struct {
 // after returns the snapshot that results from the moves.
 func (s Snapshot) after(moves []cluster.Move) Snapshot {
 	now := s
-	now.Hosts, now.Containers = s.sortedHosts(), slices.Clone(s.Containers)
+	now.Hosts = s.sortedHosts()
+	now.Containers = slices.Clone(s.Containers)
 	at := make(map[string]int, len(now.Hosts))
 	for i, h := range now.Hosts {
 		at[h.Name] = i
@@ -91,7 +92,8 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 	}
 	for _, m := range moves {
 		c := &now.Containers[index[m.Container]]
-		from, to := &now.Hosts[at[m.From]], &now.Hosts[at[m.To]]
+		from := &now.Hosts[at[m.From]]
+		to := &now.Hosts[at[m.To]]
 		from.Reserved = from.Reserved.Sub(c.Need())
 		if c.HA.Standby == m.To { // it takes over the reservation
 			c.HA.Standby = ""
@@ -171,7 +173,8 @@ func (s Snapshot) containersOn(host string) []cluster.Container {
 // largerFirst orders by memory, CPU, disk and CTID. Memory comes first because it determines the cost of a migration
 // and runs out first.
 func largerFirst(a, b cluster.Container) int {
-	x, y := a.Limits, b.Limits
+	x := a.Limits
+	y := b.Limits
 	return cmp.Or(cmp.Compare(y.RAM, x.RAM), cmp.Compare(y.MilliCPU, x.MilliCPU), cmp.Compare(y.Disk, x.Disk),
 		cmp.Compare(a.ID, b.ID))
 }
@@ -218,7 +221,8 @@ func stateBlocker(c cluster.Container) string {
 // freeShare returns the free fraction of the scarcest resource, the complement of the dominant share. It ignores
 // resources that the host does not declare.
 func freeShare(free, capacity cluster.Resources) (share float64, scarcest string) {
-	share, scarcest = 1, "memory"
+	share = 1
+	scarcest = "memory"
 	for _, r := range []struct {
 		name           string
 		free, capacity int64
@@ -231,7 +235,8 @@ func freeShare(free, capacity cluster.Resources) (share float64, scarcest string
 			continue
 		}
 		if f := float64(r.free) / float64(r.capacity); f < share {
-			share, scarcest = f, r.name
+			share = f
+			scarcest = r.name
 		}
 	}
 	// Round to a thousandth, so that nearly equal hosts tie.

@@ -23,10 +23,12 @@ type StandbyRequest struct {
 
 // PlaceStandby chooses the host of a standby, in another zone than the owner if one fits. It reserves nothing.
 func (p *Placer) PlaceStandby(req StandbyRequest) Decision {
-	m, c := p.model, req.Container
+	m := p.model
+	c := req.Container
 	owner := m.Find(c.Host)
 	if i, placed := p.items[c.ID]; placed { // it must not count against itself in its group
-		host, free := m.Host(i), m.free[m.Host(i)]
+		host := m.Host(i)
+		free := m.free[m.Host(i)]
 		m.Take(i)
 		m.free[host] = free
 		defer func() {
@@ -45,7 +47,9 @@ func (p *Placer) PlaceStandby(req StandbyRequest) Decision {
 // placeStandby chooses a host for the standby of the container that req describes. req.Exclude is the owner.
 func placeStandby(m *Model, views []HostView, req Request, wish StandbyRequest) Decision {
 	owner := m.Find(req.Exclude)
-	req.Pin, req.HA, req.isStandby = "", true, true
+	req.Pin = ""
+	req.HA = true
+	req.isStandby = true
 	req.adjust = func(h int) (score float64) {
 		if slices.Contains(wish.Avoid, m.Name(h)) {
 			score -= lastResortPenalty
@@ -81,7 +85,8 @@ func placeWithStandby(m *Model, views []HostView, req Request) (d Decision, item
 		d.Host, d.Why = "", "it fits on "+d.Host+", but "+standby.Why
 		return d, item
 	}
-	d.Standby, d.Why = standby.Host, d.Why+"; its standby is on "+standby.Host
+	d.Standby = standby.Host
+	d.Why = d.Why + "; its standby is on " + standby.Host
 	return d, item
 }
 

@@ -73,9 +73,11 @@ func (s *survival) search(host int) (targets map[int32]int32) {
 // nextFit gives each item the first host that fits, starting at the previous item's target. It returns nil if an item
 // fits nowhere, and leaves the model unchanged.
 func (s *survival) nextFit(host int) (targets map[int32]int32) {
-	m, n := s.model, len(s.model.hosts)
+	m := s.model
+	n := len(s.model.hosts)
 	m.withoutHost(host, func(protected []int) {
-		found, at := make(map[int32]int32, len(protected)), host
+		found := make(map[int32]int32, len(protected))
+		at := host
 		for _, i := range protected {
 			k := 0
 			for k < n && (!m.free[(at+k)%n].Fits(m.items[i].Need) || m.Check(i, (at+k)%n) != "") {
@@ -100,7 +102,8 @@ func (s *survival) set(host int, targets map[int32]int32, lost int) {
 	for i, x := range targets {
 		s.addLoad(host, int(x), s.model.items[i].Need)
 	}
-	s.targets[host], s.lost[host] = targets, lost
+	s.targets[host] = targets
+	s.lost[host] = lost
 }
 
 // addLoad adjusts the load that the failure of one host would add to another.
@@ -125,7 +128,8 @@ type failover struct {
 // admit checks that placing item made no host loss harder to survive. It returns updated targets, which the caller
 // applies if the item stays, and -1. Otherwise it returns the lowest-indexed host whose loss became worse.
 func (s *survival) admit(item int) (found []failover, worse int) {
-	m, host := s.model, s.model.Host(item)
+	m := s.model
+	host := s.model.Host(item)
 	ask := map[int32]bool{}
 	for h, load := range s.load[host] {
 		if !m.free[host].Fits(load) {

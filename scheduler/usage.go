@@ -48,7 +48,8 @@ func (m *Model) describeBusy(h int) string {
 
 // Steady returns the snapshot without CPU bursts. Automatic plans use it, so that bursts cause no migrations.
 func (s Snapshot) Steady() Snapshot {
-	s.Hosts, s.Uses = slices.Clone(s.Hosts), maps.Clone(s.Uses)
+	s.Hosts = slices.Clone(s.Hosts)
+	s.Uses = maps.Clone(s.Uses)
 	bursts := map[string]int64{}
 	for _, c := range s.Containers {
 		if use, known := s.Uses[c.ID]; known {
@@ -67,7 +68,9 @@ func (s Snapshot) Steady() Snapshot {
 // containers apart. Peak use is scaled by the overcommit ratio.
 func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 	peak = s
-	peak.Hosts, peak.Containers, peak.cores = s.sortedHosts(), slices.Clone(s.Containers), map[int]int64{}
+	peak.Hosts = s.sortedHosts()
+	peak.Containers = slices.Clone(s.Containers)
+	peak.cores = map[int]int64{}
 	at := map[string]*HostView{}
 	for i := range peak.Hosts {
 		at[peak.Hosts[i].Name] = &peak.Hosts[i]
@@ -90,9 +93,11 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 		}
 		changed = true
 		peak.cores[c.ID] = c.Need().Cores
-		c.Limits.MilliCPU, c.Limits.RAM = c.Limits.MilliCPU+cluster.Millicores(cpu), c.Limits.RAM+ram
+		c.Limits.MilliCPU = c.Limits.MilliCPU + cluster.Millicores(cpu)
+		c.Limits.RAM = c.Limits.RAM + ram
 		if h := at[c.Host]; h != nil {
-			h.Reserved.MilliCPU, h.Reserved.RAM = h.Reserved.MilliCPU+cpu, h.Reserved.RAM+ram
+			h.Reserved.MilliCPU = h.Reserved.MilliCPU + cpu
+			h.Reserved.RAM = h.Reserved.RAM + ram
 		}
 	}
 	return peak, changed

@@ -53,9 +53,11 @@ func newWasteTable(offers []cluster.Resources) *wasteTable {
 	w := &wasteTable{shapes: map[shape]*weightedShape{}, weight: 1}
 	var limit cluster.Resources
 	for _, o := range offers {
-		limit.MilliCPU, limit.RAM = max(limit.MilliCPU, o.MilliCPU), max(limit.RAM, o.RAM)
+		limit.MilliCPU = max(limit.MilliCPU, o.MilliCPU)
+		limit.RAM = max(limit.RAM, o.RAM)
 	}
-	w.cpu, w.ram = cpuCells/float64(max(limit.MilliCPU, 1)), ramCells/float64(max(limit.RAM, 1))
+	w.cpu = cpuCells / float64(max(limit.MilliCPU, 1))
+	w.ram = ramCells / float64(max(limit.RAM, 1))
 	w.addPriors(limit)
 	return w
 }
@@ -65,7 +67,8 @@ func newWasteTable(offers []cluster.Resources) *wasteTable {
 func (w *wasteTable) addPriors(limit cluster.Resources) {
 	for _, ram := range []int64{limit.RAM, limit.RAM / 2} {
 		s := &weightedShape{shape: shape{limit.MilliCPU / priorDivisor, ram / priorDivisor}, weight: priorWeight}
-		w.shapes[s.shape], w.list = s, append(w.list, s)
+		w.shapes[s.shape] = s
+		w.list = append(w.list, s)
 		w.total += priorWeight
 	}
 }
@@ -83,7 +86,8 @@ func (w *wasteTable) waste(free *cluster.Resources) float64 {
 	if w.table == nil {
 		return 0
 	}
-	i, j := int(float64(free.MilliCPU)*w.cpu+1e-9), int(float64(free.RAM)*w.ram+1e-9)
+	i := int(float64(free.MilliCPU)*w.cpu + 1e-9)
+	j := int(float64(free.RAM)*w.ram + 1e-9)
 	if i < 0 || j < 0 {
 		return 0
 	}
@@ -92,15 +96,18 @@ func (w *wasteTable) waste(free *cluster.Resources) float64 {
 
 // learn records one container.
 func (w *wasteTable) learn(it *Item) {
-	key, repeat := shape{it.Need.MilliCPU, it.Need.RAM}, 0.0
+	key := shape{it.Need.MilliCPU, it.Need.RAM}
+	repeat := 0.0
 	if key == w.last && it.Rules.MaxPerHost > 0 {
 		repeat = 1
 	}
-	w.last, w.batched = key, w.batched+(repeat-w.batched)/batchWindow
+	w.last = key
+	w.batched = w.batched + (repeat-w.batched)/batchWindow
 	s := w.shapes[key]
 	if s == nil {
 		s = &weightedShape{shape: key}
-		w.shapes[key], w.list = s, append(w.list, s)
+		w.shapes[key] = s
+		w.list = append(w.list, s)
 	}
 	w.weight /= shapeDecay
 	s.weight += w.weight
@@ -111,7 +118,8 @@ func (w *wasteTable) learn(it *Item) {
 		for _, s := range w.list {
 			s.weight /= w.weight
 		}
-		w.total, w.weight = w.total/w.weight, 1
+		w.total = w.total / w.weight
+		w.weight = 1
 	}
 	w.stale = w.stale || w.table == nil || w.count%learnEvery == 0
 }
@@ -144,9 +152,10 @@ func (w *wasteTable) fillers() []filler {
 // rebuild fills the table by dynamic programming, smallest cell first. The waste of a cell is all its capacity, or
 // the lowest waste that remains after adding one filler. demand and offer are those of the hosts in use.
 func (w *wasteTable) rebuild(demand, offer cluster.Resources) {
-	cpu, ram := float64(demand.MilliCPU+1)/float64(max(offer.MilliCPU, 1)),
-		float64(demand.RAM+1)/float64(max(offer.RAM, 1))
-	w.cpuWeight, w.stale = 1/(1+math.Pow(ram/cpu, scarcityExponent)), false
+	cpu := float64(demand.MilliCPU+1) / float64(max(offer.MilliCPU, 1))
+	ram := float64(demand.RAM+1) / float64(max(offer.RAM, 1))
+	w.cpuWeight = 1 / (1 + math.Pow(ram/cpu, scarcityExponent))
+	w.stale = false
 	if w.table == nil {
 		w.table = make([]float32, (cpuCells+1)*(ramCells+1))
 	}

@@ -125,8 +125,11 @@ func (l *Cluster) AddHost(name string) *Host {
 	Must(t, err)
 	t.Cleanup(func() { os.RemoveAll(socketDir) })
 	cfg := config.Default()
-	cfg.Name, cfg.DataDir, cfg.RunDir = name, filepath.Join(MemoryDir(t), "data"), socketDir
-	cfg.Listen, cfg.Gossip.Bind = UniqueAddress(), UniqueAddress()
+	cfg.Name = name
+	cfg.DataDir = filepath.Join(MemoryDir(t), "data")
+	cfg.RunDir = socketDir
+	cfg.Listen = UniqueAddress()
+	cfg.Gossip.Bind = UniqueAddress()
 	cfg.Advertise, cfg.Gossip.Advertise = cfg.Listen, cfg.Gossip.Bind
 	cfg.Network.Pool = "10.77.0.0/16"
 	cfg.Capacity = config.Capacity{CPUs: 4, RAM: config.Size(cmp.Or(l.RAM, 1<<30)), Disk: 10 << 30}

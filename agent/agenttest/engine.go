@@ -82,7 +82,8 @@ type fakeContainer struct {
 // NewEngine returns an engine without containers that keeps their data in dir.
 func NewEngine(dir string) *Engine {
 	e := &Engine{Dir: dir, cts: map[int]*fakeContainer{}}
-	e.fence.engine, e.fence.expiry = e, map[int]time.Duration{}
+	e.fence.engine = e
+	e.fence.expiry = map[int]time.Duration{}
 	return e
 }
 
@@ -172,7 +173,8 @@ func (e *Engine) Exit(id int) {
 
 func (e *Engine) Stop(ctx context.Context, id int, timeout time.Duration) error {
 	e.mu.Lock()
-	c, stubborn := e.cts[id], e.IgnoreStop
+	c := e.cts[id]
+	stubborn := e.IgnoreStop
 	e.mu.Unlock()
 	if c == nil {
 		return nil
@@ -199,7 +201,10 @@ func (e *Engine) SetHostname(_ context.Context, s runtime.Spec) error {
 }
 
 func (e *Engine) Root(_ context.Context, s runtime.Spec) (at string, err error) {
-	e.With(func(e *Engine) { at, err = filepath.Join(e.Dir, fmt.Sprint(s.ID), "root"), e.RootErr })
+	e.With(func(e *Engine) {
+		at = filepath.Join(e.Dir, fmt.Sprint(s.ID), "root")
+		err = e.RootErr
+	})
 	return at, err
 }
 
@@ -423,7 +428,8 @@ func (e *Engine) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error)
 	e.With(func(e *Engine) {
 		if i := slices.IndexFunc(e.ProcessList,
 			func(p runtime.ProcessInfo) bool { return p.PID == pid }); i >= 0 && len(ids) > 0 {
-			id, p = slices.Min(ids), e.ProcessList[i]
+			id = slices.Min(ids)
+			p = e.ProcessList[i]
 		}
 	})
 	return id, p, err

@@ -47,7 +47,8 @@ type Host struct {
 }
 
 func (h *Host) deps() agent.Deps {
-	l, name := h.Cluster, h.Config.Name
+	l := h.Cluster
+	name := h.Config.Name
 	migrations := fakeMigrator{
 		engines: &l.engines, fail: l.OnMigration, targetBlockers: l.TargetBlockers, sourceBlockers: l.SourceBlockers,
 		mover: l.Mover,
@@ -76,9 +77,12 @@ func (h *Host) deps() agent.Deps {
 			Restart: cmp.Or(l.RestartDelay, time.Hour), Survey: cmp.Or(l.PreflightInterval, 120*time.Millisecond),
 		}
 	}
-	deps.Timing.Measure, deps.Timing.Lease, deps.Timing.FirstSync = time.Hour, l.Lease, l.FirstSync
+	deps.Timing.Measure = time.Hour
+	deps.Timing.Lease = l.Lease
+	deps.Timing.FirstSync = l.FirstSync
 	deps.Timing.Notify = l.Notify
-	deps.Timing.Unhealthy, deps.Raft.StallTimeout = l.Patience, l.Patience
+	deps.Timing.Unhealthy = l.Patience
+	deps.Raft.StallTimeout = l.Patience
 	deps.Raft.HasSpace = func() bool { return !h.DiskFull.Load() }
 	deps.Raft.BeforeWrite = func() error {
 		h.StateDisk.RLock()
@@ -92,7 +96,10 @@ func (h *Host) deps() agent.Deps {
 		}
 	}
 	if l.NoRuntime[name] {
-		deps.NoRuntime, deps.Runtime, deps.Images, deps.Migrator = errors.New("no cgroups"), worker.Runtime{}, nil, nil
+		deps.NoRuntime = errors.New("no cgroups")
+		deps.Runtime = worker.Runtime{}
+		deps.Images = nil
+		deps.Migrator = nil
 	}
 	return deps
 }
@@ -105,7 +112,9 @@ func (h *Host) Start() {
 	Must(h.T, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	exited := make(chan error, 1)
-	h.Agent, h.cancel, h.exited = a, cancel, exited
+	h.Agent = a
+	h.cancel = cancel
+	h.exited = exited
 	go func() { exited <- a.Run(ctx) }()
 	select {
 	case <-a.Ready():

@@ -48,7 +48,8 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	for {
-		changed, s := f.a.Changed(), f.a.State()
+		changed := f.a.Changed()
+		s := f.a.State()
 		for _, op := range s.Operations() {
 			if op.Kind == cluster.OpMigrate && (op.Status == cluster.OpRunning || f.mover != nil && !op.Final()) &&
 				op.From == f.a.Config.Name && !begun[op.ID] {
@@ -76,8 +77,10 @@ func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 		f.mover.Migrate(ctx, f.a, op)
 		return
 	}
-	from, to := f.engine(op.From), f.engine(op.To)
-	running, spec := from.Runs(op.Container), from.Spec(op.Container)
+	from := f.engine(op.From)
+	to := f.engine(op.To)
+	running := from.Runs(op.Container)
+	spec := from.Spec(op.Container)
 	to.AwaitTarget(ctx, op)
 	if to.receive(f.a.State(), op, from) != nil {
 		return

@@ -26,7 +26,8 @@ type Replicated struct {
 // Replicate is RunWithData for a container with high availability. It waits until the standby is ready.
 func (h *Host) Replicate(name string, rpo time.Duration) Replicated {
 	h.T.Helper()
-	r, ms := Replicated{T: h.T, ID: h.RunWithData(name).ID, Owner: h}, rpo.Milliseconds()
+	r := Replicated{T: h.T, ID: h.RunWithData(name).ID, Owner: h}
+	ms := rpo.Milliseconds()
 	_, err := h.Cluster.Leader().Node().Store.Commit(h.T.Context(),
 		state.SetContainer{ID: r.ID, Values: cluster.Values{"rpo": cluster.Millis(ms)}})
 	Must(h.T, err)

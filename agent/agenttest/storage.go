@@ -107,7 +107,8 @@ func (e *Engine) CopyLayer(
 	from, err := e.Layer(spec.ID)
 	c := fakeCopy{to: from}
 	for _, v := range volumes {
-		c[v.Image], err = e.VolumeFiles(v.Source), errors.Join(err, os.MkdirAll(e.VolumeFiles(v.Source), 0o755))
+		c[v.Image] = e.VolumeFiles(v.Source)
+		err = errors.Join(err, os.MkdirAll(e.VolumeFiles(v.Source), 0o755))
 	}
 	return c, err
 }
@@ -141,7 +142,8 @@ func (e *Engine) DropNextLayer(id int) error {
 func (e *Engine) ExchangeVolumes(spec runtime.Spec) error {
 	err := e.at(context.Background(), "volumes")
 	for _, f := range spec.Mounts {
-		next, files := e.NextVolumeImage(spec.ID, f.Source), e.VolumeFiles(f.Source)
+		next := e.NextVolumeImage(spec.ID, f.Source)
+		files := e.VolumeFiles(f.Source)
 		if missing, _ := absent(next); err == nil && missing == "" {
 			err = errors.Join(os.MkdirAll(files, 0o755), os.RemoveAll(files), os.Rename(next, files))
 		}

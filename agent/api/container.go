@@ -41,7 +41,8 @@ func NewContainer(c *cluster.Container) Container {
 		ID: c.ID, Project: cluster.ProjectName(c.Project), Spec: c.Spec, Status: c.Status, Scripts: c.Scripts,
 		UserDataDigest: cluster.UserDataDigest(c.UserData), Snapshots: newSnapshots(c.Snapshots), Replaced: c.Replaced,
 	}
-	out.Network, out.NICs = networkName(c.Network), newNICs(c.NICs)
+	out.Network = networkName(c.Network)
+	out.NICs = newNICs(c.NICs)
 	if c.HighlyAvailable() {
 		out.HA = HA{HA: c.HA, RPOMS: int64(c.RPOMS), MaxLagMS: int64(c.MaxLagMS)}
 	}

@@ -32,7 +32,11 @@ func NewNotificationTarget(t *cluster.NotificationTarget) NotificationTarget {
 		Error: t.Status.Error,
 	}
 	if m := t.Mail; m != nil {
-		out.Kind, out.Server, out.TLS, out.From, out.To = "mail", m.Server, m.TLS, m.From, m.To
+		out.Kind = "mail"
+		out.Server = m.Server
+		out.TLS = m.TLS
+		out.From = m.From
+		out.To = m.To
 	}
 	for _, p := range t.Status.Problems {
 		if !p.Once || p.Unsent {

@@ -139,7 +139,8 @@ func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
 func (r QuotaRequest) WithSizes(old cluster.Quota) (QuotaRequest, error) {
 	err := cmp.Or(setting.AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta),
 		setting.AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
-	r.RAMDelta, r.DiskDelta = 0, 0
+	r.RAMDelta = 0
+	r.DiskDelta = 0
 	return r, err
 }
 

@@ -43,7 +43,8 @@ func (a RootAccess) Login() (login cluster.RootLogin, err error) {
 	case keys == nil:
 		return login, nil
 	}
-	login.ID, login.Keys = rand.Text(), strings.Join(keys, "\n")
+	login.ID = rand.Text()
+	login.Keys = strings.Join(keys, "\n")
 	if err := login.Check(); err != nil {
 		return cluster.RootLogin{}, Errorf(CodeUsage, "", "%v", err)
 	}

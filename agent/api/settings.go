@@ -127,7 +127,8 @@ func (c *Container) UnmarshalJSON(b []byte) error {
 
 // MarshalJSON implements json.Marshaler. It omits the defaults, which the server supplies.
 func (r CreateRequest) MarshalJSON() ([]byte, error) {
-	usual, j := setting.Defaults(), CreateJSON{CreateFields: CreateFields(r)}
+	usual := setting.Defaults()
+	j := CreateJSON{CreateFields: CreateFields(r)}
 	if r.Limits == (cluster.Limits{}) {
 		r.Limits = usual.Limits
 	}
@@ -243,7 +244,8 @@ func readObject(b []byte) (object, error) {
 
 // decode returns the accepted settings as a patch, and decodes the other fields into the struct that others points to.
 func (o object) decode(accept func(*setting.Setting) bool, others any) (setting.Patch, error) {
-	patch, rest := setting.Patch{}, object{}
+	patch := setting.Patch{}
+	rest := object{}
 	for _, key := range slices.Sorted(maps.Keys(o)) {
 		var err error
 		if s := setting.Find(key); s == nil || !accept(s) {

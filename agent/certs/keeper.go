@@ -43,7 +43,8 @@ type Keeper struct {
 func (k *Keeper) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	save, report := make(chan struct{}, 1), make(chan struct{}, 1)
+	save := make(chan struct{}, 1)
+	report := make(chan struct{}, 1)
 	workers.Go(func() { k.keepSaving(ctx, save) })
 	workers.Go(func() { k.keepReporting(ctx, report) })
 	tick := time.NewTicker(k.Timing.DeadHost) // the clock may jump, so a timer for the renewal would not do
@@ -76,7 +77,8 @@ func signal(c chan<- struct{}) {
 // update applies a state, unless it is older than the identity.
 func (k *Keeper) update(s *state.State) {
 	k.seen = s.Settings()
-	creds, t := k.Peers.Credentials, s.Trust()
+	creds := k.Peers.Credentials
+	t := s.Trust()
 	old := creds.Identity()
 	if k.seen == nil || t.Version < old.Roster.Version {
 		return
@@ -121,7 +123,8 @@ func (k *Keeper) install(t cluster.Trust) {
 
 // keepSaving writes each new identity. After a failure, it tries again at the next signal.
 func (k *Keeper) keepSaving(ctx context.Context, wake <-chan struct{}) {
-	saved, failed := k.Peers.Credentials.Identity(), false
+	saved := k.Peers.Credentials.Identity()
+	failed := false
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():

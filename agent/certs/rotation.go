@@ -38,7 +38,8 @@ func (r *Rotation) Tick(ctx context.Context, now time.Time) (err error) {
 	s := r.Store.State()
 	t := s.Trust()
 	if t.Version != r.version {
-		r.version, r.since = t.Version, now
+		r.version = t.Version
+		r.since = now
 	}
 	switch {
 	case t.Phase != cluster.RotationDone:

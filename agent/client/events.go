@@ -54,7 +54,8 @@ func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHand
 		resp, err := c.do(attempt, api.RouteEventStream.Query(q.Values()), "", nil)
 		var failure error
 		if err == nil {
-			connected, failure = true, readEvents(resp.Body, idle, &q.After, h)
+			connected = true
+			failure = readEvents(resp.Body, idle, &q.After, h)
 			resp.Body.Close()
 		}
 		idle.Stop()

@@ -59,7 +59,8 @@ func (o *outbox) readStdin(stdin io.Reader) error {
 		}
 		for {
 			o.mu.Lock()
-			full, changed := len(o.unacked) > api.ExecWindow-execChunk, o.changed
+			full := len(o.unacked) > api.ExecWindow-execChunk
+			changed := o.changed
 			o.mu.Unlock()
 			if !full {
 				break
@@ -87,7 +88,10 @@ func (o *outbox) listen(ctx context.Context, s Streams) {
 				s.Resize = nil
 				continue
 			}
-			o.change(func() { o.size, o.sizeSent = &size, false })
+			o.change(func() {
+				o.size = &size
+				o.sizeSent = false
+			})
 		}
 	}
 }
@@ -106,7 +110,8 @@ func (o *outbox) ack(n int) {
 		}
 		o.acked += int64(n)
 		n = max(0, min(n, o.sent))
-		o.unacked, o.sent = o.unacked[n:], o.sent-n
+		o.unacked = o.unacked[n:]
+		o.sent = o.sent - n
 	})
 }
 
@@ -119,7 +124,11 @@ func (o *outbox) ackedBytes() int64 {
 
 // send writes the queue to a new connection until it breaks or ctx is done.
 func (o *outbox) send(ctx context.Context, ws *websocket.Conn) {
-	o.change(func() { o.sent, o.eofSent, o.sizeSent = 0, false, false })
+	o.change(func() {
+		o.sent = 0
+		o.eofSent = false
+		o.sizeSent = false
+	})
 	for {
 		msg, changed := o.next()
 		if msg == nil {
@@ -146,12 +155,15 @@ func (o *outbox) next() (msg []byte, changed <-chan struct{}) {
 		o.signals = o.signals[1:]
 	case o.size != nil && !o.sizeSent:
 		b, _ := json.Marshal(o.size) // cannot fail
-		msg, o.sizeSent = append([]byte{api.ExecResize}, b...), true
+		msg = append([]byte{api.ExecResize}, b...)
+		o.sizeSent = true
 	case len(rest) > 0:
 		rest = rest[:min(len(rest), execChunk)]
-		msg, o.sent = append([]byte{api.ExecStdin}, rest...), o.sent+len(rest)
+		msg = append([]byte{api.ExecStdin}, rest...)
+		o.sent = o.sent + len(rest)
 	case o.eof && !o.eofSent && !o.eofAcked:
-		msg, o.eofSent = []byte{api.ExecStdinEnd}, true
+		msg = []byte{api.ExecStdinEnd}
+		o.eofSent = true
 	}
 	return msg, o.changed
 }

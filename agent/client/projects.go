@@ -41,7 +41,8 @@ func (c *Client) Refs(id int, project, name string) []string {
 
 // url returns the URL of a route in the selected project.
 func (c *Client) url(route api.Route) string {
-	name, separator := c.project.Load(), "?"
+	name := c.project.Load()
+	separator := "?"
 	if name == nil || *name == "" {
 		return c.base + route.Path()
 	}

@@ -42,11 +42,14 @@ func parsePins(text []byte) (pins, error) {
 func (p pins) verify(chain []*x509.Certificate, name string) error {
 	err := errPinMismatch
 	for _, pin := range p {
-		roots, wanted, path := x509.NewCertPool(), name, chain
+		roots := x509.NewCertPool()
+		wanted := name
+		path := chain
 		roots.AddCert(pin)
 		if isClusterCA(pin) {
 			// It cannot vouch for its successor, because its key may be stolen.
-			wanted, path = "", chain[:min(len(chain), 1)]
+			wanted = ""
+			path = chain[:min(len(chain), 1)]
 		}
 		if err = verifyChain(path, roots, wanted); err == nil {
 			return nil

@@ -38,9 +38,13 @@ type Proposal struct {
 func (h Host) Init(req api.InitRequest) (Proposal, error) {
 	n := h.Config
 	if req.NAT = req.NAT || req.Encrypt; req.Pool != "" || req.NAT {
-		n.Pool, n.PoolFirst, n.PoolLast, n.Gateway = req.Pool, "", "", ""
+		n.Pool = req.Pool
+		n.PoolFirst = ""
+		n.PoolLast = ""
+		n.Gateway = ""
 	}
-	n.PoolFirst, n.PoolLast = cmp.Or(req.PoolFirst, n.PoolFirst), cmp.Or(req.PoolLast, n.PoolLast)
+	n.PoolFirst = cmp.Or(req.PoolFirst, n.PoolFirst)
+	n.PoolLast = cmp.Or(req.PoolLast, n.PoolLast)
 	n.Gateway = cmp.Or(req.Gateway, n.Gateway)
 	if err := config.CheckPool(n); err != nil {
 		return Proposal{}, api.Errorf(api.CodeUsage, "", "%v", err)
@@ -139,7 +143,8 @@ func (h Host) lanPool(n config.Network) (cluster.AddressPool, error) {
 	}
 	lan, whole := h.on(subnet)
 	if whole.IsValid() && whole.Bits() < subnet.Bits() && n.Gateway == "" { // a part of the LAN is the range
-		pool.First, subnet = cmp.Or(n.PoolFirst, subnet.Addr().String()), whole
+		pool.First = cmp.Or(n.PoolFirst, subnet.Addr().String())
+		subnet = whole
 	}
 	if i := slices.IndexFunc(lan.Gateways, subnet.Contains); i >= 0 && pool.Gateway == "" {
 		pool.Gateway = lan.Gateways[i].String()
@@ -154,7 +159,8 @@ func (h Host) on(p netip.Prefix) (found runtime.Interface, subnet netip.Prefix) 
 	for _, i := range h.Interfaces {
 		for _, a := range i.Addresses {
 			if a.Overlaps(p) && (found.Name == "" || len(found.Gateways) == 0 && len(i.Gateways) > 0) {
-				found, subnet = i, a.Masked()
+				found = i
+				subnet = a.Masked()
 			}
 		}
 	}

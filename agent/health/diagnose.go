@@ -86,8 +86,8 @@ func (d *diagnosis) next(o observation) gossip.Health {
 			o.leader, errno(o.pingErr))
 		report.Outbound = true
 	case o.Full:
-		report.Reason, report.Follows =
-			"its disk is full: the space reserved for the cluster state is running out", true
+		report.Reason = "its disk is full: the space reserved for the cluster state is running out"
+		report.Follows = true
 	}
 	return report
 }

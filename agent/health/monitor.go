@@ -89,10 +89,12 @@ func (m *Monitor) observe() observation {
 	o := observation{Progress: m.Store.Progress(), now: time.Now(), leader: m.leader()}
 	o.validFrom, o.validTo = m.Peers.Credentials.Validity()
 	if o.leader == m.Host {
-		o.leader, o.leads = "", true
+		o.leader = ""
+		o.leads = true
 	}
 	if p := m.ping.Load(); p != nil && p.leader == o.leader {
-		o.pingErr, o.leaderCommitted = p.err, p.committed
+		o.pingErr = p.err
+		o.leaderCommitted = p.committed
 	}
 	return o
 }

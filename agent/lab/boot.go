@@ -97,17 +97,23 @@ func prepareMachine(dir string, m *machine, s *state) error {
 // agentConfig returns a host's agent.yaml.
 func agentConfig(m *machine, s *state) config.Config {
 	c := config.Default()
-	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
+	c.Name = m.Name
+	c.Listen = m.Address + ":7443"
+	c.Advertise = m.Address + ":7443"
 	c.Gossip = config.Gossip{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
 	c.DashboardURL = m.Dashboard
-	c.DataDir, c.RunDir = dataDir, runDir
+	c.DataDir = dataDir
+	c.RunDir = runDir
 	c.Capacity = config.Capacity{CPUs: s.CPUs, RAM: config.Size(s.RAM), Disk: config.Size(s.Disk)}
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
 	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0}
 	c.Keep.Memory = s.KeepMemory
 	if !s.NAT {
-		c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, gateway
-		c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
+		c.Network.Uplink = "eth0"
+		c.Network.Pool = pool
+		c.Network.Gateway = gateway
+		c.Network.PoolFirst = poolFirst
+		c.Network.PoolLast = poolLast
 	}
 	return c
 }
@@ -250,8 +256,10 @@ func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string, listener
 	}
 	defer fromW.Close()
 	cmd := exec.Command(l.state.Binary, "lab-init")
-	cmd.Dir, cmd.Env = "/", []string{"PATH=" + searchPath, "HOME=/root", "LANG=C.UTF-8"}
-	cmd.Stdout, cmd.Stderr = logFile, logFile
+	cmd.Dir = "/"
+	cmd.Env = []string{"PATH=" + searchPath, "HOME=/root", "LANG=C.UTF-8"}
+	cmd.Stdout = logFile
+	cmd.Stderr = logFile
 	cmd.ExtraFiles = append([]*os.File{toR, fromW}, listeners...) // 3, 4, and from firstListener
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: namespaces, Setsid: true}
 	c := &child{conf: conf, confPipe: toW, errPipe: fromR}

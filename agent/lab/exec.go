@@ -47,7 +47,9 @@ func (l *Lab) Exec(
 			return err
 		}
 		cmd = command(ctx, args)
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stderr
+		cmd.Stdin = stdin
+		cmd.Stdout = stdout
+		cmd.Stderr = stderr
 		return startIn(groups, cmd)
 	})
 	if err != nil {
@@ -97,7 +99,8 @@ func command(ctx context.Context, args []string) *exec.Cmd {
 		}
 	}
 	cmd := exec.CommandContext(ctx, path)
-	cmd.Args, cmd.Dir = args, "/"
+	cmd.Args = args
+	cmd.Dir = "/"
 	cmd.Env = []string{
 		"PATH=" + searchPath, "HOME=/root", "USER=root", "LANG=C.UTF-8",
 		"VZCLUSTER_HOST=unix://" + runDir + "/agent.sock",

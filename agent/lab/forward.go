@@ -35,7 +35,8 @@ func (s *state) listenForHosts() (listeners []*os.File, agents []string, err err
 			return listeners, nil, err
 		}
 		m.Dashboard = "https://" + ln.Addr().String()
-		listeners, agents = append(listeners, f), append(agents, m.Address+":7443")
+		listeners = append(listeners, f)
+		agents = append(agents, m.Address+":7443")
 	}
 	return listeners, agents, nil
 }

@@ -49,7 +49,8 @@ func Init(args []string) error {
 		return runPID1(args[1:])
 	}
 	goruntime.LockOSThread()
-	confPipe, errPipe := os.NewFile(3, "configuration"), os.NewFile(4, "outcome")
+	confPipe := os.NewFile(3, "configuration")
+	errPipe := os.NewFile(4, "outcome")
 	if confPipe == nil || errPipe == nil {
 		return errors.New("lab-init is an internal command; use `vzcluster lab up`")
 	}
@@ -188,7 +189,8 @@ func cgroupMounts() ([]mount, error) {
 	ms := []mount{{"tmpfs", cgroup.DefaultRoot, "tmpfs", flags, "mode=755"}}
 	for s := bufio.NewScanner(f); s.Scan(); {
 		left, right, _ := strings.Cut(s.Text(), " - ")
-		l, r := strings.Fields(left), strings.Fields(right)
+		l := strings.Fields(left)
+		r := strings.Fields(right)
 		if len(l) < 5 || len(r) < 3 || l[4] != cgroup.DefaultRoot && !strings.HasPrefix(l[4], cgroup.DefaultRoot+"/") {
 			continue
 		}

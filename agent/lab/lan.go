@@ -35,7 +35,8 @@ func configureLAN(pid int) error {
 		for _, name := range []string{lanBridge, partitionBridge} {
 			off := false
 			attrs := netlink.NewLinkAttrs()
-			attrs.Name, attrs.Flags = name, net.FlagUp
+			attrs.Name = name
+			attrs.Flags = net.FlagUp
 			if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil {
 				return fmt.Errorf("bridge %s: %w", name, err)
 			}

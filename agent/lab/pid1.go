@@ -99,7 +99,8 @@ func (p *pid1) reap() (agent bool) {
 			return agent
 		}
 		if pid == p.agent {
-			p.agent, agent = 0, true
+			p.agent = 0
+			agent = true
 			if err := os.Remove(filepath.Join(homeDir, pidFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				fmt.Fprintln(os.Stderr, err)
 			}

@@ -91,7 +91,8 @@ func (l *Loop) lead(ctx context.Context) {
 		}
 	}
 	for {
-		changed, gossiped := l.Store.Changed(), l.Peers.Gossip.Changed()
+		changed := l.Store.Changed()
+		gossiped := l.Peers.Gossip.Changed()
 		for _, d := range duties {
 			if err := d.Tick(ctx, time.Now()); err != nil && ctx.Err() == nil {
 				l.Log.Warn("failed to run a leader duty", "duty", d.Name, "error", err)

@@ -53,7 +53,8 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 	if len(hosts) == 0 {
 		return nil
 	}
-	votes, configured := map[string]bool{}, map[raftstore.Member]bool{}
+	votes := map[string]bool{}
+	configured := map[raftstore.Member]bool{}
 	members := vt.Store.Raft.Members()
 	for _, r := range members {
 		if configured[r] = true; r.Voter {

@@ -47,7 +47,8 @@ func (cs containerScrape) value(name, help string, value float64) {
 }
 
 func (cs containerScrape) record() {
-	c, state := cs.c, cs.recordedState(cs.c)
+	c := cs.c
+	state := cs.recordedState(cs.c)
 	if cs.leader == "" {
 		state, _ = cs.Worker.Observe(c)
 	}

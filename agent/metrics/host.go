@@ -117,7 +117,8 @@ func (s *scrape) totals() {
 		} {
 			s.emit(finished, float64(n), mode, result)
 		}
-		count, buckets := uint64(0), map[float64]uint64{}
+		count := uint64(0)
+		buckets := map[float64]uint64{}
 		for i, bound := range cluster.DowntimeBoundsMS() {
 			count += m.Downtimes[i]
 			buckets[bound/1000] = count

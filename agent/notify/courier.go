@@ -119,7 +119,9 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		if !co.updated.IsZero() {
 			co.status.Error = ""
 		}
-		co.updated, co.retry, co.deferred = t.Updated, time.Time{}, nil
+		co.updated = t.Updated
+		co.retry = time.Time{}
+		co.deferred = nil
 		co.backoff.Reset()
 	}
 	c := compare(t, co.status.Problems, found)
@@ -130,7 +132,9 @@ func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, foun
 		if co.deferred != nil { // they must not delay the news for the others
 			co.retry = time.Time{}
 		}
-		co.waiting, co.changed, co.deferred = keys, now, nil
+		co.waiting = keys
+		co.changed = now
+		co.deferred = nil
 	}
 	if len(co.waiting) == 0 {
 		co.status.Problems = c.known
@@ -171,7 +175,8 @@ func (co *courier) attempt(ctx context.Context, t cluster.NotificationTarget, c 
 		co.limiter.AllowN(now, 1)
 	}
 	if d, ok := errors.AsType[deferral](err); ok {
-		co.deferred, delivered = d.to, false
+		co.deferred = d.to
+		delivered = false
 	}
 	return delivered || co.deferred != nil && now.Sub(co.first) >= patience*co.unit, err
 }

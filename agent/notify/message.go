@@ -61,9 +61,11 @@ func newMessage(from origin, c change, now time.Time) message {
 		}
 	}
 	if len(c.begun) > 0 {
-		m.Status, m.Subject = "problem", c.begun[0].Summary
+		m.Status = "problem"
+		m.Subject = c.begun[0].Summary
 	} else {
-		m.Status, m.Subject = "resolved", "Resolved: "+c.ended[0].Summary
+		m.Status = "resolved"
+		m.Subject = "Resolved: " + c.ended[0].Summary
 	}
 	if more := len(c.begun) + len(c.ended) - 1; more > 0 {
 		m.Subject += fmt.Sprintf(" (and %d more)", more)

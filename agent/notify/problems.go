@@ -56,7 +56,8 @@ func findProblems(o observation) []finding {
 	var fs findings
 	// A host that is down costs many containers their standbys. They get time for new ones, so that the host's
 	// notification stays the only one. Likewise, a run of backups is reported when it has ended.
-	standbyDelay, backupDelay := brief, 0
+	standbyDelay := brief
+	backupDelay := 0
 	for _, h := range o.state.Hosts() {
 		if fs.ofHost(o, h); h.State.Awake() && !o.alive(h.Name) {
 			standbyDelay = extended
@@ -156,7 +157,8 @@ func (fs *findings) ofBackups(s *state.State) {
 		}
 	}
 	for _, p := range s.Backups().Schedules() {
-		key, name := "backup-schedule/"+p.Name, "Backup schedule "+p.Name
+		key := "backup-schedule/" + p.Name
+		name := "Backup schedule " + p.Name
 		if p.Status.Error != "" {
 			fs.add(cluster.TopicBackup, key+"/failed", 0, name+" has failed", p.Status.Error)
 		}

@@ -130,7 +130,8 @@ func (w *QuorumWatcher) owes(t *cluster.NotificationTarget) bool {
 // ofQuorum adds the finding of a host that knows no leader.
 func (fs *findings) ofQuorum(host string, hosts []*cluster.Host, members []gossip.Member) {
 	var reached, missing []string
-	delay, led := 1, false
+	delay := 1
+	led := false
 	for _, h := range hosts {
 		i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.Name == h.Name && m.Alive })
 		switch {

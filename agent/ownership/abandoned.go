@@ -67,7 +67,8 @@ func (g *Guard) Seeds(ctx context.Context, c *cluster.Container) (map[string]str
 	}
 	orphans, err := g.Store.Orphans()
 	slices.SortFunc(orphans, func(a, b cluster.Orphan) int { return int(a.Record.Generation - b.Record.Generation) })
-	s, seeds := g.Cluster.State(), map[string]string{}
+	s := g.Cluster.State()
+	seeds := map[string]string{}
 	for _, o := range orphans {
 		switch {
 		case o.FailedOver.IsZero():

@@ -76,7 +76,8 @@ func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, why 
 // makes it an orphan. ifIdle calls its argument only if no migration has used a volume here in the meantime, and
 // reports whether it did. The error wraps ErrAwaitsProof if a volume cannot be judged yet.
 func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle func(do func()) bool) error {
-	records, stamps := make([]cluster.OwnerRecord, len(sources)), make([]cluster.Stamp, len(sources))
+	records := make([]cluster.OwnerRecord, len(sources))
+	stamps := make([]cluster.Stamp, len(sources))
 	for i, source := range sources {
 		var err error
 		if records[i], err = g.Store.read(cluster.Stamp{Volume: source}); err != nil {
@@ -201,7 +202,8 @@ func (g *Guard) finishVolumeAdoption(s *state.State, v *cluster.Volume) error {
 	if !exists(g.Store.OrphanDir(v.AdoptedFrom)) {
 		return nil
 	}
-	to, record := g.Store.volumeDir(v.Source), s.VolumeRecord(v)
+	to := g.Store.volumeDir(v.Source)
+	record := s.VolumeRecord(v)
 	old, err := g.Store.read(record.Stamp)
 	if err == nil && exists(to) {
 		err = g.orphanVolume(old, cluster.Ruling{Reason: "another copy of the volume was adopted"})

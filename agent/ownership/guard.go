@@ -118,7 +118,8 @@ func (g *Guard) Check(c *cluster.Container, need Need) error {
 func (g *Guard) check(c *cluster.Container, need Need) error {
 	s := g.Cluster.State()
 	if c.HasLayer && need != Nothing {
-		path, err := "", error(nil)
+		path := ""
+		err := error(nil)
 		if need != Directory {
 			path, err = g.Engine.MissingLayer(c.ID)
 		}
@@ -349,7 +350,8 @@ func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	if held, down := g.sourceCopy(ctx, c, nil); down == nil {
-		source, err = held[0], g.replaceCached(held[0])
+		source = held[0]
+		err = g.replaceCached(held[0])
 	}
 	if err == nil && present && !replaces(source, r.Stamp) {
 		err = g.orphanContainer(ctx, r, reasonMigration)
@@ -367,7 +369,8 @@ func (g *Guard) Receive(ctx context.Context, c *cluster.Container, volumes []str
 	defer g.lock(c.ID)()
 	s := g.Cluster.State()
 	layer := s.ContainerRecord(c)
-	layer.Incoming, layer.Version = true, source[0].Version
+	layer.Incoming = true
+	layer.Version = source[0].Version
 	if !exists(g.Store.cachedImage(c.ID)) { // the migration has taken it
 		err = g.Store.forgetCached(c.ID)
 	}
@@ -386,7 +389,8 @@ func (g *Guard) Receive(ctx context.Context, c *cluster.Container, volumes []str
 			return cmp.Or(err, fmt.Errorf("the volume %s no longer exists", disk.Volume))
 		}
 		incoming := s.VolumeRecord(v)
-		incoming.Incoming, incoming.Version = true, disk.Version
+		incoming.Incoming = true
+		incoming.Version = disk.Version
 		if err := g.Store.install(incoming); err != nil {
 			return err
 		}

@@ -30,7 +30,8 @@ func (g *Guard) Rule(ctx context.Context, copies ...cluster.Stamp) ([]cluster.Ru
 		var held cluster.Stamp
 		if r.Holder != "" && !down[r.Holder] {
 			answer, err := g.Cluster.Prove(ctx, r.Holder, copies[i:i+1])
-			held, down[r.Holder] = find(answer, copies[i]), err != nil
+			held = find(answer, copies[i])
+			down[r.Holder] = err != nil
 		}
 		rulings[i] = r.Given(copies[i], held)
 	}

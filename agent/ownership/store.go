@@ -181,7 +181,8 @@ func (s Store) Orphans() ([]cluster.Orphan, error) {
 func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, error) {
 	suffix := make([]byte, 4)
 	_, _ = rand.Read(suffix) // never fails
-	o.Name, o.Record.Role = nameOf(o.Record), ""
+	o.Name = nameOf(o.Record)
+	o.Record.Role = ""
 	o.ID, o.Since = o.Name+"-"+hex.EncodeToString(suffix), time.Now().UTC()
 	err := makeDir(filepath.Join(s.Dir, orphansDir))
 	if err == nil {
@@ -209,14 +210,17 @@ func (s Store) removeDescription(id string) error {
 
 // nameOf returns the name of the container or volume of a record. The name is safe in a path.
 func nameOf(r cluster.OwnerRecord) string {
-	name, fallback := "", fmt.Sprintf("ct%d", r.Container)
+	name := ""
+	fallback := fmt.Sprintf("ct%d", r.Container)
 	switch {
 	case r.Settings != nil:
 		name = r.Settings.Name
 	case r.Volume != "" && len(r.Volumes) > 0:
-		name, fallback = r.Volumes[0].Name, "volume"
+		name = r.Volumes[0].Name
+		fallback = "volume"
 	case r.Volume != "":
-		name, fallback = strings.TrimSuffix(r.Volume, filepath.Ext(r.Volume)), "volume"
+		name = strings.TrimSuffix(r.Volume, filepath.Ext(r.Volume))
+		fallback = "volume"
 	}
 	if cluster.CheckName("orphan", name) != nil {
 		return fallback

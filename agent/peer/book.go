@@ -69,7 +69,8 @@ func (b *AddressBook) AddMissing(c Contact) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, known := b.contacts[c.Name]; !known && c.Address != "" {
-		b.contacts[c.Name], b.unsaved = c, true
+		b.contacts[c.Name] = c
+		b.unsaved = true
 	}
 }
 
@@ -78,7 +79,8 @@ func (b *AddressBook) put(c Contact) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if c.Name != b.self.Name && b.contacts[c.Name] != c {
-		b.contacts[c.Name], b.unsaved = c, true
+		b.contacts[c.Name] = c
+		b.unsaved = true
 	}
 }
 

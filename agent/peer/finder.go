@@ -86,7 +86,8 @@ func (f *Finder) Run(ctx context.Context) error {
 		}
 		pause := time.Duration(backoff) * f.interval
 		if failed = err != nil; len(addresses) == 0 {
-			backoff, pause = 1, wait.Aligned(2*f.interval)
+			backoff = 1
+			pause = wait.Aligned(2 * f.interval)
 		}
 		select {
 		case <-ctx.Done():
@@ -101,7 +102,8 @@ func (f *Finder) Run(ctx context.Context) error {
 // candidates returns the addresses to greet: the hints, all that are known of a missing host, and then also that of
 // one other host, which may know more. It removes former members from the address book.
 func (f *Finder) candidates() []string {
-	s, book := f.members.State(), f.peers.Book
+	s := f.members.State()
+	book := f.peers.Book
 	names := map[string]bool{}
 	for _, h := range s.Hosts() {
 		names[h.Name] = true
@@ -193,7 +195,8 @@ func (f *Finder) exchange(conn net.Conn) (reply greeting, err error) {
 
 // receive takes in the greeting of an authenticated host.
 func (f *Finder) receive(name, key string, g greeting) {
-	g.Self.Name, g.Self.Key = name, key
+	g.Self.Name = name
+	g.Self.Key = key
 	f.learn(g.Self)
 	if !f.peers.Alive(name) {
 		f.peers.Gossip.Contact(g.Self.Gossip)

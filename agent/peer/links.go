@@ -26,7 +26,8 @@ type link struct {
 
 // add registers a connection after its handshake, and reports whether its peer is a trusted host.
 func (l *Links) add(conn *tls.Conn) (trusted bool) {
-	certs, tcp := conn.ConnectionState().PeerCertificates, tcpOf(conn)
+	certs := conn.ConnectionState().PeerCertificates
+	tcp := tcpOf(conn)
 	if len(certs) == 0 || tcp == nil {
 		return false
 	}

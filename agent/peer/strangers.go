@@ -50,7 +50,8 @@ func (g *handshakeGate) dial(ctx context.Context, address string, conf *tls.Conf
 		return nil, err
 	}
 	value, _ := g.slots.LoadOrStore(address+" "+strings.Join(conf.NextProtos, ","), make(chan struct{}, maxHandshakes))
-	slots, conn := value.(chan struct{}), tls.Client(raw, conf)
+	slots := value.(chan struct{})
+	conn := tls.Client(raw, conf)
 	select {
 	case slots <- struct{}{}:
 		err = conn.HandshakeContext(ctx)

@@ -60,7 +60,8 @@ func precedes(m raftstore.Mark, e cluster.Epoch) bool {
 func startAfter(survivors []report) (p cluster.LogPosition) {
 	for _, r := range survivors {
 		m := r.Log.Mark
-		p.Term, p.Index = max(p.Term, m.Term), max(p.Index, r.Log.Last.Index, m.Last.Index, m.Committed.Index)
+		p.Term = max(p.Term, m.Term)
+		p.Index = max(p.Index, r.Log.Last.Index, m.Last.Index, m.Committed.Index)
 	}
 	return cluster.LogPosition{Term: (p.Term/epochGap + 1) * epochGap, Index: (p.Index/epochGap + 2) * epochGap}
 }

@@ -150,7 +150,8 @@ func (d *Disk) finishChange() error {
 			return err
 		}
 	}
-	r.Discard, r.Rewind = false, false
+	r.Discard = false
+	r.Rewind = false
 	return d.save(*r)
 }
 

@@ -74,6 +74,7 @@ func respond(conn net.Conn, to func(question) answer) {
 		json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&q) != nil {
 		return
 	}
-	q.From.Name, q.From.Key = name, key
+	q.From.Name = name
+	q.From.Key = key
 	_ = json.NewEncoder(conn).Encode(to(q)) // the other host asks again
 }

@@ -91,7 +91,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return nil
 		}
 		if w.Problem() == "" {
-			warned, current = false, time.Now()
+			warned = false
+			current = time.Now()
 		} else if !warned && time.Since(current) > catchUpTime && w.Disk.record.Notice == "" {
 			warned = true
 			w.Log.Warn("this host's raft log is behind, so it cannot become the leader; " +
@@ -142,7 +143,8 @@ func (w *Watcher) checkData() {
 	if err != nil || len(stamps) == 0 {
 		return
 	}
-	state, last := w.Store.State(), cluster.LogPosition{}
+	state := w.Store.State()
+	last := cluster.LogPosition{}
 	newer := func(st cluster.Stamp) bool {
 		return state.Predates(st) && !slices.ContainsFunc(w.Disk.record.Accepted, func(a cluster.Stamp) bool {
 			return a.Same(st) && a.Generation == st.Generation
@@ -183,7 +185,8 @@ func (w *Watcher) addresses(all bool) (list []string) {
 func (w *Watcher) takeAhead() (list []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	list, w.ahead = w.ahead, nil
+	list = w.ahead
+	w.ahead = nil
 	return list
 }
 
@@ -240,7 +243,8 @@ func (w *Watcher) hear(r report) {
 	for _, h := range w.Store.State().Hosts() {
 		members = append(members, h.Key)
 	}
-	e, self := r.newest(), w.report()
+	e := r.newest()
+	self := w.report()
 	switch judgeEpoch(self, members, e) {
 	case follow:
 		if w.leave(w.entering(e, self)) {
@@ -323,7 +327,8 @@ func (w *Watcher) answer(q question) answer {
 	if !w.sameEpoch(q.From) {
 		return a
 	}
-	theirs, own := q.From.Log.Applied, a.From.Log.Applied
+	theirs := q.From.Log.Applied
+	own := a.From.Log.Applied
 	if w.Store.Guard().Contradicts(theirs) {
 		a.Forked = theirs
 	}

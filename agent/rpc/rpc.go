@@ -29,7 +29,8 @@ func JSON(f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		value, err := f(withPreference(r))
 		if accepted := (Accepted{}); errors.As(err, &accepted) {
-			value, err = accepted.Operation, nil
+			value = accepted.Operation
+			err = nil
 		}
 		value, err = PolicyOf(r.Context()).FilterResponse(value, err)
 		if err != nil || value == nil {

@@ -121,9 +121,11 @@ func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {
 
 // handleContainerSettings lists the settings with the defaults of the selected project.
 func (ca *containerAPI) handleContainerSettings(r *http.Request) (any, error) {
-	usual, own := setting.Defaults(), setting.Defaults()
+	usual := setting.Defaults()
+	own := setting.Defaults()
 	own.Limits = ca.Store.State().RulesOf(rpc.CallerOf(r.Context()).Project).NewLimits(usual.Limits)
-	all, defaults := api.ConvertAll(setting.All(), api.NewSetting), setting.FormatLimits(usual.Changes(&own))
+	all := api.ConvertAll(setting.All(), api.NewSetting)
+	defaults := setting.FormatLimits(usual.Changes(&own))
 	for i, s := range all {
 		all[i].Default = cmp.Or(defaults[s.Key], s.Default)
 	}
@@ -167,7 +169,8 @@ func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {
 // thousand would dominate the request's time.
 func (ca *containerAPI) handleList(r *http.Request) (any, error) {
 	s := ca.Store.State()
-	list, migrating := make([]api.ContainerSummary, 0, s.Count()), []api.Container{}
+	list := make([]api.ContainerSummary, 0, s.Count())
+	migrating := []api.Container{}
 	for _, c := range seenContainers(r, s) {
 		switch v := ca.views.container(s, c); {
 		case c.InTrash():

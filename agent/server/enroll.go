@@ -28,7 +28,8 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	if err != nil {
 		return nil, err
 	}
-	s, now := ha.Store.State(), time.Now().UTC()
+	s := ha.Store.State()
+	now := time.Now().UTC()
 	settings := s.Settings()
 	if settings == nil {
 		return nil, rpc.ErrNoQuorum()
@@ -82,7 +83,8 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, err
 	}
 	for _, h := range s.Hosts() {
-		reply.Gossip, reply.Hosts = append(reply.Gossip, h.Gossip), append(reply.Hosts, h.Address)
+		reply.Gossip = append(reply.Gossip, h.Gossip)
+		reply.Hosts = append(reply.Hosts, h.Address)
 	}
 	return reply, nil
 }

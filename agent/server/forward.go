@@ -33,7 +33,8 @@ type forwarder struct {
 // fails writes with api.CodeNoQuorum.
 func (fw *forwarder) onLeader(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		read, timeout := r.Method == http.MethodGet, fw.Timing.Quorum
+		read := r.Method == http.MethodGet
+		timeout := fw.Timing.Quorum
 		if read {
 			timeout = fw.Timing.Stale
 		}
@@ -236,7 +237,8 @@ func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w htt
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
 			auth.Forward(p.Out)
 			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
-			p.Out.URL.Path, p.Out.URL.RawPath = route.With(c.ID).Path(), ""
+			p.Out.URL.Path = route.With(c.ID).Path()
+			p.Out.URL.RawPath = ""
 		},
 		Transport:     fw.Peers.Transport,
 		FlushInterval: -1,

@@ -102,7 +102,8 @@ func (rt *retries) replay(r *http.Request, receipt *cluster.Receipt) (any, error
 			return nil, err
 		}
 	}
-	s, created := rt.Store.State(), []api.Created{}
+	s := rt.Store.State()
+	created := []api.Created{}
 	for _, id := range receipt.Containers {
 		c := s.Container(id)
 		if c == nil || !c.Created.Equal(receipt.Created) || c.InTrash() || c.Desired == cluster.WantDestroyed {

@@ -34,7 +34,8 @@ func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (an
 			return nil, err
 		}
 	}
-	add, float := state.AddNetwork{Network: n}, state.SetFloating{Network: n.Key()}
+	add := state.AddNetwork{Network: n}
+	float := state.SetFloating{Network: n.Key()}
 	if req.Floating != nil {
 		float.Addresses = req.Floating.Addresses
 		if err := ra.checkFloating(r.Context(), float, add); err != nil {

@@ -41,7 +41,8 @@ func (oa *operationAPI) drain(leave bool) http.HandlerFunc {
 
 // handlePlanAction also serves api.RouteOperationStop, which has no {action}.
 func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
-	id, action := r.PathValue("id"), cmp.Or(r.PathValue("action"), "stop")
+	id := r.PathValue("id")
+	action := cmp.Or(r.PathValue("action"), "stop")
 	if op := oa.Store.State().Operation(id); op != nil && op.Backup != nil && action == "stop" {
 		return toWire(api.NewOperation)(oa.Backups.Stop(r.Context(), id))
 	}
@@ -52,7 +53,8 @@ func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
 const maxWait = 60 * time.Second
 
 func (oa *operationAPI) handleOperations(r *http.Request) (any, error) {
-	s, caller := oa.Store.State(), rpc.CallerOf(r.Context())
+	s := oa.Store.State()
+	caller := rpc.CallerOf(r.Context())
 	ops := slices.DeleteFunc(s.Operations(), func(op *cluster.Operation) bool { // a plan belongs to no project
 		if op.Backup != nil {
 			return caller.Project != "" && op.Backup.Project != caller.Project

@@ -37,7 +37,8 @@ func (oa *orphanAPI) list(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), diskTimeout)
 	defer cancel()
 	hosts := oa.Store.State().Hosts()
-	found, errs := make([][]peer.Orphan, len(hosts)), make([]error, len(hosts))
+	found := make([][]peer.Orphan, len(hosts))
+	errs := make([]error, len(hosts))
 	var all sync.WaitGroup
 	for i, h := range hosts {
 		all.Go(func() { found[i], errs[i] = oa.query(ctx, h.Name, url.Values{"size": {"1"}}) })
@@ -71,7 +72,8 @@ func (oa *orphanAPI) query(ctx context.Context, host string, query url.Values) (
 
 // find returns the orphan that a request names, and all orphans of its host.
 func (oa *orphanAPI) find(r *http.Request) (peer.Orphan, []peer.Orphan, error) {
-	host, id := r.PathValue("host"), r.PathValue("id")
+	host := r.PathValue("host")
+	id := r.PathValue("id")
 	if _, err := oa.Store.FindHost(host); err != nil {
 		return peer.Orphan{}, nil, err
 	}
@@ -98,7 +100,8 @@ func (oa *orphanAPI) adopt(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	command.Orphan, command.Present = orphan.Orphan, orphan.Present
+	command.Orphan = orphan.Orphan
+	command.Present = orphan.Present
 	for _, other := range all {
 		mounted := func(v cluster.Volume) bool { return v.Source == other.Record.Volume }
 		if !orphan.IsVolume() && slices.ContainsFunc(orphan.Record.Volumes, mounted) {

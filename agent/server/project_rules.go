@@ -58,7 +58,8 @@ func changeGrants(s *state.State, p *cluster.Project, req api.QuotaRequest) (map
 	}
 	grants := p.Grants()
 	for i, name := range slices.Concat(req.RevokeNetworks, slices.Sorted(maps.Keys(req.GrantNetworks))) {
-		n, revoke := s.NetworkFor(p.Name, name), i < len(req.RevokeNetworks)
+		n := s.NetworkFor(p.Name, name)
+		revoke := i < len(req.RevokeNetworks)
 		switch _, listed := grants[name]; {
 		case revoke && listed: // a restored project may have a grant for a network that does not exist
 			delete(grants, name)

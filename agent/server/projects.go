@@ -59,7 +59,8 @@ func (pa *projectAPI) list(r *http.Request) (any, error) {
 
 // find returns the project in the path. A project's user finds only their own.
 func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
-	name, caller := r.PathValue("name"), rpc.CallerOf(r.Context())
+	name := r.PathValue("name")
+	caller := rpc.CallerOf(r.Context())
 	if p := pa.Store.State().Project(name); p != nil && (!caller.Confined || caller.Sees(name)) {
 		return p, nil
 	}

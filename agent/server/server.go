@@ -113,7 +113,8 @@ func (s *Server) handler(route api.Route) http.HandlerFunc {
 // Restrict makes the server answer only the routes of handlers, and all others with refusal. Call it instead of Attach,
 // before the first request.
 func (s *Server) Restrict(handlers rpc.Handlers, refusal error) {
-	s.standalone, s.refusal = handlers, refusal
+	s.standalone = handlers
+	s.refusal = refusal
 }
 
 // Attach starts to serve the routes that need a cluster. Host lists the handlers of the other packages. Attach fails,

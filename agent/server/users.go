@@ -57,7 +57,8 @@ func (ua *userAPI) handleDelete(r *http.Request) (any, error) {
 }
 
 func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
-	s, user := ua.store.State(), r.URL.Query().Get("user")
+	s := ua.store.State()
+	user := r.URL.Query().Get("user")
 	if user != "" && s.User(user) == nil {
 		return nil, rpc.NotFound("user", user, "vzcluster user ls")
 	}

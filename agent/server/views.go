@@ -67,7 +67,9 @@ func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 		h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
 	v.Healthy, v.Unhealthy = vw.Peers.Healthy(h.Name), vw.Peers.Fault(h.Name).Reason
 	offer := s.Policy().Offer(h)
-	v.OfferedCPU, v.OfferedRAM, v.OfferedDisk = offer.MilliCPU, offer.RAM, offer.Disk
+	v.OfferedCPU = offer.MilliCPU
+	v.OfferedRAM = offer.RAM
+	v.OfferedDisk = offer.Disk
 	v.UsedCPU, v.Pressure = vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
 	return v
 }

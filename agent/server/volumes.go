@@ -69,7 +69,8 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeR
 	if err := placement.CheckDiskSize("a volume", *size); err != nil {
 		return nil, err
 	}
-	s, resize := ra.Store.State(), state.ResizeVolume{Name: key, Size: *size}
+	s := ra.Store.State()
+	resize := state.ResizeVolume{Name: key, Size: *size}
 	if v := s.Volume(key); v != nil && v.Host != "" {
 		if err := containers.CheckNextStart(r.Context(), ra.Peers, s, resize, s.On(v.Host)...); err != nil {
 			return nil, err

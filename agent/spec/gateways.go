@@ -22,7 +22,8 @@ func GatewayMAC(host string) string {
 // substituteAddress identifies a host that has no IPv6 address of its own, but forwards to a container over IPv6. It is
 // in the private network of runtime.Resolver, and never leaves the overlays.
 func substituteAddress(host string) netip.Addr {
-	a, sum := runtime.Resolver(false).As16(), sha256.Sum256([]byte(host))
+	a := runtime.Resolver(false).As16()
+	sum := sha256.Sum256([]byte(host))
 	copy(a[8:], sum[:8])
 	return netip.AddrFrom16(a)
 }
@@ -41,7 +42,8 @@ func gateways(s *state.State, host string, exits []runtime.Egress) (self runtime
 	if !slices.ContainsFunc(exits, func(e runtime.Egress) bool { return e.VNI != 0 }) {
 		return self, nil
 	}
-	users, ipv6 := map[netip.Addr]int{}, hasIPv6NAT(s)
+	users := map[netip.Addr]int{}
+	ipv6 := hasIPv6NAT(s)
 	for _, h := range s.Hosts() {
 		for _, a := range parseAddrs(h.Addresses) {
 			users[a]++

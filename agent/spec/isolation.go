@@ -30,11 +30,13 @@ func SameNetwork(earlier, s *state.State, cfg config.Config) bool {
 	}
 	var was, is []*cluster.Container
 	for _, id := range s.ChangedContainers(earlier) {
-		old, now := earlier.Container(id), s.Container(id)
+		old := earlier.Container(id)
+		now := s.Container(id)
 		if old == nil || now == nil {
 			return false
 		}
-		was, is = append(was, old), append(is, now)
+		was = append(was, old)
+		is = append(is, now)
 	}
 	return len(is) == 0 || reflect.DeepEqual(isolation(earlier, cfg, was), isolation(s, cfg, is)) &&
 		reflect.DeepEqual(routes(earlier, cfg, was), routes(s, cfg, is))
@@ -49,7 +51,8 @@ func isolation(s *state.State, cfg config.Config, containers []*cluster.Containe
 			i.Closed = append(i.Closed, n.VNI)
 		}
 	}
-	reserved, separate := clusterPorts(s, cfg, true), SeparatesProjects(s)
+	reserved := clusterPorts(s, cfg, true)
+	separate := SeparatesProjects(s)
 	members := map[string][]runtime.Member{}
 	for _, c := range containers {
 		var all []netip.Addr

@@ -48,7 +48,8 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 		}
 		if lease, _ := c.DHCPLease(n.MAC); n.DHCP {
 			if gw, err := netip.ParseAddr(lease.Gateway); err == nil && !routed[true] {
-				nic.Gateways, routed[true] = append(nic.Gateways, gw), true
+				nic.Gateways = append(nic.Gateways, gw)
+				routed[true] = true
 			}
 			has[true] = false // the gateway of the pool does not apply
 		}
@@ -61,12 +62,14 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 				return nil, fmt.Errorf("network %s has an invalid gateway %q: %w", network.Name, pool.Gateway, err)
 			}
 			if v4 := gw.Is4(); has[v4] && !routed[v4] {
-				nic.Gateways, routed[v4] = append(nic.Gateways, gw), true
+				nic.Gateways = append(nic.Gateways, gw)
+				routed[v4] = true
 			}
 		}
 		for _, v4 := range []bool{true, false} {
 			if nic.Segment.Routed && has[v4] && !routed[v4] {
-				nic.Gateways, routed[v4] = append(nic.Gateways, runtime.Router(v4)), true
+				nic.Gateways = append(nic.Gateways, runtime.Router(v4))
+				routed[v4] = true
 			}
 		}
 		nics = append(nics, nic)

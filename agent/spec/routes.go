@@ -45,7 +45,8 @@ func routes(s *state.State, cfg config.Config, containers []*cluster.Container) 
 		}
 		if at, ok := hostAddress(s, h.Name); ok {
 			if others[h.Name] = at; !listed[at] {
-				r.Hosts, listed[at] = append(r.Hosts, at), true
+				r.Hosts = append(r.Hosts, at)
+				listed[at] = true
 			}
 		}
 	}
@@ -145,7 +146,8 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 // then pass that host without source NAT. A routed container does not qualify, because its replies would bypass the
 // host after a migration.
 func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
-	n, h := s.Network(c.Network), s.Host(host)
+	n := s.Network(c.Network)
+	h := s.Host(host)
 	if len(c.NICs) > 0 || c.DHCP || n == nil || h == nil {
 		return netip.Prefix{}
 	}

@@ -95,7 +95,8 @@ func (s *Store) commitOnLeader(ctx context.Context, c state.Command, remote any)
 			unknown = unknown || errors.Is(err, raftstore.ErrUnknownOutcome)
 			return err
 		}
-		result, err = remote, s.peers.Call(ctx, leader, api.RoutePeerApply, entry, remote)
+		result = remote
+		err = s.peers.Call(ctx, leader, api.RoutePeerApply, entry, remote)
 		unknown = unknown || rpc.Retryable(err) && !errors.Is(err, peer.ErrDial)
 		return err
 	})

@@ -24,7 +24,8 @@ type lastKnownReply struct {
 
 func (s *Store) handleLastKnown(r *http.Request) (any, error) {
 	name, key, _ := peer.Caller(r)
-	state, reply := s.State(), lastKnownReply{}
+	state := s.State()
+	reply := lastKnownReply{}
 	reply.Term, reply.Index = s.node.Committed()
 	if h := state.Host(name); h != nil && h.Key == key {
 		reply.Member, reply.Containers = true, state.On(name)

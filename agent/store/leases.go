@@ -26,7 +26,8 @@ func (s *Store) readLeasesLocal(ctx context.Context, ids []int) ([]lease.View, e
 	if err := s.node.Barrier(ctx); err != nil {
 		return nil, err
 	}
-	state, views := s.State(), make([]lease.View, len(ids))
+	state := s.State()
+	views := make([]lease.View, len(ids))
 	for i, id := range ids {
 		views[i] = lease.ViewOf(state, id)
 	}

@@ -29,7 +29,8 @@ func (s *Store) QuorumWithout(host string) bool {
 }
 
 func (s *Store) quorumOf(counts func(voter string) bool) bool {
-	voters, alive := s.voters(), 0
+	voters := s.voters()
+	alive := 0
 	for _, h := range voters {
 		if counts(h.Name) {
 			alive++

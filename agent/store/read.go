@@ -59,7 +59,8 @@ func (s *Store) judgeLocal(ctx context.Context, host string, stamps []cluster.St
 	if err := s.node.Barrier(ctx); err != nil {
 		return nil, err
 	}
-	state, rulings := s.State(), make([]cluster.Ruling, len(stamps))
+	state := s.State()
+	rulings := make([]cluster.Ruling, len(stamps))
 	for i, stamp := range stamps {
 		rulings[i] = state.Judge(host, stamp)
 	}

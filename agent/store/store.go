@@ -64,7 +64,9 @@ func Open(
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the replicated state: %w", err)
 	}
-	s.node, s.Raft, peers.MissingFor = node, node, node.MissingFor
+	s.node = node
+	s.Raft = node
+	peers.MissingFor = node.MissingFor
 	peers.Credentials.Follow(node.State)
 	close(layer.opened)
 	return s, nil

@@ -22,7 +22,8 @@ type HostWatcher struct {
 
 // Tick records each host whose condition differs from the recorded one. A parked host is off on purpose.
 func (hw *HostWatcher) Tick(ctx context.Context, now time.Time) error {
-	s, before := hw.Store.State(), hw.watched
+	s := hw.Store.State()
+	before := hw.watched
 	hw.watched = map[string]time.Time{}
 	var reports []state.ReportCondition
 	for _, h := range s.Hosts() {

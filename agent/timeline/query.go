@@ -134,10 +134,13 @@ func view(e *cluster.TimelineEvent, caller rpc.Caller) (_ api.Event, visible boo
 		Resource:  e.Resource, Message: e.Message, Count: cmp.Or(e.Count, 1), Outcome: e.Outcome,
 	}
 	if !caller.Confined || e.Confined {
-		out.User, out.Address, out.Request = e.User, e.Address, e.Request
+		out.User = e.User
+		out.Address = e.Address
+		out.Request = e.Request
 	}
 	if !caller.Confined {
-		out.Host, out.Detail = e.Host, e.Detail
+		out.Host = e.Host
+		out.Detail = e.Detail
 		return out, true
 	}
 	// What others tried in vain is not the project's business.

@@ -57,7 +57,8 @@ func (q *queue) add(e cluster.TimelineEvent, now time.Time) {
 		return
 	}
 	key := e
-	key.Time, key.Count = time.Time{}, 0
+	key.Time = time.Time{}
+	key.Count = 0
 	if q.repeats[key] == nil && !q.allow(e, now) {
 		key = summary(key)
 	}
@@ -69,17 +70,23 @@ func (q *queue) add(e cluster.TimelineEvent, now time.Time) {
 		return
 	}
 	q.repeats[key] = &repeat{hold: firstHold, until: now.Add(firstHold)}
-	key.Time, key.Count = e.Time, e.Count
+	key.Time = e.Time
+	key.Count = e.Count
 	q.push(key)
 }
 
 func (q *queue) allow(e cluster.TimelineEvent, now time.Time) bool {
-	from, every, burst := source{budget: e.Budget(), user: e.User}, time.Second, 200
+	from := source{budget: e.Budget(), user: e.User}
+	every := time.Second
+	burst := 200
 	switch {
 	case e.Request == "":
-		from.container, every, burst = e.Container, 10*time.Second, 20
+		from.container = e.Container
+		every = 10 * time.Second
+		burst = 20
 	case e.User == "":
-		every, burst = 10*time.Second, 20
+		every = 10 * time.Second
+		burst = 20
 	}
 	if q.rates[from] == nil {
 		q.rates[from] = rate.NewLimiter(rate.Every(every), burst)
@@ -94,7 +101,8 @@ func summary(e cluster.TimelineEvent) cluster.TimelineEvent {
 		Message: "more such events, too many to record separately",
 	}
 	if e.Request == "" {
-		s.Container, s.Name = e.Container, e.Name
+		s.Container = e.Container
+		s.Name = e.Name
 	} else {
 		s.Request = "*"
 	}
@@ -118,9 +126,11 @@ func (q *queue) release(now time.Time) (next time.Time) {
 				delete(q.repeats, key)
 				continue
 			}
-			key.Time, key.Count = r.first, r.count
+			key.Time = r.first
+			key.Count = r.count
 			q.push(key)
-			r.count, r.hold = 0, min(2*r.hold, maxHold)
+			r.count = 0
+			r.hold = min(2*r.hold, maxHold)
 			r.until = now.Add(r.hold)
 		}
 		if next.IsZero() || r.until.Before(next) {

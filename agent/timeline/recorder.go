@@ -70,7 +70,9 @@ func NewRecorder(host string, st Committer, file string, log *slog.Logger) *Reco
 		return rc
 	}
 	// The batches keep their run and their numbers, so that the state ignores one that it already has.
-	rc.batch, rc.saved, rc.idle = left.Batch, true, make(chan struct{})
+	rc.batch = left.Batch
+	rc.saved = true
+	rc.idle = make(chan struct{})
 	for _, e := range left.Waiting {
 		rc.queue.push(e)
 	}
@@ -80,7 +82,8 @@ func NewRecorder(host string, st Committer, file string, log *slog.Logger) *Reco
 // Record adds an event to the timeline. It does not wait for the commit. The event's time defaults to now.
 func (rc *Recorder) Record(e cluster.TimelineEvent) {
 	now := time.Now()
-	e.Time, e.Host = cmp.Or(e.Time, now), rc.host
+	e.Time = cmp.Or(e.Time, now)
+	e.Host = rc.host
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	before := len(rc.queue.waiting)
@@ -114,10 +117,12 @@ func (rc *Recorder) Flush(ctx context.Context) {
 func (rc *Recorder) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		batch, next := rc.next(time.Now())
-		wake, timer := rc.wake, (<-chan time.Time)(nil)
+		wake := rc.wake
+		timer := (<-chan time.Time)(nil)
 		switch {
 		case len(batch.Events) > 0:
-			wake, timer = nil, time.After(rc.commit(ctx, batch))
+			wake = nil
+			timer = time.After(rc.commit(ctx, batch))
 		case !next.IsZero():
 			timer = time.After(time.Until(next))
 		}
@@ -163,7 +168,8 @@ func (rc *Recorder) commit(ctx context.Context, batch state.RecordEvents) time.D
 		return 0
 	}
 	rc.mu.Lock()
-	rc.batch.Events, rc.dirty = nil, true
+	rc.batch.Events = nil
+	rc.dirty = true
 	if len(rc.queue.waiting) == 0 && rc.idle != nil {
 		close(rc.idle)
 		rc.idle = nil

@@ -103,7 +103,8 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 		Time: q.started, Type: q.kind, Outcome: api.OutcomeOK, Message: q.action(), Request: q.method + " " + q.path,
 		User: q.caller.User, Address: q.caller.Address, Confined: q.caller.Confined,
 	}
-	fields, reply := decodeFields(q.body), decodeFields(q.response)
+	fields := decodeFields(q.body)
+	reply := decodeFields(q.response)
 	notes := []string{q.parameters(fields)}
 	switch {
 	case q.failed():
@@ -122,13 +123,15 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	}
 	e.Detail = strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
 	if e.Confined && e.Detail != "" { // it has only what the user has sent and received
-		e.Message, e.Detail = e.Message+"; "+e.Detail, ""
+		e.Message = e.Message + "; " + e.Detail
+		e.Detail = ""
 	}
 	q.attribute(&e, s, fields, reply)
 	if name := text(reply, "user"); q.route.Route.LogsIn() && name != "" { // the sender has no user until the response
 		e.User = name
 		if u := s.User(name); u != nil && u.Project != "" { // its logins must not displace the administrators' records
-			e.Project, e.Confined = u.Project, true
+			e.Project = u.Project
+			e.Confined = true
 		}
 	}
 	for _, s := range []*string{&e.Message, &e.Detail, &e.Request} {
@@ -195,7 +198,9 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 		c = s.FindIn(q.caller.Project, q.values["ct"])
 	}
 	if c != nil {
-		e.Project, e.Container, e.Name = cluster.ProjectName(c.Project), c.ID, c.Name
+		e.Project = cluster.ProjectName(c.Project)
+		e.Container = c.ID
+		e.Name = c.Name
 		return
 	}
 	collection, _, _ := strings.Cut(strings.TrimPrefix(q.route.Route.Path(), "/v1/"), "/")

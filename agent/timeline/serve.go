@@ -73,13 +73,15 @@ func stream(st Replica, w http.ResponseWriter, r *http.Request) {
 	defer heartbeat.Stop()
 	q.Limit = -1 // the pages of one state would each repeat the same loss
 	for seen, open := uint64(0), send([]byte(":\n\n")); open; {
-		changed, s := st.Changed(), st.State()
+		changed := st.Changed()
+		s := st.State()
 		if last := s.Timeline().LastID(); last != seen {
 			page := q.page(s)
 			if !sendPage(page, q.After, send) {
 				return
 			}
-			seen, q.After = last, page.Next
+			seen = last
+			q.After = page.Next
 		}
 		select {
 		case <-r.Context().Done():

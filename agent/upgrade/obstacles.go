@@ -78,7 +78,8 @@ func quorumNeeds(s *state.State, host string, down func(host string) bool) bool 
 	if h := s.Host(host); h == nil || !h.Voter {
 		return false
 	}
-	voters, others := 0, 0
+	voters := 0
+	others := 0
 	for _, h := range s.Hosts() {
 		if !h.Voter {
 			continue

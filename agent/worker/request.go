@@ -25,9 +25,11 @@ func RunningCTID(r *http.Request, host Inspector, s *state.State) (int, error) {
 
 // errNotRunning advises a start only if one would help. c is nil if the replica does not have the container.
 func errNotRunning(id int, c *cluster.Container) error {
-	name, ref := strconv.Itoa(id), fmt.Sprintf("container %d", id)
+	name := strconv.Itoa(id)
+	ref := fmt.Sprintf("container %d", id)
 	if c != nil {
-		name, ref = c.Key(), c.Ref()
+		name = c.Key()
+		ref = c.Ref()
 		if c.State == cluster.Sleeping {
 			return api.Errorf(api.CodeConflict, "wake it with 'vzcluster start "+name+"'", "%s is sleeping", ref)
 		}

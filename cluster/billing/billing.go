@@ -120,7 +120,9 @@ func RateOf(c *cluster.Container) Rate {
 	if !c.Waiting() {
 		const mib = 1 << 20
 		need := c.Need()
-		r.RAM, r.CPU, r.Disk = need.RAM/mib, need.MilliCPU, need.Disk/mib
+		r.RAM = need.RAM / mib
+		r.CPU = need.MilliCPU
+		r.Disk = need.Disk / mib
 	}
 	return r
 }

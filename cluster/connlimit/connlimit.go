@@ -114,7 +114,8 @@ func (p *Pool) Add(raw net.Conn) *Conn {
 // charge replaces the group and the memory of c.
 func (p *Pool) charge(c *Conn, g group, memory int) {
 	p.change(c.group, -c.memory)
-	c.group, c.memory = g, memory
+	c.group = g
+	c.memory = memory
 	p.change(g, memory)
 }
 
@@ -152,13 +153,15 @@ func (p *Pool) evict() (evicted []*Conn) {
 // it returns the oldest connection of the heavier kind, silent or not.
 func (p *Pool) victim() *Conn {
 	var heaviest group
-	most, silent := 0, 0
+	most := 0
+	silent := 0
 	for g, memory := range p.groups {
 		if g.silent {
 			silent += memory
 		}
 		if excess := g.excess(memory); excess > most {
-			heaviest, most = g, excess
+			heaviest = g
+			most = excess
 		}
 	}
 	for e := p.conns.Front(); e != nil; e = e.Next() {

@@ -161,15 +161,18 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 		return nil, err
 	}
 	c.Keyring = g.keyring
-	c.ProbeInterval, c.ProbeTimeout = probeInterval, probeTimeout
+	c.ProbeInterval = probeInterval
+	c.ProbeTimeout = probeTimeout
 	c.GossipInterval = probeInterval / 2 // every other round shares its wake-up with a probe
 	c.EnableCompression = false          // it would allocate 64 KiB for each packet, to save a few bytes
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, 2
+	c.SuspicionMult = suspicion
+	c.SuspicionMaxTimeoutMult = 2
 	c.AwarenessMaxMultiplier = 3
 	c.PushPullInterval = 15 * time.Second
 	c.TCPTimeout = 3 * time.Second
 	c.DeadNodeReclaimTime = reclaimAfter
-	c.Delegate, c.Events = &delegate{g}, &events{g}
+	c.Delegate = &delegate{g}
+	c.Events = &events{g}
 	c.LogOutput = newLogWriter(g.cfg.Log)
 	return c, nil
 }

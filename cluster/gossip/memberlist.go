@@ -42,7 +42,8 @@ type logWriter struct {
 func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log, rate.NewLimiter(1, 30)} }
 
 func (w *logWriter) Write(line []byte) (int, error) {
-	level, text := slog.LevelDebug, line
+	level := slog.LevelDebug
+	text := line
 	if _, rest, ok := bytes.Cut(line, []byte("[")); ok {
 		name, message, _ := bytes.Cut(rest, []byte("]"))
 		text = bytes.TrimPrefix(bytes.TrimSpace(message), []byte("memberlist: "))

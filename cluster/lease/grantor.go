@@ -71,7 +71,8 @@ func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply
 		return Reply{View: v}
 	}
 	w := g.waitOf(v)
-	w.until, w.yielded = now+g.duration.Grant(), max(w.yielded, r.Yielded)
+	w.until = now + g.duration.Grant()
+	w.yielded = max(w.yielded, r.Yielded)
 	g.waits[r.ID] = w
 	if !r.Unsynced {
 		w.synced = max(w.synced, r.Yielded)
@@ -118,6 +119,7 @@ func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
 // sync for it. Unlike Due, it commits this host to nothing.
 func (g *Grantor) Waited(now time.Duration, v View) (over, synced bool) {
 	g.Due(now, v, false) // begins the wait
-	w, attempt := g.waitOf(v), v.HA.Failover.Attempt
+	w := g.waitOf(v)
+	attempt := v.HA.Failover.Attempt
 	return w.attempt == attempt && (now >= w.until || w.yielded == attempt), w.synced == attempt
 }

@@ -158,10 +158,15 @@ func (h *Holder) Observe(now time.Duration, v View) {
 
 func (l *Lease) observeFailover(v View) {
 	if l.Ended = max(l.Ended, v.ended()); l.Attempt <= l.Ended {
-		l.Attempt, l.Yielding, l.YieldedAt, l.Refused, l.Unsynced = 0, false, 0, false, false
+		l.Attempt = 0
+		l.Yielding = false
+		l.YieldedAt = 0
+		l.Refused = false
+		l.Unsynced = false
 	}
 	if f := v.HA.Failover; f.Attempt > l.Ended && l.Attempt == 0 {
-		l.Lossy, l.DiskFailed = f.AcceptLoss || f.DiskFailed, f.DiskFailed && !f.Forced
+		l.Lossy = f.AcceptLoss || f.DiskFailed
+		l.DiskFailed = f.DiskFailed && !f.Forced
 		// With a writable shared mount, giving way would get this host switched off.
 		if l.Attempt, l.Yielding = f.Attempt, (f.Forced || f.DiskFailed) && !v.Shared; l.Yielding {
 			l.Expiry = 0
@@ -174,7 +179,8 @@ func (h *Holder) Requests() (all []Request) {
 	for _, l := range h.Leases() {
 		if r := (Request{Claim: l.Claim}); l.active() {
 			if l.YieldedAt != 0 {
-				r.Yielded, r.Unsynced = l.Attempt, l.Unsynced
+				r.Yielded = l.Attempt
+				r.Unsynced = l.Unsynced
 			}
 			all = append(all, r)
 		}
@@ -198,7 +204,8 @@ func (h *Holder) FromQuorum(asked, now time.Duration, v View) {
 	case l == nil || !l.active() || asked < l.Since:
 	case !l.heldBy(h.host, v): // the migration was aborted, or the container was deleted
 		// The claimed generation does not exist then. A takeover may yet create it, on this host.
-		l.Superseded, l.Generation = true, min(l.Generation, v.Generation)
+		l.Superseded = true
+		l.Generation = min(l.Generation, v.Generation)
 	case !v.HA.Failover.Pending():
 		h.renew(l, asked)
 	}
@@ -216,7 +223,8 @@ func (h *Holder) renew(l *Lease, asked time.Duration) bool {
 func (h *Holder) Synced(now time.Duration, id int, attempt uint64, ok bool) {
 	if l := h.leases[id]; l != nil && l.NeedsSync() && l.Attempt == attempt {
 		if l.Refused = !ok && !l.Lossy; !l.Refused {
-			l.YieldedAt, l.Unsynced = now, !ok
+			l.YieldedAt = now
+			l.Unsynced = !ok
 		}
 	}
 }
@@ -224,7 +232,8 @@ func (h *Holder) Synced(now time.Duration, id int, attempt uint64, ok bool) {
 // Skipped is Synced for an owner that has no data to send. The standby then decides by its lag.
 func (h *Holder) Skipped(now time.Duration, id int, attempt uint64) {
 	if l := h.leases[id]; l != nil && l.NeedsSync() && l.Attempt == attempt {
-		l.YieldedAt, l.Unsynced = now, true
+		l.YieldedAt = now
+		l.Unsynced = true
 	}
 }
 

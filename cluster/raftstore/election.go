@@ -37,7 +37,9 @@ func (c Config) stagger() time.Duration { return c.HeartbeatTimeout / 6 }
 // needs up to three times as long, and a voter refuses all candidates until it has noticed.
 func (s *Store) watchLeader() {
 	step := s.cfg.stagger()
-	leader, contact, start := "", s.raft.LastContact(), time.Now()
+	leader := ""
+	contact := s.raft.LastContact()
+	start := time.Now()
 	for wait := time.Duration(0); ; {
 		due := time.Now().Add(wait)
 		select {
@@ -48,16 +50,19 @@ func (s *Store) watchLeader() {
 		late := time.Since(due)
 		name, _ := s.Leader()
 		if last := s.raft.LastContact(); !last.Equal(contact) {
-			contact, start = last, last
+			contact = last
+			start = last
 			s.heardFrom(name)
 		} else if late > step/2 {
 			start = start.Add(late) // this process did not run, so it could not receive anything
 		}
-		silent, timeout := time.Since(start), s.adjustTimeout()
+		silent := time.Since(start)
+		timeout := s.adjustTimeout()
 		if silent >= timeout && leader != "" && leader != s.cfg.Name {
 			s.lost.Store(&lostLeader{leader, contact})
 		}
-		leader, wait = cmp.Or(name, leader), step
+		leader = cmp.Or(name, leader)
+		wait = step
 		// Nothing can be due before the last step of the timeout. The shorter timeout applies after a promotion.
 		quiet := s.cfg.HeartbeatTimeout - step
 		if state := s.raft.State(); state != raft.Follower {
@@ -82,9 +87,11 @@ func (s *Store) adjustTimeout() time.Duration {
 	defer s.reloading.Unlock()
 	c := s.raft.ReloadableConfig()
 	want := c
-	want.HeartbeatTimeout, want.ElectionTimeout = s.cfg.HeartbeatTimeout, s.cfg.ElectionTimeout
+	want.HeartbeatTimeout = s.cfg.HeartbeatTimeout
+	want.ElectionTimeout = s.cfg.ElectionTimeout
 	if lacksVote(s.raft, raft.ServerID(s.cfg.Name)) {
-		want.HeartbeatTimeout, want.ElectionTimeout = 2*want.HeartbeatTimeout, 2*want.ElectionTimeout
+		want.HeartbeatTimeout = 2 * want.HeartbeatTimeout
+		want.ElectionTimeout = 2 * want.ElectionTimeout
 	}
 	if want != c {
 		_ = s.raft.ReloadConfig(want) // it is valid if the configuration was

@@ -27,7 +27,8 @@ import (
 // writes nothing. It returns nil for damage, which Verify reports, and for a log that a replica has open.
 func CheckFormat(dir string) error {
 	h := history{snapshots: readOnlySnapshots{dir: filepath.Join(dir, "snapshots")}, level: cluster.CurrentLevel}
-	path, options := Config{Dir: dir}.logPath(), &bbolt.Options{ReadOnly: true, Timeout: time.Nanosecond}
+	path := Config{Dir: dir}.logPath()
+	options := &bbolt.Options{ReadOnly: true, Timeout: time.Nanosecond}
 	err := withoutPanic(func() error {
 		var end uint64 // 0: only the snapshot is read
 		if withoutPanic(func() error { return verifyPages(path, options) }) == nil {

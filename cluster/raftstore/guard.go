@@ -187,7 +187,8 @@ func (g *Guard) effective() Mark {
 
 // last returns the end of the log. Raft exposes its term only in the statistics.
 func (g *Guard) last() cluster.LogPosition {
-	log, snapshot := g.position("last_log"), g.position("last_snapshot")
+	log := g.position("last_log")
+	snapshot := g.position("last_snapshot")
 	if snapshot.Index > log.Index {
 		return snapshot
 	}

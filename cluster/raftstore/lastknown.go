@@ -147,7 +147,8 @@ func (s *Store) Unconfirmed() (states []*state.State, err error) {
 
 // Committed returns the term and index of the last entry that State is known to include.
 func (s *Store) Committed() (term, index uint64) {
-	at, stats := s.fsm.position(), s.raft.Stats()
+	at := s.fsm.position()
+	stats := s.raft.Stats()
 	if index, _ = strconv.ParseUint(stats["last_snapshot_index"], 10, 64); index <= at.index {
 		return at.term, at.index
 	}

@@ -59,7 +59,8 @@ func (s *Store) member(name string) (Member, bool) {
 // SetMember adds a replica, or changes its address or vote. It works only on the leader, is idempotent, and returns the
 // same errors as Apply.
 func (s *Store) SetMember(name, address string, voter bool) error {
-	id, addr := raft.ServerID(name), raft.ServerAddress(address)
+	id := raft.ServerID(name)
+	addr := raft.ServerAddress(address)
 	m, member := s.member(name)
 	switch {
 	case member && m == Member{name, address, voter}:

@@ -226,7 +226,8 @@ func (s *Store) relay(notify <-chan bool) {
 		var out chan<- bool
 		var next bool
 		if len(queue) > 0 {
-			out, next = s.leader, queue[0]
+			out = s.leader
+			next = queue[0]
 		}
 		select {
 		case leads := <-notify:

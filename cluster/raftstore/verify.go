@@ -184,7 +184,8 @@ type pageWalk struct {
 
 // page checks a page and the pages below it. Their keys must be at least low, and less than high unless that is nil.
 func (w pageWalk) page(id uint64, low, high []byte) error {
-	order, pages := binary.NativeEndian, uint64(len(w.file))/w.size
+	order := binary.NativeEndian
+	pages := uint64(len(w.file)) / w.size
 	if id >= pages || order.Uint64(w.file[id*w.size:]) != id {
 		return fmt.Errorf("page %d is invalid", id)
 	}
@@ -200,7 +201,8 @@ func (w pageWalk) page(id uint64, low, high []byte) error {
 
 func (w pageWalk) node(p, low, high []byte) error {
 	order := binary.NativeEndian
-	kind, count := order.Uint16(p[8:]), int(order.Uint16(p[10:]))
+	kind := order.Uint16(p[8:])
+	count := int(order.Uint16(p[10:]))
 	if kind != leafPage && (kind != branchPage || count == 0) {
 		return errors.New("a page has an invalid type")
 	}

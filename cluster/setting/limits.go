@@ -34,7 +34,8 @@ func FormatLimits(values cluster.Values) map[string]string {
 // MergeDefaults returns a project's defaults with changes in the text form, by key or name. An empty text removes one.
 // Errors match cluster.ErrInvalid.
 func MergeDefaults(old cluster.Values, changes map[string]string) (cluster.Values, error) {
-	values, limits := cluster.Values{}, In(cluster.Limits{})
+	values := cluster.Values{}
+	limits := In(cluster.Limits{})
 	maps.Copy(values, old)
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		s := Find(name)

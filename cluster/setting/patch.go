@@ -111,7 +111,8 @@ func (p Patch) Values(old *cluster.Spec) (cluster.Values, error) {
 // resolveHA sets the RPO and the maximum lag in values, because the RPO also says whether high availability is on.
 func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
 	on := Get[bool](p, "ha") || p["ha"] == nil && old.HighlyAvailable()
-	rpo, lag := next.RPOMS, next.MaxLagMS
+	rpo := next.RPOMS
+	lag := next.MaxLagMS
 	if p["rpo"] == nil {
 		rpo = cmp.Or(rpo, cluster.DefaultRPOMS)
 	}
@@ -123,7 +124,8 @@ func (p Patch) resolveHA(old, next *cluster.Spec, values cluster.Values) error {
 		return cluster.Refuse(cluster.ErrInvalid,
 			"a maximum lag applies only to a highly available container; use --ha together with --max-lag")
 	case !on:
-		rpo, lag = 0, 0
+		rpo = 0
+		lag = 0
 	case rpo.Duration() < cluster.MinRPO || rpo.Duration() > cluster.MaxRPO:
 		return cluster.Refuse(cluster.ErrInvalid, "invalid RPO of %d ms; use a value from 1s to 24h", rpo)
 	case lag < 0 || lag.Duration() > cluster.MaxLagLimit:

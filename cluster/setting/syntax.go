@@ -161,7 +161,9 @@ func ParseFirewall(rules []string) (*cluster.Firewall, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.Action, r.Out, r.Peer = words[0], out, strings.Join(words[2:], "")
+		r.Action = words[0]
+		r.Out = out
+		r.Peer = strings.Join(words[2:], "")
 		f.Rules = append(f.Rules, r)
 	}
 	return f, f.Check()

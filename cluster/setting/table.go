@@ -37,12 +37,18 @@ var table = sync.OnceValue(func() []*Setting {
 		nothing = "nothing"     // replaces an empty word with one that the cluster rejects
 	)
 	operator := func(action string) Access { return Access{ClusterScope, action} }
-	project, placement, ha :=
-		Access{Scope: ProjectScope}, operator("set placement rules"), operator("change high availability")
+	project := Access{Scope: ProjectScope}
+	placement := operator("set placement rules")
+	ha := operator("change high availability")
 
-	amount, sizeLimit, diskRate := size(AddToSize, ""), size(AddToLimit, ""), size(AddToLimit, "/s")
-	count, integer, boolean := number(checkCount), number[int](nil), scalar("boolean", parseBool, strconv.FormatBool)
-	plain, optional := text[string]("", nil), text[string]("none", nil)
+	amount := size(AddToSize, "")
+	sizeLimit := size(AddToLimit, "")
+	diskRate := size(AddToLimit, "/s")
+	count := number(checkCount)
+	integer := number[int](nil)
+	boolean := scalar("boolean", parseBool, strconv.FormatBool)
+	plain := text[string]("", nil)
+	optional := text[string]("none", nil)
 	ranges := scalar("text", parseRanges, func(list string) string { return cmp.Or(list, "none") })
 	addresses := list("list", parseAddresses, slices.Clone)
 	ports := each("ports", cluster.ParsePublishedPort, cluster.PublishedPort.String)
@@ -168,7 +174,10 @@ var table = sync.OnceValue(func() []*Setting {
 			NewHelp: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6, dhcp or none " +
 				"(default: auto)",
 			get: func(s *cluster.Spec) any { return strings.Join(s.AllNICs()[0].AddressRequest(), ",") },
-			add: adds(func(s *cluster.Spec, ip string) { s.Addresses, s.DHCP = splitIP(ip), false }),
+			add: adds(func(s *cluster.Spec, ip string) {
+				s.Addresses = splitIP(ip)
+				s.DHCP = false
+			}),
 		},
 		{
 			Key: "ip_add", Kind: addresses, Group: Network, Access: project, Edit: true,

@@ -87,7 +87,8 @@ func (c SetTOTP) apply(s *State) (any, error) {
 	case c.Seed != "" && u.Secrets.TOTP != "":
 		return nil, cluster.Refuse(cluster.ErrConflict, "user %s already has TOTP; turn it off first", c.User)
 	case c.Seed != "":
-		u.Secrets.TOTP, u.Secrets.TOTPStep = c.Seed, 0
+		u.Secrets.TOTP = c.Seed
+		u.Secrets.TOTPStep = 0
 	}
 	if c.Proof != nil {
 		if err := c.Proof.useCode(&u); err != nil {
@@ -123,7 +124,8 @@ func (s *State) logIn(u cluster.User, t cluster.APIToken, method cluster.LoginMe
 	if _, err := s.putUser(u); err != nil {
 		return nil, err
 	}
-	t.User, t.Login = u.Name, cluster.Login{Until: t.Expires, Method: method}
+	t.User = u.Name
+	t.Login = cluster.Login{Until: t.Expires, Method: method}
 	return s.putLogin(t, cluster.MaxSessions)
 }
 
@@ -135,7 +137,8 @@ type AddOwnToken struct {
 }
 
 func (c AddOwnToken) apply(s *State) (any, error) {
-	t, creator := c.Token, s.Credential(c.Creator)
+	t := c.Token
+	creator := s.Credential(c.Creator)
 	if !creator.Token.Expires.After(t.Created) || creator.Token.Login.Local {
 		return nil, cluster.Refuse(cluster.ErrToken, "your login has ended; log in again")
 	}

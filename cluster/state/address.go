@@ -148,8 +148,12 @@ func (s *State) allocate(ct *cluster.Container, ip string) (err error) {
 	if ct.Network, err = s.networkFor(ct.Project, ct.Network); err != nil {
 		return err
 	}
-	mac, wanted, publish := ct.MAC, ct.NICs, ct.Ports
-	ct.MAC, ct.NICs, ct.Ports = "", nil, nil
+	mac := ct.MAC
+	wanted := ct.NICs
+	publish := ct.Ports
+	ct.MAC = ""
+	ct.NICs = nil
+	ct.Ports = nil
 	if ct.MAC, err = s.chooseMAC(ct, 0, mac); err != nil {
 		return err
 	}

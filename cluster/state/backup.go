@@ -58,7 +58,8 @@ func (c AddBackupTarget) apply(s *State) (any, error) {
 	for _, o := range s.Backups().Targets() {
 		switch {
 		case o.Name == t.Name && o.Repository == t.Repository:
-			t.Created, t.Damaged = o.Created, o.Damaged
+			t.Created = o.Created
+			t.Damaged = o.Damaged
 		case o.Name == t.Name:
 			return nil, cluster.Refuse(cluster.ErrConflict,
 				"backup target %q already exists; choose another name", t.Name)
@@ -112,17 +113,20 @@ func (b Backups) describe(c *cluster.Container) cluster.Backup {
 // Manifest returns the manifest for an operation of kind OpBackup, which shows the instant at. Call it while the
 // operation locks its container. It returns nil if the container no longer exists.
 func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest {
-	s, m := b.s, &cluster.Manifest{Version: formatversion.First}
+	s := b.s
+	m := &cluster.Manifest{Version: formatversion.First}
 	if op.Container == 0 {
 		b.addCluster(m)
 	} else if c := s.Container(op.Container); c != nil {
 		r := s.ContainerRecord(c)
 		m.Backup, m.Container, m.Running = b.describe(c), r.Settings, c.WantsToRun()
-		m.Container.Snapshots, m.Container.Placement = nil, ""
+		m.Container.Snapshots = nil
+		m.Container.Placement = ""
 		m.Projects = []cluster.Project{*s.Project(c.Project)}
 		if t := s.TemplateOf(c, c.Digest); t != nil {
 			m.Template = new(*t)
-			m.Template.Hosts, m.Template.Bundle = nil, ""
+			m.Template.Hosts = nil
+			m.Template.Bundle = ""
 		}
 		for _, v := range r.Volumes {
 			if !slices.Contains(m.Volumes, v) {
@@ -137,7 +141,8 @@ func (b Backups) Manifest(op *cluster.Operation, at time.Time) *cluster.Manifest
 	} else {
 		return nil
 	}
-	m.Backup.Time, m.Backup.Schedule = at.UTC(), op.Backup.Schedule
+	m.Backup.Time = at.UTC()
+	m.Backup.Schedule = op.Backup.Schedule
 	if level := cluster.LevelOf(m); level > cluster.FirstLevel {
 		m.Level = level
 	}

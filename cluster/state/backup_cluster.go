@@ -95,7 +95,8 @@ func (r restorer) addVolumes(m *cluster.Manifest) error {
 			continue
 		}
 		if v.Managed() {
-			v.Source, v.Host = v.Name+"."+r.op.ID+strconv.Itoa(len(r.s.volumes)), ""
+			v.Source = v.Name + "." + r.op.ID + strconv.Itoa(len(r.s.volumes))
+			v.Host = ""
 		}
 		if _, err := (AddVolume{Volume: v}).apply(r.s); err != nil {
 			r.note("volume %s was not restored: %v", v.Key(), err)
@@ -163,7 +164,8 @@ func (r restorer) addSchedules(m *cluster.Manifest) error {
 			if p.Target != old.Name || b.Schedule(p.Name) != nil {
 				continue
 			}
-			p.Target, p.Created = b.Targets()[i].Name, r.op.Started
+			p.Target = b.Targets()[i].Name
+			p.Created = r.op.Started
 			if _, err := (AddBackupSchedule{Schedule: p}).apply(r.s); err != nil {
 				return err
 			}

@@ -33,8 +33,10 @@ func (b Backups) HasTurn(op *cluster.Operation) bool {
 
 // editOperation returns a copy of an operation whose job and items may be changed.
 func editOperation(o *cluster.Operation) *cluster.Operation {
-	op, job := *o, *o.Backup
-	job.Items, job.Notes = slices.Clone(job.Items), slices.Clip(job.Notes)
+	op := *o
+	job := *o.Backup
+	job.Items = slices.Clone(job.Items)
+	job.Notes = slices.Clip(job.Notes)
 	op.Backup = &job
 	return &op
 }
@@ -98,13 +100,19 @@ func (b Backups) record(op *cluster.Operation) {
 	b.changeSchedule(job.Schedule, func(st *cluster.ScheduleStatus) {
 		switch {
 		case op.Kind == cluster.OpPrune:
-			st.PruneDue, st.Error = false, cmp.Or(st.Error, op.Error)
+			st.PruneDue = false
+			st.Error = cmp.Or(st.Error, op.Error)
 		case !op.Final():
-			st.Started, st.Operation = op.Started, op.ID
+			st.Started = op.Started
+			st.Operation = op.ID
 		case op.Status == cluster.OpDone:
-			st.Succeeded, st.Overdue, st.Error, st.PruneDue = op.Ended, false, "", true
+			st.Succeeded = op.Ended
+			st.Overdue = false
+			st.Error = ""
+			st.PruneDue = true
 		default:
-			st.Error, st.PruneDue = op.Error, true
+			st.Error = op.Error
+			st.PruneDue = true
 		}
 	})
 }
@@ -232,13 +240,18 @@ func (c EndBackup) apply(s *State) (any, error) {
 	if c.Error == "" && (old.Kind == cluster.OpRestore || old.HasItems()) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a %s can only be ended with an error", old.Kind)
 	}
-	b, op := s.Backups(), editOperation(old)
-	op.Status, op.Error, op.Ended = cluster.OpDone, c.Error, c.At
+	b := s.Backups()
+	op := editOperation(old)
+	op.Status = cluster.OpDone
+	op.Error = c.Error
+	op.Ended = c.At
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
 	}
 	job := op.Backup
-	job.ID, job.Result, job.Notes = cmp.Or(c.ID, job.ID), c.Result, append(job.Notes, c.Notes...)
+	job.ID = cmp.Or(c.ID, job.ID)
+	job.Result = c.Result
+	job.Notes = append(job.Notes, c.Notes...)
 	if op.Kind == cluster.OpRestore {
 		b.discardRestored(op)
 	}
@@ -298,7 +311,8 @@ func (b Backups) endTask(old *cluster.Operation, end EndTask) (any, error) {
 		b.s.unlock(old, func(*cluster.Container) {})
 	case old.Status == cluster.OpRunning:
 		op := editOperation(old)
-		op.Status, op.Backup.Notes = cluster.OpCommitted, append(op.Backup.Notes, end.Notes...)
+		op.Status = cluster.OpCommitted
+		op.Backup.Notes = append(op.Backup.Notes, end.Notes...)
 		b.record(op)
 	}
 	return b.s.operations[old.ID], nil
@@ -322,7 +336,8 @@ func (c SkipBackupItem) apply(s *State) (any, error) {
 	}
 	item := parent.Backup.Items[c.Item]
 	if item.Status, item.Error = cluster.OpFailed, c.Error; c.Error == "" {
-		item.Status, item.Notes = cluster.OpDone, []string{c.Note}
+		item.Status = cluster.OpDone
+		item.Notes = []string{c.Note}
 	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == cluster.OpBackupMany {
 		b.setStatus(&cluster.Operation{Container: ct.ID, Error: c.Error, Started: c.At, Ended: c.At})
 		s.reported = append(s.reported, ct.NewEvent(cluster.TypeBackupFailed, "was not backed up", c.Error))
@@ -345,31 +360,38 @@ func backupEvents(op *cluster.Operation) []cluster.TimelineEvent {
 	var done, failed string
 	switch {
 	case op.Kind == cluster.OpRestore:
-		e.Type, done, failed = cluster.TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"),
-			"was not restored from backup "+cmp.Or(job.ID, "file")
+		e.Type = cluster.TypeBackupRestored
+		done = "was restored from backup " + cmp.Or(job.ID, "file")
+		failed = "was not restored from backup " + cmp.Or(job.ID, "file")
 	case op.Kind == cluster.OpRestoreCluster:
-		e.Type, done, failed = cluster.TypeBackupRestored, "the cluster was restored from backup "+job.ID,
-			"the cluster was not restored completely from backup "+job.ID
+		e.Type = cluster.TypeBackupRestored
+		done = "the cluster was restored from backup " + job.ID
+		failed = "the cluster was not restored completely from backup " + job.ID
 	case op.Kind == cluster.OpBackup && job.Target == "":
-		done, failed = "was exported to a file", "was not exported to a file"
+		done = "was exported to a file"
+		failed = "was not exported to a file"
 	case op.Kind == cluster.OpBackup && op.Container != 0:
-		done, failed = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID), "was not backed up"
+		done = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID)
+		failed = "was not backed up"
 	case op.Kind == cluster.OpBackup:
-		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target,
-			job.ID), "the cluster's state was not backed up"
+		done = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target,
+			job.ID)
+		failed = "the cluster's state was not backed up"
 	case op.Kind == cluster.OpVerify:
-		done, failed = "backup target "+job.Target+" was verified",
-			"the verification of backup target "+job.Target+" failed"
+		done = "backup target " + job.Target + " was verified"
+		failed = "the verification of backup target " + job.Target + " failed"
 	case op.Kind == cluster.OpPrune:
-		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target,
-			job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
+		done = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target,
+			job.Result.Backups)
+		failed = "the pruning of backup target " + job.Target + " failed"
 	case job.Schedule != "" && op.Status != cluster.OpDone:
 		failed = "a run of schedule " + job.Schedule + " failed"
 	default: // each item has its own event
 		return nil
 	}
 	if e.Message = done; op.Status != cluster.OpDone {
-		e.Type, e.Message = cluster.TypeBackupFailed, failed
+		e.Type = cluster.TypeBackupFailed
+		e.Message = failed
 	}
 	return []cluster.TimelineEvent{e}
 }

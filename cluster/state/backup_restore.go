@@ -142,7 +142,8 @@ func (c BeginRestore) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, original := restorer{s, op}, c.Original(s)
+	r := restorer{s, op}
+	original := c.Original(s)
 	if err := cmp.Or(cluster.CheckName("container", c.Name()), c.checkOriginal(s, original),
 		c.addProject(r)); err != nil {
 		return nil, err
@@ -152,8 +153,10 @@ func (c BeginRestore) apply(s *State) (any, error) {
 		return nil, err
 	}
 	c.addTemplate(s, &ct)
-	ports, ip := ct.Ports, c.requestAddresses(r, &ct, original)
-	ct.Ports, ct.FilterExceptions = nil, cluster.FilterExceptions{}
+	ports := ct.Ports
+	ip := c.requestAddresses(r, &ct, original)
+	ct.Ports = nil
+	ct.FilterExceptions = cluster.FilterExceptions{}
 	// Capacity and quotas are checked as they will be afterwards, so that a full host or project can restore in place.
 	after := s.withTrashed(original, op.Started)
 	if err := cmp.Or(ct.Scripts.Check(), s.MountVolumes(&ct), after.checkFits(ct.Host, &ct),
@@ -161,9 +164,13 @@ func (c BeginRestore) apply(s *State) (any, error) {
 		return nil, err
 	}
 	placed := ct
-	placed.Host, placed.Placement, placed.Detail, placed.Operation = c.Options.Host, ct.Detail, "", op.ID
+	placed.Host = c.Options.Host
+	placed.Placement = ct.Detail
+	placed.Detail = ""
+	placed.Operation = op.ID
 	if !c.IsCopy() {
-		placed.Origin, placed.RestoredFrom = c.Manifest.Container.Lineage(), op.Backup.ID
+		placed.Origin = c.Manifest.Container.Lineage()
+		placed.RestoredFrom = op.Backup.ID
 		c.keepMACs(r, &placed, original)
 	}
 	if original == nil {
@@ -177,7 +184,10 @@ func (c BeginRestore) apply(s *State) (any, error) {
 			return nil, err
 		}
 	}
-	op.Container, op.From, op.Generation, op.Task.Digest = placed.ID, placed.Host, placed.Generation, placed.Digest
+	op.Container = placed.ID
+	op.From = placed.Host
+	op.Generation = placed.Generation
+	op.Task.Digest = placed.Digest
 	op.Backup.Project, op.Backup.Name = cluster.ProjectName(placed.Project), cluster.Qualify(placed.Project, c.Name())
 	s.Backups().record(op)
 	return op, nil
@@ -231,14 +241,23 @@ func (c *BeginRestore) addProject(r restorer) error {
 
 // settings returns the record to create, and plans the end of the restore.
 func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster.Container {
-	old, o := c.Manifest.Container, c.Options
+	old := c.Manifest.Container
+	o := c.Options
 	ct := *old
 	ct.Name, ct.Project, ct.Host, ct.Created = c.Name(), c.Project(), o.Host, r.op.Started
-	ct.HA, ct.RPOMS, ct.MaxLagMS = cluster.HA{}, 0, 0
-	ct.Desired, ct.State, ct.Placement =
-		cluster.WantStopped, cluster.Stopped, "restored from backup "+cmp.Or(r.op.Backup.ID, "file")
-	ct.Preflight, ct.GraceMS, ct.DNSSerial = nil, 0, 0
-	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass, ct.Sleep = 0, 0, "", cluster.SleepStatus{}
+	ct.HA = cluster.HA{}
+	ct.RPOMS = 0
+	ct.MaxLagMS = 0
+	ct.Desired = cluster.WantStopped
+	ct.State = cluster.Stopped
+	ct.Placement = "restored from backup " + cmp.Or(r.op.Backup.ID, "file")
+	ct.Preflight = nil
+	ct.GraceMS = 0
+	ct.DNSSerial = 0
+	ct.FormerSpace = 0
+	ct.SavedMemory = 0
+	ct.SavedCPUClass = ""
+	ct.Sleep = cluster.SleepStatus{}
 	plan := &cluster.RestorePlan{
 		Start: c.Manifest.Running && !c.IsCopy(), RPOMS: int64(old.RPOMS), MaxLagMS: int64(old.MaxLagMS),
 		Template: c.keepsTemplate(),
@@ -251,7 +270,9 @@ func (c *BeginRestore) settings(r restorer, original *cluster.Container) cluster
 		ct.ID = 0
 	}
 	if original != nil {
-		ct.Name, plan.Original, plan.OriginalCreated = r.derive(ct.Name, "restore"), original.ID, original.Created
+		ct.Name = r.derive(ct.Name, "restore")
+		plan.Original = original.ID
+		plan.OriginalCreated = original.Created
 		plan.Grants = grantsOf(original)
 		plan.Start = plan.Start || original.WantsToRun()
 		ct.Disabled = ct.Disabled || original.Disabled
@@ -325,7 +346,9 @@ func (c *BeginRestore) addNetworks(r restorer, ct *cluster.Container) error {
 			r.note("network %s was created", nic.Network)
 		}
 	}
-	ct.Network, ct.Addresses, ct.NICs = nics[0].Network, nics[0].Addresses, nics[1:]
+	ct.Network = nics[0].Network
+	ct.Addresses = nics[0].Addresses
+	ct.NICs = nics[1:]
 	ct.Spec = ct.WithoutMACs() // see keepMACs
 	return nil
 }
@@ -356,7 +379,9 @@ func (c *BeginRestore) requestAddresses(r restorer, ct, original *cluster.Contai
 		}
 		nics[i].Network, nics[i].DHCP = cluster.ExactNetwork(nic.Network), false
 	}
-	ct.Network, ct.Addresses, ct.NICs = nics[0].Network, nil, nics[1:]
+	ct.Network = nics[0].Network
+	ct.Addresses = nil
+	ct.NICs = nics[1:]
 	return strings.Join(nics[0].Addresses, ",")
 }
 
@@ -382,7 +407,8 @@ func (c *BeginRestore) keepMACs(r restorer, ct, original *cluster.Container) {
 // compare publishes the former ports of a container that replaces none, and notes what has changed.
 func (c *BeginRestore) compare(r restorer, ct *cluster.Container, ports []cluster.PublishedPort) {
 	old := c.Manifest.Container
-	was, is := staticAddresses(old), ct.BareAddresses()
+	was := staticAddresses(old)
+	is := ct.BareAddresses()
 	if !c.IsCopy() && ct.ID != old.ID {
 		r.note("its CTID is %d instead of %d", ct.ID, old.ID)
 	}
@@ -414,9 +440,11 @@ func (c *BeginRestore) addTemplate(s *State, ct *cluster.Container) {
 	if !c.keepsTemplate() || t.Project != "" {
 		t.Project = ct.Project
 	}
-	t.Hosts, t.Bundle = nil, ""
+	t.Hosts = nil
+	t.Bundle = ""
 	if known := s.TemplateByDigest(t.Digest); known != nil {
-		t.Hosts, t.Bundle = known.Hosts, known.Bundle
+		t.Hosts = known.Hosts
+		t.Bundle = known.Bundle
 	}
 	if s.TemplateOf(ct, t.Digest) == nil {
 		put(s, &s.replaced, replacedKey(&t), &t)
@@ -433,7 +461,8 @@ func (c *BeginRestore) addVolumes(r restorer, ct, original *cluster.Container) e
 	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts),
 		func(m cluster.Mount) bool { return slices.Contains(c.Options.Unbind, m.Path) })
 	later := map[int]cluster.Mount{}
-	r.op.Backup.Volumes, r.op.Backup.Restore.Later = map[string]string{}, later
+	r.op.Backup.Volumes = map[string]string{}
+	r.op.Backup.Restore.Later = later
 	for i, m := range ct.Mounts {
 		at := slices.IndexFunc(c.Manifest.Volumes, func(v cluster.Volume) bool { return v.Name == m.Volume })
 		var err error
@@ -548,9 +577,15 @@ func (b Backups) discardRestored(op *cluster.Operation) {
 	s := b.s
 	s.unlock(op, func(ct *cluster.Container) {
 		ct.Name = restorer{s, op}.derive(ct.Name, "failed")
-		ct.Mounts, ct.MAC, ct.Addresses, ct.NICs, ct.Ports = nil, "", []string{}, nil, nil
-		ct.MAC, ct.DHCP = s.assignMAC(ct, 0), false
-		ct.Desired, ct.Epoch = cluster.WantDestroyed, ct.Epoch+1
+		ct.Mounts = nil
+		ct.MAC = ""
+		ct.Addresses = []string{}
+		ct.NICs = nil
+		ct.Ports = nil
+		ct.MAC = s.assignMAC(ct, 0)
+		ct.DHCP = false
+		ct.Desired = cluster.WantDestroyed
+		ct.Epoch = ct.Epoch + 1
 	})
 	for _, name := range slices.Sorted(maps.Values(op.Backup.Volumes)) {
 		// It stays if another container has mounted it.
@@ -574,11 +609,14 @@ func (c FinishRestore) apply(s *State) (any, error) {
 	if err != nil || old.Status != cluster.OpCommitted {
 		return old, err
 	}
-	op, plan := editOperation(old), *old.Backup.Restore
+	op := editOperation(old)
+	plan := *old.Backup.Restore
 	op.Backup.Restore = &plan
 	r := restorer{s, op}
 	if ct := s.Container(op.Container); ct == nil || ct.Operation != op.ID {
-		op.Status, op.Ended, op.Error = cluster.OpFailed, c.At, "host "+op.From+" was removed"
+		op.Status = cluster.OpFailed
+		op.Ended = c.At
+		op.Error = "host " + op.From + " was removed"
 		s.Backups().record(op)
 		return op, nil
 	}
@@ -616,14 +654,16 @@ func (c FinishRestore) apply(s *State) (any, error) {
 			original.Ref(), original.Host)
 	}
 	s.unlock(op, func(ct *cluster.Container) { r.release(ct, plan) })
-	op.Status, op.Ended = cluster.OpDone, c.At
+	op.Status = cluster.OpDone
+	op.Ended = c.At
 	s.Backups().record(op)
 	return op, nil
 }
 
 // release applies the settings that must wait for the data.
 func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
-	s, mounted := r.s, *ct
+	s := r.s
+	mounted := *ct
 	for _, i := range slices.Sorted(maps.Keys(plan.Later)) {
 		mounted.Mounts = slices.Insert(slices.Clone(mounted.Mounts), i, plan.Later[i])
 	}
@@ -636,11 +676,14 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 	if plan.Start && ct.Disabled {
 		r.note("it was not started, because it is disabled")
 	} else if plan.Start {
-		ct.Desired, ct.Epoch = cluster.WantRunning, ct.Epoch+1
+		ct.Desired = cluster.WantRunning
+		ct.Epoch = ct.Epoch + 1
 	}
-	ct.RPOMS, ct.MaxLagMS = cluster.Millis(plan.RPOMS), cluster.Millis(plan.MaxLagMS)
+	ct.RPOMS = cluster.Millis(plan.RPOMS)
+	ct.MaxLagMS = cluster.Millis(plan.MaxLagMS)
 	if err := s.CheckHA(ct); err != nil {
-		ct.RPOMS, ct.MaxLagMS = 0, 0
+		ct.RPOMS = 0
+		ct.MaxLagMS = 0
 		r.note("it is not highly available: %v", err)
 	}
 	if t := s.TemplateOf(ct, ct.Digest); plan.Template && t != nil && s.templates[t.Key()] == nil && len(t.Hosts) > 0 {
@@ -650,7 +693,8 @@ func (r restorer) release(ct *cluster.Container, plan cluster.RestorePlan) {
 
 // swap moves the original, which may be nil by now, to the trash, and gives its identity to the restored container.
 func (r restorer) swap(original *cluster.Container, at time.Time) error {
-	s, job := r.s, r.op.Backup
+	s := r.s
+	job := r.op.Backup
 	var had cluster.Container
 	if original != nil {
 		if had = *original; original.Desired != cluster.WantDestroyed {
@@ -659,7 +703,8 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 			}
 			if trashed := s.Container(had.ID); trashed != nil {
 				replaced := *trashed
-				replaced.Replaced, replaced.FilterExceptions = true, cluster.FilterExceptions{}
+				replaced.Replaced = true
+				replaced.FilterExceptions = cluster.FilterExceptions{}
 				s.putContainer(&replaced)
 				r.note("the replaced container is in the trash with CTID %d", had.ID)
 			}
@@ -687,8 +732,8 @@ func (r restorer) swap(original *cluster.Container, at time.Time) error {
 		*s = before
 	}
 	for _, name := range slices.Sorted(maps.Keys(job.Volumes)) {
-		restored, old := s.volumes[cluster.Qualify(job.Project, job.Volumes[name])],
-			s.volumes[cluster.Qualify(job.Project, name)]
+		restored := s.volumes[cluster.Qualify(job.Project, job.Volumes[name])]
+		old := s.volumes[cluster.Qualify(job.Project, name)]
 		if restored == old {
 			continue
 		}
@@ -729,7 +774,8 @@ func (r restorer) setAddresses(id int, request func(cluster.NIC) []string) {
 		}
 		ct := *r.s.Container(id)
 		ip := strings.Join(request(nic), ",")
-		nic.Addresses, nic.DHCP = []string{}, false
+		nic.Addresses = []string{}
+		nic.DHCP = false
 		if granted, err := r.s.requestAddresses(&ct, nic, ip); err == nil {
 			nic = granted
 		}

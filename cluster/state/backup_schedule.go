@@ -42,7 +42,8 @@ func (c AddBackupSchedule) apply(s *State) (any, error) {
 	if err := cmp.Or(err, s.checkNewSchedule(&p.Schedule, s.backupSchedules[p.Name] != nil)); err != nil {
 		return nil, err
 	}
-	p.Target, p.Status = t.Name, cluster.ScheduleStatus{}
+	p.Target = t.Name
+	p.Status = cluster.ScheduleStatus{}
 	put(s, &s.backupSchedules, p.Name, &p)
 	return &p, nil
 }

@@ -66,9 +66,14 @@ func (c BeginRotation) apply(s *State) (any, error) {
 	}
 	s.changeSettings(func(set *cluster.Settings) {
 		t := &set.Trust
-		set.CACert, set.CAKey, t.OtherGossipKey = c.CACert, c.CAKey, c.GossipKey
-		t.Version, t.Rotations, t.Rotated, t.Phase, t.Due =
-			t.Version+1, t.Rotations+1, c.At, cluster.RotationDistribute, false
+		set.CACert = c.CACert
+		set.CAKey = c.CAKey
+		t.OtherGossipKey = c.GossipKey
+		t.Version = t.Version + 1
+		t.Rotations = t.Rotations + 1
+		t.Rotated = c.At
+		t.Phase = cluster.RotationDistribute
+		t.Due = false
 	})
 	for _, old := range s.Tokens() {
 		if old.UsedBy == "" && old.Expires.After(c.At) {
@@ -95,7 +100,8 @@ func (c AdvanceRotation) apply(s *State) (any, error) {
 		if t.Version++; t.Phase == cluster.RotationDistribute {
 			t.Phase, set.GossipKey, t.OtherGossipKey = cluster.RotationSwitch, t.OtherGossipKey, set.GossipKey
 		} else {
-			t.Phase, t.OtherGossipKey = cluster.RotationDone, nil
+			t.Phase = cluster.RotationDone
+			t.OtherGossipKey = nil
 		}
 	})
 	return nil, nil
@@ -132,6 +138,9 @@ func (c InstallCertificate) apply(s *State) (any, error) {
 	case len(c.Cert) == 0 && len(s.Trust().InstalledCert) == 0:
 		return nil, cluster.Refuse(cluster.ErrNotFound, "no certificate is installed; see 'vzcluster cert status'")
 	}
-	s.changeSettings(func(set *cluster.Settings) { set.Trust.InstalledCert, set.Trust.InstalledKey = c.Cert, c.Key })
+	s.changeSettings(func(set *cluster.Settings) {
+		set.Trust.InstalledCert = c.Cert
+		set.Trust.InstalledKey = c.Key
+	})
 	return nil, nil
 }

@@ -217,13 +217,15 @@ func Decode(entry []byte) (Command, error) {
 	if len(entry) < 2 {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a log entry of %d bytes is too short for a command", len(entry))
 	}
-	kind, body := Kind(binary.BigEndian.Uint16(entry)), entry[2:]
+	kind := Kind(binary.BigEndian.Uint16(entry))
+	body := entry[2:]
 	t, known := commandTypes[kind]
 	if !known {
 		return nil, cluster.Refuse(cluster.ErrNewer,
 			"command %d is not known to this version; upgrade this host's agent", kind)
 	}
-	c, d := reflect.New(t), json.NewDecoder(bytes.NewReader(body))
+	c := reflect.New(t)
+	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(c.Interface()); cluster.IsUnknownField(err) {
 		return nil, cluster.Refuse(cluster.ErrNewer,

@@ -76,7 +76,8 @@ func (s *State) resolveTemplate(ct *cluster.Container) error {
 		}
 		return cluster.ErrNoTemplate(name)
 	}
-	ct.Template, ct.Digest = t.Name, t.Digest
+	ct.Template = t.Name
+	ct.Digest = t.Digest
 	return nil
 }
 
@@ -271,8 +272,12 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		return old, nil
 	}
 	ct := *old
-	ct.FormerSpace, ct.SavedMemory, ct.SavedCPUClass = former, memory, c.SavedCPUClass
-	ct.State, ct.Detail, ct.Lost = c.State, c.Detail, lost
+	ct.FormerSpace = former
+	ct.SavedMemory = memory
+	ct.SavedCPUClass = c.SavedCPUClass
+	ct.State = c.State
+	ct.Detail = c.Detail
+	ct.Lost = lost
 	if c.State != cluster.Running {
 		ct.Preflight = nil
 	}
@@ -426,7 +431,8 @@ func (c ReportPreflight) apply(s *State) (any, error) {
 				"the description of a blocker of container %d is too long", c.ID)
 		}
 	}
-	ct, v := *old, c.Result
+	ct := *old
+	v := c.Result
 	v.Blockers = append(slices.Clip(v.Blockers), old.Preflight.Failures()...)
 	if old.State != cluster.Running || old.Preflight != nil && reflect.DeepEqual(*old.Preflight, v) {
 		return old, nil

@@ -48,7 +48,8 @@ func (c CreateContainers) apply(s *State) (any, error) {
 	if len(parts) == 0 {
 		parts = slices.Repeat([]int{1}, len(c.Items))
 	}
-	out, from := make([]Created, len(c.Items)), 0
+	out := make([]Created, len(c.Items))
+	from := 0
 	for part, n := range parts {
 		if n < 1 || n > len(c.Items)-from {
 			return nil, cluster.Refuse(cluster.ErrInvalid, "the part sizes do not match the batch of %d containers",
@@ -81,7 +82,11 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 				len(c.Specs))
 		}
 		ct := c.Specs[item.Spec]
-		ct.ID, ct.Name, ct.Host, ct.Placement, ct.Created = item.ID, item.Name, item.Host, item.Why, c.At
+		ct.ID = item.ID
+		ct.Name = item.Name
+		ct.Host = item.Host
+		ct.Placement = item.Why
+		ct.Created = c.At
 		if item.Hostname != "" {
 			ct.Hostname = item.Hostname
 		}
@@ -168,23 +173,40 @@ func (s *State) create(ct *cluster.Container, ip string, waits bool) error {
 		return cluster.Refuse(cluster.ErrInvalid, "the desired state of a new container must be %s or %s, not %q",
 			cluster.WantRunning, cluster.WantStopped, ct.Desired)
 	}
-	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
-	ct.Snapshots, ct.Trashed, ct.HA, ct.DHCPLeases = nil, time.Time{}, cluster.HA{}, nil
-	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick, ct.Backup = false, "", 0, cluster.BackupStatus{}
-	ct.Replaced, ct.Origin, ct.RestoredFrom, ct.DiskFault = false, cluster.Origin{}, "", nil
-	ct.NextRootLogin, ct.Held = cluster.RootLogin{}, ""
+	ct.Detail = ""
+	ct.Operation = ""
+	ct.Restarted = 0
+	ct.Lost = ""
+	ct.History = nil
+	ct.Snapshots = nil
+	ct.Trashed = time.Time{}
+	ct.HA = cluster.HA{}
+	ct.DHCPLeases = nil
+	ct.HasLayer = false
+	ct.AdoptedFrom = ""
+	ct.TrashedTick = 0
+	ct.Backup = cluster.BackupStatus{}
+	ct.Replaced = false
+	ct.Origin = cluster.Origin{}
+	ct.RestoredFrom = ""
+	ct.DiskFault = nil
+	ct.NextRootLogin = cluster.RootLogin{}
+	ct.Held = ""
 	if err := s.CheckHA(ct); err != nil {
 		return err
 	}
 	if waits {
-		ct.Host, ct.Detail, ct.Placement = "", ct.Placement, ""
+		ct.Host = ""
+		ct.Detail = ct.Placement
+		ct.Placement = ""
 	} else if err := s.checkFits(ct.Host, ct); err != nil {
 		return err
 	}
 	if err := s.allocate(ct, ip); err != nil {
 		return err
 	}
-	ct.Generation, ct.Epoch = 1, 1
+	ct.Generation = 1
+	ct.Epoch = 1
 	if ct.ID <= s.highID {
 		// The CTID may have been used before; a leftover copy must not look newer than the new container.
 		ct.Generation = s.generation + 1
@@ -227,7 +249,9 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	if err := s.checkFits(c.Host, old); err != nil {
 		return nil, err
 	}
-	ct.Host, ct.Detail, ct.Placement = c.Host, "", c.Why
+	ct.Host = c.Host
+	ct.Detail = ""
+	ct.Placement = c.Why
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}

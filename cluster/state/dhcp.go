@@ -69,7 +69,9 @@ func (c ReportDHCP) apply(s *State) (any, error) {
 		return nil, cluster.Refuse(cluster.ErrStale, "the DHCP lease of %s in %s has changed", now.MAC, old.Ref())
 	case c.Host != old.Host:
 		now = was
-		now.Renew, now.Expires, now.Error = c.Lease.Renew, c.Lease.Expires, ""
+		now.Renew = c.Lease.Renew
+		now.Expires = c.Lease.Expires
+		now.Error = ""
 	case now.Address != "":
 		if err := s.checkLease(c.ID, was, now); err != nil {
 			return nil, err

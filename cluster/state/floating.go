@@ -173,7 +173,8 @@ func (c ClaimFloating) apply(s *State) (any, error) {
 	if h := s.hosts[c.Standby]; c.Standby != "" && (h == nil || !h.TakesFloating() || c.Standby == c.Host) {
 		return nil, cluster.Refuse(cluster.ErrConflict, "host %q cannot be the standby of %s", c.Standby, old)
 	}
-	f, forced := *old, !c.Yielded && old.Holder != "" && old.Holder != c.Host
+	f := *old
+	forced := !c.Yielded && old.Holder != "" && old.Holder != c.Host
 	if f.Held, f.Holder, f.Standby, f.Term = f.Addresses, c.Host, c.Standby, c.Term+1; forced {
 		f.Takeovers++
 	}
@@ -187,7 +188,8 @@ func (c ClaimFloating) apply(s *State) (any, error) {
 	case c.Yielded:
 		e.Detail = "handed over by " + old.Holder
 	case forced:
-		e.Type, e.Detail = cluster.TypeFloatingTakenOver, old.Holder+" did not renew its lease"
+		e.Type = cluster.TypeFloatingTakenOver
+		e.Detail = old.Holder + " did not renew its lease"
 	}
 	s.reported = append(s.reported, e)
 	return &f, nil

@@ -19,7 +19,10 @@ type freeHints struct {
 }
 
 // forgetAddresses makes the next search of each pool start at its first address.
-func (h *freeHints) forgetAddresses() { h.addressMarks, h.addresses = nil, newTree[netip.Addr]() }
+func (h *freeHints) forgetAddresses() {
+	h.addressMarks = nil
+	h.addresses = newTree[netip.Addr]()
+}
 
 // addressKey returns a key of a fixed length that sorts like the address.
 func addressKey(a netip.Addr) []byte {
@@ -29,7 +32,8 @@ func addressKey(a netip.Addr) []byte {
 
 // updateHints is called after the indexes have taken in or given up a container's record.
 func (t *table) updateHints(c *cluster.Container) {
-	h, key := &t.free, uint32Key(c.UIDBase)
+	h := &t.free
+	key := uint32Key(c.UIDBase)
 	_, used := t.uids.get(key)
 	allocatable := c.UIDBase >= cluster.FirstUID && c.UIDBase%cluster.UIDsPerRange == 0
 	if _, listed := h.uids.get(key); used && listed {
@@ -73,7 +77,8 @@ func (s *State) freeUIDs() (uint32, error) {
 
 // lowestFree returns the lowest address of a pool that is neither used nor already chosen.
 func (s *State) lowestFree(p *addressPool, chosen func(netip.Addr) bool) (netip.Addr, error) {
-	h, hosts := &s.containers.free, s.hostAddresses()
+	h := &s.containers.free
+	hosts := s.hostAddresses()
 	free := func(a netip.Addr) bool {
 		_, used := s.containers.addresses.get(a.AsSlice())
 		return !used && hosts[a] == "" && p.reserved(a) == ""

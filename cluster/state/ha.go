@@ -28,11 +28,15 @@ func (c ReportDiskFault) apply(s *State) (any, error) {
 	if old.DiskFailed() {
 		return old, nil
 	}
-	ct, fault := *old, c.Fault
+	ct := *old
+	fault := c.Fault
 	if old.DiskFault != nil { // it has not run since, so the standby lacks no more than it did then
 		fault.LagMS = min(fault.LagMS, old.DiskFault.LagMS)
 	}
-	ct.DiskFault, ct.State, ct.Detail, ct.Preflight = &fault, cluster.Failed, fault.Reason, nil
+	ct.DiskFault = &fault
+	ct.State = cluster.Failed
+	ct.Detail = fault.Reason
+	ct.Preflight = nil
 	if old.DiskFault == nil || old.HA.Stale { // a sync may have succeeded after the first fault
 		ct.HA.Stale = ct.HA.Leased() && fault.LagMS > ct.MaxLag().Milliseconds()
 	}
@@ -61,8 +65,12 @@ func setStandby(h *cluster.HA, host string) {
 	}
 	h.Standby = host
 	h.Serial++
-	h.Ready, h.Lagging, h.CopyLost, h.Failover = false, false, false, cluster.Failover{}
-	h.Stale, h.Synced = false, ""
+	h.Ready = false
+	h.Lagging = false
+	h.CopyLost = false
+	h.Failover = cluster.Failover{}
+	h.Stale = false
+	h.Synced = ""
 }
 
 // updateHA keeps the standby consistent with any other change from old, which may be nil, to c. The standby of a
@@ -73,8 +81,11 @@ func updateHA(c *cluster.Container, old *cluster.Container) {
 	case !c.HighlyAvailable() || c.Host == c.HA.Standby || c.Desired == cluster.WantDestroyed:
 		setStandby(&c.HA, "")
 	case c.HA.Leased() && c.DiskLayout() != old.DiskLayout():
-		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, cluster.Failover{}
-		c.HA.Stale, c.HA.Synced = false, ""
+		c.HA.Ready = false
+		c.HA.CopyLost = false
+		c.HA.Failover = cluster.Failover{}
+		c.HA.Stale = false
+		c.HA.Synced = ""
 	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
 		c.HA.Failover = cluster.Failover{}
 	}
@@ -138,7 +149,8 @@ func (c ReportStandby) apply(s *State) (any, error) {
 		return nil, s.checkUnlocked(old)
 	}
 	ct := *old
-	ct.HA.Ready, ct.HA.Lagging = true, c.Lagging
+	ct.HA.Ready = true
+	ct.HA.Lagging = c.Lagging
 	if ct.HA == old.HA {
 		return old, nil
 	}
@@ -208,7 +220,10 @@ func (c ReportCopy) apply(s *State) (any, error) {
 		return nil, s.checkUnlocked(old)
 	}
 	ct := *old
-	ct.HA.Ready, ct.HA.CopyLost, ct.HA.Lagging, ct.HA.Failover = c.Usable, !c.Usable, false, cluster.Failover{}
+	ct.HA.Ready = c.Usable
+	ct.HA.CopyLost = !c.Usable
+	ct.HA.Lagging = false
+	ct.HA.Failover = cluster.Failover{}
 	if !c.Usable {
 		recordEvent(&ct, cluster.Event{At: c.At, What: cluster.EventCopyLost, From: ct.Host, To: c.Host})
 	}
@@ -350,7 +365,10 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	if ct.HA.Left = (cluster.LeftBehind{}); c.LossMS > 0 {
 		ct.HA.Left = cluster.LeftBehind{Host: old.Host, LossMS: c.LossMS, At: c.At}
 	}
-	ct.State, ct.Detail, ct.Lost, ct.Preflight = cluster.Stopped, failedOverFrom+old.Host, "", nil
+	ct.State = cluster.Stopped
+	ct.Detail = failedOverFrom + old.Host
+	ct.Lost = ""
+	ct.Preflight = nil
 	ct.Snapshots = nil // they are part of the former owner's copy only
 	switch ct.Desired {
 	case cluster.WantRunning:

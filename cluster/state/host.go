@@ -219,7 +219,8 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		h.Orphans = *c.Orphans
 	}
 	if len(c.Addresses) > 0 {
-		h.Addresses, h.MACs = slices.Clone(c.Addresses), slices.Clone(c.MACs)
+		h.Addresses = slices.Clone(c.Addresses)
+		h.MACs = slices.Clone(c.MACs)
 	}
 	if c.Labels != nil {
 		h.Labels = h.LabelsWith(c.Labels)
@@ -301,7 +302,8 @@ func (c SetHostState) apply(s *State) (any, error) {
 	if h.State == old.State && (c.Detail == "" || c.Detail == old.Detail) {
 		return old, nil
 	}
-	h.Since, h.Detail = c.At, c.Detail
+	h.Since = c.At
+	h.Detail = c.Detail
 	s.putHost(&h)
 	return &h, nil
 }
@@ -410,7 +412,9 @@ func (c RemoveHost) apply(s *State) (any, error) {
 			return nil, errHostMigrating(c.Name, op)
 		}
 		done := *op // the host cannot clean up, but ownership is decided
-		done.Status, done.Ended, done.Error = cluster.OpDone, c.At, "host "+c.Name+" was removed before it cleaned up"
+		done.Status = cluster.OpDone
+		done.Ended = c.At
+		done.Error = "host " + c.Name + " was removed before it cleaned up"
 		s.unlock(&done, func(*cluster.Container) {})
 		s.finishOperation(&done)
 	}
@@ -440,7 +444,10 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	s.hostsChanged()
 	s.containers.free.forgetAddresses()
 	// The host knows the secrets.
-	s.changeSettings(func(set *cluster.Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true })
+	s.changeSettings(func(set *cluster.Settings) {
+		set.Trust.Version = set.Trust.Version + 1
+		set.Trust.Due = true
+	})
 	s.removeTemplateCopies(c.Name)
 	return kept, nil
 }

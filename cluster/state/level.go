@@ -63,7 +63,8 @@ func (s *State) CheckHostsHave(level cluster.Level) error {
 
 // checkLevelOf fails with ErrNewer if a host is too old or too new to join.
 func (s *State) checkLevelOf(h *cluster.Host) error {
-	level, newest := h.Level.OrFirst(), s.NewestLevel()
+	level := h.Level.OrFirst()
+	newest := s.NewestLevel()
 	if least := max(s.Level(), newest-1); level < least {
 		return cluster.Refuse(cluster.ErrNewer, "host %q is too old to join: it has feature level %d, and the cluster "+
 			"needs at least level %d; install the version that the other hosts have", h.Name, level, least)
@@ -98,7 +99,8 @@ func (s *State) DescribeUpgrade() string {
 	for _, b := range builds {
 		parts = append(parts, b.version+" on "+cluster.HostNames(hosts[b]))
 	}
-	text, newest := strings.Join(parts, "; "), s.NewestLevel()
+	text := strings.Join(parts, "; ")
+	newest := s.NewestLevel()
 	if stopped := s.HostsBelow(s.Level()); len(stopped) > 0 {
 		return fmt.Sprintf("%s. Upgrade %s: the cluster already uses features that need a newer agent", text,
 			cluster.HostNames(stopped))

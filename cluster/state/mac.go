@@ -122,7 +122,8 @@ func (s *State) exchangeMACs(first, second int) {
 	if s.Container(first) == nil || s.Container(second) == nil {
 		return
 	}
-	a, b := *s.Container(first), *s.Container(second)
+	a := *s.Container(first)
+	b := *s.Container(second)
 	for _, ofA := range a.AllNICs() {
 		if ofB, ok := b.NIC(ofA.Name); ok {
 			ofA.MAC, ofB.MAC = ofB.MAC, ofA.MAC

@@ -72,7 +72,9 @@ func (s *State) checkNewOperation(op *cluster.Operation, kinds ...cluster.Operat
 	}
 	for _, k := range kinds {
 		if op.Kind == k {
-			op.Status, op.Error, op.Result = cluster.OpRunning, "", nil
+			op.Status = cluster.OpRunning
+			op.Error = ""
+			op.Result = nil
 			return nil
 		}
 	}
@@ -105,7 +107,8 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	if was.Operation != old.ID {
 		return nil, cluster.Refuse(cluster.ErrStale, "container %d is no longer locked by migration %s", was.ID, old.ID)
 	}
-	ct, op := *was, *old
+	ct := *was
+	op := *old
 	ct.Host = op.To
 	ct.Generation++
 	ct.Arrival = cluster.Arrival{Generation: ct.Generation, Epoch: ct.Epoch}
@@ -154,7 +157,10 @@ func (c AbortMigration) apply(s *State) (any, error) {
 			"the migration %s of container %d is %s; it can no longer be aborted", old.ID, old.Container, old.Status)
 	}
 	op := *old
-	op.Status, op.Error, op.Ended, op.Refused = cluster.OpAborted, c.Reason, c.At, c.Refused
+	op.Status = cluster.OpAborted
+	op.Error = c.Reason
+	op.Ended = c.At
+	op.Refused = c.Refused
 	op.CheckpointFailed = c.CheckpointFailure != ""
 	s.unlock(&op, func(ct *cluster.Container) {
 		recordFailure(ct, c.CheckpointFailure)
@@ -187,9 +193,13 @@ func (c FinishMigration) apply(s *State) (any, error) {
 			"the migration %s of container %d is %s, not committed; it cannot be finished", old.ID, old.Container,
 			old.Status)
 	}
-	op, result := *old, c.Result
+	op := *old
+	result := c.Result
 	result.Restarted = result.Restarted || old.Restarted
-	op.Status, op.Ended, op.Result, op.Restarted = cluster.OpDone, c.At, &result, result.Restarted
+	op.Status = cluster.OpDone
+	op.Ended = c.At
+	op.Result = &result
+	op.Restarted = result.Restarted
 	s.unlock(&op, func(ct *cluster.Container) {
 		ct.Lost = ""
 		recordEvent(ct, cluster.Event{

@@ -33,8 +33,11 @@ func (s *State) Network(name string) *cluster.Network {
 	}
 	n := &cluster.Network{Name: cluster.DefaultNetwork, Kind: cluster.NetworkLAN, Pools: defaultPools(s.settings)}
 	if s.settings != nil && s.settings.NAT {
-		n.Kind, n.VNI, n.NAT = cluster.NetworkOverlay, cluster.DefaultVNI, true
-		n.Encrypted, n.MTU = s.settings.Encrypted, s.settings.MTU
+		n.Kind = cluster.NetworkOverlay
+		n.VNI = cluster.DefaultVNI
+		n.NAT = true
+		n.Encrypted = s.settings.Encrypted
+		n.MTU = s.settings.MTU
 	}
 	return n
 }

@@ -39,7 +39,8 @@ func (c PutNotificationTarget) apply(s *State) (any, error) {
 	case (t.Mail == nil) == (t.Webhook == nil):
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a notification target needs either mail settings or a webhook")
 	case old != nil:
-		t.Created, t.Status = old.Created, old.Status
+		t.Created = old.Created
+		t.Status = old.Status
 		t.Status.Error = ""
 	case len(s.notificationTargets) >= cluster.MaxNotificationTargets:
 		return nil, cluster.Refuse(cluster.ErrConflict,

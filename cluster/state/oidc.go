@@ -91,7 +91,8 @@ func (c MapGroup) apply(s *State) (any, error) {
 	if s.oidc == nil {
 		return nil, cluster.ErrNoOIDC()
 	}
-	p, m := *s.oidc, c.Mapping
+	p := *s.oidc
+	m := c.Mapping
 	p.Groups = slices.DeleteFunc(slices.Clone(p.Groups),
 		func(o cluster.GroupMapping) bool { return o.Group == m.Group })
 	if c.Delete {
@@ -133,7 +134,9 @@ func (c LogInWithOIDC) apply(s *State) (any, error) {
 			u.Name = cluster.OIDCUserPrefix + c.Name + "-" + strconv.Itoa(n)
 		}
 	}
-	u.Role, u.Project, u.OIDC = matches[0].Role, matches[0].Project, &c.Identity
+	u.Role = matches[0].Role
+	u.Project = matches[0].Project
+	u.OIDC = &c.Identity
 	return s.logIn(u, c.Session, cluster.LoginOIDC)
 }
 
@@ -155,7 +158,8 @@ func (r restorer) addOIDCUser(u cluster.User) (added bool, err error) {
 		return false, nil
 	}
 	m := p.Match(u.OIDC.Groups)[0]
-	u.Role, u.Project = m.Role, m.Project
+	u.Role = m.Role
+	u.Project = m.Project
 	_, err = r.s.putUser(u)
 	return err == nil, err
 }

@@ -93,7 +93,9 @@ func (a *adopter) volumeName(o *cluster.Orphan, former string) string {
 // volume registers an orphaned volume. It takes the place of the volume that was lost with its host. A duplicate
 // becomes a separate volume.
 func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error) {
-	s, source, key := a.s, o.Record.Volume, cluster.Qualify(a.Orphan.Project(), name)
+	s := a.s
+	source := o.Record.Volume
+	key := cluster.Qualify(a.Orphan.Project(), name)
 	if err := cluster.CheckName("volume", name); err != nil {
 		return nil, err
 	}
@@ -117,7 +119,8 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 		AdoptedFrom: o.ID, Device: s.freeVolumeDevice(),
 	}
 	if len(o.Record.Volumes) > 0 {
-		v.MultiWriter, v.Size = o.Record.Volumes[0].MultiWriter, o.Record.Volumes[0].Size
+		v.MultiWriter = o.Record.Volumes[0].MultiWriter
+		v.Size = o.Record.Volumes[0].Size
 	}
 	if o.Record.Incoming {
 		a.addNote("volume %s was being copied by a migration and may be incomplete", name)
@@ -131,7 +134,9 @@ func (a *adopter) volume(o *cluster.Orphan, name string) (*cluster.Volume, error
 const unrecordedRAM = 512 << 20
 
 func (a *adopter) container() error {
-	s, o, old := a.s, &a.Orphan, a.Orphan.Record.Settings
+	s := a.s
+	o := &a.Orphan
+	old := a.Orphan.Record.Settings
 	switch {
 	case old != nil && a.Template != "":
 		return cluster.Refuse(cluster.ErrInvalid, "orphan %s needs its own template %s; omit --template", o.ID,
@@ -150,9 +155,14 @@ func (a *adopter) container() error {
 		a.addNote("it was being copied by a migration and may be incomplete")
 	}
 	ct := *old
-	ct.Name, ct.Host, ct.Desired, ct.State = cmp.Or(a.Name, o.Name), o.Host, cluster.WantStopped, cluster.Stopped
+	ct.Name = cmp.Or(a.Name, o.Name)
+	ct.Host = o.Host
+	ct.Desired = cluster.WantStopped
+	ct.State = cluster.Stopped
 	// The new creation time keeps other copies of the layer from being judged as older generations of this one.
-	ct.Created, ct.Placement, ct.Ports = a.At, "adopted from orphan "+o.ID, nil
+	ct.Created = a.At
+	ct.Placement = "adopted from orphan " + o.ID
+	ct.Ports = nil
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
 	}
@@ -161,7 +171,11 @@ func (a *adopter) container() error {
 	if live := s.containers.get(old.ID); live != nil &&
 		(!o.FailedOver.IsZero() || o.Record.Same(s.ContainerStamp(live))) {
 		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
-		ct.RPOMS, ct.MaxLagMS, ct.Rules, ct.OnBoot, ct.Labels = 0, 0, cluster.Rules{}, cluster.BootNo, nil
+		ct.RPOMS = 0
+		ct.MaxLagMS = 0
+		ct.Rules = cluster.Rules{}
+		ct.OnBoot = cluster.BootNo
+		ct.Labels = nil
 		if ct.Hostname == live.Hostname {
 			ct.Hostname = ct.Name
 		}
@@ -185,7 +199,8 @@ func (a *adopter) container() error {
 		return err
 	}
 	if ct.HighlyAvailable() {
-		ct.RPOMS, ct.MaxLagMS = 0, 0
+		ct.RPOMS = 0
+		ct.MaxLagMS = 0
 		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Key())
 	}
 	ct.Spec = ct.WithoutMACs()
@@ -201,7 +216,9 @@ func (a *adopter) container() error {
 // finish restores what the creation of a container allocates or resets.
 func (a *adopter) finish(old *cluster.Container, ct cluster.Container) error {
 	s := a.s
-	ct.HasLayer, ct.AdoptedFrom, ct.Snapshots = true, a.Orphan.ID, slices.Clone(old.Snapshots)
+	ct.HasLayer = true
+	ct.AdoptedFrom = a.Orphan.ID
+	ct.Snapshots = slices.Clone(old.Snapshots)
 	followMounts(&ct, old.Mounts)
 	if _, used := s.containers.uids.get(uint32Key(old.UIDBase)); !used && old.UIDBase >= cluster.FirstUID {
 		ct.UIDBase = old.UIDBase
@@ -248,7 +265,8 @@ func (a *adopter) memory(old, ct *cluster.Container) error {
 			old.UIDBase)
 	}
 	if a.Orphan.Suspended {
-		ct.Desired, ct.State = cluster.WantSuspended, cluster.Suspended
+		ct.Desired = cluster.WantSuspended
+		ct.State = cluster.Suspended
 	}
 	return nil
 }
@@ -256,9 +274,11 @@ func (a *adopter) memory(old, ct *cluster.Container) error {
 // templates registers the orphan's templates that the cluster does not know. One whose name is taken is known only by
 // its digest.
 func (a *adopter) templates(ct *cluster.Container) error {
-	s, host := a.s, a.Orphan.Host
+	s := a.s
+	host := a.Orphan.Host
 	for _, t := range a.Orphan.Record.Templates {
-		known, here := s.TemplateByDigest(t.Digest), slices.Contains(a.Present, t.Digest)
+		known := s.TemplateByDigest(t.Digest)
+		here := slices.Contains(a.Present, t.Digest)
 		if !here && (known == nil || len(known.Hosts) == 0) {
 			if t.Digest == ct.Digest {
 				return cluster.Refuse(cluster.ErrNotFound, "no host has the template %s (%s) of orphan %s; "+
@@ -312,7 +332,8 @@ func (a *adopter) mounts(ct *cluster.Container) error {
 }
 
 func (a *adopter) volumeFor(m cluster.Mount) (*cluster.Volume, error) {
-	s, recorded := a.s, a.Orphan.Record.Volumes
+	s := a.s
+	recorded := a.Orphan.Record.Volumes
 	old := cluster.Volume{Name: m.Volume, Source: m.Source, HasData: m.Managed()}
 	if i := slices.IndexFunc(recorded, func(v cluster.Volume) bool { return v.Name == m.Volume }); i >= 0 {
 		old = recorded[i]
@@ -380,6 +401,7 @@ func (a *adopter) addresses(ct *cluster.Container) string {
 		ct.NICs[i].Network, ct.NICs[i].Addresses = cluster.ExactNetwork(n.Network), a.s.similarAddresses(n, true)
 	}
 	first := a.s.similarAddresses(ct.AllNICs()[0], true)
-	ct.Network, ct.Addresses = cluster.ExactNetwork(ct.Network), nil
+	ct.Network = cluster.ExactNetwork(ct.Network)
+	ct.Addresses = nil
 	return strings.Join(first, ",")
 }

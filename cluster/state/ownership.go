@@ -145,13 +145,27 @@ func (s *State) VolumeStamp(v *cluster.Volume) cluster.Stamp {
 // stops, so that the record is rarely rewritten.
 func (s *State) ContainerRecord(c *cluster.Container) cluster.OwnerRecord {
 	settings := *c
-	settings.Desired, settings.State, settings.Epoch, settings.GraceMS = "", "", 0, 0
-	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
-	settings.History, settings.Preflight, settings.HasLayer = nil, nil, false
-	settings.HA, settings.DNSSerial, settings.Backup = cluster.HA{}, 0, cluster.BackupStatus{}
+	settings.Desired = ""
+	settings.State = ""
+	settings.Epoch = 0
+	settings.GraceMS = 0
+	settings.Detail = ""
+	settings.Operation = ""
+	settings.Lost = ""
+	settings.Restarted = 0
+	settings.History = nil
+	settings.Preflight = nil
+	settings.HasLayer = false
+	settings.HA = cluster.HA{}
+	settings.DNSSerial = 0
+	settings.Backup = cluster.BackupStatus{}
 	settings.Sleep = cluster.SleepStatus{}
-	settings.NetworkFault, settings.DiskFault, settings.SavedMemory, settings.SavedCPUClass = "", nil, 0, ""
-	settings.DHCPLeases, settings.Held = nil, ""
+	settings.NetworkFault = ""
+	settings.DiskFault = nil
+	settings.SavedMemory = 0
+	settings.SavedCPUClass = ""
+	settings.DHCPLeases = nil
+	settings.Held = ""
 	r := cluster.OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.VolumeOf(c, m); v != nil {
@@ -213,7 +227,8 @@ func (s *State) judgeLayer(host string, st cluster.Stamp) cluster.Ruling {
 }
 
 func (s *State) judgeVolume(host string, st cluster.Stamp) cluster.Ruling {
-	v, needed := s.VolumeBySource(st.Volume), len(s.StrayVolumes(host, []string{st.Volume})) == 0
+	v := s.VolumeBySource(st.Volume)
+	needed := len(s.StrayVolumes(host, []string{st.Volume})) == 0
 	switch {
 	case needed && st.Role == "":
 		return cluster.Ruling{Disposition: cluster.KeepData}

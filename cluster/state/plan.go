@@ -134,7 +134,8 @@ func (c SetPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	op := *old
-	op.Status, op.Error = c.Status, c.Why
+	op.Status = c.Status
+	op.Error = c.Why
 	switch {
 	case old.Status == c.Status:
 		return old, nil
@@ -235,16 +236,19 @@ func (s *State) settleSteps(id string) {
 	plan := *old
 	plan.Steps = slices.Clone(old.Steps)
 	for i := range plan.Steps {
-		step, m := &plan.Steps[i], s.operations[cluster.StepMigration(id, i)]
+		step := &plan.Steps[i]
+		m := s.operations[cluster.StepMigration(id, i)]
 		if m == nil || step.Status != cluster.StepRunning && step.Operation != "" {
 			continue
 		}
-		step.Operation, step.Reason = m.ID, m.Error
+		step.Operation = m.ID
+		step.Reason = m.Error
 		switch {
 		case !m.Final():
 			step.Status = cluster.StepRunning
 		case m.Status == cluster.OpDone:
-			step.Status, step.Reason = cluster.StepDone, ""
+			step.Status = cluster.StepDone
+			step.Reason = ""
 		case m.Refused:
 			step.Status = cluster.StepWithdrawn
 		default:
@@ -268,7 +272,9 @@ func (c EndPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	op := *old
-	op.Status, op.Error, op.Ended = c.Status, c.Error, c.At
+	op.Status = c.Status
+	op.Error = c.Error
+	op.Ended = c.At
 	if !op.Final() {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "a plan cannot end as %q; use %s, %s or %s", c.Status,
 			cluster.OpDone, cluster.OpFailed, cluster.OpAborted)
@@ -283,7 +289,8 @@ func (c EndPlan) apply(s *State) (any, error) {
 	op.Steps = slices.Clone(old.Steps)
 	for i := range op.Steps {
 		if step := &op.Steps[i]; step.Status == "" {
-			step.Status, step.Reason = cluster.StepWithdrawn, "the plan finished before this step started"
+			step.Status = cluster.StepWithdrawn
+			step.Reason = "the plan finished before this step started"
 		}
 	}
 	s.finishOperation(&op)

@@ -20,7 +20,8 @@ func (s *State) RulesOf(project string) cluster.ProjectRules {
 // projects. A container may keep what it had, and a new one what the container had that it replaces, if any.
 func (s *State) checkRules(before *State, replaced *cluster.Container) error {
 	for _, id := range s.ChangedContainers(before) {
-		c, former := s.Container(id), cmp.Or(before.Container(id), replaced)
+		c := s.Container(id)
+		former := cmp.Or(before.Container(id), replaced)
 		if c == nil || c == former {
 			continue
 		}
@@ -52,7 +53,8 @@ func (s *State) admitNICs(before *State, p *cluster.Project, former, c *cluster.
 			return cluster.Refuse(cluster.ErrQuota, "project %s has a maximum for bandwidth, so a container can have "+
 				"only one interface in network %s; add an address to that interface instead", p.Name, network)
 		}
-		was, now := before.AddressesIn(c.Project, network), s.AddressesIn(c.Project, network)
+		was := before.AddressesIn(c.Project, network)
+		now := s.AddressesIn(c.Project, network)
 		if quota > 0 && now > was && now > quota {
 			return cluster.Refuse(cluster.ErrQuota, "the address quota of project %s in network %s is %d: %d in use, "+
 				"%d more requested; remove an address, run 'vzcluster trash empty', or ask an administrator to raise "+
@@ -175,7 +177,9 @@ func (s *State) updateHold(c *cluster.Container) {
 	}
 	switch suspended := s.suspension(c.Project) != nil; {
 	case suspended && c.Desired == cluster.WantRunning && c.Operation == "":
-		c.Held, c.Desired, c.GraceMS = cluster.WantRunning, cluster.WantStopped, 0
+		c.Held = cluster.WantRunning
+		c.Desired = cluster.WantStopped
+		c.GraceMS = 0
 		if c.State == cluster.Suspended { // it was about to resume, and a stop would delete its memory
 			c.Desired = cluster.WantSuspended
 		}
@@ -185,7 +189,8 @@ func (s *State) updateHold(c *cluster.Container) {
 	case c.Held != cluster.WantRunning:
 		c.Held = ""
 	case c.Operation == "":
-		c.Held, c.Desired = "", cluster.WantRunning
+		c.Held = ""
+		c.Desired = cluster.WantRunning
 		c.Epoch++
 	}
 }

@@ -123,7 +123,8 @@ func (s *State) MaxSavedMemory(c *cluster.Container) int64 {
 
 // spaceAfter returns the FormerSpace and the SavedMemory that a container has after the report.
 func (c ReportContainer) spaceAfter(old *cluster.Container) (former, memory int64) {
-	former, memory = old.FormerSpace, old.SavedMemory
+	former = old.FormerSpace
+	memory = old.SavedMemory
 	if c.LayerSpace > 0 && c.LayerSpace <= old.Limits.DiskSpace() { // otherwise the limit was lowered during the boot
 		former = 0
 	}

@@ -28,7 +28,8 @@ func (s *State) checkUnused(k *cluster.IdempotencyKey) error {
 func (s *State) addReceipt(r *cluster.Receipt) {
 	kept := append(make([]*cluster.Receipt, 0, len(s.receipts)+1), r)
 	weight := func(r *cluster.Receipt) int { return 1 + len(r.Containers)/100 }
-	all, own := weight(r), weight(r)
+	all := weight(r)
+	own := weight(r)
 	for _, old := range slices.Backward(s.receipts) {
 		if old.User == r.User {
 			if own += weight(old); own > cluster.MaxReceiptsPerUser {

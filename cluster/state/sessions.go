@@ -112,6 +112,10 @@ func (c OpenSession) apply(s *State) (any, error) {
 		return nil, cluster.ErrLoginLink()
 	}
 	drop(s, &s.apiTokens, t.ID)
-	t.ID, t.Hash, t.Created, t.Expires, t.Login.Link = c.ID, c.Hash, c.At, t.Login.Until, false
+	t.ID = c.ID
+	t.Hash = c.Hash
+	t.Created = c.At
+	t.Expires = t.Login.Until
+	t.Login.Link = false
 	return s.putLogin(t, cluster.MaxSessions)
 }

@@ -191,7 +191,8 @@ func (s *State) checkChange(old, ct *cluster.Container) error {
 
 // checkDNS normalizes and validates the name servers and search domains.
 func checkDNS(c *cluster.Container) error {
-	c.NameServers, c.SearchDomains = ownDNS(c.NameServers), ownDNS(c.SearchDomains)
+	c.NameServers = ownDNS(c.NameServers)
+	c.SearchDomains = ownDNS(c.SearchDomains)
 	return c.CheckDNS()
 }
 

@@ -36,14 +36,18 @@ func (c ReportSleep) apply(s *State) (any, error) {
 	case old.Desired != cluster.WantRunning || old.Epoch != c.Epoch || old.DiskFailed():
 		return old, nil
 	case c.Woke == nil:
-		ct.State, ct.Detail, ct.Preflight, ct.SavedCPUClass = cluster.Sleeping, "", nil, cluster.Shorten(c.CPUClass)
+		ct.State = cluster.Sleeping
+		ct.Detail = ""
+		ct.Preflight = nil
+		ct.SavedCPUClass = cluster.Shorten(c.CPUClass)
 		if ct.Sleep.WantedBy = cluster.Shorten(c.WantedBy); old.State != cluster.Sleeping {
 			ct.Sleep.Since = c.Since
 		}
 	case old.State != cluster.Sleeping:
 		return old, nil
 	default:
-		ct.State, ct.SavedCPUClass = cluster.Running, ""
+		ct.State = cluster.Running
+		ct.SavedCPUClass = ""
 		ct.Sleep.Wakes++
 		ct.Sleep.Last = cluster.Wake{Cause: cluster.Shorten(c.Woke.Cause), MS: c.Woke.MS}
 	}

@@ -130,7 +130,8 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.operations, snap.Operations, func(o *cluster.Operation) string { return o.ID })
 	// putContainer derives fields of a container from these.
 	fill(s.projects, snap.Projects, func(p *cluster.Project) string { return p.Name })
-	s.policy, s.automation = snap.Policy, snap.Automation
+	s.policy = snap.Policy
+	s.automation = snap.Automation
 	s.containers.begin()
 	for _, c := range snap.Containers {
 		if c != nil {
@@ -154,10 +155,15 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.backupSchedules, snap.BackupSchedules, func(p *cluster.BackupSchedule) string { return p.Name })
 	fill(s.snapshotSchedules, snap.SnapshotSchedules, func(p *cluster.SnapshotSchedule) string { return p.Name })
 	s.hostsChanged()
-	s.changed, s.writes = false, nil
-	s.nextID, s.highID, s.generation = max(snap.NextID, cluster.FirstCTID), snap.HighID, snap.Generation
-	s.tombstones, s.abandoned, s.trashClock, s.floatingTerm =
-		snap.Tombstones, snap.Abandoned, snap.TrashClock, snap.FloatingTerm
+	s.changed = false
+	s.writes = nil
+	s.nextID = max(snap.NextID, cluster.FirstCTID)
+	s.highID = snap.HighID
+	s.generation = snap.Generation
+	s.tombstones = snap.Tombstones
+	s.abandoned = snap.Abandoned
+	s.trashClock = snap.TrashClock
+	s.floatingTerm = snap.FloatingTerm
 	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *cluster.Receipt) bool { return r == nil })
 	return s, nil
 }

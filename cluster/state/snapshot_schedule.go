@@ -69,7 +69,8 @@ func (c BeginSnapshotRun) apply(s *State) (any, error) {
 	if old == nil || c.At.Before(old.Next()) {
 		return nil, nil
 	}
-	p, selected := *old, map[int]bool{}
+	p := *old
+	selected := map[int]bool{}
 	for _, ct := range s.Select(p.Selector) {
 		selected[ct.ID] = true
 	}
@@ -85,7 +86,8 @@ func (c BeginSnapshotRun) apply(s *State) (any, error) {
 	}
 	p.Waiting = append(p.Waiting, slices.Sorted(maps.Keys(selected))...)
 	if p.Status.Started, p.Failures = c.At, 0; len(p.Waiting) == 0 {
-		p.Status.Succeeded, p.Status.Error = c.At, ""
+		p.Status.Succeeded = c.At
+		p.Status.Error = ""
 	}
 	put(s, &s.snapshotSchedules, p.Name, &p)
 	return nil, nil
@@ -130,7 +132,8 @@ func leaveRun(p *cluster.SnapshotSchedule, id int, at time.Time) {
 		return
 	}
 	if p.Waiting = without(p.Waiting, id); len(p.Waiting) == 0 && p.Failures == 0 {
-		p.Status.Succeeded, p.Status.Error = at, ""
+		p.Status.Succeeded = at
+		p.Status.Error = ""
 	}
 }
 
@@ -141,7 +144,8 @@ func without(ids []int, id int) []int {
 // endScheduledTask records the result of a task in the schedule that began it, if any. Only a success makes snapshots
 // due for deletion, so a deletion that has failed is tried again after the next snapshot.
 func (s *State) endScheduledTask(op *cluster.Operation) {
-	old, ct := s.snapshotSchedules[op.Task.Schedule], s.containers.get(op.Container)
+	old := s.snapshotSchedules[op.Task.Schedule]
+	ct := s.containers.get(op.Container)
 	if old == nil || ct == nil {
 		return
 	}

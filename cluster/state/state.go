@@ -104,7 +104,8 @@ func NewState() *State {
 // an error or a no-op, next is s itself. The result is shared and must not be modified.
 func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n := *s
-	n.changed, n.reported = false, nil
+	n.changed = false
+	n.reported = nil
 	result, err = c.apply(&n)
 	if err == nil && !recordsFact(c) {
 		err = n.checkProjects(s, nil)
@@ -115,7 +116,8 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	if !n.changed {
 		return s, result, nil
 	}
-	n.changed, n.writes = false, nil
+	n.changed = false
+	n.writes = nil
 	return &n, result, nil
 }
 

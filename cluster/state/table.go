@@ -336,7 +336,8 @@ func (t *table) count(in *tree[int], key []byte, by int) {
 // reserve adds a claim to its hosts' reservations, or subtracts it if sign is negative.
 func (t *table) reserve(k claim, sign int) {
 	change := func(host string, containers int, member bool) {
-		u, need := t.usage(host), k.c.Need()
+		u := t.usage(host)
+		need := k.c.Need()
 		if sign < 0 {
 			u.reserved = u.reserved.Sub(need)
 		} else {
@@ -417,7 +418,10 @@ func newTree[V any]() tree[V] { return tree[V]{Tree: iradix.New[V]()} }
 
 func (t *tree[V]) begin() { t.txn = t.Txn() }
 
-func (t *tree[V]) end() { t.Tree, t.txn = t.txn.CommitOnly(), nil }
+func (t *tree[V]) end() {
+	t.Tree = t.txn.CommitOnly()
+	t.txn = nil
+}
 
 func (t *tree[V]) get(key []byte) (V, bool) {
 	if t.txn != nil {

@@ -45,7 +45,8 @@ func (c BeginTask) apply(s *State) (any, error) {
 		return nil, err
 	}
 	task := *op.Task
-	op.Task, op.To = &task, ""
+	op.Task = &task
+	op.To = ""
 	if err := s.checkTask(old, op.Kind, &task); err != nil {
 		return nil, err
 	}
@@ -55,7 +56,8 @@ func (c BeginTask) apply(s *State) (any, error) {
 		}
 	}
 	ct := *old
-	ct.Operation, ct.NextRootLogin = op.ID, c.RootLogin
+	ct.Operation = op.ID
+	ct.NextRootLogin = c.RootLogin
 	put(s, &s.operations, op.ID, &op)
 	s.putContainer(&ct)
 	return &op, nil
@@ -113,7 +115,8 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 			Project: ct.Project, Spec: cluster.Spec{Template: t.Template}, Status: cluster.Status{Digest: t.Digest},
 		}
 		if t.Template == "" {
-			from.Template, from.Digest = ct.Template, ct.Digest
+			from.Template = ct.Template
+			from.Digest = ct.Digest
 			if newer := s.NewerTemplate(ct); newer != nil {
 				from.Digest = newer.Digest
 			}
@@ -121,14 +124,18 @@ func (s *State) checkTask(ct *cluster.Container, kind cluster.OperationKind, t *
 		if err := s.resolveTemplate(&from); err != nil {
 			return err
 		}
-		t.Template, t.Digest = from.Template, from.Digest
+		t.Template = from.Template
+		t.Digest = from.Digest
 	}
 	return err
 }
 
 // beginClone creates the target container of a clone, and locks it until the copy is complete.
 func (s *State) beginClone(from *cluster.Container, op *cluster.Operation, as cluster.Container, ip string) error {
-	as.Project, as.Host, as.Template, as.Digest = from.Project, from.Host, from.Template, from.Digest
+	as.Project = from.Project
+	as.Host = from.Host
+	as.Template = from.Template
+	as.Digest = from.Digest
 	as.Network = cluster.ExactNetwork(as.Network)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		hostname := as.Hostname
@@ -189,7 +196,9 @@ func (c EndTask) apply(s *State) (any, error) {
 		return old, nil
 	}
 	op := *old
-	op.Status, op.Error, op.Ended = cluster.OpDone, c.Error, c.At
+	op.Status = cluster.OpDone
+	op.Error = c.Error
+	op.Ended = c.At
 	if c.Error != "" {
 		op.Status = cluster.OpFailed
 	}
@@ -246,7 +255,8 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 		c.FormerSpace = snap.FormerSpace
 		resetAfterLayerChange(c, snap.Memory && !t.DiscardMemory)
 	case cluster.OpReinstall:
-		c.Template, c.Digest = t.Template, t.Digest
+		c.Template = t.Template
+		c.Digest = t.Digest
 		c.RootLogin, c.NextRootLogin = c.NextRootLogin, cluster.RootLogin{}
 		resetAfterLayerChange(c, false)
 	}
@@ -256,10 +266,13 @@ func applyTask(c *cluster.Container, op *cluster.Operation, end EndTask) {
 // otherwise it starts if it was requested to run.
 func resetAfterLayerChange(c *cluster.Container, memory bool) {
 	c.Epoch++
-	c.Detail, c.Preflight, c.State = "", nil, cluster.Stopped
+	c.Detail = ""
+	c.Preflight = nil
+	c.State = cluster.Stopped
 	switch {
 	case memory:
-		c.Desired, c.State = cluster.WantRunning, cluster.Suspended
+		c.Desired = cluster.WantRunning
+		c.State = cluster.Suspended
 	case c.Desired == cluster.WantSuspended:
 		c.Desired = cluster.WantStopped
 	}

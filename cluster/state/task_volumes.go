@@ -26,7 +26,8 @@ func (s *State) checkRestoredVolumes(ct *cluster.Container, t *cluster.Task) err
 			obstacle = "it was deleted"
 			remedy = fmt.Sprintf("get its files with 'vzcluster clone %s --snapshot %s'", ct.Key(), snap.Name)
 		case s.volumeUser(v, ct.ID, false) != nil:
-			obstacle, remedy = s.volumeUser(v, ct.ID, false).Ref()+" uses it", "unbind it there"
+			obstacle = s.volumeUser(v, ct.ID, false).Ref() + " uses it"
+			remedy = "unbind it there"
 		case !ct.MountsVolume(v, true):
 			obstacle = ct.Ref() + " no longer mounts it for writing"
 			remedy = fmt.Sprintf("mount it with 'vzcluster set %s --volume %s:%s'", ct.Key(), v.Name, m.Path)
@@ -71,7 +72,8 @@ func (s *State) addCopies(from, clone *cluster.Container, op *cluster.Operation)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		originals = snap.Volumes
 	}
-	op.Task.Copies, clone.Mounts = nil, slices.Clone(clone.Mounts)
+	op.Task.Copies = nil
+	clone.Mounts = slices.Clone(clone.Mounts)
 	for _, m := range originals {
 		if !slices.ContainsFunc(clone.Mounts, m.SameSource) {
 			continue

@@ -76,7 +76,8 @@ func (c PutTemplate) apply(s *State) (any, error) {
 		t.Hosts = append(slices.Clone(t.Hosts), known.Hosts...)
 	}
 	t.Hosts = slices.Compact(slices.Sorted(slices.Values(t.Hosts)))
-	t.Init, t.Prepared = slices.Clone(t.Init), slices.Clone(t.Prepared)
+	t.Init = slices.Clone(t.Init)
+	t.Prepared = slices.Clone(t.Prepared)
 
 	old := s.templates[t.Key()]
 	put(s, &s.templates, t.Key(), &t)

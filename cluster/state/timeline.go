@@ -60,7 +60,8 @@ func (t *Timeline) After(id uint64, project string) (events []*cluster.TimelineE
 	}
 	t.budgets.root().WalkPrefix([]byte(prefix), func(_ []byte, b *budget) bool {
 		first := sort.Search(len(b.Events), func(i int) bool { return b.Events[i].ID > id })
-		events, dropped = append(events, b.Events[first:]...), max(dropped, b.Dropped)
+		events = append(events, b.Events[first:]...)
+		dropped = max(dropped, b.Dropped)
 		return false
 	})
 	slices.SortFunc(events, func(a, b *cluster.TimelineEvent) int { return cmp.Compare(a.ID, b.ID) })
@@ -134,7 +135,8 @@ func (s *State) budgetToShrink() (chosen *budget) {
 
 // add appends an event and returns the change in units. A source that has used its share loses its own oldest events.
 func (b *budget) add(e *cluster.TimelineEvent) (grown int) {
-	before, class := b.Units, e.Class()
+	before := b.Units
+	class := e.Class()
 	b.Events, b.Units = append(b.Events, e), b.Units+e.Units()
 	used := 0
 	for _, o := range b.Events {
@@ -226,9 +228,11 @@ func (c RecordEvents) apply(s *State) (any, error) {
 	if log.Run == c.Run && c.Batch <= log.Batch {
 		return nil, nil
 	}
-	log.Run, log.Batch = c.Run, c.Batch
+	log.Run = c.Run
+	log.Batch = c.Batch
 	s.timeline.setHost(c.Host, log)
-	s.reported, s.changed = c.Events, true
+	s.reported = c.Events
+	s.changed = true
 	return nil, nil
 }
 
@@ -256,7 +260,7 @@ func (c ReportCondition) apply(s *State) (any, error) {
 	log := s.timeline.hosts[c.Host]
 	log.Condition = c.Condition
 	s.timeline.setHost(c.Host, log)
-	s.reported, s.changed =
-		[]cluster.TimelineEvent{{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why}}, true
+	s.reported = []cluster.TimelineEvent{{Type: c.Condition, Host: c.Host, Message: c.Host + " is " + word, Detail: c.Why}}
+	s.changed = true
 	return nil, nil
 }

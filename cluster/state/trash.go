@@ -49,7 +49,8 @@ func (c TrashContainer) apply(s *State) (any, error) {
 		return old, nil
 	}
 	ct := *old
-	ct.Trashed, ct.TrashedTick = c.At, s.trashClock
+	ct.Trashed = c.At
+	ct.TrashedTick = s.trashClock
 	if ct.Desired == cluster.WantRunning {
 		ct.Desired = cluster.WantStopped // a suspended container keeps its memory
 		ct.Epoch++
@@ -92,9 +93,12 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}
-	ct.Trashed, ct.TrashedTick, ct.Replaced = time.Time{}, 0, false
+	ct.Trashed = time.Time{}
+	ct.TrashedTick = 0
+	ct.Replaced = false
 	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
-		ct.RPOMS, ct.MaxLagMS = 0, 0
+		ct.RPOMS = 0
+		ct.MaxLagMS = 0
 	}
 	if why := cluster.Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules,
 		ct.Need().Sub(old.Need()).Positive()); why != "" {

@@ -62,7 +62,8 @@ func (c ReportUsage) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if h := s.books.host(c.Host); c.Number > h.Report {
-		h.Report, s.changed = c.Number, true
+		h.Report = c.Number
+		s.changed = true
 		s.books.hosts.put([]byte(c.Host), h)
 	}
 	return nil, nil
@@ -82,7 +83,8 @@ func (s *State) keepBooks(old *State, c Command, now int64) {
 	defer b.accounts.end()
 	var up []string // hosts that the command shows to be up
 	for _, id := range changed {
-		was, is := old.Container(id), s.Container(id)
+		was := old.Container(id)
+		is := s.Container(id)
 		s.bookChange(was, is, now)
 		if is != nil && billing.RateOf(is).Active() && (was == nil || was.State != is.State || was.Host != is.Host) {
 			up = append(up, is.Host)
@@ -173,7 +175,8 @@ func (s *State) bookUses(uses []billing.Use, now int64) {
 // bookHostUp records that the states of a host's containers are known. If they were not, it first settles that time.
 func (s *State) bookHostUp(host string, now int64) {
 	b := &s.books
-	h, known := b.host(host), now+UsageTimeout.Milliseconds()
+	h := b.host(host)
+	known := now + UsageTimeout.Milliseconds()
 	if h.Known == known || s.timeline.Condition(host) == cluster.TypeHostDown {
 		return
 	}

@@ -49,7 +49,8 @@ func (s *State) encrypt(n *cluster.Network) error {
 // a host, and never store it. c may be nil, or a container that is about to be created.
 func (s *State) Constrained(c *cluster.Container) *cluster.Container {
 	if c == nil || !s.Encrypts() || !slices.ContainsFunc(c.AllNICs(), func(nic cluster.NIC) bool {
-		stored, requested := s.Network(nic.Network), s.NetworkFor(c.Project, nic.Network)
+		stored := s.Network(nic.Network)
+		requested := s.NetworkFor(c.Project, nic.Network)
 		return stored != nil && stored.Encrypted || requested != nil && requested.Encrypted
 	}) {
 		return c

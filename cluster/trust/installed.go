@@ -65,7 +65,8 @@ func CheckInstallable(certPEM, keyPEM []byte, now time.Time) (chainPEM []byte, e
 			return refuse("certificate %d of the chain did not sign certificate %d; "+
 				"put each certificate before its issuer", i+1, i)
 		}
-		previous, chainPEM = cert, append(chainPEM, encode(blockCert, der)...)
+		previous = cert
+		chainPEM = append(chainPEM, encode(blockCert, der)...)
 	}
 	leaf := pair.Leaf
 	hello := &tls.ClientHelloInfo{

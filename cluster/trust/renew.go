@@ -28,8 +28,10 @@ func (id *Identity) Updated(s *state.State, addrs []string, now time.Time) (*Ide
 		return id, fmt.Errorf("invalid host identity: %w", err)
 	}
 	next := *id
-	next.Roster, next.CACertPEM = RosterOf(s, id.Roster.Lineage), set.CACert
-	next.GossipKey, next.OtherGossipKey = set.GossipKey, set.Trust.OtherGossipKey
+	next.Roster = RosterOf(s, id.Roster.Lineage)
+	next.CACertPEM = set.CACert
+	next.GossipKey = set.GossipKey
+	next.OtherGossipKey = set.Trust.OtherGossipKey
 	switch {
 	case !bytes.Equal(id.CACertPEM, set.CACert) || k.outdated(addrs, now):
 		if next.CertPEM, err = issue(set.CACert, set.CAKey, k.key.Public(), id.Name, addrs, now); err != nil {
@@ -62,6 +64,7 @@ func (id *Identity) InLineage(lineage string, start uint64) *Identity {
 		return id
 	}
 	next := *id
-	next.Roster.Lineage, next.Roster.Version = lineage, min(id.Roster.Version, start)
+	next.Roster.Lineage = lineage
+	next.Roster.Version = min(id.Roster.Version, start)
 	return &next
 }

@@ -38,7 +38,8 @@ func NewToken(caCertPEM []byte, ttl time.Duration, now time.Time) (text string, 
 	if err != nil {
 		return "", rec, err
 	}
-	id, secret := randomText(tokenIDLen), randomText(tokenSecretLen)
+	id := randomText(tokenIDLen)
+	secret := randomText(tokenSecretLen)
 	rec = cluster.Token{ID: id, Hash: hashSecret(secret), Created: now, Expires: now.Add(ttl)}
 	return strings.Join([]string{tokenPrefix, id, secret, hash}, "."), rec, nil
 }

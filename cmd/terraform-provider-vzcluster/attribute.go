@@ -138,7 +138,8 @@ func fixed(key, like string, m mode, help string) attribute {
 }
 
 func (a attribute) schema() schema.Attribute {
-	help, isRequired := strings.ReplaceAll(a.Help, "`", ""), a.mode == required
+	help := strings.ReplaceAll(a.Help, "`", "")
+	isRequired := a.mode == required
 	isOptional := !isRequired && a.mode != output
 	switch t := a.valueType(); {
 	case t.Is(tftypes.Bool):
@@ -176,10 +177,12 @@ func (a attribute) valueType() tftypes.Type {
 
 // value is the inverse of wordsOf.
 func (a attribute) value(words []string) tftypes.Value {
-	list, pairs := []tftypes.Value{}, map[string]tftypes.Value{}
+	list := []tftypes.Value{}
+	pairs := map[string]tftypes.Value{}
 	for _, word := range words {
 		key, value, _ := strings.Cut(word, "=")
-		list, pairs[key] = append(list, tftypes.NewValue(tftypes.String, word)), tftypes.NewValue(tftypes.String, value)
+		list = append(list, tftypes.NewValue(tftypes.String, word))
+		pairs[key] = tftypes.NewValue(tftypes.String, value)
 	}
 	switch t := a.valueType(); {
 	case t.Is(tftypes.Bool):

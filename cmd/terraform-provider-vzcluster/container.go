@@ -53,7 +53,8 @@ func containerKind() kind {
 
 // settingAttributes returns an attribute for each row of the table of settings that has a value.
 func settingAttributes() (all []attribute) {
-	defaults, limits := setting.Defaults(), setting.In(cluster.Limits{})
+	defaults := setting.Defaults()
+	limits := setting.In(cluster.Limits{})
 	for _, s := range setting.Where((*setting.Setting).ForCreate) {
 		row := *s
 		row.Help = cmp.Or(s.NewHelp, s.Help)
@@ -230,7 +231,8 @@ func updateContainer(s step, o, changes object) error {
 	if err != nil {
 		return err
 	}
-	id, running := o.text("id"), ct.Desired == cluster.WantRunning
+	id := o.text("id")
+	running := ct.Desired == cluster.WantRunning
 	act := func(verb string) error {
 		return s.whenUnlocked(func(s step) error { // a repeat of the whole update would not know that it was running
 			now, err := s.cl.Action(s, id, verb, api.ActionRequest{Wait: actionWait})

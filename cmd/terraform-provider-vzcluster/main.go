@@ -37,7 +37,8 @@ func kinds() []kind { return []kind{containerKind(), volumeKind(), networkKind()
 type clusterProvider struct{}
 
 func (clusterProvider) Metadata(_ context.Context, _ provider.MetadataRequest, resp *provider.MetadataResponse) {
-	resp.TypeName, resp.Version = "vzcluster", version
+	resp.TypeName = "vzcluster"
+	resp.Version = version
 }
 
 func (clusterProvider) Schema(_ context.Context, _ provider.SchemaRequest, resp *provider.SchemaResponse) {
@@ -68,7 +69,8 @@ func (clusterProvider) Configure(_ context.Context, req provider.ConfigureReques
 
 // connect chooses the cluster as the command line does. The configuration takes precedence over the environment.
 func connect(config object, getenv func(string) string) (*client.Client, error) {
-	name, endpoint := config.text("context"), config.text("endpoint")
+	name := config.text("context")
+	endpoint := config.text("endpoint")
 	switch {
 	case name == "" && config.has("context") || endpoint == "" && config.has("endpoint"):
 		return nil, errors.New("context and endpoint must not be empty") // the default may be another cluster

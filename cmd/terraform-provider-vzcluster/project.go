@@ -108,7 +108,8 @@ func quotaRequest(has, changes object) (r api.QuotaRequest, err error) {
 	if changes.has("firewall") {
 		r.Firewall = append([]string{}, changes["firewall"]...) // nil would keep the rules
 	}
-	r.Defaults, r.Maxima = replaceLimits(has, changes, "defaults"), replaceLimits(has, changes, "maxima")
+	r.Defaults = replaceLimits(has, changes, "defaults")
+	r.Maxima = replaceLimits(has, changes, "maxima")
 	if !changes.has("networks") {
 		return r, nil
 	}

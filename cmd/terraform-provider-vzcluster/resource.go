@@ -122,7 +122,8 @@ func (k kind) plan(config, prior values) (planned values, replacing []string) {
 func (k kind) changes(prior, planned values) object {
 	changes := object{}
 	for _, a := range k.attributes {
-		was, v := prior[a.Key], planned[a.Key]
+		was := prior[a.Key]
+		v := planned[a.Key]
 		if v.IsFullyKnown() && !(was.IsNull() && v.IsNull()) && (was.IsNull() || !v.Equal(was)) {
 			changes[a.Key] = a.words(v)
 		}

@@ -62,7 +62,8 @@ func findVolume(s step, o object) (api.Volume, error) {
 
 func volumeObject(v api.Volume) object {
 	if v.Managed() { // these change with a migration or a restore
-		v.Source, v.Host = "", ""
+		v.Source = ""
+		v.Host = ""
 	}
 	return object{
 		"id": {volumeID(v)}, "project": {v.Project}, "name": {v.Name}, "size": {setting.ExactSize(v.Size)},

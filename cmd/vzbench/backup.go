@@ -55,10 +55,13 @@ func backup(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		if err != nil {
 			return nil, err
 		}
-		first, second = append(first, ours[0].took), append(second, ours[1].took)
-		firstAlone, secondAlone = append(firstAlone, alone[0]), append(secondAlone, alone[1])
+		first = append(first, ours[0].took)
+		second = append(second, ours[1].took)
+		firstAlone = append(firstAlone, alone[0])
+		secondAlone = append(secondAlone, alone[1])
 		percent := float64(b.sized(layerFiles)) * layerFile / 100
-		stored, read = append(stored, float64(ours[1].Added)/percent), append(read, float64(ours[1].read)/percent)
+		stored = append(stored, float64(ours[1].Added)/percent)
+		read = append(read, float64(ours[1].read)/percent)
 		pause = append(pause, ours[0].PauseMS, ours[1].PauseMS)
 		b.logf("backup: %+v; restic alone: %.0f ms", ours, alone)
 	}
@@ -78,7 +81,8 @@ func (b *bench) createWithFiles(ctx context.Context, dir string) (api.Container,
 		return api.Container{}, err
 	}
 	r := b.request(b.roles.owner, "busybox")
-	r.Limits.RAM, r.Limits.Disk = 2<<30, 4<<30
+	r.Limits.RAM = 2 << 30
+	r.Limits.Disk = 4 << 30
 	c, err := b.createAs(ctx, r)
 	if err != nil {
 		return c, err

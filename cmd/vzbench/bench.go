@@ -100,7 +100,8 @@ func (b *bench) upWith(ctx context.Context, o lab.Options) error {
 	if err := removeLab(labName); err != nil {
 		return err
 	}
-	o.Name, o.Binary = labName, b.options.binary
+	o.Name = labName
+	o.Binary = b.options.binary
 	l, err := lab.Up(ctx, o)
 	if err != nil {
 		return err
@@ -120,7 +121,8 @@ func (b *bench) upWith(ctx context.Context, o lab.Options) error {
 	}
 	b.roles = roles{st.Leader, st.Leader, st.Leader}
 	if others := slices.DeleteFunc(l.Hosts(), func(h string) bool { return h == st.Leader }); len(others) > 0 {
-		b.roles.owner, b.roles.endpoint = others[0], others[len(others)-1]
+		b.roles.owner = others[0]
+		b.roles.endpoint = others[len(others)-1]
 	}
 	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader,
 		b.roles.owner, b.roles.endpoint)
@@ -182,9 +184,11 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 
 // buildTemplate returns the path of a template's archive, and builds it unless it is cached.
 func buildTemplate(ctx context.Context, name string) (string, error) {
-	recipe, options := name, template.BuildOptions{Log: os.Stderr}
+	recipe := name
+	options := template.BuildOptions{Log: os.Stderr}
 	if packages, ok := debianPackages[name]; ok {
-		recipe, options.Include = "debian-12", packages
+		recipe = "debian-12"
+		options.Include = packages
 	}
 	return template.Build(ctx, recipe, options)
 }

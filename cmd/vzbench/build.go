@@ -42,7 +42,8 @@ func (v *build) command(ctx context.Context, args ...string) *exec.Cmd {
 func (v *build) run(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
 	var errs bytes.Buffer
 	cmd := v.command(ctx, args...)
-	cmd.Stdin, cmd.Stderr = stdin, &errs
+	cmd.Stdin = stdin
+	cmd.Stderr = &errs
 	out, err := cmd.Output()
 	if err != nil {
 		return out, fmt.Errorf("%s: vzcluster %s: %w: %s", v.name, strings.Join(args, " "), err,
@@ -127,7 +128,9 @@ func (v *build) records(ctx context.Context, command ...string) *series {
 	return readRecords(ctx, func(out io.Writer) error {
 		var errs bytes.Buffer
 		cmd := v.command(ctx, v.on(lab.Outside, command...)...)
-		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, &errs, migrationInterval
+		cmd.Stdout = out
+		cmd.Stderr = &errs
+		cmd.WaitDelay = migrationInterval
 		err := cmd.Run()
 		return fmt.Errorf("%s ended (%v): %s", strings.Join(command, " "), err, errs.Bytes())
 	})

@@ -85,7 +85,8 @@ func (b *bench) observeOurs(ctx context.Context, key []byte) (*subject, error) {
 	if err != nil {
 		return nil, err
 	}
-	here, there := b.roles.owner, b.roles.endpoint
+	here := b.roles.owner
+	there := b.roles.endpoint
 	migrate := func(ctx context.Context) (*cluster.MoveResult, error) {
 		r, err := b.migrate(ctx, c.ID, there, cluster.ModeLive)
 		if err != nil {

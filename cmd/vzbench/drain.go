@@ -57,8 +57,10 @@ func drain(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		totals, baseline = append(totals, total), append(baseline, took)
-		firsts, lasts = append(firsts, downtimes[0]), append(lasts, downtimes[len(downtimes)-1])
+		totals = append(totals, total)
+		baseline = append(baseline, took)
+		firsts = append(firsts, downtimes[0])
+		lasts = append(lasts, downtimes[len(downtimes)-1])
 		b.logf("drain: ours %.0f ms, plain CRIU %.0f ms, downtimes %.0f", total, took, downtimes)
 		if err := b.undrain(ctx, all, from); err != nil {
 			return nil, err
@@ -157,10 +159,12 @@ func destroyCommand(name string) []string { return []string{"destroy", "-y", "-f
 
 // measure creates count containers on host1, times its drain, and destroys them.
 func (d drainCase) measure(ctx context.Context, v *build, count int) (time.Duration, error) {
-	before, after := [][]string{}, [][]string{{"host", "activate", "host1"}}
+	before := [][]string{}
+	after := [][]string{{"host", "activate", "host1"}}
 	for i := range count {
 		name := "ct" + strconv.Itoa(i)
-		before, after = append(before, d.create("host1", name)), append(after, destroyCommand(name))
+		before = append(before, d.create("host1", name))
+		after = append(after, destroyCommand(name))
 	}
 	if err := v.runAll(ctx, before...); err != nil {
 		return 0, err

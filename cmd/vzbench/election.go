@@ -94,7 +94,8 @@ func (b *bench) waitHealthy(ctx context.Context) (leader string, err error) {
 				slices.ContainsFunc(st.Hosts, func(h api.Host) bool { return !h.Alive })) {
 				statusErr = fmt.Errorf("%s has no leader, or sees a host as down", host)
 			}
-			leader, err = st.Leader, errors.Join(err, statusErr)
+			leader = st.Leader
+			err = errors.Join(err, statusErr)
 		}
 		if err == nil {
 			return leader, nil

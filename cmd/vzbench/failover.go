@@ -53,7 +53,8 @@ func failover(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		down, lost = append(down, d.Seconds()), append(lost, l.Seconds())
+		down = append(down, d.Seconds())
+		lost = append(lost, l.Seconds())
 		b.logf("failover to %s (the leader was %s): serves after %.1f s, lost %.1f s of writes", c.Host, leader,
 			last(down), last(lost))
 	}

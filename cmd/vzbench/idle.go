@@ -44,7 +44,8 @@ func idle(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	count, sample := b.sized(idleContainers), b.sized(idleSample)
+	count := b.sized(idleContainers)
+	sample := b.sized(idleSample)
 	alone, err := f.timeStarts(ctx, sample)
 	if err != nil {
 		return nil, err
@@ -133,7 +134,8 @@ func (b *bench) startMany(ctx context.Context, n int) ([]float64, error) {
 	var took []float64
 	for i := range n {
 		r := b.request(b.roles.owner, "busybox")
-		r.Start, r.Limits.RAM = true, idleRAM
+		r.Start = true
+		r.Limits.RAM = idleRAM
 		begin := time.Now()
 		c, err := b.client().Create(ctx, r)
 		if err == nil && c.State != cluster.Running {

@@ -75,7 +75,8 @@ func idleTwenty(ctx context.Context, b *bench, runs int) ([]result, error) {
 func (b *bench) alternateLabs(
 	ctx context.Context, hosts, runs int, measure func(*build, idleSamples) error,
 ) (ours, baseline idleSamples, err error) {
-	builds, samples := b.options.builds(), []idleSamples{{}, {}}
+	builds := b.options.builds()
+	samples := []idleSamples{{}, {}}
 	for run := range len(builds) * runs {
 		v := builds[run%len(builds)]
 		if err = v.up(ctx, hosts); err == nil {

@@ -138,7 +138,8 @@ func (l *labRun) checkRunning(ctx context.Context) error {
 		running := slices.DeleteFunc(st.Containers,
 			func(c api.Container) bool { return c.State != cluster.Running || c.Restarted != 0 })
 		now := clusterSize{len(up), len(running)}
-		l.roles.leader, seen = st.Leader, fmt.Sprintf("%s, leader %q, error %v", now, st.Leader, err)
+		l.roles.leader = st.Leader
+		seen = fmt.Sprintf("%s, leader %q, error %v", now, st.Leader, err)
 		return now == l.size && st.Leader != "", nil
 	})
 	if err != nil {
@@ -152,8 +153,10 @@ func (l *labRun) rest(ctx context.Context) error {
 	if err := wait.Sleep(ctx, labSettle/time.Duration(l.shrunkTime())); err != nil {
 		return err
 	}
-	hosts, leader := l.lab.Hosts(), l.roles.leader
-	busy, memory := make([]float64, len(hosts)), make([]float64, len(hosts))
+	hosts := l.lab.Hosts()
+	leader := l.roles.leader
+	busy := make([]float64, len(hosts))
+	memory := make([]float64, len(hosts))
 	var all errgroup.Group
 	for i, host := range hosts {
 		all.Go(func() error {
@@ -192,7 +195,8 @@ func (l *labRun) ask(ctx context.Context) error {
 		if err := l.vzcluster(ctx, "ls"); err != nil {
 			return err
 		}
-		lists, begin = append(lists, ms(time.Since(begin))), time.Now()
+		lists = append(lists, ms(time.Since(begin)))
+		begin = time.Now()
 		c, err := l.client().Create(ctx, smallestContainer(false))
 		if placements = append(placements, ms(time.Since(begin))); err == nil {
 			err = l.destroy(ctx, c)

@@ -36,7 +36,8 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	thin := storage.Images{Thin: true}
-	large, many := filepath.Join(dir, "large"), filepath.Join(dir, "many")
+	large := filepath.Join(dir, "large")
+	many := filepath.Join(dir, "many")
 	for _, at := range []string{large, many} {
 		limit := runtime.Space{Bytes: 4 << 30}
 		if err := errors.Join(os.Mkdir(at, 0o700), thin.Create(at+".img", limit),
@@ -64,8 +65,11 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		if err != nil {
 			return nil, err
 		}
-		ours, baseline = append(ours, p.first), append(baseline, took)
-		second, frozen, more = append(second, p.second), append(frozen, p.last), append(more, s.last)
+		ours = append(ours, p.first)
+		baseline = append(baseline, took)
+		second = append(second, p.second)
+		frozen = append(frozen, p.last)
+		more = append(more, s.last)
 		b.logf("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, with ten times the "+
 			"files %.0f ms", p.first, took, p.second, p.last, s.last)
 	}

@@ -191,7 +191,8 @@ func quickReturn(ctx context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		sent := l.sentMiB()
-		there, back = append(there, sent[0]), append(back, sent[1])
+		there = append(there, sent[0])
+		back = append(back, sent[1])
 		if err := b.destroy(ctx, l.Container); err != nil {
 			return nil, err
 		}

@@ -150,7 +150,8 @@ func haIdle(ctx context.Context, b *bench, runs int) ([]result, error) {
 	var all []api.Container
 	for range b.sized(idleStandbys) {
 		r := b.request(b.roles.owner, "busybox")
-		r.RPOMS, r.Limits.Disk = cluster.DefaultRPOMS, 256<<20
+		r.RPOMS = cluster.DefaultRPOMS
+		r.Limits.Disk = 256 << 20
 		c, err := b.createAs(ctx, r)
 		if err != nil {
 			return nil, err

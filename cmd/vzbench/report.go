@@ -37,7 +37,9 @@ func compare(name string, ours, baseline []float64, goal *float64) result {
 	if f := median(baseline); len(baseline) > 0 && f > 0 {
 		ratio := r.Ours / f
 		p99 := percentile(baseline, 99)
-		r.Baseline, r.BaselineP99, r.Ratio = &f, &p99, &ratio
+		r.Baseline = &f
+		r.BaselineP99 = &p99
+		r.Ratio = &ratio
 	}
 	return r.checkGoal()
 }
@@ -82,7 +84,8 @@ func writeTable(w io.Writer, rs []result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "CASE\tUNIT\tOURS\tP99\tBASELINE\tP99\tRATIO\tGOAL\tMET\tRUNS")
 	for _, r := range rs {
-		goal, met := "-", "-"
+		goal := "-"
+		met := "-"
 		if r.Goal != nil {
 			goal = "<= " + strconv.FormatFloat(*r.Goal, 'f', -1, 64)
 			if r.Ratio != nil {

@@ -93,7 +93,8 @@ func placements(_ context.Context, b *bench, runs int) ([]result, error) {
 		if unplaced > 0 {
 			return nil, fmt.Errorf("%d of 50,000 containers did not fit", unplaced)
 		}
-		each, flat = append(each, mean(tenths)), append(flat, tenths[9]/tenths[0])
+		each = append(each, mean(tenths))
+		flat = append(flat, tenths[9]/tenths[0])
 		b.logf("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
 	}
 	return []result{
@@ -129,7 +130,8 @@ func compact(_ context.Context, b *bench, runs int) ([]result, error) {
 			return nil, err
 		}
 		moved = append(moved, migrationRatio(all, res))
-		over, took = append(over, float64(res.HostsUsed)/float64(res.LowerBound)), append(took, res.Seconds)
+		over = append(over, float64(res.HostsUsed)/float64(res.LowerBound))
+		took = append(took, res.Seconds)
 		b.logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves,
 			res.Seconds)
 	}
@@ -150,7 +152,8 @@ func simulateAndVerify(hosts []*cluster.Host, all []simulate.Container, o simula
 
 // migrationRatio returns the number of migrations divided by the number of containers on the hosts that were freed.
 func migrationRatio(all []simulate.Container, res *simulate.Result) float64 {
-	used, onFreed := map[string]bool{}, 0
+	used := map[string]bool{}
+	onFreed := 0
 	for _, p := range res.Placement {
 		used[p.Host] = true
 	}
@@ -194,7 +197,8 @@ func (b *bench) simulateTrace(
 		if err != nil {
 			return nil, 0, err
 		}
-		rs, over = append(rs, res), migrationRatio(all, res)
+		rs = append(rs, res)
+		over = migrationRatio(all, res)
 		for i, p := range res.Placement {
 			all[i].Host = p.Host
 		}
@@ -213,9 +217,12 @@ func openb(_ context.Context, b *bench, runs int) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		res, after := rs[0], rs[1]
-		placed, fewer, moved = append(placed, float64(res.HostsUsed+res.Unplaced)), append(fewer,
-			float64(after.HostsUsed)), append(moved, over)
+		res := rs[0]
+		after := rs[1]
+		placed = append(placed, float64(res.HostsUsed+res.Unplaced))
+		fewer = append(fewer,
+			float64(after.HostsUsed))
+		moved = append(moved, over)
 		b.logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed,
 			after.HostsUsed, after.Moves, res.LowerBound)
 	}

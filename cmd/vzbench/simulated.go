@@ -103,7 +103,9 @@ func (s *simulation) host(i int) string { return fmt.Sprintf("host%d", i%s.size.
 func (s *simulation) addHosts() {
 	for i, h := range zonedHosts(s.size.hosts) {
 		address := fmt.Sprintf("172.16.%d.%d", i/250, 1+i%250)
-		h.Address, h.Gossip, h.Key = address+":7443", address+":7946", h.Name
+		h.Address = address + ":7443"
+		h.Gossip = address + ":7946"
+		h.Key = h.Name
 		if i == 0 {
 			s.apply(state.InitCluster{Host: *h, Settings: cluster.Settings{
 				ID: "simulated", NAT: true, Pool: "10.0.0.0/8", PoolFirst: "10.0.0.2", PoolLast: "10.255.255.254",
@@ -128,7 +130,8 @@ func (s *simulation) create(host string) (id int) {
 		Limits:   cluster.Limits{RAM: int64(1+s.random.IntN(4)) * gib / 4, MilliCPU: 100, Disk: 10 * gib},
 	}}
 	if s.created++; s.created/s.size.hosts%25 == 1 {
-		c.Limits.RAM, c.Limits.MilliCPU = 4*gib, 1000
+		c.Limits.RAM = 4 * gib
+		c.Limits.MilliCPU = 1000
 	}
 	if n%100 == 0 {
 		c.Ports = []cluster.PublishedPort{{Proto: "tcp", Host: uint16(10_000 + n/100), Container: 80}}
@@ -225,7 +228,8 @@ func (s *simulation) commands() {
 func (s *simulation) agents() {
 	cfg := config.Default()
 	cfg.Name = s.host(0)
-	before, c := s.state, s.state.On(s.host(1))[0]
+	before := s.state
+	c := s.state.On(s.host(1))[0]
 	s.report(c, cluster.Stopping)
 	s.measure("agent: network after a report", simulatedCommands, func(int) {
 		if !spec.SameNetwork(before, s.state, cfg) {

@@ -135,7 +135,8 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if _, err := s.add(ctx, 1+b.sized(sitesAtOnce)); err != nil {
 		return nil, err
 	}
-	started, many := s.all[0], s.all[1:]
+	started := s.all[0]
+	many := s.all[1:]
 	var wakes, starts, slowest []float64
 	var retransmitted float64
 	for range runs {
@@ -154,7 +155,8 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 				return err == nil, nil
 			})
 		}
-		wakes, starts = append(wakes, v.ms), append(starts, ms(time.Since(begin)))
+		wakes = append(wakes, v.ms)
+		starts = append(starts, ms(time.Since(begin)))
 		retransmitted += v.retransmitted
 		if err := errors.Join(err, waitForSystemd(ctx, b.runner(started.ID))); err != nil {
 			return nil, err
@@ -162,12 +164,14 @@ func wake(ctx context.Context, b *bench, runs int) ([]result, error) {
 	}
 	for range b.sized(5) {
 		err := s.sleep(ctx, many...)
-		took, failed := make([]float64, len(many)), make([]error, len(many))
+		took := make([]float64, len(many))
+		failed := make([]error, len(many))
 		var wg sync.WaitGroup
 		for i, c := range many {
 			wg.Go(func() {
 				v, err := s.get(c)
-				took[i], failed[i] = v.ms, err
+				took[i] = v.ms
+				failed[i] = err
 			})
 		}
 		wg.Wait()

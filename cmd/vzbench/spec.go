@@ -38,7 +38,8 @@ func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, e
 	if s.Root == nil || s.Linux == nil {
 		return nil, fmt.Errorf("the agent's OCI spec has no root")
 	}
-	oldRoot, oldCgroup := s.Root.Path, s.Linux.CgroupsPath
+	oldRoot := s.Root.Path
+	oldCgroup := s.Linux.CgroupsPath
 	for i, m := range s.Mounts {
 		switch {
 		case m.Destination == "/dev/pts":
@@ -54,10 +55,13 @@ func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, e
 	for i, ns := range s.Linux.Namespaces {
 		if ns.Type == specs.UserNamespace && ns.Path != "" { // the agent has created it; here runc does
 			ids := []specs.LinuxIDMapping{{HostID: at.uid, Size: runtime.UIDs}}
-			s.Linux.Namespaces[i].Path, s.Linux.UIDMappings, s.Linux.GIDMappings = "", ids, ids
+			s.Linux.Namespaces[i].Path = ""
+			s.Linux.UIDMappings = ids
+			s.Linux.GIDMappings = ids
 		}
 	}
-	s.Root.Path, s.Linux.CgroupsPath = at.root, at.cgroup
+	s.Root.Path = at.root
+	s.Linux.CgroupsPath = at.cgroup
 	switch mounts {
 	case systemdStyle:
 		s.Mounts = systemdMounts()

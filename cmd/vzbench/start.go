@@ -39,7 +39,8 @@ func createStart(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err := errors.Join(err, f.stop(ctx)); err != nil {
 			return nil, err
 		}
-		ours, baselines = append(ours, ms(took)), append(baselines, d.ms())
+		ours = append(ours, ms(took))
+		baselines = append(baselines, d.ms())
 		b.logf("create-start: ours %.0f ms, baseline %.0f ms", ours[len(ours)-1], baselines[len(baselines)-1])
 	}
 	return []result{compare("create-start", ours, baselines, new(goalCreate))}, nil
@@ -67,7 +68,8 @@ func systemdBoot(ctx context.Context, b *bench, runs int) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		ours, baselines = append(ours, ms(took)), append(baselines, ms(baselineTook))
+		ours = append(ours, ms(took))
+		baselines = append(baselines, ms(baselineTook))
 		b.logf("boot: ours %.0f ms, baseline %.0f ms", ms(took), ms(baselineTook))
 	}
 	return []result{

@@ -49,7 +49,8 @@ func longestGap(at []int64, from, to int64) (time.Duration, error) {
 func longestGapAndEnd(at []int64, from, to int64) (longest time.Duration, end int64) {
 	for i := 1; i < len(at); i++ {
 		if gap := time.Duration(at[i] - at[i-1]); at[i] >= from && at[i-1] <= to && gap > longest {
-			longest, end = gap, at[i]
+			longest = gap
+			end = at[i]
 		}
 	}
 	return longest, end

@@ -229,7 +229,8 @@ func startBaseline(ctx context.Context, o step) error {
 
 // migrateBaseline migrates the container to the other slot: checkpoint, copy the layer, restore.
 func migrateBaseline(ctx context.Context, o step) error {
-	src, dst := o.Slot, otherSlot(o.Slot)
+	src := o.Slot
+	dst := otherSlot(o.Slot)
 	if err := errors.Join(os.RemoveAll(baselineImages), os.MkdirAll(baselineImages, 0o755)); err != nil {
 		return err
 	}

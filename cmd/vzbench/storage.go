@@ -124,7 +124,9 @@ func (d disks) copies(ctx context.Context, b *bench, pairs int) (results []resul
 		{[]string{"snapshot", "create", "c", "s"}, []string{"snapshot", "rm", "c", "s"}},
 		{[]string{"clone", "c", "copy"}, []string{"destroy", "-y", "--now", "copy"}},
 	} {
-		name, times, space := "xfs-"+d.name+"-"+c.create[0], samples{}, samples{}
+		name := "xfs-" + d.name + "-" + c.create[0]
+		times := samples{}
+		space := samples{}
 		err := alternate(builds, pairs, func(v *build) error {
 			before, err := v.usedSpace(ctx)
 			if err != nil {

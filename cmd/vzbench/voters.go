@@ -49,7 +49,8 @@ func bareVoters(dir string, size, entries int) (took []float64, err error) {
 		networks = append(networks, network)
 		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(name), Address: network.LocalAddr()})
 		c := raft.DefaultConfig()
-		c.LocalID, c.LogOutput = raft.ServerID(name), io.Discard
+		c.LocalID = raft.ServerID(name)
+		c.LogOutput = io.Discard
 		voter, err := raft.NewRaft(c, nopFSM{}, log, log, raft.NewDiscardSnapshotStore(), network)
 		if err != nil {
 			return nil, fmt.Errorf("failed to start a bare voter: %w", err)

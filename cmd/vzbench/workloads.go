@@ -83,7 +83,8 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	if err != nil {
 		return nil, err
 	}
-	w.mib, w.threads = w.mib/max(1, b.options.shrink), w.threads/max(1, b.options.shrink)
+	w.mib = w.mib / max(1, b.options.shrink)
+	w.threads = w.threads / max(1, b.options.shrink)
 	var order []*trial
 	for _, v := range builds {
 		t := &trial{workload: w, build: v, host: "host1", other: "host2"}
@@ -92,7 +93,8 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 		}
 		order = append(order, t)
 	}
-	ours, base := order[0], new(trial)
+	ours := order[0]
+	base := new(trial)
 	if len(order) > 1 {
 		base = order[1]
 	}
@@ -109,7 +111,8 @@ func (w workload) compare(ctx context.Context, b *bench, pairs int) ([]result, e
 	for _, m := range ours.moves {
 		reported = append(reported, m.DowntimeMS)
 	}
-	predicted, actual := ours.moves[0].PredictedMS, median(reported)
+	predicted := ours.moves[0].PredictedMS
+	actual := median(reported)
 	results := []result{
 		compare(w.name+"-downtime", ours.gaps, base.gaps, w.downtime),
 		compare(w.name+"-total", ours.totals, base.totals, w.total),
@@ -195,9 +198,11 @@ func (t *trial) startLoad(ctx context.Context, b *bench) error {
 	if err := t.build.install(ctx, program, loadPath, "exec", strconv.Itoa(t.id), "--"); err != nil {
 		return err
 	}
-	script, mib := `setsid "$0" "$@" </dev/null >/dev/null 2>&1 &`, max(1, t.mib)
+	script := `setsid "$0" "$@" </dev/null >/dev/null 2>&1 &`
+	mib := max(1, t.mib)
 	if t.template != "busybox" {
-		script, mib = `systemd-run --quiet "$0" "$@"`, 1
+		script = `systemd-run --quiet "$0" "$@"`
+		mib = 1
 	}
 	if _, err := t.inside(ctx, nil, "sh", "-c", script, loadPath, "serve", loadPort, strconv.Itoa(mib)); err != nil {
 		return err
@@ -250,13 +255,16 @@ func (t *trial) measure(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	kept, throughput := inSecond(progress.times(), resumed)/max(1, inSecond(progress.times(), from-int64(time.Second))),
-		""
+	kept := inSecond(progress.times(), resumed) / max(1, inSecond(progress.times(), from-int64(time.Second)))
+	throughput := ""
 	if t.server != "" {
 		throughput = fmt.Sprintf(", throughput %.2fx", kept)
 	}
-	t.moves, t.gaps, t.totals = append(t.moves, &move), append(t.gaps, ms(gap)), append(t.totals, move.TotalMS)
-	t.memory, t.lost = append(t.memory, after/before), append(t.lost, 100*(1-kept))
+	t.moves = append(t.moves, &move)
+	t.gaps = append(t.gaps, ms(gap))
+	t.totals = append(t.totals, move.TotalMS)
+	t.memory = append(t.memory, after/before)
+	t.lost = append(t.lost, 100*(1-kept))
 	b.logf("%s, %s: downtime %.0f ms (reported %.0f, predicted %.0f), total %.0f ms, sent %d MiB, memory %.0f -> "+
 		"%.0f MiB%s;%s",
 		t.name, t.build.name, ms(gap), move.DowntimeMS, move.PredictedMS, move.TotalMS, move.Bytes>>20, before/(1<<20),

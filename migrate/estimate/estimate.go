@@ -68,7 +68,8 @@ const (
 // MemoryTime returns the part of the downtime that depends on the memory. The dump reads and sends about as much as the
 // last round did. Then the restore copies what is not staged.
 func (c Container) MemoryTime(m Memory) time.Duration {
-	first, last := m.First, m.Last
+	first := m.First
+	last := m.Last
 	dump := min(last.Took, time.Duration(float64(last.Read)/minRate*float64(time.Second)))
 	if first.Sent >= max(minSample, first.Read/2) {
 		dump = max(dump, time.Duration(float64(first.Took)*float64(last.Sent)/float64(first.Sent)))

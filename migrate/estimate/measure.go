@@ -17,7 +17,9 @@ func Measure(pids []int) Container {
 	c := Container{Slowness: recentSlowness()}
 	for _, pid := range pids {
 		if threads := entries(pid, "task"); threads > 0 {
-			c.Processes, c.Threads, c.Files = c.Processes+1, c.Threads+threads, c.Files+entries(pid, "fd")
+			c.Processes = c.Processes + 1
+			c.Threads = c.Threads + threads
+			c.Files = c.Files + entries(pid, "fd")
 		}
 	}
 	return c
@@ -48,7 +50,8 @@ func recentSlowness() float64 {
 	measured.Lock()
 	defer measured.Unlock()
 	if time.Since(measured.at) > 10*time.Second {
-		measured.slowness, measured.at = slowness(), time.Now()
+		measured.slowness = slowness()
+		measured.at = time.Now()
 	}
 	return measured.slowness
 }

@@ -98,7 +98,8 @@ func (k *Cache) Hashes(w io.Writer) error {
 				}
 				_, err = w.Write(b)
 			}
-			b, run = b[:0], run[:0]
+			b = b[:0]
+			run = run[:0]
 		}
 		t.all(func(page uint64, h xxh3.Uint128) {
 			if len(run) > 0 && (first+uint64(len(run)) != page || len(run) == maxRun) {

@@ -76,7 +76,8 @@ func fields(b []byte, f func(number int, v uint64, content []byte) error) error 
 		if size > uint64(len(b)) {
 			return fmt.Errorf("%w: truncated message", ErrProtocol)
 		}
-		content, b = b[:size], b[size:]
+		content = b[:size]
+		b = b[size:]
 		if err := f(int(tag>>3), v, content); err != nil {
 			return err
 		}

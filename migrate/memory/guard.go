@@ -104,8 +104,10 @@ func RunGuard(end func() error) error {
 	if err != nil {
 		return err
 	}
-	held, limit := []int{}, 64
-	buf, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
+	held := []int{}
+	limit := 64
+	buf := make([]byte, 1)
+	oob := make([]byte, unix.CmsgSpace(4))
 	for {
 		_, n, _, _, err := conn.ReadMsgUnix(buf, oob)
 		if err == nil && buf[0] == guardRelease {

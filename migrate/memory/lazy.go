@@ -262,7 +262,8 @@ func (l *Lazy) done() bool { return l.closed || l.isComplete || l.failed != nil 
 // next dequeues the next request. The caller holds l.mu.
 func (l *Lazy) next() (w PageRequest, ok bool) {
 	if len(l.urgent) > 0 {
-		w, l.urgent = l.urgent[0], l.urgent[1:]
+		w = l.urgent[0]
+		l.urgent = l.urgent[1:]
 		return w, true
 	}
 	for l.fetching && l.accepted && len(l.background) > 0 && len(l.open) < maxOpen {

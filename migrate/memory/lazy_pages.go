@@ -43,14 +43,16 @@ func (l *Lazy) planProcess(space Space, name string) error {
 	if !space.valid() {
 		return fmt.Errorf("%w: %s does not belong to a process", ErrProtocol, name)
 	}
-	first, end := true, uint64(0)
+	first := true
+	end := uint64(0)
 	return readImage(l.images, name, func(message []byte) error {
 		if first { // the header
 			first = false
 			return nil
 		}
 		v, err := values(message)
-		page, n := v[1]/PageSize, v[5]
+		page := v[1] / PageSize
+		n := v[5]
 		if err != nil || v[4]&pePresent != 0 || v[4]&peLazy == 0 {
 			return err
 		}
@@ -73,7 +75,8 @@ func (l *Lazy) Deliver(reply []byte) error {
 	l.deliverMu.Lock()
 	defer l.deliverMu.Unlock()
 	in := bytes.NewReader(reply[requestSize:])
-	next, end := w.Page, w.Page+uint64(w.N)
+	next := w.Page
+	end := w.Page + uint64(w.N)
 	for next < end {
 		r, err := readRecord(in)
 		if err == nil && (r.space != w.Space || r.page != next || next+uint64(r.n) > end || r.kind == recOpen) {
@@ -264,7 +267,8 @@ func (s *lazySocket) accept(handed func(pid, fd int) error) error {
 }
 
 func receiveFD(conn *net.UnixConn) (int, error) {
-	buf, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
+	buf := make([]byte, 1)
+	oob := make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := conn.ReadMsgUnix(buf, oob)
 	if err != nil {
 		return 0, err

@@ -67,7 +67,8 @@ func (m *missing) move(from, to, n uint64) {
 func (m missing) of(first, end uint64) (found missing) {
 	for _, g := range m {
 		if g.origin < end && first < g.origin+g.n {
-			from, to := max(g.origin, first), min(g.origin+g.n, end)
+			from := max(g.origin, first)
+			to := min(g.origin+g.n, end)
 			found = append(found, g.cut(g.page+from-g.origin, g.page+to-g.origin))
 		}
 	}

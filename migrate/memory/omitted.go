@@ -48,7 +48,8 @@ func (o *omitted) compare() {
 	var runs []func()
 	for space, s := range o.read.segments {
 		if s.remap(); s.mapped != nil {
-			c, sent := &comparison{segment: s, done: make(chan struct{})}, o.send.sent(space)
+			c := &comparison{segment: s, done: make(chan struct{})}
+			sent := o.send.sent(space)
 			o.comparisons[space], runs = c, append(runs, func() { c.run(sent, o.send.hash) })
 		}
 	}
@@ -127,7 +128,9 @@ func (o *omitted) sendSegments(all bool) (err error) {
 func (o *omitted) closeProcess() {
 	o.pagemap.Close()
 	o.mem.Close()
-	o.granted, o.pagemap, o.mem = 0, nil, nil
+	o.granted = 0
+	o.pagemap = nil
+	o.mem = nil
 }
 
 // close waits for the comparisons, so that the segments can be unmapped.

@@ -26,7 +26,8 @@ func writePagemap(dir *os.Root, name string, pages uint32, list []slotRun, scatt
 	for _, e := range list {
 		slot := uint64(0) // in the page count of older CRIU versions, a required field
 		if scattered {
-			slot, e.flags = uint64(e.at), e.flags|peSlot
+			slot = uint64(e.at)
+			e.flags = e.flags | peSlot
 		}
 		b = field(field(b[:0], 1, e.page*PageSize), 2, slot)
 		b = field(field(b, 4, uint64(e.flags)), 5, uint64(e.n))

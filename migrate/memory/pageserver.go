@@ -76,7 +76,8 @@ func (p *pageServer) step() (end bool, err error) {
 		return false, err
 	}
 	cmd := binary.NativeEndian.Uint32(b[:])
-	pages, addr := binary.NativeEndian.Uint64(b[8:]), binary.NativeEndian.Uint64(b[16:])
+	pages := binary.NativeEndian.Uint64(b[8:])
+	addr := binary.NativeEndian.Uint64(b[16:])
 	space := Space(binary.NativeEndian.Uint64(b[24:]))
 	switch cmd & (1<<psFlagShift - 1) {
 	case psOpen, psOpen2:
@@ -137,7 +138,8 @@ func (p *pageServer) pages(space Space, addr, pages uint64, flags uint32) error 
 			return err
 		}
 		p.try(func() error { return p.send.Pages(space, first, buf, byte(flags)) })
-		first, pages = first+n, pages-n
+		first = first + n
+		pages = pages - n
 	}
 	return nil
 }

@@ -92,7 +92,8 @@ func (p *pass) content(r record) ([]byte, error) {
 // patch reads stored pages and applies their changed parts.
 func (p *pass) patch(r record, data []byte) error {
 	for i := range uint64(r.n) {
-		at, page := p.file.slots.get(r.page+i), data[i*PageSize:(i+1)*PageSize]
+		at := p.file.slots.get(r.page + i)
+		page := data[i*PageSize : (i+1)*PageSize]
 		if at == 0 {
 			return fmt.Errorf("%w: parts of page %#x of space %#x, which was never sent", ErrProtocol, r.page+i,
 				uint64(r.space))
@@ -141,7 +142,9 @@ func (p *pass) enter(space Space) error {
 	if err := p.charge(entryCost); err != nil {
 		return err
 	}
-	p.done[space], p.space, p.next = true, space, 0
+	p.done[space] = true
+	p.space = space
+	p.next = 0
 	var err error
 	p.file, err = p.open(space)
 	return err
@@ -164,7 +167,9 @@ func (p *pass) leave() error {
 	if err := errors.Join(f.file.Truncate(int64(f.end)*PageSize), f.close()); err != nil {
 		return fmt.Errorf("failed to store memory: %w", err)
 	}
-	p.file, p.list, p.space = nil, p.list[:0], 0
+	p.file = nil
+	p.list = p.list[:0]
+	p.space = 0
 	return nil
 }
 
@@ -239,7 +244,8 @@ func appendSlotRun(list []slotRun, e slotRun) []slotRun {
 
 // allocate appends slots for new pages of one region and returns the first.
 func (p *pass) allocate(page uint64, n uint32) (uint32, error) {
-	f, cost := p.file, int64(n)*PageSize
+	f := p.file
+	cost := int64(n) * PageSize
 	if f.end > maxSlot-n {
 		return 0, fmt.Errorf("%w: a space has too many pages", ErrProtocol)
 	}
@@ -271,16 +277,19 @@ func (p *pass) settle(f *pagesFile) error {
 
 // sort rewrites a pages file with only the listed pages in ascending order, as a CRIU without the extension needs it.
 func (p *pass) sort(f *pagesFile) error {
-	end, sorted := uint32(0), true
+	end := uint32(0)
+	sorted := true
 	for _, e := range p.list {
 		end, sorted = end+e.n, sorted && e.at == end
 	}
 	if f.end = end; sorted {
 		return nil
 	}
-	old, name := f.file, fmt.Sprintf("pages-%d.img", f.number)
+	old := f.file
+	name := fmt.Sprintf("pages-%d.img", f.number)
 	defer old.Close()
-	f.file, end = nil, 0
+	f.file = nil
+	end = 0
 	if err := p.dir.Remove(name); err != nil {
 		return fmt.Errorf("failed to store memory: %w", err)
 	}

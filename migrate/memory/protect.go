@@ -201,7 +201,9 @@ func (s *scanRequest) do(pagemap *os.File) (int, error) {
 func (s *scanRequest) each(pagemap *os.File, e extent, f func(e extent, categories uint64)) error {
 	s.results = spareResults.Get().(*scanResults)
 	defer spareResults.Put(s.results)
-	s.start, s.end, s.capacity = e.first*PageSize, e.end*PageSize, uint64(len(s.results))
+	s.start = e.first * PageSize
+	s.end = e.end * PageSize
+	s.capacity = uint64(len(s.results))
 	for ; s.start < s.end; s.start = s.walkEnd {
 		n, err := s.do(pagemap)
 		if err != nil {

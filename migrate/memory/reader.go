@@ -317,7 +317,8 @@ func parseMaps(text []byte) (all []region) {
 			continue
 		}
 		r.start = max(r.start, end)
-		all, end = append(all, r), r.end
+		all = append(all, r)
+		end = r.end
 	}
 	return all
 }
@@ -396,7 +397,8 @@ func (m liveMemory) read(e extent, buf []byte, visit func(first uint64, data []b
 			}
 		})
 		for i, end := uint64(0), piece.end-piece.first; i < end && err == nil; {
-			n, got := uint64(1), 0
+			n := uint64(1)
+			got := 0
 			for i+n < end && kinds[i+n] == kinds[i] {
 				n++
 			}

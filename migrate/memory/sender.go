@@ -41,7 +41,11 @@ func (s *Sender) hash(page []byte) xxh3.Uint128 {
 }
 
 // Begin starts a pass. In the last pass the container is frozen, and every page gets a record.
-func (s *Sender) Begin(w io.Writer, last bool) { s.w, s.last, s.stats = w, last, Stats{} }
+func (s *Sender) Begin(w io.Writer, last bool) {
+	s.w = w
+	s.last = last
+	s.stats = Stats{}
+}
 
 // Stats describes the current pass so far.
 func (s *Sender) Stats() Stats { return s.stats }
@@ -61,7 +65,8 @@ func (s *Sender) enter(space Space) {
 	if t := s.known[s.now.space]; t != nil {
 		t.keep(s.now.listed)
 	}
-	s.now.space, s.now.listed = space, s.now.listed[:0]
+	s.now.space = space
+	s.now.listed = s.now.listed[:0]
 }
 
 // sent returns the hashes of the target's pages of a space.
@@ -88,7 +93,8 @@ func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error
 // Reply writes records for requested pages of a frozen process. The target must not have modified the pages from the
 // rounds.
 func (s *Sender) Reply(w io.Writer, space Space, first uint64, data []byte) error {
-	s.w, s.last = w, true
+	s.w = w
+	s.last = true
 	t := s.known[space]
 	if t == nil {
 		t = newTable[xxh3.Uint128]()
@@ -149,7 +155,8 @@ func (s *Sender) Same(space Space, first, n uint64) error {
 		if err := s.write(run, nil); err != nil {
 			return err
 		}
-		first, n = first+uint64(run.n), n-uint64(run.n)
+		first = first + uint64(run.n)
+		n = n - uint64(run.n)
 	}
 	return nil
 }
@@ -170,7 +177,8 @@ func (s *Sender) classify(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (rec
 		return recCopy, s.twin.of
 	}
 	if at := (regionKey{r.space, r.page / regionPages}); at != s.twin.searched {
-		s.twin.searched, s.twin.misses = at, 0
+		s.twin.searched = at
+		s.twin.misses = 0
 	}
 	if s.twin.misses < maxMisses {
 		for other, pages := range s.known {

@@ -87,7 +87,8 @@ func (p *softDirty) scan(pagemap *os.File, e extent, last bool, f func(e extent,
 		}
 		if page != run.end || changed != runChanged {
 			flush()
-			run.first, runChanged = page, changed
+			run.first = page
+			runChanged = changed
 		}
 		run.end = page + 1
 	})

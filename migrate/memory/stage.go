@@ -94,7 +94,8 @@ func (s *stager) wants(space Space, f *pagesFile, region uint64) bool {
 	if !s.active() || s.used+regionSize > s.size {
 		return false
 	}
-	in, slots := s.space(space), f.slots.regions[region]
+	in := s.space(space)
+	slots := f.slots.regions[region]
 	if _, staged := in.offsets[region]; staged || slots == nil || in.copied[region] {
 		return false
 	}
@@ -118,20 +119,25 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 		s.err = s.to.Charge(true)
 	}
 	if s.buf == nil {
-		s.buf, s.busy = make([]byte, regionSize), make([]byte, regionSize)
+		s.buf = make([]byte, regionSize)
+		s.busy = make([]byte, regionSize)
 	}
 	if s.err = cmp.Or(s.err, f.read(region*regionPages, s.buf)); !s.wait() {
 		return
 	}
-	in, offset := s.space(space), region*regionSize
+	in := s.space(space)
+	offset := region * regionSize
 	if !space.Shared() {
-		offset, s.end = s.end, s.end+regionSize
+		offset = s.end
+		s.end = s.end + regionSize
 	} else if in.area == 0 {
 		s.areas++
 		in.area = s.areas
 	}
-	in.offsets[region], s.used = offset, s.used+regionSize
-	area, data := in.area, s.buf
+	in.offsets[region] = offset
+	s.used = s.used + regionSize
+	area := in.area
+	data := s.buf
 	s.buf, s.busy = s.busy, s.buf
 	s.writing = runtime.Async(func() error { return s.to.Write(area, offset, data) })
 }
@@ -151,7 +157,8 @@ func (s *stager) settle(space Space, list []slotRun) {
 	if !s.active() {
 		return
 	}
-	in, listed := s.space(space), map[uint64][]piece{}
+	in := s.space(space)
+	listed := map[uint64][]piece{}
 	for _, e := range list {
 		s.need += int64(e.n) * PageSize
 		for page, end := e.page, e.page+uint64(e.n); page < end; {
@@ -178,7 +185,8 @@ func (s *stager) settleRegion(space Space, region uint64, listed []piece) {
 			Address: region*regionSize + p.first*PageSize, Offset: in.offsets[region] + p.first*PageSize,
 		}
 	}
-	whole, missing := run(piece{0, regionPages}), gaps(listed)
+	whole := run(piece{0, regionPages})
+	missing := gaps(listed)
 	absent := uint64(0)
 	for _, p := range missing {
 		absent += p.n

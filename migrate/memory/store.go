@@ -124,7 +124,8 @@ func (f *pagesFile) locate(page uint64, limit uint32) (at, n uint32) {
 		return 0, limit
 	}
 	slots := region[page%regionPages:][:limit]
-	at, step := slots[0], min(slots[0], 1)
+	at = slots[0]
+	step := min(slots[0], 1)
 	for n = 1; n < limit && slots[n] == at+n*step; {
 		n++
 	}
@@ -140,7 +141,9 @@ func (f *pagesFile) assign(page uint64, at, n uint32) {
 		for i := range k {
 			slots[i] = at + i + 1
 		}
-		page, at, n = page+uint64(k), at+k, n-k
+		page = page + uint64(k)
+		at = at + k
+		n = n - k
 	}
 }
 
@@ -153,7 +156,8 @@ func (f *pagesFile) read(page uint64, data []byte) error {
 		} else if err := readPages(f.file, at-1, data[:n*PageSize]); err != nil {
 			return err
 		}
-		page, data = page+uint64(n), data[n*PageSize:]
+		page = page + uint64(n)
+		data = data[n*PageSize:]
 	}
 	return nil
 }

@@ -26,7 +26,8 @@ func (t *table[V]) get(page uint64) (v V) {
 func (t *table[V]) set(page uint64, v V) (grown bool) {
 	r := t.regions[page/regionPages]
 	if r == nil {
-		r, grown = new([regionPages]V), true
+		r = new([regionPages]V)
+		grown = true
 		t.regions[page/regionPages] = r
 	}
 	r[page%regionPages] = v

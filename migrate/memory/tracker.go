@@ -47,7 +47,8 @@ func (r *Reader) startTracking(ctx context.Context, all []*running) {
 	for _, p := range wanted {
 		// Two trackers of one address space would each hide writes from the other.
 		if r.canProtect && !slices.ContainsFunc(owners, p.mayShareMemory) {
-			owners, inject = append(owners, p.pid), append(inject, p.pid)
+			owners = append(owners, p.pid)
+			inject = append(inject, p.pid)
 		}
 	}
 	var files map[int]*os.File
@@ -113,7 +114,8 @@ func (p *running) arm() error {
 		next = r.pages().end
 	}
 	p.unread.cut(extent{next, maxPage}, keep)
-	p.regions, p.unread = regions, unread
+	p.regions = regions
+	p.unread = unread
 	return nil
 }
 
@@ -128,5 +130,6 @@ func (p *running) stopTracking() {
 	if p.tracker != nil {
 		p.tracker.close()
 	}
-	p.tracker, p.unread = nil, nil
+	p.tracker = nil
+	p.unread = nil
 }

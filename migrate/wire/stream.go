@@ -266,7 +266,8 @@ func (b *BulkReader) Read(p []byte) (int, error) {
 		if Kind(head[0]) != kindChunk || n > MaxFrame {
 			return 0, fmt.Errorf("the other host interrupted a transfer with message %d", head[0])
 		}
-		b.left, b.end = int(n), n == 0
+		b.left = int(n)
+		b.end = n == 0
 	}
 	n, err := b.s.r.Read(p[:min(len(p), b.left)])
 	b.left -= n

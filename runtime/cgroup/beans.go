@@ -52,7 +52,8 @@ func bean(name, dir, held, most, limit string, unit, failures int64) runtime.Bea
 		Name: name, Held: readCounter(dir, held, unit, -1), Limit: readCounter(dir, limit, unit, -1),
 		Failures: failures,
 	}
-	b.MaxHeld, b.Barrier = max(readCounter(dir, most, unit, b.Held), b.Held), b.Limit
+	b.MaxHeld = max(readCounter(dir, most, unit, b.Held), b.Held)
+	b.Barrier = b.Limit
 	return b
 }
 
@@ -71,7 +72,10 @@ func throttled(dir string) runtime.Bean {
 
 // guaranteed returns the memory counter with the guarantee as its barrier and OOM kills as its failures.
 func guaranteed(memory runtime.Bean, barrier, kills int64) runtime.Bean {
-	memory.Name, memory.Barrier, memory.Limit, memory.Failures = runtime.BeanOOM, barrier, -1, kills
+	memory.Name = runtime.BeanOOM
+	memory.Barrier = barrier
+	memory.Limit = -1
+	memory.Failures = kills
 	return memory
 }
 

@@ -213,7 +213,8 @@ func formatList(ns []int) string {
 		if j > i {
 			part += "-" + strconv.Itoa(ns[j])
 		}
-		parts, i = append(parts, part), j+1
+		parts = append(parts, part)
+		i = j + 1
 	}
 	return strings.Join(parts, ",")
 }
@@ -258,10 +259,12 @@ func mountSource(dir string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("failed to find the mount source of %s: %w", dir, err)
 	}
-	source, longest := "", -1
+	source := ""
+	longest := -1
 	for _, m := range ms {
 		if len(m.Mountpoint) >= longest {
-			source, longest = m.Source, len(m.Mountpoint)
+			source = m.Source
+			longest = len(m.Mountpoint)
 		}
 	}
 	return source, nil

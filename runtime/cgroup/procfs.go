@@ -126,7 +126,8 @@ func (c v1) procStats(path string) (f runtime.ProcStats) {
 		if ns := used[strconv.Itoa(cpu)]; len(ns) == 2 {
 			user, _ := strconv.ParseInt(ns[0], 10, 64)
 			system, _ := strconv.ParseInt(ns[1], 10, 64)
-			t.User, t.System = user/1000, system/1000
+			t.User = user / 1000
+			t.System = system / 1000
 		}
 		f.CPUTimes = append(f.CPUTimes, t)
 	}
@@ -136,7 +137,8 @@ func (c v1) procStats(path string) (f runtime.ProcStats) {
 
 func (c v2) procStats(path string) (f runtime.ProcStats) {
 	dir := filepath.Join(c.root, path)
-	f.RAM, f.Swap = memoryOf(dir, "memory.max", "memory.current"), memoryOf(dir, "memory.swap.max",
+	f.RAM = memoryOf(dir, "memory.max", "memory.current")
+	f.Swap = memoryOf(dir, "memory.swap.max",
 		"memory.swap.current")
 	f.Parts = meminfoFields(filepath.Join(dir, "memory.stat"), "", v2Memory)
 	var cpus []int

@@ -255,9 +255,11 @@ func (t Tree) Destroy(ctx context.Context, path string) error {
 
 // thawAll thaws the subtree. On v1, a frozen process does not react even to SIGKILL.
 func (t Tree) thawAll(path string) {
-	name, state := "freezer.state", "THAWED"
+	name := "freezer.state"
+	state := "THAWED"
 	if t.v2 {
-		name, state = "cgroup.freeze", "0"
+		name = "cgroup.freeze"
+		state = "0"
 	}
 	for _, dir := range subtree(filepath.Join(t.main(), path)) {
 		_ = os.WriteFile(filepath.Join(dir, name), []byte(state), 0) // the cgroup may be gone

@@ -78,11 +78,15 @@ func addDiskIO(u *runtime.Usage, disks []runtime.DiskIO) {
 		if strings.HasPrefix(d.Device, "7:") {
 			sum = &loops
 		}
-		sum.Read, sum.Written, sum.Reads, sum.Writes =
-			sum.Read+d.Read, sum.Written+d.Written, sum.Reads+d.Reads, sum.Writes+d.Writes
+		sum.Read = sum.Read + d.Read
+		sum.Written = sum.Written + d.Written
+		sum.Reads = sum.Reads + d.Reads
+		sum.Writes = sum.Writes + d.Writes
 	}
-	u.Read, u.Written = max(loops.Read, others.Read), max(loops.Written, others.Written)
-	u.Reads, u.Writes = max(loops.Reads, others.Reads), max(loops.Writes, others.Writes)
+	u.Read = max(loops.Read, others.Read)
+	u.Written = max(loops.Written, others.Written)
+	u.Reads = max(loops.Reads, others.Reads)
+	u.Writes = max(loops.Writes, others.Writes)
 }
 
 // disks returns the I/O counters per disk. It skips the second file if the first is empty, as it is for most
@@ -96,7 +100,8 @@ func (c v1) disks(path string) (all []runtime.DiskIO) {
 			}
 			i := slices.IndexFunc(all, func(d runtime.DiskIO) bool { return d.Device == f[0] })
 			if i < 0 {
-				i, all = len(all), append(all, runtime.DiskIO{Device: f[0]})
+				i = len(all)
+				all = append(all, runtime.DiskIO{Device: f[0]})
 			}
 			switch d := &all[i]; what + f[1] {
 			case "service_bytesRead":

@@ -85,9 +85,12 @@ func (c v1) settings(path string, l runtime.Limits, on hardware) ([]setting, err
 // limit.
 func (c v1) memory(path string, l runtime.Limits) []setting {
 	at := func(file string) string { return filepath.Join(c.root, "memory", path, file) }
-	ram, both, soft := int64(unlimited), int64(unlimited), int64(unlimited)
+	ram := int64(unlimited)
+	both := int64(unlimited)
+	soft := int64(unlimited)
 	if l.RAM > 0 {
-		ram, both = l.RAM, l.RAM+min(l.Swap, unlimited-l.RAM)
+		ram = l.RAM
+		both = l.RAM + min(l.Swap, unlimited-l.RAM)
 	}
 	if l.SoftRAM > 0 {
 		soft = l.SoftRAM

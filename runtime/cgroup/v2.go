@@ -53,7 +53,8 @@ func (c v2) prepare(path string) error {
 
 func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, error) {
 	at := func(file string) string { return filepath.Join(c.root, path, file) }
-	swap, quota := "max", "max"
+	swap := "max"
+	quota := "max"
 	if l.RAM > 0 {
 		swap = number(l.Swap)
 	}

@@ -273,6 +273,7 @@ func (c *Checkpointer) describeRunning(
 		return ct, 0, err
 	}
 	ct = c.resources.describe(s, root)
-	ct.Pages, ct.Lazy = pages, lazy
+	ct.Pages = pages
+	ct.Lazy = lazy
 	return ct, st.PID, nil
 }

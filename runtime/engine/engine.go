@@ -101,7 +101,8 @@ type Engine struct {
 
 // New connects the roles to the adapters and to each other. Call Host.Setup before starting a container.
 func New(c Config) (e Engine) {
-	dir, waits := dataDir(c.Dir), new(sync.Map)
+	dir := dataDir(c.Dir)
+	waits := new(sync.Map)
 	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
 	c.Cgroups = freezer
 	e.Fencer = &Fencer{leases: c.Leases, network: c.Network, oci: c.OCI, freezer: freezer}

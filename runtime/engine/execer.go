@@ -144,7 +144,8 @@ func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
 }
 
 func parseProcess(stat, status string) (p runtime.ProcessInfo) {
-	open, end := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
+	open := strings.IndexByte(stat, '(')
+	end := strings.LastIndexByte(stat, ')')
 	if open < 0 || end < open {
 		return p
 	}

@@ -98,7 +98,8 @@ func (f *sharedFreezer) lock(id int) *holders {
 // set changes the holders. The markers change only during a pause, and in one step.
 func (f *sharedFreezer) set(id int, h *holders, fence, operation bool) (err error) {
 	names := map[bool]string{false: fenceMarker, true: fenceHeldMarker}
-	from, to := f.marker(id, names[h.operation.Load()]), f.marker(id, names[operation])
+	from := f.marker(id, names[h.operation.Load()])
+	to := f.marker(id, names[operation])
 	switch {
 	case fence && !h.fence.Load():
 		err = os.WriteFile(to, nil, 0o600)

@@ -167,7 +167,8 @@ func parseExitReason(log []byte) (end runtime.ExitReason) {
 		"Requesting system halt":              runtime.Halted,
 	} {
 		if i := bytes.LastIndex(log, []byte(words)); i > at {
-			at, end = i, means
+			at = i
+			end = means
 		}
 	}
 	return end

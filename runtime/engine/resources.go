@@ -48,7 +48,8 @@ func (r *resources) prepareRestore(ctx context.Context, s runtime.Spec, root str
 // runc and CRIU would be throttled to the container's share, which may be a hundredth of a core.
 func (r *resources) createCgroup(s runtime.Spec) error {
 	limits := s.Limits
-	limits.MilliCPU, limits.CPUCount = 0, 0
+	limits.MilliCPU = 0
+	limits.CPUCount = 0
 	return r.cgroups.Create(s.ID, limits, s.UIDBase)
 }
 

@@ -55,7 +55,8 @@ func (sl *Sleeper) Activity(id int, last *runtime.Activity) (a runtime.Activity,
 		last = nil
 	}
 	a, err = activity.Read(st.PID, pids, last)
-	a.CPU, a.Disk = cpu, u.Read+u.Written
+	a.CPU = cpu
+	a.Disk = u.Read + u.Written
 	return a, errors.Join(unlisted, unmeasured, err)
 }
 
@@ -80,7 +81,9 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		}
 		st, _ := sl.oci.Status(s.ID) // OwnRules fails without the pid
 		u, _ := sl.cgroups.Usage(s.ID)
-		record.Memory, record.Ports, record.Timer = u.Own, a.Ports, a.Timer
+		record.Memory = u.Own
+		record.Ports = a.Ports
+		record.Timer = a.Timer
 		if runtime.ReexecutesAfterRestore(st.PID) {
 			record.InitStack = stackOf(st.PID)
 		}

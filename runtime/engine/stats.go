@@ -41,7 +41,8 @@ func (s *Stats) Usage(id int) (u runtime.Usage, err error) {
 		return u, err
 	}
 	if t, err := s.network.Traffic(id); err == nil { // otherwise the traffic stays 0
-		u.Received, u.Sent = t.LocalIn+t.OutsideIn, t.LocalOut+t.OutsideOut
+		u.Received = t.LocalIn + t.OutsideIn
+		u.Sent = t.LocalOut + t.OutsideOut
 	}
 	return u, nil
 }

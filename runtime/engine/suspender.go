@@ -82,7 +82,8 @@ func (su *Suspender) suspend(
 
 // resume restores a suspended container and lets it run. After a failure the saved memory is kept.
 func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
-	images, old := filepath.Join(su.dir.saved(s.ID), memory), filepath.Join(su.dir.saved(s.ID), memoryOld)
+	images := filepath.Join(su.dir.saved(s.ID), memory)
+	old := filepath.Join(su.dir.saved(s.ID), memoryOld)
 	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
 		return err
 	}

@@ -110,7 +110,8 @@ func (n *Network) createBridge() error {
 	if err != nil {
 		return err
 	}
-	attrs.HardwareAddr, attrs.MTU = mac, mtu
+	attrs.HardwareAddr = mac
+	attrs.MTU = mtu
 	err = netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off})
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

@@ -109,7 +109,8 @@ func (d DNS) answer(w dns.ResponseWriter, q *dns.Msg) {
 // local answers queries for container names and addresses. It returns false for other queries.
 func (d DNS) local(zone *runtime.Zone, q *dns.Msg) (*dns.Msg, bool) {
 	m := new(dns.Msg).SetReply(q)
-	m.Authoritative, m.RecursionAvailable = true, true
+	m.Authoritative = true
+	m.RecursionAvailable = true
 	request := q.Question[0]
 	head := dns.RR_Header{Name: request.Name, Rrtype: request.Qtype, Class: dns.ClassINET, Ttl: ttl}
 	if request.Qtype == dns.TypePTR {

@@ -52,7 +52,8 @@ func (n *Network) applyGateways(egress []runtime.Egress, pools map[int][]netip.P
 	served := map[string][]netip.Prefix{}
 	for vni, prefixes := range pools {
 		_, err := overlayBridge(vni)
-		failed, served[naming.Overlay(vni)] = append(failed, err), prefixes
+		failed = append(failed, err)
+		served[naming.Overlay(vni)] = prefixes
 	}
 	wanted := map[string][]netip.Prefix{}
 	for _, e := range egress {

@@ -58,11 +58,13 @@ func linkOf(a netip.Addr) (netlink.Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the routes: %w", err)
 	}
-	index, longest := 0, 0
+	index := 0
+	longest := 0
 	for _, r := range routes {
 		if r.Dst != nil && r.Gw == nil && r.Via == nil && r.LinkIndex != 0 && r.Dst.Contains(a.AsSlice()) {
 			if bits, _ := r.Dst.Mask.Size(); bits > longest {
-				index, longest = r.LinkIndex, bits
+				index = r.LinkIndex
+				longest = bits
 			}
 		}
 	}
@@ -110,7 +112,8 @@ func (f *floating) install() (err error) {
 		for _, a := range fl.Reserved {
 			lan, failed := linkOf(a)
 			if err = errors.Join(err, failed); lan != nil {
-				places, lans[a] = append(places, fence.Place{Link: lan.Attrs().Index, Address: a}), lan.Attrs().Name
+				places = append(places, fence.Place{Link: lan.Attrs().Index, Address: a})
+				lans[a] = lan.Attrs().Name
 			}
 			err = errors.Join(err, disableBridgeNetfilter(a.Is6())) // it would track flows on their way to the holder
 			if overlay != nil {                                     // for the containers that connect to the address
@@ -143,7 +146,8 @@ func (f *floating) install() (err error) {
 func lanAddress(a netip.Addr) *netlink.Addr {
 	address := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, a.BitLen())), Broadcast: net.IPv4zero}
 	if a.Is6() {
-		address.Flags, address.ValidLft = unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE, 1<<32-1
+		address.Flags = unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
+		address.ValidLft = 1<<32 - 1
 	}
 	return address
 }

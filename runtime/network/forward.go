@@ -45,7 +45,8 @@ func (n *Network) forward(all []runtime.Forward, pools []runtime.AddressRange) e
 		all[i].Link = netip.Prefix{} // connections survive a change of it
 	}
 	gone := slices.DeleteFunc(n.forwards, func(f runtime.Forward) bool { return slices.Contains(all, f) })
-	n.mayHaveForwards, n.forwards = len(all) > 0, all
+	n.mayHaveForwards = len(all) > 0
+	n.forwards = all
 	return endFlows(gone)
 }
 

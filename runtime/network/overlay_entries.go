@@ -61,7 +61,9 @@ func (o overlayEntries) entriesFor(mac net.HardwareAddr, f runtime.RemoteNIC) []
 // sync leaves the kernel with the entries of exactly the remote NICs. It writes only those that differ, because a
 // migrated container misses frames until its turn comes.
 func (o overlayEntries) sync(remote []runtime.RemoteNIC) error {
-	present, wanted, known := map[entryKey]bool{}, map[string]bool{}, map[netip.Addr]bool{}
+	present := map[entryKey]bool{}
+	wanted := map[string]bool{}
+	known := map[netip.Addr]bool{}
 	for _, e := range slices.Concat(o.forwarding, o.neighbours) {
 		present[keyOf(e)] = true
 	}

@@ -54,10 +54,12 @@ func announceOwn(index int, nic runtime.NIC) error {
 	}
 	defer closeAsync(fd)
 	given, _ := net.ParseMAC(nic.MAC)
-	senders, sent := stackedOn(index, links), 0
+	senders := stackedOn(index, links)
+	sent := 0
 	for _, a := range addrs {
 		ip, _ := netip.AddrFromSlice(a.IP)
-		ip, l := ip.Unmap(), senders[a.LinkIndex]
+		ip = ip.Unmap()
+		l := senders[a.LinkIndex]
 		if l == nil || !ip.IsGlobalUnicast() || l.Flags&net.FlagUp == 0 || l.RawFlags&unix.IFF_NOARP != 0 ||
 			!nic.Unfiltered && !(nic.MayClaim(ip) && bytes.Equal(l.HardwareAddr, given)) {
 			continue
@@ -77,7 +79,8 @@ func announceOwn(index int, nic runtime.NIC) error {
 
 // stackedOn returns, by index, an interface and those that send through it: its bridge, macvlans and VLANs.
 func stackedOn(index int, links []netlink.Link) map[int]*netlink.LinkAttrs {
-	found, next := map[int]*netlink.LinkAttrs{}, []int{index}
+	found := map[int]*netlink.LinkAttrs{}
+	next := []int{index}
 	for ; len(next) > 0; next = next[1:] {
 		for _, l := range links {
 			switch a := l.Attrs(); {

@@ -123,7 +123,8 @@ func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) 
 // frameFilter returns a BPF filter for the frames that concern a MAC, so that the others of a busy host stay in the
 // kernel.
 func frameFilter(mac net.HardwareAddr) []unix.SockFilter {
-	high, low := uint32(binary.BigEndian.Uint16(mac)), binary.BigEndian.Uint32(mac[2:])
+	high := uint32(binary.BigEndian.Uint16(mac))
+	low := binary.BigEndian.Uint32(mac[2:])
 	const (
 		word = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		half = unix.BPF_LD | unix.BPF_H | unix.BPF_ABS
@@ -183,7 +184,8 @@ func (h *nicBuffer) collect() {
 		}
 		h.mu.Lock()
 		if len(h.frames) < maxBuffered && h.bytes+k <= maxBufferedBytes {
-			h.frames, h.bytes = append(h.frames, bytes.Clone(b[:k])), h.bytes+k
+			h.frames = append(h.frames, bytes.Clone(b[:k]))
+			h.bytes = h.bytes + k
 		}
 		h.mu.Unlock()
 	}
@@ -266,7 +268,9 @@ func (h *nicBuffer) take() [][]byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	frames := h.frames
-	h.frames, h.bytes, h.taken = nil, 0, true
+	h.frames = nil
+	h.bytes = 0
+	h.taken = true
 	return frames
 }
 

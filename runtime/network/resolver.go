@@ -62,7 +62,9 @@ func resolverNet(v4 bool) *net.IPNet {
 func ownResolver(v4 bool) error {
 	const loopback = 1 // interface index
 	rule := netlink.NewRule()
-	rule.Src, rule.Table, rule.Priority = resolverNet(v4), resolverTable, resolverTable
+	rule.Src = resolverNet(v4)
+	rule.Table = resolverTable
+	rule.Priority = resolverTable
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}

@@ -55,7 +55,8 @@ func (n *Network) router() (netlink.Link, error) {
 		return nil, fmt.Errorf("cannot route to containers: %w", err)
 	}
 	attrs = netlink.NewLinkAttrs()
-	attrs.Name, attrs.Flags = routerDummyPort, net.FlagUp
+	attrs.Name = routerDummyPort
+	attrs.Flags = net.FlagUp
 	if err := attach(bridge, &netlink.Veth{LinkAttrs: attrs, PeerName: "vzrk1"}); err != nil {
 		return nil, err
 	}
@@ -278,7 +279,9 @@ func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 		a := p.Addr()
 		gateway := runtime.Router(a.Is4())
 		rule := netlink.NewRule()
-		rule.Src, rule.Table, rule.Priority = ipNet(netip.PrefixFrom(a, a.BitLen())), table, table
+		rule.Src = ipNet(netip.PrefixFrom(a, a.BitLen()))
+		rule.Table = table
+		rule.Priority = table
 		everywhere := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		if a.Is4() {
 			everywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)

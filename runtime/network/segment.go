@@ -194,7 +194,8 @@ func privateBridge(name string) (bridge netlink.Link, fresh bool, err error) {
 	if bridge == nil {
 		off := false
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.HardwareAddr = name, net.HardwareAddr{2, 0, 0, 0, 0, 0}
+		attrs.Name = name
+		attrs.HardwareAddr = net.HardwareAddr{2, 0, 0, 0, 0, 0}
 		_, _ = rand.Read(attrs.HardwareAddr[1:])
 		if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil &&
 			!errors.Is(err, fs.ErrExist) {

@@ -55,7 +55,8 @@ func (s *standIns) Begin(id int, nics []runtime.NIC, ports *runtime.OpenPorts) e
 
 // connect directs the frames for a NIC to its tap.
 func (s *standIns) connect(id int, nic runtime.NIC, ports *runtime.OpenPorts) error {
-	n, port := s.network, naming.Port(id, nic.Index)
+	n := s.network
+	port := naming.Port(id, nic.Index)
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err

@@ -29,7 +29,8 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 	if err != nil {
 		return s, fmt.Errorf("cannot list the routes: %w", err)
 	}
-	names, ours := map[int]string{}, regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
+	names := map[int]string{}
+	ours := regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
 	bridge := &netlink.LinkAttrs{Name: n.conf.Bridge, Index: math.MaxInt32}
 	for _, l := range links {
 		if names[l.Attrs().Index] = l.Attrs().Name; l.Attrs().Name == n.conf.Bridge {
@@ -61,7 +62,8 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 			Gateways: gateways(routes, a.Index),
 		}
 		if i.Master == "" {
-			i.Manager, i.LinkLocalPeer = manager("/run", a, addrs, routes), linkLocalPeer(l, sessions)
+			i.Manager = manager("/run", a, addrs, routes)
+			i.LinkLocalPeer = linkLocalPeer(l, sessions)
 			i.Firewall = firewall.TableNaming(a, bridge)
 			if unreadable != nil {
 				i.Firewall = "the firewall, which cannot be read, possibly"

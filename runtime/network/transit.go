@@ -17,9 +17,11 @@ import (
 
 // enableForwarding makes this host forward the packets of containers. It is idempotent.
 func (n *Network) enableForwarding(v6 bool) error {
-	sysctl, switched := "/proc/sys/net/ipv4/ip_forward", &n.forwardingEnabled[0]
+	sysctl := "/proc/sys/net/ipv4/ip_forward"
+	switched := &n.forwardingEnabled[0]
 	if v6 {
-		sysctl, switched = "/proc/sys/net/ipv6/conf/all/forwarding", &n.forwardingEnabled[1]
+		sysctl = "/proc/sys/net/ipv6/conf/all/forwarding"
+		switched = &n.forwardingEnabled[1]
 		if err := keepAcceptingRA(ipv6Conf, n.conf.Bridge); err != nil {
 			return err
 		}

@@ -43,7 +43,9 @@ func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(
 	if err := save(r); err != nil {
 		return err
 	}
-	n.conf.Bridge, n.conf.Uplink, n.conf.Deferred = at.Bridge, at.Uplink, false
+	n.conf.Bridge = at.Bridge
+	n.conf.Uplink = at.Uplink
+	n.conf.Deferred = false
 	bridge, err := n.setupBridge()
 	if err != nil {
 		return err
@@ -112,7 +114,9 @@ func routeKey(r netlink.Route) string {
 
 // Undo reverses a Connect from any of its steps, also that of another process. It can be repeated after a crash.
 func (n *Network) Undo(r runtime.Rollback) error {
-	n.conf.Bridge, n.conf.Uplink, n.conf.Deferred = n.initial.Bridge, n.initial.Uplink, n.initial.Deferred
+	n.conf.Bridge = n.initial.Bridge
+	n.conf.Uplink = n.initial.Uplink
+	n.conf.Deferred = n.initial.Deferred
 	bridge, err := find(r.Bridge)
 	if bridge == nil {
 		return err

@@ -22,7 +22,8 @@ const rootMountName = "root"
 // MountOnHost implements runtime.Roots. Files have the ids that the container sees, so the host's root writes as the
 // container's root.
 func (r *Roots) MountOnHost(spec runtime.Spec, template, snapshot, image string) (string, error) {
-	id, name := spec.ID, hostMountName(snapshot)
+	id := spec.ID
+	name := hostMountName(snapshot)
 	to := r.path(id, hostMountsDir, name)
 	if err := errors.Join(r.Create(id),
 		makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {

@@ -261,7 +261,8 @@ func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 }
 
 func (l *Layers) exchange(spec runtime.Spec) error {
-	layer, next := l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage)
+	layer := l.roots.path(spec.ID, runtime.LayerImage)
+	next := l.roots.path(spec.ID, nextImage)
 	if spec.OnNextLayer { // its loop device keeps the image open under any name
 		return errors.Join(os.Rename(next, layer), atomicfile.Sync(l.roots.path(spec.ID)))
 	}

@@ -173,14 +173,17 @@ const (
 func volumeMinor(index int) uint32 { return uint32(loop.FirstMinor + loop.MinorStep*index) }
 
 func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at string) error {
-	image, limit := r.volumeImage(spec, f.Source), runtime.Space{Bytes: f.Size}
+	image := r.volumeImage(spec, f.Source)
+	limit := runtime.Space{Bytes: f.Size}
 	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
-	minor, required := volumeMinor(f.DeviceIndex%allocatedMinors), false
+	minor := volumeMinor(f.DeviceIndex % allocatedMinors)
+	required := false
 	if r.devices.Shared() { // the other clusters of this kernel allocate the same numbers
 		minor = random()
 	}
 	if spec.Identity != nil && spec.Identity.Volumes[f.Source] != 0 {
-		minor, required = spec.Identity.Volumes[f.Source], spec.Identity.Required
+		minor = spec.Identity.Volumes[f.Source]
+		required = spec.Identity.Required
 	}
 	for deadline := time.Now().Add(busyWait); ; {
 		err := r.storage.Mount(image, at, minor, limit)

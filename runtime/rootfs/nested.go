@@ -47,7 +47,8 @@ func (r *Roots) MountForBoot(ctx context.Context, spec runtime.Spec, template st
 
 // mountNested mounts the layer's data directories next to the root, if it has any (idempotent).
 func (r *Roots) mountNested(spec runtime.Spec) error {
-	from, to := r.path(spec.ID, layerDir, nested.Top), nested.MountPoint(r.path(spec.ID, "root"))
+	from := r.path(spec.ID, layerDir, nested.Top)
+	to := nested.MountPoint(r.path(spec.ID, "root"))
 	if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

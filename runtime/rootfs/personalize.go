@@ -179,7 +179,9 @@ func (p personalizer) device(name string, d runtime.DeviceNode) error {
 	if d.Block {
 		mode = unix.S_IFBLK
 	}
-	at, base, owner := int(dir.Fd()), path.Base(name), int(p.spec.UIDBase)
+	at := int(dir.Fd())
+	base := path.Base(name)
+	owner := int(p.spec.UIDBase)
 	err = unix.Mknodat(at, base, mode|0o600, int(unix.Mkdev(d.Major, d.Minor)))
 	if err == nil {
 		err = unix.Fchownat(at, base, owner, owner, unix.AT_SYMLINK_NOFOLLOW)

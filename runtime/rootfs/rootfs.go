@@ -242,14 +242,18 @@ func escape(path string) string {
 
 // overlay mounts the two layers with the container's device number.
 func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
-	id, root := spec.ID, r.path(spec.ID, "root")
+	id := spec.ID
+	root := r.path(spec.ID, "root")
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
 		escape(r.path(id, "lower")), escape(r.path(id, "up", upperDir)), escape(r.path(id, "up", workDir)))
-	minor, required := r.devices.Number(spec.DeviceIndex), false
+	minor := r.devices.Number(spec.DeviceIndex)
+	required := false
 	if spec.Identity != nil {
-		minor, required = spec.Identity.Root, spec.Identity.Required
+		minor = spec.Identity.Root
+		required = spec.Identity.Required
 	}
-	deadline, reindexed := time.Now().Add(busyWait), false
+	deadline := time.Now().Add(busyWait)
+	reindexed := false
 	for {
 		err := r.devices.Mount(id, minor, required, root, func() error {
 			return unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options)

@@ -71,7 +71,8 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 	if err := unix.Flock(int(top.Fd()), unix.LOCK_EX); err != nil { // several containers may start at once
 		return os.NewSyscallError("flock", err)
 	}
-	used, seeding := below(top, usedMark), below(top, seedingMark)
+	used := below(top, usedMark)
+	seeding := below(top, seedingMark)
 	if _, err := os.Lstat(used); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

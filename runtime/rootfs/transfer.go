@@ -97,7 +97,9 @@ func (l *Layers) beginCopy(from []runtime.Disk, to []string, use runtime.CopyUse
 			return blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sizes, images...).Close(),
 				blockcopy.NewSender(from...).Close())
 		}
-		from[i], sizes, images = l.storage.Share(disk, image, use), append(sizes, disk.Size()), append(images, image)
+		from[i] = l.storage.Share(disk, image, use)
+		sizes = append(sizes, disk.Size())
+		images = append(images, image)
 	}
 	return blockcopy.Local{From: blockcopy.NewSender(from...), To: blockcopy.NewReceiver(sizes, images...)}, nil
 }
@@ -114,9 +116,11 @@ type layerCopy struct {
 func (l *Layers) CopyLayer(
 	spec runtime.Spec, to string, withMemory bool, volumes ...runtime.VolumeCopy,
 ) (runtime.LayerCopy, error) {
-	sources, images := []string{}, []string{to}
+	sources := []string{}
+	images := []string{to}
 	for _, v := range volumes {
-		sources, images = append(sources, v.Source), append(images, v.Image)
+		sources = append(sources, v.Source)
+		images = append(images, v.Image)
 	}
 	disks, err := l.ReadDisks(spec, sources, withMemory)
 	if err != nil {

@@ -38,7 +38,9 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	log, pidFile, process := filepath.Join(dir, "log"), filepath.Join(dir, "pid"), filepath.Join(dir, "process.json")
+	log := filepath.Join(dir, "log")
+	pidFile := filepath.Join(dir, "pid")
+	process := filepath.Join(dir, "process.json")
 	spec, err := r.readSpec(id)
 	if err != nil {
 		return 0, err

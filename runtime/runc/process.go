@@ -21,11 +21,13 @@ const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbi
 func setInit(spec *specs.Spec, s runtime.Spec, unified bool) {
 	p := spec.Process
 	if s.Application == nil {
-		p.Args, p.Cwd = initArgs(s, unified), "/"
+		p.Args = initArgs(s, unified)
+		p.Cwd = "/"
 		p.Env = mergeEnv([]string{"container=vzcluster", defaultPath, "TERM=linux"}, s.Env)
 		return
 	}
-	p.Args, p.Cwd = s.Init, cmp.Or(s.Application.Dir, "/")
+	p.Args = s.Init
+	p.Cwd = cmp.Or(s.Application.Dir, "/")
 	p.Env = mergeEnv([]string{"container=vzcluster", defaultPath, "HOSTNAME=" + s.Hostname}, s.Env)
 	spec.Annotations = map[string]string{applicationUser: cmp.Or(s.Application.User, "0")}
 	// Images rely on these defaults of Docker: any user may listen on port 80 and use ping.
@@ -77,7 +79,9 @@ func execProcess(spec *specs.Spec, root string, o runtime.ExecOptions) (specs.Pr
 	} else if !isDir(root, p.Cwd) {
 		p.Cwd = "/"
 	}
-	p.Args, p.Cwd, p.Env = o.Args, cmp.Or(o.Dir, p.Cwd), mergeEnv(p.Env, o.Env)
+	p.Args = o.Args
+	p.Cwd = cmp.Or(o.Dir, p.Cwd)
+	p.Env = mergeEnv(p.Env, o.Env)
 	return p, nil
 }
 

@@ -120,7 +120,8 @@ func allow(d runtime.DeviceNode) specs.LinuxDeviceCgroup {
 	if d.Block {
 		kind = "b"
 	}
-	major, minor := int64(d.Major), int64(d.Minor)
+	major := int64(d.Major)
+	minor := int64(d.Minor)
 	return specs.LinuxDeviceCgroup{Allow: true, Type: kind, Major: &major, Minor: &minor, Access: "rw"}
 }
 
@@ -179,9 +180,11 @@ func (r *Runc) mounts(s runtime.Spec, root, cgroup string) []specs.Mount {
 			Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: append(slices.Clone(safe), "rw"),
 		})
 	}
-	cover, hierarchies := cgroupTop, []string{"/sys/fs/cgroup/systemd"}
+	cover := cgroupTop
+	hierarchies := []string{"/sys/fs/cgroup/systemd"}
 	if s.Nesting {
-		cover, hierarchies = nestingCgroupTop, append(hierarchies, runtime.DevicesCgroup)
+		cover = nestingCgroupTop
+		hierarchies = append(hierarchies, runtime.DevicesCgroup)
 	}
 	ms = append(ms, readOnlyBind("/sys/fs/cgroup", r.cover(cover)))
 	for _, h := range hierarchies {

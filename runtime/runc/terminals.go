@@ -33,7 +33,8 @@ func (r *Runc) mountTerminals(s runtime.Spec) error {
 	if err := r.unmountTerminals(s.ID); err != nil {
 		return err
 	}
-	dir, owner := r.terminalsDir(s.ID), int(s.UIDBase)
+	dir := r.terminalsDir(s.ID)
+	owner := int(s.UIDBase)
 	options := fmt.Sprintf("newinstance,ptmxmode=0666,mode=0620,gid=%d,max=%d", owner+ttyGroup, maxTerminals)
 	err := os.MkdirAll(dir, 0o711)
 	if err == nil {

@@ -29,7 +29,8 @@ func lookupUser(root, who string, rootGroup bool) (user, error) {
 	u := user{home: "/"}
 	uid, err := strconv.ParseUint(name, 10, 31)
 	numeric := err == nil
-	u.uid, u.gid = int(uid), int(uid)
+	u.uid = int(uid)
+	u.gid = int(uid)
 	if rootGroup {
 		u.gid = 0
 	}
@@ -38,7 +39,10 @@ func lookupUser(root, who string, rootGroup bool) (user, error) {
 		if f[0] != name && (!numeric || f[2] != name) {
 			return true
 		}
-		u.uid, u.gid, u.home, found = atoi(f[2]), atoi(f[3]), f[5], f[0]
+		u.uid = atoi(f[2])
+		u.gid = atoi(f[3])
+		u.home = f[5]
+		found = f[0]
 		return false
 	})
 	if err != nil && !numeric || found == "" && !numeric || u.uid < 0 || u.gid < 0 {

@@ -191,7 +191,9 @@ func install(ctx context.Context, name, path string, d distribution, packages, e
 	return save(path, func(w io.Writer) error {
 		var output bytes.Buffer
 		cmd := exec.CommandContext(ctx, "mmdebstrap", args...)
-		cmd.Stdout, cmd.Stderr, cmd.Env = w, &output, append(os.Environ(), env...)
+		cmd.Stdout = w
+		cmd.Stderr = &output
+		cmd.Env = append(os.Environ(), env...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up after itself
 		cmd.WaitDelay = 10 * time.Second
 		defer reportProgress(log, 10*time.Second)()
@@ -253,10 +255,12 @@ var dpkgFilters = []string{
 
 // reportProgress prints a progress line at every interval until stop is called.
 func reportProgress(w io.Writer, every time.Duration) (stop func()) {
-	done, exited := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		start, tick := time.Now(), time.NewTicker(every)
+		start := time.Now()
+		tick := time.NewTicker(every)
 		defer tick.Stop()
 		for {
 			select {

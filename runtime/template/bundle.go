@@ -174,7 +174,8 @@ func receiveFile(r io.Reader, path string, d *bundledFile) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	sum, buffer := sha256.New(), make([]byte, 1<<20)
+	sum := sha256.New()
+	buffer := make([]byte, 1<<20)
 	for _, e := range d.Data {
 		for at := e.Start; at < e.End; at += int64(len(buffer)) {
 			b := buffer[:min(int64(len(buffer)), e.End-at)]
@@ -205,7 +206,8 @@ type joined struct {
 
 func (j *joined) add(from io.ReaderAt, e runtime.Extent) {
 	j.size += e.End - e.Start
-	j.parts, j.ends = append(j.parts, io.NewSectionReader(from, e.Start, e.End-e.Start)), append(j.ends, j.size)
+	j.parts = append(j.parts, io.NewSectionReader(from, e.Start, e.End-e.Start))
+	j.ends = append(j.ends, j.size)
 }
 
 func (j *joined) addFile(path string, d *bundledFile) error {
@@ -226,7 +228,8 @@ func (j *joined) ReadAt(p []byte, offset int64) (n int, err error) {
 		var read int
 		left := j.ends[i] - offset
 		read, err = j.parts[i].ReadAt(p[n:][:min(int64(len(p)-n), left)], j.parts[i].Size()-left)
-		n, offset = n+read, offset+int64(read)
+		n = n + read
+		offset = offset + int64(read)
 	}
 	return n, err
 }

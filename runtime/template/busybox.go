@@ -70,7 +70,9 @@ func staticBusybox() (string, error) {
 func packBusybox(w io.Writer, binary []byte, applets []string) error {
 	out := tar.NewWriter(w)
 	put := func(h tar.Header, content []byte) error {
-		h.Size, h.ModTime, h.Format = int64(len(content)), epoch(), tar.FormatPAX
+		h.Size = int64(len(content))
+		h.ModTime = epoch()
+		h.Format = tar.FormatPAX
 		if err := out.WriteHeader(&h); err != nil {
 			return err
 		}

@@ -301,7 +301,8 @@ type converted struct {
 
 func convert(f *os.File, command []string, debian string) (io.ReadCloser, error) {
 	c := &converted{cmd: exec.Command(command[0], command[1:]...)}
-	c.cmd.Stdin, c.cmd.Stderr = f, &c.stderr
+	c.cmd.Stdin = f
+	c.cmd.Stderr = &c.stderr
 	var err error
 	if c.out, err = c.cmd.StdoutPipe(); err == nil {
 		err = c.cmd.Start()

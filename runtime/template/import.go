@@ -49,7 +49,8 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 
 // importArchive unpacks into a temporary directory and publishes it on success. An empty want accepts any digest.
 func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o ImportOptions) (info Info, err error) {
-	o.MaxBytes, o.MaxEntries = cmp.Or(o.MaxBytes, DefaultMaxBytes), cmp.Or(o.MaxEntries, DefaultMaxEntries)
+	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
+	o.MaxEntries = cmp.Or(o.MaxEntries, DefaultMaxEntries)
 	tmp, err := os.MkdirTemp(s.dir, tempPrefix)
 	if err != nil {
 		return info, err
@@ -132,7 +133,8 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 		return info, err
 	}
 	defer func() { err = errors.Join(err, packed.Close()) }()
-	sum, tail := sha256.New(), &tail{}
+	sum := sha256.New()
+	tail := &tail{}
 	seen := &limitReader{r: plain, left: o.MaxBytes}
 	all := bufio.NewReaderSize(io.TeeReader(seen, io.MultiWriter(sum, packed, tail)), 256<<10)
 
@@ -148,7 +150,8 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions, 
 	case err != nil:
 		return info, err
 	}
-	info.Digest, info.Size = formatDigest(sum), seen.n
+	info.Digest = formatDigest(sum)
+	info.Size = seen.n
 	info.recordDropped(dropped)
 	return info, nil
 }

@@ -53,7 +53,8 @@ func (l *layerUnpacker) close() {
 
 // apply unpacks one layer and verifies the digest of its uncompressed archive.
 func (l *layerUnpacker) apply(r io.Reader, digest string) error {
-	l.own, l.hidden = map[string]bool{}, map[string]bool{}
+	l.own = map[string]bool{}
+	l.hidden = map[string]bool{}
 	sum := sha256.New()
 	all := bufio.NewReaderSize(io.TeeReader(&limitReader{r: r, left: l.limits.MaxBytes}, sum), 256<<10)
 	for in := newReader(all); ; {

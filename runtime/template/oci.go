@@ -160,7 +160,8 @@ func kindOf(file string) (archiveKind, error) {
 	// Only manifest.json fixes the names in the format of docker save, and other programs choose other ones.
 	imagePart := regexp.MustCompile(`^([^/]+/){0,2}(VERSION|json|[^/]+\.(json|tar|tgz|tar\.gz|tar\.zst))$`)
 	foreignDir := regexp.MustCompile(`^(backup|rootfs|templates)(/|$)`)
-	kind, unusual := rootFS, false
+	kind := rootFS
+	unusual := false
 	for in := tarfile.NewReader(f); ; {
 		h, err := in.Next()
 		if err != nil {
@@ -329,7 +330,8 @@ func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, e
 	if err != nil {
 		return nil, err
 	}
-	tree, large := filepath.Join(dir, "tree"), &spool{dir: dir}
+	tree := filepath.Join(dir, "tree")
+	large := &spool{dir: dir}
 	dropped, err := unpackLayers(ctx, img, tree, o.limits(), large)
 	if err == nil {
 		err = writeConfig(img, tree)

@@ -50,7 +50,8 @@ const packerBase = 1<<20 - 2*runtime.UIDs
 // pack replaces the unpacked tree in a template's directory with an image.
 func pack(ctx context.Context, templateDir string, large *spool) error {
 	// The tree becomes a directory of the image, so that containers do not see lost+found.
-	source, image := filepath.Join(templateDir, "source"), filepath.Join(templateDir, imageFile)
+	source := filepath.Join(templateDir, "source")
+	image := filepath.Join(templateDir, imageFile)
 	if err := os.Mkdir(source, 0o700); err != nil {
 		return err
 	}
@@ -115,14 +116,16 @@ func addSpooled(source, image string, large *spool) error {
 
 // format creates a sparse image with the contents of a directory. Its size is generous and costs no space.
 func format(ctx context.Context, source, image string, large *spool) error {
-	files, bytes := large.values, large.bytes+large.values*blockSize
+	files := large.values
+	bytes := large.bytes + large.values*blockSize
 	err := filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err == nil {
 			err = unix.Lstat(path, &st)
 		}
 		// The host's file system may compress, so a file counts with its size, up to a bound for sparse files.
-		files, bytes = files+1, bytes+max(st.Blocks*512, min(st.Size, st.Blocks*512*64))+3*blockSize
+		files = files + 1
+		bytes = bytes + max(st.Blocks*512, min(st.Size, st.Blocks*512*64)) + 3*blockSize
 		return err
 	})
 	if err != nil {

@@ -166,7 +166,8 @@ func (p preparer) init(given []string) error {
 	switch {
 	case len(given) > 0:
 		p.info.Init = given
-		p.info.Image.Entrypoint, p.info.Image.Command = nil, nil
+		p.info.Image.Entrypoint = nil
+		p.info.Image.Command = nil
 		p.info.Systemd = p.info.Systemd && given[0] == "/sbin/init" || path.Base(given[0]) == "systemd"
 	case p.exists("sbin/init"):
 		p.info.Init = []string{"/sbin/init"}
@@ -174,7 +175,8 @@ func (p preparer) init(given []string) error {
 		p.info.Init = []string{"/bin/sh", "-c", idle}
 		if args := slices.Concat(p.info.Image.Entrypoint, p.info.Image.Command); path.Base(args[0]) == "systemd" ||
 			args[0] == "/usr/sbin/init" {
-			p.info.Init, p.info.Systemd = args, true
+			p.info.Init = args
+			p.info.Systemd = true
 		}
 	case p.exists("bin/sh"), p.exists(configFile):
 		p.info.Init = []string{"/bin/sh", "-c", idle}

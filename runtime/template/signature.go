@@ -23,7 +23,8 @@ func Verify(ctx context.Context, archive io.Reader, signature, keyring string) (
 	}
 	var output bytes.Buffer
 	gpgv := exec.CommandContext(ctx, "gpgv", "--status-fd", "1", "--keyring", keyring, "--", signature, "-")
-	gpgv.Stdin, gpgv.Stderr = archive, &output
+	gpgv.Stdin = archive
+	gpgv.Stderr = &output
 	status, err := gpgv.Output()
 	if exit := new(exec.ExitError); err != nil && !errors.As(err, &exit) {
 		return "", fmt.Errorf("failed to run gpgv: %w", err)

@@ -51,7 +51,8 @@ func (s *spool) take(x tarfile.Xattrs) (_ tarfile.Xattrs, err error) {
 		return nil, err
 	}
 	position := tarfile.Xattrs{spoolXattr: fmt.Sprint(s.bytes)}
-	s.bytes, s.values = s.bytes+int64(record.Len()), s.values+int64(len(x))
+	s.bytes = s.bytes + int64(record.Len())
+	s.values = s.values + int64(len(x))
 	return position, nil
 }
 
@@ -62,7 +63,8 @@ func (s *spool) get(path string) (x tarfile.Xattrs, err error) {
 	if s.empty() {
 		return nil, nil
 	}
-	position, at := make([]byte, 20), int64(0)
+	position := make([]byte, 20)
+	at := int64(0)
 	n, err := unix.Lgetxattr(path, spoolXattr, position)
 	if errors.Is(err, unix.ENODATA) {
 		return nil, nil

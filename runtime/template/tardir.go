@@ -24,7 +24,8 @@ import (
 func TarDir(ctx context.Context, dir string, w io.Writer) error { return tarDir(ctx, dir, w, nil) }
 
 func tarDir(ctx context.Context, dir string, w io.Writer, large *spool) error {
-	out, read := tarfile.NewWriter(w), stamps{}
+	out := tarfile.NewWriter(w)
+	read := stamps{}
 	in := fstree.Reader{Xattr: portable, LinkBytes: math.MaxInt}
 	top, err := fstree.Open(dir, ".")
 	if err != nil {

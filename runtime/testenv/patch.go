@@ -29,9 +29,11 @@ func Overlay(t testing.TB, root, patch string) string {
 	must(err)
 	root, err = filepath.Abs(root)
 	must(err)
-	dir, replace := t.TempDir(), map[string]string{}
+	dir := t.TempDir()
+	replace := map[string]string{}
 	for _, m := range patched.FindAllStringSubmatch(string(text), -1) {
-		original, copied := filepath.Join(root, m[1]), filepath.Join(dir, m[1])
+		original := filepath.Join(root, m[1])
+		copied := filepath.Join(dir, m[1])
 		b, err := os.ReadFile(original)
 		if replace[original] = copied; errors.Is(err, fs.ErrNotExist) {
 			continue // the patch creates it

@@ -35,7 +35,8 @@ func (h *Histogram) Add(value float64, elapsed time.Duration, at time.Time) {
 		for i := range h.Weights {
 			h.Weights[i] *= float32(math.Exp2(-halvings))
 		}
-		h.Since, halvings = at, 0
+		h.Since = at
+		halvings = 0
 	}
 	i := 0
 	if value > h.Least {

@@ -38,9 +38,11 @@ func (t *Track) RecordIfIdle(at time.Time, cpu int64) bool {
 
 // Record adds the use since the previous call to the history.
 func (t *Track) Record(at time.Time, now Counters) {
-	prev, elapsed := t.recorded, at.Sub(t.recordedAt)
+	prev := t.recorded
+	elapsed := at.Sub(t.recordedAt)
 	first := t.recordedAt.IsZero() || now.CPU < prev.CPU
-	t.recordedAt, t.recorded = at, now
+	t.recordedAt = at
+	t.recorded = now
 	if first || elapsed < time.Second {
 		return
 	}
@@ -61,7 +63,8 @@ func (t *Track) Record(at time.Time, now Counters) {
 
 // RecordSum adds the sum of the last minute of the given tracks to the history.
 func (t *Track) RecordSum(at time.Time, parts []*Track) {
-	first, elapsed := t.recordedAt.IsZero(), at.Sub(t.recordedAt)
+	first := t.recordedAt.IsZero()
+	elapsed := at.Sub(t.recordedAt)
 	if t.recordedAt = at; first {
 		return
 	}
@@ -121,8 +124,11 @@ func merge(ps []Point) Point {
 	for _, p := range ps {
 		s := float64(p.Seconds)
 		seconds += s
-		cpu, read, written = cpu+s*float64(p.CPU), read+s*float64(p.Read), written+s*float64(p.Written)
-		received, sent = received+s*float64(p.Received), sent+s*float64(p.Sent)
+		cpu = cpu + s*float64(p.CPU)
+		read = read + s*float64(p.Read)
+		written = written + s*float64(p.Written)
+		received = received + s*float64(p.Received)
+		sent = sent + s*float64(p.Sent)
 		out.RAM = max(out.RAM, p.RAM)
 		for i, w := range p.Waited {
 			waited[i] += s * float64(w)

@@ -59,12 +59,14 @@ func (t *Track) Started(at time.Time) {
 
 // Tick records the cumulative CPU time on this host, in microseconds. A decrease indicates a restart.
 func (t *Track) Tick(at time.Time, cpu int64) {
-	elapsed, used := at.Sub(t.at), cpu-t.cpu
+	elapsed := at.Sub(t.at)
+	used := cpu - t.cpu
 	first := t.at.IsZero()
 	if !first && used < 0 {
 		t.Started(at)
 	}
-	t.at, t.cpu = at, cpu
+	t.at = at
+	t.cpu = cpu
 	if first || used < 0 || elapsed <= 0 || at.Add(-elapsed).Before(t.bootEnd) {
 		return
 	}
@@ -113,6 +115,7 @@ func (t *Track) Steady() int64 {
 func (t *Track) Clone() *Track {
 	c := *t
 	c.CPU.Weights, c.RAM.Weights = slices.Clone(t.CPU.Weights), slices.Clone(t.RAM.Weights)
-	c.Hour, c.Day = slices.Clone(t.Hour), slices.Clone(t.Day)
+	c.Hour = slices.Clone(t.Hour)
+	c.Day = slices.Clone(t.Day)
 	return &c
 }

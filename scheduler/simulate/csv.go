@@ -205,7 +205,8 @@ func ReadContainers(name string, r io.Reader) ([]Container, error) {
 		return nil, err
 	}
 	var all []Container
-	seen, rules := map[string]int{}, map[cluster.Tally]map[string]*cluster.Rules{}
+	seen := map[string]int{}
+	rules := map[cluster.Tally]map[string]*cluster.Rules{}
 	for {
 		more, err := t.next()
 		if err != nil {
@@ -282,7 +283,9 @@ func ReadPlacement(name string, r io.Reader, hosts []*cluster.Host, all []Contai
 	if err != nil {
 		return err
 	}
-	index, known, seen := map[string]int{}, map[string]bool{}, map[string]int{}
+	index := map[string]int{}
+	known := map[string]bool{}
+	seen := map[string]int{}
 	for i := range all {
 		index[all[i].Name] = i
 		all[i].Host = ""

@@ -181,7 +181,8 @@ func (r *run) replay() error {
 	now := int64(0)
 	for k, e := range events {
 		r.advance(now, e.at)
-		now, r.event = e.at, k
+		now = e.at
+		r.event = k
 		if !e.arrive {
 			r.depart(e.item)
 		} else {
@@ -259,7 +260,8 @@ func (r *run) improve(budget int) {
 			return
 		}
 		r.record(steps)
-		budget, r.credit = budget-len(steps), r.credit-float64(len(steps))
+		budget = budget - len(steps)
+		r.credit = r.credit - float64(len(steps))
 	}
 }
 

@@ -66,7 +66,8 @@ func (v *verifier) findInitialHosts() error {
 	if len(r.Placement) != len(v.all) {
 		return fmt.Errorf("the placement has %d containers, want %d", len(r.Placement), len(v.all))
 	}
-	v.final, v.initial = make([]string, len(v.all)), make([]string, len(v.all))
+	v.final = make([]string, len(v.all))
+	v.initial = make([]string, len(v.all))
 	placed := 0
 	for i, p := range r.Placement {
 		if p.Container != v.all[i].Name {
@@ -135,7 +136,8 @@ func (v *verifier) events() error {
 		}
 		return cmp.Or(cmp.Compare(a.at, b.at), before)
 	})
-	arrived, now := 0, int64(0)
+	arrived := 0
+	now := int64(0)
 	for k, m := range all {
 		v.hostSec += int64(v.busy) * (m.at - now)
 		now = m.at
@@ -210,7 +212,8 @@ func (v *verifier) put(i int, host string) error {
 	if host == "" {
 		return nil
 	}
-	c, s := &v.all[i], v.hosts[host]
+	c := &v.all[i]
+	s := v.hosts[host]
 	if s == nil {
 		return fmt.Errorf("%s is put on %s, which does not exist", c.Name, host)
 	}
@@ -236,7 +239,8 @@ func (v *verifier) put(i int, host string) error {
 
 // leave releases a container's capacity on a host.
 func (v *verifier) leave(i int, host string) {
-	c, s := &v.all[i], v.hosts[host]
+	c := &v.all[i]
+	s := v.hosts[host]
 	s.free = s.free.Add(c.Need)
 	if c.Rules != nil && c.Rules.Group != "" {
 		limits := s.groups[c.Rules.Group]

@@ -75,7 +75,8 @@ func (s *schemas) operation(info api.RouteInfo, id string) *huma.Operation {
 	}
 	switch ofCluster, ofProject := info.Access.LeastRoles(); {
 	case info.Access == api.Public, info.Access == api.TokenHolder:
-		op.Description, op.Security = "Needs no API token.", []map[string][]string{{}}
+		op.Description = "Needs no API token."
+		op.Security = []map[string][]string{{}}
 	case ofProject == "":
 		op.Description = fmt.Sprintf("Needs at least the role %s. Users of a project are refused.", ofCluster)
 		op.Extensions = map[string]any{"x-role": ofCluster}

@@ -69,7 +69,8 @@ func (m *Machine) boot(image Image, payload string, memory int64, l *lan) error 
 	}
 	defer log.Close()
 	m.qemu = exec.Command("qemu-system-x86_64", args...)
-	m.qemu.Stdout, m.qemu.Stderr = log, log
+	m.qemu.Stdout = log
+	m.qemu.Stderr = log
 	m.qemu.Env = append(os.Environ(), "TMPDIR="+m.dir) // QEMU keeps the machine's disk writes there
 	if err := l.start(m.qemu); err != nil {
 		return fmt.Errorf("failed to start %s: %w", m.Name, err)
@@ -114,7 +115,8 @@ func (m *Machine) connect(ctx context.Context, dir string, l *lan) error {
 		sshExited := make(chan struct{})
 		go func() { defer close(sshExited); _ = ssh.Wait() }()
 		if m.waitConnected(ctx, sshExited) {
-			m.ssh, m.disconnected = ssh, sshExited
+			m.ssh = ssh
+			m.disconnected = sshExited
 			return nil
 		}
 		_ = ssh.Process.Kill()
@@ -170,7 +172,9 @@ func (m *Machine) Run(ctx context.Context, script string, stdin io.Reader) (stri
 	cmd := exec.CommandContext(ctx, "ssh", "-F", "none", "-S", m.controlSocket(), "-o", "BatchMode=yes",
 		"root@"+m.Address, script)
 	var out, errs strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
+	cmd.Stdin = stdin
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err := cmd.Run(); err != nil {
 		return out.String(), fmt.Errorf("%q on %s: %w: %s", script, m.Name, err, errs.String())
 	}

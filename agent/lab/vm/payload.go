@@ -108,11 +108,16 @@ const declaredDisk = 100 << 30
 // agentConfig returns a host's agent.yaml.
 func agentConfig(name, address string) config.Config {
 	c := config.Default()
-	c.Name, c.Listen, c.Advertise = name, address+":7443", address+":7443"
+	c.Name = name
+	c.Listen = address + ":7443"
+	c.Advertise = address + ":7443"
 	c.Gossip = config.Gossip{Bind: address + ":7946", Advertise: address + ":7946"}
 	c.Capacity.Disk = config.Size(declaredDisk)
 	c.Storage.Thin = true // the declared disk is larger than the real one
-	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, Gateway
-	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
+	c.Network.Uplink = "eth0"
+	c.Network.Pool = pool
+	c.Network.Gateway = Gateway
+	c.Network.PoolFirst = poolFirst
+	c.Network.PoolLast = poolLast
 	return c
 }

@@ -41,7 +41,8 @@ func (m *Machine) qmp(ctx context.Context, command string) error {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	in, out := json.NewDecoder(conn), json.NewEncoder(conn)
+	in := json.NewDecoder(conn)
+	out := json.NewEncoder(conn)
 	for _, name := range []string{"qmp_capabilities", command} {
 		err := out.Encode(map[string]string{"execute": name})
 		for answered := false; err == nil && !answered; {

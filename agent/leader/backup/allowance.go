@@ -48,7 +48,8 @@ func manualBackups(s *state.State, project string, stored []Entry) (count int, b
 			continue
 		}
 		if count, bytes = count+1, bytes+e.Bytes; !templates[e.Digest] {
-			templates[e.Digest], bytes = true, bytes+e.TemplateBytes
+			templates[e.Digest] = true
+			bytes = bytes + e.TemplateBytes
 		}
 	}
 	for _, op := range s.Backups().Active() {

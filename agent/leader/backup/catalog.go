@@ -38,10 +38,12 @@ func (c *Catalog) AddTarget(ctx context.Context, req api.BackupTargetRequest) (a
 	if dir := strings.TrimPrefix(t.URL, "file://"); strings.HasPrefix(dir, "/") {
 		t.URL = "/" + strings.Trim(dir, "/")
 	}
-	old, generated := c.Store.State().Backups().Target(t.Name), ""
+	old := c.Store.State().Backups().Target(t.Name)
+	generated := ""
 	switch {
 	case old != nil:
-		t.Repository, t.Secrets.Password = old.Repository, cmp.Or(req.Password, old.Secrets.Password)
+		t.Repository = old.Repository
+		t.Secrets.Password = cmp.Or(req.Password, old.Secrets.Password)
 	case req.Password == "":
 		generated = rand.Text()
 		t.Secrets.Password = generated
@@ -64,7 +66,9 @@ func (c *Catalog) AddTarget(ctx context.Context, req api.BackupTargetRequest) (a
 		return api.BackupTarget{}, err
 	}
 	out := api.NewBackupTarget(stored)
-	out.Password, out.New, out.Notes = generated, created, notes
+	out.Password = generated
+	out.New = created
+	out.Notes = notes
 	return out, nil
 }
 
@@ -137,7 +141,8 @@ func visible(s *state.State, caller rpc.Caller, b cluster.Backup) bool {
 // List returns the backups of a target, or of all targets, oldest first. A non-empty ct selects those of one name or
 // CTID. If some targets cannot be read, it returns the backups of the others together with an error.
 func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) {
-	s, caller := c.Store.State(), rpc.CallerOf(ctx)
+	s := c.Store.State()
+	caller := rpc.CallerOf(ctx)
 	targets := s.Backups().Targets()
 	if target != "" || len(targets) == 0 && ct != "" {
 		t, err := s.Backups().ChooseTarget(target)
@@ -146,7 +151,8 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 		}
 		targets = []*cluster.BackupTarget{t}
 	}
-	lists, errs := make([][]Entry, len(targets)), make([]error, len(targets))
+	lists := make([][]Entry, len(targets))
+	errs := make([]error, len(targets))
 	var reads sync.WaitGroup
 	for i, t := range targets {
 		reads.Go(func() {

@@ -32,7 +32,9 @@ func newOperation(kind cluster.OperationKind, job cluster.BackupJob) cluster.Ope
 func backupOf(ct *cluster.Container, job cluster.BackupJob) cluster.Operation {
 	op := newOperation(cluster.OpBackup, job)
 	if ct != nil {
-		op.Container, op.From, op.Generation = ct.ID, ct.Host, ct.Generation
+		op.Container = ct.ID
+		op.From = ct.Host
+		op.Generation = ct.Generation
 	}
 	return op
 }
@@ -55,7 +57,8 @@ func (c *Controller) begin(ctx context.Context, op cluster.Operation) (*cluster.
 
 // Create starts the backups of a request.
 func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluster.Operation, error) {
-	s, caller := c.Store.State(), rpc.CallerOf(ctx)
+	s := c.Store.State()
+	caller := rpc.CallerOf(ctx)
 	selects := len(req.Labels) > 0 || req.All
 	switch {
 	case len(req.Containers) > 0 && selects, len(req.Labels) > 0 && req.All:

@@ -55,7 +55,8 @@ func due(s *state.State, p *cluster.BackupSchedule, now time.Time) (commands []s
 	if !p.Status.Overdue && now.After(p.Deadline()) {
 		commands = append(commands, state.ReportOverdue{Name: p.Name, At: now})
 	}
-	running, earlierRun := map[int]bool{}, false
+	running := map[int]bool{}
+	earlierRun := false
 	for _, o := range s.Backups().Active() {
 		switch {
 		case o.Kind == cluster.OpRestoreCluster:
@@ -101,7 +102,8 @@ func (d *Duty) hosts() liveness { return liveness{d.Peers.Alive, d.gone} }
 
 // finishRestore returns the next command for a restore whose data is complete, or nil if it must wait.
 func finishRestore(s *state.State, op *cluster.Operation, now time.Time, hosts liveness) state.Command {
-	plan, finish := op.Backup.Restore, state.FinishRestore{Operation: op.ID, At: now}
+	plan := op.Backup.Restore
+	finish := state.FinishRestore{Operation: op.ID, At: now}
 	original := s.Container(plan.Original)
 	finish.Unreachable = original != nil && hosts.gone(original.Host)
 	switch {
@@ -200,7 +202,9 @@ func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts li
 // next returns whether to start an item, or else why it fails or is not needed. Without any of these, it waits: while
 // its container or host is busy, and while its host may still come back or fail over.
 func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string) {
-	ct, other, schedule := q.s.Container(item.Container), q.running[item.Container], q.parent.Backup.Schedule
+	ct := q.s.Container(item.Container)
+	other := q.running[item.Container]
+	schedule := q.parent.Backup.Schedule
 	var obstacle string
 	switch {
 	case other != nil && schedule != "" && other.Backup.Schedule == schedule:
@@ -239,7 +243,8 @@ func (q *queue) expire(obstacle string) string {
 
 // startBackups starts or ends the waiting items of an operation.
 func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation, now time.Time) error {
-	q, started := newQueue(d.Store.State(), parent, now, d.hosts()), 0
+	q := newQueue(d.Store.State(), parent, now, d.hosts())
+	started := 0
 	for i, item := range parent.Backup.Items {
 		if item.Status != "" || started == startsPerTick {
 			continue
@@ -256,7 +261,8 @@ func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation, now 
 			skip.Error = q.expire(err.Error())
 		}
 		if started++; err != nil && !temporary(err) {
-			skip.Error, err = err.Error(), nil
+			skip.Error = err.Error()
+			err = nil
 		}
 		if skip.Error != "" || skip.Note != "" {
 			_, err = d.Store.Commit(ctx, skip)
@@ -303,7 +309,8 @@ func (d *Duty) startRestores(ctx context.Context, parent *cluster.Operation) err
 }
 
 func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, index int, item cluster.BackupItem) error {
-	s, skip := d.Store.State(), state.SkipBackupItem{Operation: parent.ID, Item: index}
+	s := d.Store.State()
+	skip := state.SkipBackupItem{Operation: parent.ID, Item: index}
 	if ct := s.Find(item.Name); ct != nil {
 		skip.Note = fmt.Sprintf("%s exists already, and was left unchanged", ct.Ref())
 	} else if m, err := d.Manifest(ctx, s.Backups().Target(parent.Backup.Target), item.Backup,
@@ -341,8 +348,10 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 
 // run does the work of an operation that needs no container's host, and ends it.
 func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
-	s, job := d.Store.State(), op.Backup
-	t, end := s.Backups().Target(job.Target), state.EndBackup{Operation: op.ID}
+	s := d.Store.State()
+	job := op.Backup
+	t := s.Backups().Target(job.Target)
+	end := state.EndBackup{Operation: op.ID}
 	var err error
 	switch op.Kind {
 	case cluster.OpBackup:
@@ -368,7 +377,8 @@ func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
 }
 
 func (d *Duty) prune(ctx context.Context, t *cluster.BackupTarget, job *cluster.BackupJob) (deleted int, err error) {
-	ids, s := job.Remove, d.Store.State()
+	ids := job.Remove
+	s := d.Store.State()
 	if p := s.Backups().Schedule(job.Schedule); p != nil {
 		all, err := d.Repositories.List(ctx, t)
 		if err != nil {

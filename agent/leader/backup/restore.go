@@ -67,13 +67,16 @@ func (c *Controller) Import(
 
 // restore checks a restore against the rights of the caller, chooses its host, and commits it.
 func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op *cluster.Operation, err error) {
-	caller, o, old := rpc.CallerOf(ctx), &begin.Options, begin.Manifest.Container
+	caller := rpc.CallerOf(ctx)
+	o := &begin.Options
+	old := begin.Manifest.Container
 	if o.Project != "" || caller.Project != "" || strings.Contains(o.Name, "/") {
 		project, name, err := caller.NewName(o.Project, o.Name)
 		if err != nil {
 			return nil, err
 		}
-		o.Project, o.Name = cluster.ProjectName(project), name
+		o.Project = cluster.ProjectName(project)
+		o.Name = name
 	}
 	begin.Admin = !caller.Confined && (caller.Role == cluster.RoleAdmin || caller.User == "")
 	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin),
@@ -146,7 +149,8 @@ func checkSizes(m *cluster.Manifest) error {
 
 // chooseHost returns the requested host, that of a volume which stays, that of the original, or the scheduler's choice.
 func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
-	s, want := c.Store.State(), *begin.Manifest.Container
+	s := c.Store.State()
+	want := *begin.Manifest.Container
 	if begin.Options.Host != "" {
 		return begin.Options.Host, nil
 	}
@@ -191,7 +195,8 @@ func (c *Controller) RestoreCluster(ctx context.Context, req api.ClusterRestoreR
 		if err != nil {
 			return nil, err
 		}
-		req.Target, req.ID = found[0].Target.Name, found[0].ID
+		req.Target = found[0].Target.Name
+		req.ID = found[0].ID
 	}
 	t, err := c.Store.State().Backups().ChooseTarget(req.Target)
 	if err != nil {
@@ -252,12 +257,14 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 		id      int
 		created int64
 	}
-	byIdentity, byName := map[identity]int{}, map[string]int{}
+	byIdentity := map[identity]int{}
+	byName := map[string]int{}
 	holder := map[int]cluster.Backup{} // by item: its backup, or else its description in the manifest
 	var displaced []cluster.Backup
 	for i, ct := range m.Cluster.Containers {
 		holder[i] = ct
-		byIdentity[identity{ct.Container, ct.Created.UnixNano()}], byName[ct.Key()] = i, i
+		byIdentity[identity{ct.Container, ct.Created.UnixNano()}] = i
+		byName[ct.Key()] = i
 		items = append(items, cluster.BackupItem{Name: ct.Key()})
 	}
 	for _, b := range all {
@@ -278,18 +285,21 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 		}
 		if !known {
 			if i, known = byName[b.Key()]; !known {
-				i, items = len(items), append(items, cluster.BackupItem{Name: b.Key()})
+				i = len(items)
+				items = append(items, cluster.BackupItem{Name: b.Key()})
 			} else {
 				old := holder[i]
 				delete(byIdentity, identity{old.Container, old.Created.UnixNano()})
 				displaced = append(displaced, old)
 			}
-			byIdentity[id], byName[b.Key()] = i, i
+			byIdentity[id] = i
+			byName[b.Key()] = i
 		} else if _, taken := byName[b.Key()]; later && !taken { // it was renamed
 			delete(byName, items[i].Name)
 			items[i].Name, byName[b.Key()] = b.Key(), i
 		}
-		items[i].Backup, holder[i] = b.ID, b
+		items[i].Backup = b.ID
+		holder[i] = b
 	}
 	restored := map[cluster.Origin]bool{}
 	for _, b := range holder {

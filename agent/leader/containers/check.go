@@ -77,7 +77,8 @@ func needsHost(old, now *cluster.Container, change runtime.Change) bool {
 			return true
 		}
 	}
-	was, is := old.Limits, now.Limits
+	was := old.Limits
+	is := now.Limits
 	return len(change.Devices) > 0 ||
 		change.Limits != nil && (is.CPUMask != was.CPUMask && change.Limits.CPUMask != "" ||
 			is.NUMANodes != was.NUMANodes && is.NUMANodes != "" || is.IOWeight != was.IOWeight && is.IOWeight != 0 ||

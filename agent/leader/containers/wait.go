@@ -60,7 +60,8 @@ func Reached(want cluster.Desired) Condition {
 // last record it saw.
 func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluster.Container, error) {
 	for {
-		changed, seen := cc.Store.Changed(), cc.Peers.Gossip.Changed()
+		changed := cc.Store.Changed()
+		seen := cc.Peers.Gossip.Changed()
 		c := cc.Store.State().Container(id)
 		if ok, err := done(c); ok || err != nil {
 			return c, err

@@ -85,7 +85,8 @@ func (w *Watcher) watch(ctx context.Context, host string) {
 
 // probe lets a late request finish. Canceling it would close its connection, and cost a busy host a handshake.
 func (w *Watcher) probe(ctx context.Context, host string) lease.Probe {
-	asked, result := runtime.BootTime(), make(chan lease.Probe, 1)
+	asked := runtime.BootTime()
+	result := make(chan lease.Probe, 1)
 	w.running.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, w.Duration.Grant())
 		defer cancel()

@@ -73,8 +73,8 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 	if !cluster.IsLiveMode(mode) {
 		return v, errNoDowntimeLimit(c, req.Mode)
 	}
-	least, limit := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID)),
-		time.Duration(req.MaxDowntimeMS)*time.Millisecond
+	least := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID))
+	limit := time.Duration(req.MaxDowntimeMS) * time.Millisecond
 	if least > limit {
 		v.OK, v.Blockers = false, append(v.Blockers, api.Blocker{
 			What: fmt.Sprintf("the predicted downtime is at least %s, and the limit is %s",
@@ -207,7 +207,9 @@ func (mc *Controller) Begin(
 	ctx context.Context, ct *cluster.Container, op cluster.Operation,
 ) (*cluster.Operation, error) {
 	op.Kind, op.Started = cluster.OpMigrate, time.Now().UTC()
-	op.Container, op.Generation, op.From = ct.ID, ct.Generation, ct.Host
+	op.Container = ct.ID
+	op.Generation = ct.Generation
+	op.From = ct.Host
 	s := mc.Store.State()
 	if err := placement.CheckCores(s, op.To, s.NeedElsewhere(ct).Cores); err != nil {
 		return nil, err

@@ -25,7 +25,8 @@ func (mc *Controller) check(
 		v.Blockers = append(v.Blockers, c.Preflight.Failures()...)
 	}
 	found, err := mc.checkTarget(ctx, c, to, targetCheckMode(c, mode))
-	v.To, v.Blockers = to, append(v.Blockers, found...)
+	v.To = to
+	v.Blockers = append(v.Blockers, found...)
 	v.OK = len(v.Blockers) == 0
 	return v, err
 }
@@ -56,7 +57,9 @@ func (mc *Controller) refuseBlocked(
 	if v.Blockers = remainingBlockers(v, req); len(v.Blockers) == 0 {
 		return nil
 	}
-	b, more, how := v.Blockers[0], "", "migrated"
+	b := v.Blockers[0]
+	more := ""
+	how := "migrated"
 	if n := len(v.Blockers) - 1; n > 0 {
 		more = fmt.Sprintf(" (and %d more, see --check-only)", n)
 	}

@@ -37,7 +37,8 @@ type WakeDuty struct {
 
 // Tick starts the migrations. For a container that fits nowhere, it records why, once.
 func (d *WakeDuty) Tick(ctx context.Context, now time.Time) error {
-	s, tried := d.Store.State(), map[int]time.Time{}
+	s := d.Store.State()
+	tried := map[int]time.Time{}
 	for c := range s.With(state.WaitsToWake) {
 		last, before := d.tried[c.ID]
 		if tried[c.ID] = last; c.Operation != "" {

@@ -126,7 +126,8 @@ func (ps *Service) unreachableHosts(ctx context.Context, requests []*createReque
 func (ps *Service) commit(ctx context.Context, requests []*createRequest, last bool) {
 	left := slices.DeleteFunc(slices.Clone(requests), func(o *createRequest) bool { return o.done })
 	for len(left) > 0 {
-		n, items := 1, len(left[0].items)
+		n := 1
+		items := len(left[0].items)
 		level := cluster.LevelOf(left[0].specs) // a request that needs an upgrade must not fail the others
 		for n < len(left) && items+len(left[n].items) <= maxEntryItems && cluster.LevelOf(left[n].specs) == level {
 			items += len(left[n].items)
@@ -152,7 +153,8 @@ func (ps *Service) commitEntry(ctx context.Context, requests []*createRequest) {
 			c.Items = append(c.Items, item)
 		}
 		c.Keys = append(c.Keys, o.key)
-		c.Specs, c.Parts = append(c.Specs, o.specs...), append(c.Parts, len(o.placed))
+		c.Specs = append(c.Specs, o.specs...)
+		c.Parts = append(c.Parts, len(o.placed))
 	}
 	result, err := store.CommitAs[[]state.Created](ctx, ps.Store, c)
 	for _, o := range requests {
@@ -164,7 +166,8 @@ func (ps *Service) commitEntry(ctx context.Context, requests []*createRequest) {
 		result = result[len(part):]
 		switch failed := part[0].Err; {
 		case failed == nil:
-			o.created, o.done = part, true
+			o.created = part
+			o.done = true
 		case !errors.Is(failed, cluster.ErrNoFit):
 			o.fail(failed)
 		}
@@ -180,7 +183,8 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	slices.SortStableFunc(waiting, func(a, b *cluster.Container) int { return b.Rules.Priority - a.Rules.Priority })
-	round, placer := ps.newPreemptionRound(), ps.placer()
+	round := ps.newPreemptionRound()
+	placer := ps.placer()
 	for _, c := range waiting {
 		d := placer.Place(requestFor(ps.Store.State(), c, ps.Store.State().VolumesAt(c)))
 		if d.Host == "" {

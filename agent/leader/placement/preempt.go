@@ -62,7 +62,8 @@ func (ps *Service) newPreemptionRound() *preemptionRound {
 func (ps *Service) preempt(
 	ctx context.Context, round *preemptionRound, c *cluster.Container, why string,
 ) (string, error) {
-	s, now := ps.Store.State(), time.Now()
+	s := ps.Store.State()
+	now := time.Now()
 	if op := s.PreemptionFor(c.ID); op != nil {
 		return waitingReason(op), nil
 	}
@@ -129,7 +130,8 @@ func nextPreemption(s *state.State, c *cluster.Container) (at time.Time) {
 		}
 		switch op.Status {
 		case cluster.OpDone:
-			at, wait = time.Time{}, preemptRetry
+			at = time.Time{}
+			wait = preemptRetry
 			continue
 		case cluster.OpAborted: // stopped by a user
 			wait = preemptMaxRetry

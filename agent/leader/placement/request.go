@@ -17,7 +17,9 @@ import (
 // newRecord returns the fields that all containers of a request share.
 func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{Project: req.Project, Spec: req.Spec, UserData: req.UserData}
-	c.Template, c.Digest, c.Desired = t.Name, t.Digest, cluster.WantStopped
+	c.Template = t.Name
+	c.Digest = t.Digest
+	c.Desired = cluster.WantStopped
 	c.Name, c.Hostname, c.Addresses = "", "", nil // each container has its own
 	if c.Network == cluster.DefaultNetwork {
 		c.Network = ""
@@ -161,7 +163,10 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 		return nil
 	}
 	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
-	c.ID, c.Name, c.Hostname, c.Host = req.ID, req.Name, req.Hostname, host
+	c.ID = req.ID
+	c.Name = req.Name
+	c.Hostname = req.Hostname
+	c.Host = host
 	_, _, err := s.Apply(state.CreateContainer{Container: c, IP: req.IP()})
 	return err
 }
@@ -210,14 +215,18 @@ func (o *createRequest) fitsAfterPreemption(s *state.State, placer *scheduler.Pr
 // specSearchDepth is the number of recent specs that specIndex compares.
 const specSearchDepth = 16
 
-func (o *createRequest) fail(err error) { o.err, o.done = err, true }
+func (o *createRequest) fail(err error) {
+	o.err = err
+	o.done = true
+}
 
 // place chooses a host for each container. fresh returns a scratch model for trying preemptions, and the last argument
 // returns the hint for a lack of capacity.
 func (o *createRequest) place(
 	s *state.State, placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string,
 ) {
-	o.placed, o.taken = slices.Clone(o.items), nil
+	o.placed = slices.Clone(o.items)
+	o.taken = nil
 	for i := range o.placed {
 		item := &o.placed[i]
 		d := placer.Place(requestFor(s, &o.specs[item.Spec], item.Host))

@@ -62,7 +62,8 @@ func (ps *Service) snapshotOf(s *state.State, digest string) scheduler.Snapshot 
 		Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain),
 	}
 	t := s.TemplateByDigest(digest)
-	snap.Hosts, snap.Uses = ps.hostViews(s), map[int]scheduler.Use{}
+	snap.Hosts = ps.hostViews(s)
+	snap.Uses = map[int]scheduler.Use{}
 	used := map[string]int64{} // not the cached sums: plans compare these with snap.Uses
 	ps.Usage.each(s, func(c *cluster.Container, use scheduler.Use) {
 		snap.Uses[c.ID] = use
@@ -96,7 +97,8 @@ func (ps *Service) ConcurrencyLimits(steps []cluster.Move) scheduler.Concurrency
 
 // hostViews returns the scheduler's view of the hosts.
 func (ps *Service) hostViews(s *state.State) (views []scheduler.HostView) {
-	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
+	reserved := reservedCapacity(s)
+	used := ps.Usage.CPUByHost(s)
 	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
 			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Watts: h.Watts,
@@ -197,7 +199,9 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	}
 	if want := newRecord(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
 		if result := ps.preempter().Preempt(requestFor(s, &want, "")); result.Host != "" {
-			reply.CapacityOn, reply.Moves, reply.Why = result.Host, result.Moves, d.Why+"; "+result.Why
+			reply.CapacityOn = result.Host
+			reply.Moves = result.Moves
+			reply.Why = d.Why + "; " + result.Why
 		}
 	}
 	return reply, ps.dryRun(req, d.Host)

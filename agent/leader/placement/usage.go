@@ -37,7 +37,8 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 			h.uses[id] = cachedUsage{use, now}
 		}
 	}
-	h.pressure[host], h.summed = r.Pressure, time.Time{}
+	h.pressure[host] = r.Pressure
+	h.summed = time.Time{}
 	if now.Sub(h.purged) > time.Minute {
 		maps.DeleteFunc(h.uses, func(_ int, use cachedUsage) bool { return now.Sub(use.at) > usageTTL })
 		h.purged = now
@@ -48,7 +49,8 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 // second, so that a placement need not visit every container.
 func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
 	h.mu.Lock()
-	sums, fresh := h.sums, time.Since(h.summed) < time.Second
+	sums := h.sums
+	fresh := time.Since(h.summed) < time.Second
 	h.mu.Unlock()
 	if fresh {
 		return sums
@@ -56,7 +58,8 @@ func (h *UsageCache) CPUByHost(s *state.State) map[string]int64 {
 	sums = map[string]int64{}
 	h.each(s, func(c *cluster.Container, use scheduler.Use) { sums[c.Host] += use.Mean })
 	h.mu.Lock()
-	h.sums, h.summed = sums, time.Now()
+	h.sums = sums
+	h.summed = time.Now()
 	h.mu.Unlock()
 	return sums
 }

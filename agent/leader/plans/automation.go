@@ -43,16 +43,19 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if !a.Rebalance && !a.Consolidate || !a.Window.Open(now) || !au.cooledDown(s, a, now) {
-		au.neededSince, au.wanted = time.Time{}, nil
+		au.neededSince = time.Time{}
+		au.wanted = nil
 		return nil
 	}
 	if now.Before(au.nextSearch) {
 		return nil
 	}
-	op, plan := cluster.Operation{Kind: cluster.OpRebalance, Plan: cluster.Plan{Automatic: true}}, scheduler.Plan{}
+	op := cluster.Operation{Kind: cluster.OpRebalance, Plan: cluster.Plan{Automatic: true}}
+	plan := scheduler.Plan{}
 	began := time.Now()
 	if a.Consolidate {
-		op.Kind, op.Park = cluster.OpConsolidate, a.Park
+		op.Kind = cluster.OpConsolidate
+		op.Park = a.Park
 		plan = au.consolidation(s, a, now)
 	} else {
 		plan = scheduler.Rebalance(au.SteadySnapshot(a, now), a.Imbalance)
@@ -101,7 +104,8 @@ func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.
 // containers and recently woken or uncordoned hosts.
 func (au *Automation) SteadySnapshot(a cluster.Automation, now time.Time) scheduler.Snapshot {
 	snap := au.Placement.Snapshot("").Steady()
-	snap.Now, snap.Cooldown = now, time.Duration(a.RestMS)*time.Millisecond
+	snap.Now = now
+	snap.Cooldown = time.Duration(a.RestMS) * time.Millisecond
 	s := au.Store.State()
 	for i := range snap.Hosts {
 		v := &snap.Hosts[i]
@@ -205,7 +209,8 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 			}
 		}
 	}
-	since, awaited := map[string]time.Time{}, au.awaited(s)
+	since := map[string]time.Time{}
+	awaited := au.awaited(s)
 	for _, host := range s.Workers() {
 		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) ||
 			s.Reserved(host.Name) != (cluster.Resources{}) ||

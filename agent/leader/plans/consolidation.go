@@ -36,7 +36,10 @@ func asIfAwake(snap scheduler.Snapshot, parked []string) scheduler.Snapshot {
 	snap.Hosts = slices.Clone(snap.Hosts)
 	for i := range snap.Hosts {
 		if h := &snap.Hosts[i]; slices.Contains(parked, h.Name) {
-			h.State, h.Alive, h.Unhealthy, h.DiskFull = cluster.HostActive, true, false, false
+			h.State = cluster.HostActive
+			h.Alive = true
+			h.Unhealthy = false
+			h.DiskFull = false
 		}
 	}
 	return snap
@@ -54,7 +57,8 @@ func wakeable(s *state.State) (hosts []string) {
 
 // canPark reports whether the hosts can be parked once they are empty and others have been woken.
 func canPark(s *state.State, hosts []string, woken int) bool {
-	awake, all := woken, s.Hosts()
+	awake := woken
+	all := s.Hosts()
 	for _, h := range all {
 		if slices.Contains(hosts, h.Name) {
 			if h.Power.Method == "" {
@@ -91,7 +95,8 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 	if plan.Kind != cluster.OpConsolidate || !plan.Park {
 		return "", nil
 	}
-	hosts, asleep := targets(plan.Steps, plan.Standbys), map[string]bool{}
+	hosts := targets(plan.Steps, plan.Standbys)
+	asleep := map[string]bool{}
 	for start := time.Now(); ex.isRunning(plan.ID); {
 		var late []string
 		for _, name := range hosts {

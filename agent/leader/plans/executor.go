@@ -113,7 +113,8 @@ func (ex *Executor) execute(ctx context.Context, id string) error {
 
 // runSteps runs the remaining steps, up to plan.Parallel at once. It returns the failure that stops the plan, if any.
 func (ex *Executor) runSteps(ctx context.Context, plan *cluster.Operation) (failed *stepResult, err error) {
-	started, finished := make([]bool, len(plan.Steps)), make([]bool, len(plan.Steps))
+	started := make([]bool, len(plan.Steps))
+	finished := make([]bool, len(plan.Steps))
 	for i, step := range plan.Steps {
 		started[i] = step.Status != "" && step.Status != cluster.StepRunning
 		finished[i] = started[i]
@@ -200,7 +201,8 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 
 // sameClass reports whether both hosts of a move have one CPU class.
 func sameClass(s *state.State, move cluster.Move) bool {
-	from, to := s.Host(move.From), s.Host(move.To)
+	from := s.Host(move.From)
+	to := s.Host(move.To)
 	return from == nil || to == nil || from.CPUClass == to.CPUClass // the commit reports a missing host
 }
 
@@ -268,7 +270,8 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 
 // fail ends a plan at a step that failed.
 func (ex *Executor) fail(ctx context.Context, plan *cluster.Operation, failed stepResult) error {
-	left, steps := 0, latestSteps(plan.Steps)
+	left := 0
+	steps := latestSteps(plan.Steps)
 	for _, step := range steps {
 		if step.Status != cluster.StepDone {
 			left++

@@ -15,7 +15,8 @@ import (
 func (ex *Executor) removeHost(ctx context.Context, plan *cluster.Operation, notes []string) (more bool, err error) {
 	notified := false
 	for ex.isRunning(plan.ID) {
-		changed, s := ex.Store.Changed(), ex.Store.State()
+		changed := ex.Store.Changed()
+		s := ex.Store.State()
 		h := s.Host(plan.Host)
 		if h == nil {
 			return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))

@@ -46,7 +46,10 @@ func (ex *Executor) nextMaintenanceStage(ctx context.Context, plan *cluster.Oper
 	if next == nil {
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, "host "+maint.Hosts[maint.CurrentHost]+" no longer exists")
 	}
-	maint.Stage, maint.First, maint.State, maint.Boot = cluster.MaintenanceDrain, len(plan.Steps), next.State, ""
+	maint.Stage = cluster.MaintenanceDrain
+	maint.First = len(plan.Steps)
+	maint.State = next.State
+	maint.Boot = ""
 	return true, ex.extend(ctx, plan, nil, &maint)
 }
 
@@ -90,7 +93,8 @@ func (ex *Executor) drainForMaintenance(
 	if err != nil {
 		return false, ex.pause(ctx, plan, err.Error()+"; "+resume+" to try again")
 	}
-	notes, maint.Notes = append(notes, ended...), slices.Concat(maint.Notes, ended)
+	notes = append(notes, ended...)
+	maint.Notes = slices.Concat(maint.Notes, ended)
 	if maint.Hook == "" {
 		maint.Stage = cluster.MaintenanceWait
 		if err := ex.extend(ctx, plan, nil, &maint); err != nil {
@@ -103,7 +107,8 @@ func (ex *Executor) drainForMaintenance(
 	if err := ex.Peers.Call(ctx, h.Name, api.RoutePeerBootID, nil, &boot); err != nil {
 		return false, fmt.Errorf("failed to get the boot ID of host %s: %w", h.Name, err)
 	}
-	maint.Stage, maint.Boot = cluster.MaintenanceHook, boot
+	maint.Stage = cluster.MaintenanceHook
+	maint.Boot = boot
 	return true, ex.extend(ctx, plan, nil, &maint)
 }
 
@@ -115,7 +120,8 @@ func (ex *Executor) waitForMigrations(ctx context.Context, plan, host string) er
 			(op.To == host || op.From == host && ex.Peers.Alive(op.To))
 	}
 	for ex.isRunning(plan) {
-		changed, seen := ex.Store.Changed(), ex.Peers.Gossip.Changed()
+		changed := ex.Store.Changed()
+		seen := ex.Peers.Gossip.Changed()
 		if !slices.ContainsFunc(ex.Store.State().Operations(), needs) {
 			return nil
 		}

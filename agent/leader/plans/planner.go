@@ -101,7 +101,10 @@ func (pl *Planner) create(
 		return nil, err
 	}
 	markOffline(result.Moves, blocked)
-	op.Parallel, op.Partial, op.Park, op.Offline = parallel, req.Partial, req.Park, req.Offline
+	op.Parallel = parallel
+	op.Partial = req.Partial
+	op.Park = req.Park
+	op.Offline = req.Offline
 	return pl.begin(ctx, op, result, req)
 }
 
@@ -120,10 +123,12 @@ func allowOffline(snap scheduler.Snapshot) map[int]string {
 	for i := range snap.Containers {
 		c := &snap.Containers[i]
 		if why := c.Immovable(); why != "" {
-			blocked[c.ID], c.Preflight = why, nil
+			blocked[c.ID] = why
+			c.Preflight = nil
 		}
 		if why := snap.OverBudget(*c); why != "" {
-			blocked[c.ID], c.Rules.MaxDowntimeMS = why, 0
+			blocked[c.ID] = why
+			c.Rules.MaxDowntimeMS = 0
 		}
 	}
 	return blocked
@@ -186,7 +191,10 @@ func (pl *Planner) begin(
 	ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest,
 ) (*cluster.Operation, error) {
 	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
-	op.Why, op.Freed, op.Kept, op.Standbys = plan.Why, plan.Freed, plan.Kept, plan.Standbys
+	op.Why = plan.Why
+	op.Freed = plan.Freed
+	op.Kept = plan.Kept
+	op.Standbys = plan.Standbys
 	if !req.DryRun && !req.Save { // report a conflicting plan first: it may be why this one is empty or incomplete
 		if _, _, err := pl.Store.State().Apply(state.BeginPlan{Operation: op}); err != nil {
 			return nil, err
@@ -204,7 +212,8 @@ func (pl *Planner) begin(
 		waits = waits || flows.Open > 0 || err != nil // the plan then reports whether they could be ended
 	}
 	if req.DryRun || plan.Empty() && !op.Leave && !waits {
-		op.ID, op.Error = "", plan.Why
+		op.ID = ""
+		op.Error = plan.Why
 		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty
 			return &op, pl.Power.Cordon(ctx, op.Host)
 		}
@@ -354,7 +363,8 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		}, Why: plan.Why,
 	}
 	if req.DryRun {
-		op.ID, op.Error = "", plan.Why
+		op.ID = ""
+		op.Error = plan.Why
 		return &op, nil
 	}
 	if req.Save {

@@ -13,7 +13,8 @@ import (
 // obsoletePreemption returns why a preemption plan is obsolete, or "".
 func (ex *Executor) obsoletePreemption(plan *cluster.Operation) string {
 	s := ex.Store.State()
-	c, h := s.Container(plan.Container), s.Host(plan.Host)
+	c := s.Container(plan.Container)
+	h := s.Host(plan.Host)
 	switch {
 	case c == nil:
 		return "the waiting container no longer exists"

@@ -14,19 +14,24 @@ const maxTries = 3
 // retriableSteps returns new steps for migrations that failed, for example because an agent restarted. Refused
 // migrations are not retried. If the plan allows restarts, a failed dump or restore is retried with a restart.
 func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Move) {
-	s, tries, blocked := ex.Store.State(), map[int]int{}, map[int]string{}
+	s := ex.Store.State()
+	tries := map[int]int{}
+	blocked := map[int]string{}
 	for _, step := range plan.Steps {
 		if step.Status == cluster.StepFailed {
 			tries[step.Container]++
 		}
 	}
 	for _, step := range latestSteps(plan.Steps) {
-		c, op := s.Container(step.Container), s.Operation(step.Operation)
+		c := s.Container(step.Container)
+		op := s.Operation(step.Operation)
 		if step.Status != cluster.StepFailed || tries[step.Container] >= maxTries || c == nil || c.Host != step.From ||
 			op == nil || op.Refused {
 			continue
 		}
-		step.Operation, step.Status, step.Reason = "", "", ""
+		step.Operation = ""
+		step.Status = ""
+		step.Reason = ""
 		if why := c.Immovable(); plan.Offline && op.CheckpointFailed && why != "" {
 			blocked[c.ID] = why
 		}
@@ -39,7 +44,9 @@ func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Mov
 // refusedTwice returns the reason for each container whose migration was refused twice in a plan, by CTID. The periodic
 // preflight finds a new blocker, such as a nested container, only after the plan has run out of attempts.
 func (ex *Executor) refusedTwice(plan *cluster.Operation) map[int]string {
-	s, once, twice := ex.Store.State(), map[int]bool{}, map[int]string{}
+	s := ex.Store.State()
+	once := map[int]bool{}
+	twice := map[int]string{}
 	for _, step := range plan.Steps {
 		if op := s.Operation(step.Operation); op != nil && op.Refused {
 			if once[step.Container] {

@@ -54,7 +54,8 @@ func (d *Duty) Wait() {
 
 // round reports whether there are highly available containers.
 func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
-	as, was := d.Assigner, d.hosts
+	as := d.Assigner
+	was := d.hosts
 	d.hosts = map[string]health{}
 	for _, h := range s.Hosts() {
 		l, known := was[h.Name]
@@ -63,7 +64,8 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 		}
 		d.hosts[h.Name] = l
 	}
-	all, noHost := s.HighlyAvailable(), map[int]string{}
+	all := s.HighlyAvailable()
+	noHost := map[int]string{}
 	d.failing.update(ctx, as, all, d.patience(), now)
 	for _, c := range all {
 		why, elsewhere := d.whyReplace(s, c, now)

@@ -56,9 +56,12 @@ func addReports(c *api.Container, reports []api.Replication) {
 			}
 			c.HA.Lease = cmp.Or(r.Lease, c.HA.Lease)
 			if r.Usable {
-				c.HA.LagMS, c.HA.SyncedAt = &r.LagMS, r.SyncedAt
+				c.HA.LagMS = &r.LagMS
+				c.HA.SyncedAt = r.SyncedAt
 			}
-			c.HA.Error, c.HA.CopiedBytes, c.HA.TotalBytes = cmp.Or(r.Error, c.HA.Error), r.CopiedBytes, r.TotalBytes
+			c.HA.Error = cmp.Or(r.Error, c.HA.Error)
+			c.HA.CopiedBytes = r.CopiedBytes
+			c.HA.TotalBytes = r.TotalBytes
 		}
 	}
 }
@@ -126,7 +129,8 @@ func (as *Assigner) Predict(ctx context.Context, host string) api.HostLoss {
 }
 
 func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(host string) bool) api.HostLoss {
-	voters, left := 0, 0
+	voters := 0
+	left := 0
 	for _, h := range hosts {
 		if h.Voter {
 			voters++
@@ -142,11 +146,13 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case c.InTrash() || c.Desired == cluster.WantDestroyed:
 			continue
 		case c.Host != dead && c.HA.Ready && c.Desired == cluster.WantRunning && !loss.Quorum:
-			o.What, o.Host, o.Why =
-				api.IsFenced, c.Host, "neither its standby's host nor a quorum could renew its lease"
+			o.What = api.IsFenced
+			o.Host = c.Host
+			o.Why = "neither its standby's host nor a quorum could renew its lease"
 		case c.Host != dead:
-			o.What, o.Host, o.Why =
-				api.LosesStandby, c.Host, "it is unprotected until a new standby has a complete copy"
+			o.What = api.LosesStandby
+			o.Host = c.Host
+			o.Why = "it is unprotected until a new standby has a complete copy"
 		case !c.HighlyAvailable():
 			o.Why = "it is not highly available"
 		case c.HA.Standby == "":
@@ -166,7 +172,9 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s",
 				c.Desired, c.Key(), c.HA.Standby)
 		default:
-			o.What, o.Host, o.LostMS = api.FailsOver, c.HA.Standby, c.HA.LagMS
+			o.What = api.FailsOver
+			o.Host = c.HA.Standby
+			o.LostMS = c.HA.LagMS
 			if len(c.Snapshots) > 0 {
 				o.Why = "its snapshots stay on " + dead
 			}

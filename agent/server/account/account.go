@@ -28,7 +28,9 @@ type Store interface {
 // Handlers returns the handlers of the routes of logins, accounts and the identity provider.
 func Handlers(store Store, log *slog.Logger) rpc.Handlers {
 	l := &limiter{}
-	p, o, t := newPasswords(store, l), newOpenID(store, l, log), ownTokens{store, l}
+	p := newPasswords(store, l)
+	o := newOpenID(store, l, log)
+	t := ownTokens{store, l}
 	return rpc.Handlers{
 		api.RouteAccount:            rpc.JSON(t.handleAccount),
 		api.RouteAccountTokenCreate: rpc.WithBody(t.handleCreate),
@@ -124,7 +126,8 @@ func (o ownTokens) handleCreate(r *http.Request, req api.APITokenRequest) (any, 
 }
 
 func (o ownTokens) handleRevoke(r *http.Request) (any, error) {
-	s, id := o.store.State(), r.PathValue("id")
+	s := o.store.State()
+	id := r.PathValue("id")
 	c, err := ownCredential(r, s)
 	if err != nil {
 		return nil, err

@@ -56,7 +56,8 @@ func (h hasher) hash(ctx context.Context, password string, salt []byte) (string,
 	case <-ctx.Done():
 		return "", api.Errorf(api.CodeRateLimited, "try again", "too many logins at the moment")
 	}
-	key, encode := argon2.IDKey([]byte(password), salt, hashPasses, hashKiB, 1, keyBytes), base64.RawStdEncoding
+	key := argon2.IDKey([]byte(password), salt, hashPasses, hashKiB, 1, keyBytes)
+	encode := base64.RawStdEncoding
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=1$%s$%s", argon2.Version, hashKiB, hashPasses,
 		encode.EncodeToString(salt), encode.EncodeToString(key)), nil
 }

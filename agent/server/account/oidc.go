@@ -94,7 +94,8 @@ func (o *openID) withProvider(r *http.Request, redirect string, use func(context
 func (o *openID) handleStart(r *http.Request, req api.OIDCStartRequest) (any, error) {
 	start := api.OIDCStart{Verifier: oauth2.GenerateVerifier()}
 	err := o.withProvider(r, req.RedirectURI, func(_ context.Context, p *provider) error {
-		start.URL, start.State = p.loginURL(req.RedirectURI, start.Verifier), stateOf(start.Verifier)
+		start.URL = p.loginURL(req.RedirectURI, start.Verifier)
+		start.State = stateOf(start.Verifier)
 		return nil
 	})
 	return start, err

@@ -41,7 +41,8 @@ func codeBucket(class string, u cluster.User) bucket {
 }
 
 func strangerAttempt(u cluster.User, address string) attempt {
-	key, from := bucketKey("stranger", u), network(address)
+	key := bucketKey("stranger", u)
+	from := network(address)
 	return attempt{
 		work:     []bucket{{addressLogins, from}, {allLogins, ""}},
 		failures: []bucket{{pairFailures, key + from}, {userFailures, key}, {addressFailures, from}},

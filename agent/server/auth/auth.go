@@ -125,7 +125,10 @@ func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err erro
 		return s, g.login(m, r, &s)
 	}
 	if local, ok := r.Context().Value(socketKey{}).(socketUser); ok {
-		s.socket, s.root, s.User, s.Role = true, local.root, local.name, cluster.RoleAdmin
+		s.socket = true
+		s.root = local.root
+		s.User = local.name
+		s.Role = cluster.RoleAdmin
 		return s, nil
 	}
 	if r.TLS == nil || m == nil {
@@ -138,7 +141,8 @@ func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err erro
 	s.host = name
 	text := r.Header.Get(headerCaller)
 	if text == "" && r.Header.Get(rpc.HeaderAgent) == "" {
-		s.User, s.Role = "host:"+name, cluster.RoleAdmin
+		s.User = "host:" + name
+		s.Role = cluster.RoleAdmin
 		return s, nil
 	}
 	s.forwarded = true

@@ -33,9 +33,12 @@ func (o *openRequests) add(s sender, route api.RouteInfo) (done func(), err erro
 	}
 	_, upload := route.Request.(api.MediaType)
 	_, download := route.Response.(api.MediaType)
-	key, most, what := openKey{s.User, upload || download || route.Route == api.RouteExec}, maxRequests, "requests"
+	key := openKey{s.User, upload || download || route.Route == api.RouteExec}
+	most := maxRequests
+	what := "requests"
 	if key.stream {
-		most, what = maxStreams, "sessions and streams"
+		most = maxStreams
+		what = "sessions and streams"
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -46,7 +46,8 @@ func (g *strangerGate) admit(s sender, w http.ResponseWriter, r *http.Request, n
 		return next
 	}
 	g.once.Do(func() {
-		g.writes, g.large = semaphore.NewWeighted(maxStrangerWrites), rate.NewLimiter(largeBodiesPerSecond,
+		g.writes = semaphore.NewWeighted(maxStrangerWrites)
+		g.large = rate.NewLimiter(largeBodiesPerSecond,
 			largeBodiesPerSecond)
 	})
 	if (r.ContentLength < 0 || r.ContentLength > maxStrangerBody) && !g.large.Allow() {

@@ -29,7 +29,8 @@ const (
 func NewToken(user string, now time.Time, ttl time.Duration) (string, cluster.APIToken) {
 	raw := make([]byte, idBytes+secretBytes)
 	_, _ = rand.Read(raw) // never fails
-	id, secret := hex.EncodeToString(raw[:idBytes]), hex.EncodeToString(raw[idBytes:])
+	id := hex.EncodeToString(raw[:idBytes])
+	secret := hex.EncodeToString(raw[idBytes:])
 	return api.APITokenPrefix + id + "_" + secret, cluster.APIToken{
 		ID: id, User: user, Hash: hash(secret), Created: now, Expires: now.Add(ttl),
 	}

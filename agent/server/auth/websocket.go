@@ -18,7 +18,8 @@ func fromBrowser(r *http.Request) (*http.Request, error) {
 		return r, nil
 	}
 	r = r.Clone(r.Context())
-	origin, offers := r.Header.Get("Origin"), strings.Join(r.Header.Values(headerProtocol), ",")
+	origin := r.Header.Get("Origin")
+	offers := strings.Join(r.Header.Values(headerProtocol), ",")
 	r.Header.Del("Origin")
 	r.Header.Del(headerProtocol)
 	if origin != "" && !strings.EqualFold(origin, "https://"+r.Host) {

@@ -20,11 +20,14 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	if err := p.checkFields(begin.Options, cluster.RestoreOptions{}); err != nil {
 		return err
 	}
-	s, c, base := p.state(), begin.Manifest.Container, &cluster.Container{Spec: setting.Defaults()}
+	s := p.state()
+	c := begin.Manifest.Container
+	base := &cluster.Container{Spec: setting.Defaults()}
 	original := begin.Original(s)
 	// what a failed restore leaves is a second copy of the settings
 	if original != nil && original.Desired != cluster.WantDestroyed {
-		base, begin.Base = original, original.ID
+		base = original
+		begin.Base = original.ID
 	}
 	var ports []cluster.PublishedPort // a copy gets none, and a replacement those of the original
 	if original == nil && !begin.IsCopy() {
@@ -65,7 +68,8 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 // checkReplaced lets a replaced container leave the trash only with settings that the caller could give to a new one.
 // The restored container has taken over the others, so they would exist twice.
 func (p *policy) checkReplaced(restore *state.RestoreContainer) error {
-	c, base := p.state().Container(restore.ID), &cluster.Container{Spec: setting.Defaults()}
+	c := p.state().Container(restore.ID)
+	base := &cluster.Container{Spec: setting.Defaults()}
 	if c == nil || !restore.Replaced || !p.caller.Confined {
 		return nil
 	}
@@ -110,9 +114,11 @@ func (p *policy) checkExport(c *cluster.Container) error {
 // filterJob removes what describes the hosts and the targets from an operation on backups.
 func (p *policy) filterJob(op api.Operation) api.Operation {
 	job, text := *op.Backup, func(s string) string { return p.filterText(p.hideTargets(s)) }
-	job.Serial, job.Notes = 0, each(job.Notes, text)
+	job.Serial = 0
+	job.Notes = each(job.Notes, text)
 	job.Items = each(job.Items, func(item cluster.BackupItem) cluster.BackupItem {
-		item.Error, item.Notes = text(item.Error), each(item.Notes, text)
+		item.Error = text(item.Error)
+		item.Notes = each(item.Notes, text)
 		return item
 	})
 	if job.Restore != nil {

@@ -92,7 +92,8 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 			return p.deny("delete volume " + v.Name + ", which is a directory of a host")
 		}
 	case api.RoutePlanAction:
-		op, action := p.state().Operation(r.PathValue("id")), r.PathValue("action")
+		op := p.state().Operation(r.PathValue("id"))
+		action := r.PathValue("action")
 		if op != nil && (op.Leave || op.Park || op.Maintenance != nil) && (action == "approve" || action == "resume") {
 			return p.deny("run a plan that removes, powers off or maintains hosts")
 		}

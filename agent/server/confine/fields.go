@@ -114,7 +114,8 @@ func (p *policy) walk(table map[reflect.Type]fields, value, base reflect.Value) 
 	case reflect.Struct:
 		class := table[value.Type()]
 		for i := range value.NumField() {
-			field, v := value.Type().Field(i), value.Field(i)
+			field := value.Type().Field(i)
+			v := value.Field(i)
 			if !field.IsExported() || unchanged(v, base.Field(i)) {
 				continue
 			}

@@ -146,7 +146,9 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 		}
 	}
 	inherited := c.WithoutMACs()
-	inherited.BootOrder, inherited.RPOMS, inherited.MaxLagMS = 0, 0, 0
+	inherited.BootOrder = 0
+	inherited.RPOMS = 0
+	inherited.MaxLagMS = 0
 	inherited.FilterExceptions = cluster.FilterExceptions{}
 	err = cmp.Or(p.checkFeatures(nil, c.Features), p.checkSpec(setting.Defaults(), inherited))
 	if e, ok := err.(*api.Error); ok {

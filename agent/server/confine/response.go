@@ -77,7 +77,9 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		return each(v, filterVolume), nil
 	case []api.Network:
 		return each(v, func(n api.Network) api.Network {
-			n.VLAN, n.Bridge, n.VNI = 0, "", 0
+			n.VLAN = 0
+			n.Bridge = ""
+			n.VNI = 0
 			if n.Floating != nil {
 				n.Floating = &api.Floating{Addresses: n.Floating.Addresses}
 			}
@@ -159,14 +161,19 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	if !p.caller.Confined {
 		return c
 	}
-	c.Placement, c.UIDBase, c.AdoptedFrom, c.HA.Warning, c.HA.Error = "", 0, "", "", ""
+	c.Placement = ""
+	c.UIDBase = 0
+	c.AdoptedFrom = ""
+	c.HA.Warning = ""
+	c.HA.Error = ""
 	c.HA.OldCopy, c.HA.Failover.Blocked = "", p.filterText(c.HA.Failover.Blocked)
 	if c.Detail = p.filterText(hidePaths(c.Detail, c.Mounts)); c.Waiting() && c.Detail != "" {
 		c.Detail = NoCapacity
 	}
 	c.Notes, c.Backup.Error = each(c.Notes, p.filterText), p.filterText(p.hideTargets(c.Backup.Error))
 	c.History = each(c.History, func(e cluster.Event) cluster.Event {
-		e.Why, e.Operation = "", ""
+		e.Why = ""
+		e.Operation = ""
 		return e
 	})
 	c.Mounts = each(c.Mounts, func(m cluster.Mount) cluster.Mount {

@@ -83,7 +83,8 @@ func newFile(fsys fs.FS, name string) *file {
 
 // serve ignores Range headers, so that a request costs no more than one copy of the file.
 func (f *file) serve(w http.ResponseWriter, r *http.Request) {
-	p, h := f.pack(), w.Header()
+	p := f.pack()
+	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")

@@ -108,7 +108,8 @@ func (r *Records) Record(id int, a State) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.states[id], r.present[id] = a, true
+	r.states[id] = a
+	r.present[id] = true
 	r.handled(id)
 	return nil
 }

@@ -75,7 +75,8 @@ func (b Backoff) Ended(now, first time.Duration, clean bool) Backoff {
 		b.Delay = 0
 	}
 	b.Delay = min(max(2*b.Delay, first), maxBackoff*first)
-	b.Due, b.Clean = now+b.Delay, clean
+	b.Due = now + b.Delay
+	b.Clean = clean
 	return b
 }
 
@@ -105,7 +106,8 @@ type Disks struct {
 
 // Add records a disk of c that the boot could not resize or reserve.
 func (d *Disks) Add(c *cluster.Container, e runtime.DiskError) {
-	disk, lack := "its disk", "keeps its former size"
+	disk := "its disk"
+	lack := "keeps its former size"
 	for _, m := range c.Mounts {
 		if m.Source == e.Volume {
 			disk = "volume " + m.Volume

@@ -125,7 +125,8 @@ func (rs *Repositories) capture(
 
 // complete adds the details, the template and the manifest to the disks.
 func (rs *Repositories) complete(ctx context.Context, c *captured) (err error) {
-	m, files := &c.manifest, tree.Tree{Dir: c.dir}
+	m := &c.manifest
+	files := tree.Tree{Dir: c.dir}
 	if files.Template, err = rs.Runtime.TemplateRoot(m.Container.Digest); err != nil {
 		return err
 	}
@@ -183,8 +184,10 @@ func (c *captured) result() cluster.BackupResult {
 func (rs *Repositories) upload(
 	ctx context.Context, t *cluster.BackupTarget, c *captured, progress restic.Progress,
 ) (id string, added int64, err error) {
-	b, in := c.manifest.Backup, c.inventory
-	b.Bytes, b.TemplateBytes = in.Bytes, c.manifest.Template.Size
+	b := c.manifest.Backup
+	in := c.inventory
+	b.Bytes = in.Bytes
+	b.TemplateBytes = c.manifest.Template.Size
 	id, added, err = rs.store(ctx, t, c.manifest.Version, b,
 		restic.Source{
 			Dir: c.dir, Paths: in.Paths, Emptied: in.Emptied, Omitted: in.Omitted, Files: in.Files, Parent: c.parent,

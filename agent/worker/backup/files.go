@@ -132,7 +132,8 @@ func (x *excerpt) try(ctx context.Context, name string, w io.Writer) (done bool,
 		return false, err
 	}
 	if !slices.Equal(places, x.places) {
-		x.passed, x.places = append(x.passed, x.places...), places
+		x.passed = append(x.passed, x.places...)
+		x.places = places
 		return false, nil
 	}
 	return true, x.pack(ctx, root, name, w)
@@ -184,7 +185,8 @@ func (x *excerpt) selection() (s restic.Selection) {
 
 // restore writes the selection into an empty tree.
 func (x *excerpt) restore(ctx context.Context, files tree.Tree) error {
-	r, parts := x.from.repository(x.from.target), x.selection()
+	r := x.from.repository(x.from.target)
+	parts := x.selection()
 	if err := r.Restore(ctx, x.from.id, files.Dir, parts, nil); err != nil {
 		return x.from.failedOn(x.from.target, err)
 	}
@@ -242,7 +244,8 @@ func (x *excerpt) mount(files tree.Tree, root, name string) (places []string, er
 	slices.SortStableFunc(order, func(a, b int) int { return len(mounts[a].Path) - len(mounts[b].Path) })
 	for _, i := range order {
 		places[1+i] = view.Resolve(mounts[i].Path)
-		top, at := x.diskOf(mounts[i]), filepath.Join(root, places[1+i])
+		top := x.diskOf(mounts[i])
+		at := filepath.Join(root, places[1+i])
 		if top == "" {
 			continue
 		}
@@ -274,7 +277,8 @@ func (x *excerpt) pack(ctx context.Context, root, name string, w io.Writer) erro
 	p := tree.Packer{To: tarfile.NewWriter(w), Alone: true}
 	dir, top := filepath.Split(at)
 	if at == root {
-		dir, top = root, "."
+		dir = root
+		top = "."
 	}
 	if err := p.Pack(ctx, dir, top); err != nil {
 		return err

@@ -55,7 +55,8 @@ func (m *manifest) check() error {
 		m.Disks[0].Volume != "" {
 		return errDamagedManifest
 	}
-	dirs, volumes := map[string]bool{}, map[string]bool{}
+	dirs := map[string]bool{}
+	volumes := map[string]bool{}
 	for i, d := range m.Disks {
 		const largest = 1 << 50
 		misplaced := i > 0 && (d.Dir != path.Clean(d.Dir) || path.Dir(d.Dir) != tree.Volumes)
@@ -63,7 +64,8 @@ func (m *manifest) check() error {
 			max(d.Bytes, d.Files) > largest {
 			return errDamagedManifest
 		}
-		dirs[d.Dir], volumes[d.Volume] = true, true
+		dirs[d.Dir] = true
+		volumes[d.Volume] = true
 	}
 	return nil
 }

@@ -170,7 +170,8 @@ func (rs *Repositories) store(
 	if err != nil {
 		return "", 0, err
 	}
-	s.Time, s.Host = b.Time, rs.Host
+	s.Time = b.Time
+	s.Host = rs.Host
 	s.Tags = []string{
 		ourTag, string(b.Kind), descriptionTag + base64.RawURLEncoding.EncodeToString(raw),
 		formatTag + strconv.Itoa(version),

@@ -85,7 +85,8 @@ const bytesPerInode = 8192
 // ones until their holes are repaired, and a disk that was full has none to spare.
 func (d newDisk) initialSize() runtime.Space {
 	const spare = 4 << 20
-	size, need := d.limit, d.Bytes
+	size := d.limit
+	need := d.Bytes
 	if size.Files == 0 {
 		need = max(need, d.Files*bytesPerInode)
 	}
@@ -199,7 +200,8 @@ func (rs *Repositories) fill(ctx context.Context, from source, m *manifest, disk
 		if err := rs.mountNew(d.image, filepath.Join(files.Dir, d.Dir), d.initialSize(), 0); err != nil {
 			return err
 		}
-		files.Disks, total = append(files.Disks, d.Dir), total+d.Bytes
+		files.Disks = append(files.Disks, d.Dir)
+		total = total + d.Bytes
 	}
 	report := p.begin("files")
 	report(0, total)
@@ -247,7 +249,8 @@ func (d newDisk) check(mountPoint string, failed error) error {
 		return errors.Join(failed, err)
 	}
 	const little = 4 << 20
-	used, name := int64(inside.Blocks-inside.Bfree)*inside.Bsize, "the container's disk"
+	used := int64(inside.Blocks-inside.Bfree) * inside.Bsize
+	name := "the container's disk"
 	if d.Volume != "" {
 		name = "volume " + d.Volume
 	}

@@ -126,7 +126,9 @@ func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]boo
 	if err := errors.Join(err, local.Close()); err != nil {
 		return err
 	}
-	v.Pause, v.Flushed, v.Copied = max(v.Pause, p.longest), result.flushed, v.Copied+result.bytes
+	v.Pause = max(v.Pause, p.longest)
+	v.Flushed = result.flushed
+	v.Copied = v.Copied + result.bytes
 	var incomplete error
 	var mounted []string
 	absent := map[inode]bool{}
@@ -162,7 +164,8 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
 		}
 		if i > 0 {
-			d.mountPoint, d.top = path.Join(VolumesDir, r.Volumes[i-1]), "."
+			d.mountPoint = path.Join(VolumesDir, r.Volumes[i-1])
+			d.top = "."
 		}
 		image, err := c.Disks.WriteImage(d.image, sources[i].Size(), runtime.Space{})
 		if err != nil {
@@ -170,7 +173,10 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 				blockcopy.NewSender(sources...).Close())
 		}
 		d.Disk = c.Images.Share(sources[i], image, runtime.CopyUse{Temporary: true})
-		disks, sources[i], sizes, copies = append(disks, d), d, append(sizes, d.Size()), append(copies, image)
+		disks = append(disks, d)
+		sources[i] = d
+		sizes = append(sizes, d.Size())
+		copies = append(copies, image)
 	}
 	local := blockcopy.Local{From: blockcopy.NewSender(sources...), To: blockcopy.NewReceiver(sizes, copies...)}
 	return disks, local, nil

@@ -144,7 +144,8 @@ func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[in
 		}
 		complete, err := isComplete(f, missing)
 		if err == nil && !complete {
-			d.needed[fileID{d.mountPoint, f.stat.Ino}], incomplete = true, errIncomplete
+			d.needed[fileID{d.mountPoint, f.stat.Ino}] = true
+			incomplete = errIncomplete
 		}
 		return err
 	}

@@ -36,7 +36,8 @@ type instant struct {
 func copyInstant(ctx context.Context, local blockcopy.Local, p *pauser) (result instant, err error) {
 	follow := func(ctx context.Context) error {
 		pass, err := local.Follow(ctx, p.brake, patience)
-		result.bytes, result.settled = result.bytes+pass.Bytes, pass.Flushed
+		result.bytes = result.bytes + pass.Bytes
+		result.settled = pass.Flushed
 		return err
 	}
 	for range flushAttempts {

@@ -67,7 +67,8 @@ type progress struct {
 func (p *progress) follow(j job) {
 	if p.container == nil || j.container.Host != p.container.Host || j.container.Epoch != p.container.Epoch ||
 		!j.lease.Expires.Equal(p.lease.Expires) || j.lease.Epoch == 0 && p.lease.Epoch != 0 {
-		p.retry, p.backoff = time.Time{}, wait.Backoff{First: firstRetry, Max: lastRetry}
+		p.retry = time.Time{}
+		p.backoff = wait.Backoff{First: firstRetry, Max: lastRetry}
 	}
 	p.job = j
 }
@@ -85,10 +86,13 @@ func (p *progress) finish(now time.Time) {
 func (k *Keeper) Run(ctx context.Context) error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	all, done, running := map[string]*progress{}, make(chan *progress, maxRequests), 0
+	all := map[string]*progress{}
+	done := make(chan *progress, maxRequests)
+	running := 0
 	for {
 		changed := k.Store.Changed()
-		s, now := k.Store.State(), time.Now()
+		s := k.Store.State()
+		now := time.Now()
 		jobs, next := jobsOf(s), now.Add(lastRetry) // the wall clock may jump
 		for mac, p := range all {
 			if _, wanted := jobs[mac]; !wanted && !p.running {
@@ -111,7 +115,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 				at = p.retry
 			}
 			if ever && !at.After(now) && running < maxRequests {
-				p.running, running = true, running+1
+				p.running = true
+				running = running + 1
 				requests.Go(func() {
 					k.ask(ctx, j)
 					done <- p
@@ -157,7 +162,8 @@ func turnOf(s *state.State, host string) float64 {
 
 // due returns when a host must act on a lease. It reports false if the host has nothing to do.
 func due(j job, host string, turn float64) (time.Time, bool) {
-	c, l := j.container, j.lease
+	c := j.container
+	l := j.lease
 	switch {
 	case c.Host != host: // in the second quarter of the time that remains after the renewal is due
 		quarter := l.Expires.Sub(l.Renew) / 4
@@ -180,7 +186,8 @@ func (k *Keeper) ask(ctx context.Context, j job) {
 		k.report(ctx, j, j.lease.Cleared())
 		return
 	}
-	began, held := time.Now(), granted(j.lease).Address.Addr()
+	began := time.Now()
+	held := granted(j.lease).Address.Addr()
 	deadline := began.Add(obtainTimeout)
 	if held.IsValid() {
 		deadline = began.Add(renewTimeout)
@@ -211,7 +218,8 @@ func (k *Keeper) ask(ctx context.Context, j job) {
 // withGrant returns the record for the answer to a request that was sent at a time.
 func withGrant(j job, got runtime.DHCPLease, sent time.Time) cluster.DHCPLease {
 	l := j.lease.Cleared()
-	l.Address, l.Epoch = got.Address.String(), j.container.Epoch
+	l.Address = got.Address.String()
+	l.Epoch = j.container.Epoch
 	l.Renew, l.Expires = sent.Add(max(got.Renew, minRenew)).UTC(), sent.Add(max(got.Duration, 2*minRenew)).UTC()
 	if got.Gateway.IsValid() {
 		l.Gateway = got.Gateway.String()

@@ -27,7 +27,8 @@ func (k *keeper) hold(ctx context.Context, f *cluster.Floating, fit bool) error 
 		return err
 	}
 	k.mu.Lock()
-	unfit, lost := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect(), k.refused ||
+	unfit := k.Now()-max(k.fitAt, k.created) > k.Duration.Suspect()
+	lost := k.refused ||
 		k.Now()-k.renewed > k.Duration.Suspect()
 	k.mu.Unlock()
 	if leader, _ := k.Store.Leader(); leader == "" {
@@ -167,9 +168,10 @@ func (k *keeper) handOver(ctx context.Context, f *cluster.Floating, to string) (
 		call, cancel := context.WithTimeout(ctx, k.Duration.Grant())
 		defer cancel()
 		if err = k.Peers.Call(call, to, api.RoutePeerFloatingFlows, req, nil); err == nil {
-			k.known, k.yielded = &cluster.Floating{
+			k.known = &cluster.Floating{
 				Network: k.network, Addresses: f.Addresses, Holder: to, Term: f.Term + 1,
-			}, false
+			}
+			k.yielded = false
 			return nil
 		}
 	}
@@ -189,14 +191,16 @@ func (k *keeper) current() *claim {
 // renew extends the lease with the standby's grants. It needs neither a leader nor the replica.
 func (k *keeper) renew(ctx context.Context) {
 	for next := true; next; next = wait.Sleep(ctx, k.Duration.Renew()) == nil {
-		c, asked := k.current(), k.Now()
+		c := k.current()
+		asked := k.Now()
 		if c == nil || c.Standby == "" {
 			continue
 		}
 		reply, err := k.ask(ctx, c.Standby, c.Term, k.Duration.Valid()/2)
 		k.mu.Lock()
 		if err == nil && k.claim == c {
-			k.renewed, k.refused = asked, reply.Unfit != ""
+			k.renewed = asked
+			k.refused = reply.Unfit != ""
 			if err := k.Network.Lease(c.Addresses, asked+k.Duration.Valid()); err != nil {
 				k.Log.Warn("failed to renew the lease of a floating address", "network", k.network, "error", err)
 			}
@@ -209,7 +213,8 @@ func (k *keeper) renew(ctx context.Context) {
 func (k *keeper) sync(ctx context.Context) {
 	const pausePerWork = 50 // a host with many connections sends them less often
 	for took := time.Duration(0); wait.Sleep(ctx, max(4*k.Duration.Renew(), pausePerWork*took)) == nil; {
-		c, began := cmp.Or(k.current(), &claim{}), k.Now()
+		c := cmp.Or(k.current(), &claim{})
+		began := k.Now()
 		if took = 0; c.Standby == "" {
 			continue
 		}

@@ -164,7 +164,9 @@ func (k *keeper) commit(ctx context.Context, f *cluster.Floating, standby string
 	if err := k.setClaim(&claim{k.known.Term, f.Addresses, standby}); err != nil || !arrived {
 		return err
 	}
-	k.yielded, k.former, k.raises = false, nil, 0
+	k.yielded = false
+	k.former = nil
+	k.raises = 0
 	k.Log.Info("took a floating address", "network", k.network, "addresses", f.Addresses, "from", f.Holder)
 	return k.raise()
 }
@@ -176,7 +178,9 @@ func (k *keeper) setClaim(c *claim) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.claim, k.refused, k.flows = c, false, nil
+	k.claim = c
+	k.refused = false
+	k.flows = nil
 	if c.Standby == "" {
 		return k.Network.Lease(c.Addresses, forever)
 	}

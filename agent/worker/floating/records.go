@@ -28,7 +28,9 @@ type recordFile[V any] struct {
 
 // open reads the file, and ignores it if it was written in another scope.
 func (r *records[V]) open(path, scope string) error {
-	r.path, r.scope, r.all = path, scope, map[string]V{}
+	r.path = path
+	r.scope = scope
+	r.all = map[string]V{}
 	var file recordFile[V]
 	text, err := os.ReadFile(path)
 	if err == nil {

@@ -93,7 +93,8 @@ func (k *keeper) insertFlows(f *cluster.Floating) error {
 // nudge makes the sockets of this host's containers send a packet after each takeover. The new holder then tracks the
 // connections that it did not know, or their peers reset them. An idle end would otherwise wait for ever.
 func (k *keeper) nudge(ctx context.Context) {
-	seen, left := -1, 0
+	seen := -1
+	left := 0
 	for wait.Sleep(ctx, 2*k.Duration.Renew()) == nil { // this host must first have learned the way to the new holder
 		state := k.Store.State()
 		if left > 0 {

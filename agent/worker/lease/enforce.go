@@ -183,7 +183,8 @@ func (r *Enforcer) yield(ctx context.Context, l protocol.Lease) {
 	}
 	// A disk that does not respond blocks the calls below beyond their deadline. Only the first report counts.
 	defer context.AfterFunc(limited, func() { report(false, limited.Err()) })()
-	skipped, err := false, r.Fencer.Pause(limited, l.ID)
+	skipped := false
+	err := r.Fencer.Pause(limited, l.ID)
 	if err == nil || l.DiskFailed { // the reconciler is killing it
 		skipped, err = r.SyncNow(limited, l.ID)
 	}

@@ -28,7 +28,8 @@ func (r *Enforcer) Run(ctx context.Context) error {
 			r.renew(ctx, due)
 		}
 		changed, expires := r.enforce(ctx, due || woken)
-		due, woken = false, false
+		due = false
+		woken = false
 		if r.unused() {
 			ticks = nil // a new lease signals changed, and a new standby replicated
 		} else if ticks == nil {

@@ -82,8 +82,11 @@ func (r *Renewer) Open() error {
 		file.Leases[i].Outdated = l.Outdated || file.Epoch != r.Epoch
 	}
 	r.holder = protocol.NewHolder(r.Host, r.Duration, file.Leases)
-	r.wake, r.changed = wait.NewBell(), make(chan struct{})
-	r.installed, r.changing, r.interrupted = map[int]time.Duration{}, map[int]bool{}, map[int]bool{}
+	r.wake = wait.NewBell()
+	r.changed = make(chan struct{})
+	r.installed = map[int]time.Duration{}
+	r.changing = map[int]bool{}
+	r.interrupted = map[int]bool{}
 	return nil
 }
 
@@ -125,7 +128,9 @@ func (r *Renewer) updateArmed(
 	defer r.mu.Unlock()
 	now := runtime.BootTime()
 	err = change(r.holder, now)
-	leases, expiry, unarmed := r.holder.Leases(), map[int]time.Duration{}, map[int]time.Duration{}
+	leases := r.holder.Leases()
+	expiry := map[int]time.Duration{}
+	unarmed = map[int]time.Duration{}
 	for _, l := range leases {
 		was, known := r.installed[l.ID]
 		if was <= now {
@@ -229,7 +234,8 @@ func (r *Renewer) Await(ctx context.Context, id int) error {
 	for first := true; ; first = false {
 		r.mu.Lock()
 		l, held := r.holder.Lease(id)
-		open, changed := !l.Released && runtime.BootTime() < min(l.Expiry, r.installed[id]), r.changed
+		open := !l.Released && runtime.BootTime() < min(l.Expiry, r.installed[id])
+		changed := r.changed
 		r.mu.Unlock()
 		switch {
 		case l.Superseded:
@@ -276,7 +282,8 @@ func (r *Renewer) Handlers() rpc.Handlers {
 		api.RoutePeerFenced: rpc.JSON(func(*http.Request) (any, error) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			fenced, now := []int{}, runtime.BootTime()
+			fenced := []int{}
+			now := runtime.BootTime()
 			for _, l := range r.holder.Leases() {
 				if !l.Open(now) {
 					fenced = append(fenced, l.ID)

@@ -78,7 +78,9 @@ func (sb *Standby) Handlers() rpc.Handlers {
 	) (any, error) {
 		sb.mu.Lock()
 		defer sb.mu.Unlock()
-		s, now, replies := sb.Store.State(), runtime.BootTime(), make([]protocol.Reply, len(requests))
+		s := sb.Store.State()
+		now := runtime.BootTime()
+		replies := make([]protocol.Reply, len(requests))
 		for i, request := range requests {
 			replies[i] = sb.grantor.Grant(now, rpc.Peer(r), request, protocol.ViewOf(s, request.ID))
 			if replies[i].Granted && replies[i].View.Host == rpc.Peer(r) {
@@ -112,7 +114,8 @@ func (sb *Standby) Run(ctx context.Context) error {
 func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 	s := sb.Store.State()
 	for _, c := range s.StandbysOn(sb.Host) {
-		f, view := c.HA.Failover, protocol.ViewOf(s, c.ID)
+		f := c.HA.Failover
+		view := protocol.ViewOf(s, c.ID)
 		if !f.Pending() {
 			continue
 		}

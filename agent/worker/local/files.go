@@ -288,13 +288,15 @@ func checkCustomize(r api.CustomizeRequest) error {
 		}
 	}
 	for _, user := range slices.Sorted(maps.Keys(r.Keys)) {
-		rest, n := []byte(r.Keys[user]), 0
+		rest := []byte(r.Keys[user])
+		n := 0
 		for {
 			_, _, _, next, err := ssh.ParseAuthorizedKey(rest)
 			if err != nil {
 				break
 			}
-			rest, n = next, n+1
+			rest = next
+			n = n + 1
 		}
 		if n == 0 {
 			return api.Errorf(api.CodeUsage, "use a public key such as ~/.ssh/id_ed25519.pub",

@@ -37,7 +37,8 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
-	follow, offset := rpc.Flag(r, "follow"), r.URL.Query().Get("offset")
+	follow := rpc.Flag(r, "follow")
+	offset := r.URL.Query().Get("offset")
 	out := http.NewResponseController(w)
 	moved := func() bool {
 		c := ca.Store.State().Container(id)
@@ -219,7 +220,8 @@ func (ca *ContainerAPI) measureDisk(c *cluster.Container) (api.Disk, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
 		return d, err
 	}
-	d.Layer, d.Files = u.Bytes, u.Files
+	d.Layer = u.Bytes
+	d.Files = u.Files
 	if len(c.Snapshots) > 0 { // together, because they may share blocks
 		d.Snapshots = worker.DiskUsageOrZero(worker.SnapshotDir(ca.Snapshots, c.ID, ""))
 	}
@@ -240,11 +242,13 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 	if err != nil || req.Snapshot != "" && !filepath.IsLocal(req.Snapshot) {
 		return nil, api.Errorf(api.CodeUsage, "", "invalid CTID %q or snapshot %q", r.PathValue("id"), req.Snapshot)
 	}
-	images, action := ca.Checkpointer.MemoryDir(id), "resume"
+	images := ca.Checkpointer.MemoryDir(id)
+	action := "resume"
 	discard := fmt.Sprintf("discard its memory with 'vzcluster stop --force %d'", id)
 	if req.Snapshot != "" {
-		images, action = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot),
-			worker.SnapshotMemory), "switch"
+		images = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot),
+			worker.SnapshotMemory)
+		action = "switch"
 		discard = "use --discard-memory to boot from the snapshot's disk"
 	}
 	if err := ca.Checkpointer.CheckRestore(images); errors.Is(err, formatversion.ErrNewer) {

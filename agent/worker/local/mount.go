@@ -31,13 +31,15 @@ func (ca *ContainerAPI) handleMount(r *http.Request) (any, error) {
 	if err := ca.Guard.Prepare(ctx, c, ownership.Layer); err != nil {
 		return nil, err
 	}
-	digest, saved := c.Digest, ""
+	digest := c.Digest
+	saved := ""
 	if req.Snapshot != "" {
 		snap := c.Snapshot(req.Snapshot)
 		if snap == nil {
 			return nil, rpc.NotFound("snapshot", req.Snapshot, "vzcluster snapshot ls "+c.Name)
 		}
-		digest, saved = snap.Digest, filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name),
+		digest = snap.Digest
+		saved = filepath.Join(worker.SnapshotDir(ca.Snapshots, c.ID, snap.Name),
 			runtime.LayerImage)
 	} else if err := ca.checkIdle(c); err != nil {
 		return nil, err

@@ -72,7 +72,8 @@ type Meter struct {
 
 // Open reads the file. Call it first.
 func (m *Meter) Open() {
-	m.wake, m.flushing = wait.NewBell(), make(chan struct{}, 1)
+	m.wake = wait.NewBell()
+	m.flushing = make(chan struct{}, 1)
 	raw, err := os.ReadFile(m.File)
 	if err == nil {
 		err = json.Unmarshal(raw, &m.tally)
@@ -119,20 +120,23 @@ func (m *Meter) Measure(id int) {
 		return
 	}
 	if m.tally.record(m.Host, id, m.Store.State().Container(id), now, time.Now().UnixMilli()) {
-		m.dirty, m.due = true, m.due || len(m.tally.Waiting) > 0
+		m.dirty = true
+		m.due = m.due || len(m.tally.Waiting) > 0
 		m.wake.Ring()
 	}
 }
 
 // Sweep measures all containers, and makes a report due unless the host has nothing to say.
 func (m *Meter) Sweep() {
-	started, active := time.Now().UnixMilli(), false
+	started := time.Now().UnixMilli()
+	active := false
 	m.mu.Lock()
 	ids := slices.Collect(maps.Keys(m.tally.Readings))
 	m.mu.Unlock()
 	had := len(ids) > 0
 	for _, c := range m.Store.State().On(m.Host) {
-		ids, active = append(ids, c.ID), active || billing.RateOf(c).Active()
+		ids = append(ids, c.ID)
+		active = active || billing.RateOf(c).Active()
 	}
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
@@ -213,7 +217,8 @@ func (m *Meter) next() *state.ReportUsage {
 		// Each of the three may be too low: after the loss of the file, on a stale replica, or with a wrong clock.
 		t.Number = max(t.Number, m.Store.State().LastUsageReport(m.Host), time.Now().UnixMicro()) + 1
 		t.Report = &state.ReportUsage{Host: m.Host, Number: t.Number, Uses: t.take()}
-		m.due, m.dirty = false, true
+		m.due = false
+		m.dirty = true
 	}
 	return m.tally.Report
 }
@@ -251,7 +256,8 @@ func (m *Meter) Traffic(c *cluster.Container) cluster.Traffic {
 	m.Measure(c.ID)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s, key := m.Store.State(), billing.KeyOf(c)
+	s := m.Store.State()
+	key := billing.KeyOf(c)
 	total := s.Traffic(c)
 	add := func(uses []billing.Use) {
 		for _, u := range uses {

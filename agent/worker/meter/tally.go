@@ -27,13 +27,16 @@ func (c *counters) fields() [9]*int64 {
 // since returns the increase since an earlier reading. A counter that has decreased was reset, and counts from 0. The
 // traffic counters are reset together.
 func (c counters) since(was counters) (increase counters, reset bool) {
-	now, before := c.fields(), was.fields()
+	now := c.fields()
+	before := was.fields()
 	if c.CPUTime < was.CPUTime {
-		was.CPUTime, reset = 0, true
+		was.CPUTime = 0
+		reset = true
 	}
 	for i := 1; i < len(now); i++ {
 		if *now[i] < *before[i] {
-			was.Traffic, reset = cluster.Traffic{}, true
+			was.Traffic = cluster.Traffic{}
+			reset = true
 		}
 	}
 	for i, field := range increase.fields() {
@@ -106,7 +109,8 @@ func (t *tally) add(key billing.Key, rest counters, at int64) {
 		uses := t.Waiting[key.ID]
 		i := slices.IndexFunc(uses, func(u billing.Use) bool { return u.Key == key && u.Month == month })
 		if i < 0 {
-			i, uses = len(uses), append(uses, billing.Use{Key: key, Month: month})
+			i = len(uses)
+			uses = append(uses, billing.Use{Key: key, Month: month})
 		}
 		uses[i].CPUTime, uses[i].Traffic = uses[i].CPUTime+part.CPUTime, uses[i].Traffic.Plus(part.Traffic)
 		if t.Waiting == nil {

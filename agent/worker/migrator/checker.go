@@ -42,7 +42,8 @@ func (pc *PreflightChecker) Run(ctx context.Context) error {
 		case id := <-pc.Host.Recheck:
 			for ; id != 0; id = pc.nextUrgent() {
 				if l := pc.states[id]; l != nil {
-					l.due, l.last = earlier(l.due, time.Now().Add(pc.minInterval())), time.Time{}
+					l.due = earlier(l.due, time.Now().Add(pc.minInterval()))
+					l.last = time.Time{}
 				}
 			}
 		}
@@ -104,17 +105,20 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 	if err == nil && cpu == l.cpu && l.unconfirmed == nil && time.Since(l.last) < idleChecks*pc.Timing.Survey {
 		return delay
 	}
-	l.cpu, l.last = cpu, time.Time{}
+	l.cpu = cpu
+	l.last = time.Time{}
 	found, err := pc.Preflight.Check(ctx, c.ID, pc.Host.keepsIdentity(""))
 	if err != nil {
 		pc.Log.Debug("preflight check failed", "container", c.ID, "error", err)
 		return pc.confirmDelay()
 	}
-	now, known := cluster.NewPreflightResult(found.Blockers), cluster.PreflightResult{}
+	now := cluster.NewPreflightResult(found.Blockers)
+	known := cluster.PreflightResult{}
 	if c.Preflight != nil {
 		known = *c.Preflight
 		if now.Same(known) {
-			l.unconfirmed, l.last = nil, time.Now()
+			l.unconfirmed = nil
+			l.last = time.Now()
 			return delay
 		}
 	}
@@ -128,7 +132,8 @@ func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *
 		state.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
 		return pc.confirmDelay() // it may have migrated, or there is no leader
 	}
-	l.unconfirmed, l.last = nil, time.Now()
+	l.unconfirmed = nil
+	l.last = time.Now()
 	return delay
 }
 

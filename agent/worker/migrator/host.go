@@ -127,7 +127,8 @@ func (mh *Host) Quiesce(ctx context.Context, id int) error { return mh.Locks.Qui
 
 // RestartDue implements migrate.Agent.
 func (mh *Host) RestartDue(id int) bool {
-	c, a := mh.Store.State().Container(id), mh.Reconciler.Applied.Get(id)
+	c := mh.Store.State().Container(id)
+	a := mh.Reconciler.Applied.Get(id)
 	if c != nil && a.Unreported.Pending { // the leader chose the mode without knowing that the container runs
 		return c.State != cluster.Running
 	}

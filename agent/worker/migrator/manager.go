@@ -74,7 +74,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	if !cfg.TrackWrites {
 		engine.Tracer = nil
 	}
-	dir, disk := journalDir(cfg), hook.Disk(migrate.LocalDisk{})
+	dir := journalDir(cfg)
+	disk := hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
 	cache := &migrate.LayerCache{
 		Store: guardedLayers{engine.Layers, h.Guard}, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute,

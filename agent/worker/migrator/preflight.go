@@ -119,7 +119,8 @@ func dataDiskInfo(data string) (bool, int64, error) {
 func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error) {
 	var want runtime.Spec
 	if c := mv.host.Store.State().Container(id); c != nil {
-		want.Mounts, want.Nesting = spec.Mounts(c), slices.Contains(c.Features, cluster.FeatureNesting)
+		want.Mounts = spec.Mounts(c)
+		want.Nesting = slices.Contains(c.Features, cluster.FeatureNesting)
 	}
 	found, err := preflight.Run(ctx, func() (runtime.Scan, error) { return mv.engine.Containers.Scan(id) }, want, keeps)
 	if errors.Is(err, runtime.ErrNotRunning) {

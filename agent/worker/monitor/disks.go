@@ -40,7 +40,8 @@ func (dw *DiskWatcher) Run(ctx context.Context) error {
 		if wait.Sleep(ctx, wait.Aligned(min(max(dw.Interval, networkIdleFactor*took), 10*dw.Interval))) != nil {
 			return nil
 		}
-		start, users := time.Now(), map[string][]*cluster.Container{}
+		start := time.Now()
+		users := map[string][]*cluster.Container{}
 		var images []string
 		for _, c := range dw.Store.State().On(dw.Host) {
 			if c.State != cluster.Running || c.Desired != cluster.WantRunning {

@@ -62,7 +62,8 @@ func allowWith(s *state.State, c *cluster.Container, nic string, d runtime.Drop)
 		return off.ExceptionFlags(), s.CheckFilterOff(c, nic)
 	}
 	source := cluster.AllowedSource{NIC: nic, Prefix: netip.PrefixFrom(d.Address, d.Address.BitLen())}
-	word, err := source.String(), error(nil)
+	word := source.String()
+	err := error(nil)
 	if _, invalid := cluster.ParseAllowedSource(word); invalid == nil {
 		err = s.CheckAllowedSource(c, source)
 	} else if word = "ADDR"; nic != "eth0" {

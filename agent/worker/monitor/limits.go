@@ -66,7 +66,8 @@ type counterSample struct {
 
 // Open notes which containers are running already. Call it before the reconciler runs.
 func (lw *LimitWatcher) Open() {
-	lw.inherited, lw.seen = lw.Applied.Runs(), map[int]counterSample{}
+	lw.inherited = lw.Applied.Runs()
+	lw.seen = map[int]counterSample{}
 	lw.hits = map[hitKey]Hits{}
 }
 
@@ -134,7 +135,8 @@ func (lw *LimitWatcher) KilledByOOM(c *cluster.Container) (oomKilled bool) {
 
 func (lw *LimitWatcher) record(c *cluster.Container, resource, message string, times int64) {
 	e := c.NewEvent(cluster.TypeLimitHit, message, "")
-	e.Resource, e.Count = resource, times
+	e.Resource = resource
+	e.Count = times
 	lw.Record(e)
 	lw.mu.Lock()
 	defer lw.mu.Unlock()

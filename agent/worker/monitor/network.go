@@ -42,7 +42,9 @@ func (nw *NetworkWatcher) Run(ctx context.Context) error {
 			min(networkIdleFactor*took, nw.Timing.Survey)))) != nil {
 			return nil
 		}
-		s, start, last := nw.Store.State(), time.Now(), checks
+		s := nw.Store.State()
+		start := time.Now()
+		last := checks
 		checks = make(map[int]networkCheck, len(last))
 		for _, c := range s.On(nw.Host) {
 			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {

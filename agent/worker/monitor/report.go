@@ -33,7 +33,9 @@ func (ut *UsageTracker) Report(ctx context.Context, now time.Time) {
 		return
 	}
 	if leader != ut.reported.leader || now.Sub(ut.reported.lastFull) >= fullReportInterval {
-		ut.reported.leader, ut.reported.lastFull, ut.reported.uses = leader, now, map[int]scheduler.Use{}
+		ut.reported.leader = leader
+		ut.reported.lastFull = now
+		ut.reported.uses = map[int]scheduler.Use{}
 	}
 	r := peer.UsageReport{Uses: map[int]scheduler.Use{}}
 	ut.mu.Lock()
@@ -68,7 +70,9 @@ func differs(reported map[int]scheduler.Use, id int, now scheduler.Use) bool {
 
 // pressure returns the share of time that tasks on this host were stalled since the previous call.
 func (ut *UsageTracker) pressure(now time.Time) *api.Pressure {
-	was, before := ut.reported.pressure, ut.reported.readAt
-	ut.reported.pressure, ut.reported.readAt = ut.Stats.Pressure(), now
+	was := ut.reported.pressure
+	before := ut.reported.readAt
+	ut.reported.pressure = ut.Stats.Pressure()
+	ut.reported.readAt = now
 	return api.PressureOver(now.Sub(before), (*api.StallTime)(was), (*api.StallTime)(ut.reported.pressure))
 }

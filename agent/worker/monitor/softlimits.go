@@ -44,7 +44,8 @@ func (sw *SoftLimitWatcher) Handlers() rpc.Handlers {
 // Run checks the soft limits until ctx is done.
 func (sw *SoftLimitWatcher) Run(ctx context.Context) error {
 	for took := time.Duration(0); wait.Sleep(ctx, max(sw.Timing.Survey, softIdleFactor*took)) == nil; {
-		s, start := sw.Store.State(), time.Now()
+		s := sw.Store.State()
+		start := time.Now()
 		for _, c := range s.On(sw.Host) {
 			if c.State == cluster.Running && c.Operation == "" && ctx.Err() == nil {
 				sw.check(c, false)

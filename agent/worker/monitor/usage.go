@@ -51,7 +51,8 @@ type UsageTracker struct {
 
 // Open reads the stored tracks. Call it first.
 func (ut *UsageTracker) Open() {
-	ut.tracks, ut.saved = map[int]*trackEntry{}, time.Now()
+	ut.tracks = map[int]*trackEntry{}
+	ut.saved = time.Now()
 	var tracks map[int]*load.Track
 	if raw, err := os.ReadFile(ut.File); err != nil || gob.NewDecoder(bytes.NewReader(raw)).Decode(&tracks) != nil {
 		return // missing, or truncated by a crash
@@ -90,7 +91,8 @@ func (ut *UsageTracker) Run(ctx context.Context) error {
 
 // Sample measures every running container once.
 func (ut *UsageTracker) Sample(ctx context.Context, now time.Time) {
-	here, owned := map[int]bool{}, map[int]bool{}
+	here := map[int]bool{}
+	owned := map[int]bool{}
 	for _, c := range ut.Store.State().On(ut.Host) {
 		owned[c.ID] = true
 		if c.State != cluster.Running {
@@ -145,7 +147,8 @@ func (ut *UsageTracker) Track(id int) *load.Track {
 
 // loadTrack returns the track of c. If c recently migrated here, it fetches the newer track from the source host.
 func (ut *UsageTracker) loadTrack(ctx context.Context, c *cluster.Container, now time.Time) *trackEntry {
-	since, fresh := now.Add(-trackTTL), true
+	since := now.Add(-trackTTL)
+	fresh := true
 	ut.mu.Lock()
 	t := ut.tracks[c.ID]
 	if t != nil && !t.Born.Equal(c.Created) {
@@ -165,7 +168,8 @@ func (ut *UsageTracker) loadTrack(ctx context.Context, c *cluster.Container, now
 		fetched := load.NewTrack()
 		if err := ut.Peers.Call(ctx, from, api.RoutePeerUsageTrack.With(c.ID), nil,
 			fetched); err == nil && fetched.Born.Equal(c.Created) {
-			t, fresh = &trackEntry{Track: fetched}, false
+			t = &trackEntry{Track: fetched}
+			fresh = false
 		} else {
 			ut.Log.Debug("failed to fetch usage history from the source host", "container", c.ID, "from", from,
 				"error", err)
@@ -230,7 +234,8 @@ func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 // handleStats measures the running containers of this host.
 func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
 	only := r.URL.Query().Get("ct")
-	out, s := []api.Stats{}, ut.Store.State()
+	out := []api.Stats{}
+	s := ut.Store.State()
 	drops, err := ut.Stats.Drops()
 	if err != nil {
 		return nil, err

@@ -71,7 +71,8 @@ func (an *Anchors) check(ctx context.Context) error {
 	for _, a := range all {
 		byGateway[a.Gateway] = append(byGateway[a.Gateway], a.FlowEnd)
 	}
-	hosts, silent := an.Store.State().Hosts(), map[string]time.Time{}
+	hosts := an.Store.State().Hosts()
+	silent := map[string]time.Time{}
 	for gateway, ends := range byGateway {
 		if i := slices.IndexFunc(hosts,
 			func(h *cluster.Host) bool { return spec.GatewayMAC(h.Name) == gateway }); i >= 0 {

@@ -169,7 +169,8 @@ func (tr *Translator) refresh(all []runtime.Flow) ([]runtime.Flow, error) {
 // unanchor asks the hosts of containers to stop sending these flows here. A host that misses the request finds out by
 // itself.
 func (tr *Translator) unanchor(ctx context.Context, all []runtime.Flow) {
-	s, byHost := tr.Store.State(), map[string][]runtime.FlowEnd{}
+	s := tr.Store.State()
+	byHost := map[string][]runtime.FlowEnd{}
 	for _, f := range all {
 		for _, e := range f.Ends {
 			if c := containerAt(s, e.From.Addr()); c != nil && tr.Peers.Alive(c.Host) {
@@ -198,7 +199,9 @@ const maxBatch = 4000
 func (tr *Translator) Run(ctx context.Context) error {
 	fresh := firstBoots{}
 	for was := tr.Store.State(); ; {
-		changed, now, affected := tr.Store.Changed(), tr.Store.State(), false
+		changed := tr.Store.Changed()
+		now := tr.Store.State()
+		affected := false
 		for _, id := range now.ChangedContainers(was) {
 			affected = fresh.affects(id, was.Container(id), now.Container(id)) || affected
 		}

@@ -187,7 +187,8 @@ func adoptMigrated(host string, c *cluster.Container, l observedState) action {
 func adopted(c *cluster.Container, before applied.State) applied.State {
 	a := applied.State{Generation: c.Generation, Epoch: c.Epoch}
 	if c.Arrival.Generation == c.Generation && before.Generation != c.Generation && c.State == cluster.Running {
-		a.Epoch, a.DNS = min(c.Arrival.Epoch, c.Epoch), migratedDNS
+		a.Epoch = min(c.Arrival.Epoch, c.Epoch)
+		a.DNS = migratedDNS
 	}
 	return a
 }

@@ -11,7 +11,8 @@ import (
 // KeepDeviceNumbers calls cover whenever the highest device index in the cluster rises, until ctx ends. This host then
 // has the device number of every container that may migrate to it.
 func KeepDeviceNumbers(ctx context.Context, st *store.Store, cover func(index int) error, log *slog.Logger) error {
-	covered, failed := 0, false
+	covered := 0
+	failed := false
 	for st.WaitFor(ctx, func(s *state.State) bool { return s.HighestDeviceIndex() > covered }) == nil {
 		covered = st.State().HighestDeviceIndex()
 		err := cover(covered)

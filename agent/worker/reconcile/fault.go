@@ -52,7 +52,9 @@ func fail(ctx context.Context, rc *Reconciler, c *cluster.Container, a applied.S
 	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
 		return err
 	}
-	a.Failed, a.Fault, a.Backoff = c.DiskFault.Reason, applied.FaultErrors, applied.Backoff{}
+	a.Failed = c.DiskFault.Reason
+	a.Fault = applied.FaultErrors
+	a.Backoff = applied.Backoff{}
 	return rc.Applied.Record(c.ID, a)
 }
 

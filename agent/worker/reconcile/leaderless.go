@@ -41,7 +41,8 @@ func NewLeaderlessBoot(rc *Reconciler, migrations func() ([]string, error)) *Lea
 // Run tries to start containers whenever there has been no leader for Timing.Quorum. It returns once the reconciler
 // has taken over the boot.
 func (lb *LeaderlessBoot) Run(ctx context.Context) error {
-	rc, last := lb.rc, ""
+	rc := lb.rc
+	last := ""
 	for since := time.Now(); lb.rc.Applied.BootUnknown(); {
 		if wait.Sleep(ctx, rc.Timing.Retry) != nil {
 			return nil
@@ -77,7 +78,8 @@ func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState,
 	}
 	a := lb.rc.Applied.Get(c.ID).State
 	status, err := lb.rc.Inspector.Status(c.ID)
-	state, detail := c.State, c.Detail
+	state := c.State
+	detail := c.Detail
 	switch {
 	case err != nil:
 		return cluster.Unknown, err.Error()
@@ -92,7 +94,8 @@ func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState,
 	case a.Failed != "":
 		return cluster.Failed, a.Failed
 	case state == cluster.Running || state == cluster.Starting || a.Unreported.Pending:
-		state, detail = cluster.Stopped, "waiting for a leader"
+		state = cluster.Stopped
+		detail = "waiting for a leader"
 	}
 	if why, ok := lb.waiting.Load(c.ID); ok {
 		detail = fmt.Sprint("waiting for a leader: ", why)
@@ -238,7 +241,8 @@ func (lb *LeaderlessBoot) launch(
 	}
 	if err != nil {
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
-		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(c, err)
+		done.Failed = runtime.Explain(err, rc.Host)
+		done.Fault = faultOf(c, err)
 	}
 	done.Backoff = backoffAfterStart(rc.Applied.Get(c.ID).State, done, uptime(), rc.Timing.Restart)
 	if err := rc.Applied.Record(c.ID, done); err != nil || done.Failed != "" {

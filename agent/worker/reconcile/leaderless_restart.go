@@ -46,7 +46,8 @@ func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *clus
 		return err
 	}
 	how := l.Applied.Unreported
-	l.Applied.Unreported, l.BootPending = applied.Unreported{}, false
+	l.Applied.Unreported = applied.Unreported{}
+	l.BootPending = false
 	switch a := decide(rc.Host, c, l); {
 	case a.Do == doHandleExit:
 		if err := rc.Locks.Revoke(ctx, c.ID, lock.Root|lock.Disks); err != nil {
@@ -61,7 +62,8 @@ func (lr LeaderlessRestart) restart(ctx context.Context, s *state.State, c *clus
 		if how.Fault != "" {
 			how.Earlier++
 		}
-		how.Pending, how.Fault = true, a.Detail
+		how.Pending = true
+		how.Fault = a.Detail
 		lr.Boot.begin()
 		return lr.Boot.launchIfSafe(ctx, e, c, l, how)
 	}

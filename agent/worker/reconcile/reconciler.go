@@ -63,7 +63,8 @@ type Reconciler struct {
 
 // Open prepares the reconciler.
 func (rc *Reconciler) Open() {
-	rc.starts, rc.kills.byID = make(chan struct{}, maxStarts), map[int]killRequest{}
+	rc.starts = make(chan struct{}, maxStarts)
+	rc.kills.byID = map[int]killRequest{}
 }
 
 // Handlers returns the handlers of the routes that rc serves.
@@ -96,7 +97,8 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 	if err := rc.relist(); err != nil {
 		return err
 	}
-	seen, first := state.NewState(), true
+	seen := state.NewState()
+	first := true
 	for {
 		changed := rc.Store.Changed()
 		now := rc.Store.State()
@@ -136,7 +138,8 @@ func (rc *Reconciler) enqueueChanged(old, now *state.State) {
 	}
 	mine := func(c *cluster.Container) bool { return c != nil && c.Host == rc.Host }
 	for _, id := range ids {
-		was, is := old.Container(id), now.Container(id)
+		was := old.Container(id)
+		is := now.Container(id)
 		if was != is && (mine(was) || mine(is) || rc.Locks.Held(id, lock.Queued) || rc.Applied.Has(id)) {
 			rc.Enqueue(id)
 		}

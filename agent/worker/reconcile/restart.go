@@ -27,7 +27,8 @@ func backoffAfterStart(before, done applied.State, now, first time.Duration) app
 // afterExit decides for a container that should run and whose run has ended. It reads the policy each time, so a change
 // applies also during the delay.
 func afterExit(c *cluster.Container, l observedState) action {
-	b, why := l.Applied.Backoff, l.Applied.Failed
+	b := l.Applied.Backoff
+	why := l.Applied.Failed
 	switch {
 	case !c.Restart.Restarts(b.Clean) && b.Clean:
 		return action{Do: doHalt, State: cluster.Stopped, Detail: why}

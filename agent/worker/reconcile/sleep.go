@@ -259,7 +259,8 @@ func (ss *SleepSteps) wake(
 		return rc.Suspender.DropMemory(ctx, c.ID)
 	case faultOf(c, err) != "":
 		a := l.Applied
-		a.Failed, a.Fault = runtime.Explain(err, rc.Host), faultOf(c, err)
+		a.Failed = runtime.Explain(err, rc.Host)
+		a.Fault = faultOf(c, err)
 		return errors.Join(err, rc.Applied.Record(c.ID, a))
 	case errors.As(err, &lost):
 		return ss.bootInstead(ctx, c, l.Sleep, lost.Err)

@@ -174,8 +174,11 @@ func (rc *Reconciler) observe(s *state.State, id int) (observedState, error) {
 		return observedState{}, err
 	}
 	l, err := rc.observeCached(s, id)
-	l.Sleep, l.StandIn = sleep, standIn
-	l.Running, l.Leftover, l.Memory = status.Running, status.Left && !l.RootLocked, memory
+	l.Sleep = sleep
+	l.StandIn = standIn
+	l.Running = status.Running
+	l.Leftover = status.Left && !l.RootLocked
+	l.Memory = memory
 	c := s.Container(id)
 	if err != nil || c == nil || c.Host != rc.Host || l.Migrating {
 		return l, err
@@ -197,7 +200,8 @@ func (rc *Reconciler) observeCached(s *state.State, id int) (observedState, erro
 		}
 	}
 	op := s.ActiveMigration(id)
-	migrating, e := rc.Locks.Held(id, lock.Migration), rc.Applied.Get(id)
+	migrating := rc.Locks.Held(id, lock.Migration)
+	e := rc.Applied.Get(id)
 	return observedState{
 		Uptime: uptime(), Network: network, Task: s.ActiveTask(id) != nil, Watched: rc.exits.watched(id),
 		Applied: e.State, Present: e.Present, NeedsRules: e.NeedsRules,
@@ -314,7 +318,8 @@ func (rc *Reconciler) start(
 			return false, nil
 		}
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
-		done.Failed, done.Fault = runtime.Explain(err, rc.Host), faultOf(now, err)
+		done.Failed = runtime.Explain(err, rc.Host)
+		done.Fault = faultOf(now, err)
 	}
 	if l.Running { // it has not booted
 		done.Disks = applied.Disks{}

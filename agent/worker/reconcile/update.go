@@ -54,7 +54,9 @@ func (rc *Reconciler) updateLimits(c *cluster.Container, a applied.State) error 
 	limits := spec.Limits(c)
 	// A resize that the start could not carry out must not block other changes.
 	limits.KeepDisk = a.Limits != cluster.Limits{} && a.Limits.Disk == c.Limits.Disk && a.Limits.Files == c.Limits.Files
-	a.Limits, a.Guarantee, a.LimitsError = c.Limits, c.Rules.Guarantee, ""
+	a.Limits = c.Limits
+	a.Guarantee = c.Rules.Guarantee
+	a.LimitsError = ""
 	if err := rc.Guard.Check(c, ownership.Layer); err != nil { // the update would create an empty layer
 		a.LimitsError = err.Error()
 	} else if err := rc.Updater.Update(c.ID, limits); err != nil {
@@ -82,7 +84,8 @@ func (rc *Reconciler) updateNetwork(s *state.State, c *cluster.Container, a appl
 		return err
 	}
 	nics = spec.WithRates(nics, spec.Limits(c).Net)
-	a.Network, a.NetworkError = spec.Fingerprint(nics), ""
+	a.Network = spec.Fingerprint(nics)
+	a.NetworkError = ""
 	rc.Applied.RestoreRules(c.ID) // first, because the rules may be flushed again meanwhile
 	if err := rc.Updater.Connect(c.ID, nics); err != nil {
 		a.NetworkError = "the kernel rejected the network settings: " + err.Error()
@@ -104,12 +107,14 @@ func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, 
 	if err != nil {
 		return err
 	}
-	edits, fingerprint := runtime.Edits{ResolvConf: want.ResolvConf()}, spec.ResolverFingerprint(c)
+	edits := runtime.Edits{ResolvConf: want.ResolvConf()}
+	fingerprint := spec.ResolverFingerprint(c)
 	if a.DNS == migratedDNS && fingerprint == "" { // nobody has asked for a change, so the user's own edits stay
 		want.DNS = append(spec.HostNameServers(rc.Store.State()), want.DNS...)
 		edits.KnownResolvConf = want.ResolvConf()
 	}
-	a.DNS, a.DNSError = fingerprint, ""
+	a.DNS = fingerprint
+	a.DNSError = ""
 	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error { return root.Edit(edits) })
 	if ctx.Err() != nil {
 		return ctx.Err()

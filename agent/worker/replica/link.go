@@ -59,7 +59,8 @@ func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
 		wakeSender: wait.NewBell(), wakeReporter: wait.NewBell(),
 	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
-	l.progress.changed, l.progress.now.syncedAt = make(chan struct{}), time.Now()
+	l.progress.changed = make(chan struct{})
+	l.progress.now.syncedAt = time.Now()
 	if !c.HA.Lagging && !c.HA.Stale && !c.HA.CopyLost {
 		l.since = time.Now().Add(-c.RPO())
 	}
@@ -136,7 +137,9 @@ func unusable(err error) bool {
 
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
-	c, now, fingerprint := l.container.Load(), time.Now(), l.fingerprint()
+	c := l.container.Load()
+	now := time.Now()
+	fingerprint := l.fingerprint()
 	if !l.urgent.Swap(false) && !c.HA.CopyLost && l.final != "" && l.final == fingerprint &&
 		now.Sub(l.probed) < probeInterval {
 		l.synced(now, nil)
@@ -180,14 +183,20 @@ func (l *link) synced(at time.Time, stat *api.SyncStat) {
 	l.progress.update(func(p *progress) {
 		if p.syncs++; stat != nil {
 			p.sent++
-			stat.Number, stat.At = p.sent, time.Now()
+			stat.Number = p.sent
+			stat.At = time.Now()
 			if p.usable {
 				stat.LagMS = time.Since(p.syncedAt).Milliseconds()
 			}
 			p.recent = append(p.recent[max(0, len(p.recent)+1-recentSyncs):], *stat)
 		}
-		p.usable, p.lost, p.syncedAt, p.problem = true, false, at, ""
-		p.answered, p.failingSince, p.unusable = true, time.Time{}, nil
+		p.usable = true
+		p.lost = false
+		p.syncedAt = at
+		p.problem = ""
+		p.answered = true
+		p.failingSince = time.Time{}
+		p.unusable = nil
 	})
 	l.wakeReporter.Ring()
 }

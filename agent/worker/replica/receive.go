@@ -109,7 +109,8 @@ func (in *incoming) container(s *state.State) (*cluster.Container, error) {
 
 // greet answers the hello, and goes on with the session unless the copy is current. The copy is locked.
 func (in *incoming) greet(ctx context.Context) error {
-	s, cp := in.Store.State(), in.copyOf(in.id)
+	s := in.Store.State()
+	cp := in.copyOf(in.id)
 	c, err := in.container(s)
 	if err != nil {
 		return err
@@ -173,10 +174,12 @@ func (in *incoming) makeWay(
 			keep = append(keep, disk)
 		}
 	}
-	cp, now := in.copyOf(in.id), in.labelOf(in.Store.State(), c, old.stamps())
+	cp := in.copyOf(in.id)
+	now := in.labelOf(in.Store.State(), c, old.stamps())
 	err := in.orphan(in.id, old, keep, "it has writes that the disks on "+in.owner+" lack")
 	if err == nil && (len(keep) > 0 || !old.sameCopy(now.assignment)) {
-		now, err = in.labelOf(in.Store.State(), c, nil), cp.Invalidate()
+		now = in.labelOf(in.Store.State(), c, nil)
+		err = cp.Invalidate()
 	}
 	if err != nil {
 		return old, err
@@ -227,7 +230,9 @@ func (in *incoming) receiveSyncs(
 		c, err := in.container(s)
 		// The label goes first. After a crash, a version that is too high only protects the copy more.
 		if err == nil && (c != labeled || !slices.Equal(versions, end.Disks)) {
-			labeled, versions, err = c, end.Disks, in.copyOf(in.id).SetLabel(in.labelOf(s, c, end.Disks))
+			labeled = c
+			versions = end.Disks
+			err = in.copyOf(in.id).SetLabel(in.labelOf(s, c, end.Disks))
 		}
 		if err == nil {
 			err = w.Commit(replied.Add(min(end.After, time.Since(replied))), end.Final)

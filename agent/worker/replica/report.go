@@ -28,10 +28,13 @@ func (l *link) report() {
 	for l.ctx.Err() == nil {
 		c := l.container.Load()
 		p, _ := l.progress.get()
-		rpo, lag := c.RPO(), time.Since(p.syncedAt)
-		why, wait := p.lagReason(rpo, lag), rpo-lag+time.Millisecond
+		rpo := c.RPO()
+		lag := time.Since(p.syncedAt)
+		why := p.lagReason(rpo, lag)
+		wait := rpo - lag + time.Millisecond
 		if why != "" {
-			lastLate, wait = time.Now(), max(rpo, calmTime)
+			lastLate = time.Now()
+			wait = max(rpo, calmTime)
 		}
 		lagging := why != "" || c.HA.Lagging && (!p.usable || time.Since(lastLate) < max(calmTime, 2*rpo))
 		if c.HA.Ready && lagging != c.HA.Lagging || !c.HA.Leased() && p.usable && p.syncs > 0 {
@@ -63,7 +66,8 @@ func (r *lagReporter) report(c *cluster.Container, p progress) time.Duration {
 	case p.unusable != nil && c.State != cluster.Running: // nothing is written here
 		stale = c.HA.Stale && !errors.As(p.unusable, new(*ownership.OutdatedError))
 	case !p.answered && p.failures == 0: // the standby is about to tell its lag
-		stale, left = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout, min(max(left, reportRetry),
+		stale = c.HA.Stale || stale && time.Since(p.syncedAt) > peer.DialTimeout
+		left = min(max(left, reportRetry),
 			c.RPO())
 	}
 	wait := time.Hour

@@ -103,15 +103,18 @@ func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
 		return false, err
 	}
 	if out.final = ""; r.Current {
-		out.final, out.probed = fingerprint, at
+		out.final = fingerprint
+		out.probed = at
 		out.synced(at, nil)
 		return true, nil
 	}
 	out.progress.update(func(p *progress) {
 		if r.Usable && !p.usable {
-			p.syncedAt, p.answered = time.Now().Add(-r.Lag), true
+			p.syncedAt = time.Now().Add(-r.Lag)
+			p.answered = true
 		}
-		p.usable, p.lost = r.Usable, !r.Usable
+		p.usable = r.Usable
+		p.lost = !r.Usable
 	})
 	out.wakeReporter.Ring()
 	return false, nil
@@ -150,7 +153,8 @@ func (out *outgoing) readReplies(ctx context.Context) error {
 
 func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, replied time.Time) error {
 	for final := ""; ; {
-		start, c := time.Now(), out.container.Load()
+		start := time.Now()
+		c := out.container.Load()
 		out.urgent.Store(false)
 		pass, err := f.Follow(ctx, out, c.RPO())
 		if errors.As(err, new(*fs.PathError)) {
@@ -180,7 +184,8 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		}
 		out.progress.update(func(p *progress) { p.confirmed = cluster.TipsOf(disks) })
 		if out.synced(pass.Flushed, stat); final != "" {
-			out.final, out.probed = final, start
+			out.final = final
+			out.probed = start
 			return nil
 		}
 		if final, err = out.unmountIfStopped(); err != nil {

@@ -26,7 +26,8 @@ func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 		}),
 		api.RoutePeerReplication: rpc.JSON(func(r *http.Request) (any, error) {
 			only, _ := strconv.Atoi(r.URL.Query().Get("ct")) // 0: all
-			all, state := []api.Replication{}, s.Store.State()
+			all := []api.Replication{}
+			state := s.Store.State()
 			for _, c := range slices.Concat(state.On(s.Host), state.StandbysOn(k.Host)) {
 				if only != 0 && c.ID != only {
 					continue

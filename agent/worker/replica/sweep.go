@@ -23,7 +23,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	defer tick.Stop()
 	kept := map[int]*cluster.Container{} // spares reading the labels after every change of the state
 	for {
-		changed, s := k.Store.Changed(), k.Store.State()
+		changed := k.Store.Changed()
+		s := k.Store.State()
 		var retry <-chan time.Time
 		entries, _ := os.ReadDir(k.Dir) // it is created with the first copy
 		for _, e := range entries {
@@ -93,13 +94,15 @@ func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
 	if err != nil {
 		return err
 	}
-	keep, why := []cluster.Stamp{}, ""
+	keep := []cluster.Stamp{}
+	why := ""
 	for i, r := range rulings {
 		if r.Disposition == cluster.AwaitProof {
 			return ownership.ErrAwaitsProof
 		}
 		if r.Disposition != cluster.DeleteData {
-			keep, why = append(keep, asked.stamps()[i]), r.Reason
+			keep = append(keep, asked.stamps()[i])
+			why = r.Reason
 		}
 	}
 	_, release := k.acquire(ctx, id)

@@ -133,7 +133,8 @@ const syncNowTries = 3
 // SyncNow returns when the standby has everything that a container of this host wrote before the call. The container
 // may be running, stopped or frozen by its fence.
 func (s *Syncer) SyncNow(ctx context.Context, id int) error {
-	l, asked := s.link(id), time.Now()
+	l := s.link(id)
+	asked := time.Now()
 	if l == nil {
 		return fmt.Errorf("%s does not replicate container %d", s.Host, id)
 	}

@@ -18,7 +18,8 @@ const watchInterval = 3 * time.Second
 func (k *Keeper) Watch(ctx context.Context) error {
 	var missed map[int]bool // the copies that the previous check did not find
 	for wait.Sleep(ctx, wait.Aligned(watchInterval)) == nil {
-		s, missing := k.Store.State(), map[int]bool{}
+		s := k.Store.State()
+		missing := map[int]bool{}
 		for _, c := range s.StandbysOn(k.Host) {
 			if !c.HA.Leased() {
 				continue

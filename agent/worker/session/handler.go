@@ -75,7 +75,8 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case s.lost:
 		sh.hangUp(r.Context(), id, s)
-		exit.Error, exit.Lost = rpc.ToAPI(err), true
+		exit.Error = rpc.ToAPI(err)
+		exit.Lost = true
 	case errors.Is(err, runtime.ErrMoved):
 		exit.Moved = true
 	case errors.Is(err, runtime.ErrLeft):

@@ -59,7 +59,8 @@ func (p *offsetTable) count(session string, in, out int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if t := p.sessions[session]; t != nil {
-		t.in, t.out = t.in+int64(in), t.out+int64(out)
+		t.in = t.in + int64(in)
+		t.out = t.out + int64(out)
 	}
 }
 

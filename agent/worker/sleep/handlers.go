@@ -45,7 +45,11 @@ func (k *Keeper) Waking(cause string, next http.HandlerFunc) http.HandlerFunc {
 // use wakes a container if it sleeps, and keeps it awake until done is called, which is also due after an error.
 func (k *Keeper) use(ctx context.Context, id int, cause string) (done func(), err error) {
 	var falling bool
-	k.with(id, func(e *entry) { e.sessions, falling, e.rest = e.sessions+1, e.falling, time.Time{} })
+	k.with(id, func(e *entry) {
+		e.sessions = e.sessions + 1
+		falling = e.falling
+		e.rest = time.Time{}
+	})
 	done = func() {
 		k.with(id, func(e *entry) { e.sessions--; e.touch(time.Now(), "had a session") })
 	}

@@ -37,7 +37,10 @@ type watch struct {
 }
 
 // touch records an activity.
-func (w *watch) touch(now time.Time, what string) { w.active, w.what = now, what }
+func (w *watch) touch(now time.Time, what string) {
+	w.active = now
+	w.what = what
+}
 
 // observe adds a sample.
 func (w *watch) observe(now time.Time, a runtime.Activity) {
@@ -46,7 +49,8 @@ func (w *watch) observe(now time.Time, a runtime.Activity) {
 	} else if what := activeBetween(w.last, a, now.Sub(w.sampled)); what != "" {
 		w.touch(now, what)
 	}
-	w.last, w.sampled = a, now
+	w.last = a
+	w.sampled = now
 }
 
 // activeBetween describes the activity between two samples, or returns "".

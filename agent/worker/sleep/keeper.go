@@ -68,7 +68,9 @@ type entry struct {
 
 // Open prepares the keeper, and has the stand-ins report to it.
 func (k *Keeper) Open() {
-	k.entries, k.checkpoints, k.bell = map[int]*entry{}, make(chan struct{}, 2), wait.NewBell()
+	k.entries = map[int]*entry{}
+	k.checkpoints = make(chan struct{}, 2)
+	k.bell = wait.NewBell()
 	k.Sleeper.Notify(k)
 }
 
@@ -90,7 +92,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		}
 	}
 	for {
-		changed, recorded := k.Store.Changed(), k.Applied.Changed()
+		changed := k.Store.Changed()
+		recorded := k.Applied.Changed()
 		var tick <-chan time.Time
 		if k.pass(time.Now()) {
 			tick = time.After(wait.Aligned(time.Second))
@@ -225,7 +228,8 @@ func (k *Keeper) sleep(ctx context.Context, c *cluster.Container, requested bool
 	// idle compares with the last sample, and so it is called twice: the freeze would disturb an active container.
 	idle := func(a runtime.Activity) (err error) {
 		k.with(c.ID, func(e *entry) {
-			was, active := e.last, e.active
+			was := e.last
+			active := e.active
 			switch e.observe(time.Now(), a); {
 			case a.Peer.IsValid():
 				err = activeError(openConnection(a))
@@ -278,13 +282,15 @@ func (k *Keeper) checkpoint(ctx context.Context, id int, requested bool, idle fu
 
 // report commits whether a container sleeps, if the replica differs. It does not wait, because there may be no leader.
 func (k *Keeper) report(c *cluster.Container) {
-	a, due := k.Applied.Get(c.ID).State, false
+	a := k.Applied.Get(c.ID).State
+	due := false
 	r := state.ReportSleep{ID: c.ID, Host: k.Host, Generation: c.Generation, Epoch: c.Epoch}
 	k.with(c.ID, func(e *entry) {
 		switch asleep := c.State == cluster.Sleeping; {
 		case e.reporting || k.Store.State().ActiveMigration(c.ID) != nil || c.DiskFailed():
 		case a.Asleep != nil:
-			r.Since, r.WantedBy = a.Asleep.Since, e.wantedBy
+			r.Since = a.Asleep.Since
+			r.WantedBy = e.wantedBy
 			due = !asleep || c.Sleep.WantedBy != e.wantedBy && (e.wantedBy != "" || e.waking == nil)
 		default:
 			r.Woke, due = a.Woke, asleep && a.Woke != nil

@@ -55,7 +55,8 @@ func (k *Keeper) Undelivered(id int, frames [][]byte) {
 
 // wake starts to wake a container, unless that is in progress. It returns nil shortly after a wake has failed.
 func (k *Keeper) wake(id int, cause string, planned bool) (call *wakeCall) {
-	since, first := time.Now(), false
+	since := time.Now()
+	first := false
 	k.with(id, func(e *entry) {
 		if first = e.waking == nil && !since.Before(e.rest); first {
 			e.waking = &wakeCall{done: make(chan struct{})}
@@ -107,7 +108,8 @@ func (k *Keeper) tryToWake(ctx context.Context, id int, cause string, since time
 			}
 		})
 		if s.ActiveMigration(id) != nil || held {
-			err, deadline = worker.ErrBusy, time.Now().Add(wakeTimeout)
+			err = worker.ErrBusy
+			deadline = time.Now().Add(wakeTimeout)
 		} else if err = k.admit(s, c); err == nil {
 			if err = k.Steps.Wake(ctx, id, cause, since); !errors.Is(err, worker.ErrBusy) {
 				return err
@@ -147,7 +149,8 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 	defer k.mu.Unlock()
 	free := s.Free(k.Host).RAM
 	for _, o := range s.On(k.Host) {
-		a, e := k.Applied.Get(o.ID), k.entries[o.ID]
+		a := k.Applied.Get(o.ID)
+		e := k.entries[o.ID]
 		admitted := e != nil && e.admitted && o.ID != c.ID
 		runs := o.State == cluster.Running || o.State == cluster.Stopping // according to its former host
 		if a.Generation == o.Generation {
@@ -179,7 +182,8 @@ func (k *Keeper) admit(s *state.State, c *cluster.Container) error {
 			cluster.Bytes(max(available, 0)), cluster.Bytes(own.Asleep.Memory))
 	}
 	if e := k.entries[c.ID]; e != nil {
-		e.admitted, e.wantedBy = true, ""
+		e.admitted = true
+		e.wantedBy = ""
 	}
 	return nil
 }

@@ -56,7 +56,8 @@ func nestedIn(upper string) string { return filepath.Join(filepath.Dir(upper), n
 
 // keepNested copies a name below nested.Top.
 func (k *keeper) keepNested(ctx context.Context, name string) error {
-	from, to := nestedIn(k.old), nestedIn(k.fresh)
+	from := nestedIn(k.old)
+	to := nestedIn(k.fresh)
 	parents, found, err := lookup(from, name)
 	if err != nil || !found {
 		return cmp.Or(err, errNoSuchPath)
@@ -78,7 +79,8 @@ func (k *keeper) keepInOverlay(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	from, to := k.old, k.fresh
+	from := k.old
+	to := k.fresh
 	renamed := slices.ContainsFunc(parents, func(dir string) bool { return wasRenamed(filepath.Join(k.old, dir)) })
 	if renamed || !found {
 		if from, err = k.root(); err == nil {

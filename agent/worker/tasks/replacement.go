@@ -203,7 +203,8 @@ func (r replacement) withdraw(ctx context.Context) error {
 
 // undo deletes what a failed attempt has prepared. The reconciler then thaws, resumes or boots the container.
 func (r replacement) undo(ctx context.Context, marked bool) error {
-	tr, id := r.runner, r.old.ID
+	tr := r.runner
+	id := r.old.ID
 	memory, err := tr.Suspender.Suspension(id)
 	if err == nil && memory == runtime.Suspended { // processes that were saved must not be thawed as well
 		err = tr.Lifecycle.Kill(ctx, id)

@@ -140,7 +140,9 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created =
 		info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
-	t.CloudInit, t.Unpacked, t.Bundle = info.CloudInit, info.Unpacked, info.Bundle
+	t.CloudInit = info.CloudInit
+	t.Unpacked = info.Unpacked
+	t.Bundle = info.Bundle
 	tc.removed.Delete(info.Digest)
 	t.Image = cluster.Application(info.Image)
 	put := state.PutTemplate{Template: *t}

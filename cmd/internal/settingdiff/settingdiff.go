@@ -45,17 +45,20 @@ func (parse Parser) Diff(
 			return false, err
 		}
 		if key, removal := s.Remove(word); key != s.Key || removal != word { // a removal such as tun=off adds nothing
-			missing, meant = append(missing, word), append(meant, m)
+			missing = append(missing, word)
+			meant = append(meant, m)
 		}
 	}
 	for _, word := range has {
 		m, err := parse.One(s, []string{word})
 		if i := slices.IndexFunc(meant, func(o setting.Patch) bool { return err == nil && satisfies(m, o) }); i >= 0 {
-			missing, meant = slices.Delete(missing, i, i+1), slices.Delete(meant, i, i+1)
+			missing = slices.Delete(missing, i, i+1)
+			meant = slices.Delete(meant, i, i+1)
 			continue
 		}
 		key, removal := s.Remove(word)
-		changes[key], differs = append(changes[key], removal), true
+		changes[key] = append(changes[key], removal)
+		differs = true
 	}
 	if len(missing) > 0 {
 		changes[s.Key] = append(changes[s.Key], missing...)
@@ -95,7 +98,8 @@ func satisfies(has, wanted setting.Patch) bool {
 	}
 	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 &&
 		len(b) == 1 {
-		a, b := a[0], b[0]
+		a := a[0]
+		b := b[0]
 		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) && a.MAC == b.MAC &&
 			(len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
 	}
@@ -108,7 +112,8 @@ func addressesMatch(has, wanted []string) bool {
 		return false
 	}
 	wanted = slices.DeleteFunc(slices.Clone(wanted), func(word string) bool { return word == cluster.DHCP })
-	have, named := parseAddresses(has), parseAddresses(wanted)
+	have := parseAddresses(has)
+	named := parseAddresses(wanted)
 	chosen := len(named) < len(wanted) && !slices.Contains(wanted, "none")
 	for word, is := range map[string]func(netip.Addr) bool{
 		"auto": netip.Addr.IsValid, "auto4": netip.Addr.Is4, "auto6": netip.Addr.Is6,

@@ -32,7 +32,8 @@ func request(kind, addr, mib string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	owed, last := 0.0, time.Now()
+	owed := 0.0
+	last := time.Now()
 	for n := uint64(1); ; n++ {
 		began := time.Now()
 		owed += writesPerSecond * min(began.Sub(last).Seconds(), 0.05) // a downtime must not cause a burst

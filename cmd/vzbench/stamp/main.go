@@ -67,7 +67,8 @@ func receive(port, address string) error {
 	if err := unix.Bind(fd, &unix.SockaddrInet4{Port: n}); err != nil {
 		return err
 	}
-	data, control := make([]byte, 64), make([]byte, 128)
+	data := make([]byte, 64)
+	control := make([]byte, 128)
 	for {
 		size, oob, _, from, err := unix.Recvmsg(fd, data, control, 0)
 		if errors.Is(err, unix.EINTR) {

@@ -70,7 +70,8 @@ func (t *tool) smallestHost(ctx context.Context, name string) (api.Host, error) 
 // vzcfgscale writes a configuration with its limits multiplied. Other lines are unchanged.
 func vzcfgscale(_ context.Context, t *tool, args []string) error {
 	var to string
-	by, options := map[string]float64{}, []option{stringOption("o", &to)}
+	by := map[string]float64{}
+	options := []option{stringOption("o", &to)}
 	for _, group := range []string{"a", "c", "d", "u"} {
 		options = append(options, option{name: group, value: true, set: func(v string) (err error) {
 			if by[group], err = strconv.ParseFloat(v, 64); err != nil || !(by[group] > 0 && by[group] <= 1000) {

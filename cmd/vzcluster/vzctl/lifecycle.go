@@ -163,9 +163,11 @@ func (t *tool) status(ctx context.Context, ct string, args []string) error {
 	if err != nil {
 		return err
 	}
-	mounted, state := "unmounted", "down"
+	mounted := "unmounted"
+	state := "down"
 	if up(c) {
-		mounted, state = "mounted", "running"
+		mounted = "mounted"
+		state = "running"
 	}
 	line := "CTID " + id(c) + " exist " + mounted + " " + state
 	switch c.State {

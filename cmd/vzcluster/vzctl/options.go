@@ -97,7 +97,8 @@ func setOption(o *option, word, value string, has bool, args []string) ([]string
 	case o.value && !has && len(args) == 0:
 		return args, fail(codeSyntax, "Option %s requires an argument", word)
 	case o.value && !has:
-		value, args = args[0], args[1:]
+		value = args[0]
+		args = args[1:]
 	}
 	if err := o.set(value); err != nil {
 		return args, fail(exitCode(err, codeValue), "Bad parameter for %s: %v", word, err)

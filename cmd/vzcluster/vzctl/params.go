@@ -61,7 +61,8 @@ func (p *params) overlay(over params) {
 	if over.template != "" {
 		p.template = over.template
 	}
-	p.ipAdd, p.ipDel = append(p.ipAdd, over.ipAdd...), append(p.ipDel, over.ipDel...)
+	p.ipAdd = append(p.ipAdd, over.ipAdd...)
+	p.ipDel = append(p.ipDel, over.ipDel...)
 	for user, password := range over.passwords {
 		if p.passwords == nil {
 			p.passwords = map[string]string{}
@@ -218,7 +219,8 @@ func parseSize(v string, unit int64) (int64, error) {
 	}
 	if pages, ok := strings.CutSuffix(strings.ToUpper(v),
 		"P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
-		v, unit = pages, page
+		v = pages
+		unit = page
 	}
 	return cluster.ParseBytesIn(v, unit)
 }

@@ -61,7 +61,8 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 
 // apply makes the changes and returns the updated container.
 func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) (api.Container, error) {
-	ipDel, nicDel := p.ipDel, setting.Get[[]string](p.set, "nic_del")
+	ipDel := p.ipDel
+	nicDel := setting.Get[[]string](p.set, "nic_del")
 	if slices.Contains(ipDel, "all") {
 		ipDel = c.Addresses
 	}

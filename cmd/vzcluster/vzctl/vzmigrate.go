@@ -41,7 +41,8 @@ func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
 	compact.short = 'c'
 	snapshot := t.ignored("snapshot", "if a migration fails, the container keeps running on the source", false)
 	snapshot.short = 's'
-	times, verbose := flag("times", &m.times), flag("v", &m.verbose)
+	times := flag("times", &m.times)
+	verbose := flag("v", &m.verbose)
 	times.short = 't'
 	// --nodeps may be written with a value, as in --nodeps=cpu.
 	var words []string
@@ -65,7 +66,8 @@ func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
 	if len(rest) != 2 {
 		return m, fail(migrateUsage, "Usage: vzmigrate [--live] [--check-only] [-t] [-v] destination CTID")
 	}
-	m.to, m.ct = rest[0], rest[1]
+	m.to = rest[0]
+	m.ct = rest[1]
 	return m, nil
 }
 

@@ -21,7 +21,8 @@ func meminfo(host string, f runtime.ProcStats) string {
 	}
 	parts := f.Parts
 	file := parts["Active(file)"] + parts["Inactive(file)"]
-	free, swap := max(f.RAM.Size-f.RAM.Used, 0), bytesOf(host, "SwapTotal")
+	free := max(f.RAM.Size-f.RAM.Used, 0)
+	swap := bytesOf(host, "SwapTotal")
 	if f.Swap.Size >= 0 {
 		swap = min(swap, f.Swap.Size)
 	}

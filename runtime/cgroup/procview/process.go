@@ -68,7 +68,9 @@ func (p *Process) Ensure(ctx context.Context) error {
 
 // Run restarts the server whenever it dies, until ctx is done. The server keeps running afterwards.
 func (p *Process) Run(ctx context.Context) error {
-	lastErr, pause, retry := "", checkInterval, wait.Backoff{First: 2 * checkInterval, Max: time.Minute}
+	lastErr := ""
+	pause := checkInterval
+	retry := wait.Backoff{First: 2 * checkInterval, Max: time.Minute}
 	for round := 1; wait.Sleep(ctx, wait.Aligned(pause)) == nil; round++ {
 		if round%roundsPerRequest != 0 && lastErr == "" && p.runningPID() != 0 || p.Serves() {
 			continue
@@ -81,7 +83,8 @@ func (p *Process) Run(ctx context.Context) error {
 			lastErr = err.Error()
 		case err == nil:
 			p.Log.Info("restarted the procfs server")
-			lastErr, pause = "", checkInterval
+			lastErr = ""
+			pause = checkInterval
 			retry.Reset()
 		}
 	}
@@ -143,7 +146,8 @@ func (p *Process) start() error {
 	}
 	defer out.Close()
 	cmd := exec.Command(p.Command[0], slices.Concat(p.Command[1:], []string{p.Dir})...)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("failed to start the procfs server: %w", err)

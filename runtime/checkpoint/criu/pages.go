@@ -54,9 +54,11 @@ func (p *pageSocket) option() *rpc.CriuPageServerInfo {
 // files, which has only 32 bits in a request. A lazy dump leaves out private memory, and CRIU then waits to be asked
 // for it on its end of the page socket.
 func configure(o *rpc.CriuOpts, images string, lazy bool) error {
-	file, text := filepath.Join(images, "dump.conf"), "ghost-limit 1048576G\n"
+	file := filepath.Join(images, "dump.conf")
+	text := "ghost-limit 1048576G\n"
 	if lazy {
-		o.LazyPages, text = new(true), text+fmt.Sprintf("ps-socket %d\n", pagesFD)
+		o.LazyPages = new(true)
+		text = text + fmt.Sprintf("ps-socket %d\n", pagesFD)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("failed to write the criu configuration: %w", err)

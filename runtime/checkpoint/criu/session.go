@@ -78,14 +78,16 @@ func (c *Criu) start(j job) (_ *session, err error) {
 		return nil, err
 	}
 	defer library.Close()
-	cmd.ExtraFiles, cmd.Env = []*os.File{library}, append(cmd.Env, exitKillEnv)
+	cmd.ExtraFiles = []*os.File{library}
+	cmd.Env = append(cmd.Env, exitKillEnv)
 	if j.restore {
 		var uid *os.File
 		if uid, owner, err = os.Pipe(); err != nil {
 			return nil, fmt.Errorf("failed to start criu: %w", err)
 		}
 		defer uid.Close()
-		cmd.ExtraFiles, cmd.Env = append(cmd.ExtraFiles, uid), append(cmd.Env, restoringEnv, stageEnv)
+		cmd.ExtraFiles = append(cmd.ExtraFiles, uid)
+		cmd.Env = append(cmd.Env, restoringEnv, stageEnv)
 	}
 	conn, theirs, err := runtime.SocketPair(unix.SOCK_SEQPACKET)
 	if err != nil {
@@ -210,7 +212,8 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 		}
 		answer := &rpc.CriuReq{Type: new(rpc.CriuReqType_NOTIFY), NotifySuccess: new(refused == nil)}
 		if len(s.external) > 0 {
-			answer.Opts, s.external = &rpc.CriuOpts{ImagesDirFd: new(int32(-1)), External: s.external}, nil
+			answer.Opts = &rpc.CriuOpts{ImagesDirFd: new(int32(-1)), External: s.external}
+			s.external = nil
 		}
 		err := s.send(answer)
 		if err == nil {
@@ -238,7 +241,8 @@ func (s *session) send(req *rpc.CriuReq) error {
 }
 
 func (s *session) receive() (*rpc.CriuResp, error) {
-	buf, oob := make([]byte, 64<<10), make([]byte, 4<<10)
+	buf := make([]byte, 64<<10)
+	oob := make([]byte, 4<<10)
 	n, oobn, _, _, err := s.conn.ReadMsgUnix(buf, oob)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the response of criu: %w", err)

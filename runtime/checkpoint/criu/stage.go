@@ -62,7 +62,8 @@ func (c *Criu) Stage(ct runtime.Checkpoint, images string, limit int64) (runtime
 	st := &stage{session: s, ct: ct, images: images, fds: s.stageDescriptors(), shared: map[int]*os.File{}}
 	if st.fds != nil {
 		available := availableMemory()
-		st.size, st.floor = stageSize(limit, available), available/8
+		st.size = stageSize(limit, available)
+		st.floor = available / 8
 	}
 	return st, nil
 }
@@ -158,7 +159,8 @@ func (st *stage) Charge(on bool) error {
 	procs, err := runtime.OwnProcs(top)
 	if err == nil {
 		if on {
-			procs, st.used = filepath.Join(top, st.ct.Cgroup, "cgroup.procs"), true
+			procs = filepath.Join(top, st.ct.Cgroup, "cgroup.procs")
+			st.used = true
 		}
 		err = st.session.whileUnreaped(func(pid int) error { return os.WriteFile(procs, []byte(strconv.Itoa(pid)), 0) })
 	}

@@ -31,7 +31,8 @@ func splitStreams(images string) error {
 		return cmp.Or(err, imagefile.Invalid(streamsImage))
 	}
 	for r := range slices.Chunk(records, streamRecord) {
-		inode, size := binary.LittleEndian.Uint32(r), binary.LittleEndian.Uint32(r[4:])
+		inode := binary.LittleEndian.Uint32(r)
+		size := binary.LittleEndian.Uint32(r[4:])
 		if size > streamRecord-8 {
 			return imagefile.Invalid(streamsImage)
 		}

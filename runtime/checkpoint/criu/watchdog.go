@@ -31,7 +31,8 @@ type stallDetector struct {
 // idle returns the time since the last progress.
 func (s *stallDetector) idle() time.Duration {
 	if used := cpuTime(s.pid); used != s.used || s.since.IsZero() {
-		s.used, s.since = used, time.Now()
+		s.used = used
+		s.since = time.Now()
 	}
 	return time.Since(s.since)
 }

@@ -54,7 +54,8 @@ func (m Magic) Decode(image []byte) (entries []Message, ok bool) {
 			return nil, false
 		}
 		end := 4 + int(binary.LittleEndian.Uint32(rest))
-		entries, rest = append(entries, rest[4:end:end]), rest[end:]
+		entries = append(entries, rest[4:end:end])
+		rest = rest[end:]
 	}
 	return entries, ok
 }

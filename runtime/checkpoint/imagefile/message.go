@@ -87,7 +87,8 @@ func (m Message) WithVarint(field Field, value uint64) (out Message) {
 	missing := VarintField(field, value)
 	m.each(func(number Field, _ protowire.Type, whole, _ []byte) {
 		if number == field {
-			whole, missing = missing, nil
+			whole = missing
+			missing = nil
 		}
 		out = append(out, whole...)
 	})

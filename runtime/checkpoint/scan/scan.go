@@ -54,7 +54,8 @@ func (Scanner) Inventory(init int, pids []int) (runtime.Scan, error) {
 
 func readProcesses(init int, pids []int) (*reader, error) {
 	s := &reader{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}}
-	s.scan.Init, s.databases = init, newDatabaseFinder(init)
+	s.scan.Init = init
+	s.databases = newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
 		return s, err
 	}
@@ -117,7 +118,8 @@ func (s *reader) process(pid int) (p runtime.Process, err error) {
 		return p, err
 	}
 	maps, err := os.ReadFile(proc.Path(pid, "maps"))
-	p.Mapped, p.Sealed = mapped(maps), sealed(maps)
+	p.Mapped = mapped(maps)
+	p.Sealed = sealed(maps)
 	p.Databases = s.databases.find(pid, maps)
 	return p, err
 }
@@ -203,7 +205,8 @@ func (s *reader) waitForTransient() {
 			p.AtLimit = p.AtLimit && atFileLimit(p.PID)
 			if p.Stuck || p.Headless {
 				st := proc.Status(p.PID)
-				p.Stuck, p.Headless = p.Stuck && isStuck(st), p.Headless && isHeadless(st)
+				p.Stuck = p.Stuck && isStuck(st)
+				p.Headless = p.Headless && isHeadless(st)
 			}
 			for j := range p.Files {
 				p.Files[j].Events = p.Files[j].Events &&

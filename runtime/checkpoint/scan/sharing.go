@@ -60,7 +60,8 @@ func sharingBound(pids []int) int64 {
 	for _, pid := range pids {
 		st := proc.Status(pid)
 		size := int64(max(0, st.Int("RssAnon"))+max(0, st.Int("VmSwap"))) << 10
-		sum, largest = sum+size, max(largest, size)
+		sum = sum + size
+		largest = max(largest, size)
 	}
 	return sum - largest
 }
@@ -167,13 +168,15 @@ const (
 
 // add counts the pages of a process. Parent is nil if the process inherits nothing.
 func (c *pageCount) add(s, parent *addressSpace) {
-	own, parents := openPagemap(s.pid), &pagemap{}
+	own := openPagemap(s.pid)
+	parents := &pagemap{}
 	if parent != nil {
 		parents = openPagemap(parent.pid)
 	}
 	defer own.file.Close()
 	defer parents.file.Close()
-	size, zero := uint64(os.Getpagesize()), zeroFrame()
+	size := uint64(os.Getpagesize())
+	zero := zeroFrame()
 	for m := range s.mappings {
 		inherited := uint64(0)
 		if parent != nil {
@@ -217,7 +220,8 @@ func openPagemap(pid int) *pagemap {
 
 // read returns up to n entries, which are valid until the next call.
 func (p *pagemap) read(page, n uint64) []uint64 {
-	p.bytes, p.entries = slices.Grow(p.bytes[:0], int(n*8))[:n*8], p.entries[:0]
+	p.bytes = slices.Grow(p.bytes[:0], int(n*8))[:n*8]
+	p.entries = p.entries[:0]
 	got, _ := p.file.ReadAt(p.bytes, int64(page*8))
 	for at := 0; at+8 <= got; at += 8 {
 		p.entries = append(p.entries, binary.NativeEndian.Uint64(p.bytes[at:]))

@@ -186,7 +186,8 @@ func parseDescriptor(fdinfo proc.Fields) (d descriptor) {
 		start, _ := strconv.ParseInt(f[len(f)-2], 10, 64)
 		end, err := strconv.ParseInt(f[len(f)-1], 10, 64) // "EOF" is not SQLite's
 		sqlite := err == nil && start >= sqliteLockStart && end <= sqliteLockEnd
-		d.sqliteLock, d.otherLock = d.sqliteLock || sqlite, d.otherLock || !sqlite
+		d.sqliteLock = d.sqliteLock || sqlite
+		d.otherLock = d.otherLock || !sqlite
 		d.writeLease = d.writeLease || f[1] == "LEASE" && f[3] != "READ"
 	}
 	return d

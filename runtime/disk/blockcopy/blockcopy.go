@@ -140,13 +140,15 @@ func batches(extents runtime.Extents, unit, size int64, visit func(batch runtime
 	for _, e := range whole.Merged() {
 		for e.Start < e.End {
 			n := min(e.End-e.Start, batchSize-filled)
-			batch, filled, e.Start =
-				append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
+			batch = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n})
+			filled = filled + n
+			e.Start = e.Start + n
 			if filled == batchSize {
 				if err := visit(batch); err != nil {
 					return err
 				}
-				batch, filled = batch[:0], 0
+				batch = batch[:0]
+				filled = 0
 			}
 		}
 	}

@@ -51,7 +51,8 @@ func (b *brake) release() (time.Duration, int) {
 
 func (b *brake) run(ctx context.Context) {
 	defer close(b.done)
-	engaged, seen := time.Now(), int64(-1)
+	engaged := time.Now()
+	seen := int64(-1)
 	lastLong := engaged
 	for delay := firstDelay; ; {
 		select {
@@ -83,6 +84,7 @@ func (b *brake) hold(ctx context.Context, limit time.Duration) {
 	defer b.paused.Store(false)
 	// After an error the pass goes on without this pause.
 	if took, err := b.pause(ctx, func(ctx context.Context) { <-ctx.Done() }); err == nil {
-		b.longest, b.pauses = max(b.longest, took), b.pauses+1
+		b.longest = max(b.longest, took)
+		b.pauses = b.pauses + 1
 	}
 }

@@ -46,7 +46,8 @@ var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) 
 // Follow writes one pass. Writers that keep it from ending are slowed down, and more so the longer it takes in
 // comparison with patience.
 func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Duration) (p Pass, err error) {
-	f.sent, p.Flushed = 0, time.Now()
+	f.sent = 0
+	p.Flushed = time.Now()
 	if err := f.flushOrSalvage(); err != nil {
 		return p, err
 	}
@@ -56,7 +57,8 @@ func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Durati
 	b := &brake{pause: f.Pause, patience: patience, progress: &f.bytesRead}
 	defer func() { p.Pause, p.Pauses = b.release() }()
 	for n, previous := 0, time.Duration(0); ; n++ {
-		start, whole := time.Now(), false
+		start := time.Now()
+		whole := false
 		idle, read, err := f.round(ctx, out, func(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
 			if c.All {
 				whole = true
@@ -120,7 +122,9 @@ func (f *Follower) compare(ctx context.Context, w io.Writer, disk int, c runtime
 // Progress returns how many bytes of a disk have been compared, and how many will be. Both are 0 unless a pass is
 // reading all data of a disk. It may be called concurrently with Follow.
 func (f *Follower) Progress() (done, total int64) {
-	start, now, end := f.compared.Load(), f.bytesRead.Load(), f.toCompare.Load()
+	start := f.compared.Load()
+	now := f.bytesRead.Load()
+	end := f.toCompare.Load()
 	if now >= end {
 		return 0, 0
 	}
@@ -136,7 +140,8 @@ func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, writte
 		}
 		h := header{kindData, disk, len(data), offset}
 		if isZero(data) {
-			h.kind, data = kindZero, nil
+			h.kind = kindZero
+			data = nil
 		}
 		f.sent += int64(len(data))
 		return h.write(w, data)

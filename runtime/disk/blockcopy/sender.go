@@ -95,7 +95,8 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 			return s.sent, errors.New("the disk is still being written although its container is frozen; " +
 				"end the programs of the host that write to the container's files")
 		case read:
-			rounds, active = rounds+1, time.Now()
+			rounds = rounds + 1
+			active = time.Now()
 		default:
 			time.Sleep(200 * time.Microsecond)
 		}
@@ -126,7 +127,8 @@ func (s *Sender) round(ctx context.Context, w io.Writer, send sendFunc) (idle, r
 		if changes.All { // the receiver may have data where this disk has a hole
 			changes.Extents = append(changes.Extents, s.known[i].extents()...)
 		}
-		idle, read = idle && changes.None(), read || changes.All || len(changes.Extents) > 0
+		idle = idle && changes.None()
+		read = read || changes.All || len(changes.Extents) > 0
 		if changes.Shared {
 			continue
 		}
@@ -224,14 +226,16 @@ func (t table) get(offset int64) checksum {
 
 // swap stores the checksum of the chunk at an offset and returns the previous one.
 func (t table) swap(offset int64, sum checksum) (old checksum) {
-	page, index := offset/chunkSize/pageChunks, offset/chunkSize%pageChunks
+	page := offset / chunkSize / pageChunks
+	index := offset / chunkSize % pageChunks
 	if t[page] == nil {
 		if sum == old {
 			return old
 		}
 		t[page] = new([pageChunks]checksum)
 	}
-	old, t[page][index] = t[page][index], sum
+	old = t[page][index]
+	t[page][index] = sum
 	return old
 }
 

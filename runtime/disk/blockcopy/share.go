@@ -80,7 +80,8 @@ func Occupied(paths ...string) (bytes int64, err error) {
 		own := st.Blocks * 512
 		if e.Type().IsRegular() && FileSystem(path) != "" {
 			if exclusive, parts, failed := splitBlocks(path, st.Size); failed == nil {
-				own, shared = exclusive, append(shared, parts...)
+				own = exclusive
+				shared = append(shared, parts...)
 			}
 		}
 		bytes += own

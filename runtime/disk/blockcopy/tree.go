@@ -66,9 +66,11 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err err
 		return err
 	}
 	defer top.Close()
-	images, deferred := ImagesBelow(dir), map[string]entry{}
+	images := ImagesBelow(dir)
+	deferred := map[string]entry{}
 	err = new(fstree.Reader).Read(ctx, top, func(e *fstree.Entry, h *tar.Header) error {
-		path, isDir := filepath.Join(dir, e.Name), h.Typeflag == tar.TypeDir
+		path := filepath.Join(dir, e.Name)
+		isDir := h.Typeflag == tar.TypeDir
 		if !isDir && h.Typeflag != tar.TypeReg {
 			return fmt.Errorf("%s is neither a directory nor a regular file", path)
 		}
@@ -89,8 +91,10 @@ func (s *Sender) SendTree(ctx context.Context, w io.Writer, dir string) (err err
 		bases[OriginOf(d)] = base{Disk: i + 1, known: s.known[i]}
 	}
 	for _, image := range images {
-		e, sent := deferred[image.Path], table{}
-		e.Base, bases[image.Origin] = bases[image.Origin], base{Path: e.Path, known: sent}
+		e := deferred[image.Path]
+		sent := table{}
+		e.Base = bases[image.Origin]
+		bases[image.Origin] = base{Path: e.Path, known: sent}
 		if err := s.sendEntry(ctx, w, dir, e, sent); err != nil {
 			return err
 		}
@@ -183,7 +187,8 @@ func (r *Receiver) receiveFile(ctx context.Context, in io.Reader, root *os.Root,
 
 // takeFromBase gives the first image of r the data that its base has in the same place.
 func (r *Receiver) takeFromBase(offset int64, buffer []byte) error {
-	to, part := r.images[0], runtime.Extent{Start: offset, End: offset + int64(len(buffer))}
+	to := r.images[0]
+	part := runtime.Extent{Start: offset, End: offset + int64(len(buffer))}
 	if len(buffer) == 0 || !r.base.Reserved && Share(r.base.File, to.File, part) == nil {
 		return nil
 	}

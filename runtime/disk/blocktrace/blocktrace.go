@@ -88,7 +88,10 @@ func (t *Tracker) Changes() (c runtime.Changes, err error) {
 	} else {
 		c.Extents = t.extents.Merged()
 	}
-	t.counted, t.extents, t.merged, t.overflow = counted, nil, 0, false
+	t.counted = counted
+	t.extents = nil
+	t.merged = 0
+	t.overflow = false
 	return c, nil
 }
 

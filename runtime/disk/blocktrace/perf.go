@@ -213,7 +213,8 @@ func openRing(tp tracepoint, cpu int, filter string) (*ring, error) {
 func (r *ring) read(visit func(raw []byte)) (complete bool) {
 	page := (*unix.PerfEventMmapPage)(unsafe.Pointer(&r.memory[0]))
 	data := r.memory[os.Getpagesize():]
-	tail, head := page.Data_tail, atomic.LoadUint64(&page.Data_head)
+	tail := page.Data_tail
+	head := atomic.LoadUint64(&page.Data_head)
 	complete = true
 	var record [maxRecord]byte
 	for at := tail; at < head; {

@@ -99,7 +99,8 @@ func (c Copy) apply(pass *bufio.Reader, s state, st Status, to *images) error {
 	_, err := blockcopy.ReadPass(context.Background(), pass, to.sizes, func(disk int, offset int64, data []byte) error {
 		_, err := to.files[disk].WriteAt(data, offset)
 		if unsynced += len(data); err == nil && unsynced >= syncEvery {
-			unsynced, err = 0, to.Sync()
+			unsynced = 0
+			err = to.Sync()
 		}
 		return errors.Join(err, c.step("record applied"))
 	})

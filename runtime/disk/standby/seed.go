@@ -71,7 +71,8 @@ func copyData(ctx context.Context, image, from *os.File) error {
 			}
 			n, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at)))
 			if unsynced += n; err == nil && unsynced >= syncEvery {
-				unsynced, err = 0, image.Sync()
+				unsynced = 0
+				err = image.Sync()
 			}
 			if err != nil {
 				return err

@@ -50,7 +50,8 @@ func (c Copy) openImages(disks []Disk) (*images, error) {
 		if err != nil {
 			return nil, errors.Join(err, blockcopy.NewReceiver(sizes, files...).Close())
 		}
-		files, sizes = append(files, f), append(sizes, d.Size)
+		files = append(files, f)
+		sizes = append(sizes, d.Size)
 	}
 	return &images{blockcopy.NewReceiver(sizes, files...), files, sizes}, nil
 }
@@ -166,7 +167,8 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 			}
 		}
 		if err == nil && total-synced >= syncEvery {
-			synced, err = total, w.writeBehind()
+			synced = total
+			err = w.writeBehind()
 		}
 		switch {
 		case err != nil:
@@ -218,7 +220,9 @@ func (w *Writer) Commit(at time.Time, final string) error {
 	if err != nil {
 		return err
 	}
-	w.complete, w.resized, s.Final = true, false, final
+	w.complete = true
+	w.resized = false
+	s.Final = final
 	return c.saveState(s, at)
 }
 

@@ -147,7 +147,9 @@ func readSuperblock(image string) (sb superblock, err error) {
 		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", image), err)
 	}
 	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
-	blocks, free, overhead := u32(0x04)|u32(0x150)<<32, u32(0x0c)|u32(0x158)<<32, u32(0x248)
+	blocks := u32(0x04) | u32(0x150)<<32
+	free := u32(0x0c) | u32(0x158)<<32
+	overhead := u32(0x248)
 	sb = superblock{size: blocks * blockSize, hasErrors: b[stateOffset]&stateErrors != 0, metaBG: b[0x60]&0x10 != 0}
 	sb.layout = layout{
 		groupSize: u32(0x20) * blockSize, groupInodes: u32(0x28), journal: u32(0x14c), packed: 1 << b[0x174],

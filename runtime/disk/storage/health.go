@@ -38,7 +38,8 @@ const probeWait = 200 * time.Millisecond
 
 // Check returns the faults of those images that are mounted, by path. It forgets all other images.
 func (h *Health) Check(images []string) map[string]runtime.DiskFault {
-	known, faults := h.watched, map[string]runtime.DiskFault{}
+	known := h.watched
+	faults := map[string]runtime.DiskFault{}
 	h.watched = make(map[string]*watchedImage, len(images))
 	for _, image := range images {
 		w := known[image]
@@ -88,7 +89,8 @@ func (w *watchedImage) check() runtime.DiskFault {
 	// A container can cause warnings by itself, and an old error may be on record, so the counts only call for a probe.
 	if messages := errs + " " + readWord("/sys/fs/ext4", w.device, "warning_count"); w.probe == nil &&
 		messages != w.messages {
-		w.messages, w.probe = messages, make(chan error, 1)
+		w.messages = messages
+		w.probe = make(chan error, 1)
 		go func(result chan<- error) { result <- probeImage(w.path, w.device) }(w.probe)
 	}
 	if w.probe != nil {
@@ -115,7 +117,8 @@ func (w *watchedImage) stalled() time.Duration {
 		return 0
 	}
 	if completed := stat[reads] + " " + stat[writes]; completed != w.completed {
-		w.completed, w.progress = completed, time.Now()
+		w.completed = completed
+		w.progress = time.Now()
 		return 0
 	}
 	return time.Since(w.progress)

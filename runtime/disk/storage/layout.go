@@ -73,7 +73,8 @@ func (l layout) options(limit runtime.Space) []string {
 // checkFiles refuses a limit of files that differs from the inodes that the file system has at the size of the limit.
 // The limit that it was created with stays valid, unless the inode tables outgrow what quotas count for that limit.
 func (l layout) checkFiles(created int64, limit runtime.Space) error {
-	has, usual := l.inodes(limit), capacity(limit)/bytesPerInode
+	has := l.inodes(limit)
+	usual := capacity(limit) / bytesPerInode
 	about := func(n int64) int64 { return n + n/8 + maxGroupInodes }
 	fits := has <= about(max(limit.Files, usual))
 	switch {

@@ -100,7 +100,8 @@ func (s *separation) watch() error {
 	case free >= leftToHost(&st):
 		s.since = time.Time{}
 	case s.since.IsZero() || free < s.free-2*separationStep:
-		s.free, s.since = free, time.Now()
+		s.free = free
+		s.since = time.Now()
 	case time.Since(s.since) > 10*watchInterval && !s.drained:
 		s.drained = true
 		return releaseSpare(s.File, maxSpare)
@@ -137,7 +138,8 @@ func isDeleted(f *os.File) bool {
 // previousSnapshot opens the newest other copy of the same disk among the snapshots of a container, if f is one of
 // them. It returns nil if there is none that has been separated.
 func previousSnapshot(f *os.File) *os.File {
-	snapshots, origin := filepath.Dir(filepath.Dir(f.Name())), blockcopy.OriginOf(f)
+	snapshots := filepath.Dir(filepath.Dir(f.Name()))
+	origin := blockcopy.OriginOf(f)
 	self, err := f.Stat()
 	if filepath.Base(snapshots) != runtime.SnapshotsDir || err != nil {
 		return nil
@@ -160,7 +162,8 @@ func previousSnapshot(f *os.File) *os.File {
 
 // run separates parts of the file. Each step first releases as much of the spare as it may need.
 func (s *separation) run(parts runtime.Extents) error {
-	ours, theirs := make([]byte, separationStep), make([]byte, separationStep)
+	ours := make([]byte, separationStep)
+	theirs := make([]byte, separationStep)
 	var done int64
 	for _, e := range parts {
 		for at := e.Start; at < e.End && !isDeleted(s.File); at += separationStep {

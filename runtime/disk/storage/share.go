@@ -85,7 +85,8 @@ func (d *sharedDisk) share(c runtime.Changes) error {
 		if err := errors.Join(d.to.Truncate(0), d.to.Truncate(d.Size())); err != nil {
 			return err
 		}
-		d.shared, d.spare = nil, 0
+		d.shared = nil
+		d.spare = 0
 	}
 	parts := make(runtime.Extents, len(c.Extents))
 	for i, e := range c.Extents {

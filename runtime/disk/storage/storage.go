@@ -193,7 +193,8 @@ func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
 	defer root.Close()
 	var st unix.Statfs_t
 	err = unix.Fstatfs(int(root.Fd()), &st)
-	u.Bytes, u.Files = int64(st.Blocks-st.Bfree)*st.Bsize, int64(st.Files-st.Ffree)
+	u.Bytes = int64(st.Blocks-st.Bfree) * st.Bsize
+	u.Files = int64(st.Files - st.Ffree)
 	return u, os.NewSyscallError("statfs", err)
 }
 

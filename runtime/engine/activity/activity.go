@@ -103,7 +103,9 @@ func addSockets(a *runtime.Activity, proto byte, table string) {
 		if len(f) < 5 {
 			continue
 		}
-		local, remote, state := endpoint(f[1]), endpoint(f[2]), number(f[3], 16)
+		local := endpoint(f[1])
+		remote := endpoint(f[2])
+		state := number(f[3], 16)
 		switch {
 		case !local.IsValid() || local.Addr().IsLoopback() || local.Addr() == remote.Addr() && remote.Port() != 0:
 		case proto == unix.IPPROTO_UDP || state == unix.BPF_TCP_LISTEN:
@@ -166,7 +168,8 @@ func wallClockTimer(info string) time.Duration {
 func OwnRules(pid int) (filters, redirects bool, err error) {
 	for _, name := range []string{"ip_tables_names", "ip6_tables_names"} {
 		tables, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)) // the module may not be loaded
-		filters, redirects = filters || len(tables) > 0, redirects || strings.Contains(string(tables), "nat")
+		filters = filters || len(tables) > 0
+		redirects = redirects || strings.Contains(string(tables), "nat")
 	}
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
@@ -182,7 +185,8 @@ func OwnRules(pid int) (filters, redirects bool, err error) {
 		return false, false, fmt.Errorf("failed to list the container's own firewall: %w", err)
 	}
 	for _, c := range chains {
-		filters, redirects = true, redirects || c.Type == nftables.ChainTypeNAT
+		filters = true
+		redirects = redirects || c.Type == nftables.ChainTypeNAT
 	}
 	return filters, redirects, nil
 }

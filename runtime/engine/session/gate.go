@@ -106,7 +106,8 @@ func (g *gate) close(ctx context.Context) error {
 	})
 	for {
 		g.mu.Lock()
-		inside, changed := g.active, g.changed
+		inside := g.active
+		changed := g.changed
 		g.mu.Unlock()
 		if inside == 0 {
 			return nil

@@ -190,7 +190,8 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to create a socket for the command: %w", err)
 	}
-	own, end := os.NewFile(uintptr(fds[0]), "session"), os.NewFile(uintptr(fds[1]), "session")
+	own := os.NewFile(uintptr(fds[0]), "session")
+	end := os.NewFile(uintptr(fds[1]), "session")
 	defer own.Close()
 	if err := unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_PASSCRED, 1); err != nil {
 		return nil, nil, fmt.Errorf("failed to create a socket for the command: %w", errors.Join(err, end.Close()))
@@ -206,7 +207,8 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 func awaitReady(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	msg, control := make([]byte, 1), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
+	msg := make([]byte, 1)
+	control := make([]byte, unix.CmsgSpace(unix.SizeofUcred))
 	n, m, _, _, err := conn.ReadMsgUnix(msg, control)
 	switch {
 	case ctx.Err() != nil:

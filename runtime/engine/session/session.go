@@ -207,7 +207,8 @@ func (s *session) explain(o runtime.ExecOptions) int {
 		return execFailed // the program itself returned 127
 	}
 	code, msg := ExecFailure(o.Args[0], syscall.Errno(why[0]))
-	to, end := o.Stderr, "\n"
+	to := o.Stderr
+	end := "\n"
 	if s.tty {
 		to, end = o.Stdout, "\r\n" // the client's terminal is raw
 	}
@@ -223,7 +224,8 @@ func (s *session) finish(ctx context.Context) error {
 		return err
 	}
 	defer s.gate.exit()
-	last, parent := s.holder.pid, parentOf(s.holder.pid)
+	last := s.holder.pid
+	parent := parentOf(s.holder.pid)
 	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent)); string(name) == helperName+"\n" {
 		last = parent
 	}
@@ -333,7 +335,8 @@ func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 	for o.Stdin != nil {
 		n, err := o.Stdin.Read(buf)
 		for rest := buf[:n]; len(rest) > 0; {
-			done, err := len(rest), error(nil)
+			done := len(rest)
+			err := error(nil)
 			if s.in != nil {
 				done, err = s.gated(ctx, s.in.Write, rest)
 			}

@@ -18,7 +18,8 @@ func Copy(ctx context.Context, from, to *os.File) error {
 		return err
 	}
 	defer top.Close()
-	r, w := Reader{Live: true, Xattr: Copyable, LinkBytes: 32 << 20}, Writer{Root: Confined{to, NoLinks}}
+	r := Reader{Live: true, Xattr: Copyable, LinkBytes: 32 << 20}
+	w := Writer{Root: Confined{to, NoLinks}}
 	err = r.Read(ctx, top, func(e *Entry, h *tar.Header) error {
 		if whiteout := e.Type() == tar.TypeChar && e.Rdev == 0; e.IsDevice() && !whiteout {
 			return ErrOmit

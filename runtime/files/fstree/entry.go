@@ -238,7 +238,8 @@ func (e *Entry) SetXattrs(x tarfile.Xattrs) error {
 	// copy.
 	byLength := func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) }
 	for _, name := range slices.SortedFunc(maps.Keys(x), byLength) {
-		value, isACL := x[name], tarfile.IsACL(name)
+		value := x[name]
+		isACL := tarfile.IsACL(name)
 		if isACL && e.Type() == tar.TypeSymlink {
 			continue
 		}

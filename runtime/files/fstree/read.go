@@ -116,7 +116,9 @@ func (r *Reader) Read(ctx context.Context, top *Entry, use func(*Entry, *tar.Hea
 		}
 		if first, is := r.first[e.ID()]; is && e.Type() != tar.TypeDir {
 			h := e.status()
-			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
+			h.Typeflag = tar.TypeLink
+			h.Linkname = first
+			h.Size = 0
 			return use(e, h)
 		}
 		h, err := e.Header(r.Xattr)

@@ -136,7 +136,8 @@ func openNewDir(parent *os.File, name string) (*os.File, error) {
 }
 
 func (w *Writer) directory(parent *os.File, name string, h *tar.Header) error {
-	at, base := fd(parent), path.Base(name)
+	at := fd(parent)
+	base := path.Base(name)
 	err := unix.Mkdirat(at, base, 0o700)
 	if err == unix.EEXIST && (w.Mode != Fresh || name == ".") {
 		dir, failed := w.Root.OpenFile(name, dirFlags, 0)
@@ -216,7 +217,8 @@ func (w *Writer) apply(f *os.File, h *tar.Header) error {
 	if err != nil {
 		return err
 	}
-	stale, extra := replaceable, uint32(0)
+	stale := replaceable
+	extra := uint32(0)
 	if w.Mode == Merge {
 		stale = nil
 	}

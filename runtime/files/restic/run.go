@@ -49,7 +49,8 @@ func (r Repository) run(ctx context.Context, c call) error {
 	}
 	w := newWatcher(c.args[0], cmp.Or(r.Patience, DefaultPatience), abort)
 	defer w.stop()
-	cmd.Stdout, cmd.Stderr = c.out, &lines{each: w.observe}
+	cmd.Stdout = c.out
+	cmd.Stderr = &lines{each: w.observe}
 	if c.message != nil {
 		cmd.Stderr = &lines{each: func(line []byte) { w.observe(line); c.message(line) }}
 	}

@@ -43,7 +43,8 @@ func (r Repository) Verify(ctx context.Context, readData bool) error {
 		return err
 	}
 	const most = 10_000 // IDs on one command line
-	found, partial := map[string]bool{}, false
+	found := map[string]bool{}
+	partial := false
 	for kind, ids := range objects {
 		for some := range slices.Chunk(slices.Sorted(maps.Keys(ids)), most) {
 			failed := r.run(ctx,

@@ -121,7 +121,8 @@ func parseEntry(text string, accounts *Accounts) (aclEntry, error) {
 func formatText(entries []aclEntry) string {
 	var text strings.Builder
 	for _, e := range entries {
-		id, perm := "", []byte("---")
+		id := ""
+		perm := []byte("---")
 		if e.named() {
 			id = strconv.FormatUint(uint64(e.ID), 10)
 		}

@@ -53,7 +53,8 @@ const (
 // Admit reports whether an entry may be written, and removes the attributes that it may not have from its header. File
 // is its path for the user. A hard link to a dropped entry is dropped too.
 func (p *Policy) Admit(to Destination, file string, h *tar.Header) bool {
-	entry, admitted := path.Clean(h.Name), true
+	entry := path.Clean(h.Name)
+	admitted := true
 	switch {
 	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock:
 		admitted = p.Device(to, file, h.Typeflag, h.Devmajor, h.Devminor)

@@ -59,12 +59,16 @@ func (r *Reader) Next() (*tar.Header, error) {
 	case tar.TypeLink, tar.TypeSymlink, tar.TypeChar, tar.TypeBlock, tar.TypeDir, tar.TypeFifo:
 		h.Size = 0 // these have no content, whatever their size field says
 	}
-	r.content, r.padding = io.LimitedReader{R: r.r, N: h.Size}, padding(h.Size)
-	r.size, r.extents = h.Size, []extent{{0, h.Size}}
+	r.content = io.LimitedReader{R: r.r, N: h.Size}
+	r.padding = padding(h.Size)
+	r.size = h.Size
+	r.extents = []extent{{0, h.Size}}
 	if !sparse.present {
 		return h, nil
 	}
-	h.Name, h.Size, r.size = cmp.Or(sparse.name, h.Name), sparse.size, sparse.size
+	h.Name = cmp.Or(sparse.name, h.Name)
+	h.Size = sparse.size
+	r.size = sparse.size
 	if h.Typeflag != tar.TypeReg {
 		return nil, tar.ErrHeader
 	}
@@ -186,7 +190,8 @@ func (r *Reader) Extract(f *os.File) error {
 				return err
 			}
 			for len(chunk) > 0 {
-				n, hole := len(chunk), false
+				n := len(chunk)
+				hole := false
 				if r.PunchZeros {
 					n, hole = leadingRun(chunk, at)
 				}
@@ -196,7 +201,8 @@ func (r *Reader) Extract(f *os.File) error {
 					}
 					written = at + int64(n)
 				}
-				chunk, at = chunk[n:], at+int64(n)
+				chunk = chunk[n:]
+				at = at + int64(n)
 			}
 		}
 	}
@@ -216,7 +222,8 @@ func leadingRun(data []byte, offset int64) (n int, zero bool) {
 		if n > 0 && isZero != zero {
 			break
 		}
-		n, zero = n+len(page), isZero
+		n = n + len(page)
+		zero = isZero
 	}
 	return n, zero
 }

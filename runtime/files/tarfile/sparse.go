@@ -187,7 +187,8 @@ func (m *sparseMap) extents(stored int64) ([]extent, error) {
 		if e.offset < end || e.length > m.size-e.offset {
 			return nil, tar.ErrHeader
 		}
-		end, stored = e.offset+e.length, stored-e.length
+		end = e.offset + e.length
+		stored = stored - e.length
 		extents = append(extents, e)
 	}
 	if stored != 0 {

@@ -64,7 +64,8 @@ func (w *Writer) WriteFile(h *tar.Header, f *os.File) error {
 // CopyEntry writes the current entry of r, which must be unread, with the header h. It keeps the entry's holes.
 func (w *Writer) CopyEntry(h *tar.Header, r *Reader) error {
 	h.Format = tar.FormatPAX
-	h.AccessTime, h.ChangeTime = time.Time{}, time.Time{}
+	h.AccessTime = time.Time{}
+	h.ChangeTime = time.Time{}
 	content := func(to io.Writer) error {
 		_, err := io.CopyN(to, &r.content, r.content.N)
 		return truncated(err)
@@ -80,17 +81,21 @@ func (w *Writer) CopyEntry(h *tar.Header, r *Reader) error {
 
 // writeSparse writes a file with holes. writeData writes the data of its extents to w.w.
 func (w *Writer) writeSparse(h tar.Header, extents []extent, writeData func() error) error {
-	name, size := h.Name, h.Size
+	name := h.Name
+	size := h.Size
 	extents = append(slices.Clip(extents), extent{size, 0}) // GNU tar takes the file's size from the last extent
-	text, data := fmt.Appendf(nil, "%d\n", len(extents)), int64(0)
+	text := fmt.Appendf(nil, "%d\n", len(extents))
+	data := int64(0)
 	for _, e := range extents {
-		text, data = fmt.Appendf(text, "%d\n%d\n", e.offset, e.length), data+e.length
+		text = fmt.Appendf(text, "%d\n%d\n", e.offset, e.length)
+		data = data + e.length
 	}
 	text = append(text, make([]byte, padding(int64(len(text))))...)
 
 	// An archiver that does not know the format extracts the raw entry under this other name.
 	h.Name = path.Join(path.Dir(name), "GNUSparseFile.0", path.Base(name))
-	h.Size, h.Format = int64(len(text))+data, tar.FormatPAX
+	h.Size = int64(len(text)) + data
+	h.Format = tar.FormatPAX
 	headers, err := sparseHeaders(&h, name, size)
 	if err != nil {
 		return err
@@ -115,7 +120,8 @@ func sparseHeaders(h *tar.Header, name string, size int64) ([]byte, error) {
 		return nil, err
 	}
 	raw := encoded.Bytes()
-	pax, last := block(raw), raw[len(raw)-blockSize:]
+	pax := block(raw)
+	last := raw[len(raw)-blockSize:]
 	var records []byte
 	if pax[typeAt] == tar.TypeXHeader {
 		n, err := pax.size()

@@ -110,7 +110,8 @@ func (s *Sockets) Leave() error {
 	}
 	// Not package exec, which would make the shared sockets blocking.
 	closed := ^uintptr(0)
-	files, r := []uintptr{closed, closed, closed}, record{}
+	files := []uintptr{closed, closed, closed}
+	r := record{}
 	for address, fd := range s.fds {
 		r.Sockets = append(r.Sockets, socket{address, len(files), inode(fd)})
 		files = append(files, uintptr(fd))

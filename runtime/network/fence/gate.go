@@ -154,7 +154,8 @@ func (g *Gate) Keep(wanted []Place) error {
 	err := g.places(func(have map[Place]int64) (err error) {
 		for p := range have {
 			if !slices.Contains(wanted, p) {
-				unused[p.Link], err = true, errors.Join(err, g.expiries.Delete(p.key()))
+				unused[p.Link] = true
+				err = errors.Join(err, g.expiries.Delete(p.key()))
 			}
 		}
 		return err
@@ -214,9 +215,11 @@ func gateProgram(expiries *ebpf.Map, direction uint32) asm.Instructions {
 		asm.LoadMem(asm.R0, asm.R6, skbProtocol, asm.Word),
 		is(unix.ETH_P_IP, "ip4"), is(unix.ETH_P_IPV6, "ip6"),
 	}
-	v4, v6 := int32(ip4Source+4), int32(ip6Source+16)
+	v4 := int32(ip4Source + 4)
+	v6 := int32(ip6Source + 16)
 	if direction == egress {
-		v4, v6 = ip4Source, ip6Source
+		v4 = ip4Source
+		v6 = ip6Source
 		code = slices.Concat(code, asm.Instructions{is(unix.ETH_P_ARP, "arp"), asm.Ja.Label("pass")},
 			at("arp", copyBytes(arpSender, addressAt+12, 4)))
 	} else {

@@ -26,7 +26,8 @@ func Admit(overlays []int, hosts []netip.Addr) error {
 		for _, vni := range overlays {
 			ours.elements[string(binaryutil.BigEndian.PutUint32(uint32(vni)<<8))] = ""
 		}
-		in, known := chain{name: "input", hook: nftables.ChainHookInput}, chain{name: "hosts"}
+		in := chain{name: "input", hook: nftables.ChainHookInput}
+		known := chain{name: "hosts"}
 		in.add(vxlan(), loadVNI(), lookup("overlays", false), goTo(known.name))
 		for _, h := range hosts {
 			v := versionOf(h)

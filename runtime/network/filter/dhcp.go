@@ -32,7 +32,8 @@ func addSharedChains(c *nftables.Conn) {
 // headerRules drop an IPv6 packet that is, or starts with, a fragment without the UDP or ICMPv6 header, as RFC 7112
 // permits. No rule could tell what that packet is. The first fragment of an IPv4 packet always has the header.
 func headerRules() [][]expr.Any {
-	pass, drop := verdict(expr.VerdictReturn), dropFor(runtime.DropProtocol)
+	pass := verdict(expr.VerdictReturn)
+	drop := dropFor(runtime.DropProtocol)
 	knownProtocol := []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}}
 	return [][]expr.Any{
 		join(hasTransportByte(udpHeaderSize-1), protocol(unix.IPPROTO_UDP), pass),
@@ -52,11 +53,13 @@ func dhcpRules() [][]expr.Any {
 		bootRequest  = 1
 		relayAddress = udpHeaderSize + 24 // giaddr
 	)
-	pass, drop := verdict(expr.VerdictReturn), dropFor(runtime.DropDHCPServer)
+	pass := verdict(expr.VerdictReturn)
+	drop := dropFor(runtime.DropDHCPServer)
 	to := func(family, port uint16) []expr.Any {
 		return join(transport(2, binaryutil.BigEndian.PutUint16(port)), frameType(family))
 	}
-	toServer4, toServer6 := to(unix.ETH_P_IP, dhcp4Server), to(unix.ETH_P_IPV6, dhcp6Server)
+	toServer4 := to(unix.ETH_P_IP, dhcp4Server)
+	toServer6 := to(unix.ETH_P_IPV6, dhcp6Server)
 	rules := [][]expr.Any{
 		join(frameType(unix.ETH_P_IP), laterFragment(), pass), // Linux 6.1 would read its data as ports
 		join(to(unix.ETH_P_IP, dhcp4Client), drop),

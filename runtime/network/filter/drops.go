@@ -54,7 +54,8 @@ type example struct {
 }
 
 func examples() []example {
-	v4, v6 := ipVersions()[0], ipVersions()[1]
+	v4 := ipVersions()[0]
+	v6 := ipVersions()[1]
 	return []example{
 		{runtime.DropSource, v6, frameType(unix.ETH_P_IPV6), networkHeader, ip6Source},
 		{runtime.DropSource, v4, frameType(unix.ETH_P_IP), networkHeader, ip4Source},
@@ -66,7 +67,10 @@ func examples() []example {
 func (e example) set() *nftables.Set {
 	s := dropCounts(e.reason)
 	s.Name += e.version.suffix
-	s.IsMap, s.DataType, s.HasTimeout, s.Timeout = true, e.version.key, true, exampleTimeout
+	s.IsMap = true
+	s.DataType = e.version.key
+	s.HasTimeout = true
+	s.Timeout = exampleTimeout
 	return s
 }
 

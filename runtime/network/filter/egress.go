@@ -23,7 +23,8 @@ func egressBridge(e runtime.Egress, lan string) []byte {
 // Masquerade replaces the NAT rules of one IP version. They also block connections into an overlay, except through
 // published ports. lan is the host's bridge.
 func Masquerade(egress []runtime.Egress, lan string, v6 bool) error {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
+	accept := verdict(expr.VerdictAccept)
+	drop := verdict(expr.VerdictDrop)
 	out := natChain("postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
 	in := chain{name: "forward", hook: nftables.ChainHookForward}
 	for _, e := range egress { // drop VXLAN from containers: after NAT it would seem to come from this host
@@ -56,9 +57,11 @@ func fromContainers(e runtime.Egress) []expr.Any {
 
 // inPool compares a packet's source, or its destination, with a pool.
 func inPool(pool netip.Prefix, source bool, op expr.CmpOp) []expr.Any {
-	offset, size := uint32(ip4Source), uint32(4)
+	offset := uint32(ip4Source)
+	size := uint32(4)
 	if pool.Addr().Is6() {
-		offset, size = ip6Source, 16
+		offset = ip6Source
+		size = 16
 	}
 	if !source {
 		offset += size

@@ -119,7 +119,8 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 			accept))
 	}
 	for _, v6 := range []bool{false, true} {
-		key, set := w.flow(v6), udpFlows(guardTable(), port, v6)
+		key := w.flow(v6)
+		set := udpFlows(guardTable(), port, v6)
 		rules = append(rules, join(key, []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name}}, accept))
 	}
 	for _, r := range f.Rules {
@@ -196,9 +197,15 @@ func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any
 
 // flow loads the key of a UDP flow into the registers, starting at the first.
 func (w filterDirection) flow(v6 bool) []expr.Any {
-	kind, offset, size, second := uint16(unix.ETH_P_IP), w.ip4, uint32(4), uint32(unix.NFT_REG32_01)
+	kind := uint16(unix.ETH_P_IP)
+	offset := w.ip4
+	size := uint32(4)
+	second := uint32(unix.NFT_REG32_01)
 	if v6 {
-		kind, offset, size, second = unix.ETH_P_IPV6, w.ip6, 16, unix.NFT_REG32_04
+		kind = unix.ETH_P_IPV6
+		offset = w.ip6
+		size = 16
+		second = unix.NFT_REG32_04
 	}
 	return join(ether(kind), protocol(unix.IPPROTO_UDP), []expr.Any{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},

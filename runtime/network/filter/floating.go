@@ -62,7 +62,8 @@ func (v ipVersion) floatingRules(r runtime.Routes, lans map[netip.Addr]string) t
 				continue
 			}
 			address := e.Address.AsSlice()
-			to, source := header(v.destination, address), v.translate(expr.NATTypeSourceNAT,
+			to := header(v.destination, address)
+			source := v.translate(expr.NATTypeSourceNAT,
 				netip.AddrPortFrom(e.Address, 0))
 			fromPool := join(comesFrom(naming.Padded(naming.Overlay(fl.VNI))), inPool(e.Pool, true, expr.CmpOpEq))
 			leaves := join(inPool(e.Pool, true, expr.CmpOpEq), goesTo(naming.Padded(lans[e.Address])))
@@ -120,8 +121,8 @@ func (v ipVersion) translate(kind expr.NATType, to netip.AddrPort) []expr.Any {
 	nat := &expr.NAT{Type: kind, Family: uint32(v.family), RegAddrMin: 1}
 	load := []expr.Any{&expr.Immediate{Register: 1, Data: to.Addr().AsSlice()}}
 	if to.Port() != 0 {
-		load, nat.RegProtoMin =
-			append(load, &expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(to.Port())}), 2
+		load = append(load, &expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(to.Port())})
+		nat.RegProtoMin = 2
 	}
 	return append(load, nat)
 }

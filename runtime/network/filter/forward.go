@@ -20,7 +20,8 @@ func Forward(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error
 	if len(all) == 0 {
 		return table{}.replace(ipFamily(v6), forwardTable)
 	}
-	accept, v := verdict(expr.VerdictAccept), versionOf(all[0].To.Addr())
+	accept := verdict(expr.VerdictAccept)
+	v := versionOf(all[0].To.Addr())
 	in := natChain("prerouting", nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest)
 	own := natChain("output", nftables.ChainHookOutput, *nftables.ChainPriorityNATDest)
 	back := natChain("postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)

@@ -58,7 +58,8 @@ func (s *Isolator) Install(i runtime.Isolation) (err error) {
 	defer func() {
 		if err != nil { // the connection may hold unread replies
 			err = errors.Join(err, s.conn.CloseLasting())
-			s.conn, s.hosts = nil, nil
+			s.conn = nil
+			s.hosts = nil
 		}
 	}()
 	if _, err := s.bridge.write(s.conn, frames); err != nil {
@@ -69,7 +70,8 @@ func (s *Isolator) Install(i runtime.Isolation) (err error) {
 	if err != nil || !replaced && same {
 		return err
 	}
-	s.hosts, s.chosen = append([]netip.Addr{}, i.Hosts...), slices.Clone(i.ChosenMACs)
+	s.hosts = append([]netip.Addr{}, i.Hosts...)
+	s.chosen = slices.Clone(i.ChosenMACs)
 	if err := setChosenMACs(s.conn, chosenMACs(i)); err != nil {
 		return err
 	}
@@ -237,7 +239,8 @@ func frameRules(i runtime.Isolation) (table, error) {
 // unknownBroadcasts drops the broadcasts and multicasts of containers that this host does not know yet, except address
 // resolution. The sender's host cannot tell who will receive them.
 func unknownBroadcasts(i runtime.Isolation) [][]expr.Any {
-	from, accept := fromContainerMAC(i), verdict(expr.VerdictAccept)
+	from := fromContainerMAC(i)
+	accept := verdict(expr.VerdictAccept)
 	if from == nil {
 		return nil
 	}
@@ -258,14 +261,16 @@ func (t *table) addGroups(groups []runtime.Group) error {
 	members := map[string][]runtime.Member{}
 	var all []runtime.Member
 	for _, g := range groups {
-		members[g.Name], all = g.Members, append(all, g.Members...)
+		members[g.Name] = g.Members
+		all = append(all, g.Members...)
 	}
 	err := t.addMembers(containerSet, all)
 	for _, name := range []string{"sent", "received"} {
 		t.sets[name] = set{key: nftables.TypeIFName, elements: map[string]string{}}
 	}
 	for _, g := range groups {
-		name, allowed := "group-"+g.Name+"-", slices.Clone(g.Members)
+		name := "group-" + g.Name + "-"
+		allowed := slices.Clone(g.Members)
 		for _, peer := range g.Peers {
 			allowed = append(allowed, members[peer]...)
 		}
@@ -286,7 +291,8 @@ func (t *table) addGroups(groups []runtime.Group) error {
 		t.chains = append(t.chains, sent, received)
 		for _, m := range g.Members {
 			port := naming.Port(m.ID, m.Index)
-			key, standIn := string(naming.Padded(port)), string(naming.Padded(naming.StandIn(port)))
+			key := string(naming.Padded(port))
+			standIn := string(naming.Padded(naming.StandIn(port)))
 			t.sets["sent"].elements[key] = sent.name
 			t.sets["received"].elements[key], t.sets["received"].elements[standIn] = received.name, received.name
 		}
@@ -303,7 +309,8 @@ func (t *table) addMembers(name string, members []runtime.Member) error {
 		if err != nil {
 			return fmt.Errorf("container %d: %w", m.ID, err)
 		}
-		macs.elements[string(mac)], addrs = "", append(addrs, m.Addresses...)
+		macs.elements[string(mac)] = ""
+		addrs = append(addrs, m.Addresses...)
 	}
 	t.sets[name+"mac"] = macs
 	for _, v := range ipVersions() {
@@ -329,7 +336,8 @@ func fromOverlay() []expr.Any {
 // inputChains close the cluster ports on all addresses of this host, including link-local and new ones. They also limit
 // the resolver addresses, and the overlays without NAT, to DNS.
 func inputChains(i runtime.Isolation) []chain {
-	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
+	accept := verdict(expr.VerdictAccept)
+	drop := verdict(expr.VerdictDrop)
 	in := chain{name: "input", hook: nftables.ChainHookInput, priority: *nftables.ChainPriorityFilter}
 	const dnsPort = 53
 	for _, message := range []byte{neighbourSolicitation, neighbourAdvertisement} {
@@ -421,7 +429,8 @@ func clientChains(filters []runtime.PortFilter) []chain {
 				clients.add(match, accept)
 			}
 		}
-		published, decide := service(f.Proto, f.Number), goTo(clients.name)
+		published := service(f.Proto, f.Number)
+		decide := goTo(clients.name)
 		check.add(published, toThisHost(), decide)
 		for _, v := range ipVersions() {
 			check.add(published, family(v.family), v.in(v.destination, hostSet), decide)

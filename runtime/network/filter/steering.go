@@ -69,7 +69,8 @@ func (s *Steering) update(change func() bool) (err error) {
 
 // read loads what an earlier agent has left in the kernel.
 func (s *Steering) read() error {
-	anchors, present := map[runtime.FlowEnd]string{}, map[netip.Addr]int{}
+	anchors := map[runtime.FlowEnd]string{}
+	present := map[netip.Addr]int{}
 	for _, v := range ipVersions() {
 		list, err := s.bridge.elements(s.conn, anchorSet+v.suffix)
 		if err != nil {
@@ -86,7 +87,8 @@ func (s *Steering) read() error {
 			present[a] = int(binary.NativeEndian.Uint32(e.Val))
 		}
 	}
-	s.anchors, s.present = anchors, present
+	s.anchors = anchors
+	s.present = present
 	return nil
 }
 
@@ -94,7 +96,8 @@ func (s *Steering) read() error {
 func (s *Steering) SetRoutes(r runtime.Routes) error {
 	var failed error
 	err := s.update(func() bool {
-		failed, s.routes = s.anchorOpenFlows(r), &r
+		failed = s.anchorOpenFlows(r)
+		s.routes = &r
 		return true
 	})
 	return errors.Join(err, failed)
@@ -180,7 +183,8 @@ func (s *Steering) Replace(nics []runtime.NIC, anchors []runtime.Anchor) error {
 		for _, a := range anchors {
 			mac, _ := net.ParseMAC(a.Gateway)
 			if len(mac) == 6 && slices.Contains(own, a.From.Addr()) && a.To.Addr().BitLen() == a.From.Addr().BitLen() {
-				s.anchors[a.FlowEnd], changed = string(mac), true
+				s.anchors[a.FlowEnd] = string(mac)
+				changed = true
 			}
 		}
 		return changed
@@ -283,7 +287,8 @@ func flowKey(e runtime.FlowEnd) string {
 }
 
 func parseFlowKey(key []byte) runtime.FlowEnd {
-	addresses, rest := key[:len(key)-12], key[len(key)-12:]
+	addresses := key[:len(key)-12]
+	rest := key[len(key)-12:]
 	from, _ := netip.AddrFromSlice(addresses[:len(addresses)/2])
 	to, _ := netip.AddrFromSlice(addresses[len(addresses)/2:])
 	return runtime.FlowEnd{

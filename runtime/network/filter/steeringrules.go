@@ -74,7 +74,8 @@ func steeringRules(r runtime.Routes, anchors map[runtime.FlowEnd]string) table {
 // steer returns the chain that readdresses a frame by its destination or by its flow. Only the first fragment of a
 // datagram has ports, so the others follow it.
 func (v ipVersion) steer() chain {
-	accept, words := verdict(expr.VerdictAccept), v.key.Bytes/4
+	accept := verdict(expr.VerdictAccept)
+	words := v.key.Bytes / 4
 	to := func(name string) []expr.Any { return join(valueOf(name+v.suffix), readdress()) }
 	const first = unix.NFT_REG32_00
 	datagram := []expr.Any{
@@ -83,11 +84,12 @@ func (v ipVersion) steer() chain {
 			DestRegister: first + words, Base: expr.PayloadBaseNetworkHeader, Offset: v.destination, Len: v.key.Bytes,
 		},
 	}
-	later, more := laterFragment6(), anyBit(fragmentOffset6(), 1)
+	later := laterFragment6()
+	more := anyBit(fragmentOffset6(), 1)
 	var id expr.Any = &expr.Exthdr{DestRegister: first + 2*words, Type: unix.IPPROTO_FRAGMENT, Offset: 4, Len: 4}
 	if v.family == unix.NFPROTO_IPV4 {
-		later, more = laterFragment(),
-			anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
+		later = laterFragment()
+		more = anyBit(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2}, 0x2000)
 		id = &expr.Payload{DestRegister: first + 2*words, Base: expr.PayloadBaseNetworkHeader, Offset: 4, Len: 2}
 	}
 	datagram = append(datagram, id)
@@ -120,7 +122,11 @@ func readdress() []expr.Any {
 // loadFlow loads the flowKey of a packet's sender, or of its receiver.
 func (v ipVersion) loadFlow(receiver bool) []expr.Any {
 	const first = unix.NFT_REG32_00
-	words, from, to, fromPort, toPort := v.key.Bytes/4, v.source, v.destination, uint32(0), uint32(2)
+	words := v.key.Bytes / 4
+	from := v.source
+	to := v.destination
+	fromPort := uint32(0)
+	toPort := uint32(2)
 	if receiver {
 		from, to, fromPort, toPort = to, from, toPort, fromPort
 	}

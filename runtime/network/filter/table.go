@@ -50,7 +50,10 @@ func (s set) in(t *nftables.Table, name string) *nftables.Set {
 	}
 	out := &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: s.value.Bytes > 0, DataType: s.value}
 	if s.timeout > 0 {
-		out.Dynamic, out.HasTimeout, out.Timeout, out.Size = true, true, s.timeout, 1<<16
+		out.Dynamic = true
+		out.HasTimeout = true
+		out.Timeout = s.timeout
+		out.Size = 1 << 16
 	}
 	return out
 }
@@ -93,7 +96,8 @@ type tableWriter struct {
 // write changes the table in one transaction. If only elements differ, it sends only those. It reports whether it has
 // replaced the table.
 func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err error) {
-	t, was := &nftables.Table{Family: w.family, Name: w.name}, w.installed
+	t := &nftables.Table{Family: w.family, Name: w.name}
+	was := w.installed
 	w.installed = nil
 	_, err = c.ListTableOfFamily(w.name, w.family)
 	if err != nil && !isAbsent(err) {
@@ -167,7 +171,9 @@ func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
 	for _, ch := range want.chains {
 		added := &nftables.Chain{Name: ch.name, Table: t}
 		if ch.hook != nil {
-			added.Type, added.Hooknum, added.Priority = nftables.ChainTypeFilter, ch.hook, &ch.priority
+			added.Type = nftables.ChainTypeFilter
+			added.Hooknum = ch.hook
+			added.Priority = &ch.priority
 		}
 		if ch.nat {
 			added.Type = nftables.ChainTypeNAT

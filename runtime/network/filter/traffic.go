@@ -194,7 +194,8 @@ func (p *Ports) Traffic(id int) (tr runtime.Traffic, err error) {
 
 // traffic adds a port's counters to tr and reports whether they exist.
 func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (exists bool, err error) {
-	sent, received := directions()[0], directions()[1]
+	sent := directions()[0]
+	received := directions()[1]
 	for _, part := range []struct {
 		from           *nftables.CounterObj
 		bytes, packets *int64

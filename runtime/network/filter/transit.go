@@ -20,7 +20,8 @@ func HasTransit(v6 bool) (bool, error) { return hasTable(ipFamily(v6), transitTa
 // leaves an external interface or a container network. Traffic from other interfaces passes: it belongs to the host's
 // own guests, such as Docker containers, which can appear at any time. lan is the host's bridge.
 func Transit(egress []runtime.Egress, lan string, external []string, v6 bool) error {
-	accept, router := verdict(expr.VerdictAccept), naming.Padded(naming.Router)
+	accept := verdict(expr.VerdictAccept)
+	router := naming.Padded(naming.Router)
 	ch := chain{name: "forward", hook: nftables.ChainHookForward}
 	for _, match := range [][]expr.Any{comesFrom(router), goesTo(router), wasDNATed(), established()} {
 		ch.add(match, accept)

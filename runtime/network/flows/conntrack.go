@@ -46,7 +46,8 @@ func From(a netip.Addr, floating ...netip.Addr) (ends []runtime.FlowEnd, err err
 			for _, f := range found {
 				for _, e := range f.Ends {
 					if e.From.Addr() == a && !seen[e] && !f.Uses(floating...) {
-						ends, seen[e] = append(ends, e), true
+						ends = append(ends, e)
+						seen[e] = true
 					}
 				}
 			}
@@ -149,7 +150,8 @@ const (
 func decode(b []byte) (f runtime.Flow, ok bool) {
 	for i, kind := range []uint16{nl.CTA_TUPLE_ORIG, nl.CTA_TUPLE_REPLY} {
 		t := find(b, kind)
-		ip, ports := find(t, nl.CTA_TUPLE_IP), find(t, nl.CTA_TUPLE_PROTO)
+		ip := find(t, nl.CTA_TUPLE_IP)
+		ports := find(t, nl.CTA_TUPLE_PROTO)
 		at := func(v4, v6, port uint16) netip.AddrPort {
 			a, _ := netip.AddrFromSlice(slices.Concat(find(ip, v4), find(ip, v6)))
 			return netip.AddrPortFrom(a, uint16(number(find(ports, port))))
@@ -213,9 +215,11 @@ func attribute(kind int, data ...[]byte) []byte {
 func nested(kind int, data ...[]byte) []byte { return attribute(kind|unix.NLA_F_NESTED, data...) }
 
 func tuple(e runtime.FlowEnd) []byte {
-	from, to := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
+	from := nl.CTA_IP_V4_SRC
+	to := nl.CTA_IP_V4_DST
 	if e.From.Addr().Is6() {
-		from, to = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+		from = nl.CTA_IP_V6_SRC
+		to = nl.CTA_IP_V6_DST
 	}
 	return nested(nl.CTA_TUPLE_ORIG,
 		nested(nl.CTA_TUPLE_IP, attribute(from, e.From.Addr().AsSlice()), attribute(to, e.To.Addr().AsSlice())),

@@ -64,7 +64,8 @@ func (s sender) resetRound(answers *os.File, pending map[runtime.FlowEnd]runtime
 	for e := range pending {
 		s.probe(e)
 	}
-	resets, b := map[runtime.FlowEnd]int{}, make([]byte, maxCaptured)
+	resets := map[runtime.FlowEnd]int{}
+	b := make([]byte, maxCaptured)
 	for len(pending) > 0 {
 		n, err := answers.Read(b)
 		if errors.Is(err, os.ErrDeadlineExceeded) {

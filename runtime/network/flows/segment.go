@@ -30,9 +30,11 @@ func parseSegment(b []byte) (s segment, ok bool) {
 	var addresses, tcp []byte
 	switch {
 	case len(b) >= ip4Header+tcpHeader && b[0] == 0x45 && b[9] == unix.IPPROTO_TCP:
-		addresses, tcp = b[12:ip4Header], b[ip4Header:]
+		addresses = b[12:ip4Header]
+		tcp = b[ip4Header:]
 	case len(b) >= ip6Header+tcpHeader && b[0]>>4 == 6 && b[6] == unix.IPPROTO_TCP:
-		addresses, tcp = b[8:ip6Header], b[ip6Header:]
+		addresses = b[8:ip6Header]
+		tcp = b[ip6Header:]
 	default:
 		return s, false
 	}

@@ -114,7 +114,8 @@ func Import(addresses []netip.Addr, exported []byte) error {
 
 // create adds an entry. The kernel translates it only if the request names the NAT, and derives the reply from that.
 func (t table) create(e entry) error {
-	first, second := e.flow().Ends[0], e.flow().Ends[1]
+	first := e.flow().Ends[0]
+	second := e.flow().Ends[1]
 	reply := tuple(runtime.FlowEnd{Proto: e.Proto, From: first.To, To: first.From})
 	request := slices.Concat(tuple(first), nested(nl.CTA_TUPLE_REPLY, reply[unix.SizeofNlAttr:]),
 		attribute(nl.CTA_TIMEOUT, nl.BEUint32Attr(max(1, e.Timeout))),

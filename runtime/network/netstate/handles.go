@@ -55,7 +55,9 @@ func withHandles(table []statement) []statement {
 	gap := func(kind, chain uint16) statement {
 		return statement{Type: kind, Body: slices.Concat(in, attr(chain, nl.ZeroTerminated("vzcluster gaps")))}
 	}
-	out, filler, next := []statement{table[0]}, gap(chains.add, unix.NFTA_CHAIN_NAME), uint64(1)
+	out := []statement{table[0]}
+	filler := gap(chains.add, unix.NFTA_CHAIN_NAME)
+	next := uint64(1)
 	for _, s := range counted {
 		for ; next < s.Handle; next++ {
 			if out = append(out, filler); filler.Type == chains.add {

@@ -41,7 +41,8 @@ func ReadHostRules() (h HostRules, err error) {
 // TableNaming describes a table that has a rule for the uplink and no equal rule for the bridge, or returns "".
 func (h HostRules) TableNaming(uplink, bridge *netlink.LinkAttrs) string {
 	differs := func(rulesFor func(*netlink.LinkAttrs) map[string]bool) bool {
-		before, after := rulesFor(uplink), rulesFor(bridge)
+		before := rulesFor(uplink)
+		after := rulesFor(bridge)
 		maps.DeleteFunc(before, func(rule string, _ bool) bool { return after[rule] })
 		return len(before) > 0
 	}
@@ -86,7 +87,8 @@ type setElement struct {
 
 func parseTable(all []statement) nftTable {
 	t := nftTable{sets: map[string][]setElement{}}
-	intervals, members := map[string]bool{}, map[string]attributes{}
+	intervals := map[string]bool{}
+	members := map[string]attributes{}
 	for _, s := range all {
 		a, _ := parse(s.Body, genLen) // readRuleset has encoded it
 		switch s.Type {
@@ -123,7 +125,8 @@ func parseElements(list attributes, intervals bool) (all []setElement) {
 	var ends [][]byte
 	for _, item := range list {
 		a, _ := parse(item.Data, 0)
-		key, last := attribute(a.get(unix.NFTA_SET_ELEM_KEY), unix.NFTA_DATA_VALUE), attribute(a.get(keyEnd),
+		key := attribute(a.get(unix.NFTA_SET_ELEM_KEY), unix.NFTA_DATA_VALUE)
+		last := attribute(a.get(keyEnd),
 			unix.NFTA_DATA_VALUE)
 		if bigEndian(a.get(unix.NFTA_SET_ELEM_FLAGS))&unix.NFT_SET_ELEM_INTERVAL_END != 0 {
 			ends = append(ends, key)
@@ -240,7 +243,8 @@ func (e nftExpr) set() string {
 
 // loads returns what the expression loads for a packet that uses a link, or nil if that does not identify the link.
 func (e nftExpr) loads(link *netlink.LinkAttrs) (field []byte, direction string) {
-	name, index := naming.Padded(link.Name), binary.NativeEndian.AppendUint32(nil, uint32(link.Index))
+	name := naming.Padded(link.Name)
+	index := binary.NativeEndian.AppendUint32(nil, uint32(link.Index))
 	group := binary.NativeEndian.AppendUint32(nil, link.Group)
 	if e.name == "fib" { // its register attribute has the same number as that of meta
 		return map[uint32][]byte{
@@ -271,14 +275,20 @@ func registerOffset(r uint32) int {
 // rulesFor is like nftTable.rulesFor. The offsets are those of struct ipt_entry and struct ip6t_entry.
 func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 	const size = unix.IFNAMSIZ
-	names, inverted, conditions, head := 16, 83, 84, 112
+	names := 16
+	inverted := 83
+	conditions := 84
+	head := 112
 	if t.V6 {
-		names, inverted, conditions, head = 64, 132, 136, 168
+		names = 64
+		inverted = 132
+		conditions = 136
+		head = 168
 	}
 	found, section := map[string]bool{}, 0 // each chain ends with an unconditional entry
 	for rest := t.Entries; len(rest) >= head; {
-		target, next := int(binary.NativeEndian.Uint16(rest[conditions+4:])),
-			int(binary.NativeEndian.Uint16(rest[conditions+6:]))
+		target := int(binary.NativeEndian.Uint16(rest[conditions+4:]))
+		next := int(binary.NativeEndian.Uint16(rest[conditions+6:]))
 		if next < head || next > len(rest) {
 			break
 		}
@@ -287,7 +297,8 @@ func (t legacyTable) rulesFor(link *netlink.LinkAttrs) map[string]bool {
 		}
 		for direction := range 2 { // in, out
 			entry := slices.Concat(rest[:conditions], rest[head:next]) // without the counters
-			name, mask := entry[names+direction*size:][:size], entry[names+(2+direction)*size:][:size]
+			name := entry[names+direction*size:][:size]
+			mask := entry[names+(2+direction)*size:][:size]
 			length := bytes.Count(mask, []byte{0xff})
 			if length == 0 || !bytes.HasPrefix(naming.Padded(link.Name), name[:length]) {
 				continue

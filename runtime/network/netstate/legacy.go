@@ -114,9 +114,11 @@ func (t legacyTable) get(option uintptr, to unsafe.Pointer, size int) error {
 // socket calls use with a socket of the table's family. It is an unbound UDP socket, so a concurrent CRIU dump does not
 // list it.
 func (t legacyTable) socket(use func(fd, level int) error) error {
-	family, level := unix.AF_INET, unix.SOL_IP
+	family := unix.AF_INET
+	level := unix.SOL_IP
 	if t.V6 {
-		family, level = unix.AF_INET6, unix.SOL_IPV6
+		family = unix.AF_INET6
+		level = unix.SOL_IPV6
 	}
 	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

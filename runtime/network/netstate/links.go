@@ -142,7 +142,8 @@ func (i iface) create(all []iface, here indexMap) error {
 		// The mask: the kernel reports all bits but accepts only defined flags.
 		binary.NativeEndian.PutUint32(flags[4:], 0x1f)
 	}
-	m, data := i.describe(here), reported.encode(oneOf(kinds()[i.Kind]...))
+	m := i.describe(here)
+	data := reported.encode(oneOf(kinds()[i.Kind]...))
 	if i.Kind == "veth" {
 		peer := slices.IndexFunc(all, func(p iface) bool { return p.Index == i.Link })
 		if peer < 0 {
@@ -195,7 +196,8 @@ func configureInterfaces(want, have []iface, here indexMap) (failed error) {
 			h := have[at]
 			rename = w.Name != h.Name
 			if w.IsNIC {
-				w.Flags, w.MTU = w.Flags|unix.IFF_UP, min(w.MTU, h.MTU)
+				w.Flags = w.Flags | unix.IFF_UP
+				w.MTU = min(w.MTU, h.MTU)
 			}
 			if w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name && w.Master == 0 && !w.ChangedMAC {
 				continue

@@ -134,7 +134,8 @@ func normalizeRule(head []byte, a *attributes) bool {
 func hops(a attributes) (all [][]byte) {
 	for b := a.get(unix.RTA_MULTIPATH); len(b) >= unix.SizeofRtNexthop; {
 		n := min(len(b), max(unix.SizeofRtNexthop, int(binary.NativeEndian.Uint16(b))))
-		all, b = append(all, b[:n]), b[n:]
+		all = append(all, b[:n])
+		b = b[n:]
 	}
 	return all
 }
@@ -151,18 +152,21 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 // and metric. IPv6 addresses are reversed, because the kernel lists the newest first.
 func (l listing) read() (all [][]byte, err error) {
 	var last [][]byte
-	late, request := map[string]bool{}, make([]byte, l.head)
+	late := map[string]bool{}
+	request := make([]byte, l.head)
 	copy(request, l.request)
 	err = dump(unix.NETLINK_ROUTE, l.get, request, func(m []byte) error {
 		a, err := parse(m, l.head)
 		if err != nil || m[0] != unix.AF_INET && m[0] != unix.AF_INET6 || !l.normalize(m, &a) {
 			return err
 		}
-		to, rivals := &all, string(m[:2])+string(a.encode(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
+		to := &all
+		rivals := string(m[:2]) + string(a.encode(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
 		switch {
 		case l.get == unix.RTM_GETROUTE &&
 			(late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
-			to, late[rivals] = &last, true
+			to = &last
+			late[rivals] = true
 		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:
 			to = &last
 		}

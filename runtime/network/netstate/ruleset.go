@@ -170,7 +170,8 @@ func byTable(all []statement) (tables [][]statement) {
 		}
 		i, known := at[key]
 		if !known {
-			i, at[key] = len(tables), len(tables)
+			i = len(tables)
+			at[key] = len(tables)
 			tables = append(tables, nil)
 		}
 		tables[i] = append(tables[i], s)
@@ -194,7 +195,8 @@ func writeRuleset(all []statement, pid int) error {
 			Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: []byte{unix.AF_UNSPEC, 0, 0, subsys},
 		}
 	}
-	batch, size := []netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}, 0
+	batch := []netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}
+	size := 0
 	for i, s := range all {
 		body, err := s.complete(i)
 		if err != nil {
@@ -211,7 +213,8 @@ func writeRuleset(all []statement, pid int) error {
 		if i == len(all)-1 {
 			m.Header.Flags |= netlink.Acknowledge
 		}
-		batch, size = append(batch, m), size+len(body)
+		batch = append(batch, m)
+		size = size + len(body)
 	}
 	if err := c.SetWriteBuffer(1<<20 + 2*size); err != nil { // a batch is one message to the kernel
 		return err
@@ -260,7 +263,9 @@ func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
 	var stderr bytes.Buffer
 	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none",
 		"bs="+strconv.Itoa(len(all)))
-	dd.Stdin, dd.Stdout, dd.Stderr = bytes.NewReader(all), socket, &stderr
+	dd.Stdin = bytes.NewReader(all)
+	dd.Stdout = socket
+	dd.Stderr = &stderr
 	if err := dd.Run(); err != nil {
 		return fmt.Errorf("nsenter: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
@@ -348,13 +353,16 @@ func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 	if err != nil {
 		return nil, err
 	}
-	protocol, extended, asked := uint32(0), false, false
+	protocol := uint32(0)
+	extended := false
+	asked := false
 	for _, e := range list {
 		parts, err := parse(e.Data, 0)
 		if err != nil {
 			return nil, err
 		}
-		name, data := text(parts.get(unix.NFTA_EXPR_NAME)), parts.get(unix.NFTA_EXPR_DATA)
+		name := text(parts.get(unix.NFTA_EXPR_NAME))
+		data := parts.get(unix.NFTA_EXPR_DATA)
 		switch name {
 		case "match", "target":
 			extended = true

@@ -99,7 +99,8 @@ func parseTuple(b []byte) (t tuple) {
 	t.addresses, _ = parse(t.rest.get(nl.CTA_TUPLE_IP), 0)
 	t.protocol, _ = parse(t.rest.get(nl.CTA_TUPLE_PROTO), 0)
 	if t.source, t.destination = nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST; t.addresses.get(t.source) == nil {
-		t.source, t.destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+		t.source = nl.CTA_IP_V6_SRC
+		t.destination = nl.CTA_IP_V6_DST
 	}
 	return t
 }
@@ -142,7 +143,8 @@ func translation(kind uint16, reply tuple, address, port uint16) []byte {
 
 // creation turns a listed entry into a request. The kernel translates a new entry only if the request names the NAT.
 func creation(head []byte, entry attributes) []byte {
-	original, reply := parseTuple(entry.get(nl.CTA_TUPLE_ORIG)), parseTuple(entry.get(nl.CTA_TUPLE_REPLY))
+	original := parseTuple(entry.get(nl.CTA_TUPLE_ORIG))
+	reply := parseTuple(entry.get(nl.CTA_TUPLE_REPLY))
 	status := bigEndian(entry.get(nl.CTA_STATUS))
 	b := slices.Concat(head, untranslated(original, reply), entry.encode(oneOf(nl.CTA_TUPLE_ORIG, nl.CTA_TIMEOUT,
 		nl.CTA_MARK, nl.CTA_ZONE, nl.CTA_LABELS, ctHelper, ctMaster, ctAdjustOriginal, ctAdjustReply, ctSynproxy)))

@@ -75,9 +75,13 @@ func (id Identity) resolve(frame []byte, p ipPacket) []byte {
 		return nil
 	}
 	const solicited, override = 0x40, 0x20
-	mac, to, flags := frame[6:12], p.from, byte(solicited|override)
+	mac := frame[6:12]
+	to := p.from
+	flags := byte(solicited | override)
 	if to.IsUnspecified() { // duplicate address detection
-		mac, to, flags = []byte{0x33, 0x33, 0, 0, 0, 1}, netip.IPv6LinkLocalAllNodes(), override
+		mac = []byte{0x33, 0x33, 0, 0, 0, 1}
+		to = netip.IPv6LinkLocalAllNodes()
+		flags = override
 	}
 	return packet.ICMPv6Frame(id.MAC, mac, target, to,
 		slices.Concat([]byte{advertisement, 0, 0, 0, flags, 0, 0, 0}, target.AsSlice(), []byte{2, 1}, id.MAC))
@@ -93,10 +97,13 @@ type ipPacket struct {
 
 // parseIP reports false for a frame that holds no complete IP packet.
 func parseIP(frame []byte) (p ipPacket, ok bool) {
-	be, ip := binary.BigEndian, frame[etherHeader:]
+	be := binary.BigEndian
+	ip := frame[etherHeader:]
 	switch kind := be.Uint16(frame[12:]); {
 	case kind == unix.ETH_P_IP && len(ip) >= 20:
-		header, total, offset := 4*int(ip[0]&15), int(be.Uint16(ip[2:])), be.Uint16(ip[6:])
+		header := 4 * int(ip[0]&15)
+		total := int(be.Uint16(ip[2:]))
+		offset := be.Uint16(ip[6:])
 		if header < 20 || total < header || total > len(ip) {
 			return p, false
 		}
@@ -119,7 +126,8 @@ func parseIP(frame []byte) (p ipPacket, ok bool) {
 			default:
 				return p, true
 			}
-			p.proto, p.payload = p.payload[0], p.payload[length:]
+			p.proto = p.payload[0]
+			p.payload = p.payload[length:]
 		}
 		return p, true
 	}
@@ -148,7 +156,8 @@ func (p ipPacket) destination() netip.AddrPort {
 // 3.10.7.1). It returns nil for other packets.
 func (p ipPacket) answer(frame []byte) []byte {
 	const echo4, echo6, reply6 = 8, 128, 129
-	be, back := binary.BigEndian, slices.Concat(frame[6:12], frame[:6], frame[12:etherHeader])
+	be := binary.BigEndian
+	back := slices.Concat(frame[6:12], frame[:6], frame[12:etherHeader])
 	switch {
 	case !p.from.IsGlobalUnicast() && !p.from.IsLinkLocalUnicast() || len(p.payload) < 8:
 		return nil

@@ -98,7 +98,9 @@ func (t *Tap) Listen(ports *runtime.OpenPorts) (wanted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	held := t.held
-	t.ports, t.held, t.bytes = ports, nil, 0
+	t.ports = ports
+	t.held = nil
+	t.bytes = 0
 	for _, h := range held {
 		wanted = t.receive(h.frame, h.at) || wanted
 	}
@@ -114,7 +116,8 @@ func (t *Tap) Take() (frames [][]byte) {
 	for _, h := range t.held {
 		frames = append(frames, h.frame)
 	}
-	t.held, t.bytes = nil, 0
+	t.held = nil
+	t.bytes = 0
 	return frames
 }
 
@@ -149,7 +152,8 @@ func (t *Tap) receive(frame []byte, at time.Time) bool {
 		_, _ = t.file.Write(v.reply) // or the sender asks again
 	}
 	if t.expire(at); v.hold && len(t.held) < maxHeld && t.bytes+len(frame) <= maxHeldBytes {
-		t.held, t.bytes = append(t.held, heldFrame{bytes.Clone(frame), at}), t.bytes+len(frame)
+		t.held = append(t.held, heldFrame{bytes.Clone(frame), at})
+		t.bytes = t.bytes + len(frame)
 	}
 	if v.cause != "" {
 		t.wanted(v.cause)
@@ -160,6 +164,7 @@ func (t *Tap) receive(frame []byte, at time.Time) bool {
 // expire needs mu. It drops the frames whose senders have given up.
 func (t *Tap) expire(now time.Time) {
 	for len(t.held) > 0 && now.Sub(t.held[0].at) > maxAge {
-		t.bytes, t.held = t.bytes-len(t.held[0].frame), slices.Delete(t.held, 0, 1)
+		t.bytes = t.bytes - len(t.held[0].frame)
+		t.held = slices.Delete(t.held, 0, 1)
 	}
 }

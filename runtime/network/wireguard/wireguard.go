@@ -62,7 +62,8 @@ func Supported() error {
 // current one.
 func addDevice(namespace any) error {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.Namespace = device, namespace
+	attrs.Name = device
+	attrs.Namespace = namespace
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return errors.New("the kernel has no WireGuard")
@@ -191,7 +192,8 @@ func peerChanges(have []wgtypes.Peer, want []runtime.WireGuardPeer, port int) (a
 			err = errors.Join(err, fmt.Errorf("the host at %s has an invalid WireGuard key: %w", p.Address, invalid))
 			continue
 		}
-		old, allowed := left[key], single(p.Address)
+		old := left[key]
+		allowed := single(p.Address)
 		delete(left, key)
 		// The endpoint is not compared, because WireGuard follows a peer that sends from another address.
 		if len(old.AllowedIPs) == 1 && old.AllowedIPs[0].String() == allowed.String() {

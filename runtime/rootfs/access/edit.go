@@ -214,7 +214,8 @@ func withPassword(content []byte, name, hash string, now time.Time) []byte {
 	for line := range strings.Lines(string(content)) {
 		line = strings.TrimSuffix(line, "\n")
 		if f := strings.Split(line, ":"); len(f) > 2 && f[0] == name {
-			f[1], found = hash, true
+			f[1] = hash
+			found = true
 			if len(f) == shadowFields {
 				f[2] = day
 			}
@@ -236,7 +237,8 @@ func (r *Root) addKeys(u account, keys string) error {
 		return fmt.Errorf("failed to open the home directory of %s: %w", u.name, err)
 	}
 	defer home.Close()
-	uid, gid := r.ids.Host(u.uid), r.ids.Host(u.gid)
+	uid := r.ids.Host(u.uid)
+	gid := r.ids.Host(u.gid)
 	switch err := unix.Mkdirat(int(home.Fd()), ".ssh", 0o700); err {
 	case nil:
 		if err := unix.Fchownat(int(home.Fd()), ".ssh", uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {

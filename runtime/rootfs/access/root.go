@@ -42,7 +42,8 @@ const maxLinks = 40
 
 // Resolve implements runtime.Inside.
 func (r *Root) Resolve(name string) string {
-	done, rest := "/", strings.Split(fstree.Clean(name), "/")
+	done := "/"
+	rest := strings.Split(fstree.Clean(name), "/")
 	for links := 0; len(rest) > 0; {
 		next := path.Join(done, rest[0])
 		rest = rest[1:]

@@ -36,7 +36,8 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	}
 	defer top.Close()
 	top.Name = path.Base(at)
-	out, in := tarfile.NewWriter(w), fstree.Reader{Live: true}
+	out := tarfile.NewWriter(w)
+	in := fstree.Reader{Live: true}
 	err = in.Read(context.Background(), top, func(e *fstree.Entry, h *tar.Header) error {
 		if e.IsDevice() {
 			return nil
@@ -58,7 +59,8 @@ func (r *Root) Pack(name string, w io.Writer) error {
 // the ACLs that it has in the archive, and its times, user attributes and capabilities. tarfile.Policy decides what
 // is dropped.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
-	top, rename := path.Join("/", name), ""
+	top := path.Join("/", name)
+	rename := ""
 	dir, err := r.openDir(top)
 	if err != nil && o.Rename && !strings.HasSuffix(name, "/") {
 		top, rename = path.Dir(top), path.Base(top)
@@ -78,7 +80,8 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 			return fstree.ErrOmit
 		}
 		if o.AsRoot {
-			h.Uid, h.Gid = 0, 0
+			h.Uid = 0
+			h.Gid = 0
 		}
 		return r.ids.ToHost(h, accounts)
 	})

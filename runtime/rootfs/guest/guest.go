@@ -55,7 +55,8 @@ func read(root fs.FS, name string) (content string, ok bool) {
 // glob returns at most maxFiles sorted names that match a pattern, and none if the pattern is invalid. Only the last
 // element can have wildcards: with links, those in directories could match without bounds.
 func glob(root fs.FS, pattern string) (names []string) {
-	dir, base := path.Dir(pattern), path.Base(pattern)
+	dir := path.Dir(pattern)
+	base := path.Base(pattern)
 	if len(base) > maxName || len(dir) > 4*maxName {
 		return nil
 	}

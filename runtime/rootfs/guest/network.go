@@ -128,7 +128,8 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 		loopback = "iface lo inet manual\n"
 	}
 	names := append([]string{main}, glob(root, main+".d/*")...)
-	size, patterns := 0, 0
+	size := 0
+	patterns := 0
 	for i := 0; i < min(len(names), maxFiles) && size < maxBytes; i++ {
 		old, ok := read(root, names[i])
 		if !ok {
@@ -139,8 +140,8 @@ func ifupdown(root fs.FS, nics interfaces) []File {
 		if f.text != old {
 			files = append(files, File{Name: names[i], Content: f.text})
 		}
-		all.startsLoopback, all.definesLoopback =
-			all.startsLoopback || f.startsLoopback, all.definesLoopback || f.definesLoopback
+		all.startsLoopback = all.startsLoopback || f.startsLoopback
+		all.definesLoopback = all.definesLoopback || f.definesLoopback
 		for _, pattern := range f.includes[:min(len(f.includes), maxFiles-patterns)] {
 			patterns++
 			if !path.IsAbs(pattern) {
@@ -185,7 +186,8 @@ func editInterfaces(text string, nics interfaces, loopback string) (f interfaces
 			continue
 		}
 		words := append(strings.Fields(strings.ReplaceAll(entry, "\\\n", " ")), "")
-		keyword, args := words[0], words[min(1, len(words)-1):len(words)-1]
+		keyword := words[0]
+		args := words[min(1, len(words)-1) : len(words)-1]
 		switch {
 		case keyword == "source":
 			f.includes = append(f.includes, args...)

@@ -177,7 +177,8 @@ func (v *View) entries(head uint64, link string) (all []uint64) {
 
 // pointers returns an array of pointers.
 func (v *View) pointers(address, count uint64) []uint64 {
-	b, all := make([]byte, 8*min(count, maxEntries)), make([]uint64, min(count, maxEntries))
+	b := make([]byte, 8*min(count, maxEntries))
+	all := make([]uint64, min(count, maxEntries))
 	v.Copy(b, address)
 	_, _ = binary.Decode(b, binary.NativeEndian, all) // the sizes match
 	return all

@@ -50,7 +50,8 @@ type span struct{ offset, size int }
 type copyRequest struct{ Address, Size, Task, Clock, Jiffies uint64 }
 
 func (m *memory) load(k *kernel) error {
-	m.members, m.pages = map[string]span{}, sync.OnceValues(m.mapPages)
+	m.members = map[string]span{}
+	m.pages = sync.OnceValues(m.mapPages)
 	for _, name := range structures {
 		types, _ := k.spec.AnyTypesByName(name) // a View reports what is missing, if it is needed
 		for _, t := range types {
@@ -107,7 +108,8 @@ func (m *memory) index(name string, t btf.Type, at span, depth int) {
 		members = t.Members
 	}
 	for _, member := range members {
-		offset, size := at.offset+int(member.Offset), int(member.BitfieldSize)
+		offset := at.offset + int(member.Offset)
+		size := int(member.BitfieldSize)
 		if size == 0 {
 			size, _ = btf.Sizeof(member.Type)
 			size *= 8

@@ -50,8 +50,10 @@ func (v *View) terminalQueue(tty Object) (q TerminalQueue) {
 		return q
 	}
 	data := v.Load("n_tty_data", tty.Get("tty_struct.disc_data"))
-	ring, ends := data.Bytes("n_tty_data.read_buf"), data.Bytes("n_tty_data.read_flags")
-	from, size := data.Get("n_tty_data.read_tail"), uint64(len(ring))
+	ring := data.Bytes("n_tty_data.read_buf")
+	ends := data.Bytes("n_tty_data.read_flags")
+	from := data.Get("n_tty_data.read_tail")
+	size := uint64(len(ring))
 	for i := range min(data.Get("n_tty_data.read_head")-from, size) {
 		at := (from + i) % size
 		if q.Ready = append(q.Ready, ring[at]); ends[at/8]>>(at%8)&1 != 0 {
@@ -99,7 +101,8 @@ func (r *Reader) WriteErrors(pid int) (failed []int) {
 				file = v.pointer(file)
 			}
 		}
-		latest, known := v.Follow(file, "file.f_mapping", "address_space.wb_err"), v.Follow(file, "file.f_wb_err")
+		latest := v.Follow(file, "file.f_mapping", "address_space.wb_err")
+		known := v.Follow(file, "file.f_wb_err")
 		if v.Err == nil && latest|seen != known|seen {
 			failed = append(failed, fd)
 		}

@@ -46,7 +46,8 @@ func certStatus(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 }
 
 func showCertificates(e *command.Env, c *cli.Context, st api.CertificateStatus, advice string) error {
-	rotation, installed := "none so far", ""
+	rotation := "none so far"
+	installed := ""
 	if st.Rotating {
 		rotation = "in progress"
 	} else if !st.Rotated.IsZero() {

@@ -79,7 +79,8 @@ func listHosts(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 // reconnect tries every address, even if an earlier one fails.
 func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	var failed error
-	found, v := []api.ReconnectReply{}, view.View{Header: []string{"HOST", "ADDRESS"}}
+	found := []api.ReconnectReply{}
+	v := view.View{Header: []string{"HOST", "ADDRESS"}}
 	for _, address := range c.Args().Slice() {
 		reply, err := cl.Reconnect(ctx, address)
 		if err != nil {
@@ -89,8 +90,9 @@ func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 			failed = err
 			continue
 		}
-		found, v.Rows, v.Names =
-			append(found, reply), append(v.Rows, []string{reply.Host, reply.Address}), append(v.Names, reply.Host)
+		found = append(found, reply)
+		v.Rows = append(v.Rows, []string{reply.Host, reply.Address})
+		v.Names = append(v.Names, reply.Host)
 	}
 	if len(found) == 0 {
 		return failed

@@ -255,7 +255,8 @@ func readReserve(c *cli.Context, reserve cluster.Resources, r *api.HostSetReques
 			return err
 		}
 		if value != nil {
-			*to.value, r.Reserve = *value, &reserve
+			*to.value = *value
+			r.Reserve = &reserve
 		}
 	}
 	if c.IsSet("reserve-cpus") {

@@ -79,10 +79,11 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 }
 
 func describeProposal(p api.NetworkProposal) string {
-	kind, host := "the LAN", "uses the bridge "+p.Bridge
+	kind := "the LAN"
+	host := "uses the bridge " + p.Bridge
 	if p.NAT {
-		kind, host = "private, with NAT; reachable through published ports",
-			"keeps its interfaces; IP forwarding is turned on"
+		kind = "private, with NAT; reachable through published ports"
+		host = "keeps its interfaces; IP forwarding is turned on"
 	}
 	if p.Uplink != "" {
 		host = fmt.Sprintf("%s and its addresses move into the bridge %s", p.Uplink, p.Bridge)

@@ -275,7 +275,8 @@ func projectsView(ps ...api.Project) view.View {
 		Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}, Optional: []string{"ADDRESSES"},
 	}
 	for _, p := range ps {
-		u, q := p.Usage, p.Amounts
+		u := p.Usage
+		q := p.Amounts
 		v.Names = append(v.Names, p.Name)
 		v.Rows = append(v.Rows, []string{
 			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, int64(u.MilliCPU), int64(q.MilliCPU)),

@@ -66,7 +66,8 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err := e.Confirm(c, "%s", question); err != nil {
 		return err
 	}
-	req.DryRun, req.Lost = false, p.Lost
+	req.DryRun = false
+	req.Lost = p.Lost
 	if p, err = cl.Recover(ctx, req); err != nil {
 		return err
 	}

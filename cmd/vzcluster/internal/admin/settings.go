@@ -152,7 +152,8 @@ func settingsByFlag(s api.Settings) map[string]string {
 }
 
 func readSettings(c *cli.Context, s *api.Settings) (err error) {
-	p, a := &s.Policy, &s.Automation
+	p := &s.Policy
+	a := &s.Automation
 	if c.IsSet("placement") {
 		p.Placement = cluster.Placement(c.String("placement"))
 	}
@@ -215,7 +216,8 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 }
 
 func settingsView(s api.Settings) view.View {
-	p, a := s.Policy, s.Automation.WithDefaults()
+	p := s.Policy
+	a := s.Automation.WithDefaults()
 	percent := func(n int64) string {
 		if n == 0 {
 			n = 100

@@ -216,9 +216,11 @@ func setPassword(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err != nil {
 		return err
 	}
-	done, password := "set", ""
+	done := "set"
+	password := ""
 	if c.Bool("remove") {
-		done, err = "removed", cl.RemovePassword(ctx, u.Name)
+		done = "removed"
+		err = cl.RemovePassword(ctx, u.Name)
 	} else if password, err = e.ReadNewPassword(ctx); err == nil {
 		err = cl.SetPassword(ctx, u.Name, password)
 	}

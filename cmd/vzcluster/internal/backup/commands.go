@@ -158,7 +158,8 @@ func remove(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 			if err != nil {
 				return err
 			}
-			list, r.IDs[i] = append(list, b), b.ID
+			list = append(list, b)
+			r.IDs[i] = b.ID
 		}
 		e.Preview(c, view.Backups(list))
 	}

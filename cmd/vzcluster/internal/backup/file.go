@@ -34,7 +34,8 @@ Example:
 }
 
 func export(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	ct, name := c.Args().First(), c.Args().Get(1)
+	ct := c.Args().First()
+	name := c.Args().Get(1)
 	meter := operation.NewMeter(e, c, ct+": exporting", 0)
 	write := func(w io.Writer) error {
 		defer meter.Close()
@@ -122,7 +123,9 @@ func importFile(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err := checkNotEmpty(c, "name"); err != nil {
 		return err
 	}
-	name, file, size := c.Args().First(), e.Stdin, int64(0)
+	name := c.Args().First()
+	file := e.Stdin
+	size := int64(0)
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
@@ -133,7 +136,8 @@ func importFile(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		if err != nil || info.IsDir() {
 			return command.Usagef(c, "%s is not a file; for a repository, use 'vzcluster backup target add'", name)
 		}
-		file, size = f, info.Size()
+		file = f
+		size = info.Size()
 	} else if e.IsTerminal(file) {
 		return command.Usagef(c, "cannot read a backup file from a terminal; redirect the input or name a file")
 	}

@@ -190,7 +190,8 @@ func finishRestore(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 func restoreFiles(
 	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, original string,
 ) error {
-	paths, to := flags.Paths(c, "path"), c.String("to")
+	paths := flags.Paths(c, "path")
+	to := c.String("to")
 	for _, p := range paths {
 		if !path.IsAbs(p) || p != path.Clean(p) {
 			return command.Usagef(c, "--path: %q is not an absolute path in the container, such as /etc/hosts", p)

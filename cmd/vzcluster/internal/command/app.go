@@ -64,7 +64,10 @@ the arguments. To try vzcluster on one machine, run 'vzcluster demo'. For the Op
 		OnUsageError:              OnUsageError,
 		Before:                    checkFormat,
 	}
-	walk(app.Commands, func(c *cli.Command) { c.OnUsageError, c.HideHelp = OnUsageError, true })
+	walk(app.Commands, func(c *cli.Command) {
+		c.OnUsageError = OnUsageError
+		c.HideHelp = true
+	})
 	return app
 }
 

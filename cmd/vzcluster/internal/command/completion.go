@@ -146,13 +146,15 @@ func expectValue(from cli.Flag) expectation {
 
 // expectArgument derives the next argument from the command's synopsis.
 func (p *permuter) expectArgument(last string) expectation {
-	usage, n := strings.Fields(p.command.ArgsUsage), len(p.args)
+	usage := strings.Fields(p.command.ArgsUsage)
+	n := len(p.args)
 	if n >= len(usage) {
 		if n = len(usage) - 1; n < 0 || !strings.Contains(usage[n], "...") {
 			return expectation{}
 		}
 	}
-	placeholder, topic := strings.Trim(usage[n], "[]."), p.words[0]
+	placeholder := strings.Trim(usage[n], "[].")
+	topic := p.words[0]
 	creates := slices.Contains([]string{"create", "import", "build"}, p.command.Name)
 	switch {
 	case topic == "backup" && placeholder == "NAME" && p.command.Name == "rm":

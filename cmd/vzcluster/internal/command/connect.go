@@ -38,7 +38,8 @@ func WithHostClient(least, most int, do Action) cli.ActionFunc {
 		if err := CheckArgs(c, least, most); err != nil {
 			return err
 		}
-		name, endpoint := c.String("context"), c.String("H")
+		name := c.String("context")
+		endpoint := c.String("H")
 		remote := name != contexts.Local && (name != "" || strings.HasPrefix(endpoint, "https://"))
 		if name == "" && endpoint == "" {
 			if _, err := os.Stat(strings.TrimPrefix(contexts.Socket, "unix://")); os.IsNotExist(err) {

@@ -122,7 +122,8 @@ func (p *permuter) next() error {
 			p.flags = append(p.flags, "--command="+p.pop())
 		}
 	case word == "--":
-		p.args, p.rest = append(p.args, p.rest...), nil
+		p.args = append(p.args, p.rest...)
+		p.rest = nil
 	case len(word) > 1 && word[0] == '-' && !strings.ContainsAny(word[1:2], "0123456789"): // -1G is an argument
 		return p.flag(word)
 	case len(p.commands) > 0 && word == "help":
@@ -139,9 +140,11 @@ func (p *permuter) next() error {
 			if len(p.rest) > 0 && p.rest[0] == "--" {
 				p.pop()
 			}
-			p.args, p.rest = append(p.args, p.rest...), nil
+			p.args = append(p.args, p.rest...)
+			p.rest = nil
 		case after > 0 && len(p.args) > after: // the other program has begun, so a later "--" is its own
-			p.args, p.rest = append(p.args, p.rest...), nil
+			p.args = append(p.args, p.rest...)
+			p.rest = nil
 		}
 	}
 	return nil
@@ -182,7 +185,8 @@ func (p *permuter) enter(word string) error {
 	p.path += " " + p.command.Name
 	p.words = append(p.words, p.command.Name)
 	if p.command.SkipFlagParsing {
-		p.args, p.rest = p.rest, nil
+		p.args = p.rest
+		p.rest = nil
 	}
 	return nil
 }

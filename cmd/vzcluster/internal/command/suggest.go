@@ -34,7 +34,8 @@ func Suggest(word string, names []string) string {
 		switch {
 		case d > limit || len(word) < 2 || !startsAlike(word, name):
 		case d < limit:
-			limit, nearest = d, []string{name}
+			limit = d
+			nearest = []string{name}
 		default:
 			nearest = append(nearest, name)
 		}

@@ -24,13 +24,15 @@ func (p *permuter) translate(typed string) (bool, error) {
 	}
 	more := n - len(p.words) - 1
 	if more > 0 && typed == "describe" && len(p.rest) == more { // a container may be named like a kind, such as node
-		w, more = word{means: "show"}, 0
+		w = word{means: "show"}
+		more = 0
 	}
 	if w.advice != "" {
 		phrase := strings.Join(slices.Concat(p.words, []string{typed}, p.rest[:more]), " ")
 		return true, api.Errorf(api.CodeUsage, w.advice, "there is no command %q", phrase)
 	}
-	p.typed, p.rest = typed, p.rest[more:]
+	p.typed = typed
+	p.rest = p.rest[more:]
 	for _, name := range strings.Fields(w.means)[len(p.words):] {
 		if strings.HasPrefix(name, "-") {
 			p.rest = append([]string{name}, p.rest...)
@@ -61,7 +63,8 @@ func (p *permuter) translateArgs() error {
 	host, isHost := cutKind(first, "node|nodes")
 	switch {
 	case isHost && isOneOf("describe|inspect", p.typed) && slices.Equal(p.words, []string{"show"}):
-		p.words, p.args[0] = []string{"host", "show"}, host
+		p.words = []string{"host", "show"}
+		p.args[0] = host
 	case isHost && p.typed == "get" && slices.Equal(p.words, []string{"ls"}):
 		p.words = []string{"host", "list"}
 		for i := range p.args {
@@ -76,7 +79,8 @@ func (p *permuter) translateArgs() error {
 	case p.typed == "info" && len(p.args) == 0:
 		p.words = []string{"status"}
 	case p.typed == "launch" && len(p.args) == 2 && !p.has("template"):
-		p.flags, p.args = append(p.flags, "--template="+p.args[0]), p.args[1:]
+		p.flags = append(p.flags, "--template="+p.args[0])
+		p.args = p.args[1:]
 	}
 	for _, m := range misuses() {
 		for _, name := range []string{p.typed, strings.Join(p.words, " ")} {
@@ -158,7 +162,8 @@ func (p *permuter) takeForeign(f foreignFlag, typed, value string, hasValue bool
 	if isFixed && hasValue {
 		return p.usagef("flag %s takes no value", typed)
 	} else if isFixed {
-		value, hasValue = fixed, true
+		value = fixed
+		hasValue = true
 	}
 	own, global := p.find(name)
 	return p.take(own, global, typed, value, hasValue)

@@ -168,7 +168,8 @@ func findWord(line []string, least int) (found word, n int) {
 		patterns := strings.Fields(w.typed)
 		if len(patterns) >= max(least, n+1) && len(patterns) <= len(line) &&
 			slices.EqualFunc(patterns, line[:len(patterns)], isOneOf) {
-			found, n = w, len(patterns)
+			found = w
+			n = len(patterns)
 		}
 	}
 	return found, n

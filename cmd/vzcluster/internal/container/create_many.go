@@ -28,7 +28,8 @@ func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
-	on, waiting := map[string]bool{}, 0
+	on := map[string]bool{}
+	waiting := 0
 	for _, m := range made {
 		if m.Host == "" {
 			waiting++

@@ -69,7 +69,9 @@ func list(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client
 
 // fetchListed returns the containers that ls selects. For the plain list it fetches only summaries, which is faster.
 func fetchListed(ctx context.Context, c *cli.Context, cl *client.Client) ([]api.Container, error) {
-	names, labels, host := c.Args().Slice(), c.StringSlice("selector"), c.String("on")
+	names := c.Args().Slice()
+	labels := c.StringSlice("selector")
+	host := c.String("on")
 	if len(names) == 0 && !slices.ContainsFunc([]string{"selector", "on", "sort", "columns"}, c.IsSet) &&
 		slices.Contains([]string{"table", "name"}, c.String("output")) {
 		summaries, err := cl.List(ctx)

@@ -101,7 +101,8 @@ func runMigration(
 	}
 	if err == nil && op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
 		e.Progressf("live migration of %s failed; restarting it on %s instead: %s", ct, op.To, op.Error)
-		r.Mode, r.To = cluster.ModeNearLive, op.To
+		r.Mode = cluster.ModeNearLive
+		r.To = op.To
 		return runMigration(ctx, e, c, cl, ct, r)
 	}
 	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.LeaderChoosesMode() || r.MaxDowntimeMS == 0 {
@@ -111,7 +112,8 @@ func runMigration(
 		return op, nil
 	}
 	e.Progressf("%s; retrying with post-copy", op.Error)
-	r.Mode, r.To = cluster.ModePostCopy, op.To
+	r.Mode = cluster.ModePostCopy
+	r.To = op.To
 	return runMigration(ctx, e, c, cl, ct, r)
 }
 

@@ -109,7 +109,8 @@ func importScripts(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	dir, n := c.Args().Get(1), 0
+	dir := c.Args().Get(1)
+	n := 0
 	if dir == "" {
 		dir = "/etc/vz/conf"
 	}

@@ -143,7 +143,8 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err != nil {
 		return err
 	}
-	name, snapshot := c.Args().First(), c.Args().Get(1)
+	name := c.Args().First()
+	snapshot := c.Args().Get(1)
 	r := api.SwitchRequest{
 		TaskRequest: task, DiscardMemory: c.Bool("discard-memory"), SkipVolumes: c.StringSlice("skip-volume"),
 	}

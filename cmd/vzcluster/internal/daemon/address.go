@@ -19,7 +19,8 @@ const addressInterval = 5 * time.Second
 // detectAdvertise is like DetectAdvertise, but prefers the bridge and uplink that init or join chose.
 func detectAdvertise(cfg config.Config) string {
 	at, _ := agent.Connection(cfg)
-	cfg.Network.Bridge, cfg.Network.Uplink = at.Bridge, at.Uplink
+	cfg.Network.Bridge = at.Bridge
+	cfg.Network.Uplink = at.Uplink
 	return cfg.DetectAdvertise()
 }
 

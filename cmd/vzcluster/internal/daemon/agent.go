@@ -111,7 +111,8 @@ func agentConfig(c *cli.Context) (config.Config, error) {
 func loadConfig(file string, required bool) (config.Config, error) {
 	cfg, err := config.Load(file)
 	if errors.Is(err, fs.ErrNotExist) && !required {
-		cfg, err = config.Default(), nil
+		cfg = config.Default()
+		err = nil
 	}
 	if err == nil && cfg.Capacity.Disk == 0 {
 		disk, _ := storage.Capacity(cfg.ContainersDir()) // the agent and doctor report errors
@@ -168,8 +169,12 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		}
 		deps.CoverDevices = devices.Cover
 	}
-	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
-	deps.Addresses, deps.MACs, deps.RecentLog = network.HostAddresses, network.HostMACs, recentLog(&tail)
+	deps.Log = log
+	deps.Version = command.Version().Version
+	deps.Doctor = hostDoctor(cfg, file, false)
+	deps.Addresses = network.HostAddresses
+	deps.MACs = network.HostMACs
+	deps.RecentLog = recentLog(&tail)
 	a, err := agent.New(cfg, deps)
 	if err != nil {
 		return err
@@ -260,9 +265,11 @@ func hostDeps(
 		CPU:         class,
 	}
 	deps := agent.Deps{Connector: nics, Images: images, CPUClass: class.Name(), WireGuard: nics.WireGuard()}
-	deps.Resolver, fillers.network = resolver(cfg, fillers.sockets, log), nics
+	deps.Resolver = resolver(cfg, fillers.sockets, log)
+	fillers.network = nics
 	var hook migrate.Hook
-	tracer, copies := newTracer(log), runtime.Layers(layers)
+	tracer := newTracer(log)
+	copies := runtime.Layers(layers)
 	if injector != nil {
 		c.Roots, c.Network = injector.Roots(c.Roots), injector.Network(c.Network)
 		c.Cgroups, c.OCI = injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)

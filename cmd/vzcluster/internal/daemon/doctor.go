@@ -108,7 +108,9 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 	return func(ctx context.Context) []api.Finding {
 		c := c
 		at, lan := agent.Connection(cfg)
-		c.Bridge, c.Uplink, c.NoLAN = at.Bridge, at.Uplink, !lan
+		c.Bridge = at.Bridge
+		c.Uplink = at.Uplink
+		c.NoLAN = !lan
 		found := []api.Finding{}
 		evaluate := doctor.Evaluate
 		if witness || agent.IsWitness(cfg) {
@@ -124,7 +126,9 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 // doctorView prints one line per finding, followed by the impact and fix of each problem.
 func doctorView(found []api.Finding) view.View {
 	v := view.View{}
-	width, missing, warnings := 0, 0, 0
+	width := 0
+	missing := 0
+	warnings := 0
 	for _, f := range found {
 		width = max(width, len(f.Name))
 	}

@@ -44,7 +44,9 @@ what the flags add. 'setup remove' undoes the changes.`,
 			}
 			cmd := exec.CommandContext(c.Context, "sh", args...)
 			cmd.Env = append(cmd.Environ(), "VZCLUSTER_SYSCTLS="+packaging.Sysctls)
-			cmd.Stdin, cmd.Stdout, cmd.Stderr = e.Stdin, e.Stdout, e.Stderr
+			cmd.Stdin = e.Stdin
+			cmd.Stdout = e.Stdout
+			cmd.Stderr = e.Stderr
 			err := cmd.Run()
 			if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 				return command.ExitCode(max(exit.ExitCode(), 1)) // the script has printed the error

@@ -80,7 +80,8 @@ func (d *demo) migrateCounter(ctx context.Context, to string) error {
 		return err
 	}
 	m := newMigrationResult(ct, *op.Result)
-	m.ClientGap, m.Counted = max(after.GapMS, back.GapMS), after.Acked-before.Acked
+	m.ClientGap = max(after.GapMS, back.GapMS)
+	m.Counted = after.Acked - before.Acked
 	d.result.Migrations = append(d.result.Migrations, m)
 	d.log.line("%s", m)
 	d.log.line("the client waited at most %s for a reply; the counter is at %d, with %d increments during the "+

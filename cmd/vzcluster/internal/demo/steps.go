@@ -141,7 +141,9 @@ func createRequest(name string) api.CreateRequest {
 }
 
 func (d *demo) createAll(ctx context.Context) error {
-	start, names, hosts := time.Now(), containerNames(), d.lab.Hosts()
+	start := time.Now()
+	names := containerNames()
+	hosts := d.lab.Hosts()
 	d.containers = make([]api.Container, len(names))
 	times := make([]time.Duration, len(names))
 	var g errgroup.Group

@@ -16,9 +16,13 @@ import (
 // For returns the flags of settings. If create is set, they have the help and the defaults for a new container.
 func For(create bool, settings ...*setting.Setting) (flags []cli.Flag) {
 	for _, s := range settings {
-		name, aliases, help, value := s.Flag(), s.Flags[min(1, len(s.Flags)):], s.Help, ""
+		name := s.Flag()
+		aliases := s.Flags[min(1, len(s.Flags)):]
+		help := s.Help
+		value := ""
 		if create {
-			help, value = cmp.Or(s.NewHelp, help), s.Default
+			help = cmp.Or(s.NewHelp, help)
+			value = s.Default
 		}
 		switch zero := s.Get(&cluster.Spec{}); {
 		case s.Kind.List:
@@ -43,7 +47,8 @@ func Set() []cli.Flag {
 func Patch(c *cli.Context, settings ...*setting.Setting) (setting.Patch, error) {
 	p := setting.Patch{}
 	for _, s := range settings {
-		words, isSet := []string{c.String(s.Flag())}, c.IsSet(s.Flag())
+		words := []string{c.String(s.Flag())}
+		isSet := c.IsSet(s.Flag())
 		if s.Kind.List {
 			words = c.StringSlice(s.Flag())
 		}
@@ -52,7 +57,8 @@ func Patch(c *cli.Context, settings ...*setting.Setting) (setting.Patch, error) 
 			if err != nil {
 				return nil, err
 			}
-			words, isSet = append(fromFiles, words...), true
+			words = append(fromFiles, words...)
+			isSet = true
 		}
 		if isSet {
 			if err := Parse(p, s, words); err != nil {

@@ -136,7 +136,8 @@ func (c *Command) sections() []section {
 		}
 		i := slices.IndexFunc(all, func(s section) bool { return s.title == title })
 		if i < 0 {
-			i, all = len(all), append(all, section{title: title})
+			i = len(all)
+			all = append(all, section{title: title})
 		}
 		all[i].commands = append(all[i].commands, sub)
 	}
@@ -196,7 +197,8 @@ var continuation = regexp.MustCompile(` *\\\n\s*|\n {10,}`)
 func parseDescription(text string) (blocks []Block, examples []string) {
 	inExamples, open := false, false // open: the last block can take the next line
 	for line := range strings.SplitSeq(continuation.ReplaceAllString(text, " "), "\n") {
-		trimmed, indented := strings.TrimSpace(line), strings.HasPrefix(line, " ")
+		trimmed := strings.TrimSpace(line)
+		indented := strings.HasPrefix(line, " ")
 		switch {
 		case trimmed == "":
 			open = false
@@ -208,7 +210,8 @@ func parseDescription(text string) (blocks []Block, examples []string) {
 			if !open || indented != (blocks[len(blocks)-1].Lines != nil) {
 				blocks = append(blocks, Block{})
 			}
-			inExamples, open = false, true
+			inExamples = false
+			open = true
 			if last := &blocks[len(blocks)-1]; indented {
 				last.Lines = append(last.Lines, strings.TrimPrefix(line, "  "))
 			} else {

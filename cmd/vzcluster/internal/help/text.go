@@ -119,14 +119,16 @@ func wrap(first, rest, text string, width int) (lines []string) {
 		case columns(line)+1+columns(word) <= width:
 			line += " " + word
 		default:
-			lines, line = append(lines, line), rest+word
+			lines = append(lines, line)
+			line = rest + word
 		}
 		for columns(line) > width { // the word is longer than a line
 			head := string([]rune(line)[:width])
 			if cut := strings.LastIndexAny(head, "],/|"); cut > len(rest) {
 				head = head[:cut+1]
 			}
-			lines, line = append(lines, head), rest+line[len(head):]
+			lines = append(lines, head)
+			line = rest + line[len(head):]
 		}
 	}
 	return append(lines, strings.TrimRight(line, " "))
@@ -189,12 +191,14 @@ func breakCommands(commands []string, width int) (lines []string) {
 		}
 		pieces := shellPiece.FindAllString(command, -1)
 		if last := len(pieces) - 1; last > 0 && strings.HasPrefix(pieces[last], "#") {
-			lines, pieces = append(lines, pieces[last]), pieces[:last]
+			lines = append(lines, pieces[last])
+			pieces = pieces[:last]
 		}
 		line := pieces[0]
 		for _, piece := range pieces[1:] {
 			if columns(line+" "+piece+mark) > width {
-				lines, line = append(lines, line+mark), indent+indent+piece
+				lines = append(lines, line+mark)
+				line = indent + indent + piece
 			} else {
 				line += " " + piece
 			}

@@ -39,7 +39,8 @@ func (a aclNames) number(h *tar.Header, debian bool) (named bool) {
 				id = debianID(f[0], f[1])
 			}
 			if id == "" {
-				a.named[account], named = h.Name, true
+				a.named[account] = h.Name
+				named = true
 				return entry
 			}
 			return f[0] + ":" + id + ":" + f[2]

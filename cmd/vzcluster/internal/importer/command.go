@@ -136,7 +136,8 @@ func showPlan(e *command.Env, c *cli.Context, p *plan) error {
 	for _, note := range p.notes {
 		e.Progressf("%s", note)
 	}
-	r, l := p.request, p.request.Limits
+	r := p.request
+	l := p.request.Limits
 	return e.Show(c, map[string]any{"container": r, "notes": p.notes},
 		view.View{Names: []string{r.Name}, Fields: []string{
 			"name", r.Name, "hostname", r.Hostname, "ram", cluster.Bytes(l.RAM), "swap", cluster.Bytes(l.Swap), "cpus",

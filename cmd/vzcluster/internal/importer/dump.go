@@ -123,7 +123,8 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	}
 	for _, value := range tarfile.HeaderXattrs(h) {
 		if len(value) > 1024 { // it may need blocks and an inode of its own
-			size, d.entries = size+int64(len(value)+4095)&^4095, d.entries+1
+			size = size + int64(len(value)+4095)&^4095
+			d.entries = d.entries + 1
 		}
 	}
 	d.bytes += size

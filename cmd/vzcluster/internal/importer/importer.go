@@ -162,7 +162,8 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 			return ct, err
 		case p.oldID != 0 && strings.Contains(refusal.Message, "CTID"):
 			p.unmapped("CTID "+strconv.Itoa(p.oldID), "it is taken, or not yours to choose")
-			p.request.ID, p.oldID = 0, 0
+			p.request.ID = 0
+			p.oldID = 0
 		case strings.Contains(refusal.Message, strconv.Quote(p.request.Name)+" is taken"):
 			refusal.Message += " with --name"
 			return ct, refusal
@@ -192,7 +193,9 @@ func (p *plan) dropRefusedFeature(refusal string) bool {
 
 // dropRefusedSetting gives its default to the old setting that a refusal names, and reports whether there was one.
 func (p *plan) dropRefusedSetting(refusal string) bool {
-	r, l, usual := &p.request, &p.request.Limits, setting.Defaults().Limits
+	r := &p.request
+	l := &p.request.Limits
+	usual := setting.Defaults().Limits
 	for _, s := range []struct {
 		name, phrase string
 		reset        func() bool

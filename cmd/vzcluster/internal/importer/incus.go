@@ -131,7 +131,8 @@ func readIncus(index *incusIndex) *settings {
 }
 
 func (s *settings) setIncus(key, value string, cores *int64) error {
-	r, l := &s.request, &s.request.Limits
+	r := &s.request
+	l := &s.request.Limits
 	switch key {
 	case "limits.memory":
 		if strings.HasSuffix(value, "%") {

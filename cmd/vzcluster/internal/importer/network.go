@@ -84,9 +84,9 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 		}
 		if i > 0 {
 			addresses, about := n.request(w, false)
-			r.NICs, s.notes = append(r.NICs,
-				cluster.NIC{Name: n.name, Network: w.Name, MAC: mac, Addresses: addresses}),
-				append(s.notes, about...)
+			r.NICs = append(r.NICs,
+				cluster.NIC{Name: n.name, Network: w.Name, MAC: mac, Addresses: addresses})
+			s.notes = append(s.notes, about...)
 			continue
 		}
 		if !found || chosen != "" {
@@ -107,7 +107,8 @@ func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes 
 		}
 		var addresses []string
 		addresses, notes = n.request(w, exact)
-		r.MAC, r.Addresses = mac, addresses
+		r.MAC = mac
+		r.Addresses = addresses
 	}
 	return notes
 }

@@ -22,7 +22,8 @@ func readProxmox(text string) *settings {
 	l := &s.request.Limits
 	l.RAM = 512 << 20 // the default of Proxmox
 	var description []string
-	inSection, cores := false, int64(0)
+	inSection := false
+	cores := int64(0)
 	setting := regexp.MustCompile(`^([a-z0-9_.-]+)\s*[:=]\s*(.*)$`)
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -87,7 +88,8 @@ func (s *settings) eachProperty(of string, all map[string]string, set func(key, 
 }
 
 func (s *settings) setProxmox(key, value string) error {
-	r, l := &s.request, &s.request.Limits
+	r := &s.request
+	l := &s.request.Limits
 	words := strings.FieldsFunc(value, func(c rune) bool { return strings.ContainsRune(" ,;", c) })
 	switch strings.TrimRight(key, "0123456789") {
 	case "ostype", "digest", "lock", "parent": // they only describe the container
@@ -196,7 +198,8 @@ func (s *settings) setProxmoxMount(all map[string]string) error {
 }
 
 func (s *settings) addProxmoxNIC(name string, all map[string]string) {
-	n, l := nic{dynamic: true}, &s.request.Limits
+	n := nic{dynamic: true}
+	l := &s.request.Limits
 	s.eachProperty(name, all, func(key, value string) error {
 		switch key {
 		case "type":

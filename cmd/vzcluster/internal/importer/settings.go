@@ -150,7 +150,8 @@ func scaled[T ~int64 | ~int](text string, unit float64, to *T) error {
 // disk that is too small for the files.
 func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string) bool) {
 	const gib, perInode = 1 << 30, 8 << 10
-	l, usual := &s.request.Limits, setting.Defaults().Limits
+	l := &s.request.Limits
+	usual := setting.Defaults().Limits
 	need := max(d.bytes+d.bytes/8+(64<<20), d.entries*perInode*9/8)
 	ample := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
 	if mayGrow && l.Disk > 0 && l.Disk < need && !chosen("disk") {

@@ -184,7 +184,8 @@ func list(e *command.Env, c *cli.Context) error {
 		Name  string   `json:"name"`
 		Hosts []string `json:"hosts"`
 	}
-	all, v := []entry{}, view.View{Header: []string{"NAME", "HOSTS"}}
+	all := []entry{}
+	v := view.View{Header: []string{"NAME", "HOSTS"}}
 	for _, name := range lab.List(lab.DefaultDir) {
 		l, err := lab.Open(name)
 		if err != nil {
@@ -227,9 +228,12 @@ func status(_ context.Context, e *command.Env, c *cli.Context, l *lab.Lab) error
 	}
 	v := view.View{Header: []string{"MACHINE", "ADDRESS", "POWER", "AGENT", "LAN", "DASHBOARD", "INIT"}, WideColumns: 1}
 	for _, m := range all {
-		power, agent, lan := "off", "-", "-"
+		power := "off"
+		agent := "-"
+		lan := "-"
 		if m.On {
-			power, lan = "on", "connected"
+			power = "on"
+			lan = "connected"
 			if m.Name != lab.Outside {
 				agent = "down"
 			}

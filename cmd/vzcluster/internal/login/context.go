@@ -63,7 +63,8 @@ func logout(e *command.Env, c *cli.Context) error {
 	var old contexts.Context
 	err := e.Contexts().Update(func(f *contexts.File) error {
 		name, stored, err := named(c, *f)
-		old, f.Contexts[name] = stored, contexts.Context{URL: stored.URL, CA: stored.CA, Device: stored.Device}
+		old = stored
+		f.Contexts[name] = contexts.Context{URL: stored.URL, CA: stored.CA, Device: stored.Device}
 		return err
 	})
 	if err != nil {
@@ -165,7 +166,8 @@ func list(e *command.Env, c *cli.Context) error {
 		if x.Current {
 			current = "*"
 		}
-		v.Names, v.Rows = append(v.Names, x.Name), append(v.Rows,
+		v.Names = append(v.Names, x.Name)
+		v.Rows = append(v.Rows,
 			[]string{x.Name, current, x.URL, x.User, x.CAFingerprint})
 	}
 	warnOverridden(e)

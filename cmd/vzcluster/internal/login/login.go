@@ -73,7 +73,9 @@ func login(e *command.Env, c *cli.Context) error {
 	}
 	next := contexts.Context{URL: url, CA: string(ca)}
 	if old := f.Contexts[name]; old.URL == url {
-		next.Token, next.Session, next.Device = old.Token, old.Session, old.Device
+		next.Token = old.Token
+		next.Session = old.Session
+		next.Device = old.Device
 	}
 	if c.IsSet("user") || c.Bool("oidc") {
 		err = openSession(e, c, &next)
@@ -87,7 +89,8 @@ func login(e *command.Env, c *cli.Context) error {
 		return err
 	}
 	err = store.Update(func(f *contexts.File) error {
-		f.Current, f.Contexts[name] = name, next
+		f.Current = name
+		f.Contexts[name] = next
 		return nil
 	})
 	if err != nil {
@@ -107,7 +110,8 @@ func readToken(e *command.Env, c *cli.Context, next *contexts.Context) (err erro
 		}
 	}
 	if token != "" {
-		next.Token, next.Session = token, false
+		next.Token = token
+		next.Session = false
 	} else if next.Token == "" {
 		return command.Usagef(c,
 			"missing API token; pass it on standard input or with --token, or log in with --user or --oidc")
@@ -128,7 +132,9 @@ func openSession(e *command.Env, c *cli.Context, next *contexts.Context) error {
 	} else {
 		session, err = withPassword(c.Context, e, cl, c.String("user"), next.Device)
 	}
-	next.Token, next.Session, next.Device = session.Token, true, session.Device
+	next.Token = session.Token
+	next.Session = true
+	next.Device = session.Device
 	return err
 }
 

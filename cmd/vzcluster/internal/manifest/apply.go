@@ -146,7 +146,8 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		if err != nil {
 			return nil, command.Usagef(c, "%s: %v", d.name, err)
 		}
-		out, needed = append(out, some...), append(needed, d.newReferences(old)...)
+		out = append(out, some...)
+		needed = append(needed, d.newReferences(old)...)
 	}
 	return out, checkReferences(ctx, cl, needed)
 }
@@ -232,7 +233,8 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 		if slices.Equal(has[key], wanted[key]) {
 			continue
 		}
-		was, want := strings.Join(has[key], ", "), strings.Join(wanted[key], ", ")
+		was := strings.Join(has[key], ", ")
+		want := strings.Join(wanted[key], ", ")
 		switch key {
 		case "template":
 			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'",

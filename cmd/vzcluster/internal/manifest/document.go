@@ -31,7 +31,8 @@ type document struct {
 }
 
 func readDocuments(e *command.Env, c *cli.Context) ([]document, error) {
-	file, in := c.String("file"), e.Stdin
+	file := c.String("file")
+	in := e.Stdin
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {

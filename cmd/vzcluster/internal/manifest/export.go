@@ -36,7 +36,8 @@ Example:
 				if err != nil {
 					return err
 				}
-				v, all := view.View{}, []json.RawMessage{}
+				v := view.View{}
+				all := []json.RawMessage{}
 				var documents []string
 				projects := map[string]api.Project{}
 				for _, name := range names {
@@ -61,7 +62,9 @@ Example:
 					if err != nil {
 						return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
 					}
-					documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, name)
+					documents = append(documents, string(text))
+					all = append(all, same)
+					v.Names = append(v.Names, name)
 				}
 				if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
 					return e.PrintVerbatim(v.Text)
@@ -83,7 +86,8 @@ func exportDocument(ct api.Container, p api.Project) yaml.MapSlice {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})
 	}
-	fresh, has := view.Settings(setting.Defaults()), view.Settings(ct.Spec)
+	fresh := view.Settings(setting.Defaults())
+	has := view.Settings(ct.Spec)
 	fresh["hostname"], fresh["ip"] = []string{ct.Name}, []string{"auto"}
 	for _, key := range slices.Sorted(maps.Keys(has)) {
 		limit := setting.Find(key).Key

@@ -87,7 +87,9 @@ func eventsView(events []api.Event) view.View {
 	}
 	for _, ev := range slices.SortedStableFunc(slices.Values(events),
 		func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
-		id, container, user := strconv.FormatUint(ev.ID, 10), "-", cmp.Or(ev.User, "-")
+		id := strconv.FormatUint(ev.ID, 10)
+		container := "-"
+		user := cmp.Or(ev.User, "-")
 		if ev.Container != 0 {
 			container = fmt.Sprintf("%s (%d)", ev.Name, ev.Container)
 		}

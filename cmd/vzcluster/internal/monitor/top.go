@@ -48,7 +48,8 @@ Example:
 				if err != nil {
 					return err
 				}
-				began, live := time.Now(), command.HumanOutput(c) && e.IsTerminal(e.Stdout) && !c.Bool("once")
+				began := time.Now()
+				live := command.HumanOutput(c) && e.IsTerminal(e.Stdout) && !c.Bool("once")
 				if !command.HumanOutput(c) {
 					return e.Show(c, before, topView(before, nil, 0))
 				}
@@ -67,7 +68,8 @@ Example:
 					if err := e.Show(c, now, topView(now, before, at.Sub(began))); err != nil || !live {
 						return err
 					}
-					before, began = now, at
+					before = now
+					began = at
 				}
 			}),
 	}

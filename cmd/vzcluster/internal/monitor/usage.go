@@ -107,10 +107,12 @@ func projectLabel(name string, deleted bool) string {
 
 // writeCSV writes a header and one line for each record. The columns are the month and the JSON fields of T.
 func writeCSV[T any](w io.Writer, month string, records []T) error {
-	lines, fields := [][]string{{"month"}}, [][]int{}
+	lines := [][]string{{"month"}}
+	fields := [][]int{}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[T]()) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" {
-			lines[0], fields = append(lines[0], name), append(fields, f.Index)
+			lines[0] = append(lines[0], name)
+			fields = append(fields, f.Index)
 		}
 	}
 	for _, r := range records {

@@ -208,7 +208,8 @@ func networkView(ns []api.Network) view.View {
 	for _, n := range ns {
 		var pools, ranges, gateways []string
 		for _, p := range n.Pools {
-			pools, ranges = append(pools, p.Prefix), append(ranges, p.First+"-"+p.Last)
+			pools = append(pools, p.Prefix)
+			ranges = append(ranges, p.First+"-"+p.Last)
 			if p.Gateway != "" {
 				gateways = append(gateways, p.Gateway)
 			}

@@ -102,7 +102,8 @@ func request(ctx context.Context, e *command.Env, c *cli.Context) (r api.Notific
 		Server: c.String("smtp"), TLS: cluster.MailTLS(c.String("tls")), From: c.String("from"),
 		To: c.StringSlice("to"), User: c.String("smtp-user"),
 	}
-	webhook, headers := cluster.WebhookSettings{Headers: map[string]string{}}, ""
+	webhook := cluster.WebhookSettings{Headers: map[string]string{}}
+	headers := ""
 	switch {
 	case c.IsSet("smtp") && c.IsSet("from") && c.IsSet("to") && !anySet("url-file header-file body-file"):
 		r.Mail = &mail

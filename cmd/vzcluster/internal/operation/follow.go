@@ -150,7 +150,9 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 
 // FollowPlan waits for a plan and prints each change of a step, with its downtime, and each pause.
 func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation) (api.Operation, error) {
-	seen, waiting, paused := map[int]string{}, "", false
+	seen := map[int]string{}
+	waiting := ""
+	paused := false
 	ask := func() (api.Operation, error) { return cl.Watch(ctx, op.ID, time.Second) }
 	return poll(ctx, e, op, ask, func(op api.Operation) {
 		for i, s := range op.Steps {

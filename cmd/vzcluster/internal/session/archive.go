@@ -37,7 +37,8 @@ func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) erro
 	w := fstree.Writer{Root: root, Mode: fstree.Merge, Personal: true}
 	return w.Unpack(archive, ".", name, func(h *tar.Header) error {
 		if !owners {
-			h.Uid, h.Gid = -1, -1
+			h.Uid = -1
+			h.Gid = -1
 		}
 		return nil
 	})

@@ -36,7 +36,8 @@ Example:
 		}},
 		Action: command.WithClient(2,
 			2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				from, to := c.Args().Get(0), c.Args().Get(1)
+				from := c.Args().Get(0)
+				to := c.Args().Get(1)
 				ct, path, out := splitContainerPath(from)
 				ct2, path2, in := splitContainerPath(to)
 				switch {
@@ -98,12 +99,14 @@ func copyOut(e *command.Env, c *cli.Context, download Download, to string) error
 			return err
 		})
 	}
-	dir, name := to, ""
+	dir := to
+	name := ""
 	if st, err := os.Stat(to); err != nil || !st.IsDir() {
 		if strings.HasSuffix(to, "/") {
 			return command.Usagef(c, "directory %s does not exist", to)
 		}
-		dir, name = filepath.Dir(to), filepath.Base(to)
+		dir = filepath.Dir(to)
+		name = filepath.Base(to)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {

@@ -77,7 +77,8 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	if selects || strings.Contains(ct, ",") {
 		names := strings.Split(ct, ",")
 		if selects {
-			names, x.Args = nil, c.Args().Slice()
+			names = nil
+			x.Args = c.Args().Slice()
 		}
 		names, err := command.Select(ctx, c, cl, names)
 		if err != nil {
@@ -96,7 +97,8 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 				"%s would exit at once, because a command in %d containers gets no input", x.Args[0], len(names))
 		}
 	}
-	keyboard, screen := e.IsTerminal(e.Stdin) && inForeground(e.Stdin), e.IsTerminal(e.Stdout)
+	keyboard := e.IsTerminal(e.Stdin) && inForeground(e.Stdin)
+	screen := e.IsTerminal(e.Stdout)
 	if !c.IsSet("tty") {
 		x.TTY = keyboard && screen && !c.Bool("no-tty")
 	}
@@ -136,13 +138,16 @@ func Run(ctx context.Context, e *command.Env, cl *client.Client, ct string, x ap
 				return 0, api.Errorf(api.CodeFailed, "", "failed to switch the terminal to raw mode: %v", err)
 			}
 			defer t.close()
-			x.Rows, x.Cols, s.Resize = t.size.Rows, t.size.Cols, t.resized
+			x.Rows = t.size.Rows
+			x.Cols = t.size.Cols
+			s.Resize = t.resized
 		}
 	}
 	if !x.TTY { // with a TTY, control keys generate the signals
 		passed, signals, stop := forwardSignals(ctx)
 		defer stop()
-		ctx, s.Signals = passed, signals
+		ctx = passed
+		s.Signals = signals
 	}
 	return cl.Exec(ctx, ct, x, s)
 }
@@ -153,7 +158,8 @@ const maxInterrupts = 3
 // forwardSignals delivers signals to the returned channel instead of terminating this process.
 func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
-	in, out := make(chan os.Signal, 8), make(chan os.Signal, 8)
+	in := make(chan os.Signal, 8)
+	out := make(chan os.Signal, 8)
 	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1,
 		syscall.SIGUSR2)
 	go func() {

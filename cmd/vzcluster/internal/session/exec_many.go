@@ -27,8 +27,8 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 	var writing sync.Mutex
 	for i, name := range names {
 		all.Go(func() error {
-			out, errs := &prefixWriter{w: e.Stdout, name: name, mu: &writing},
-				&prefixWriter{w: e.Stderr, name: name, mu: &writing}
+			out := &prefixWriter{w: e.Stdout, name: name, mu: &writing}
+			errs := &prefixWriter{w: e.Stderr, name: name, mu: &writing}
 			code, err := cl.Exec(ctx, name, x, client.Streams{Stdout: out, Stderr: errs})
 			out.flush()
 			errs.flush()
@@ -45,7 +45,8 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	first, failed := 0, []string{}
+	first := 0
+	failed := []string{}
 	for i, code := range codes {
 		if code == 0 {
 			continue

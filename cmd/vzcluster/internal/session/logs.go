@@ -61,7 +61,8 @@ func (l *priorityFilter) Write(p []byte) (int, error) {
 			l.pending = append(l.pending, b)
 			switch {
 			case isPriority(l.pending):
-				l.pending, l.lineStart = nil, false
+				l.pending = nil
+				l.lineStart = false
 				continue
 			case isPriorityPrefix(l.pending):
 				continue

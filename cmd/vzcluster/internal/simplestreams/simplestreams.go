@@ -125,7 +125,8 @@ func (p product) newest() (Image, bool) {
 		for _, kind := range []string{"root.tar.xz", "squashfs", "incus_combined.tar.gz", "lxd_combined.tar.gz"} {
 			for _, f := range p.Versions[version].Items {
 				if f.Type == kind && f.Holds != "virtual-machine" {
-					image.Version, image.Root = version, f
+					image.Version = version
+					image.Root = f
 					return image, true
 				}
 			}

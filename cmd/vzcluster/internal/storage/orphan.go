@@ -170,9 +170,11 @@ func orphanView(all []api.Orphan) view.View {
 		WideColumns: 4, Optional: []string{"NAME", "REASON"},
 	}
 	for _, o := range all {
-		kind, ctid := "container", strconv.Itoa(o.Record.Container)
+		kind := "container"
+		ctid := strconv.Itoa(o.Record.Container)
 		if o.IsVolume() {
-			kind, ctid = "volume", "-"
+			kind = "volume"
+			ctid = "-"
 		}
 		if o.Record.Incoming {
 			kind += " (may be incomplete)"

@@ -114,7 +114,8 @@ func removeTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 }
 
 func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	name, recipe := c.Args().First(), c.String("suite")
+	name := c.Args().First()
+	recipe := c.String("suite")
 	if recipe == "" {
 		recipe = name
 	}
@@ -159,7 +160,8 @@ func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 
 // uploadSigned verifies and uploads a private copy, so that the archive cannot change in between.
 func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
-	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
+	signature := cmp.Or(c.String("signature"), s.path+".asc")
+	keyring := c.String("keyring")
 	for _, file := range []string{s.path, signature, keyring} {
 		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
 			return command.Usagef(c,

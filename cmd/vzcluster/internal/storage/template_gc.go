@@ -64,12 +64,14 @@ func collectView(res api.CollectResult, dry, all bool) view.View {
 	}
 	var n, bytes int64
 	for _, t := range res.Copies {
-		what, name := word, t.Name
+		what := word
+		name := t.Name
 		if name == "" {
 			name = t.Digest
 		}
 		if t.Kept == "" {
-			n, bytes = n+1, bytes+t.Bytes
+			n = n + 1
+			bytes = bytes + t.Bytes
 			v.Names = append(v.Names, t.Host+"/"+name)
 		} else if what = "kept: " + t.Kept; !all {
 			continue

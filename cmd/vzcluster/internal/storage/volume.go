@@ -202,9 +202,11 @@ func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 func volumeView(vs []api.Volume, cs []api.Container) view.View {
 	v := view.View{Header: []string{"NAME", "SIZE", "DIRECTORY", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
-		dir, host := vol.Source, cmp.Or(vol.Host, "all")
+		dir := vol.Source
+		host := cmp.Or(vol.Host, "all")
 		if vol.Managed() {
-			dir, host = "migrates with its container", view.Dash(vol.Host)
+			dir = "migrates with its container"
+			host = view.Dash(vol.Host)
 		}
 		if vol.LostWith != "" {
 			host = "LOST with " + vol.LostWith

@@ -112,7 +112,8 @@ func BackupNotes(op api.Operation) []string {
 
 // BackupResult describes what an operation on backups has achieved. Its names are the new backups or containers.
 func BackupResult(op api.Operation) View {
-	job, r := op.Backup, op.Backup.Result
+	job := op.Backup
+	r := op.Backup.Result
 	say := func(names []string, format string, args ...any) View {
 		return View{Names: names, Prose: fmt.Sprintf(format, args...) + "\n"}
 	}

@@ -40,7 +40,9 @@ func haPairs(c *api.Container) []string {
 		return nil
 	}
 	h := c.HA
-	where, lag, failover := "none", "", ""
+	where := "none"
+	lag := ""
+	failover := ""
 	switch {
 	case h.Ready:
 		where = h.Standby + ", ready"

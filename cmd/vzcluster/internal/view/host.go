@@ -19,7 +19,8 @@ func Hosts(hs []api.Host) View {
 		}, WideColumns: 5, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "RAM"},
 	}
 	for _, h := range hs {
-		r, c := h.Reserved, h.Capacity
+		r := h.Reserved
+		c := h.Capacity
 		v.Names = append(v.Names, h.Name)
 		v.Rows = append(v.Rows, []string{
 			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers),
@@ -44,7 +45,8 @@ func Hosts(hs []api.Host) View {
 		v.Optional = append(v.Optional, "CPU CLASS")
 	}
 	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Version != hs[0].Version }) {
-		from, to := slices.Index(v.Header, "VERSION"), len(v.Header)-v.WideColumns
+		from := slices.Index(v.Header, "VERSION")
+		to := len(v.Header) - v.WideColumns
 		for _, row := range append(v.Rows, v.Header) { // moves the column into the narrow table
 			version := row[from]
 			copy(row[to+1:], row[to:from])
@@ -77,7 +79,8 @@ func hostsByClass(hs []api.Host) map[string][]string {
 // CPUClasses says which class a host has, and lists the hosts of all classes if there are several. It returns "" for
 // a witness.
 func CPUClasses(hs []api.Host, host string) string {
-	classes, text := hostsByClass(hs), ""
+	classes := hostsByClass(hs)
+	text := ""
 	for class, names := range classes {
 		if slices.Contains(names, host) {
 			text = host + " has CPU class " + class
@@ -108,7 +111,9 @@ func HostUsage(hs []api.Host) View {
 
 // Host describes one host.
 func Host(h api.Host) View {
-	r, c, health := h.Reserved, h.Capacity, "healthy"
+	r := h.Reserved
+	c := h.Capacity
+	health := "healthy"
 	if !h.Alive {
 		health = "down"
 	}

@@ -178,11 +178,13 @@ func wrap(text string, width int) (lines []string) {
 	line := ""
 	for _, word := range words(text) {
 		if strings.TrimSpace(line) != "" && length(strings.TrimRight(line+word, " ")) > width {
-			lines, line = append(lines, strings.TrimRight(line, " ")), ""
+			lines = append(lines, strings.TrimRight(line, " "))
+			line = ""
 		}
 		for line += word; length(strings.TrimRight(line, " ")) > width; {
 			letters := []rune(line)
-			lines, line = append(lines, string(letters[:width])), string(letters[width:])
+			lines = append(lines, string(letters[:width]))
+			line = string(letters[width:])
 		}
 	}
 	return append(lines, strings.TrimRight(line, " "))
@@ -193,7 +195,8 @@ func words(text string) (out []string) {
 	start := 0
 	for i := 1; i < len(text); i++ {
 		if (text[i-1] == ' ' || text[i-1] == ',') && text[i] != ' ' {
-			out, start = append(out, text[start:i]), i
+			out = append(out, text[start:i])
+			start = i
 		}
 	}
 	return append(out, text[start:])

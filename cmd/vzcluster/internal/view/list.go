@@ -104,7 +104,8 @@ func Containers(cs []api.Container) View {
 	usual := strings.Fields("id name host state address ram cpus template ports")
 	wide := strings.Fields("generation mac uidbase restarts features standby lag migratable detail")
 	v, _ := ContainerTable(cs, append(usual, wide...)) // the names are valid
-	v.WideColumns, v.Optional = len(wide), []string{"TEMPLATE", "CPUS", "RAM"}
+	v.WideColumns = len(wide)
+	v.Optional = []string{"TEMPLATE", "CPUS", "RAM"}
 	return v.WithProjects()
 }
 
@@ -151,14 +152,17 @@ func compareAddresses(a, b *api.Container) int {
 func compareNatural(a, b string) int {
 	digits := func(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
 	for a != "" && b != "" {
-		i, j := digits(a), digits(b)
+		i := digits(a)
+		j := digits(b)
 		if i == 0 || j == 0 {
-			i, j = 1, 1
+			i = 1
+			j = 1
 		}
 		if order := cmp.Or(cmp.Compare(i, j), strings.Compare(a[:i], b[:j])); order != 0 {
 			return order
 		}
-		a, b = a[i:], b[j:]
+		a = a[i:]
+		b = b[j:]
 	}
 	return cmp.Compare(len(a), len(b))
 }

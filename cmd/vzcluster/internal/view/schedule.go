@@ -38,7 +38,8 @@ func BackupSchedules(list []api.BackupSchedule, idle func(api.Schedule) bool) Vi
 		common = append(common, s.Schedule)
 	}
 	v := Schedules(common, idle)
-	v.Header, v.Optional = slices.Insert(v.Header, 1, "TARGET"), slices.Insert(v.Optional, 1, "TARGET")
+	v.Header = slices.Insert(v.Header, 1, "TARGET")
+	v.Optional = slices.Insert(v.Optional, 1, "TARGET")
 	for i, s := range list {
 		v.Rows[i] = slices.Insert(v.Rows[i], 1, s.Target)
 	}

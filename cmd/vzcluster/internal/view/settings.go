@@ -68,7 +68,9 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 		}
 	}
 	done = append(envChanges(before.Application, after.Application), done...)
-	was, is, text := settings(before), settings(after), ""
+	was := settings(before)
+	is := settings(after)
+	text := ""
 	if len(done) == 0 || !maps.Equal(was, is) {
 		text = Changes(subject, was, is, atNextStart...)
 	}

@@ -80,7 +80,10 @@ func Status(st api.Status) View {
 
 // headline summarizes the cluster in two lines.
 func headline(st api.Status) string {
-	states, down, unhealthy, selfUnhealthy := map[cluster.ContainerState]int{}, 0, 0, false
+	states := map[cluster.ContainerState]int{}
+	down := 0
+	unhealthy := 0
+	selfUnhealthy := false
 	for _, c := range st.Containers {
 		states[c.State]++
 	}
@@ -92,7 +95,8 @@ func headline(st api.Status) string {
 			selfUnhealthy = selfUnhealthy || h.Name == st.Host
 		}
 	}
-	leader, quorum := "leader "+st.Leader, "quorum"
+	leader := "leader " + st.Leader
+	quorum := "quorum"
 	if st.Leader == "" {
 		leader = "no leader"
 	}
@@ -150,7 +154,8 @@ func hostBars(hs []api.Host) View {
 				name, state, resource, bar(reserved, capacity), format(reserved) + "/" + format(capacity), overcommit,
 			}
 		}
-		r, c := h.Reserved, h.Capacity
+		r := h.Reserved
+		c := h.Capacity
 		v.Rows = append(v.Rows,
 			row(h.Name, hostState(h), "cpus", cluster.Cores, r.MilliCPU, c.MilliCPU, h.OfferedCPU),
 			row("", role(h), "ram", cluster.Bytes, r.RAM, c.RAM, h.OfferedRAM),

@@ -147,7 +147,8 @@ func submitPoll(r *remote, context uint64, p taskinfo.AIOPoll) error {
 	const commandPoll, flagResultFD = 5, 1
 	block := iocb{Data: p.Data, Opcode: commandPoll, FD: uint32(p.FD), Buffer: uint64(p.Events)}
 	if p.Notify {
-		block.Flags, block.ResultFD = flagResultFD, uint32(p.EventFD)
+		block.Flags = flagResultFD
+		block.ResultFD = uint32(p.EventFD)
 	}
 	var before iocb
 	if err := r.ReadAt(ptrace.Bytes(&before), uintptr(p.Block)); err != nil {

@@ -19,7 +19,9 @@ type Capture struct {
 
 // StartCapture starts reading the state of a container for the checkpoint in the directory images.
 func StartCapture(c Container, images string) *Capture {
-	seized, ready, done := make(chan struct{}), make(chan error, 1), make(chan error, 1)
+	seized := make(chan struct{})
+	ready := make(chan error, 1)
+	done := make(chan error, 1)
 	r := &reader{}
 	go func() {
 		err := r.begin(c)
@@ -153,7 +155,8 @@ func (r *reader) readProcess(t *task, p *process) error {
 	if err != nil {
 		return err
 	}
-	p.PID, p.CoredumpFilter = t.inner, uint32(filter)
+	p.PID = t.inner
+	p.CoredumpFilter = uint32(filter)
 	for i := range p.Threads {
 		th := &p.Threads[i]
 		if err := th.capture(r.state.CPUs); err != nil {

@@ -35,7 +35,8 @@ func Check(c Container) ([]Obstacle, error) {
 		again, failed := checkOnce(c)
 		switch {
 		case err != nil:
-			found, err = again, failed
+			found = again
+			err = failed
 		case failed == nil:
 			found = slices.DeleteFunc(found, func(o Obstacle) bool { return !slices.Contains(again, o) })
 		}

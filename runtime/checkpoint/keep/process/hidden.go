@@ -37,8 +37,11 @@ func (r *reader) readHidden(t *task, p *process) (err error) {
 	if len(threads) == 0 { // this host cannot read them
 		return nil
 	}
-	p.MDWE, p.LockFuture, p.Adjustments = threads[0].MDWE, threads[0].LockFuture, r.checker.adjustments[t]
-	keyrings, common := map[int]int{}, 0
+	p.MDWE = threads[0].MDWE
+	p.LockFuture = threads[0].LockFuture
+	p.Adjustments = r.checker.adjustments[t]
+	keyrings := map[int]int{}
+	common := 0
 	if first := r.checker.threads[r.init()]; len(first) > 0 {
 		common = first[0].SessionKeyring
 	}

@@ -37,7 +37,8 @@ func takeInventory(c Container) (*inventory, error) {
 			in.close()
 			return nil, fmt.Errorf("process %d: %w", pid, err)
 		}
-		in.tasks, in.byPID[pid] = append(in.tasks, t), t
+		in.tasks = append(in.tasks, t)
+		in.byPID[pid] = t
 		for _, d := range t.descriptors {
 			if d.isSocket() || d.isPipe() {
 				in.holders[d.link] = append(in.holders[d.link], holder{t, d.n})

@@ -35,7 +35,8 @@ func parseLock(words []string) (l lockLine, ok bool) {
 	if len(words) != 8 || words[1] == "->" {
 		return l, false
 	}
-	l.Kind, l.file = words[1], words[5]
+	l.Kind = words[1]
+	l.file = words[5]
 	l.Write = words[3] == "WRITE" && l.Kind != "LEASE" // the type of a lease changes while it is being broken
 	l.writeLease = words[3] == "WRITE" && l.Kind == "LEASE"
 	l.pid, _ = strconv.Atoi(words[4])
@@ -110,7 +111,8 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 
 // mappedFiles returns the path of each mapped file that is not on the given device, by major:minor:inode.
 func (t *task) mappedFiles(except uint64) map[string]string {
-	out, skipped := map[string]string{}, fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
+	out := map[string]string{}
+	skipped := fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
 	maps, _ := os.ReadFile(t.path("maps")) // it has exited
 	for line := range strings.Lines(string(maps)) {
 		head, path, named := strings.Cut(line, " /")

@@ -111,9 +111,11 @@ func (g group) filter(sources int) []byte {
 }
 
 func putAddress(storage []byte, a netip.Addr) {
-	family, offset := uint16(unix.AF_INET6), 8
+	family := uint16(unix.AF_INET6)
+	offset := 8
 	if a.Is4() {
-		family, offset = unix.AF_INET, 4
+		family = unix.AF_INET
+		offset = 4
 	}
 	binary.NativeEndian.PutUint16(storage, family)
 	copy(storage[offset:], a.AsSlice())

@@ -47,7 +47,8 @@ func restorePeers(in *inventory, rs *remotes, s *state) error {
 			if socket == nil {
 				return fmt.Errorf("process %d: descriptor %d is not a unix socket", p.PID, f.FD)
 			}
-			w.want[socket.inode], sockets = *f.Peer, append(sockets, socket)
+			w.want[socket.inode] = *f.Peer
+			sockets = append(sockets, socket)
 			socket.reset = f.Reset
 		}
 	}

@@ -114,7 +114,8 @@ func (rs *remotes) exited() (*remote, error) {
 			return nil, fmt.Errorf("failed to create a temporary process: %w", err)
 		}
 		parent.switched = true // they share the flag "dumpable"
-		rs.standIn, rs.pid = &remote{Thread: child, task: parent.task}, pid
+		rs.standIn = &remote{Thread: child, task: parent.task}
+		rs.pid = pid
 		return rs.standIn, nil
 	}
 }
@@ -172,7 +173,8 @@ func (r *remote) become(c credentials) error {
 	if err != nil {
 		return fmt.Errorf("failed to change the credentials of process %d: %w", r.task.inner, err)
 	}
-	r.current, r.switched = c, true
+	r.current = c
+	r.switched = true
 	return nil
 }
 

@@ -165,7 +165,8 @@ func (term terminal) refill(master, slave int) error {
 	if term.Suspended {
 		steps = append(steps, func() error { return unix.IoctlSetInt(slave, unix.TCXONC, unix.TCOOFF) })
 	} else if term.Stopped {
-		plain.Iflag, plain.Cc[unix.VSTOP] = unix.IXON, stopKey
+		plain.Iflag = unix.IXON
+		plain.Cc[unix.VSTOP] = stopKey
 		steps = append(steps, set(plain), func() error { return insert(slave, []byte{stopKey}) })
 	}
 	for _, step := range append(steps, set(*settings), func() error { return enqueue(master, term.Input.Waiting) }) {

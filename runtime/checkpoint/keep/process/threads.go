@@ -94,7 +94,8 @@ type cpuMap map[int]int
 // newCPUMap keeps the numbers if the container has all pinned CPUs here too. Otherwise the n-th CPU that it had becomes
 // the n-th that it has now, so threads that were pinned apart stay apart as far as there are enough CPUs.
 func newCPUMap(pinned, from, to []int) cpuMap {
-	m, same := cpuMap{}, subset(pinned, to)
+	m := cpuMap{}
+	same := subset(pinned, to)
 	for _, cpu := range pinned {
 		m[cpu] = cpu
 		if !same {

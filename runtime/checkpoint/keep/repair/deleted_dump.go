@@ -110,8 +110,11 @@ func (d *deletedDump) add(l procLink, byInode map[inodeID][]deletedFile) error {
 		if err := d.findContents(&f, l, s, known, linked, st.Ino); err != nil {
 			return err
 		}
-		i, known = len(known), append(known, f)
-		byInode[ext.inodeID], d.files, d.sources = known, append(d.files, f), append(d.sources, l.link)
+		i = len(known)
+		known = append(known, f)
+		byInode[ext.inodeID] = known
+		d.files = append(d.files, f)
+		d.sources = append(d.sources, l.link)
 	}
 	temp, ok := relativeTo(m.Root, path.Join(s.mount.Root, string(known[i].Temp)))
 	if !ok {

@@ -114,7 +114,8 @@ func (f deletedFile) String() string { return path.Join(f.Store, string(f.Path))
 func (r *Deleted) createAll() error {
 	records := make([]undoRecord, len(r.files))
 	for i, f := range r.files {
-		t, dir := r.stores[f.Store], [2]string{f.Store, path.Dir(string(f.Temp))}
+		t := r.stores[f.Store]
+		dir := [2]string{f.Store, path.Dir(string(f.Temp))}
 		if _, ok := r.dirTimes[dir]; !ok {
 			if st, err := t.lstat(dir[1]); err == nil {
 				r.dirTimes[dir] = st.Mtim
@@ -298,7 +299,8 @@ func (r *Deleted) undo() error {
 // that the restore has created, and empty directories that did not exist before. Without a record nothing was renamed
 // yet.
 func undoOne(t tree, f deletedFile, record *undoRecord) error {
-	temp, paths := string(f.Temp), f.touchedPaths()
+	temp := string(f.Temp)
+	paths := f.touchedPaths()
 	if record != nil {
 		if len(record.Before) != len(paths) {
 			return fmt.Errorf("the log %s belongs to another checkpoint", undoLog)

@@ -25,7 +25,8 @@ func separateExecutables(images string, files, remaps *entryImage) error {
 	var lastID uint64
 	pathOnly := map[uint64]imagefile.Message{}
 	for _, entry := range files.entries {
-		id, regular := entry.Varint(filesID), entry.Bytes(filesRegular)
+		id := entry.Varint(filesID)
+		regular := entry.Bytes(filesRegular)
 		lastID = max(lastID, id)
 		if regular.Varint(regularFlags)&unix.O_PATH != 0 &&
 			regular.Varint(regularMode)&unix.S_IFMT == unix.S_IFREG {

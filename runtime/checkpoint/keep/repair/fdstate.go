@@ -39,8 +39,8 @@ func saveFDState(pids []int, images string) error {
 	if len(all.Timers)+len(all.Triggers)+len(all.Streams) == 0 {
 		return nil
 	}
-	all.Timers, all.Triggers =
-		all.Timers[:min(len(all.Timers), maxFDStates)], all.Triggers[:min(len(all.Triggers), maxFDStates)]
+	all.Timers = all.Timers[:min(len(all.Timers), maxFDStates)]
+	all.Triggers = all.Triggers[:min(len(all.Triggers), maxFDStates)]
 	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
 	if err := imagefile.WriteJSON(filepath.Join(images, fdStateImage), all); err != nil {
 		return fmt.Errorf("failed to record the container's timers: %w", err)
@@ -51,9 +51,11 @@ func saveFDState(pids []int, images string) error {
 // add adds the descriptors of a process.
 func (o *fdState) add(pid int) {
 	fds, _ := runtime.Descriptors(pid)
-	process, journal := -1, isJournal(pid)
+	process := -1
+	journal := isJournal(pid)
 	for _, f := range fds {
-		fd, target := f.FD, f.Target
+		fd := f.FD
+		target := f.Target
 		if journal && strings.HasPrefix(target, "socket:") {
 			o.Streams = append(o.Streams, journalStream{proc.Status(pid).InnerPID(), fd, streamName(pid, fd)})
 		}

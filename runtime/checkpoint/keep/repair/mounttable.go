@@ -47,7 +47,8 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 			continue
 		}
 		if more, err := proc.Mounts(pid); err == nil { // otherwise the process has exited
-			own, seen[namespace] = append(own, more...), true
+			own = append(own, more...)
+			seen[namespace] = true
 		}
 	}
 	for _, m := range own {

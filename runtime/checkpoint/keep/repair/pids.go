@@ -16,10 +16,12 @@ import (
 // explicitly, so the kernel would otherwise start again at 1. CRIU cannot restore a socket pair, as Postfix uses, if a
 // process shares one end with a child that has a lower PID. Such a container could be migrated only once.
 func RestoreLastPID(pids []int) error {
-	last, of := 0, 0
+	last := 0
+	of := 0
 	for _, pid := range pids {
 		if n := proc.Status(pid).InnerPID(); n > last {
-			last, of = n, pid
+			last = n
+			of = pid
 		}
 	}
 	if last == 1 {

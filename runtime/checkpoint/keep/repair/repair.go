@@ -89,10 +89,14 @@ func readEntryImage(file string, magic imagefile.Magic) (*entryImage, error) {
 	return &entryImage{file: file, magic: magic, entries: entries}, nil
 }
 
-func (im *entryImage) set(i int, entry imagefile.Message) { im.entries[i], im.changed = entry, true }
+func (im *entryImage) set(i int, entry imagefile.Message) {
+	im.entries[i] = entry
+	im.changed = true
+}
 
 func (im *entryImage) add(entry imagefile.Message) {
-	im.entries, im.changed = append(im.entries, entry), true
+	im.entries = append(im.entries, entry)
+	im.changed = true
 }
 
 func (im *entryImage) write() error {

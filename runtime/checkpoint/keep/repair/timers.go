@@ -73,7 +73,8 @@ func (m absoluteTimer) set(process int) {
 	}
 	if late := time.Now().UnixNano() - m.Due; late >= 0 && m.Every > 0 { // count the missed periods
 		missed := late/m.Every + 1
-		m.Due, m.Ticks = m.Due+missed*m.Every, m.Ticks+uint64(missed)
+		m.Due = m.Due + missed*m.Every
+		m.Ticks = m.Ticks + uint64(missed)
 	}
 	t := unix.ItimerSpec{Value: unix.NsecToTimespec(max(m.Due, 1)), Interval: unix.NsecToTimespec(max(m.Every, 0))}
 	if unix.TimerfdSettime(fd, m.Flags|unix.TFD_TIMER_ABSTIME, &t, nil) == nil && m.Ticks > 0 {

@@ -24,7 +24,8 @@ const originalFilesImage = "vz-files.img"
 
 // FixTimers corrects the timers in the images before a restore. It is idempotent.
 func FixTimers(images string) error {
-	file, kept := filepath.Join(images, filesImage), filepath.Join(images, originalFilesImage)
+	file := filepath.Join(images, filesImage)
+	kept := filepath.Join(images, originalFilesImage)
 	from := kept
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		from = file

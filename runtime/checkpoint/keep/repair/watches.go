@@ -41,7 +41,8 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, watchers []scan.Queue) 
 	for _, q := range watchers {
 		for line := range strings.Lines(string(proc.FDInfo(q.PID, q.FD))) {
 			if w, ok := parseWatch(strings.Fields(line)); ok && !p.seen[w.inodeID] {
-				p.seen[w.inodeID], fresh = true, append(fresh, w)
+				p.seen[w.inodeID] = true
+				fresh = append(fresh, w)
 			}
 		}
 	}

@@ -35,8 +35,10 @@ func Inspect(fd int) (p Pending, err error) {
 	v := kernel.View()
 	at := v.Socket(fd)
 	o := v.Load("sock", at)
-	kind, protocol := o.Get("sock.sk_type"), o.Get("sock.sk_protocol")
-	reports, failure := int(o.Get("sock.sk_error_queue.qlen")), unix.Errno(o.Get("sock.sk_err"))
+	kind := o.Get("sock.sk_type")
+	protocol := o.Get("sock.sk_protocol")
+	reports := int(o.Get("sock.sk_error_queue.qlen"))
+	failure := unix.Errno(o.Get("sock.sk_err"))
 	switch {
 	case kind == unix.SOCK_STREAM && protocol == unix.IPPROTO_TCP:
 		switch tcpState := o.Get("sock_common.skc_state"); {
@@ -64,8 +66,8 @@ func Inspect(fd int) (p Pending, err error) {
 		}
 	}
 	if o.Get("sock.sk_zckey") != 0 {
-		p.Obstacle, p.Lasting =
-			"it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again", true
+		p.Obstacle = "it has sent with MSG_ZEROCOPY, and the numbers of its notifications would start again"
+		p.Lasting = true
 	}
 	return p, v.Err
 }
@@ -175,7 +177,8 @@ func (f Failure) apply(fd int) error {
 		return err
 	}
 	const first = 1000 // sequence number in both directions
-	r, unread := &repair{fd: fd}, make([]byte, length)
+	r := &repair{fd: fd}
+	unread := make([]byte, length)
 	r.set(unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF)
 	if length > 0 {
 		r.do("read the receive queue",

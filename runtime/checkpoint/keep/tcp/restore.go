@@ -133,7 +133,8 @@ const maxRepeated = 14 << 10
 // restored socket would wait up to three seconds for that, and every further restore starts its timer again. The
 // segments wait for address resolution until the port is open.
 func (c connection) repeat() {
-	ack, data := c.Receive, c.data[:min(c.Sent, c.Size, maxRepeated)]
+	ack := c.Receive
+	data := c.data[:min(c.Sent, c.Size, maxRepeated)]
 	if c.PeerFIN {
 		ack++
 	}

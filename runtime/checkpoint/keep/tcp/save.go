@@ -72,7 +72,8 @@ func (r *reader) all() *state {
 		}
 	}
 	slices.SortStableFunc(sockets, func(a, b uint64) int { return cmp.Compare(r.places[a], r.places[b]) })
-	s, total := &state{}, 0
+	s := &state{}
+	total := 0
 	for _, at := range sockets {
 		c, pieces := r.socket(at)
 		if c.Stage == "" || r.Err != nil {
@@ -171,7 +172,8 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	o := r.Load("tcp_sock", at)
 	get := func(member string) uint32 { return uint32(o.Get("tcp_sock." + member)) }
 	tcpState := o.Get("sock_common.skc_state")
-	hasDescriptor, sent := o.Get("sock.sk_socket") != 0, get("snd_nxt")-get("snd_una")
+	hasDescriptor := o.Get("sock.sk_socket") != 0
+	sent := get("snd_nxt") - get("snd_una")
 	if hasDescriptor {
 		r.busy = r.busy || tcpState != unix.BPF_TCP_ESTABLISHED || get("write_seq") != get("snd_una")
 		if sent == 0 || tcpState != unix.BPF_TCP_ESTABLISHED && tcpState != unix.BPF_TCP_CLOSE_WAIT {
@@ -191,7 +193,9 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 	}
 	q := queue{View: r.View, start: c.Send}
 	if hasDescriptor {
-		c.Stage, c.Size, c.Sent = unacknowledged, min(sent, maxRepeated), min(sent, maxRepeated)
+		c.Stage = unacknowledged
+		c.Size = min(sent, maxRepeated)
+		c.Sent = min(sent, maxRepeated)
 		q.tree(o.Get("sock.tcp_rtx_queue"))
 		return c, q.pieces
 	}
@@ -204,7 +208,8 @@ func (r *reader) full(at uint64) (c connection, pieces []piece) {
 			r.Fail(runtime.UnsupportedError("a connection that is not accepted yet has urgent data; try again later"))
 		}
 	case unix.BPF_TCP_FIN_WAIT2:
-		c.Stage, c.Send = finished, c.Send-1
+		c.Stage = finished
+		c.Send = c.Send - 1
 	default:
 		c.Stage, c.Size, c.Sent = closed, get("write_seq")-1-c.Send, sent
 		c.Timestamps = get("rx_opt.tstamp_ok") != 0
@@ -232,7 +237,8 @@ func (r *reader) clock(at uint64) uint32 {
 
 // gather copies size bytes of a stream from its pieces, which may overlap.
 func (r *reader) gather(pieces []piece, size uint32) []byte {
-	data, done := make([]byte, size), int64(0)
+	data := make([]byte, size)
+	done := int64(0)
 	for _, p := range pieces {
 		if end := min(p.position+p.size, int64(size)); p.position <= done && done < end {
 			r.Copy(data[done:end], p.address+uint64(done-p.position))

@@ -140,7 +140,8 @@ func decode(b []byte) (*state, error) {
 			max(c.PeerScale, c.OwnScale) > maxScale {
 			return nil, fmt.Errorf("the connection %s is inconsistent", c.endpoints)
 		}
-		c.data, data = data[:c.Size], data[c.Size:]
+		c.data = data[:c.Size]
+		data = data[c.Size:]
 	}
 	if len(data) > 0 {
 		return nil, errors.New("it has data that belongs to no connection")

@@ -22,7 +22,8 @@ import (
 // can create one. A short-lived child with its own descriptor table does so: the process cannot run out of descriptors,
 // and its other threads cannot see the new one or pass it on by fork. The caller's OS thread must exit afterwards.
 func injectUserfaultfd(pid int) (file *os.File, err error) {
-	t, w := quietestThread(pid), &waits{recorded: map[int]recordedWait{}}
+	t := quietestThread(pid)
+	w := &waits{recorded: map[int]recordedWait{}}
 	gadget, err := syscallInstruction(pid)
 	if err != nil {
 		return nil, err
@@ -293,8 +294,15 @@ func (t *tracee) call(number uint64, args ...uint64) (uint64, error) {
 	var a [6]uint64
 	copy(a[:], args)
 	r := t.registers
-	r.Rip, r.Rax, r.Orig_rax = t.gadget, number, noSyscall
-	r.Rdi, r.Rsi, r.Rdx, r.R10, r.R8, r.R9 = a[0], a[1], a[2], 0, 0, 0
+	r.Rip = t.gadget
+	r.Rax = number
+	r.Orig_rax = noSyscall
+	r.Rdi = a[0]
+	r.Rsi = a[1]
+	r.Rdx = a[2]
+	r.R10 = 0
+	r.R8 = 0
+	r.R9 = 0
 	t.moved = true
 	if err := unix.PtraceSetRegs(t.tid, &r); err != nil {
 		return 0, err
@@ -395,7 +403,8 @@ func (t *tracee) kill() {
 // settle waits until each thread sleeps, or has reached a ptrace stop on its way to user space. It changes nothing that
 // would have to be undone: when the calling thread ends, the kernel detaches what is left.
 func settle(ctx context.Context, busy []thread) error {
-	w, traced := &waits{}, map[thread]bool{}
+	w := &waits{}
+	traced := map[thread]bool{}
 	done := func(t thread) bool {
 		if traced[t] {
 			return w.release(t)

@@ -64,7 +64,8 @@ func (t Tracer) ask(ctx context.Context, pids []int, files map[int]*os.File) err
 		}
 	}
 	var failed []error
-	text, oob := make([]byte, 1024), make([]byte, unix.CmsgSpace(4))
+	text := make([]byte, 1024)
+	oob := make([]byte, unix.CmsgSpace(4))
 	for _, pid := range pids {
 		_ = conn.SetReadDeadline(time.Now().Add(helperTime)) // fails only if it is closed
 		n, oobn, _, _, err := conn.ReadMsgUnix(text, oob)

@@ -91,7 +91,8 @@ func withWait(image []byte, recorded recordedWait) (out []byte, interrupted bool
 func signalled(core imagefile.Message) bool {
 	// The process and the thread each have a mask and a queue.
 	const taskCore, taskMask, taskSignals, threadCore, threadMask, threadSignals = 3, 5, 10, 5, 6, 9
-	task, thread := core.Bytes(taskCore), core.Bytes(threadCore)
+	task := core.Bytes(taskCore)
+	thread := core.Bytes(threadCore)
 	pending := queuedSignals(task.Bytes(taskSignals)) | queuedSignals(thread.Bytes(threadSignals))
 	return pending&^(task.Varint(taskMask)|thread.Varint(threadMask)) != 0
 }

@@ -147,7 +147,8 @@ type schedulerClocks map[int]time.Duration
 // asleep returns a lower bound of how long a thread has slept; 0 if it is unknown.
 func (c schedulerClocks) asleep(t thread) time.Duration {
 	const processorField = 36
-	ran, f := lastRun(t), proc.Stat(t.tid)
+	ran := lastRun(t)
+	f := proc.Stat(t.tid)
 	if ran == 0 || len(f) <= processorField {
 		return 0
 	}

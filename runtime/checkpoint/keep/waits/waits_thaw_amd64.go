@@ -29,7 +29,8 @@ const (
 // the agent dies meanwhile, the kernel detaches them and they see EINTR.
 func (w *waits) Thaw(pids []int, thaw func() error) error {
 	waiting := slices.DeleteFunc(slices.Collect(threads(pids)), func(t thread) bool { return !mayFail(t) })
-	attached, thawed := make(chan struct{}), make(chan struct{})
+	attached := make(chan struct{})
+	thawed := make(chan struct{})
 	traced := runtime.Async(func() error {
 		return runtime.OnThread(func() error { // when this thread ends, the kernel detaches what is left
 			waiting := slices.DeleteFunc(waiting, func(t thread) bool {
@@ -112,8 +113,12 @@ func (w *waits) repair(t thread, r *unix.PtraceRegs) bool {
 	}
 	s, ok := n.reissue(syscallState{r.Orig_rax, [6]uint64{r.Rdi, r.Rsi, r.Rdx, r.R10, r.R8, r.R9}, r.Rsp, r.Rip})
 	if ok {
-		r.Rax, r.Orig_rax = 1<<64-errRestartNoHand, s.Call
-		r.Rdi, r.Rsi, r.Rdx, r.R10 = s.Args[0], s.Args[1], s.Args[2], s.Args[3]
+		r.Rax = 1<<64 - errRestartNoHand
+		r.Orig_rax = s.Call
+		r.Rdi = s.Args[0]
+		r.Rsi = s.Args[1]
+		r.Rdx = s.Args[2]
+		r.R10 = s.Args[3]
 	}
 	return ok
 }

@@ -113,7 +113,8 @@ func fillHoles(f *os.File, at, end int64) (filled bool, err error) {
 		}
 		data, err := f.Seek(at, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) { // the hole reaches the end of the file
-			data, err = end, nil
+			data = end
+			err = nil
 		}
 		for n := 0; err == nil && at < min(data, end); at += int64(n) {
 			n, err = f.WriteAt(zeros[:min(min(data, end)-at, int64(len(zeros)))], at)

@@ -146,9 +146,11 @@ func (t Tree) create(file string, do func(path string) error) error {
 
 // cleanDisk checks the top directory of a disk, whose entries the host uses without caution, and cleans its files.
 func (r *repairer) cleanDisk(ctx context.Context, disk string) error {
-	files, marks := path.Join(disk, Data), volumeMarks
+	files := path.Join(disk, Data)
+	marks := volumeMarks
 	if disk == Layer {
-		files, marks = Upper, nil
+		files = Upper
+		marks = nil
 	}
 	entries, err := os.ReadDir(r.path(disk))
 	for i := 0; err == nil && i < len(entries); i++ {

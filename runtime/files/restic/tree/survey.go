@@ -101,7 +101,8 @@ func (s *surveyor) add(ctx context.Context, top string) error {
 }
 
 func (s *surveyor) visit(e *fstree.Entry) error {
-	regular, d := e.Type() == tar.TypeReg, detail{Path: name(e.Name)}
+	regular := e.Type() == tar.TypeReg
+	d := detail{Path: name(e.Name)}
 	if regular && e.Name == bootLog {
 		s.found.Omitted = append(s.found.Omitted, e.Name)
 		return nil
@@ -141,7 +142,8 @@ func (s *surveyor) visit(e *fstree.Entry) error {
 			return err
 		}
 		if !slices.Equal(extents, dense(e.Size)) {
-			d.Extents, excess = extents, overshoot(extents, e.Size)
+			d.Extents = extents
+			excess = overshoot(extents, e.Size)
 		}
 	}
 	s.found.Bytes += e.Blocks * 512

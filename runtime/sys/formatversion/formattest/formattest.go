@@ -64,7 +64,8 @@ func Destination(t *testing.T) string {
 func Fixture(t *testing.T, name string, write func(dir string), read func(t *testing.T, dir string) any) {
 	t.Helper()
 	if to := Destination(t); to != "" {
-		dir, archive := t.TempDir(), filepath.Join(to, name+".tar.gz")
+		dir := t.TempDir()
+		archive := filepath.Join(to, name+".tar.gz")
 		write(dir)
 		tar(t, "--create", "--sparse", "--sort=name", "--file", archive, "--directory", dir, ".")
 		found, err := json.MarshalIndent(read(t, unpack(t, archive)), "", "\t")

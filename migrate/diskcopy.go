@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -221,9 +222,7 @@ func (m *outgoing) catchUp(ctx context.Context) error {
 // return.
 func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
-	memory := m.cached
-	m.cached = nil // the cache owns it now
-	kept, err := m.Cache.put(ctx, m.spec.ID, m.op.Volumes, memory)
+	kept, err := m.Cache.put(ctx, m.spec.ID, m.op.Volumes)
 	if !kept {
 		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
 	}
@@ -232,16 +231,12 @@ func (m *outgoing) leave(ctx context.Context) {
 	}
 }
 
-// loadCached takes the container's layer and memory from the cache, and decides which device numbers it gets.
-func (a *incoming) loadCached(hello helloMsg) (err error) {
+// loadCached takes the container's layer from the cache, and decides which device numbers it gets.
+func (a *incoming) loadCached(hello helloMsg) error {
 	if hello.Source != nil && hello.Source.Live {
 		a.spec.Identity = hello.Source.Need.Identity.ForMigration(runtime.KernelID())
 	}
-	if a.cached, err = a.Cache.take(a.spec.ID); !cluster.IsLiveMode(a.op.Mode) { // its space was counted as free
-		dropCached(a.cached)
-		a.cached = nil
-	}
-	return err
+	return a.Cache.take(a.spec.ID)
 }
 
 // sendReady tells the source to start, and which blocks it can skip.
@@ -307,4 +302,16 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 		a.synced.Go(a.sync)
 	}
 	return nil
+}
+
+// countingReader counts the bytes read.
+type countingReader struct {
+	r io.Reader
+	n int64
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.n += int64(n)
+	return n, err
 }

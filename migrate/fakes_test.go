@@ -266,10 +266,6 @@ func (a *agent) Serve(criu io.ReadWriter, send *memory.Sender) error {
 	return memory.Serve(criu, send, nil)
 }
 
-func (a *agent) ReadAll(ctx context.Context, pids []int, visit memory.Visit) error {
-	return a.Round(ctx, pids, visit)
-}
-
 func (a *agent) Close() {}
 
 // sendPages plays CRIU's part of the page server protocol.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,9 +23,9 @@ type LayerStore interface {
 	DropStashed(id int) error
 }
 
-// LayerCache keeps the layer and memory of a container that has left this host or failed to arrive. A later migration
-// to this host then sends only the differences. That migration compares checksums, so it does not trust the cache. An
-// agent restart empties the cache.
+// LayerCache keeps the layer of a container that has left this host or failed to arrive. A later migration to this
+// host then sends only the differences. That migration compares checksums, so it does not trust the cache. An agent
+// restart empties the cache.
 type LayerCache struct {
 	Store    LayerStore
 	TTL      time.Duration // how long an entry is kept
@@ -32,53 +33,24 @@ type LayerCache struct {
 	Log      *slog.Logger
 
 	mu      sync.Mutex
-	entries map[int]*cacheEntry // by container
-}
-
-// cacheEntry is the cached data of one container.
-type cacheEntry struct {
-	layer  int64        // bytes, volumes included
-	memory CachedMemory // may be nil
-	since  time.Time
-}
-
-// disk returns the bytes of the layer and the memory.
-func (k *cacheEntry) disk() int64 {
-	if k.memory == nil {
-		return k.layer
-	}
-	return k.layer + k.memory.Bytes()
-}
-
-// dropMemory deletes the cached memory.
-func (k *cacheEntry) dropMemory() error {
-	if k.memory == nil {
-		return nil
-	}
-	err := k.memory.Drop()
-	k.memory = nil
-	return err
+	entries map[int]CachedLayer // by container
 }
 
 // CachedLayer describes an entry of a LayerCache.
 type CachedLayer struct {
 	Container int
-	Disk      int64 // bytes
-	Memory    int64 // the part of Disk that is cached memory
+	Disk      int64 // bytes, volumes included
 	Since     time.Time
 }
 
 // List returns all entries.
-func (s *LayerCache) List() (all []CachedLayer) {
+func (s *LayerCache) List() []CachedLayer {
 	if s == nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, k := range s.entries {
-		all = append(all, CachedLayer{id, k.disk(), k.disk() - k.layer, k.since})
-	}
-	return all
+	return slices.Collect(maps.Values(s.entries))
 }
 
 // EvictFor evicts other containers' entries, oldest first, until check finds no blockers for container id. It returns
@@ -107,32 +79,31 @@ func (s *LayerCache) EvictFor(id int, check func(free []CachedLayer) []Blocker) 
 	}
 }
 
-// put removes a container from this host and caches its layer and memory as far as they fit. It takes ownership of
-// memory, which may be nil. If removed is false, the container is still here.
-func (s *LayerCache) put(ctx context.Context, id int, volumes []string, memory CachedMemory) (removed bool, err error) {
-	k := &cacheEntry{memory: memory, since: time.Now()}
+// put removes a container from this host and caches its layer if it fits. If removed is false, the container is still
+// here.
+func (s *LayerCache) put(ctx context.Context, id int, volumes []string) (removed bool, err error) {
 	if s == nil {
-		return false, k.dropMemory()
+		return false, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	k := CachedLayer{Container: id, Since: time.Now()}
 	if err = s.drop(id); err == nil {
-		k.layer, err = s.Store.Stash(ctx, id, volumes)
+		k.Disk, err = s.Store.Stash(ctx, id, volumes)
 	}
 	if err != nil {
-		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, errors.Join(err, k.dropMemory()))
+		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, err)
 	}
+
 	if s.entries == nil {
-		s.entries = map[int]*cacheEntry{}
+		s.entries = map[int]CachedLayer{}
 	}
 	s.entries[id] = k
-	if k.layer > s.MaxBytes || s.TTL <= 0 {
+	if k.Disk > s.MaxBytes || s.TTL <= 0 {
 		return true, s.drop(id)
 	}
-	if k.disk() > s.MaxBytes {
-		err = k.dropMemory()
-	}
-	return true, errors.Join(err, s.evict())
+	return true, s.evict()
 }
 
 // evict deletes the oldest entries until the rest fits.
@@ -141,8 +112,8 @@ func (s *LayerCache) evict() (err error) {
 		var total int64
 		oldest := 0
 		for id, k := range s.entries {
-			total += k.disk()
-			if oldest == 0 || k.since.Before(s.entries[oldest].since) {
+			total += k.Disk
+			if oldest == 0 || k.Since.Before(s.entries[oldest].Since) {
 				oldest = id
 			}
 		}
@@ -154,31 +125,29 @@ func (s *LayerCache) evict() (err error) {
 }
 
 func (s *LayerCache) drop(id int) error {
-	k := s.entries[id]
-	if k == nil {
+	if _, cached := s.entries[id]; !cached {
 		return nil
 	}
 	delete(s.entries, id)
-	return errors.Join(k.dropMemory(), s.Store.DropStashed(id))
+	return s.Store.DropStashed(id)
 }
 
-// take makes the cached layer, if there is one, the container's layer again. It returns the cached memory, or nil.
-func (s *LayerCache) take(id int) (CachedMemory, error) {
+// take makes the cached layer, if there is one, the container's layer again.
+func (s *LayerCache) take(id int) error {
 	if s == nil {
-		return nil, nil
+		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.entries[id]
-	if k == nil {
-		return nil, nil
+	if _, cached := s.entries[id]; !cached {
+		return nil
 	}
 	if err := s.Store.Unstash(id); err != nil {
 		s.Log.Warn("failed to reuse a cached layer, copying it in full", "container", id, "error", err)
-		return nil, s.drop(id)
+		return s.drop(id)
 	}
 	delete(s.entries, id)
-	return k.memory, nil
+	return nil
 }
 
 // Run deletes expired entries and those of deleted containers, until ctx is done.
@@ -201,7 +170,7 @@ func (s *LayerCache) prune(now time.Time, exists func(container int) bool) (err 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, k := range s.entries {
-		if now.Sub(k.since) >= s.TTL || !exists(id) {
+		if now.Sub(k.Since) >= s.TTL || !exists(id) {
 			err = errors.Join(err, s.drop(id))
 		}
 	}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
 // store is the LayerStore of one host.
@@ -49,13 +48,11 @@ type trip struct {
 	stashes  map[string]string
 	contents []byte // of the layer
 	legs     int
-	wayBack  string // mode of all migrations but the first
-	resumed  int    // how often cached memory was reused
 }
 
 func newTrip(t *testing.T) *trip {
 	tr := &trip{
-		run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*LayerCache{},
+		run: newRun(t, cluster.ModeLive), caches: map[string]*LayerCache{},
 		stashes: map[string]string{},
 	}
 	for host, a := range tr.agents {
@@ -77,17 +74,6 @@ func (tr *trip) write(host string, offset int, text string) {
 	}
 }
 
-// countingMemory counts how often cached memory is reused.
-type countingMemory struct {
-	*memory.Cache
-	resumed *int
-}
-
-func (k countingMemory) Resume(images string, charge func(bytes int64) error) (PageStore, error) {
-	*k.resumed++
-	return k.Cache.Resume(images, charge)
-}
-
 func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
 
 // migrate runs the current operation over connections that wrap returns.
@@ -97,10 +83,6 @@ func (tr *trip) migrate(from, to string, wrap func(net.Conn, int) net.Conn) erro
 	target.Name, target.Dir, target.Cache = to, tr.dirs[to], tr.caches[to]
 	source := tr.source(tr.agents[from])
 	source.Dir, source.Cache = tr.dirs[from], tr.caches[from]
-	source.CacheMemory = func(_ int, limit int64, round func(memory.Visit) error) (CachedMemory, error) {
-		k, err := memory.NewCache(filepath.Join(tr.stashes[from], "memory"), limit, round)
-		return countingMemory{k, &tr.resumed}, err
-	}
 	busy := make(chan struct{}, 1)
 	dials := 0
 	source.Dial = func(context.Context, string) (io.ReadWriteCloser, error) {
@@ -128,36 +110,12 @@ func (tr *trip) begin(from, to string) {
 	tr.must(state.BeginMigration{Operation: cluster.Operation{
 		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid,
 		Generation: tr.container().Generation,
-		From:       from, Migration: cluster.Migration{To: to, Mode: tr.wayBack},
+		From:       from, Migration: cluster.Migration{To: to, Mode: cluster.ModeLive},
 		Started: time.Unix(int64(10+tr.legs), 0),
 	}})
 }
 
 func (tr *trip) bytes() int64 { return tr.state.LastMove(ctid).Bytes }
-
-// Cached memory counts as free space for a migration that does not use it, so it must be deleted before the disks
-// arrive.
-func TestOfflineReturnDropsCachedMemory(t *testing.T) {
-	tr := newTrip(t)
-	kept := filepath.Join(tr.stashes["a"], "memory")
-	if err := tr.migrate("a", "b", nil); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(kept); err != nil {
-		t.Fatal(err)
-	}
-	tr.hook = func(at Failpoint, _ string) error {
-		if _, err := os.Stat(kept); err == nil && (at == FailpointTargetCopy || at == FailpointTargetDelta) {
-			t.Errorf("at %s the memory is still cached", at)
-		}
-		return nil
-	}
-	tr.wayBack = cluster.ModeNearLive
-	tr.begin("b", "a")
-	if err := tr.migrate("b", "a", nil); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A return sends only what has changed, and consumes the cache entry.
 func TestQuickReturn(t *testing.T) {
@@ -180,28 +138,8 @@ func TestQuickReturn(t *testing.T) {
 	if entries, _ := os.ReadDir(tr.stashes["a"]); len(entries) != 0 || len(tr.caches["a"].List()) != 0 {
 		t.Error("the layer is still cached after the return")
 	}
-	if c := tr.copies["a"]; tr.resumed != 1 || c.memory != "counter=42" {
-		t.Errorf("the cached memory was reused %d times; the copy is %+v", tr.resumed, c)
-	}
-	tr.check()
-}
-
-// Unusable cached memory fails only one migration.
-func TestCorruptCachedMemory(t *testing.T) {
-	tr := newTrip(t)
-	if err := tr.migrate("a", "b", nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(filepath.Join(tr.stashes["a"], "memory", "pages-1.img")); err != nil {
-		t.Fatal(err)
-	}
-	tr.begin("b", "a")
-	if err := tr.migrate("b", "a", nil); err == nil || !strings.Contains(err.Error(), "failed to open the page store") {
-		t.Fatalf("migration with corrupt cached memory: %v", err)
-	}
-	tr.begin("b", "a")
-	if err := tr.migrate("b", "a", nil); err != nil {
-		t.Fatal(err)
+	if c := tr.copies["a"]; c.memory != "counter=42" {
+		t.Errorf("the copy is %+v", c)
 	}
 	tr.check()
 }
@@ -345,30 +283,20 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 	tr.check()
 }
 
-func cachePages(dir string, n int) (CachedMemory, error) {
-	k, err := memory.NewCache(dir, 1<<20, func(visit memory.Visit) error {
-		return visit(memory.ProcessSpace(1), 16, make([]byte, n*memory.PageSize))
-	})
-	return countingMemory{k, new(int)}, err
-}
-
-// newCache returns a cache of 100,000 bytes. Park adds a layer, with five pages of memory if the id is odd.
+// newCache returns a cache of 100,000 bytes. Park adds a layer and reports whether it was cached.
 func newCache(t *testing.T, dir string) (s *LayerCache, park func(id, size int) bool) {
 	w := newWorld(t)
 	s = &LayerCache{
 		Store: store{w.newAgent("a"), dir}, TTL: time.Minute, MaxBytes: 100_000, Log: slog.New(slog.DiscardHandler),
 	}
 	return s, func(id int, size int) bool {
-		var pages CachedMemory
 		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
-		if id%2 == 1 && err == nil {
-			pages, err = cachePages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
-		}
-		_, parkErr := s.put(context.Background(), id, nil, pages)
+		_, parkErr := s.put(context.Background(), id, nil)
 		if err := errors.Join(err, parkErr); err != nil {
 			t.Fatal(err)
 		}
-		return s.entries[id] != nil
+		_, cached := s.entries[id]
+		return cached
 	}
 }
 
@@ -409,7 +337,7 @@ func TestLayerCacheLimits(t *testing.T) {
 	if !park(102, 60_000) || !park(103, 60_000) {
 		t.Error("a small layer was not cached")
 	}
-	if kept := s.List(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk < 60_000+5*memory.PageSize {
+	if kept := s.List(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk != 60_000 {
 		t.Errorf("the cache exceeds its limit, or the newest entry was evicted: %+v", kept)
 	}
 	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil ||
@@ -419,9 +347,6 @@ func TestLayerCacheLimits(t *testing.T) {
 	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil ||
 		len(s.List()) != 0 {
 		t.Errorf("kept too long: %v", err)
-	}
-	if !park(105, 85_000) || s.List()[0].Disk > 100_000 {
-		t.Errorf("memory that does not fit was cached: %+v", s.List())
 	}
 	park(104, 1000)
 	if err := s.prune(time.Now(), func(int) bool { return false }); err != nil {

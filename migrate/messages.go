@@ -15,7 +15,7 @@ const (
 	msgPass                                // source: passMsg, then the chunks of one disk pass
 	msgPassDone                            // target: the pass or transfer is stored
 	msgPrepare                             // source
-	msgPrepared                            // target: preparedMsg
+	msgPrepared                            // target
 	msgImage                               // source: imageMsg, then the chunks of the file
 	msgRestore                             // source: all images were sent
 	msgAllow                               // source: the container is still frozen; the target may commit
@@ -50,10 +50,6 @@ type fetchMsg struct {
 
 type clockMsg struct {
 	Clock int64 `json:"clock"` // the target's, in Unix nanoseconds
-}
-
-type preparedMsg struct {
-	Cached bool `json:"cached,omitempty"` // hashes of the target's cached memory follow
 }
 
 type passMsg struct {

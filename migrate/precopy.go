@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -19,8 +20,6 @@ import (
 // sent only as checkpoint files.
 type Memory interface {
 	Round(ctx context.Context, pids []int, visit memory.Visit) error
-	// ReadAll reads all memory of frozen processes, whatever the rounds have read.
-	ReadAll(ctx context.Context, pids []int, visit memory.Visit) error
 	// Serve acts as the page server of a dumping CRIU and sends its pages as the last pass.
 	Serve(criu io.ReadWriter, send *memory.Sender) error
 	// Close ends the tracking of writes. It is too slow for the downtime.
@@ -234,4 +233,24 @@ func (m *outgoing) lastPass(ctx context.Context) error {
 	}
 	_, err := m.pass(ctx, true)
 	return err
+}
+
+// openPages opens the page store for pre-copied memory.
+func (a *incoming) openPages(limit *budget) error {
+	dir := a.images
+	if a.postCopy() { // the checkpoint has its own pages files
+		dir = filepath.Join(a.images, roundsDir)
+		if err := a.Disk.MkdirAll(dir, 0o700); err != nil {
+			return fmt.Errorf("failed to create the directory for pre-copied memory: %w", err)
+		}
+	}
+	pages, err := a.Memory(dir, limit.charge)
+	if err != nil { // pages may be a non-nil interface that holds nil
+		return fmt.Errorf("failed to open the page store of container %d: %w", a.spec.ID, err)
+	}
+	a.pages = pages
+	if a.stage != nil {
+		pages.StageIn(a.stage)
+	}
+	return nil
 }

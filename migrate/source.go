@@ -30,8 +30,6 @@ type Source struct {
 	Hook        Hook
 	Log         *slog.Logger
 	Memory      func() Memory // returns a reader for one migration; nil disables pre-copy
-	// CacheMemory stores the memory that round reads, up to limit bytes. Nil disables the memory cache.
-	CacheMemory func(container int, limit int64, round func(memory.Visit) error) (CachedMemory, error)
 	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
 	NewPageSource func(send *memory.Sender, pids []int) (PageSource, error)
 	Dial          func(ctx context.Context, host string) (io.ReadWriteCloser, error)
@@ -83,7 +81,6 @@ type outgoing struct {
 	packets    runtime.BufferedPackets // packets that arrive during the downtime; may be nil
 	precopy    *precopy                // nil without pre-copy
 	pageSource PageSource              // nil until post-copy starts
-	cached     CachedMemory            // for the layer cache; may be nil
 
 	sameDevices bool // the target has confirmed that files keep their device numbers
 
@@ -161,7 +158,6 @@ func (m *outgoing) cleanUp(ctx context.Context) {
 	if m.packets != nil {
 		m.packets.Close()
 	}
-	dropCached(m.cached)
 	m.closeDisks()
 	err := m.Host.WaitForCRIU(ctx, m.images)
 	if m.precopy != nil {
@@ -303,21 +299,12 @@ func (m *outgoing) prepare(context.Context) error {
 	if err := m.Host.PrepareCheckpoint(m.spec.ID, m.images); err != nil {
 		return err
 	}
-	var prepared preparedMsg
-	if err := m.s.Expect(msgPrepared, &prepared, m.op.To); err != nil {
+	if err := m.s.Expect(msgPrepared, nil, m.op.To); err != nil {
 		return err
 	}
 	if m.Memory != nil {
 		m.precopy = &precopy{Memory: m.Memory(), send: memory.NewSender(), lastPass: make(chan error, 1)}
 		m.precopy.send.SendParts()
-	}
-	if prepared.Cached {
-		if m.precopy == nil {
-			return fmt.Errorf("host %s offers cached memory, but pre-copy is disabled on %s", m.op.To, m.op.From)
-		}
-		if err := m.receiveHashes(); err != nil {
-			return err
-		}
 	}
 	return m.compareClocks()
 }
@@ -489,9 +476,6 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	incomplete := m.waitPostCopy(ctx)
 	if incomplete != nil && ctx.Err() != nil {
 		return ctx.Err() // the next agent serves the remaining pages
-	}
-	if incomplete == nil {
-		m.cacheMemory(ctx)
 	}
 	id := m.spec.ID
 	kills := m.oom.count()

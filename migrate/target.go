@@ -70,7 +70,6 @@ type incoming struct {
 	// Post-copy ends with all memory fetched (complete) or with the copy killed (dead).
 	complete, dead  bool
 	killLock        chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
-	cached          CachedMemory  // from the layer cache; nil once pages has taken it over
 	journal         journal
 	clock           *stopwatch
 	boot            boot
@@ -104,12 +103,10 @@ func (t *Target) Serve(
 	}
 	if err != nil {
 		if a.sendError(conn, err); a.spec.ID != 0 { // setUp has started
-			dropCached(a.cached)
 			return errors.Join(err, a.discard(ctx))
 		}
 		return err
 	}
-	defer func() { dropCached(a.cached) }()
 	defer a.closePages()
 	defer a.closeStage()
 	defer a.closePostCopy()
@@ -315,7 +312,7 @@ func (a *incoming) prepare(ctx context.Context) error {
 	if err := a.Hook.at(FailpointTargetPrepared, a.op.ID); err != nil {
 		return err
 	}
-	return a.sendPrepared()
+	return a.s.Send(msgPrepared, struct{}{})
 }
 
 // nextJournal returns the path of the journal for stageResuming. It is written in advance, so that the downtime
@@ -483,7 +480,7 @@ func (a *incoming) sync() error {
 // rollBack removes the copy of a failed migration. It caches the layer if possible, because the source may try again.
 func (a *incoming) rollBack(ctx context.Context) error {
 	return a.tearDown(ctx, func(ctx context.Context) error {
-		kept, err := a.Cache.put(ctx, a.spec.ID, a.op.Volumes, nil)
+		kept, err := a.Cache.put(ctx, a.spec.ID, a.op.Volumes)
 		if kept {
 			return err
 		}

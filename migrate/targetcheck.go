@@ -41,10 +41,6 @@ type TargetInfo struct {
 func (p TargetInfo) WithoutCached(kept ...CachedLayer) TargetInfo {
 	for _, k := range kept {
 		p.Free.Disk += k.Disk
-		if p.SeparateDisk {
-			p.Free.Disk = p.Free.Disk - k.Memory
-			p.CheckpointSpace = p.CheckpointSpace + k.Memory
-		}
 	}
 	return p
 }

@@ -63,13 +63,9 @@ func TestCheckTarget(t *testing.T) {
 				p.SeparateDisk, p.CheckpointSpace = true, 1<<20
 			}, "the checkpoint needs 512M and b has 1M free in its data directory", true,
 		},
-		{"cached memory counts as free", func(_ *SourceInfo, p *TargetInfo) {
-			p.SeparateDisk = true
-			*p = p.WithoutCached(CachedLayer{Disk: 1 << 30, Memory: 512 << 20})
-		}, "", true},
-		{"not on another disk", func(_ *SourceInfo, p *TargetInfo) {
+		{"a cached layer counts as free", func(_ *SourceInfo, p *TargetInfo) {
 			p.SeparateDisk, p.Free.Disk = true, 0
-			*p = p.WithoutCached(CachedLayer{Disk: 1 << 30, Memory: 512 << 20})
+			*p = p.WithoutCached(CachedLayer{Disk: 512 << 20})
 		}, "needs 1G of disk space and b has 512M free", false},
 		{
 			"no memory", func(_ *SourceInfo, p *TargetInfo) { p.Free.RAM = 1 << 20 },

@@ -24,7 +24,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 )
 
-// Config is the content of agent.yaml. `vzcluster agent --print-config` prints the doc tags.
+// Config is the content of agent.yaml. `vzcluster agent --print-config` prints the doc tags, and leaves
+// out a key whose tag is "-".
 type Config struct {
 	Name         string            `yaml:"name" doc:"name of this host in the cluster; empty: the machine's hostname"`
 	Listen       string            `yaml:"listen" doc:"TCP address for the API, raft and migrations"`
@@ -67,7 +68,9 @@ type Capacity struct {
 type Keep struct {
 	Minutes int  `yaml:"minutes" doc:"how long a layer stays cached; 0: disable the cache"`
 	Disk    Size `yaml:"disk" doc:"maximum total size; the oldest layers are evicted first"`
-	Memory  bool `yaml:"memory" doc:"also cache the memory of a container after a live migration; it is stored unencrypted in data_dir"`
+
+	// IgnoredMemory has no effect. It lets a file load that still has the key.
+	IgnoredMemory bool `yaml:"memory,omitempty" doc:"-"`
 }
 
 // Trash sets how long destroyed containers can be restored. The leader's value of Hours applies.
@@ -252,6 +255,9 @@ func Example() string {
 func printConfig(b *strings.Builder, v reflect.Value, indent string) {
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
+		if f.Tag.Get("doc") == "-" {
+			continue
+		}
 		fmt.Fprintf(b, "%s# %s\n%s%s:", indent, f.Tag.Get("doc"), indent, f.Tag.Get("yaml"))
 		switch fv := v.Field(i); fv.Kind() {
 		case reflect.Struct:

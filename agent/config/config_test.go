@@ -48,6 +48,19 @@ func TestParseConfig(t *testing.T) {
 	}
 }
 
+func TestKeepMemoryStillLoads(t *testing.T) {
+	for _, value := range []string{"true", "false"} {
+		c, err := Parse([]byte("keep:\n  memory: " + value + "\n  minutes: 3\n"))
+		must(t, err)
+		if c.Keep.Minutes != 3 || c.Keep.Disk != Default().Keep.Disk {
+			t.Errorf("with memory: %s, the other keys are %+v", value, c.Keep)
+		}
+	}
+	if strings.Contains(Example(), "\n  memory") {
+		t.Error("--print-config lists keep.memory")
+	}
+}
+
 func TestBadConfig(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"unknown key":           {"name: a\nlisen: :1\n", `unknown key "lisen" in line 2`},

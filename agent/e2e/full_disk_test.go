@@ -128,7 +128,7 @@ func (c *crashLab) commandsWhenFull(name string) {
 // TestFullDisk runs commands that need disk space on a full host. Its long form runs all of them, and also fills the
 // disk at single steps of commands.
 func TestFullDisk(t *testing.T) {
-	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve, o.KeepMemory = true, true })
+	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve = true })
 	if now, err := c.container(); err != nil || now.Host != "host1" {
 		c.vz("migrate", c.name, "host1")
 	}
@@ -258,8 +258,8 @@ func (c *crashLab) migrateToFull() {
 	c.client.waitForProgress()
 }
 
-// returnToFull migrates a container away from a nearly full host and back. The cache for its return must neither fill
-// the disk nor block the return.
+// returnToFull migrates a container away from a nearly full host and back. The cache for its return must not block
+// the return.
 func (c *crashLab) returnToFull() {
 	c.vz("set", c.name, "--ram", "256M")
 	c.inside(c.name,
@@ -267,9 +267,6 @@ func (c *crashLab) returnToFull() {
 			"iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
 	defer c.fillExcept("host2", 55<<20)()
 	c.vz("migrate", c.name, "host1")
-	if kept, _ := c.on("host2", "ls /var/lib/vzcluster/memory"); strings.TrimSpace(kept) != "" {
-		c.t.Errorf("the host caches memory that takes most of its free space: %s", kept)
-	}
 	c.vz("migrate", c.name, "host2")
 	c.client.waitForProgress()
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -23,9 +22,6 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	first := k.migrate("boomerang", there)
 	if !k.hasCachedLayer(c.Host, c.ID) {
 		t.Errorf("%s does not report the cached layer", c.Host)
-	}
-	if pages, _ := k.on(c.Host, "find /var/lib/vzcluster/memory -type f 2>/dev/null"); pages != "" {
-		t.Errorf("%s has kept memory:\n%s", c.Host, pages)
 	}
 	k.inside("boomerang",
 		"cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc "+
@@ -48,43 +44,19 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 // The kernel writes to the layer of a systemd container when it is mounted and unmounted. That must not cost much.
 func TestQuickReturnWithSystemd(t *testing.T) {
 	testenv.NeedLong(t)
-	k := ownLab(t, "returns", 2, func(o *lab.Options) { o.KeepMemory = true }) // memory would outweigh the layer
+	k := ownLab(t, "returns", 2)
 	k.runDebian("returns", "--disk", "1G", "--host", "host1")
 	k.inside("returns", "rm -r /usr/share/doc/bash; echo >>/etc/profile; chmod 700 /etc/cron.d")
+	const size = 32 << 20 // every migration sends the memory, so the test looks at what a return saves
+	k.inside("returns", fmt.Sprintf("head -c %d /dev/urandom >/root/large; sync", size))
 	first := k.migrate("returns", "host2")
 	for _, to := range []string{"host1", "host2"} {
 		if !k.hasCachedLayer(to, k.show("returns").ID) {
 			t.Errorf("%s has no cached layer", to)
 		}
-		if r := k.migrate("returns", to); r.Bytes > first.Bytes*15/100 {
+		if r := k.migrate("returns", to); first.Bytes-r.Bytes < size*85/100 {
 			t.Errorf("the first migration sent %d bytes, the return to %s %d", first.Bytes, to, r.Bytes)
 		}
-	}
-}
-
-// With keep.memory, only the changed memory is transferred when a container returns to a host.
-func TestQuickReturnOfMemory(t *testing.T) {
-	k := ownLab(t, "return", 2, func(o *lab.Options) { o.KeepMemory = true })
-	c := k.run("remember", "busybox", "--ram", "256M")
-	k.serve(c, "hold :"+port+" 64")
-	sum := func() string {
-		out, code := k.on("outside", fmt.Sprintf("echo | timeout 10 busybox nc -w 5 %s %s", address(c), port))
-		if code != 0 || !strings.HasPrefix(out, ":") {
-			t.Fatalf("the checksum request returned %q", out)
-		}
-		return out
-	}
-	before := sum()
-	first := k.migrate("remember", k.otherHost(c.Host))
-	back := k.migrate("remember", c.Host)
-	again := k.migrate("remember", first.To)
-	t.Logf("%d bytes there, %d back, %d there again", first.Bytes, back.Bytes, again.Bytes)
-	if first.Bytes < 64<<20 || back.Bytes > first.Bytes*15/100 || again.Bytes > first.Bytes*15/100 {
-		t.Errorf("the first migration sent %d bytes, the return %d, going again %d", first.Bytes, back.Bytes,
-			again.Bytes)
-	}
-	if after := sum(); after != before {
-		t.Errorf("the memory had the checksum %s and has %s", before, after)
 	}
 }
 

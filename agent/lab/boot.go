@@ -107,7 +107,6 @@ func agentConfig(m *machine, s *state) config.Config {
 	c.Capacity = config.Capacity{CPUs: s.CPUs, RAM: config.Size(s.RAM), Disk: config.Size(s.Disk)}
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
 	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0}
-	c.Keep.Memory = s.KeepMemory
 	if !s.NAT {
 		c.Network.Uplink = "eth0"
 		c.Network.Pool = pool

@@ -38,20 +38,19 @@ var (
 
 // Options configures a lab. The zero value means three hosts that share 90% of the machine.
 type Options struct {
-	Name       string   // unique on the machine, regardless of Dir; empty: DefaultName
-	Dir        string   // parent directory of all labs; empty: DefaultDir
-	Hosts      int      // 0: three
-	Spare      int      // how many of the last hosts stay outside of the cluster until Join
-	CPUs       float64  // cores that each host offers; 0: its share of the machine
-	RAM        int64    // bytes that each host offers; 0: its share
-	Disk       int64    // bytes that each host offers; 0: its share
-	Reserve    bool     // hosts reserve the disk space of their containers, as real hosts do
-	KeepMemory bool     // hosts cache the memory of containers that migrated away
-	NAT        bool     // the default network is the one that init proposes, instead of the LAN
-	Binary     string   // the vzcluster binary that the hosts run; empty: the running program
-	Faults     bool     // enable fault injection through the files in FaultDir
-	Agent      []string // command that each host runs; empty: the real agent, and Up forms a cluster
-	Progress   func(string)
+	Name     string   // unique on the machine, regardless of Dir; empty: DefaultName
+	Dir      string   // parent directory of all labs; empty: DefaultDir
+	Hosts    int      // 0: three
+	Spare    int      // how many of the last hosts stay outside of the cluster until Join
+	CPUs     float64  // cores that each host offers; 0: its share of the machine
+	RAM      int64    // bytes that each host offers; 0: its share
+	Disk     int64    // bytes that each host offers; 0: its share
+	Reserve  bool     // hosts reserve the disk space of their containers, as real hosts do
+	NAT      bool     // the default network is the one that init proposes, instead of the LAN
+	Binary   string   // the vzcluster binary that the hosts run; empty: the running program
+	Faults   bool     // enable fault injection through the files in FaultDir
+	Agent    []string // command that each host runs; empty: the real agent, and Up forms a cluster
+	Progress func(string)
 }
 
 func (o *Options) setDefaults() error {

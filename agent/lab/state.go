@@ -21,20 +21,19 @@ import (
 
 // state is the content of lab.json. Each process is saved here before it can outlive its creator.
 type state struct {
-	Name       string     `json:"name"`
-	Root       string     `json:"root"` // the directory of all labs
-	Binary     string     `json:"binary"`
-	Agent      []string   `json:"agent,omitempty"`
-	Faults     bool       `json:"faults,omitempty"`
-	CPUs       float64    `json:"cpus"`
-	RAM        int64      `json:"ram"`
-	Disk       int64      `json:"disk"`
-	Reserve    bool       `json:"reserve,omitempty"`
-	NAT        bool       `json:"nat,omitempty"`
-	KeepMemory bool       `json:"keep_memory,omitempty"`
-	LAN        proc       `json:"lan"`
-	Machines   []*machine `json:"machines"`
-	Partition  []string   `json:"partition,omitempty"`
+	Name      string     `json:"name"`
+	Root      string     `json:"root"` // the directory of all labs
+	Binary    string     `json:"binary"`
+	Agent     []string   `json:"agent,omitempty"`
+	Faults    bool       `json:"faults,omitempty"`
+	CPUs      float64    `json:"cpus"`
+	RAM       int64      `json:"ram"`
+	Disk      int64      `json:"disk"`
+	Reserve   bool       `json:"reserve,omitempty"`
+	NAT       bool       `json:"nat,omitempty"`
+	LAN       proc       `json:"lan"`
+	Machines  []*machine `json:"machines"`
+	Partition []string   `json:"partition,omitempty"`
 
 	dir string
 	mu  sync.Mutex
@@ -88,7 +87,7 @@ func newState(dir string, o Options) (*state, error) {
 	s := &state{
 		Name: o.Name, Root: o.Dir, Binary: o.Binary, Agent: o.Agent, Faults: o.Faults, CPUs: o.CPUs, RAM: o.RAM,
 		Disk: o.Disk, Reserve: o.Reserve, dir: dir,
-		KeepMemory: o.KeepMemory, NAT: o.NAT,
+		NAT: o.NAT,
 	}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, err

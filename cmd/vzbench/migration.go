@@ -163,7 +163,7 @@ func postCopy(ctx context.Context, b *bench, runs int) ([]result, error) {
 
 // quickReturn migrates a container back after ten seconds, in which 1% of its memory and files changed.
 func quickReturn(ctx context.Context, b *bench, runs int) ([]result, error) {
-	if err := b.upWith(ctx, lab.Options{Hosts: 3, KeepMemory: true}); err != nil {
+	if err := b.upWith(ctx, lab.Options{Hosts: 3}); err != nil {
 		return nil, err
 	}
 	var there, back []float64

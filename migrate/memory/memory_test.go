@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 )
 
@@ -417,5 +418,17 @@ func TestInvalidStream(t *testing.T) {
 	head := data.encode()
 	if err := store.Receive(bytes.NewReader(append(head[:], 1, 2, 3)), false); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("cut off: %v", err)
+	}
+}
+
+// all calls f for every page that has a value, in ascending order.
+func (t *table[V]) all(f func(page uint64, v V)) {
+	var none V
+	for _, at := range slices.Sorted(maps.Keys(t.regions)) {
+		for i, v := range t.regions[at] {
+			if v != none {
+				f(at*regionPages+uint64(i), v)
+			}
+		}
 	}
 }

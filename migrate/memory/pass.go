@@ -173,7 +173,7 @@ func (p *pass) leave() error {
 	return nil
 }
 
-// finish ends a complete pass. A round stages the remaining regions, including those that came from a Cache.
+// finish ends a complete pass. A round stages the remaining regions.
 func (p *pass) finish() error {
 	if err := p.leave(); err != nil {
 		return err

@@ -66,11 +66,6 @@ type running struct {
 // Visit receives consecutive pages of a space. Data is valid until it returns.
 type Visit func(space Space, first uint64, data []byte) error
 
-// ReadAll is like a first Round, but tracks nothing and so also works on frozen processes.
-func (*Reader) ReadAll(ctx context.Context, pids []int, visit Visit) error {
-	return NewReader(nil).Round(ctx, pids, visit)
-}
-
 // Round reads the current memory of the processes, each space in ascending order. It leaves out pages that are known to
 // be unchanged since an earlier round passed them to visit. The result is not a consistent snapshot, and pages that
 // disappear during the round are skipped.

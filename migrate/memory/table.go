@@ -1,10 +1,5 @@
 package memory
 
-import (
-	"maps"
-	"slices"
-)
-
 // table maps the pages of a space to values. The zero value of V means absent.
 type table[V comparable] struct {
 	regions map[uint64]*[regionPages]V
@@ -32,18 +27,6 @@ func (t *table[V]) set(page uint64, v V) (grown bool) {
 	}
 	r[page%regionPages] = v
 	return grown
-}
-
-// all calls f for every page that has a value, in ascending order.
-func (t *table[V]) all(f func(page uint64, v V)) {
-	var none V
-	for _, at := range slices.Sorted(maps.Keys(t.regions)) {
-		for i, v := range t.regions[at] {
-			if v != none {
-				f(at*regionPages+uint64(i), v)
-			}
-		}
-	}
 }
 
 // keep removes the values of all pages that are not in s.

@@ -114,7 +114,7 @@ func compareDumps(t *testing.T, h *host, s runtime.Spec, root string) {
 		conn := &watchedConn{atEnd: func() {
 			pages = send.Stats().Pages
 			send.Begin(io.Discard, false)
-			if err := read.ReadAll(ctx, pids, compare); err != nil {
+			if err := memory.NewReader(nil).Round(ctx, pids, compare); err != nil {
 				t.Error(err)
 			}
 		}}

@@ -3,7 +3,6 @@ package migrator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -98,9 +97,6 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
 		Measure:       estimate.Measure,
 	}
-	if cfg.Keep.Memory {
-		source.CacheMemory = mv.cacheMemory
-	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks},
 		Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
@@ -108,7 +104,8 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 		Seed: h.Keeper.SeedMigration, NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}
-	if err := os.RemoveAll(mv.memoryCacheDir()); err != nil {
+	// An agent that still had the key keep.memory may have left unencrypted memory of containers there.
+	if err := os.RemoveAll(filepath.Join(cfg.DataDir, "memory")); err != nil {
 		h.Log.Warn("failed to delete the memory that the previous agent cached", "error", err)
 	}
 	mv.migrations = migrate.NewManager(h, source, target)
@@ -124,9 +121,6 @@ func openPages(images string, charge func(bytes int64) error) (migrate.PageStore
 const pageTimeout = 20 * time.Second
 
 type pageFetcher struct{ *memory.GuardProcess }
-
-// cachedMemory adapts memory.Cache to migrate.CachedMemory.
-type cachedMemory struct{ *memory.Cache }
 
 // scripted wraps the engine so that action scripts also run when a migration stops or boots a container, and so that
 // no copy continues without its lease.
@@ -164,39 +158,6 @@ func (b pageFetcher) Begin(
 		return nil, errors.Join(err, b.Release())
 	}
 	return l, nil
-}
-
-func (k cachedMemory) Resume(images string, charge func(bytes int64) error) (migrate.PageStore, error) {
-	return k.Cache.Resume(images, charge)
-}
-
-// memoryCacheDir returns the directory of cached memory. It shares a file system with the checkpoints, into which the
-// files later move. It is deleted when the agent starts.
-func (mv *manager) memoryCacheDir() string {
-	return filepath.Join(mv.host.Config.DataDir, "memory")
-}
-
-// cacheMemory caches the memory of a container that migrated away. Only active hosts do so, because the container will
-// not return soon to a host that is being drained.
-func (mv *manager) cacheMemory(
-	container int, limit int64, round func(memory.Visit) error,
-) (migrate.CachedMemory, error) {
-	if h := mv.host.Store.State().Host(mv.host.Config.Name); h != nil && h.State != cluster.HostActive {
-		return nil, nil
-	}
-	dir := filepath.Join(mv.memoryCacheDir(), strconv.Itoa(container))
-	if err := os.RemoveAll(dir); err != nil {
-		return nil, fmt.Errorf("failed to clear the memory cache: %w", err)
-	}
-	_, free, err := dataDiskInfo(mv.host.Config.DataDir)
-	if err != nil {
-		return nil, err
-	}
-	k, err := memory.NewCache(dir, min(limit, free/2), round) // the cache must not fill the disk
-	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
-	}
-	return cachedMemory{k}, nil
 }
 
 func (mv *manager) dial(ctx context.Context, host string) (io.ReadWriteCloser, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // Source runs migrations away from this host.
@@ -493,7 +494,7 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("clean-up")
 	result := m.result(resumed)
 	result.OOMKills = kills + done.OOMKills
-	result.DroppedDatagrams = runtime.DroppedDatagrams(m.images)
+	result.DroppedDatagrams, _ = checkpoint.DroppedDatagrams.Read(m.images) // only for a notice
 	if err := m.Hook.at(FailpointSourceFinish, m.op.ID); err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"io/fs"
 	"strings"
 )
 
@@ -31,12 +31,6 @@ type Checkpoint struct {
 // Hierarchy returns the mount point of the cgroup hierarchy that freezes the container.
 func (c Checkpoint) Hierarchy() string { return strings.TrimSuffix(c.Freezer, c.Cgroup) }
 
-// Unified reports whether the host uses only cgroup v2.
-func (c Checkpoint) Unified() bool {
-	_, err := os.Stat(c.Hierarchy() + "/cgroup.controllers")
-	return err == nil
-}
-
 // Pages receives the memory pages of a dump.
 type Pages struct {
 	// Serve implements CRIU's page server protocol. It returns after the last page. An error fails the dump.
@@ -46,7 +40,7 @@ type Pages struct {
 // Dir is a directory in a container's root.
 type Dir struct {
 	Path string // relative to the root
-	Mode os.FileMode
+	Mode fs.FileMode
 }
 
 // Bind is a bind mount inside a container.

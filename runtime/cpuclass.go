@@ -2,11 +2,7 @@ package runtime
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -63,43 +59,7 @@ func (c CPUClass) XSave() string {
 	return fmt.Sprintf("%d bytes with mask %#x", c.XSaveSize, c.XSaveMask)
 }
 
-// cpuImage is the file of a checkpoint that holds the CPU class of its processes.
-const cpuImage = "vz-cpu.img"
-
-// Save records the class in a checkpoint directory.
-func (c CPUClass) Save(images string) error {
-	b, err := json.Marshal(c)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(images, cpuImage), b, 0o600)
-}
-
-// LoadCPUClass returns the class that Save has recorded in a checkpoint directory.
-func LoadCPUClass(images string) (c CPUClass, err error) {
-	f, err := os.Open(filepath.Join(images, cpuImage))
-	if err != nil {
-		return c, err
-	}
-	defer f.Close()
-	err = json.NewDecoder(io.LimitReader(f, 1<<16)).Decode(&c)
-	return c, err
-}
-
 // CPUClassError says why saved processes cannot continue on this host's CPU.
 type CPUClassError string
 
 func (e CPUClassError) Error() string { return string(e) }
-
-// CheckRestore returns a CPUClassError unless the processes of a checkpoint are known to be of class c.
-func (c CPUClass) CheckRestore(images string) error {
-	saved, err := LoadCPUClass(images)
-	if err != nil {
-		return CPUClassError("the CPU class of the saved memory is unknown: " + err.Error())
-	}
-	if what := saved.Differences(c); what != "" {
-		return CPUClassError(fmt.Sprintf("the memory was saved on CPU class %s, and the host has %s (%s)",
-			saved.Name(), c.Name(), what))
-	}
-	return nil
-}

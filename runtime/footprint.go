@@ -1,13 +1,6 @@
 package runtime
 
-import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-)
+import "fmt"
 
 // Footprint predicts how much memory a container needs after a restore. Processes share pages since a fork, and a
 // restore can share only some of them again. All sizes are in bytes.
@@ -56,32 +49,4 @@ func (f Footprint) Problem(postCopy bool) (what, remedy string) {
 	mib := required>>20 + 1
 	return what, fmt.Sprintf("it needs %d MiB: raise the limit with 'vzcluster set CT --ram %dM'", mib,
 		(mib/step+2)*step)
-}
-
-// footprintFile holds the Footprint in the directory of a checkpoint on disk.
-const footprintFile = "footprint.json"
-
-// Save stores the footprint with a checkpoint.
-func (f Footprint) Save(images string) error {
-	b, err := json.Marshal(f)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(images, footprintFile), b, 0o600)
-	}
-	if err != nil {
-		return fmt.Errorf("failed to record the memory use of a checkpoint: %w", err)
-	}
-	return nil
-}
-
-// LoadFootprint returns the footprint of a checkpoint under a new memory limit. It is empty if none was saved.
-func LoadFootprint(images string, limit int64) (f Footprint, err error) {
-	b, err := os.ReadFile(filepath.Join(images, footprintFile))
-	if err == nil {
-		err = json.Unmarshal(b, &f)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return f, fmt.Errorf("failed to read the memory use of a checkpoint: %w", err)
-	}
-	f.Limit = limit
-	return f, nil
 }

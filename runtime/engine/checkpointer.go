@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
@@ -74,8 +75,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := os.Mkdir(images, 0o755); err != nil {
 		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
-	if err := footprint.Save(images); err != nil {
-		return err
+	if err := checkpoint.Footprint.Write(images, footprint); err != nil {
+		return fmt.Errorf("failed to record the memory use of a checkpoint: %w", err)
 	}
 	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
@@ -96,8 +97,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 // the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
 
-// CheckRestore returns format.ErrNewer for a checkpoint of a newer version, and a runtime.CPUClassError unless its
-// processes can continue on this host's CPU. It returns nil if there is no such checkpoint.
+// CheckRestore returns formatversion.ErrNewer for a checkpoint of a newer version, and a runtime.CPUClassError unless
+// its processes can continue on this host's CPU. It returns nil if there is no such checkpoint.
 func (c *Checkpointer) CheckRestore(images string) error {
 	if !exists(images) {
 		return nil
@@ -109,7 +110,7 @@ func checkRestore(cpu runtime.CPUClass, images string) error {
 	if err := formatversion.Checkpoint.CheckDir(images); err != nil {
 		return err
 	}
-	return cpu.CheckRestore(images)
+	return checkpoint.CheckCPUClass(images, cpu)
 }
 
 // ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
@@ -248,10 +249,7 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 	if err != nil {
 		return err
 	}
-	saved := runtime.Async(func() error {
-		return errors.Join(c.saveNetworkState(s, pid, images), c.identities.save(s, images, false), c.cpu.Save(images),
-			formatversion.Checkpoint.RaiseNoSync(images, formatversion.First))
-	})
+	saved := runtime.Async(func() error { return c.saveEnvironment(s, pid, images) })
 	var edited error
 	err = c.criu.Dump(ct, pid, images, func() {
 		if edited = c.waitsOf(s.ID).Save(images); edited == nil && saved() == nil && ready != nil {
@@ -259,6 +257,20 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 		}
 	})
 	return errors.Join(err, edited, saved())
+}
+
+// saveEnvironment adds to a checkpoint what the engine checks or sets up for a restore, outside of CRIU.
+func (c *Checkpointer) saveEnvironment(s runtime.Spec, pid int, images string) error {
+	if err := c.saveNetworkState(s, pid, images); err != nil {
+		return err
+	}
+	if err := c.identities.save(s, images, false); err != nil {
+		return err
+	}
+	if err := checkpoint.CPUClass.Write(images, c.cpu); err != nil {
+		return err
+	}
+	return formatversion.Checkpoint.RaiseNoSync(images, formatversion.First)
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.

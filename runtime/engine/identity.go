@@ -1,13 +1,13 @@
 package engine
 
 import (
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // identities stores the device numbers of a container in its checkpoints and keeps them reserved.
@@ -18,7 +18,12 @@ type identities struct {
 }
 
 // identityImage is the file of a checkpoint that holds the runtime.Identity which its processes rely on.
-const identityImage = "vz-identity.img"
+var identityImage = checkpoint.File[runtime.Identity]{
+	Name:     "vz-identity.img",
+	Limit:    maxImageFile,
+	Required: true,
+	Encoding: checkpoint.JSON[runtime.Identity](),
+}
 
 func (i *identities) read(s runtime.Spec) (runtime.Identity, error) {
 	template, err := i.images.Path(s.Template)
@@ -30,27 +35,19 @@ func (i *identities) read(s runtime.Spec) (runtime.Identity, error) {
 
 // save adds the identity to a checkpoint that has none. Required forbids a restore with other numbers.
 func (i *identities) save(s runtime.Spec, images string, required bool) error {
-	if exists(filepath.Join(images, identityImage)) {
-		return nil
+	if saved, err := identityImage.Exists(images); saved || err != nil {
+		return err
 	}
 	identity, err := i.read(s)
 	if err != nil {
 		return err
 	}
 	identity.Required = identity.Required || required
-	b, err := json.Marshal(identity)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(images, identityImage), b, 0o600)
+	return identityImage.Write(images, identity)
 }
 
 func readIdentity(images string) (*runtime.Identity, error) {
-	b, err := readImageFile(images, identityImage)
-	var identity runtime.Identity
-	if err == nil {
-		err = json.Unmarshal(b, &identity)
-	}
+	identity, err := identityImage.Read(images)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the device numbers of a checkpoint: %w", err)
 	}

@@ -2,17 +2,20 @@ package engine
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/openfiles"
 )
 
 // openFilesImage is the file of a checkpoint that holds the versions of its open files in volumes and host directories.
-const openFilesImage = "vz-open-files.img"
+var openFilesImage = checkpoint.File[map[string]openfiles.Version]{
+	Name:     "vz-open-files.img",
+	Limit:    1 << 30,
+	Required: true,
+	Encoding: checkpoint.JSON[map[string]openfiles.Version](),
+}
 
 func mountsOf(s runtime.Spec, root string) openfiles.Mounts {
 	mounts := openfiles.Mounts{}
@@ -31,21 +34,13 @@ func (c *Checkpointer) writeOpenFiles(s runtime.Spec, root, images string) error
 	if err != nil {
 		return fmt.Errorf("failed to record the open files in volumes: %w", err)
 	}
-	b, err := json.Marshal(versions)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(images, openFilesImage), b, 0o600)
+	return openFilesImage.Write(images, versions)
 }
 
 // CheckOpenFiles returns a runtime.ChangedFilesError if the processes of a checkpoint have files open in volumes or
 // host directories that have changed since. The result holds only while no process writes to them.
 func (c *Checkpointer) CheckOpenFiles(ctx context.Context, s runtime.Spec, images string) error {
-	var versions map[string]openfiles.Version
-	b, err := os.ReadFile(filepath.Join(images, openFilesImage))
-	if err == nil {
-		err = json.Unmarshal(b, &versions)
-	}
+	versions, err := openFilesImage.Read(images)
 	if err != nil {
 		return fmt.Errorf("failed to read the open files of a checkpoint: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
@@ -69,7 +70,7 @@ func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.R
 	scan, _, err := p.scanner.processes(id, p.scanner.criu.Inventory)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		images := filepath.Join(p.dir.saved(id), memory)
-		if saved, err := runtime.LoadCPUClass(images); err == nil {
+		if saved, err := checkpoint.CPUClass.Read(images); err == nil {
 			n.SavedCPU, n.Droppable = &saved, p.criu.HasDroppable(images)
 		}
 		return n, nil

@@ -3,23 +3,26 @@ package engine
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // sleepFile holds the runtime.Sleep in the saved memory of a container. It appears, migrates and ends with that memory.
-const sleepFile = "vz-sleep.json"
+var sleepFile = checkpoint.File[*runtime.Sleep]{
+	Name:     "vz-sleep.json",
+	Limit:    maxImageFile,
+	Durable:  true,
+	Encoding: checkpoint.JSON[*runtime.Sleep](),
+}
 
 // settleTime lets a container answer the packets that it got just before its stand-in took over.
 const settleTime = 20 * time.Millisecond
@@ -93,8 +96,10 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		return unwanted()
 	}
 	saved := func(images string) error {
-		b, _ := json.Marshal(record) // plain values always marshal
-		return errors.Join(unwanted(), atomicfile.WriteFile(filepath.Join(images, sleepFile), b, 0o600))
+		if err := unwanted(); err != nil {
+			return err
+		}
+		return sleepFile.Write(images, &record)
 	}
 	err := sl.standIns.Begin(s.ID, s.NICs, nil)
 	if err == nil {
@@ -113,16 +118,19 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 func (sl *Sleeper) Sleeping(id int) (record *runtime.Sleep, standIn bool, err error) {
 	standIn = sl.standIns.Exists(id)
 	images := filepath.Join(sl.dir.saved(id), memory)
-	b, err := readImageFile(images, sleepFile)
+	record, err = sleepFile.Read(images)
+	if record == nil && err == nil {
+		return nil, standIn, nil
+	}
+	if errors.Is(err, checkpoint.ErrInvalid) { // without the record, it is resumed like a suspended container
+		return nil, standIn, nil
+	}
 	// A wake that fails boots from the disk. Newer memory counts as suspended, because a resume that fails keeps it.
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(formatversion.Checkpoint.CheckDir(images), formatversion.ErrNewer) {
+	if errors.Is(formatversion.Checkpoint.CheckDir(images), formatversion.ErrNewer) {
 		return nil, standIn, nil
 	}
 	if err != nil {
 		return nil, standIn, fmt.Errorf("failed to check whether container %d sleeps: %w", id, err)
-	}
-	if json.Unmarshal(b, &record) != nil { // without the record, it is resumed like a suspended container
-		return nil, standIn, nil
 	}
 	return record, standIn, nil
 }
@@ -194,19 +202,11 @@ func (sl *Sleeper) Deliver(s runtime.Spec, frames [][]byte) error {
 
 // KeepSuspended turns a sleeping container into a suspended one (idempotent).
 func (sl *Sleeper) KeepSuspended(id int) error {
-	return forgetSleep(filepath.Join(sl.dir.saved(id), memory))
+	return sleepFile.Remove(filepath.Join(sl.dir.saved(id), memory))
 }
 
 // FreeMemory returns the bytes of memory that this host has available.
 func (sl *Sleeper) FreeMemory() (int64, error) {
 	free, err := sl.preflight.FreeCapacity()
 	return free.RAM, err
-}
-
-// forgetSleep removes the record from a checkpoint, so that its host no longer treats it as a sleeping container.
-func forgetSleep(images string) error {
-	if err := os.Remove(filepath.Join(images, sleepFile)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
 }

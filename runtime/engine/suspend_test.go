@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/disk/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
@@ -321,8 +322,8 @@ func TestFixtureCheckpoint(t *testing.T) {
 			must(t, errors.Join(err, os.WriteFile(filepath.Join(dir, name), content, 0o600)))
 		}
 	}, func(t *testing.T, dir string) any {
-		class, err := runtime.LoadCPUClass(dir)
-		footprint, unread := runtime.LoadFootprint(dir, 1<<30)
+		class, err := checkpoint.CPUClass.Read(dir)
+		footprint, unread := checkpoint.LoadFootprint(dir, 1<<30)
 		var identity runtime.Identity
 		raw, _ := os.ReadFile(filepath.Join(dir, "vz-identity.img"))
 		must(t, errors.Join(err, unread, json.Unmarshal(raw, &identity), formatversion.Checkpoint.CheckDir(dir)))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 )
 
@@ -107,7 +108,7 @@ func (su *Suspender) RestoreHeld(ctx context.Context, s runtime.Spec, images str
 	if err := su.checkpointer.CheckRestore(images); err != nil {
 		return err
 	}
-	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
+	footprint, err := checkpoint.LoadFootprint(images, s.Limits.RAM)
 	if err := errors.Join(err, memoryError(footprint)); err != nil {
 		return err
 	}
@@ -129,12 +130,17 @@ func (su *Suspender) ReplaceMemory(ctx context.Context, id int, images string) e
 		return nil
 	}
 	st, err := su.checkpointer.inspector.Status(id)
-	if err == nil {
-		err = errors.Join(su.DropMemory(ctx, id), forgetSleep(images))
-	}
 	if err != nil {
 		return err
 	}
+
+	if err := su.DropMemory(ctx, id); err != nil {
+		return err
+	}
+	if err := sleepFile.Remove(images); err != nil {
+		return err
+	}
+
 	if st.Running {
 		return renameSynced(images, filepath.Join(su.dir.saved(id), memoryOld))
 	}

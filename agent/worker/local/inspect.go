@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lock"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
@@ -258,7 +259,7 @@ func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableReq
 		hint := "migrate the container to a host of the saved class ('vzcluster host ls'), or " + discard
 		return nil, api.Errorf(api.CodeRefused, hint, "cannot %s container %d on %s: %v", action, id, ca.Host, err)
 	}
-	f, err := runtime.LoadFootprint(images, req.RAM)
+	f, err := checkpoint.LoadFootprint(images, req.RAM)
 	if what, remedy := f.Problem(false); what != "" {
 		return nil, api.Errorf(api.CodeRefused, remedy, "cannot %s container %d: %s", action, id, what)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // Grace periods after which a stopping container is killed.
@@ -233,14 +234,15 @@ func (rc *Reconciler) report(
 func (rc *Reconciler) commitReport(ctx context.Context, report state.ReportContainer) (*cluster.Container, error) {
 	if report.State == cluster.Suspended {
 		// Without it, the memory limit counts.
-		saved, _ := runtime.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0)
+		saved, _ := checkpoint.LoadFootprint(rc.Checkpointer.MemoryDir(report.ID), 0)
 		report.SavedMemory = saved.Restored(true)
-		if n := runtime.DroppedDatagrams(rc.Checkpointer.MemoryDir(report.ID)); n > 0 && report.Detail == "" {
+		n, _ := checkpoint.DroppedDatagrams.Read(rc.Checkpointer.MemoryDir(report.ID)) // only for a notice
+		if n > 0 && report.Detail == "" {
 			report.Detail = fmt.Sprintf("dropped %d of the datagrams that it had received but not read", n)
 		}
 	}
 	if report.State == cluster.Suspended || report.State == cluster.Failed {
-		class, _ := runtime.LoadCPUClass(rc.Checkpointer.MemoryDir(report.ID)) // the scheduler can do without it
+		class, _ := checkpoint.CPUClass.Read(rc.Checkpointer.MemoryDir(report.ID)) // the scheduler can do without it
 		report.SavedCPUClass = class.Name()
 	}
 	if rc.Applied.Get(report.ID).Restarting() {

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -303,7 +304,7 @@ func (k *Keeper) report(c *cluster.Container) {
 	k.Go(func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
 		defer cancel()
-		class, _ := runtime.LoadCPUClass(k.MemoryDir(c.ID)) // the scheduler can do without it
+		class, _ := checkpoint.CPUClass.Read(k.MemoryDir(c.ID)) // the scheduler can do without it
 		r.CPUClass = class.Name()
 		if _, err := k.Store.Commit(ctx, r); err != nil {
 			k.Log.Debug("failed to report the sleep of a container", "container", c.ID, "error", err)

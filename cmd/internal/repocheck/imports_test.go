@@ -140,6 +140,7 @@ func rules() []rule {
 		{"runtime/cgroup/...", system, adapter, nil},
 		{"runtime/files/restic/...", libraries, adapter, nil},
 		{"runtime/files/...", append(system, "runtime/files/tarfile"), "the client links these libraries too", nil},
+		{"runtime/checkpoint", []string{"runtime"}, "the agent and the engine read its files too", nil},
 		{
 			"runtime/checkpoint/criu", append(system, "runtime/checkpoint/..."),
 			"it combines the parts of a checkpoint, and knows no other adapter", nil,
@@ -172,7 +173,9 @@ func rules() []rule {
 		},
 		{
 			"migrate",
-			[]string{"cluster", "cluster/state", "runtime", "runtime/disk/blockcopy", "migrate/..."},
+			[]string{
+				"cluster", "cluster/state", "runtime", "runtime/checkpoint", "runtime/disk/blockcopy", "migrate/...",
+			},
 			"migrations see kernel and cluster only through contracts", nil,
 		},
 		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan", nil},
@@ -261,7 +264,7 @@ func rules() []rule {
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
 				"scheduler/load", "migrate/...", "runtime/template", "runtime/disk/blockcopy", "runtime/files/rootdir",
-				"runtime/disk/standby", "runtime/rootfs/nested"),
+				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint"),
 			"a worker reaches the leader only through the store and peers, and its host only through interfaces", nil,
 		},
 		{

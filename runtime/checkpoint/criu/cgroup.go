@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // cgroupRoots tells CRIU the container's cgroup path, which is the same in every hierarchy. CRIU itself stays outside
@@ -61,7 +62,7 @@ func mountedHierarchies(ct runtime.Checkpoint) (*string, error) {
 // mounts the hierarchy again without options, which turns off nsdelegate and memory_recursiveprot for the whole host.
 // It returns "" on cgroup v1, whose hierarchies keep their options.
 func bindCgroups(ct runtime.Checkpoint, images string) (string, error) {
-	if !ct.Unified() {
+	if !checkpoint.Unified(ct) {
 		return "", nil
 	}
 	top := ct.Hierarchy()

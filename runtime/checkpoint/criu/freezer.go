@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
 )
@@ -36,7 +37,7 @@ const (
 // may be retried.
 func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
 	change := stripFreezerOwner
-	if ct.Unified() {
+	if checkpoint.Unified(ct) {
 		change = withFreezer
 		dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
 		err := os.MkdirAll(dir, 0o700)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -153,7 +154,7 @@ func (st *stage) countWritten(bytes int) {
 // Charge moves CRIU, because the kernel charges a page to the process that maps it, not to the one that writes it.
 func (st *stage) Charge(on bool) error {
 	top := st.ct.Hierarchy()
-	if !st.ct.Unified() {
+	if !checkpoint.Unified(st.ct) {
 		top = filepath.Join(filepath.Dir(top), "memory")
 	}
 	procs, err := runtime.OwnProcs(top)

@@ -10,7 +10,7 @@ func TestSplitStreams(t *testing.T) {
 	record := func(head string) []byte { return append([]byte(head), make([]byte, streamRecord-len(head))...) }
 	split := func(records []byte) (string, error) {
 		images := t.TempDir()
-		if err := os.WriteFile(filepath.Join(images, streamsImage), records, 0o600); err != nil {
+		if err := os.WriteFile(streamsImage.Path(images), records, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return images, splitStreams(images)

@@ -1,5 +1,5 @@
-// Package imagefile reads and edits the files of a checkpoint: CRIU's images, which hold protobuf messages, and our
-// own, which hold JSON. It keeps the fields that a caller does not name, and knows nothing of their meaning.
+// Package imagefile reads and edits CRIU's images, which hold protobuf messages. It keeps the fields that a caller does
+// not name, and knows nothing of their meaning.
 //
 // The one rule for callers: a checkpoint may come from another host, so check every value that you read from it.
 package imagefile
@@ -7,11 +7,8 @@ package imagefile
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 )
@@ -94,26 +91,4 @@ func (m Magic) ReadOne(file string) (Message, error) {
 // Write writes an image with these entries.
 func (m Magic) Write(file string, entries ...Message) error {
 	return os.WriteFile(file, m.Encode(entries...), 0o644)
-}
-
-// ReadJSON decodes one of our own files, up to limit bytes. found is false if it does not exist.
-func ReadJSON(path string, limit int64, v any) (found bool, err error) {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	defer f.Close()
-	return true, json.NewDecoder(io.LimitReader(f, limit)).Decode(v)
-}
-
-// WriteJSON writes one of our own files.
-func WriteJSON(path string, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(path, b, 0o644)
 }

@@ -24,44 +24,45 @@ import (
 // storedTypes lists, for each file that reads stored data, the types that it decodes. Package state guards the commands
 // of the raft log itself.
 var storedTypes = map[string]string{
-	"agent/connect.go":                          "connection; runtime.Rollback",
-	"agent/init.go":                             "state.InitCluster",
-	"agent/leave.go":                            "leaveMarker",
-	"agent/notify/quorum.go":                    "cluster.DeliveryStatus",
-	"agent/ownership/cached.go":                 "cluster.OwnerRecord",
-	"agent/ownership/store.go":                  "cluster.OwnerRecord; cluster.Orphan",
-	"agent/peer/book.go":                        "Contact",
-	"agent/recovery/disk.go":                    "record",
-	"agent/timeline/recorder.go":                "spool",
-	"agent/worker/applied/boot.go":              "bootRecord",
-	"agent/worker/applied/records.go":           "State",
-	"agent/worker/backup/manifest.go":           "manifest",
-	"agent/worker/floating/records.go":          "recordFile; claim",
-	"agent/worker/lease/renewer.go":             "leaseFile; takeoverFile",
-	"agent/worker/meter/meter.go":               "tally",
-	"agent/worker/monitor/usage.go":             "load.Track",
-	"agent/worker/replica/keeper.go":            "label",
-	"cluster/raftstore/mark.go":                 "Mark",
-	"cluster/state/snapshot.go":                 "snapshot",
-	"cluster/trust/identity.go":                 "Roster",
-	"cmd/internal/contexts/store.go":            "File",
-	"migrate/journal.go":                        "journal",
-	"runtime/files/restic/tree/repair.go":       "detail",
-	"runtime/cpuclass.go":                       "CPUClass",
-	"runtime/checkpoint/keep/tcp/tcp.go":   "state",
-	"runtime/checkpoint/keep/process/state.go":  "state",
-	"runtime/checkpoint/keep/repair/deleted.go": "deletedFile; undoRecord; fdState; subCgroup",
-	"runtime/disk/standby/copy.go":              "state",
-	"runtime/disk/standby/journal.go":           "Disk",
-	"runtime/engine/identity.go":                "runtime.Identity",
-	"runtime/engine/openfiles.go":               "openfiles.Version",
-	"runtime/engine/sleeper.go":                 "runtime.Sleep",
-	"runtime/footprint.go":                      "Footprint",
-	"runtime/host/handover/handover.go":         "record",
-	"runtime/template/bundle.go":                "manifest",
-	"runtime/template/store.go":                 "Info",
-	"runtime/network/state.go":                  "layout; netstate.Firewall",
-	"runtime/checkpoint/imagefile/imagefile.go": "", // a helper of package repair
+	"agent/connect.go":                                  "connection; runtime.Rollback",
+	"agent/init.go":                                     "state.InitCluster",
+	"agent/leave.go":                                    "leaveMarker",
+	"agent/notify/quorum.go":                            "cluster.DeliveryStatus",
+	"agent/ownership/cached.go":                         "cluster.OwnerRecord",
+	"agent/ownership/store.go":                          "cluster.OwnerRecord; cluster.Orphan",
+	"agent/peer/book.go":                                "Contact",
+	"agent/recovery/disk.go":                            "record",
+	"agent/timeline/recorder.go":                        "spool",
+	"agent/worker/applied/boot.go":                      "bootRecord",
+	"agent/worker/applied/records.go":                   "State",
+	"agent/worker/backup/manifest.go":                   "manifest",
+	"agent/worker/floating/records.go":                  "recordFile; claim",
+	"agent/worker/lease/renewer.go":                     "leaseFile; takeoverFile",
+	"agent/worker/meter/meter.go":                       "tally",
+	"agent/worker/monitor/usage.go":                     "load.Track",
+	"agent/worker/replica/keeper.go":                    "label",
+	"cluster/raftstore/mark.go":                         "Mark",
+	"cluster/state/snapshot.go":                         "snapshot",
+	"cluster/trust/identity.go":                         "Roster",
+	"cmd/internal/contexts/store.go":                    "File",
+	"migrate/journal.go":                                "journal",
+	"runtime/files/restic/tree/repair.go":               "detail",
+	"runtime/checkpoint/summary.go":                     "runtime.CPUClass; runtime.Footprint",
+	"runtime/checkpoint/keep/tcp/tcp.go":                "state",
+	"runtime/checkpoint/keep/process/state.go":          "state",
+	"runtime/checkpoint/keep/repair/deleted.go":         "deletedFile",
+	"runtime/checkpoint/keep/repair/deleted_restore.go": "undoRecord",
+	"runtime/checkpoint/keep/repair/fdstate.go":         "fdState",
+	"runtime/checkpoint/keep/repair/subcgroups.go":      "subCgroup",
+	"runtime/disk/standby/copy.go":                      "state",
+	"runtime/disk/standby/journal.go":                   "Disk",
+	"runtime/engine/identity.go":                        "runtime.Identity",
+	"runtime/engine/openfiles.go":                       "openfiles.Version",
+	"runtime/engine/sleeper.go":                         "runtime.Sleep",
+	"runtime/host/handover/handover.go":                 "record",
+	"runtime/template/bundle.go":                        "manifest",
+	"runtime/template/store.go":                         "Info",
+	"runtime/network/state.go":                          "layout; netstate.Firewall",
 }
 
 // notOurFormats matches the files that read the formats of other programs, temporary files, or test data.
@@ -260,7 +261,8 @@ func TestChangeOfShapeNeedsADecision(t *testing.T) {
 
 func TestEveryReaderOfStoredDataIsListed(t *testing.T) {
 	decodes := regexp.MustCompile(`json\.Unmarshal\(|(json|gob)\.NewDecoder\(`)
-	reads := regexp.MustCompile(`os\.(ReadFile|Open)\(|\bread(Image)?File\(`)
+	reads := regexp.MustCompile(`os\.(ReadFile|Open)\(|\breadFile\(`)
+	declares := regexp.MustCompile(`checkpoint\.\w*JSON\w*\[`)
 	tree := os.DirFS(formattest.Root(t))
 	for _, top := range []string{"agent", "cluster", "cmd", "migrate", "runtime", "scheduler"} {
 		must(t, fs.WalkDir(tree, top, func(file string, d fs.DirEntry, err error) error {
@@ -272,7 +274,8 @@ func TestEveryReaderOfStoredDataIsListed(t *testing.T) {
 				return err
 			}
 			code, err := fs.ReadFile(tree, file)
-			if decodes.Match(code) && reads.Match(code) {
+			decodesFile := decodes.Match(code) && reads.Match(code)
+			if decodesFile || declares.Match(code) {
 				t.Errorf("%s seems to read stored data; add it to storedTypes and to docs/internals/formats.md", file)
 			}
 			return err

@@ -14,11 +14,11 @@ type Saved struct{ state *state }
 
 // Load reads the state from the checkpoint in the directory images. It fails if the state is missing or invalid.
 func Load(images string) (Saved, error) {
-	s, err := load(images)
+	s, err := stateImage.Read(images)
 	if err != nil {
 		return Saved{}, fmt.Errorf("failed to read the state of the processes: %w", err)
 	}
-	return Saved{s}, nil
+	return Saved{&s}, nil
 }
 
 // Apply sets the state on restored processes. It must be called in CRIU's notification "post-restore", when they wait

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 )
 
@@ -135,8 +135,10 @@ func (r *reader) finish(images string) (err error) {
 	if err := r.eachProcess(r.readProcess); err != nil {
 		return err
 	}
-	if err := runtime.SaveDroppedDatagrams(images, r.checker.datagrams+tcp.Fragments(r.init().pid)); err != nil {
-		return err
+	if dropped := r.checker.datagrams + tcp.Fragments(r.init().pid); dropped != 0 {
+		if err := checkpoint.DroppedDatagrams.Write(images, int64(dropped)); err != nil {
+			return err
+		}
 	}
 	return r.state.save(images)
 }

@@ -6,23 +6,23 @@
 package process
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
 )
 
-// imageName is the file in the checkpoint's directory.
-const imageName = "vz-procstate.img"
-
-// maxImageSize limits that file, in bytes. A socket takes about 100 of them.
-const maxImageSize = 64 << 20
+// stateImage holds the state. A socket takes about 100 bytes of it.
+var stateImage = checkpoint.File[state]{
+	Name:     "vz-procstate.img",
+	Limit:    64 << 20,
+	Required: true,
+	Mode:     0o644,
+	Encoding: checkpoint.StrictJSON[state](),
+	Validate: state.validate,
+}
 
 // Container describes the processes to read or to change.
 type Container struct {
@@ -64,49 +64,25 @@ type file struct {
 }
 
 func (s *state) save(images string) error {
-	b, err := json.Marshal(s)
-	if err != nil {
-		return err
+	err := stateImage.Write(images, *s)
+	if errors.Is(err, checkpoint.ErrTooLarge) {
+		return fmt.Errorf("it takes more than %d MiB; close some sockets, or migrate with --offline",
+			stateImage.Limit>>20)
 	}
-	if len(b) > maxImageSize {
-		return fmt.Errorf("it takes more than %d MiB; close some sockets, or migrate with --offline", maxImageSize>>20)
-	}
-	return os.WriteFile(filepath.Join(images, imageName), b, 0o644)
+	return err
 }
 
-func load(images string) (*state, error) {
-	f, err := os.Open(filepath.Join(images, imageName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("the checkpoint has no %s", imageName)
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	s, err := decode(f)
-	if err != nil {
-		return nil, fmt.Errorf("%s is invalid: %w", imageName, err)
-	}
-	return s, nil
-}
-
-// decode reads and validates an image. It comes from another host, and Apply acts on it as the host's root.
-func decode(r io.Reader) (*state, error) {
-	var s state
-	d := json.NewDecoder(io.LimitReader(r, maxImageSize))
-	d.DisallowUnknownFields() // state that this version cannot apply must not be dropped
-	if err := d.Decode(&s); err != nil {
-		return nil, err
-	}
+// validate checks state that may come from another host. Apply acts on it as the host's root.
+func (s state) validate() error {
 	if err := validateCPUs(s.CPUs); err != nil {
-		return nil, err
+		return err
 	}
 	for _, p := range s.Processes {
 		if err := p.validate(); err != nil {
-			return nil, fmt.Errorf("process %d: %w", p.PID, err)
+			return fmt.Errorf("process %d: %w", p.PID, err)
 		}
 	}
-	return &s, nil
+	return nil
 }
 
 func (p process) validate() error {

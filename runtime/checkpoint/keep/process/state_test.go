@@ -1,7 +1,6 @@
 package process
 
 import (
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -53,7 +52,8 @@ func invalidImages() map[string]string {
 
 func TestInvalidImagesAreRejected(t *testing.T) {
 	for image, want := range invalidImages() {
-		if _, err := decode(strings.NewReader(image)); err == nil || !strings.Contains(err.Error(), want) {
+		err := stateImage.Decode(strings.NewReader(image), new(state))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80s: got %v, want an error with %q", image, err, want)
 		}
 	}
@@ -67,7 +67,8 @@ func FuzzDecode(f *testing.F) {
 		f.Add(image)
 	}
 	f.Fuzz(func(_ *testing.T, image string) {
-		if s, err := decode(strings.NewReader(image)); err == nil {
+		var s state
+		if err := stateImage.Decode(strings.NewReader(image), &s); err == nil {
 			pinned := s.pinnedCPUs()
 			newCPUMap(pinned, s.CPUs, []int{0}).translate(pinned)
 		}
@@ -76,10 +77,10 @@ func FuzzDecode(f *testing.F) {
 
 func TestReadsTheCheckpointsOfEveryRelease(t *testing.T) {
 	formattest.Each(t, "checkpoint", func(t *testing.T, dir string) {
-		s, err := load(dir)
+		s, err := stateImage.Read(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		formattest.Compare(t, filepath.Join(dir, imageName), s)
+		formattest.Compare(t, stateImage.Path(dir), &s)
 	})
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strconv"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // Processes may use files whose name was deleted: after a package update, every running service does. CRIU restores
@@ -22,10 +22,13 @@ import (
 // (deleted_restore.go).
 
 // deletedImage lists the deleted files of a checkpoint.
-const (
-	deletedImage   = "vz-deleted.img"
-	maxDeletedSize = 64 << 20 // bytes of the list
-)
+var deletedImage = checkpoint.File[[]deletedFile]{
+	Name:     "vz-deleted.img",
+	Limit:    64 << 20,
+	Mode:     0o644,
+	Encoding: checkpoint.JSON[[]deletedFile](),
+	Validate: validateDeleted,
+}
 
 // tempPrefix begins the name that a deleted file has during a restore.
 const tempPrefix = ".vz-deleted-"
@@ -60,10 +63,24 @@ func (p *rawPath) UnmarshalText(text []byte) error {
 	return err
 }
 
-// contentsImage returns the path of the image with the data of the i-th file in deletedImage. It is a sequence of
-// extents, each followed by its bytes, so holes take no space.
-func contentsImage(images string, i int) string {
-	return filepath.Join(images, fmt.Sprintf("%s%d.img", runtime.DeletedFileImage, i))
+// contentsImage returns the image with the data of the i-th file in deletedImage. It is a sequence of extents, each
+// followed by its bytes, so holes take no space.
+func contentsImage(i int) checkpoint.File[fileData] {
+	return checkpoint.File[fileData]{
+		Name:     fmt.Sprintf("%s%d.img", runtime.DeletedFileImage, i),
+		Limit:    checkpoint.Unlimited,
+		Required: true,
+		Encoding: checkpoint.Encoding[fileData]{
+			Encode: func(w io.Writer, d fileData) error { return writeExtents(w, d.file) },
+			Decode: func(r io.Reader, d *fileData) error { return readExtents(d.file, r, d.size) },
+		},
+	}
+}
+
+// fileData is the open file that a dump copies or a restore fills.
+type fileData struct {
+	file *os.File
+	size int64 // that the restore gives it, in bytes
 }
 
 // extent is a range of a file, in bytes.

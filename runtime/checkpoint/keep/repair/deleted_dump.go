@@ -2,19 +2,16 @@ package repair
 
 import (
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -190,25 +187,21 @@ func (d *deletedDump) SaveDeleted(images string) error {
 		if f.Link != "" || f.kind() != unix.S_IFREG {
 			continue
 		}
-		if err := saveContents(d.sources[i], contentsImage(images, i)); err != nil {
+		if err := saveContents(d.sources[i], images, i); err != nil {
 			return fmt.Errorf("failed to save deleted file %s: %w", f, err)
 		}
 	}
-	if err := imagefile.WriteJSON(filepath.Join(images, deletedImage), d.files); err != nil {
+	if err := deletedImage.Write(images, d.files); err != nil {
 		return fmt.Errorf("failed to save the list of deleted files: %w", err)
 	}
 	return nil
 }
 
-func saveContents(link, image string) error {
+func saveContents(link, images string, i int) error {
 	from, err := os.OpenFile(link, os.O_RDONLY|unix.O_NOATIME, 0)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	to, err := os.OpenFile(image, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	return errors.Join(writeExtents(to, from), to.Close())
+	return contentsImage(i).Write(images, fileData{file: from})
 }

@@ -1,11 +1,8 @@
 package repair
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -15,13 +12,24 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
-	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // undoLog is a file in the images directory. It exists while a restore may have files under wrong names, so that the
 // next restore can put them back after a crash. It is no image: it describes this host's disk.
-const undoLog = "vz-deleted.undo"
+var undoLog = checkpoint.File[[]undoRecord]{
+	Name:     "vz-deleted.undo",
+	Limit:    deletedImage.Limit,
+	Durable:  true,
+	Mode:     0o644,
+	Encoding: checkpoint.JSONLine[[]undoRecord](),
+	Validate: func(records []undoRecord) error {
+		if len(records) == 0 {
+			return errors.New("it has no records")
+		}
+		return nil
+	},
+}
 
 // Deleted creates the deleted files of a checkpoint for CRIU and deletes them again.
 type Deleted struct {
@@ -50,7 +58,7 @@ type pathState struct {
 // interrupted restore has left. Unless it fails, the caller must call Finish.
 func CreateDeleted(ct runtime.Checkpoint, images string) (*Deleted, error) {
 	r := &Deleted{images: images, uid: ct.UID, stores: map[string]tree{}, dirTimes: map[[2]string]unix.Timespec{}}
-	if _, err := imagefile.ReadJSON(filepath.Join(images, deletedImage), maxDeletedSize, &r.files); err != nil {
+	if err := deletedImage.ReadInto(images, &r.files); err != nil {
 		return nil, fmt.Errorf("failed to read the list of deleted files: %w", err)
 	}
 	if len(r.files) == 0 {
@@ -66,12 +74,12 @@ func CreateDeleted(ct runtime.Checkpoint, images string) (*Deleted, error) {
 	return r, nil
 }
 
-// recover validates the list, opens the stores and undoes an interrupted restore.
+// recover opens the stores and undoes an interrupted restore.
 func (r *Deleted) recover(ct runtime.Checkpoint) error {
 	binds := storeBinds(ct)
 	for _, f := range r.files {
 		i := slices.IndexFunc(binds, func(b runtime.Bind) bool { return b.Path == f.Store })
-		if i < 0 || !f.valid() {
+		if i < 0 {
 			return fmt.Errorf("the checkpoint has an invalid entry for the deleted file %q in %q", f.Path, f.Store)
 		}
 		if _, ok := r.stores[f.Store]; ok {
@@ -83,11 +91,23 @@ func (r *Deleted) recover(ct runtime.Checkpoint) error {
 		}
 		r.stores[f.Store] = t
 	}
-	found, err := imagefile.ReadJSON(filepath.Join(r.images, undoLog), maxDeletedSize, &r.records)
-	if err != nil || found && len(r.records) != len(r.files) {
-		return errors.Join(fmt.Errorf("the log %s of an interrupted restore is damaged", undoLog), err)
+
+	records, err := undoLog.Read(r.images)
+	mismatched := records != nil && len(records) != len(r.files)
+	if err != nil || mismatched {
+		return errors.Join(fmt.Errorf("the log %s of an interrupted restore is damaged", undoLog.Name), err)
 	}
+	r.records = records
 	return r.undo()
+}
+
+func validateDeleted(files []deletedFile) error {
+	for _, f := range files {
+		if !f.valid() {
+			return fmt.Errorf("invalid entry for the deleted file %q in %q", f.Path, f.Store)
+		}
+	}
+	return nil
 }
 
 // valid checks an entry that may come from another host.
@@ -124,12 +144,12 @@ func (r *Deleted) createAll() error {
 		for _, p := range f.touchedPaths() {
 			records[i].Before = append(records[i].Before, stateOf(t, p))
 		}
-		if err := r.create(t, f, contentsImage(r.images, i)); err != nil {
+		if err := r.create(t, f, i); err != nil {
 			return fmt.Errorf("failed to recreate deleted file %s: %w", f, err)
 		}
 		records[i].Inode = stateOf(t, string(f.Temp)).Inode
 	}
-	if err := writeDurably(filepath.Join(r.images, undoLog), records); err != nil {
+	if err := undoLog.Write(r.images, records); err != nil {
 		return fmt.Errorf("failed to write the undo log of the restore: %w", err)
 	}
 	r.records = records
@@ -144,20 +164,15 @@ func stateOf(t tree, name string) pathState {
 	return pathState{st.Ino, st.Mode & unix.S_IFMT}
 }
 
-// writeDurably writes v as JSON. After a crash the file is complete or absent.
-func writeDurably(file string, v any) error {
-	return atomicfile.Write(file, 0o644, func(w io.Writer) error { return json.NewEncoder(w).Encode(v) })
-}
-
-// create creates one file under its temporary name.
-func (r *Deleted) create(t tree, f deletedFile, contents string) error {
+// create creates the i-th file under its temporary name.
+func (r *Deleted) create(t tree, f deletedFile, i int) error {
 	return t.at(string(f.Temp), func(dir int, base string) (err error) {
 		switch {
 		case f.Link != "":
 			return t.at(string(f.Link),
 				func(from int, name string) error { return unix.Linkat(from, name, dir, base, 0) })
 		case f.kind() == unix.S_IFREG:
-			err = createRegular(dir, base, contents, f.Size)
+			err = r.createRegular(dir, base, i)
 		case f.kind() == unix.S_IFDIR:
 			err = unix.Mkdirat(dir, base, 0o700)
 		case f.kind() == unix.S_IFIFO:
@@ -174,18 +189,14 @@ func (r *Deleted) create(t tree, f deletedFile, contents string) error {
 	})
 }
 
-func createRegular(dir int, name, contents string, size int64) error {
-	image, err := os.Open(contents)
-	if err != nil {
-		return err
-	}
-	defer image.Close()
+func (r *Deleted) createRegular(dir int, name string, i int) error {
 	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), name)
-	return errors.Join(readExtents(file, image, size), file.Close())
+	err = contentsImage(i).ReadInto(r.images, &fileData{file, r.files[i].Size})
+	return errors.Join(err, file.Close())
 }
 
 // setAttributes works on a descriptor, because another user of a shared directory could replace the name by a link.
@@ -200,7 +211,10 @@ func (r *Deleted) setAttributes(dir tree, name string, f deletedFile) error {
 		f.kind() != unix.S_IFDIR && st.Nlink != 1 {
 		return errors.Join(errors.New("its temporary name was replaced"), err)
 	}
-	if err := unix.Fchownat(fd, "", ownID(r.uid, f.UID), ownID(r.uid, f.GID), unix.AT_EMPTY_PATH); err != nil {
+
+	uid := checkpoint.OwnID(r.uid, f.UID)
+	gid := checkpoint.OwnID(r.uid, f.GID)
+	if err := unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH); err != nil {
 		return err
 	}
 	if f.kind() == unix.S_IFLNK {
@@ -211,15 +225,6 @@ func (r *Deleted) setAttributes(dir tree, name string, f deletedFile) error {
 		return err
 	}
 	return unix.UtimesNano(self, []unix.Timespec{unix.NsecToTimespec(f.Atime), unix.NsecToTimespec(f.Mtime)})
-}
-
-// ownID returns a user or group id of the host if it is in the range that begins at base, and base otherwise: a
-// checkpoint must not create files for anybody else. Base 0 means that the container has no user namespace.
-func ownID(base, id uint32) int {
-	if base != 0 && (id < base || id-base >= runtime.UIDs) {
-		return int(base)
-	}
-	return int(id)
 }
 
 // Finish deletes the files again and verifies that every path that it has touched refers to the same file as before.
@@ -286,7 +291,7 @@ func (r *Deleted) undo() error {
 		}
 	}
 	r.records = nil
-	if err := os.Remove(filepath.Join(r.images, undoLog)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := undoLog.Remove(r.images); err != nil {
 		return err
 	}
 	if len(changed) > 0 {
@@ -303,7 +308,7 @@ func undoOne(t tree, f deletedFile, record *undoRecord) error {
 	paths := f.touchedPaths()
 	if record != nil {
 		if len(record.Before) != len(paths) {
-			return fmt.Errorf("the log %s belongs to another checkpoint", undoLog)
+			return fmt.Errorf("the log %s belongs to another checkpoint", undoLog.Name)
 		}
 		var err error
 		switch before, now := record.Before[0], stateOf(t, paths[0]); {

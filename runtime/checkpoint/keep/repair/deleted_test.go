@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion/formattest"
 )
 
@@ -40,11 +39,11 @@ func updatedRoot(t *testing.T, more ...deletedFile) (ct runtime.Checkpoint, imag
 	for i := range files {
 		f := &files[i]
 		f.Store, f.Mode, f.Size, f.UID, f.GID = "/", unix.S_IFREG|0o644, 3, uint32(os.Getuid()), uint32(os.Getgid())
-		must(t, saveContents(old, contentsImage(images, i)))
+		must(t, saveContents(old, images, i))
 	}
 	b, err := json.Marshal(files)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(images, deletedImage), b, 0o600))
+	must(t, os.WriteFile(deletedImage.Path(images), b, 0o600))
 	return ct, images
 }
 
@@ -65,7 +64,7 @@ func TestEveryRestoreLeavesThePathsAsTheyWere(t *testing.T) {
 	for name, end := range map[string]func(*Deleted) error{
 		"succeeded":          func(r *Deleted) error { return r.Finish(true) },
 		"failed":             func(r *Deleted) error { return r.Finish(false) },
-		"died before CRIU":   func(r *Deleted) error { return os.Remove(filepath.Join(r.images, undoLog)) },
+		"died before CRIU":   func(r *Deleted) error { return os.Remove(undoLog.Path(r.images)) },
 		"died while it runs": func(*Deleted) error { return nil },
 		"died with the new file displaced": func(r *Deleted) error {
 			return moveToOldName(r.stores["/"], r.files[0], r.records[0].Before[0])
@@ -162,8 +161,8 @@ func TestHolesOfDeletedFilesTakeNoSpace(t *testing.T) {
 func TestReadsTheCheckpointsOfEveryRelease(t *testing.T) {
 	formattest.Each(t, "checkpoint", func(t *testing.T, dir string) {
 		var files []deletedFile
-		_, err := imagefile.ReadJSON(filepath.Join(dir, deletedImage), maxDeletedSize, &files)
+		err := deletedImage.ReadInto(dir, &files)
 		must(t, err)
-		formattest.Compare(t, filepath.Join(dir, deletedImage), files)
+		formattest.Compare(t, deletedImage.Path(dir), files)
 	})
 }

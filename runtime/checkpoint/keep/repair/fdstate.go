@@ -2,25 +2,26 @@ package repair
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // fdStateImage is our image of descriptor state.
-const fdStateImage = "vz-fdstate.img"
+var fdStateImage = checkpoint.File[fdState]{
+	Name:     "vz-fdstate.img",
+	Limit:    16 << 20,
+	Mode:     0o644,
+	Encoding: checkpoint.JSON[fdState](),
+}
 
-// Upper bounds per kind of descriptor. Further ones are restored without our corrections.
-const (
-	maxFDStates    = 1 << 16
-	maxFDStateSize = 16 << 20 // bytes of the image
-)
+// maxFDStates is the upper bound per kind of descriptor. Further ones are restored without our corrections.
+const maxFDStates = 1 << 16
 
 // fdState is the state of open files that CRIU's images omit or get wrong.
 type fdState struct {
@@ -29,6 +30,8 @@ type fdState struct {
 	Streams  []journalStream
 }
 
+func (o *fdState) empty() bool { return len(o.Timers)+len(o.Triggers)+len(o.Streams) == 0 }
+
 // saveFDState writes fdStateImage. It also makes the kernel update expired timers, so that CRIU sees their tick count
 // and next expiry. The processes must be frozen.
 func saveFDState(pids []int, images string) error {
@@ -36,13 +39,13 @@ func saveFDState(pids []int, images string) error {
 	for _, pid := range pids {
 		all.add(pid)
 	}
-	if len(all.Timers)+len(all.Triggers)+len(all.Streams) == 0 {
+	if all.empty() {
 		return nil
 	}
 	all.Timers = all.Timers[:min(len(all.Timers), maxFDStates)]
 	all.Triggers = all.Triggers[:min(len(all.Triggers), maxFDStates)]
 	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
-	if err := imagefile.WriteJSON(filepath.Join(images, fdStateImage), all); err != nil {
+	if err := fdStateImage.Write(images, all); err != nil {
 		return fmt.Errorf("failed to record the container's timers: %w", err)
 	}
 	return nil
@@ -83,12 +86,11 @@ func (o *fdState) add(pid int) {
 // RestoreDescriptors applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not
 // of the recorded kind.
 func RestoreDescriptors(pids []int, images string) error {
-	var all fdState
-	found, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &all)
+	all, err := fdStateImage.Read(images)
 	if err != nil {
 		return fmt.Errorf("failed to read the container's timers: %w", err)
 	}
-	if !found {
+	if all.empty() {
 		return nil
 	}
 	of := map[int][]func(process int){}

@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -63,7 +62,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	restored, end := journal()
 	defer end()
 	var recorded fdState
-	if _, err := imagefile.ReadJSON(filepath.Join(images, fdStateImage), maxFDStateSize, &recorded); err != nil ||
+	if err := fdStateImage.ReadInto(images, &recorded); err != nil ||
 		len(recorded.Streams) != 1 {
 		t.Fatalf("%+v was recorded, %v", recorded, err)
 	}

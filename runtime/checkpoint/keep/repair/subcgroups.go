@@ -10,13 +10,18 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
 // subCgroupsImage lists the cgroups below the container's, with their owners and limits. CRIU recreates only those that
 // have processes, but systemd uses the empty ones too. CRIU also drops the limits of cgroup v2 and the owners of most
 // files.
-const subCgroupsImage = "vz-cgroups.img"
+var subCgroupsImage = checkpoint.File[[]subCgroup]{
+	Name:     "vz-cgroups.img",
+	Limit:    16 << 20,
+	Mode:     0o644,
+	Encoding: checkpoint.JSON[[]subCgroup](),
+}
 
 // subCgroup describes one cgroup of a container.
 type subCgroup struct {
@@ -39,16 +44,13 @@ func limits() map[string]string {
 
 const controllersFile = "cgroup.subtree_control"
 
-// Upper bounds for a container's cgroups, far above what systemd creates.
-const (
-	maxSubCgroups     = 4096
-	maxSubCgroupsSize = 16 << 20 // bytes of the image
-)
+// maxSubCgroups is the upper bound for a container's cgroups, far above what systemd creates.
+const maxSubCgroups = 4096
 
 // managedCgroups returns the container's cgroup in each hierarchy that the container manages, by the name of the
 // hierarchy. On a host with cgroup v2 only, that name is empty.
 func managedCgroups(ct runtime.Checkpoint) map[string]string {
-	if ct.Unified() {
+	if checkpoint.Unified(ct) {
 		return map[string]string{"": ct.Freezer}
 	}
 	dirs := map[string]string{}
@@ -87,7 +89,7 @@ func dumpSubCgroups(ct runtime.Checkpoint, images string) error {
 	if len(cgroups) == 0 {
 		return nil
 	}
-	if err := imagefile.WriteJSON(filepath.Join(images, subCgroupsImage), cgroups); err != nil {
+	if err := subCgroupsImage.Write(images, cgroups); err != nil {
 		return fmt.Errorf("failed to record the container's cgroups: %w", err)
 	}
 	return nil
@@ -133,8 +135,8 @@ func readSetting(path, file string) (string, error) {
 // The returned function sets their limits. Call it only after init has reached its cgroup: init passes through the
 // container's own cgroup, which accepts no process once it enables controllers for its children.
 func RestoreCgroups(ct runtime.Checkpoint, images string) (limitsMemory bool, limit func() error, err error) {
-	var cgroups []subCgroup
-	if _, err := imagefile.ReadJSON(filepath.Join(images, subCgroupsImage), maxSubCgroupsSize, &cgroups); err != nil {
+	cgroups, err := subCgroupsImage.Read(images)
+	if err != nil {
 		return false, nil, fmt.Errorf("failed to read the container's cgroups: %w", err)
 	}
 	tops := managedCgroups(ct)
@@ -167,7 +169,7 @@ func RestoreCgroups(ct runtime.Checkpoint, images string) (limitsMemory bool, li
 	limitsMemory = slices.ContainsFunc(cgroups, func(c subCgroup) bool {
 		return c.Limits["memory.max"] != "" || c.Limits["memory.high"] != ""
 	})
-	if !ct.Unified() {
+	if !checkpoint.Unified(ct) {
 		return limitsMemory, func() error { return nil }, nil
 	}
 	return limitsMemory, func() error { return each("", limitSubCgroup) }, nil

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -89,7 +90,7 @@ func (a cgroupAccess) apply(root *os.Root, name string, base uint32) error {
 		if !ok {
 			o = a.Owner
 		}
-		if err := unix.Fchownat(fd, name, ownID(base, o.UID), ownID(base, o.GID),
+		if err := unix.Fchownat(fd, name, checkpoint.OwnID(base, o.UID), checkpoint.OwnID(base, o.GID),
 			unix.AT_SYMLINK_NOFOLLOW); err != nil {
 			return err
 		}

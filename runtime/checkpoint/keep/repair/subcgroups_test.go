@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -147,7 +146,7 @@ func TestForeignCgroupsAreRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(filepath.Join(images, subCgroupsImage), b, 0o600); err != nil {
+			if err := os.WriteFile(subCgroupsImage.Path(images), b, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			if restored(ct, images) == nil {
@@ -211,7 +210,7 @@ func TestInnerMemoryLimitsAreReported(t *testing.T) {
 	} {
 		images := t.TempDir()
 		list := []subCgroup{{Name: "."}, {Name: "db.service", Limits: map[string]string{file: "4096"}}}
-		must(t, imagefile.WriteJSON(filepath.Join(images, subCgroupsImage), list))
+		must(t, subCgroupsImage.Write(images, list))
 		if got, _, err := RestoreCgroups(host(t), images); err != nil || got != want {
 			t.Errorf("%s: %v, %v", file, got, err)
 		}

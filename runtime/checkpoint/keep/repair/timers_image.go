@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
 )
 
@@ -20,26 +21,35 @@ const (
 )
 
 // originalFilesImage keeps the unmodified filesImage, because a restore may be retried.
-const originalFilesImage = "vz-files.img"
+var originalFilesImage = checkpoint.File[[]byte]{
+	Name:     "vz-files.img",
+	Limit:    maxFilesImg,
+	Required: true,
+	Encoding: checkpoint.Bytes(),
+}
 
 // FixTimers corrects the timers in the images before a restore. It is idempotent.
 func FixTimers(images string) error {
 	file := filepath.Join(images, filesImage)
-	kept := filepath.Join(images, originalFilesImage)
-	from := kept
-	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
-		from = file
+	b, err := originalFilesImage.Read(images)
+	unedited := errors.Is(err, fs.ErrNotExist)
+	if unedited {
+		b, err = imagefile.Read(file, maxFilesImg)
 	}
-	b, err := imagefile.Read(from, maxFilesImg)
 	if err != nil {
 		return err
 	}
+
 	b, changed, err := fixTimers(b)
-	if err != nil || !changed && from == file {
+	if err != nil {
 		return err
 	}
-	if from == file {
-		err = os.Rename(file, kept)
+	if unedited && !changed {
+		return nil
+	}
+
+	if unedited {
+		err = os.Rename(file, originalFilesImage.Path(images))
 	}
 	if err == nil {
 		err = os.WriteFile(file, b, 0o644)

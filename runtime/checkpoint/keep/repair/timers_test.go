@@ -182,7 +182,7 @@ func TestTimersAreRecorded(t *testing.T) {
 	if err := saveFDState([]int{os.Getpid()}, images); err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(filepath.Join(images, fdStateImage))
+	b, err := os.ReadFile(fdStateImage.Path(images))
 	if err != nil {
 		t.Fatal(err)
 	}

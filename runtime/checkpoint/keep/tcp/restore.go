@@ -33,7 +33,7 @@ type orphan struct {
 
 // Load reads the checkpoint in the directory images.
 func Load(images string) (*Restore, error) {
-	s, err := load(images)
+	s, err := stateImage.Read(images)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the TCP connections that have no descriptor: %w", err)
 	}

@@ -22,7 +22,7 @@ import (
 func Save(pid int, images string) error {
 	s, err := read(pid)
 	if err == nil {
-		err = s.save(images)
+		err = stateImage.Write(images, s)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to save the TCP connections that have no descriptor: %w", err)

@@ -15,16 +15,20 @@ import (
 	"io"
 	"net/netip"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 )
 
-// imageName is the file in the checkpoint's directory. It has one line of JSON, followed by the data of all
-// connections.
-const imageName = "vz-inflight.img"
+// stateImage has one line of JSON, followed by the data of all connections.
+var stateImage = checkpoint.File[*state]{
+	Name:     "vz-inflight.img",
+	Limit:    2 * maxData,
+	Required: true,
+	Encoding: checkpoint.Encoding[*state]{Encode: writeState, Decode: readState},
+}
 
 // maxData limits the data of all connections together, in bytes.
 const maxData = 1 << 30
@@ -90,35 +94,28 @@ type options struct {
 	Clock      uint32 `json:"clock,omitempty"` // the argument of TCP_TIMESTAMP
 }
 
-func (s *state) save(images string) error {
-	f, err := os.OpenFile(filepath.Join(images, imageName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+func writeState(w io.Writer, s *state) error {
+	if err := json.NewEncoder(w).Encode(s); err != nil {
+		return err
+	}
+	for _, c := range s.Connections {
+		if len(c.data) == 0 {
+			continue
+		}
+		if _, err := w.Write(c.data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func readState(r io.Reader, s **state) error {
+	b, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
-	err = json.NewEncoder(f).Encode(s)
-	for _, c := range s.Connections {
-		if err == nil && len(c.data) > 0 {
-			_, err = f.Write(c.data)
-		}
-	}
-	return errors.Join(err, f.Close())
-}
-
-func load(images string) (*state, error) {
-	f, err := os.Open(filepath.Join(images, imageName))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, 2*maxData))
-	if err != nil {
-		return nil, err
-	}
-	s, err := decode(b)
-	if err != nil {
-		return nil, fmt.Errorf("%s is invalid: %w", imageName, err)
-	}
-	return s, nil
+	*s, err = decode(b)
+	return err
 }
 
 // decode validates an image, which comes from another host.

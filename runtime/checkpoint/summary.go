@@ -1,0 +1,52 @@
+package checkpoint
+
+import (
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// CPUClass holds the CPU class of the saved processes.
+var CPUClass = File[runtime.CPUClass]{
+	Name:     "vz-cpu.img",
+	Limit:    64 << 10,
+	Required: true,
+	Encoding: JSON[runtime.CPUClass](),
+}
+
+// Footprint holds the memory use of the saved processes. The checkpoint of a live migration has none.
+var Footprint = File[runtime.Footprint]{
+	Name:     "footprint.json",
+	Limit:    64 << 10,
+	Encoding: JSON[runtime.Footprint](),
+}
+
+// DroppedDatagrams holds how many datagrams were queued in the container and are not part of the checkpoint.
+var DroppedDatagrams = File[int64]{
+	Name:     "vz-dropped.img",
+	Limit:    64,
+	Encoding: JSON[int64](),
+}
+
+// CheckCPUClass returns a runtime.CPUClassError unless the saved processes are known to be of the host's class.
+func CheckCPUClass(images string, host runtime.CPUClass) error {
+	saved, err := CPUClass.Read(images)
+	if err != nil {
+		return runtime.CPUClassError("the CPU class of the saved memory is unknown: " + err.Error())
+	}
+	if what := saved.Differences(host); what != "" {
+		return runtime.CPUClassError(fmt.Sprintf("the memory was saved on CPU class %s, and the host has %s (%s)",
+			saved.Name(), host.Name(), what))
+	}
+	return nil
+}
+
+// LoadFootprint returns the footprint of a checkpoint under a new memory limit. It is empty if none was saved.
+func LoadFootprint(images string, limit int64) (runtime.Footprint, error) {
+	f, err := Footprint.Read(images)
+	if err != nil {
+		return f, fmt.Errorf("failed to read the memory use of a checkpoint: %w", err)
+	}
+	f.Limit = limit
+	return f, nil
+}

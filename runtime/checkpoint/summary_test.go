@@ -1,0 +1,42 @@
+package checkpoint
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Every part of a class changes its name, and refuses a restore in both directions.
+func TestCPUClassesMustBeEqual(t *testing.T) {
+	base := runtime.CPUClass{Kind: "amd-x86-64-v3", Features: []string{"aes", "avx2"}, XSaveSize: 832, XSaveMask: 7}
+	images := t.TempDir()
+	if err := CheckCPUClass(images, base); !errors.As(err, new(runtime.CPUClassError)) {
+		t.Errorf("a checkpoint without a class: %v", err)
+	}
+	if err := errors.Join(CPUClass.Write(images, base), CheckCPUClass(images, base)); err != nil {
+		t.Fatal(err)
+	}
+	for want, change := range map[string]func(*runtime.CPUClass){
+		"it is intel-x86-64-v3, not amd": func(c *runtime.CPUClass) { c.Kind = "intel-x86-64-v3" },
+		"it lacks aes":                   func(c *runtime.CPUClass) { c.Features = []string{"avx2"} },
+		"it adds sha_ni":                 func(c *runtime.CPUClass) { c.Features = []string{"aes", "avx2", "sha_ni"} },
+		"it adds a, b, c, d, e, f, g, h and 2": func(c *runtime.CPUClass) {
+			c.Features = strings.Split("abcdefghij", "")
+		},
+		"has 2696 bytes with mask 0x7":  func(c *runtime.CPUClass) { c.XSaveSize = 2696 },
+		"has 832 bytes with mask 0x207": func(c *runtime.CPUClass) { c.XSaveMask = 0x207 },
+		`its cpu_tag is "old"`:          func(c *runtime.CPUClass) { c.Tag = "old" },
+	} {
+		other := base
+		change(&other)
+		if err := CheckCPUClass(images, other); !errors.As(err, new(runtime.CPUClassError)) ||
+			!strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		if other.Name() == base.Name() || other.Differences(base) == "" {
+			t.Errorf("%+v passes for %+v", other, base)
+		}
+	}
+}

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // wireLeases creates the components that hold and grant leases, and those that copy disks to standbys.
@@ -39,7 +39,7 @@ func (a *Agent) wireLeases(n *node) error {
 	}
 	n.floating = &floating.Service{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Network: rt.Floating, Log: a.log, Duration: duration,
-		Now:          runtime.BootTime,
+		Now:          kernel.BootTime,
 		ClaimFile:    filepath.Join(a.cfg.RunDir, "floating.json"),
 		TakeoverFile: filepath.Join(a.cfg.DataDir, "floating-takeovers.json"),
 		Epoch:        epoch, BootID: n.applied.BootID(),

@@ -42,6 +42,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // node holds the components that an agent runs once its host belongs to a cluster.
@@ -175,7 +176,7 @@ func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 	return gossip.Start(gossip.Config{
 		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: key, OtherKey: other,
 		Log:  a.log,
-		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
+		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: kernel.BootID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {
 				addresses = append(addresses, n.peers.Book.Locate(h.Name, h).Gossip)

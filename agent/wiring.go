@@ -47,6 +47,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -213,7 +214,7 @@ func (a *Agent) wireWorker(n *node) (_ []rpc.Handlers, err error) {
 // wireWitness is wireWorker for a host that runs no containers.
 func (a *Agent) wireWitness(n *node) ([]rpc.Handlers, error) {
 	hostAPI := &local.HostAPI{
-		Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID() + a.bootMark(),
+		Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: kernel.BootID() + a.bootMark(),
 	}
 	return []rpc.Handlers{
 		(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers(),

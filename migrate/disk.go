@@ -4,9 +4,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Disk is the file system that holds journals and checkpoints. Data survives a power loss only after a Sync of its
@@ -35,11 +36,7 @@ type LocalDisk struct{}
 
 // Boot implements Disk.
 func (LocalDisk) Boot() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
+	return kernel.BootID()
 }
 
 // Open implements Disk.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/wire"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -234,7 +234,7 @@ func (m *outgoing) leave(ctx context.Context) {
 // loadCached takes the container's layer from the cache, and decides which device numbers it gets.
 func (a *incoming) loadCached(hello helloMsg) error {
 	if hello.Source != nil && hello.Source.Live {
-		a.spec.Identity = hello.Source.Need.Identity.ForMigration(runtime.KernelID())
+		a.spec.Identity = hello.Source.Need.Identity.ForMigration(kernel.BootID())
 	}
 	return a.Cache.take(a.spec.ID)
 }

@@ -42,21 +42,22 @@ func (h *simHost) start() {
 	h.agent = a
 	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterCoordinator{Host: h.name, Cluster: a}
 	source := &Source{
-		Host: kernel{a, "source: "}, Coordinator: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir,
+		Host: simKernel{a, "source: "}, Coordinator: coordinator, Copy: simKernel{a, "source: "}, Disk: disk,
+		Dir: simDir,
 		Log: log, Dial: a.dial,
 		Spec: func(*cluster.Container) (runtime.Spec, error) { return spec(), nil },
 	}
 	target := &Target{
-		Name: h.name, Host: kernel{a, "target: "}, Coordinator: coordinator, Copy: kernel{a, "target: "},
-		MemoryComplete: kernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
+		Name: h.name, Host: simKernel{a, "target: "}, Coordinator: coordinator, Copy: simKernel{a, "target: "},
+		MemoryComplete: simKernel{a, "target: "}.Complete, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 			return spec(), a.Quiesce(ctx, ct.ID)
 		},
 	}
 	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) {
-		return simPageSource{kernel{a, "source: "}}, nil
+		return simPageSource{simKernel{a, "source: "}}, nil
 	}
-	target.NewPageFetcher = kernel{a, "target: "}.lazy
+	target.NewPageFetcher = simKernel{a, "target: "}.lazy
 	a.mover = NewManager(a, source, target)
 	go func() { _ = a.mover.Run(a.ctx) }()
 	go a.reconcile()
@@ -241,7 +242,7 @@ func (a *simAgent) reconcile() {
 }
 
 func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
-	k := kernel{a, "reconcile: "}
+	k := simKernel{a, "reconcile: "}
 	s := a.State()
 	ct, op := s.Container(ctid), s.ActiveMigration(ctid)
 	st, err := k.Status(ctid)

@@ -24,7 +24,7 @@ type simCRIU struct {
 	lazy     bool // what it restores lacks memory
 }
 
-func (k kernel) criu(what, images string) *simCRIU {
+func (k simKernel) criu(what, images string) *simCRIU {
 	c := &simCRIU{
 		h: k.a.h, caller: k.a, what: what, images: images, ask: make(chan struct{}, 1), answer: make(chan error, 1),
 		result: make(chan error, 1),
@@ -196,7 +196,7 @@ type simStage struct {
 	orphaned      bool // the container's cgroup has been removed
 }
 
-func (k kernel) Stage(runtime.Spec, string) (runtime.Stage, error) {
+func (k simKernel) Stage(runtime.Spec, string) (runtime.Stage, error) {
 	stage := &simStage{a: k.a}
 	err := k.do("stage", func(h *simHost) error {
 		if h.s.chance(3) {
@@ -228,28 +228,28 @@ func (h *simHost) staged() *simStage {
 	return h.stage
 }
 
-func (k kernel) Complete(images string) (whole bool, err error) {
+func (k simKernel) Complete(images string) (whole bool, err error) {
 	err = k.do("whole?", func(h *simHost) error { whole = h.disk.names[unfilled(images)] == nil; return nil })
 	return whole, err
 }
 
-func (k kernel) Checkpoint(_ runtime.Spec, _, images string, _ *runtime.Pages, ready func()) error {
+func (k simKernel) Checkpoint(_ runtime.Spec, _, images string, _ *runtime.Pages, ready func()) error {
 	return k.wait(k.criu("dump", images), func() error { ready(); return nil })
 }
 
-func (k kernel) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
+func (k simKernel) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
 	return k.Checkpoint(s, root, images, nil, ready)
 }
 
-func (k kernel) Restore(_ context.Context, _ runtime.Spec, images string) error {
+func (k simKernel) Restore(_ context.Context, _ runtime.Spec, images string) error {
 	return k.restore(images, false)
 }
 
-func (k kernel) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
+func (k simKernel) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
 	return k.restore(images, true)
 }
 
-func (k kernel) restore(images string, lazy bool) error {
+func (k simKernel) restore(images string, lazy bool) error {
 	var stage *simStage
 	err := k.do("take the waiting criu", func(h *simHost) error {
 		if h.staged() != nil && h.s.chance(3) {
@@ -279,7 +279,7 @@ func (k kernel) restore(images string, lazy bool) error {
 }
 
 // wait answers CRIU's callback and returns its result.
-func (k kernel) wait(c *simCRIU, answer func() error) error {
+func (k simKernel) wait(c *simCRIU, answer func() error) error {
 	for {
 		select {
 		case <-c.ask:
@@ -292,7 +292,7 @@ func (k kernel) wait(c *simCRIU, answer func() error) error {
 	}
 }
 
-func (k kernel) WaitForCRIU(ctx context.Context, images string) error {
+func (k simKernel) WaitForCRIU(ctx context.Context, images string) error {
 	h := k.a.h
 	for {
 		h.s.mu.Lock()

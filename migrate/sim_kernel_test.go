@@ -148,17 +148,17 @@ func (h *simHost) events() []*event {
 	return out
 }
 
-// kernel is the simulated runtime. It implements SourceHost, TargetHost and Copier.
-type kernel struct {
+// simKernel is the simulated runtime. It implements SourceHost, TargetHost and Copier.
+type simKernel struct {
 	a   *simAgent
 	who string
 }
 
-func (k kernel) do(what string, f func(h *simHost) error) error {
+func (k simKernel) do(what string, f func(h *simHost) error) error {
 	return k.a.do(k.who+what, func() error { return f(k.a.h) })
 }
 
-func (k kernel) Status(int) (st runtime.Status, err error) {
+func (k simKernel) Status(int) (st runtime.Status, err error) {
 	err = k.do("status", func(h *simHost) error {
 		if h.ct != nil && h.adopted {
 			st = runtime.Status{Running: true, Frozen: h.frozen, PID: 1}
@@ -168,26 +168,28 @@ func (k kernel) Status(int) (st runtime.Status, err error) {
 	return st, err
 }
 
-func (k kernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, nil }
+func (k simKernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, nil }
 
-func (k kernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
+func (k simKernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
 
-func (k kernel) Footprint(int) (runtime.Footprint, error) { return runtime.Footprint{}, nil }
+func (k simKernel) Footprint(int) (runtime.Footprint, error) { return runtime.Footprint{}, nil }
 
-func (k kernel) ExecProcesses(int) ([]runtime.Process, error) { return nil, nil }
+func (k simKernel) ExecProcesses(int) ([]runtime.Process, error) { return nil, nil }
 
-func (k kernel) PIDs(int) ([]int, error) { return []int{1}, nil }
+func (k simKernel) PIDs(int) ([]int, error) { return []int{1}, nil }
 
-func (k kernel) PrepareCheckpoint(int, string) error { return nil }
+func (k simKernel) PrepareCheckpoint(int, string) error { return nil }
 
-func (k kernel) BeginCheckpoint(runtime.Spec, string, string, *runtime.Pages, bool) error { return nil }
+func (k simKernel) BeginCheckpoint(runtime.Spec, string, string, *runtime.Pages, bool) error {
+	return nil
+}
 
-func (k kernel) Broken(int) (broken bool, err error) {
+func (k simKernel) Broken(int) (broken bool, err error) {
 	err = k.do("broken", func(h *simHost) error { broken = h.ct != nil && h.ct.infected; return nil })
 	return broken, err
 }
 
-func (k kernel) Wait(ctx context.Context, _ int) error {
+func (k simKernel) Wait(ctx context.Context, _ int) error {
 	h := k.a.h
 	for {
 		h.s.mu.Lock()
@@ -204,7 +206,7 @@ func (k kernel) Wait(ctx context.Context, _ int) error {
 	}
 }
 
-func (k kernel) Freeze(context.Context, int) error {
+func (k simKernel) Freeze(context.Context, int) error {
 	err := k.do("freeze", func(h *simHost) error {
 		if h.ct == nil {
 			return runtime.ErrNotRunning
@@ -218,12 +220,12 @@ func (k kernel) Freeze(context.Context, int) error {
 	return k.do("close the port", func(h *simHost) error { h.open = false; return nil })
 }
 
-func (k kernel) AssertFrozen(context.Context, int) (thawed bool, err error) {
+func (k simKernel) AssertFrozen(context.Context, int) (thawed bool, err error) {
 	err = k.do("assert frozen", func(h *simHost) error { thawed, h.frozen = !h.frozen, true; return nil })
 	return thawed, err
 }
 
-func (k kernel) Thaw(context.Context, runtime.Spec) error {
+func (k simKernel) Thaw(context.Context, runtime.Spec) error {
 	if err := k.do("open the port", func(h *simHost) error { h.open = true; return nil }); err != nil {
 		return err
 	}
@@ -238,9 +240,9 @@ func (h *simHost) thaw() error {
 	return nil
 }
 
-func (k kernel) Root(context.Context, runtime.Spec) (string, error) { return "/root", nil }
+func (k simKernel) Root(context.Context, runtime.Spec) (string, error) { return "/root", nil }
 
-func (k kernel) Start(context.Context, runtime.Spec) error {
+func (k simKernel) Start(context.Context, runtime.Spec) error {
 	running := false
 	err := k.do("start: clean", func(h *simHost) error {
 		if running = h.ct != nil && h.adopted; !running {
@@ -265,7 +267,7 @@ func (k kernel) Start(context.Context, runtime.Spec) error {
 	})
 }
 
-func (k kernel) Stop(context.Context, int, time.Duration) error {
+func (k simKernel) Stop(context.Context, int, time.Duration) error {
 	return k.do("stop", func(h *simHost) error {
 		if h.ct != nil {
 			h.s.excused++
@@ -276,20 +278,20 @@ func (k kernel) Stop(context.Context, int, time.Duration) error {
 	})
 }
 
-func (k kernel) Kill(context.Context, int) error {
+func (k simKernel) Kill(context.Context, int) error {
 	return k.do("kill", func(h *simHost) error { h.release(); return nil })
 }
 
-func (k kernel) Destroy(ctx context.Context, id int) error {
+func (k simKernel) Destroy(ctx context.Context, id int) error {
 	if err := k.Kill(ctx, id); err != nil {
 		return err
 	}
 	return k.do("remove the layer", func(h *simHost) error { h.layer = nil; return nil })
 }
 
-func (k kernel) ClassifyDiskFull(_ int, err error) error { return err }
+func (k simKernel) ClassifyDiskFull(_ int, err error) error { return err }
 
-func (k kernel) PrepareRestore(context.Context, runtime.Spec, string) error {
+func (k simKernel) PrepareRestore(context.Context, runtime.Spec, string) error {
 	return k.do("prepare restore", func(h *simHost) error {
 		if h.ct != nil {
 			return errors.New("something runs in the cgroup")
@@ -299,7 +301,7 @@ func (k kernel) PrepareRestore(context.Context, runtime.Spec, string) error {
 	})
 }
 
-func (k kernel) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
+func (k simKernel) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
 	err := k.do("open the port", func(h *simHost) error {
 		if h.ct == nil {
 			return errors.New("there is no network namespace")
@@ -315,11 +317,11 @@ func (k kernel) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
 }
 
 // simCopy is both sides of the copy of a simulated layer.
-type simCopy struct{ k kernel }
+type simCopy struct{ k simKernel }
 
-func (k kernel) Read(runtime.Spec, []string) (DiskSender, error) { return simCopy{k}, nil }
+func (k simKernel) Read(runtime.Spec, []string) (DiskSender, error) { return simCopy{k}, nil }
 
-func (k kernel) Write(runtime.Spec, []string, []int64) (DiskReceiver, error) {
+func (k simKernel) Write(runtime.Spec, []string, []int64) (DiskReceiver, error) {
 	return simCopy{k}, k.do("create the layer", func(h *simHost) error {
 		if h.layer == nil {
 			h.layer = &simLayer{}

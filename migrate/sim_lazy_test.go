@@ -9,7 +9,7 @@ import (
 )
 
 // simPageSource serves pages from the frozen copy.
-type simPageSource struct{ kernel }
+type simPageSource struct{ simKernel }
 
 func (a simPageSource) Reply([]byte) (answer []byte, err error) {
 	err = a.do("answer a question", func(h *simHost) error {
@@ -24,7 +24,7 @@ func (a simPageSource) Reply([]byte) (answer []byte, err error) {
 
 // simLazyMemory is the memory of a copy in post-copy.
 type simLazyMemory struct {
-	kernel
+	simKernel
 	images string
 	ask    func([]byte)
 	fail   func(error)
@@ -43,13 +43,13 @@ const (
 	simTimeout  = time.Minute
 )
 
-func (k kernel) lazy(int) (PageFetcher, error) { return simPageFetcher{k}, nil }
+func (k simKernel) lazy(int) (PageFetcher, error) { return simPageFetcher{k}, nil }
 
-type simPageFetcher struct{ k kernel }
+type simPageFetcher struct{ k simKernel }
 
 func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (LazyMemory, error) {
 	l := &simLazyMemory{
-		kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{}),
+		simKernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{}),
 	}
 	return l, b.k.do("mark the memory as incomplete", func(h *simHost) error {
 		h.disk.change(func(n map[string]*inode) { n[unfilled(images)] = &inode{} })

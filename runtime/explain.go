@@ -6,8 +6,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-
-	"golang.org/x/sys/unix"
+	"syscall"
 )
 
 // IsDiskFull reports whether err was caused by a full disk. It also checks the text, because child processes report
@@ -22,7 +21,8 @@ func IsDiskFull(err error) bool {
 		func(table string) bool { return strings.Contains(text, table) }) {
 		return false
 	}
-	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || strings.Contains(text, unix.ENOSPC.Error())
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
+		strings.Contains(text, syscall.ENOSPC.Error())
 }
 
 // ErrContainerDiskFull marks a failure caused by the container's disk limit rather than by the host's disk.
@@ -36,7 +36,7 @@ var ErrContainerInodes = errors.New("the container's disk has no free inodes; " 
 // IsKilled reports whether err was caused by a child process getting SIGKILL, for example from the OOM killer.
 func IsKilled(err error) bool {
 	// errors from other hosts arrive as text
-	return err != nil && strings.Contains(err.Error(), "signal: "+unix.SIGKILL.String())
+	return err != nil && strings.Contains(err.Error(), "signal: "+syscall.SIGKILL.String())
 }
 
 // Explain returns a message for the user about an error on the named host. It reduces the many forms of a full disk or
@@ -65,10 +65,13 @@ func Explain(err error, host string) string {
 
 // IsDiskFault reports whether err comes from the host's disk, so that the same attempt could succeed on another host.
 func IsDiskFault(err error) bool {
-	own := errors.Is(err, ErrContainerDiskFull) || errors.Is(err, ErrContainerInodes)
+	if errors.Is(err, ErrContainerDiskFull) || errors.Is(err, ErrContainerInodes) {
+		return false
+	}
+
 	// Opening a file of the host for writing fails with EPERM only if the file is immutable.
 	var path *fs.PathError
-	rejected := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, unix.EPERM)
-	return !own && (rejected || IsDiskFull(err) || errors.Is(err, ErrDisk) || errors.Is(err, unix.EIO) ||
-		errors.Is(err, unix.EROFS))
+	immutable := errors.As(err, &path) && strings.HasSuffix(path.Path, ".img") && errors.Is(err, syscall.EPERM)
+	failing := errors.Is(err, ErrDisk) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
+	return immutable || failing || IsDiskFull(err)
 }

@@ -1,6 +1,9 @@
 // Package runtime defines the interfaces and types through which a host runs containers: templates, roots, network,
-// cgroups, the OCI runtime and checkpoints. It knows nothing of the cluster. Its subpackages are adapters that do not
-// import each other; runtime/engine combines them.
+// cgroups, the OCI runtime and checkpoints. It knows nothing of the cluster, and its functions do no I/O.
+//
+// Adapters such as runtime/runc, runtime/cgroup and runtime/network implement the interfaces. They do not import each
+// other; runtime/engine combines them. Other subpackages are parts of one adapter, or libraries such as those in
+// runtime/sys.
 //
 // The one rule for callers: a Spec comes from the replicated state, never from an image, a stream or a checkpoint.
 package runtime

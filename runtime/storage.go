@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -204,12 +203,6 @@ type Identity struct {
 	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by DirMount.Source
 	// Required makes a mount fail if it cannot have these numbers. Otherwise the mount takes other numbers.
 	Required bool `json:"required,omitempty"`
-}
-
-// KernelID returns the boot id of the running kernel, or "" if it cannot be read.
-func KernelID() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
 }
 
 // ForMigration returns the identity that the target of a live migration must provide, given the id of its kernel.

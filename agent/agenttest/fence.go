@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // fakeFence is the fence of a Engine, and is guarded by its mutex.
@@ -72,7 +73,7 @@ func (e *Engine) Lease(id int) (expiry time.Duration, leased bool) {
 // Sends reports whether a container runs, and its fence lets its packets out.
 func (e *Engine) Sends(id int) bool {
 	expiry, leased := e.Lease(id)
-	return e.Runs(id) && (!leased || runtime.BootTime() < expiry)
+	return e.Runs(id) && (!leased || kernel.BootTime() < expiry)
 }
 
 // IfWritable calls write if a container can write to its disks: it runs, is not fenced, and its disks work. The engine
@@ -80,7 +81,7 @@ func (e *Engine) Sends(id int) bool {
 func (e *Engine) IfWritable(id int, write func()) {
 	e.with(id, func(c *fakeContainer) {
 		expiry, leased := e.fence.expiry[id]
-		if c.running() && !c.paused && !e.DiskFault.ReadOnly && (!leased || runtime.BootTime() < expiry) {
+		if c.running() && !c.paused && !e.DiskFault.ReadOnly && (!leased || kernel.BootTime() < expiry) {
 			write()
 		}
 	})

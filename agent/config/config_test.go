@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 func TestExampleIsTheDefault(t *testing.T) {
@@ -116,7 +118,7 @@ func TestResolveDetectsHostDefaults(t *testing.T) {
 	if r := c.Capacity.Resources(); r.MilliCPU < 1000 || r.RAM < 1<<28 {
 		t.Errorf("capacity of this machine: %+v", r)
 	}
-	total, err := memTotal()
+	total, err := proc.Meminfo("MemTotal")
 	must(t, err)
 	if int64(c.Capacity.RAM) >= total {
 		t.Errorf("%d bytes of %d are offered, want a reserve", c.Capacity.RAM, total)

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bufio"
 	"cmp"
 	"fmt"
 	"net"
@@ -10,8 +9,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Resolve returns c with its empty fields detected from the machine: hostname, addresses, capacity and programs.
@@ -156,28 +156,11 @@ func (c *Config) resolveCapacity() error {
 		c.Capacity.CPUs = float64(runtime.NumCPU())
 	}
 	if c.Capacity.RAM == 0 {
-		total, err := memTotal()
+		total, err := proc.Meminfo("MemTotal")
 		if err != nil {
 			return fmt.Errorf("failed to read the memory size; set capacity.ram: %w", err)
 		}
 		c.Capacity.RAM = Size(total - max(total/16, 256<<20))
 	}
 	return nil
-}
-
-func memTotal() (int64, error) {
-	f, err := os.Open("/proc/meminfo")
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	s := bufio.NewScanner(f)
-	for s.Scan() {
-		fields := strings.Fields(s.Text())
-		if len(fields) >= 2 && fields[0] == "MemTotal:" {
-			kib, err := strconv.ParseInt(fields[1], 10, 64)
-			return kib << 10, err
-		}
-	}
-	return 0, fmt.Errorf("no MemTotal in /proc/meminfo")
 }

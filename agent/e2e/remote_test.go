@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/lab"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -170,7 +170,7 @@ func (k *kit) flood(host string, kind floodKind, halfway func()) []net.Conn {
 	}
 	for range 16 {
 		all.Go(func() {
-			if err := runtime.OnThread(work); err != nil {
+			if err := osthread.Run(work); err != nil {
 				k.t.Errorf("%s: %v", kind.name, err)
 			}
 		})

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Paths inside a lab host.
@@ -230,7 +231,7 @@ func delegateControllers(root, path string) error {
 
 // child is a lab-init process that waits until it is released.
 type child struct {
-	proc     proc
+	proc     process
 	conf     initConfig
 	confPipe *os.File // receives conf; EOF without it makes the child exit
 	errPipe  *os.File // yields an error message, or only EOF once the child is ready
@@ -334,12 +335,4 @@ func (l *Lab) agentPID(m *machine) int {
 }
 
 // innerPID returns a process's PID in its own PID namespace.
-func innerPID(pid int) string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for _, line := range strings.Split(string(b), "\n") {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "NSpid:" {
-			return f[len(f)-1]
-		}
-	}
-	return ""
-}
+func innerPID(pid int) string { return strconv.Itoa(proc.Status(pid).InnerPID()) }

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Exec runs a command as root on a machine and returns its exit code, or 128 plus the signal that killed it. Streams
@@ -42,7 +42,7 @@ func (l *Lab) Exec(
 		return 0, err
 	}
 	var cmd *exec.Cmd
-	err = runtime.OnThread(func() error {
+	err = osthread.Run(func() error {
 		if err := enter(namespaces); err != nil {
 			return err
 		}

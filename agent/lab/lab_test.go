@@ -334,7 +334,7 @@ func TestDownAfterCrashes(t *testing.T) {
 			l.state.machine("host1").Proc.kill()
 		}},
 		{"state names others' processes", func(t *testing.T, l *Lab) {
-			l.state.machine("host1").Proc = proc{os.Getpid(), 1}
+			l.state.machine("host1").Proc = process{os.Getpid(), 1}
 			if err := l.state.save(); err != nil {
 				t.Fatal(err)
 			}

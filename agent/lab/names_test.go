@@ -17,7 +17,7 @@ func TestExistsAndList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for lab, lan := range map[string]proc{name: self, "crashed": {self.PID, self.Start + 1}} {
+	for lab, lan := range map[string]process{name: self, "crashed": {self.PID, self.Start + 1}} {
 		if err := os.Mkdir(filepath.Join(dir, lab), 0o700); err != nil {
 			t.Fatal(err)
 		}

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // state is the content of lab.json. Each process is saved here before it can outlive its creator.
@@ -31,7 +31,7 @@ type state struct {
 	Disk      int64      `json:"disk"`
 	Reserve   bool       `json:"reserve,omitempty"`
 	NAT       bool       `json:"nat,omitempty"`
-	LAN       proc       `json:"lan"`
+	LAN       process    `json:"lan"`
 	Machines  []*machine `json:"machines"`
 	Partition []string   `json:"partition,omitempty"`
 
@@ -41,25 +41,25 @@ type state struct {
 
 // machine is one simulated machine.
 type machine struct {
-	Name      string `json:"name"`
-	Address   string `json:"address"`
-	Dashboard string `json:"dashboard,omitempty"` // see Lab.DashboardURL
-	Proc      proc   `json:"proc"`                // its PID 1
+	Name      string  `json:"name"`
+	Address   string  `json:"address"`
+	Dashboard string  `json:"dashboard,omitempty"` // see Lab.DashboardURL
+	Proc      process `json:"proc"`                // its PID 1
 }
 
-// proc identifies a process. The start time guards against PID reuse.
-type proc struct {
+// process identifies a process. The start time guards against PID reuse.
+type process struct {
 	PID   int    `json:"pid"`
 	Start uint64 `json:"start"` // clock ticks after boot
 }
 
-func procOf(pid int) (proc, error) {
+func procOf(pid int) (process, error) {
 	start, _, err := procStat(pid)
-	return proc{pid, start}, err
+	return process{pid, start}, err
 }
 
 // alive reports whether the process is running. A zombie is not.
-func (p proc) alive() bool {
+func (p process) alive() bool {
 	if p.PID == 0 {
 		return false
 	}
@@ -68,7 +68,7 @@ func (p proc) alive() bool {
 }
 
 // kill sends SIGKILL to the process, unless its PID has been reused.
-func (p proc) kill() {
+func (p process) kill() {
 	if fd, err := unix.PidfdOpen(p.PID, 0); p.PID > 0 && err == nil {
 		if p.alive() { // checked after opening the pidfd, so the signal cannot reach another process
 			_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
@@ -79,7 +79,7 @@ func (p proc) kill() {
 
 // procStat returns the start time and state of a process.
 func procStat(pid int) (start uint64, status string, err error) {
-	stat, err := runtime.ReadStat(pid)
+	stat, err := proc.ReadStat(pid)
 	return stat.Started, stat.State, err
 }
 
@@ -125,7 +125,7 @@ func (s *state) save() error {
 }
 
 // setProc updates a process in the state and saves the state.
-func (s *state) setProc(at *proc, p proc) error {
+func (s *state) setProc(at *process, p process) error {
 	s.mu.Lock()
 	*at = p
 	s.mu.Unlock()

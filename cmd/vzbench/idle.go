@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -167,13 +167,11 @@ func cpuPercent(ctx context.Context, pid int, during time.Duration) (float64, er
 
 // cpuTicks returns the CPU time of a process in clock ticks.
 func cpuTicks(pid int) (float64, error) {
-	stat, err := runtime.ReadStat(pid)
+	stat, err := proc.ReadStat(pid)
 	if err != nil {
 		return 0, fmt.Errorf("failed to read the CPU time: %w", err)
 	}
-	user, err1 := strconv.ParseFloat(stat.Fields[11], 64)
-	system, err2 := strconv.ParseFloat(stat.Fields[12], 64)
-	return user + system, errors.Join(err1, err2)
+	return float64(stat.CPUTicks), nil
 }
 
 // memoryOf returns a field of /proc/PID/status, such as VmRSS or VmHWM, in MiB.

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Reader reads the memory of running processes for one migration. With write tracking, later rounds and the last pass
@@ -267,29 +267,20 @@ func insidePID(pid int) (int, error) {
 
 // readStatus returns the PID of a process in its own PID namespace, and its anonymous memory in bytes.
 func readStatus(pid int) (inside int, size int64, err error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	status, err := proc.ReadStatus(pid)
 	if err != nil {
 		return 0, 0, err
 	}
-	for line := range strings.Lines(string(b)) {
-		switch key, value, _ := strings.Cut(line, ":"); key {
-		case "NSpid":
-			f := strings.Fields(value)
-			inside, _ = strconv.Atoi(f[len(f)-1])
-		case "RssAnon", "VmSwap":
-			kib, _ := strconv.ParseInt(strings.Fields(value)[0], 10, 64)
-			size += kib << 10
-		}
-	}
+	inside = status.InnerPID()
 	if inside == 0 { // it is being reaped
 		return 0, 0, unix.ESRCH
 	}
-	return inside, size, nil
+	return inside, status.Bytes("RssAnon") + status.Bytes("VmSwap"), nil
 }
 
 // startOf returns the start time of a process in ticks.
 func startOf(pid int) (uint64, error) {
-	stat, err := runtime.ReadStat(pid)
+	stat, err := proc.ReadStat(pid)
 	return stat.Started, err
 }
 

@@ -3,12 +3,14 @@ package memory
 import (
 	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // softDirty is the tracker for kernels without a protector.
@@ -151,16 +153,8 @@ func clearSoftDirty(pid int) error {
 // clearsItself reports whether a process uses soft-dirty bits itself, as some garbage collectors do. Its bits must not
 // be cleared.
 func clearsItself(pid int) bool {
-	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	files, err := os.ReadDir(dir)
-	if err != nil {
-		return false
-	}
-	for _, f := range files {
-		if to, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && strings.HasPrefix(to, "/proc/") &&
-			strings.HasSuffix(to, "/clear_refs") {
-			return true
-		}
-	}
-	return false
+	files, _ := proc.Descriptors(pid) // the process may have exited
+	return slices.ContainsFunc(files, func(d proc.Descriptor) bool {
+		return strings.HasPrefix(d.Target, "/proc/") && strings.HasSuffix(d.Target, "/clear_refs")
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // stager keeps a second copy of dense regions in a runtime.Stage, from which the restore takes them without copying. A
@@ -139,7 +140,7 @@ func (s *stager) add(space Space, f *pagesFile, region uint64) {
 	area := in.area
 	data := s.buf
 	s.buf, s.busy = s.busy, s.buf
-	s.writing = runtime.Async(func() error { return s.to.Write(area, offset, data) })
+	s.writing = wait.Async(func() error { return s.to.Write(area, offset, data) })
 }
 
 // pause ends the charging at the end of a round, so that this does not add to the downtime.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Moving a process to another cgroup waits for an RCU grace period, 10 ms or more, unless another process was moved
@@ -70,7 +70,7 @@ func (t Tree) rejoinLoop(ctx context.Context) error {
 
 // ownProcs opens the cgroup.procs file of this process's cgroup in the main hierarchy.
 func (t Tree) ownProcs() (*os.File, error) {
-	file, err := runtime.OwnProcs(t.main())
+	file, err := proc.OwnCgroupProcs(t.main())
 	if err != nil {
 		return nil, err
 	}

@@ -2,12 +2,12 @@ package cgroup
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Find returns the container that a host PID belongs to.
@@ -36,9 +36,8 @@ func (m *Manager) Tasks(id int) (n runtime.Tasks, err error) {
 		return n, err
 	}
 	for _, pid := range pids {
-		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // empty if the process has exited
-		for _, t := range threads {
-			tid, _ := strconv.Atoi(t.Name())
+		threads, _ := proc.Threads(pid) // empty if the process has exited
+		for _, tid := range threads {
 			n.All++
 			switch state(tid) {
 			case 'R':

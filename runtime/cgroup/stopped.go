@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // ptrace cannot attach to a stopped process (SIGSTOP, ^Z) in a frozen v1 cgroup: the kernel waits for the process to
@@ -39,7 +39,7 @@ func stopAgain(pids []int) {
 
 // state returns the state letter of a process from /proc/PID/stat.
 func state(pid int) byte {
-	if stat, err := runtime.ReadStat(pid); err == nil {
+	if stat, err := proc.ReadStat(pid); err == nil {
 		return stat.State[0]
 	}
 	return 0

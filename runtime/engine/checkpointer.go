@@ -249,7 +249,7 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 	if err != nil {
 		return err
 	}
-	saved := runtime.Async(func() error { return c.saveEnvironment(s, pid, images) })
+	saved := wait.Async(func() error { return c.saveEnvironment(s, pid, images) })
 	var edited error
 	err = c.criu.Dump(ct, pid, images, func() {
 		if edited = c.waitsOf(s.ID).Save(images); edited == nil && saved() == nil && ready != nil {

@@ -26,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/template"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
@@ -392,7 +393,7 @@ func (h *host) makeSemaphore() {
 	process, err := unix.PidfdOpen(h.pid(), 0)
 	must(h.T, err)
 	defer unix.Close(process)
-	must(h.T, runtime.OnThread(func() error {
+	must(h.T, osthread.Run(func() error {
 		if err := unix.Setns(process, unix.CLONE_NEWIPC); err != nil {
 			return err
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Execer runs commands in containers and reads their process lists and boot logs.
@@ -79,9 +79,6 @@ func (e *Execer) TrimLog(id int) error {
 // logBlock is the unit in which a boot log is freed, a multiple of the block size.
 const logBlock = 64 << 10
 
-// clockTicks is USER_HZ, the number of CPU time units per second in /proc.
-const clockTicks = 100
-
 // Processes lists the processes of a running container.
 func (e *Execer) Processes(id int) ([]runtime.ProcessInfo, error) {
 	st, err := e.oci.Status(id)
@@ -130,12 +127,16 @@ func (e *Execer) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error)
 
 // readProcess reads a process from /proc. It returns false if the process has exited.
 func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
-	stat, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	status, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err1 != nil || err2 != nil {
+	stat, err := proc.ReadStat(pid)
+	if err != nil {
 		return p, false
 	}
-	p = parseProcess(string(stat), string(status))
+	status, err := proc.ReadStatus(pid)
+	if err != nil {
+		return p, false
+	}
+
+	p = processInfo(stat, status)
 	p.PID = pid
 	if command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(command) > 0 {
 		p.Command = printable(string(bytes.TrimRight(bytes.ReplaceAll(command, []byte{0}, []byte{' '}), " ")))
@@ -143,34 +144,15 @@ func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
 	return p, true
 }
 
-func parseProcess(stat, status string) (p runtime.ProcessInfo) {
-	open := strings.IndexByte(stat, '(')
-	end := strings.LastIndexByte(stat, ')')
-	if open < 0 || end < open {
-		return p
+func processInfo(stat proc.Stat, status proc.Fields) runtime.ProcessInfo {
+	return runtime.ProcessInfo{
+		Inside:  status.InnerPID(),
+		Command: "[" + printable(stat.Name) + "]",
+		State:   stat.State,
+		CPU:     time.Duration(stat.CPUTicks) * proc.ClockTick,
+		Threads: stat.Threads,
+		RAM:     status.Bytes("VmRSS"),
 	}
-	p.Command = "[" + printable(stat[open+1:end]) + "]"
-	if f := strings.Fields(stat[end+1:]); len(f) > 17 {
-		user, _ := strconv.ParseInt(f[11], 10, 64)
-		system, _ := strconv.ParseInt(f[12], 10, 64)
-		p.State = f[0]
-		p.CPU = time.Duration(user+system) * time.Second / clockTicks
-		p.Threads, _ = strconv.Atoi(f[17])
-	}
-	for line := range strings.Lines(status) {
-		f := strings.Fields(line)
-		if len(f) < 2 {
-			continue
-		}
-		switch n, _ := strconv.ParseInt(f[len(f)-1], 10, 64); f[0] {
-		case "NSpid:":
-			p.Inside = int(n)
-		case "VmRSS:":
-			kib, _ := strconv.ParseInt(f[1], 10, 64)
-			p.RAM = kib << 10
-		}
-	}
-	return p
 }
 
 // printable replaces control characters, so that a process name cannot control the user's terminal.

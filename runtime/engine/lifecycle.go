@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
 	"github.com/vzcluster/vzcluster/runtime/engine/supervisor"
 	"github.com/vzcluster/vzcluster/runtime/files/rootdir"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Lifecycle starts and stops containers.
@@ -114,7 +115,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	l.cgroups.Expect(s.ID)
-	prepared := runtime.Async(func() error { return l.network.Prepare(s.ID, s.NICs) })
+	prepared := wait.Async(func() error { return l.network.Prepare(s.ID, s.NICs) })
 	pid, err := l.oci.Create(ctx, s, root, l.cgroups.Path(s.ID))
 	if err := errors.Join(err, prepared()); err != nil {
 		return err

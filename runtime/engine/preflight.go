@@ -8,13 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Preflight collects the facts that decide whether a container can migrate between two hosts.
@@ -154,7 +155,7 @@ func diskUsage(dir string) (n int64, err error) {
 
 // Facts returns the properties of this host that a migration compares.
 func (p *Preflight) Facts() (runtime.Facts, error) {
-	f := runtime.Facts{Kernel: runtime.KernelID(), CPU: p.cpu}
+	f := runtime.Facts{Kernel: kernel.BootID(), CPU: p.cpu}
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return f, fmt.Errorf("failed to read the cgroup hierarchies: %w", err)
@@ -196,18 +197,11 @@ func (p *Preflight) FreeCapacity() (r runtime.Capacity, err error) {
 		return r, fmt.Errorf("failed to read the free disk space: %w", err)
 	}
 	r.Disk = int64(st.Bavail) * st.Bsize
-	b, err := os.ReadFile("/proc/meminfo")
+	r.RAM, err = proc.Meminfo("MemAvailable")
 	if err != nil {
 		return r, fmt.Errorf("failed to read the free memory: %w", err)
 	}
-	for line := range strings.Lines(string(b)) {
-		if f := strings.Fields(line); len(f) >= 2 && f[0] == "MemAvailable:" {
-			kib, err := strconv.ParseInt(f[1], 10, 64)
-			r.RAM = kib << 10
-			return r, err
-		}
-	}
-	return r, errors.New("/proc/meminfo has no MemAvailable line")
+	return r, nil
 }
 
 // Ready explains why this host's network cannot take the NICs, or returns "" if it can.

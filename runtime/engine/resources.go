@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // resources creates and releases the kernel objects of a container, for both boots and restores.
@@ -61,7 +62,7 @@ func (r *resources) release(ctx context.Context, id int) error {
 	if err := errors.Join(r.network.Close(id), r.cgroups.KillAll(ctx, id)); err != nil {
 		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
-	unplugged := runtime.Async(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
+	unplugged := wait.Async(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
 	err := errors.Join(r.oci.Forget(id), r.stats.reset(id, r.cgroups.Remove), unplugged(), r.roots.Unmount(id))
 	if err != nil {
 		return fmt.Errorf("failed to release the resources of container %d: %w", id, err)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // restorer recreates the processes of a container from a checkpoint.
@@ -37,7 +38,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		return err
 	}
 	if !opts.resumed {
-		s.Identity = s.Identity.ForMigration(runtime.KernelID())
+		s.Identity = s.Identity.ForMigration(kernel.BootID())
 	}
 	root, err := r.rootFS.mount(ctx, s)
 	if err != nil {

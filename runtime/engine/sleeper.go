@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/engine/activity"
 	"github.com/vzcluster/vzcluster/runtime/sys/formatversion"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -87,7 +89,7 @@ func (sl *Sleeper) Sleep(ctx context.Context, s runtime.Spec, epoch uint64, idle
 		record.Memory = u.Own
 		record.Ports = a.Ports
 		record.Timer = a.Timer
-		if runtime.ReexecutesAfterRestore(st.PID) {
+		if runtime.SystemdNeedsReexec(proc.SystemdVersion(st.PID)) {
 			record.InitStack = stackOf(st.PID)
 		}
 		if record.Ports.Filters, record.Ports.Redirects, err = activity.OwnRules(st.PID); err != nil {
@@ -188,11 +190,11 @@ func (sl *Sleeper) WaitForInit(ctx context.Context, id int, stack string) {
 
 // stackOf returns "" for a process that has exited.
 func stackOf(pid int) string {
-	const startStack = 25
-	if stat, err := runtime.ReadStat(pid); err == nil && len(stat.Fields) > startStack {
-		return stat.Fields[startStack]
+	stat, err := proc.ReadStat(pid)
+	if err != nil {
+		return ""
 	}
-	return ""
+	return strconv.FormatUint(stat.Stack, 10)
 }
 
 // Deliver passes frames from runtime.StandInEvents.Undelivered to a running container.

@@ -1,12 +1,10 @@
 package engine
 
 import (
-	"fmt"
-	"os"
-	"strings"
 	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Stats measures the resource usage of containers.
@@ -61,12 +59,11 @@ func (s *Stats) OpenFiles(id int) (files, sockets int64, err error) {
 	pids, err := s.cgroups.PIDs(id)
 	seen := map[string]bool{}
 	for _, pid := range pids {
-		dir := fmt.Sprintf("/proc/%d/fd/", pid)
-		fds, _ := os.ReadDir(dir) // the process may have exited
+		fds, _ := proc.Descriptors(pid) // the process may have exited
 		files += int64(len(fds))
 		for _, fd := range fds {
-			if to, _ := os.Readlink(dir + fd.Name()); strings.HasPrefix(to, "socket:") {
-				seen[to] = true
+			if fd.IsSocket() {
+				seen[fd.Target] = true
 			}
 		}
 	}

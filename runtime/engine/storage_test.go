@@ -13,6 +13,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -155,7 +156,7 @@ func (h *host) inspectStopped() {
 // A container with nesting may migrate to a host without TUN, unless it has the feature tun too.
 func TestNestingDoesNotRequireTUN(t *testing.T) {
 	h, s := newHost(t)
-	if _, err := runtime.FindDevice(runtime.TUNDevice); err != nil {
+	if _, err := hostpath.FindDevice(runtime.TUNDevice); err != nil {
 		testenv.Missing(t, err)
 	}
 	s.Nesting = true

@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Updater changes the settings of running containers.
@@ -31,12 +33,12 @@ func (u *Updater) Check(id int, c runtime.Change) error {
 		if f.IsLocalVolume() {
 			continue
 		}
-		if _, err := runtime.FindDir(f.Source); err != nil {
+		if _, err := hostpath.FindDir(f.Source); err != nil {
 			return err
 		}
 	}
 	for _, file := range c.Devices {
-		if _, err := runtime.FindDevice(file); err != nil {
+		if _, err := hostpath.FindDevice(file); err != nil {
 			return err
 		}
 	}
@@ -90,7 +92,7 @@ func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 	if !st.Running {
 		return fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
 	}
-	if err := runtime.OnThread(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
+	if err := osthread.Run(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
 		return fmt.Errorf("failed to set the hostname of container %d: %w", s.ID, err)
 	}
 	return u.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // floatingHost is a host with a container behind NAT, whose ports 80 are published as 8080 on two floating addresses.
@@ -59,7 +60,7 @@ func newFloatingHost(t *testing.T) *floatingHost {
 			}
 		}
 	})
-	h.must(n.SetRoutes(h.routes), h.Check(h.addresses), h.Lease(h.addresses, runtime.BootTime()+time.Hour),
+	h.must(n.SetRoutes(h.routes), h.Check(h.addresses), h.Lease(h.addresses, kernel.BootTime()+time.Hour),
 		h.Raise(h.addresses))
 	return h
 }
@@ -214,7 +215,7 @@ func TestFloatingIsSilentWithoutALease(t *testing.T) {
 	h := newFloatingHost(t)
 	all := h.open("tcp", "udp")
 	next := newFloating() // the lease outlives its agent
-	h.must(next.Lease(h.addresses, runtime.BootTime()+time.Nanosecond))
+	h.must(next.Lease(h.addresses, kernel.BootTime()+time.Nanosecond))
 	silent := make(chan error)
 	for _, ends := range all {
 		for first := range 2 {
@@ -241,7 +242,7 @@ func TestFloatingIsSilentWithoutALease(t *testing.T) {
 			t.Errorf("%s answers for %s without a lease", mac, a)
 		}
 	}
-	h.must(next.Lease(h.addresses, runtime.BootTime()+time.Hour))
+	h.must(next.Lease(h.addresses, kernel.BootTime()+time.Hour))
 	for _, ends := range all {
 		if _, ok := ends[0].(*net.TCPConn); ok { // what was sent meanwhile arrives now
 			_ = ends[1].SetReadDeadline(time.Now().Add(20 * time.Second))

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 // lease lets the lease of a container expire after d, and returns the expiry.
 func lease(t *testing.T, n *Network, id int, d time.Duration) time.Duration {
 	t.Helper()
-	expiry := runtime.BootTime() + d
+	expiry := kernel.BootTime() + d
 	if err := n.Leases().Lease(map[int]time.Duration{id: expiry}); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +276,7 @@ func TestLeaseExpiresByItselfAndRenewalsDropNothing(t *testing.T) {
 	plug(t, n, 102, b, false)
 	from, to := pipe(t, "udp", a, b)
 	arrives := func(within time.Duration) (sent time.Duration, ok bool) {
-		sent = runtime.BootTime()
+		sent = kernel.BootTime()
 		stamp := binary.BigEndian.AppendUint64(nil, uint64(sent))
 		_, _ = from.Write(stamp)
 		_ = to.SetReadDeadline(time.Now().Add(within))
@@ -290,7 +291,7 @@ func TestLeaseExpiresByItselfAndRenewalsDropNothing(t *testing.T) {
 	lease(t, n, 101, time.Hour)
 	go func() {
 		for {
-			many[101] = runtime.BootTime() + time.Hour
+			many[101] = kernel.BootTime() + time.Hour
 			err := n.Leases().Lease(many)
 			select {
 			case <-stop:
@@ -317,10 +318,10 @@ func TestLeaseExpiresByItselfAndRenewalsDropNothing(t *testing.T) {
 	t.Logf("renewed %d leases in %v", len(many), time.Since(began))
 
 	expiry := lease(t, n, 101, 100*time.Millisecond)
-	for runtime.BootTime() < expiry+2*never {
+	for kernel.BootTime() < expiry+2*never {
 		if sent, ok := arrives(never); ok && sent >= expiry {
 			t.Fatalf("a datagram got out %v after the expiry", sent-expiry)
-		} else if !ok && runtime.BootTime() < expiry {
+		} else if !ok && kernel.BootTime() < expiry {
 			t.Fatal("a datagram was dropped before the expiry")
 		}
 	}

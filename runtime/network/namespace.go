@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
 	"github.com/vzcluster/vzcluster/runtime/network/netstate"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // InNamespace runs f on a dedicated thread in the network namespace of a process.
@@ -23,7 +24,7 @@ func InNamespace(pid int, f func() error) error {
 		return fmt.Errorf("cannot open the network namespace of process %d: %w", pid, err)
 	}
 	defer ns.Close()
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("cannot enter the network namespace of process %d: %w", pid, err)
 		}

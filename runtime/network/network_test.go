@@ -20,6 +20,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -398,7 +399,7 @@ func TestOnThreadSparesTheMainThread(t *testing.T) {
 	var g errgroup.Group
 	for range 200 {
 		g.Go(func() error {
-			return runtime.OnThread(func() error {
+			return osthread.Run(func() error {
 				if unix.Gettid() == unix.Getpid() {
 					return errors.New("ran on the main thread, which cannot end")
 				}

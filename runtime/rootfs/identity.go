@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Identity implements runtime.Identities.
@@ -18,7 +19,7 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 	if !r.Mounted(spec.ID) {
 		return id, fmt.Errorf("container %d: %w", spec.ID, runtime.ErrNotRunning)
 	}
-	id = runtime.Identity{Kernel: runtime.KernelID(), Required: !r.devices.Shared(), Volumes: map[string]uint32{}}
+	id = runtime.Identity{Kernel: kernel.BootID(), Required: !r.devices.Shared(), Volumes: map[string]uint32{}}
 	if id.Template, err = numbering(template); err != nil {
 		return id, err
 	}

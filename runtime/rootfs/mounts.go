@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 )
 
 // mountDirs mounts /dev, the volumes and the host directories next to the root (idempotent). They are idmapped, so that
@@ -56,7 +57,7 @@ func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error
 	if f.IsLocalVolume() {
 		return r.mountVolume(spec, f, to)
 	}
-	st, err := runtime.FindDir(f.Source)
+	st, err := hostpath.FindDir(f.Source)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 )
 
 // ownSettings starts the podman settings that vzcluster may replace or delete.
@@ -34,7 +35,7 @@ type nestingHost struct {
 
 func probeNestingHost() nestingHost {
 	_, cgroupErr := os.Stat("/sys/fs/cgroup/cgroup.controllers")
-	_, tunErr := runtime.FindDevice(runtime.TUNDevice)
+	_, tunErr := hostpath.FindDevice(runtime.TUNDevice)
 	return nestingHost{cgroupV2: cgroupErr == nil, tun: tunErr == nil}
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/guest"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 )
 
 // maxRead bounds the bytes read from a file that the container controls.
@@ -114,7 +115,7 @@ func (p personalizer) devices() error {
 		return fmt.Errorf("failed to scan for old device files: %w", err)
 	}
 	for _, file := range p.spec.Devices {
-		d, err := runtime.FindDevice(file)
+		d, err := hostpath.FindDevice(file)
 		if err == nil {
 			err = p.device(strings.TrimPrefix(file, "/"), d)
 		}

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/disk/anondev"
 	"github.com/vzcluster/vzcluster/runtime/disk/loop"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -402,5 +403,5 @@ func dropIndex(layer string) error {
 	if err := errors.Join(os.RemoveAll(work), makeDirs(layer, dir{workDir, 0o755})); err != nil {
 		return err
 	}
-	return runtime.DropOverlayOrigins(filepath.Join(layer, upperDir))
+	return fstree.DropOverlayOrigins(filepath.Join(layer, upperDir))
 }

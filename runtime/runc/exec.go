@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // initScope is systemd's own cgroup. On v2 it is created in advance and exec'd commands join it: a process in the
@@ -90,14 +91,9 @@ const reapTimeout = time.Second
 // exit.
 func reapOrphans() {
 	for end := time.Now().Add(reapTimeout); time.Now().Before(end); time.Sleep(reapTimeout / 20) {
-		lists, _ := filepath.Glob("/proc/self/task/*/children")
-		for _, list := range lists {
-			b, _ := os.ReadFile(list) // the thread may have exited
-			for _, child := range strings.Fields(string(b)) {
-				name, _ := os.ReadFile("/proc/" + child + "/comm")
-				if pid, err := strconv.Atoi(child); err == nil && strings.HasPrefix(string(name), "runc:[") {
-					_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil)
-				}
+		for _, pid := range proc.OwnChildren() {
+			if strings.HasPrefix(proc.Name(pid), "runc:[") {
+				_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil)
 			}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // filter is a compiled seccomp filter: an array of struct sock_filter.
@@ -31,7 +31,7 @@ func readFilter(ctx context.Context, pid, init int) (filter, error) {
 	var f filter
 	done := make(chan error, 1)
 	go func() {
-		done <- runtime.OnThread(func() (err error) {
+		done <- osthread.Run(func() (err error) {
 			if f, err = traceFilter(ctx, pid); err != nil {
 				return err
 			}
@@ -84,7 +84,7 @@ func (f filter) start(cmd *exec.Cmd) error {
 	if len(f) == 0 || len(f)%instructionSize != 0 || len(f) > unix.BPF_MAXINSNS*instructionSize {
 		return fmt.Errorf("%d bytes are not a seccomp filter", len(f))
 	}
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if _, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0); err != nil && err != unix.ENOSYS {
 			return fmt.Errorf("failed to create a session keyring: %w", err)
 		}

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Config holds the paths that runc uses.
@@ -250,7 +251,7 @@ func (r *Runc) fifo(id int) string {
 
 // startTime returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
 func startTime(pid int) (uint64, bool) {
-	stat, err := runtime.ReadStat(pid)
+	stat, err := proc.ReadStat(pid)
 	if err != nil || stat.State == "Z" || stat.State == "X" {
 		return 0, false
 	}

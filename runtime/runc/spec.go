@@ -14,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
+	"github.com/vzcluster/vzcluster/runtime/sys/hostpath"
 )
 
 // capabilities are those of a container's root in its own user namespace; none applies to the host. systemd needs
@@ -79,7 +80,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	}
 	spec.Linux.Seccomp = profile
 	for _, file := range s.Devices {
-		d, err := runtime.FindDevice(file)
+		d, err := hostpath.FindDevice(file)
 		if err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // The kernel charges the inotify instances, inotify watches and namespaces of a user namespace to its owner, which is
@@ -22,7 +23,7 @@ func userNamespace(base uint32) (path string, release func(), err error) {
 	}
 	var input io.Closer
 	if input, err = holder.StdinPipe(); err == nil {
-		err = runtime.AsUser(base, holder.Start)
+		err = osthread.RunAsUser(base, holder.Start)
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("failed to create a user namespace for ids from %d: %w", base, err)

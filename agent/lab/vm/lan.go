@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // The LAN's addresses. The process that created the lab is the gateway.
@@ -40,7 +40,7 @@ func newLAN() (*lan, error) {
 	l := &lan{work: make(chan func()), done: make(chan error, 1)}
 	wired := make(chan error, 1)
 	go func() {
-		l.done <- runtime.OnThread(func() error {
+		l.done <- osthread.Run(func() error {
 			err := configureLAN()
 			if wired <- err; err != nil {
 				return err

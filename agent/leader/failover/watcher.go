@@ -19,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -69,7 +69,7 @@ func (w *Watcher) watch(ctx context.Context, host string) {
 	for slices.ContainsFunc(w.Store.State().On(host), lease.Watched) {
 		probe := w.probe(ctx, host)
 		var all sync.WaitGroup
-		for _, c := range detector.Probed(runtime.BootTime(), probe, w.Store.State().On(host)) {
+		for _, c := range detector.Probed(kernel.BootTime(), probe, w.Store.State().On(host)) {
 			if w.Peers.Follows(c.HA.Standby) { // otherwise the owner depends on the quorum's grants
 				all.Go(func() { w.begin(ctx, c) })
 			}
@@ -85,7 +85,7 @@ func (w *Watcher) watch(ctx context.Context, host string) {
 
 // probe lets a late request finish. Canceling it would close its connection, and cost a busy host a handshake.
 func (w *Watcher) probe(ctx context.Context, host string) lease.Probe {
-	asked := runtime.BootTime()
+	asked := kernel.BootTime()
 	result := make(chan lease.Probe, 1)
 	w.running.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, w.Duration.Grant())

@@ -20,6 +20,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Records holds the applied states of a host. It is safe for concurrent use.
@@ -49,7 +50,7 @@ type Entry struct {
 
 // Open reads the records that earlier agents wrote to dir since the host booted. Dir need not survive a reboot.
 func Open(dir string, log *slog.Logger) (*Records, error) {
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	boot, err := kernel.ReadBootID()
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the boot ID: %w", err)
 	}
@@ -61,7 +62,7 @@ func Open(dir string, log *slog.Logger) (*Records, error) {
 		return nil, fmt.Errorf("failed to read the applied state: %w", err)
 	}
 	r := &Records{
-		dir: dir, log: log, boot: strings.TrimSpace(string(boot)),
+		dir: dir, log: log, boot: boot,
 		states: map[int]State{}, present: map[int]bool{}, changed: make(chan struct{}),
 	}
 	for _, e := range entries {

@@ -12,6 +12,7 @@ import (
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // lastSyncTimeout limits the sync of a forced failover, during which the container is frozen.
@@ -57,7 +58,7 @@ func (t *tasks) start(kind string, id int, do func()) {
 func (r *Enforcer) enforce(ctx context.Context, retry bool) (changed <-chan struct{}, expires <-chan time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := runtime.BootTime()
+	now := kernel.BootTime()
 	next := now + time.Hour
 	for _, l := range r.holder.Leases() {
 		if l.Expiry > now {
@@ -98,7 +99,7 @@ func (r *Enforcer) settle(ctx context.Context, id int) error {
 		return r.thaw(ctx, l, status)
 	case unused && !status.Running:
 		return r.remove(l, true)
-	case l.Open(runtime.BootTime()):
+	case l.Open(kernel.BootTime()):
 		return r.thaw(ctx, l, status)
 	case !status.Running || status.Paused:
 		return nil
@@ -152,7 +153,7 @@ func (r *Enforcer) thaw(ctx context.Context, l protocol.Lease, status runtime.St
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.interrupted[l.ID] = r.installed[l.ID] <= runtime.BootTime()
+	r.interrupted[l.ID] = r.installed[l.ID] <= kernel.BootTime()
 	return nil
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Run renews and enforces the leases until ctx is done. It needs neither a leader nor a current replica.
@@ -107,7 +107,7 @@ func (r *Renewer) requests() (byStandby map[string][]protocol.Request, asked tim
 	for _, request := range r.holder.Requests() {
 		byStandby[request.Standby] = append(byStandby[request.Standby], request)
 	}
-	return byStandby, runtime.BootTime()
+	return byStandby, kernel.BootTime()
 }
 
 // renew starts one request to each standby. A renewal that is due does not wait for earlier ones, so a lost message
@@ -164,7 +164,7 @@ func (r *Renewer) askStandby(
 			}
 		}
 	})
-	if took := runtime.BootTime() - asked; took > r.Duration.Renew()/2 {
+	if took := kernel.BootTime() - asked; took > r.Duration.Renew()/2 {
 		r.late(took)
 	}
 	return refused
@@ -177,7 +177,7 @@ func (r *Renewer) askQuorum(ctx context.Context, requests []protocol.Request) {
 	for i, request := range requests {
 		ids[i] = request.ID
 	}
-	asked := runtime.BootTime()
+	asked := kernel.BootTime()
 	views, err := r.Store.ReadLeases(ctx, ids)
 	if err != nil {
 		r.Log.Debug("failed to ask the quorum for leases", "error", err)

@@ -27,8 +27,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/pace"
 	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -126,7 +126,7 @@ func (r *Renewer) updateArmed(
 ) (unarmed map[int]time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := runtime.BootTime()
+	now := kernel.BootTime()
 	err = change(r.holder, now)
 	leases := r.holder.Leases()
 	expiry := map[int]time.Duration{}
@@ -234,7 +234,7 @@ func (r *Renewer) Await(ctx context.Context, id int) error {
 	for first := true; ; first = false {
 		r.mu.Lock()
 		l, held := r.holder.Lease(id)
-		open := !l.Released && runtime.BootTime() < min(l.Expiry, r.installed[id])
+		open := !l.Released && kernel.BootTime() < min(l.Expiry, r.installed[id])
 		changed := r.changed
 		r.mu.Unlock()
 		switch {
@@ -262,7 +262,7 @@ func (r *Renewer) lease(id int) (protocol.Lease, bool) {
 // Fenced reports whether the lease of a container has expired on this host.
 func (r *Renewer) Fenced(id int) bool {
 	l, held := r.lease(id)
-	return held && !l.Open(runtime.BootTime())
+	return held && !l.Open(kernel.BootTime())
 }
 
 // Status returns the value of api.HA.Lease for a container on this host.
@@ -270,7 +270,7 @@ func (r *Renewer) Status(id int) string {
 	switch l, held := r.lease(id); {
 	case !held:
 		return ""
-	case l.Open(runtime.BootTime()):
+	case l.Open(kernel.BootTime()):
 		return api.LeaseHeld
 	}
 	return api.LeaseExpired
@@ -283,7 +283,7 @@ func (r *Renewer) Handlers() rpc.Handlers {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			fenced := []int{}
-			now := runtime.BootTime()
+			now := kernel.BootTime()
 			for _, l := range r.holder.Leases() {
 				if !l.Open(now) {
 					fenced = append(fenced, l.ID)

@@ -18,8 +18,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	protocol "github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/cluster/state"
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Copies gives access to the standby copies of this host.
@@ -79,7 +79,7 @@ func (sb *Standby) Handlers() rpc.Handlers {
 		sb.mu.Lock()
 		defer sb.mu.Unlock()
 		s := sb.Store.State()
-		now := runtime.BootTime()
+		now := kernel.BootTime()
 		replies := make([]protocol.Reply, len(requests))
 		for i, request := range requests {
 			replies[i] = sb.grantor.Grant(now, rpc.Peer(r), request, protocol.ViewOf(s, request.ID))
@@ -124,7 +124,7 @@ func (sb *Standby) step(ctx context.Context) (pause time.Duration) {
 		}
 		pause = cmp.Or(pause, 2*sb.Duration.Renew())
 		sb.mu.Lock()
-		over, synced := sb.grantor.Waited(runtime.BootTime(), view)
+		over, synced := sb.grantor.Waited(kernel.BootTime(), view)
 		sb.mu.Unlock()
 		if over && (!f.Expired || f.PoweredOff) { // otherwise the leader is switching the owner off
 			sb.tasks.start("decide", c.ID, func() { sb.commit(ctx, c.ID, sb.decide(c, view, synced)) })
@@ -156,7 +156,7 @@ func (sb *Standby) decide(c *cluster.Container, view protocol.View, synced bool)
 		return block(err.Error())
 	}
 	sb.mu.Lock()
-	due := sb.grantor.Due(runtime.BootTime(), view, true)
+	due := sb.grantor.Due(kernel.BootTime(), view, true)
 	sb.mu.Unlock()
 	if !due {
 		return nil

@@ -25,6 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/state"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 )
 
 // Host holds the parts of the agent that migrations use.
@@ -106,7 +107,7 @@ func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) erro
 func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
 	for _, h := range mh.Store.State().Workers() {
 		if h.Name != mh.Config.Name && (target == "" || target == h.Name) &&
-			mh.Peers.Gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
+			mh.Peers.Gossip.MetaOf(h.Name).Kernel == kernel.BootID() {
 			return nil
 		}
 	}

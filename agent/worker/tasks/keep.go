@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/files/fstree"
 	"github.com/vzcluster/vzcluster/runtime/files/tarfile"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/idmap"
 	"github.com/vzcluster/vzcluster/runtime/rootfs/nested"
@@ -118,7 +118,7 @@ func (k *keeper) copyFromLayer(ctx context.Context, name string) error {
 	if err := copyFiles(ctx, filepath.Join(k.old, name), top); err != nil {
 		return err
 	}
-	if err := runtime.DropOverlayOrigins(top); err != nil {
+	if err := fstree.DropOverlayOrigins(top); err != nil {
 		return err
 	}
 	return filepath.WalkDir(top, func(dir string, d fs.DirEntry, err error) error {

@@ -93,10 +93,9 @@ func readGo(fset *token.FileSet, f *ast.File, dir, file string) goFile {
 
 // rule lists which of our packages a directory may import, and the reason for the restriction.
 type rule struct {
-	dir  string   // the package, or with /... all below it
-	may  []string // packages of ours; with /... all below too
-	why  string
-	skip []string // patterns of exempt files
+	dir string   // the package, or with /... all below it
+	may []string // packages of ours; with /... all below too
+	why string
 }
 
 // rules returns the import rules. The first rule that matches a directory applies.
@@ -104,6 +103,7 @@ func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const adapter = "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime"
 	const everywhere = "every package may import it, so it imports nothing of ours"
+	const onHosts = "every package that runs on a host may import it, so it imports nothing of ours"
 	system := []string{"runtime", "runtime/sys/..."}
 	libraries := slices.Clip(append(system, "runtime/files/fstree", "runtime/files/rootdir", "runtime/files/tarfile",
 		"runtime/disk/anondev", "runtime/disk/blockcopy", "runtime/disk/blocktrace", "runtime/disk/loop",
@@ -116,202 +116,208 @@ func rules() []rule {
 	client := []string{"agent/api", "agent/client", "cluster", "cluster/setting"}
 	commands := slices.Clip(append(client, cliDir+"/...", "cmd/internal/..."))
 	return []rule{
-		{"cluster", nil, "every client links the records, so they know nothing of the state or a host", nil},
-		{"cluster/billing", []string{"cluster"}, "the usage records are a part of the state", nil},
+		{"cluster", nil, "every client links the records, so they know nothing of the state or a host"},
+		{"cluster/billing", []string{"cluster"}, "the usage records are a part of the state"},
 		{
 			"cluster/state",
 			[]string{"cluster", "cluster/billing"},
-			"replaying the log depends on nothing but the records", nil,
+			"replaying the log depends on nothing but the records",
 		},
-		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state", nil},
-		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
+		{"cluster/setting", []string{"cluster"}, "every client links the table, so it knows nothing of the state"},
+		{"cluster/connlimit", nil, "it is a library for every port of the agent"},
 		{
 			"cluster/...",
 			[]string{"cluster", "cluster/state", "cluster/connlimit"},
-			"an adapter knows its contract and no other adapter: each can be exchanged", nil,
+			"an adapter knows its contract and no other adapter: each can be exchanged",
 		},
-		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
-		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it", nil},
-		{"runtime/sys/atomicfile", nil, everywhere, nil},
-		{"runtime/sys/formatversion/...", nil, everywhere, nil},
-		{"runtime/sys/wait", nil, everywhere, nil},
-		{"runtime/sys/...", system, library, nil},
-		{"runtime/host/...", system, "they describe the host and this process, and know no container", nil},
-		{"runtime/cgroup/...", system, adapter, nil},
-		{"runtime/files/restic/...", libraries, adapter, nil},
-		{"runtime/files/...", append(system, "runtime/files/tarfile"), "the client links these libraries too", nil},
-		{"runtime/checkpoint", []string{"runtime"}, "the agent and the engine read its files too", nil},
+		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster"},
+		{"runtime/testenv/...", []string{"runtime/testenv"}, "the tests of every package may import it"},
+		{"runtime/sys/atomicfile", nil, everywhere},
+		{"runtime/sys/formatversion/...", nil, everywhere},
+		{"runtime/sys/wait", nil, everywhere},
+		{"runtime/sys/kernel", nil, onHosts},
+		{"runtime/sys/osthread", nil, onHosts},
+		{"runtime/sys/proc", nil, onHosts},
+		{"runtime/sys/socketpair", nil, onHosts},
+		{"runtime/sys/...", system, library},
+		{"runtime/host/...", system, "they describe the host and this process, and know no container"},
+		{"runtime/cgroup/...", system, adapter},
+		{"runtime/files/restic/...", libraries, adapter},
+		{"runtime/files/...", append(system, "runtime/files/tarfile"), "the client links these libraries too"},
+		{"runtime/checkpoint", []string{"runtime"}, "the agent and the engine read its files too"},
 		{
 			"runtime/checkpoint/criu", append(system, "runtime/checkpoint/..."),
-			"it combines the parts of a checkpoint, and knows no other adapter", nil,
+			"it combines the parts of a checkpoint, and knows no other adapter",
 		},
 		{
 			"runtime/checkpoint/...", append(system, "runtime/checkpoint", "runtime/checkpoint/imagefile",
 				"runtime/checkpoint/keep/...", "runtime/checkpoint/scan", "runtime/network/packet",
-				"runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU", nil,
+				"runtime/rootfs/nested"), "only runtime/checkpoint/criu talks to CRIU",
 		},
 		{
 			"runtime/network", append(system, "runtime/network/..."),
-			"the packages below runtime/network are parts of that adapter", nil,
+			"the packages below runtime/network are parts of that adapter",
 		},
 		{
 			"runtime/network/...",
 			append(system, "runtime/network/naming", "runtime/network/flows", "runtime/network/packet"),
-			"only runtime/network combines links, rules and a container's own state", nil,
+			"only runtime/network combines links, rules and a container's own state",
 		},
 		{
 			"runtime/engine/...", append(system, "runtime/engine/...", "runtime/checkpoint",
 				"runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/rootfs/nested"),
-			"the engine knows adapters only through interfaces", nil,
+			"the engine knows adapters only through interfaces",
 		},
-		{"runtime/...", libraries, adapter, nil},
-		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
+		{"runtime/...", libraries, adapter},
+		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own"},
 		{
 			"scheduler/...",
 			[]string{"cluster"},
-			"a decision depends on a snapshot of the state and on nothing else", nil,
+			"a decision depends on a snapshot of the state and on nothing else",
 		},
 		{
 			"migrate",
 			[]string{
 				"cluster", "cluster/state", "runtime", "runtime/checkpoint", "runtime/disk/blockcopy", "migrate/...",
 			},
-			"migrations see kernel and cluster only through contracts", nil,
+			"migrations see kernel and cluster only through contracts",
 		},
-		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan", nil},
-		{"migrate/wire", nil, "framing does not depend on the messages", nil},
-		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
-		{"agent/api", []string{"cluster", "cluster/setting"}, "the wire format depends on no host adapter", nil},
-		{"agent/api/openapi", []string{"agent/api", "cluster", "cluster/setting"}, "it describes the wire format", nil},
-		{"docs", nil, "it only embeds files", nil},
+		{"migrate/preflight", []string{"cluster", "runtime"}, "the preflight only evaluates a scan"},
+		{"migrate/wire", nil, "framing does not depend on the messages"},
+		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster"},
+		{"agent/api", []string{"cluster", "cluster/setting"}, "the wire format depends on no host adapter"},
+		{"agent/api/openapi", []string{"agent/api", "cluster", "cluster/setting"}, "it describes the wire format"},
+		{"docs", nil, "it only embeds files"},
 		{
 			"agent/client",
 			[]string{"agent/api", "cluster"},
-			"the client stays small and depends on no host adapter", nil,
+			"the client stays small and depends on no host adapter",
 		},
 		{
 			"agent/ownership",
 			[]string{"cluster", "cluster/state", "runtime"},
-			"it sees the host and the cluster only through its own interfaces", nil,
+			"it sees the host and the cluster only through its own interfaces",
 		},
-		{"agent/agenttest", []string{"..."}, "it wires whole agents to fakes", nil},
-		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
-		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
+		{"agent/agenttest", []string{"..."}, "it wires whole agents to fakes"},
+		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts"},
+		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything"},
 		{
 			"agent/config",
 			[]string{"cluster", "runtime/disk/anondev"},
-			"the configuration depends on nothing that it configures", nil,
+			"the configuration depends on nothing that it configures",
 		},
 		{
 			"agent/rpc",
 			[]string{"agent/api", "cluster", "cluster/raftstore", "runtime"},
-			"it maps errors to codes and calls nothing", nil,
+			"it maps errors to codes and calls nothing",
 		},
 		{
 			"agent/peer", []string{
 				"agent/api", "agent/rpc", "cluster", "cluster/state", "cluster/connlimit", "cluster/gossip",
 				"cluster/trust", "scheduler",
-			}, "the transport knows nothing of the replicated state", nil,
+			}, "the transport knows nothing of the replicated state",
 		},
 		{
 			"agent/store", []string{
 				"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/state", "cluster/lease",
 				"cluster/raftstore", "cluster/trust",
-			}, "both the leader and the workers depend on it", nil,
+			}, "both the leader and the workers depend on it",
 		},
 		{
 			"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"),
-			"it only observes, and publishes through the peer client", nil,
+			"it only observes, and publishes through the peer client",
 		},
 		{
 			"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"),
-			"it only reads what other parts know", nil,
+			"it only reads what other parts know",
 		},
-		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it", nil},
-		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test", nil},
-		{"agent/upgrade", shared, "it only reads the state, and reports one fact", nil},
-		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
-		{"agent/timeline", shared, "it serves and records events for every other part", nil},
+		{"agent/notify", append(shared, "cluster/gossip"), "it only reads what other parts know, and reports it"},
+		{"agent/notify/mailtest", nil, "test helpers know nothing of what they test"},
+		{"agent/upgrade", shared, "it only reads the state, and reports one fact"},
+		{"agent/diagnostics", shared, "it only reads what other parts know"},
+		{"agent/timeline", shared, "it serves and records events for every other part"},
 		{
 			"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"),
-			"it keeps credentials and knows nothing of containers", nil,
+			"it keeps credentials and knows nothing of containers",
 		},
 		{
 			"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"),
-			"it runs before and without the leader and the workers", nil,
+			"it runs before and without the leader and the workers",
 		},
 		{
 			"agent/spec",
 			[]string{"agent/config", "cluster", "cluster/state", "runtime"},
-			"it is a pure translation", nil,
+			"it is a pure translation",
 		},
-		{"agent/defaultnetwork", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
-		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
+		{"agent/defaultnetwork", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision"},
+		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs"},
 		{
 			"agent/leader/...", append(shared, "agent/leader/...", "cluster/setting", "agent/hooks", "agent/spec",
-				"migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil,
+				"migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers",
 		},
 		{
 			"agent/worker/tasks", append(shared, "agent/worker/...", "agent/ownership", "runtime/disk/blockcopy",
-				"runtime/rootfs/idmap", "runtime/checkpoint/openfiles", "runtime/files/rootdir", "runtime/files/tarfile", "runtime/rootfs/nested"),
-			"it reaches the leader only through the store, and copies files between layers itself", nil,
+				"runtime/rootfs/idmap", "runtime/checkpoint/openfiles", "runtime/files/fstree",
+				"runtime/files/rootdir", "runtime/files/tarfile", "runtime/rootfs/nested"),
+			"it reaches the leader only through the store, and copies files between layers itself",
 		},
 		{
 			"agent/worker/backup", append(shared, "agent/worker/...", "agent/ownership", "runtime/files/restic/...",
-				"runtime/disk/blockcopy", "runtime/rootfs/access", "runtime/disk/loop", "runtime/files/tarfile", "runtime/rootfs/nested"),
-			"it reaches the leader only through the store, and works on files itself", nil,
+				"runtime/disk/blockcopy", "runtime/rootfs/access", "runtime/disk/loop", "runtime/files/tarfile",
+				"runtime/rootfs/nested"),
+			"it reaches the leader only through the store, and works on files itself",
 		},
 		{
 			"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership",
 				"scheduler/load", "migrate/...", "runtime/template", "runtime/disk/blockcopy", "runtime/files/rootdir",
 				"runtime/disk/standby", "runtime/rootfs/nested", "runtime/checkpoint"),
-			"a worker reaches the leader only through the store and peers, and its host only through interfaces", nil,
+			"a worker reaches the leader only through the store and peers, and its host only through interfaces",
 		},
 		{
 			"agent/server/...", append(shared, "docs", "cluster/setting", "agent/server/...", "agent/leader/...",
-				"cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil,
+				"cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in",
 		},
 		{
 			"agent",
 			[]string{"agent/...", "cluster/...", "runtime"},
-			"the agent gets its host as interfaces, so that tests can give it another", nil,
+			"the agent gets its host as interfaces, so that tests can give it another",
 		},
-		{"cmd/vzcluster/packaging", nil, "it only embeds files", nil},
-		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent", nil},
-		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects", nil},
-		{"cmd/internal/...", client, "the command line and the Terraform provider share these packages", nil},
-		{providerDir, append(client, "cmd/internal/..."), "the provider uses only the API", nil},
+		{"cmd/vzcluster/packaging", nil, "it only embeds files"},
+		{"cmd/vzcluster/vzctl", client, "it translates old commands into requests to an agent"},
+		{cliDir + "/view", []string{"agent/api", "cluster", "cluster/setting"}, "views only format API objects"},
+		{"cmd/internal/...", client, "the command line and the Terraform provider share these packages"},
+		{providerDir, append(client, "cmd/internal/..."), "the provider uses only the API"},
 		{
 			cliDir + "/help",
 			[]string{"cluster/setting"},
-			"it only describes and groups the commands and flags that it is given", nil,
+			"it only describes and groups the commands and flags that it is given",
 		},
 		{
 			cliDir + "/command",
 			append(client, "cluster/trust", cliDir+"/help", "cmd/internal/contexts", cliDir+"/view"),
-			"the framework knows no command", nil,
+			"the framework knows no command",
 		},
-		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
-		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters", nil},
-		{cliDir + "/lab", append(commands, "agent/lab/..."), "labs run on the local machine", nil},
+		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command"},
+		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters"},
+		{cliDir + "/lab", append(commands, "agent/lab/..."), "labs run on the local machine"},
 		{
 			cliDir + "/demo", append(commands, "agent/config", "agent/lab", "runtime/template"),
-			"the demo builds a template and runs a lab", nil,
+			"the demo builds a template and runs a lab",
 		},
-		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent", nil},
-		{cliDir + "/backup", append(commands, "runtime/sys/atomicfile"), "an export replaces a local file", nil},
-		{cliDir + "/simplestreams", nil, "it only reads an image server", nil},
+		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent"},
+		{cliDir + "/backup", append(commands, "runtime/sys/atomicfile"), "an export replaces a local file"},
+		{cliDir + "/simplestreams", nil, "it only reads an image server"},
 		{
 			cliDir + "/importer", append(commands, "runtime/template", "runtime/files/tarfile", "cmd/vzcluster/vzctl"),
-			"dumps are read locally", nil,
+			"dumps are read locally",
 		},
-		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally", nil},
+		{cliDir + "/storage", append(commands, "runtime/template"), "templates are built and verified locally"},
 		{
 			cliDir + "/...", append(commands, "runtime/files/fstree", "runtime/files/tarfile"),
-			"client commands use only the API", nil,
+			"client commands use only the API",
 		},
-		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands", nil},
-		{"cmd/...", []string{"..."}, "programs wire", nil},
+		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands"},
+		{"cmd/...", []string{"..."}, "programs wire"},
 	}
 }
 
@@ -324,6 +330,38 @@ func within(pkg, pattern string) bool {
 	return pkg == top || below && strings.HasPrefix(pkg, top+"/")
 }
 
+func withinAny(pkg string, patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return within(pkg, pattern) })
+}
+
+// portableLeaves may be imported by every package. They import only each other.
+func portableLeaves() []string {
+	return []string{"runtime/sys/atomicfile", "runtime/sys/formatversion", "runtime/sys/wait"}
+}
+
+// hostLeaves may be imported by the packages that run on a host. They import nothing of ours, and need Linux.
+func hostLeaves() []string {
+	return []string{"runtime/sys/kernel", "runtime/sys/osthread", "runtime/sys/proc", "runtime/sys/socketpair"}
+}
+
+// leavesFor returns what a package may import in addition to what its rule lists.
+func leavesFor(dir string) []string {
+	isLeaf := withinAny(dir, portableLeaves())
+	if dir == "runtime" || withinAny(dir, hostLeaves()) {
+		return nil
+	}
+
+	onHost := withinAny(dir, []string{"agent/...", "migrate/...", "runtime/..."})
+	inClient := withinAny(dir, []string{"agent/api/...", "agent/client"})
+	pure := withinAny(dir, []string{"agent/defaultnetwork", "agent/spec", "migrate/preflight", "migrate/wire"})
+	switch {
+	case isLeaf, !onHost, inClient, pure:
+		return portableLeaves()
+	default:
+		return append(portableLeaves(), hostLeaves()...)
+	}
+}
+
 // importFaults checks the imports between our packages.
 func importFaults(all []goFile) []string {
 	var faults []string
@@ -334,17 +372,13 @@ func importFaults(all []goFile) []string {
 			continue
 		}
 		r := rules()[i]
-		if slices.ContainsFunc(r.skip,
-			func(pattern string) bool { ok, _ := filepath.Match(pattern, s.file); return ok }) {
-			continue
-		}
+
 		for _, p := range s.imports {
 			ours, is := strings.CutPrefix(p, module+"/")
 			if ours == "agent/agenttest" {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which only tests may: no program links fakes", s.dir, s.file, ours))
-			} else if is && ours != "runtime/sys/atomicfile" && ours != "runtime/sys/wait" && ours != "runtime/sys/formatversion" &&
-				!slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
+			} else if is && !withinAny(ours, r.may) && !withinAny(ours, leavesFor(s.dir)) {
 				faults = append(faults,
 					fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
 			}
@@ -514,12 +548,15 @@ func TestArchitectureCanFail(t *testing.T) {
 		"adapter on its contract":   {"cluster/gossip/x.go", fine + ours("cluster"), ""},
 		"cluster knows a host":      {"cluster/x.go", fine + ours("runtime"), "cluster/x.go imports runtime"},
 		"runtime knows the cluster": {"runtime/x.go", fine + ours("cluster"), "runtime/x.go imports cluster"},
-		"adapters know each other":  {"runtime/runc/x.go", fine + ours("runtime/checkpoint/criu"), "imports runtime/checkpoint/criu"},
+		"adapters know each other":  {"runtime/runc/x.go", fine + ours("runtime/cgroup"), "imports runtime/cgroup"},
 		"cluster's adapters do":     {"cluster/gossip/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
 		"engine knows an adapter":   {"runtime/engine/x.go", fine + ours("runtime/network"), "imports runtime/network"},
 		"scheduler knows the agent": {"scheduler/x.go", fine + ours("agent"), "scheduler/x.go imports agent"},
 		"migrate knows an adapter":  {"migrate/x.go", fine + ours("runtime/engine"), "imports runtime/engine"},
 		"agent knows an adapter":    {"agent/x.go", fine + ours("runtime/runc"), "imports runtime/runc"},
+		"a worker reads /proc":      {"agent/worker/x.go", fine + ours("runtime/sys/proc"), ""},
+		"the client reads /proc":    {"agent/client/x.go", fine + ours("runtime/sys/proc"), "imports runtime/sys/proc"},
+		"runtime reads /proc":       {"runtime/x.go", fine + ours("runtime/sys/proc"), "imports runtime/sys/proc"},
 		"leader knows a worker": {
 			"agent/leader/plans/x.go", fine + ours("agent/worker/reconcile"), "imports agent/worker/reconcile",
 		},

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // rebindAll replaces the mounts of a dead server in every container that has them. It skips containers that exit
@@ -41,22 +41,19 @@ func (p *Process) rebindAll() error {
 
 // rebind replaces a container's mounts of a dead server. A container that started without a server has none.
 func (p *Process) rebind(pid int) error {
-	f, err := os.Open(fmt.Sprintf("/proc/%d/mountinfo", pid))
+	mounts, err := proc.Mounts(pid)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	has, err := mountinfo.GetMountsFromReader(f, func(m *mountinfo.Info) (skip, stop bool) {
-		return !slices.Contains(Files(), m.Mountpoint), false
-	})
-	if err != nil || len(has) == 0 {
-		return err
-	}
+
 	var paths []string
-	for _, m := range has {
-		if !slices.Contains(paths, m.Mountpoint) {
+	for _, m := range mounts {
+		if slices.Contains(Files(), m.Mountpoint) && !slices.Contains(paths, m.Mountpoint) {
 			paths = append(paths, m.Mountpoint)
 		}
+	}
+	if len(paths) == 0 {
+		return nil
 	}
 	return p.mountIn(pid, paths)
 }
@@ -64,7 +61,7 @@ func (p *Process) rebind(pid int) error {
 // mountIn mounts files in the mount namespace of a process. It resolves the paths there, so that the container cannot
 // redirect them to the host.
 func (p *Process) mountIn(pid int, paths []string) error {
-	return runtime.OnThread(func() error { return p.enterAndMount(pid, paths) })
+	return osthread.Run(func() error { return p.enterAndMount(pid, paths) })
 }
 
 func (p *Process) enterAndMount(pid int, paths []string) error {

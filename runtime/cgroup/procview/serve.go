@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Source supplies the statistics of this host's containers.
@@ -43,22 +46,13 @@ var files = map[string]func(host string, r reader) string{
 
 // clock reads the reader's time namespace. That fails only if the reader has exited, so errors are ignored.
 func (r reader) clock() clock {
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/timens_offsets", r.pid))
-	_, offset, _ := strings.Cut(string(b), "boottime")
-	var sec, nsec int64
-	_, _ = fmt.Sscan(offset, &sec, &nsec)
-	ahead := time.Duration(sec)*time.Second + time.Duration(nsec)
-	return clock{up: time.Duration(now.Nano()) + ahead, ahead: ahead}
+	ahead := proc.BootTimeOffset(r.pid)
+	return clock{up: kernel.BootTime() + ahead, ahead: ahead}
 }
 
 // innerPID returns the reader's pid in its own namespace.
 func (r reader) innerPID() string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.pid))
-	_, pids, _ := strings.Cut(string(b), "\nNSpid:")
-	pids, _, _ = strings.Cut(pids, "\n")
-	return pids[strings.LastIndexByte(pids, '\t')+1:]
+	return strconv.Itoa(proc.Status(r.pid).InnerPID())
 }
 
 // Serve mounts the files on dir and serves them until they are unmounted.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // connections orders the parts of a restore that affect TCP connections. While something is in flight, the container
@@ -33,7 +33,7 @@ func (c *connections) begin(pid int, always bool) error {
 // finish must be called when CRIU has restored the sockets. It calls apply, which completes them, and firewall.
 func (c *connections) finish(apply, firewall func() error) error {
 	if !c.locked {
-		filtered := runtime.Async(firewall)
+		filtered := wait.Async(firewall)
 		return errors.Join(apply(), filtered())
 	}
 	for _, step := range []func() error{apply, c.saved.Recreate, firewall, c.saved.Unlock} {

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -48,7 +47,7 @@ func (*Criu) Infected(pids []int) bool {
 // nothing is sent and reads fail. A process that has already tried to read has still lost its connection.
 func repairSockets(pids []int) {
 	for _, pid := range pids {
-		fds, _ := runtime.Descriptors(pid) // it may have exited
+		fds, _ := proc.Descriptors(pid) // it may have exited
 		for _, f := range fds {
 			if strings.HasPrefix(f.Target, "socket:") {
 				repairSocket(pid, f.FD)

@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Dump implements runtime.Checkpointer. An error includes the first error line of CRIU. The full log is dump.log in the
@@ -38,14 +39,14 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	if err != nil {
 		return err
 	}
-	recorded := runtime.Async(func() error { return repair.Record(ct, before, images) })
+	recorded := wait.Async(func() error { return repair.Record(ct, before, images) })
 	defer func() { _ = recorded() }() // it writes to the images directory
 	capture := process.StartCapture(process.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
-	inFlight := runtime.Async(func() error { return tcp.Save(pid, images) })
+	inFlight := wait.Async(func() error { return tcp.Save(pid, images) })
 	defer func() { _ = inFlight() }() // and this
-	inspected := runtime.Async(func() error { return s.files.Inspect(ct, pid, before, true) })
-	saved := runtime.Async(func() error {
+	inspected := wait.Async(func() error { return s.files.Inspect(ct, pid, before, true) })
+	saved := wait.Async(func() error {
 		if err := inspected(); err != nil {
 			return err
 		}

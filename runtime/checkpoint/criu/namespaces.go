@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/imagefile"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // enteredNamespaces are the namespaces that CRIU can run in.
@@ -29,7 +29,7 @@ func enter(pid int, f func() error) error {
 		return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
 	}
 	defer unix.Close(process)
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Setns(process, enteredNamespaces); err != nil {
 			return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
 		}

@@ -6,7 +6,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // A container's user namespace must be owned by its first uid, because the kernel charges inotify objects to the owner.
@@ -23,7 +24,7 @@ func (s *session) setOwner(uid uint32) error {
 
 // checkOwner verifies that uid owns the user namespace of a process.
 func checkOwner(pid int, uid uint32) error {
-	owner, err := runtime.NamespaceOwner(pid)
+	owner, err := proc.NamespaceOwner(pid)
 	if err != nil {
 		return fmt.Errorf("failed to read the owner of the restored user namespace: %w", err)
 	}
@@ -37,7 +38,7 @@ func checkOwner(pid int, uid uint32) error {
 // withOwnKeyring starts a program with a new session keyring. Restored processes inherit CRIU's, and must not get the
 // agent's.
 func withOwnKeyring(start func() error) error {
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		_, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)
 		if err != nil && err != unix.ENOSYS && err != unix.EPERM { // then the processes cannot use keyrings either
 			return fmt.Errorf("failed to create a session keyring: %w", err)

@@ -11,7 +11,7 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/socketpair"
 )
 
 // pageSocket is the connection over which a dumping CRIU sends pages to a page server. Every CRIU gets one, because it
@@ -27,7 +27,7 @@ type pageSocket struct {
 const pageSocketBuffer = 4 << 20
 
 func newPageSocket() (*pageSocket, error) {
-	conn, theirs, err := runtime.SocketPair(unix.SOCK_STREAM)
+	conn, theirs, err := socketpair.New(unix.SOCK_STREAM)
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the page socket: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Restore implements runtime.Checkpointer. The full log is restore.log in the images directory.
@@ -73,7 +74,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	}
 	defer func() { err = errors.Join(err, deletedFiles.Finish(err == nil)) }()
 	var saved process.Saved
-	loaded := runtime.Async(func() (err error) { saved, err = process.Load(images); return err })
+	loaded := wait.Async(func() (err error) { saved, err = process.Load(images); return err })
 	var tcp connections
 	defer tcp.close()
 	fixed := make(chan error, 1)
@@ -94,7 +95,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			if err != nil {
 				return err
 			}
-			counted := runtime.Async(func() error { return repair.RestoreLastPID(pids) })
+			counted := wait.Async(func() error { return repair.RestoreLastPID(pids) })
 			apply := func() error {
 				return saved.Apply(process.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs})
 			}

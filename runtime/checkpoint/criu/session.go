@@ -15,8 +15,8 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/repair"
+	"github.com/vzcluster/vzcluster/runtime/sys/socketpair"
 )
 
 // session is one CRIU process and the connection to it.
@@ -89,7 +89,7 @@ func (c *Criu) start(j job) (_ *session, err error) {
 		cmd.ExtraFiles = append(cmd.ExtraFiles, uid)
 		cmd.Env = append(cmd.Env, restoringEnv, stageEnv)
 	}
-	conn, theirs, err := runtime.SocketPair(unix.SOCK_SEQPACKET)
+	conn, theirs, err := socketpair.New(unix.SOCK_SEQPACKET)
 	if err != nil {
 		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}

@@ -107,7 +107,8 @@ func stageSize(limit, available int64) int64 {
 
 // availableMemory returns MemAvailable in bytes, or 0.
 func availableMemory() int64 {
-	return int64(max(0, proc.ReadFields("/proc/meminfo").Int("MemAvailable"))) << 10
+	available, _ := proc.Meminfo("MemAvailable")
+	return available
 }
 
 // whileUnreaped calls f with CRIU's PID, which no other process can get meanwhile.
@@ -157,7 +158,7 @@ func (st *stage) Charge(on bool) error {
 	if !checkpoint.Unified(st.ct) {
 		top = filepath.Join(filepath.Dir(top), "memory")
 	}
-	procs, err := runtime.OwnProcs(top)
+	procs, err := proc.OwnCgroupProcs(top)
 	if err == nil {
 		if on {
 			procs = filepath.Join(top, st.ct.Cgroup, "cgroup.procs")

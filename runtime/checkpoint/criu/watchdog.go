@@ -2,7 +2,6 @@ package criu
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -45,7 +44,7 @@ func (s *stallDetector) hangs(timeout time.Duration) bool {
 	if idle <= min(stallPollInterval, timeout) {
 		return false
 	}
-	return idle > timeout || slices.ContainsFunc(children(s.pid), killedInit) ||
+	return idle > timeout || slices.ContainsFunc(proc.Children(s.pid), killedInit) ||
 		s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
 }
 
@@ -55,20 +54,11 @@ func killedInit(pid int) bool {
 	return pending&(1<<(unix.SIGKILL-1)) != 0 && status.InnerPID() == 1
 }
 
-func children(pid int) (all []int) {
-	for _, c := range strings.Fields(proc.Read(pid, fmt.Sprintf("task/%d/children", pid))) {
-		if child, err := strconv.Atoi(c); err == nil {
-			all = append(all, child)
-		}
-	}
-	return all
-}
-
 // cpuTime returns the CPU time of a process and its descendants in nanoseconds.
 func cpuTime(pid int) uint64 {
 	first, _, _ := strings.Cut(proc.Read(pid, "schedstat"), " ")
 	used, _ := strconv.ParseUint(first, 10, 64)
-	for _, child := range children(pid) {
+	for _, child := range proc.Children(pid) {
 		used += cpuTime(child)
 	}
 	return used

@@ -5,7 +5,6 @@
 package openfiles
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,10 +12,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Mounts maps the path of each mount inside a container to the directory on the host where it can be read.
@@ -68,13 +68,13 @@ func Changed(recorded map[string]Version, mounts Mounts) (changed []string, err 
 
 // pathsOf returns nothing for a process that has ended.
 func pathsOf(pid int) (paths []string) {
-	proc := "/proc/" + strconv.Itoa(pid)
+	top := proc.Path(pid, "")
 	for _, dir := range []string{"fd", "map_files"} {
-		entries, _ := os.ReadDir(filepath.Join(proc, dir))
+		entries, _ := os.ReadDir(filepath.Join(top, dir))
 		for _, e := range entries {
-			path, err := os.Readlink(filepath.Join(proc, dir, e.Name()))
+			path, err := os.Readlink(filepath.Join(top, dir, e.Name()))
 			if err == nil && filepath.IsAbs(path) &&
-				(dir != "fd" || !onlyAppends(filepath.Join(proc, "fdinfo", e.Name()))) {
+				(dir != "fd" || !onlyAppends(filepath.Join(top, "fdinfo", e.Name()))) {
 				paths = append(paths, path)
 			}
 		}
@@ -83,14 +83,8 @@ func pathsOf(pid int) (paths []string) {
 }
 
 func onlyAppends(fdinfo string) bool {
-	f, err := os.Open(fdinfo)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	var position, flags int64
-	_, err = fmt.Fscanf(bufio.NewReader(f), "pos: %d\nflags: %o", &position, &flags)
-	return err == nil && flags&(unix.O_ACCMODE|unix.O_APPEND) == unix.O_WRONLY|unix.O_APPEND
+	info, _ := proc.ReadFields(fdinfo) // the file may have been closed
+	return info.Flags()&(unix.O_ACCMODE|unix.O_APPEND) == unix.O_WRONLY|unix.O_APPEND
 }
 
 // version reports found if the path is a regular file below a mount.

@@ -4,7 +4,6 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -15,7 +14,7 @@ const parasiteDescriptors = 4
 // until a client has authenticated. It also lowers the hard limit, so the limit cannot be raised for the dump without
 // CAP_SYS_RESOURCE.
 func atFileLimit(pid int) bool {
-	limit, err := runtime.FileLimit(pid)
+	limit, err := proc.FileLimit(pid)
 	if err != nil {
 		return false // it has exited
 	}

@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -30,7 +29,7 @@ func (Scanner) Watching(pids []int) (unread func() bool) {
 
 func inotifyQueues(pids []int) (all []Queue) {
 	for _, pid := range pids {
-		fds, _ := runtime.Descriptors(pid) // it may have exited
+		fds, _ := proc.Descriptors(pid) // it may have exited
 		for _, f := range fds {
 			if f.Target == proc.Inotify || f.Target == proc.Fanotify {
 				all = append(all, Queue{pid, f.FD})

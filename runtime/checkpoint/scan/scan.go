@@ -7,9 +7,7 @@ package scan
 import (
 	"bytes"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/process"
+	"github.com/vzcluster/vzcluster/runtime/sys/kernel"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -136,22 +135,19 @@ const startupTime = 5 * time.Second
 
 // isNew reports whether a process started less than startupTime ago.
 func isNew(pid int) bool {
-	const startTime, perSecond = 19, 100 // USER_HZ
-	f := proc.Stat(pid)
-	var now unix.Timespec
-	if len(f) <= startTime || unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) != nil {
+	stat, err := proc.ReadStat(pid)
+	if err != nil {
 		return true // it has exited
 	}
-	began, err := strconv.ParseInt(f[startTime], 10, 64)
-	return err == nil && time.Duration(now.Nano())-time.Duration(began)*time.Second/perSecond < startupTime
+	return kernel.BootTime()-time.Duration(stat.Started)*proc.ClockTick < startupTime
 }
 
 // partlyStopped reports whether some threads of a process are stopped and others are not.
 func partlyStopped(pid int) bool {
-	threads, _ := filepath.Glob(proc.Path(pid, "task/*/status"))
+	threads, _ := proc.Threads(pid)
 	stopped := 0
-	for _, t := range threads {
-		if proc.ReadFields(t).Word("State") == "T" {
+	for _, tid := range threads {
+		if proc.Status(tid).Word("State") == "T" {
 			stopped++
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"math/bits"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"unsafe"
@@ -98,15 +97,16 @@ func (s *addressSpace) inheritedEnd(m mapping, overlaps bool) uint64 {
 
 // readAddressSpace returns nil for a process that has exited.
 func readAddressSpace(pid int) *addressSpace {
-	const parentField, sessionField = 1, 3
-	f := proc.Stat(pid)
-	smaps, err := os.ReadFile(proc.Path(pid, "smaps"))
-	if err != nil || len(f) <= sessionField {
+	stat, err := proc.ReadStat(pid)
+	if err != nil {
 		return nil
 	}
-	s := &addressSpace{pid: pid, mappings: sharedMappings(string(smaps))}
-	s.parent, _ = strconv.Atoi(f[parentField])
-	s.session, _ = strconv.Atoi(f[sessionField])
+	smaps, err := proc.ReadText(proc.Path(pid, "smaps"))
+	if err != nil {
+		return nil
+	}
+	s := &addressSpace{pid: pid, parent: stat.Parent, session: stat.Session, mappings: sharedMappings(smaps)}
+
 	var st unix.Statx_t
 	exe := proc.Path(pid, "exe")
 	if unix.Statx(unix.AT_FDCWD, exe, unix.AT_STATX_DONT_SYNC, unix.STATX_INO|unix.STATX_MNT_ID, &st) != nil {

@@ -29,7 +29,7 @@ func (Scanner) Databases(init int, pids []int) []runtime.Process {
 	finder := newDatabaseFinder(init)
 	var out []runtime.Process
 	for _, pid := range pids {
-		maps, _ := runtime.ReadProc(proc.Path(pid, "maps")) // the process may have exited
+		maps, _ := proc.ReadFile(proc.Path(pid, "maps")) // the process may have exited
 		if found := finder.find(pid, maps); len(found) > 0 {
 			out = append(out, runtime.Process{
 				PID: pid, Name: proc.Status(pid).Text("Name"), Unit: unit(pid), Databases: found,
@@ -123,7 +123,8 @@ func (f *databaseFinder) isDatabase(pid int, link, fdinfo string, likely bool) (
 	if mount == nil || slices.Contains(kernelFileSystems, mount.FSType) {
 		return nil, false
 	}
-	fd := parseDescriptor(proc.ReadFields(fdinfo))
+	fields, _ := proc.ReadFields(fdinfo) // empty for a mapping
+	fd := parseDescriptor(fields)
 	switch {
 	case fd.sqliteLock: // also an encrypted database, which has no header
 		return mount, true

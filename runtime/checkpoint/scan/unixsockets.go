@@ -55,7 +55,7 @@ func (s *reader) markUnreadUnix() {
 // socketsWithSenderInfo returns those of the sockets on which a process receives the credentials or timestamp of each
 // message, as systemd, journald and syslog do.
 func socketsWithSenderInfo(pid int, sockets map[string]bool) (out []string) {
-	fds, _ := runtime.Descriptors(pid) // it may have exited
+	fds, _ := proc.Descriptors(pid) // it may have exited
 	for _, f := range fds {
 		if sockets[f.Target] && wantsSenderInfo(pid, f.FD) {
 			out = append(out, f.Target)

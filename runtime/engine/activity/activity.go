@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Read returns the counters, sockets and timer of a container's activity. pids are its processes, and init is one of
@@ -134,13 +135,12 @@ func endpoint(text string) netip.AddrPort {
 // Relative timers do not count, because their clocks stop with the container.
 func nextTimer(pids []int) (first time.Time) {
 	for _, pid := range pids {
-		dir := fmt.Sprintf("/proc/%d/fd", pid)
-		fds, _ := os.ReadDir(dir) // the process may have exited
+		fds, _ := proc.Descriptors(pid) // the process may have exited
 		for _, fd := range fds {
-			if to, _ := os.Readlink(dir + "/" + fd.Name()); to != "anon_inode:[timerfd]" {
+			if fd.Target != "anon_inode:[timerfd]" {
 				continue
 			}
-			info, _ := os.ReadFile(dir + "info/" + fd.Name())
+			info := proc.FDInfo(pid, fd.FD)
 			if left := wallClockTimer(string(info)); left > 0 && (first.IsZero() || left < time.Until(first)) {
 				first = time.Now().Round(0).Add(left)
 			}

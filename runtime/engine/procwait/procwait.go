@@ -8,13 +8,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strconv"
 	"syscall"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Signal sends a signal to a process and waits until it exits.
@@ -118,14 +117,12 @@ func reapedStatus(pidfd int) unix.WaitStatus {
 
 // ZombieStatus returns the status of a process that has exited and is not reaped yet.
 func ZombieStatus(pid int) (unix.WaitStatus, error) {
-	stat, err := runtime.ReadStat(pid)
+	stat, err := proc.ReadStat(pid)
 	if err != nil {
 		return 0, err
 	}
-	f := stat.Fields
-	if len(f) < 50 || f[0] != "Z" {
+	if stat.State != "Z" {
 		return 0, unix.EAGAIN
 	}
-	n, err := strconv.ParseInt(f[len(f)-1], 10, 32)
-	return unix.WaitStatus(n), err
+	return stat.ExitStatus, nil
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // helperName is the process name of helper/helper.c.
@@ -72,8 +72,8 @@ func holders(pids []int) (found []holder) {
 // neverStarted reports whether a command exited before it executed its program. That happens if the agent dies while
 // starting it.
 func neverStarted(command int) bool {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", command))
-	return err == nil && bytes.Contains(b, []byte(" ("+helperName+") Z "))
+	stat, _ := proc.ReadStat(command)
+	return stat.Name == helperName && stat.State == "Z"
 }
 
 // isDefaultUser reports whether a process has the real uid of PID 1: root, or the user of the application. A setuid
@@ -84,30 +84,21 @@ func isDefaultUser(init, pid int) bool {
 }
 
 func realUID(pid int) string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
-	_, uids, _ := strings.Cut(string(b), "\nUid:\t")
-	uid, _, _ := strings.Cut(uids, "\t")
-	return uid
+	return proc.Status(pid).Word("Uid")
 }
 
 func firstChild(pid int) int {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	if err != nil {
+	children := proc.Children(pid)
+	if len(children) == 0 {
 		return 0
 	}
-	first, _, _ := strings.Cut(string(b), " ")
-	child, _ := strconv.Atoi(first)
-	return child
+	return children[0]
 }
 
 // parentOf returns the parent of a process, or 0 if it has exited.
 func parentOf(pid int) int {
-	stat, err := runtime.ReadStat(pid)
-	if err != nil {
-		return 0
-	}
-	parent, _ := strconv.Atoi(stat.Fields[1])
-	return parent
+	stat, _ := proc.ReadStat(pid)
+	return stat.Parent
 }
 
 // process refers to a process by pidfd, so that it is safe against pid reuse.

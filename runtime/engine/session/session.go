@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 const (
@@ -226,7 +226,7 @@ func (s *session) finish(ctx context.Context) error {
 	defer s.gate.exit()
 	last := s.holder.pid
 	parent := parentOf(s.holder.pid)
-	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent)); string(name) == helperName+"\n" {
+	if proc.Name(parent) == helperName {
 		last = parent
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTimeout)

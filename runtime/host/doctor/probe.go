@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // programTimeout limits how long each probed program may run.
@@ -76,14 +78,9 @@ func kernelRelease() string {
 }
 
 func effectiveCaps() uint64 {
-	status, _ := os.ReadFile("/proc/self/status")
-	for line := range strings.Lines(string(status)) {
-		if hex, ok := strings.CutPrefix(line, "CapEff:"); ok {
-			caps, _ := strconv.ParseUint(strings.TrimSpace(hex), 16, 64)
-			return caps
-		}
-	}
-	return 0
+	status, _ := proc.ReadFields("/proc/self/status")
+	caps, _ := strconv.ParseUint(status.Word("CapEff"), 16, 64)
+	return caps
 }
 
 // probeProgram finds a program in PATH and reads its version from the first line of output that contains one.

@@ -8,12 +8,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
@@ -29,14 +28,14 @@ func Keep(ctx context.Context) error {
 	var seen map[int]bool
 	interval := wait.Backoff{First: minInterval, Max: maxInterval}
 	for {
-		threads, err := os.ReadDir("/proc/self/task")
+		threads, err := proc.OwnThreads()
 		if err != nil {
 			return fmt.Errorf("failed to list the threads: %w", err)
 		}
 		now := make(map[int]bool, len(threads))
-		for _, thread := range threads {
-			id, _ := strconv.Atoi(thread.Name())
-			if now[id] = true; seen[id] {
+		for _, id := range threads {
+			now[id] = true
+			if seen[id] {
 				continue
 			}
 			interval.Reset()

@@ -8,15 +8,11 @@ package reaper
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // scanInterval is the time between two scans for zombies.
@@ -32,7 +28,7 @@ func Adopt() error {
 
 // Reaper reaps adopted processes.
 type Reaper struct {
-	dead map[int]string // start times of the zombies of the last scan, by pid
+	dead map[int]uint64 // start times of the zombies of the last scan, by pid
 }
 
 // Run calls Scan periodically until ctx is done.
@@ -51,14 +47,14 @@ func (r *Reaper) Run(ctx context.Context) {
 
 // Scan reaps the children that were already zombies in the previous scan.
 func (r *Reaper) Scan() {
-	dead := map[int]string{}
+	dead := map[int]uint64{}
 	defer func() { r.dead = dead }()
 	var one unix.Siginfo
 	if err := unix.Waitid(unix.P_ALL, 0, &one, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil ||
 		one.Signo == 0 {
 		return // no zombies; this avoids checking a thousand children one by one
 	}
-	for _, pid := range children() {
+	for _, pid := range proc.OwnChildren() {
 		started, is := isZombie(pid)
 		switch {
 		case !is:
@@ -70,25 +66,8 @@ func (r *Reaper) Scan() {
 	}
 }
 
-// children lists the children of this process, including zombies.
-func children() (pids []int) {
-	files, _ := filepath.Glob("/proc/self/task/*/children")
-	for _, f := range files {
-		b, _ := os.ReadFile(f) // a thread may have exited
-		for _, word := range strings.Fields(string(b)) {
-			if pid, err := strconv.Atoi(word); err == nil {
-				pids = append(pids, pid)
-			}
-		}
-	}
-	return pids
-}
-
 // isZombie returns the start time of a process and reports whether it is a zombie.
-func isZombie(pid int) (started string, is bool) {
-	stat, err := runtime.ReadStat(pid)
-	if err != nil {
-		return "", false
-	}
-	return stat.Fields[19], stat.State == "Z"
+func isZombie(pid int) (started uint64, is bool) {
+	stat, _ := proc.ReadStat(pid)
+	return stat.Started, stat.State == "Z"
 }

@@ -11,8 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +19,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Capacity of a host.
@@ -73,7 +73,7 @@ type table struct {
 // New returns the fence of a host.
 func New(h Host) *Fence { return &Fence{host: h, armed: map[int]uint32{}} }
 
-// Lease sets the expiry of leases, as values of runtime.BootTime. A renewal makes no system call.
+// Lease sets the expiry of leases, as values of kernel.BootTime. A renewal makes no system call.
 func (f *Fence) Lease(expiry map[int]time.Duration) (err error) {
 	for _, id := range f.renew(expiry) {
 		if failed := f.arm(id, expiry[id]); failed != nil {
@@ -274,14 +274,7 @@ func mapTable(slots, claims *ebpf.Map) (*table, error) {
 
 // clockOffset returns how far this process's time namespace is ahead of the clock that the filters read.
 func clockOffset() time.Duration {
-	offsets, _ := os.ReadFile("/proc/self/timens_offsets") // missing if the kernel has no time namespaces
-	for line := range strings.Lines(string(offsets)) {
-		var seconds, nanoseconds time.Duration
-		if _, err := fmt.Sscanf(line, "boottime %d %d", &seconds, &nanoseconds); err == nil {
-			return seconds*time.Second + nanoseconds
-		}
-	}
-	return 0
+	return proc.OwnBootTimeOffset()
 }
 
 func (t *table) set(n uint32, expiry time.Duration) {

@@ -172,7 +172,7 @@ func (g *Gate) Keep(wanted []Place) error {
 	return err
 }
 
-// Lease sets the expiry of addresses, as a value of runtime.BootTime. It fails for an address that is not guarded,
+// Lease sets the expiry of addresses, as a value of kernel.BootTime. It fails for an address that is not guarded,
 // unless the expiry is 0.
 func (g *Gate) Lease(addresses []netip.Addr, expiry time.Duration) error {
 	value := int64(0)

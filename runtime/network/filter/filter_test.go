@@ -13,6 +13,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -20,7 +21,7 @@ import (
 func inNewNamespace(t *testing.T, test func() error) {
 	t.Helper()
 	testenv.NeedRoot(t)
-	err := runtime.OnThread(func() error {
+	err := osthread.Run(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}

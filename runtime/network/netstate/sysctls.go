@@ -19,6 +19,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/network/naming"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // openSysctls returns a file whose name is the path of sys/net in a private procfs mount. That directory shows the
@@ -47,7 +48,7 @@ func openSysctls() (*os.File, error) {
 // opens them by name and keeps only those that differ.
 var defaultSysctls = sync.OnceValue(func() map[string]string {
 	all := map[string]string{}
-	_ = runtime.OnThread(func() error {
+	_ = osthread.Run(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}

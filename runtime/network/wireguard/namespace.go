@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 const threadNamespace = "/proc/thread-self/ns/net"
@@ -28,7 +28,7 @@ func (t *Tunnel) createNamespace() error {
 	if err := os.WriteFile(t.Namespace, nil, 0o600); err != nil {
 		return err
 	}
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (t *Tunnel) inside(do func() error) error {
 		return err
 	}
 	defer ns.Close()
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("cannot enter the network namespace %s: %w", t.Namespace, err)
 		}

@@ -26,6 +26,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/sys/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // device is the name of the WireGuard interface.
@@ -50,7 +51,7 @@ type Tunnel struct {
 
 // Supported returns why the kernel cannot create a WireGuard interface, or nil. It needs root and changes nothing.
 func Supported() error {
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("cannot create a network namespace: %w", err)
 		}

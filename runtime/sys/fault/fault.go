@@ -12,11 +12,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Action is the fault to inject at a failpoint.
@@ -74,10 +77,12 @@ func (in *Injector) At(point string) error {
 	case Kill:
 		return killSelf()
 	case Child:
-		return signalChildren(syscall.SIGKILL, "criu", "runc")
+		signalChildren(syscall.SIGKILL, "criu", "runc")
+		return nil
 	case Slow:
-		time.AfterFunc(StallTime, func() { _ = signalChildren(syscall.SIGCONT, "criu", "runc") })
-		return signalChildren(syscall.SIGSTOP, "criu", "runc")
+		time.AfterFunc(StallTime, func() { signalChildren(syscall.SIGCONT, "criu", "runc") })
+		signalChildren(syscall.SIGSTOP, "criu", "runc")
+		return nil
 	case Stall:
 		return stall()
 	case Hold:
@@ -156,22 +161,10 @@ func stall() error {
 }
 
 // signalChildren signals the children of this process that have one of the given names.
-func signalChildren(signal syscall.Signal, names ...string) error {
-	lists, err := filepath.Glob("/proc/self/task/*/children")
-	if err != nil {
-		return err
-	}
-	for _, list := range lists {
-		b, _ := os.ReadFile(list) // a thread that has exited has no children
-		for _, text := range strings.Fields(string(b)) {
-			name, _ := os.ReadFile("/proc/" + text + "/comm")
-			pid, err := strconv.Atoi(text)
-			for _, n := range names {
-				if err == nil && string(name) == n+"\n" {
-					_ = syscall.Kill(pid, signal)
-				}
-			}
+func signalChildren(signal syscall.Signal, names ...string) {
+	for _, pid := range proc.OwnChildren() {
+		if slices.Contains(names, proc.Name(pid)) {
+			_ = syscall.Kill(pid, signal)
 		}
 	}
-	return nil
 }

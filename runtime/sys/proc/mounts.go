@@ -10,8 +10,6 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Mount is a mount in the mount namespace of a process.
@@ -22,7 +20,7 @@ type Mount struct {
 
 // Mounts returns the mounts of a process. Those of a process in a chroot are incomplete, and relative to the chroot.
 func Mounts(pid int) (mounts []Mount, err error) {
-	b, err := runtime.ReadProc(Path(pid, "mountinfo"))
+	b, err := ReadFile(Path(pid, "mountinfo"))
 	infos, invalid := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil)
 	if err := cmp.Or(err, invalid); err != nil {
 		return nil, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)

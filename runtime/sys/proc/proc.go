@@ -1,31 +1,31 @@
-// Package proc reads what the kernel shows about a container's processes: their files in /proc, their descriptors and
-// their mounts. It changes nothing.
+// Package proc reads and parses what the kernel shows about processes in /proc: their state, threads, descriptors,
+// mappings and mounts. It changes nothing. It avoids system calls and allocations, because a migration reads these
+// files for every thread of a frozen container.
 //
-// The one rule for callers: a process can exit at any moment, and its files then read as empty.
+// The one rule for callers: a process can exit at any moment. A function without an error result then returns an empty
+// value.
 package proc
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/runtime"
-)
-
-// Targets of the links in /proc/PID/fd.
-const (
-	Deleted  = " (deleted)" // follows the path of a deleted file
-	Inotify  = "anon_inode:inotify"
-	Fanotify = "anon_inode:[fanotify]"
 )
 
 // Path returns the path of a file of a process or thread.
 func Path(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
 // Read returns a file of a process or thread.
-func Read(pid int, name string) string { return string(ReadFields(Path(pid, name))) }
+func Read(pid int, name string) string {
+	text, _ := ReadText(Path(pid, name))
+	return text
+}
 
 // Link returns the target of a link of a process or thread.
 func Link(pid int, name string) string {
@@ -33,86 +33,102 @@ func Link(pid int, name string) string {
 	return target
 }
 
-// OwnLink returns the target of a descriptor of this process.
-func OwnLink(fd int) string { return Link(os.Getpid(), "fd/"+strconv.Itoa(fd)) }
+// Name returns the command name of a process or thread.
+func Name(pid int) string { return strings.TrimSuffix(Read(pid, "comm"), "\n") }
 
-// Stat returns the fields of /proc/PID/stat, starting with the third one, the state.
-func Stat(pid int) []string {
-	text := Read(pid, "stat")
-	return strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
-}
-
-// Dup duplicates a descriptor of another process. The caller must close the copy.
-func Dup(pid, n int) (fd int, err error) {
-	process, err := unix.PidfdOpen(pid, 0)
+// HasExited reports whether a process is gone or a zombie.
+func HasExited(pid int) bool {
+	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return -1, err
+		return err == unix.ESRCH
 	}
-	defer unix.Close(process)
-	return unix.PidfdGetfd(process, n, 0)
+	defer unix.Close(pidfd)
+	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
+	return n > 0
 }
 
-// Fields is the text of a file whose lines are "key: value".
-type Fields string
+// Threads lists the thread IDs of a process.
+func Threads(pid int) ([]int, error) { return listNumbers(Path(pid, "task")) }
 
-// ReadFields reads such a file. The result is empty after an error.
-func ReadFields(path string) Fields {
-	b, _ := runtime.ReadProc(path)
-	return Fields(b)
+// OwnThreads lists the thread IDs of this process.
+func OwnThreads() ([]int, error) { return listNumbers("/proc/self/task") }
+
+// Children lists the children of the main thread of a process, including zombies.
+func Children(pid int) []int {
+	return appendNumbers(nil, Read(pid, "task/"+strconv.Itoa(pid)+"/children"))
 }
 
-// Status returns /proc/PID/status.
-func Status(pid int) Fields { return ReadFields(Path(pid, "status")) }
+// OwnChildren lists the children of all threads of this process, including zombies.
+func OwnChildren() (pids []int) {
+	threads, _ := OwnThreads()
+	for _, tid := range threads {
+		children, _ := ReadText("/proc/self/task/" + strconv.Itoa(tid) + "/children") // the thread may have exited
+		pids = appendNumbers(pids, children)
+	}
+	return pids
+}
 
-// FDInfo returns the fdinfo file of a descriptor. It is empty if the descriptor is closed.
-func FDInfo(pid, fd int) Fields { return ReadFields(Path(pid, "fdinfo/"+strconv.Itoa(fd))) }
-
-// All returns the words of each line with this key.
-func (f Fields) All(key string) (out [][]string) {
-	for line := range strings.Lines(string(f)) {
-		if value, ok := strings.CutPrefix(line, key+":"); ok {
-			out = append(out, strings.Fields(value))
+func appendNumbers(numbers []int, text string) []int {
+	for word := range strings.FieldsSeq(text) {
+		if n, err := strconv.Atoi(word); err == nil {
+			numbers = append(numbers, n)
 		}
 	}
-	return out
+	return numbers
 }
 
-// Text returns the value of the first line with this key, or "".
-func (f Fields) Text(key string) string {
-	key += ":"
-	for line := range strings.Lines(string(f)) {
-		if value, ok := strings.CutPrefix(line, key); ok {
-			return strings.TrimSpace(value)
+// BootTimeOffset returns how far CLOCK_BOOTTIME in the time namespace of a process is ahead of the kernel's.
+func BootTimeOffset(pid int) time.Duration { return bootTimeOffset(Path(pid, "timens_offsets")) }
+
+// OwnBootTimeOffset is BootTimeOffset for this process.
+func OwnBootTimeOffset() time.Duration { return bootTimeOffset("/proc/self/timens_offsets") }
+
+func bootTimeOffset(path string) time.Duration {
+	offsets, _ := ReadText(path) // missing if the kernel has no time namespaces
+	for line := range strings.Lines(offsets) {
+		var seconds, nanoseconds time.Duration
+		if _, err := fmt.Sscanf(line, "boottime %d %d", &seconds, &nanoseconds); err == nil {
+			return seconds*time.Second + nanoseconds
 		}
 	}
-	return ""
+	return 0
 }
 
-// Words returns the words of Text.
-func (f Fields) Words(key string) []string { return strings.Fields(f.Text(key)) }
-
-// Word returns the first of Words, or "".
-func (f Fields) Word(key string) string { return append(f.Words(key), "")[0] }
-
-// Int returns Word as a decimal number, or -1.
-func (f Fields) Int(key string) int {
-	n, err := strconv.Atoi(f.Word(key))
+// NamespaceOwner returns the uid that owns the user namespace of a process.
+func NamespaceOwner(pid int) (uint32, error) {
+	ns, err := os.Open(Path(pid, "ns/user"))
 	if err != nil {
-		return -1
+		return 0, err
 	}
-	return n
+	defer ns.Close()
+	return unix.IoctlGetUint32(int(ns.Fd()), unix.NS_GET_OWNER_UID)
 }
 
-// Flags returns, from an fdinfo file, the flags of the open file, or 0.
-func (f Fields) Flags() int64 {
-	flags, _ := strconv.ParseInt(f.Word("flags"), 8, 64)
-	return flags
+// FileLimit returns the RLIMIT_NOFILE of a process. Unlike prlimit(2), it needs no CAP_SYS_RESOURCE.
+func FileLimit(pid int) (limit unix.Rlimit, err error) {
+	limits, err := ReadText(Path(pid, "limits"))
+	if err != nil {
+		return limit, err
+	}
+	_, values, _ := strings.Cut(limits, "\nMax open files") // the kernel never lets it be "unlimited"
+	if _, err := fmt.Sscan(values, &limit.Cur, &limit.Max); err != nil {
+		return limit, fmt.Errorf("failed to read the limit of open files of process %d: %w", pid, err)
+	}
+	return limit, nil
 }
 
-// InnerPID returns, from a status file, the thread's ID in its own PID namespace, or 0.
-func (f Fields) InnerPID() (n int) {
-	for _, id := range f.Words("NSpid") {
-		n, _ = strconv.Atoi(id)
+// OwnCgroupProcs returns the cgroup.procs file that lists this process in the hierarchy that is mounted on top.
+func OwnCgroupProcs(top string) (string, error) {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return "", err
 	}
-	return n
+	for line := range strings.Lines(string(own)) {
+		_, path, _ := strings.Cut(strings.TrimSpace(line), ":/")
+		file := filepath.Join(top, path, "cgroup.procs")
+		if pids, _ := os.ReadFile(file); slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
+			return file, nil
+		}
+	}
+	return "", fmt.Errorf("the agent's own cgroup is not below %s", top)
 }

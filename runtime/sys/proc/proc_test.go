@@ -19,7 +19,7 @@ func TestFields(t *testing.T) {
 func TestAProcessThatHasExitedReadsAsEmpty(t *testing.T) {
 	for pid, exists := range map[int]bool{os.Getpid(): true, 1 << 30: false} {
 		mounts, _ := Mounts(pid)
-		for i, found := range []bool{Status(pid) != "", len(Stat(pid)) > 0, Link(pid, "exe") != "", len(mounts) > 0} {
+		for i, found := range []bool{Status(pid) != "", Name(pid) != "", Link(pid, "exe") != "", len(mounts) > 0} {
 			if found != exists {
 				t.Errorf("process %d, file %d: found %v", pid, i, found)
 			}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -73,7 +73,7 @@ func TestWriteErrorIsSeenUntilItIsReported(t *testing.T) {
 	const setUp = `mount --make-rprivate / && mount -t tmpfs -o size=2m small "$1" && cd "$1" && mkdir disk lower root &&
 		truncate -s 64M image && mkfs.ext4 -q -O ^has_journal -N 64 image && mount -o loop image disk &&
 		mkdir disk/upper disk/work && mount -t overlay -o lowerdir=lower,upperdir=disk/upper,workdir=disk/work o root`
-	err := runtime.OnThread(func() error {
+	err := osthread.Run(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/cilium/ebpf/btf"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Reader reads processes. Its methods may be called concurrently.
@@ -134,7 +134,7 @@ func (r *Reader) loadThreads(k *kernel) (err error) {
 }
 
 func seesLandlock(program *ebpf.Program) (found bool, err error) {
-	err = runtime.OnThread(func() error {
+	err = osthread.Run(func() error {
 		self := target{tid: uint32(unix.Gettid())}
 		before, err := iterate[threadRecord](program, self)
 		if err != nil {

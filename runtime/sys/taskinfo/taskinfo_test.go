@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -27,7 +27,7 @@ func reader(t *testing.T) *Reader {
 
 func TestLandlockIsSeenOnlyInTheRestrictedThread(t *testing.T) {
 	r := reader(t)
-	err := runtime.OnThread(func() error {
+	err := osthread.Run(func() error {
 		if err := restrictThread(); err != nil {
 			t.Logf("this kernel has no Landlock: %v", err)
 			return nil

@@ -1,11 +1,12 @@
-// Package wait provides the delays, back-offs and wake-ups of loops. It imports nothing of ours, so every package may
-// use it.
+// Package wait provides the delays, back-offs and wake-ups of loops, and waits for steps that run in the background. It
+// imports nothing of ours, so every package may use it.
 //
 // The one rule for callers: check the error of Sleep, or a loop spins once its context is done.
 package wait
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -72,3 +73,11 @@ func (b *Backoff) Next() time.Duration {
 
 // Reset makes First the next delay.
 func (b *Backoff) Reset() { b.last = 0 }
+
+// Async runs step in a goroutine. The returned function waits for it and returns its error; it may be called
+// repeatedly.
+func Async(step func() error) (wait func() error) {
+	done := make(chan error, 1)
+	go func() { done <- step() }()
+	return sync.OnceValue(func() error { return <-done })
+}

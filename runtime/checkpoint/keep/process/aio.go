@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
@@ -35,7 +36,7 @@ func WaitForIO(pids []int) error {
 	}
 	end := time.Now().Add(ioTimeout)
 	for _, pid := range pids {
-		if _, err := idleAIO(info, pid, end); err != nil && !hasExited(pid) {
+		if _, err := idleAIO(info, pid, end); err != nil && !proc.HasExited(pid) {
 			return err
 		}
 	}
@@ -50,7 +51,7 @@ func idleAIO(info *taskinfo.Reader, pid int, end time.Time) ([]taskinfo.AIOConte
 		if err == nil && !slices.ContainsFunc(all, func(c taskinfo.AIOContext) bool { return c.Busy != 0 }) {
 			return all, nil
 		}
-		if late || hasExited(pid) { // an earlier error can come from a poll that completed during the walk
+		if late || proc.HasExited(pid) { // an earlier error can come from a poll that completed during the walk
 			return nil, errors.Join(fmt.Errorf("the AIO requests of process %d did not complete within %s; "+
 				"try again when its disk is less busy, or raise its I/O limits", pid, ioTimeout), err)
 		}

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // Saved is the validated state from a checkpoint.
@@ -24,7 +24,7 @@ func Load(images string) (Saved, error) {
 // Apply sets the state on restored processes. It must be called in CRIU's notification "post-restore", when they wait
 // in CRIU's code and still have all capabilities. After an error they lack some of the state and must not run.
 func (s Saved) Apply(c Container) error {
-	err := runtime.OnThread(func() error {
+	err := osthread.Run(func() error {
 		// The container is down meanwhile; without the right to this priority it only takes longer.
 		const niceValue = -15
 		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceValue)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // Capture reads the state of frozen processes, concurrently with CRIU's dump, and writes it into the checkpoint.
@@ -27,10 +28,10 @@ func StartCapture(c Container, images string) *Capture {
 		err := r.begin(c)
 		<-seized
 		// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
-		if slices.ContainsFunc(c.PIDs, hasExited) {
+		if slices.ContainsFunc(c.PIDs, proc.HasExited) {
 			r.close()
 			r = &reader{}
-			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasExited)
+			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), proc.HasExited)
 			err = r.begin(c)
 		}
 		if err == nil {
@@ -104,13 +105,13 @@ func (r *reader) begin(c Container) (err error) {
 		return err
 	}
 	return r.eachProcess(func(t *task, p *process) error {
-		return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) != nil })
+		return r.readFiles(t, p, func(d proc.Descriptor) bool { return r.unixSocketOf(d) != nil })
 	})
 }
 
 // readAffinities lists the threads of a process with their CPUs. CRIU pins each thread to one CPU while it dumps it.
 func (*reader) readAffinities(t *task, p *process) error {
-	tids, err := t.threadIDs()
+	tids, err := proc.Threads(t.pid)
 	for _, tid := range tids {
 		cpus, err := getAffinity(tid)
 		if err != nil {
@@ -153,7 +154,7 @@ func (r *reader) eachProcess(read func(*task, *process) error) error {
 }
 
 func (r *reader) readProcess(t *task, p *process) error {
-	filter, err := readNumber(t.path("coredump_filter"), 16)
+	filter, err := proc.ReadNumber(t.path("coredump_filter"), 16)
 	if err != nil {
 		return err
 	}
@@ -174,16 +175,16 @@ func (r *reader) readProcess(t *task, p *process) error {
 	if err := r.readHidden(t, p); err != nil {
 		return err
 	}
-	return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) == nil })
+	return r.readFiles(t, p, func(d proc.Descriptor) bool { return r.unixSocketOf(d) == nil })
 }
 
 // readFiles reads the selected sockets and pipes of a process.
-func (r *reader) readFiles(t *task, p *process, selected func(descriptor) bool) error {
+func (r *reader) readFiles(t *task, p *process, selected func(proc.Descriptor) bool) error {
 	for _, d := range t.descriptors {
 		if !r.isFirstHolder(t, d) || !selected(d) {
 			continue
 		}
-		if err := t.withFile(d.n, func(fd int) error { return r.readFile(p, d, fd) }); err != nil {
+		if err := t.withFile(d.FD, func(fd int) error { return r.readFile(p, d, fd) }); err != nil {
 			return err
 		}
 	}
@@ -191,16 +192,16 @@ func (r *reader) readFiles(t *task, p *process, selected func(descriptor) bool) 
 }
 
 // readFile adds a socket or a pipe, of which fd is a copy, to a process.
-func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
+func (r *reader) readFile(p *process, d proc.Descriptor, fd int) (err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	f := file{FD: d.n, Failure: r.checker.failures[d.link]}
+	f := file{FD: d.FD, Failure: r.checker.failures[d.Target]}
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
 	var k kind
-	if d.isSocket() {
+	if d.IsSocket() {
 		if k, err = kindOf(fd); err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 const semaphoreSet = "semaphore set"
@@ -26,7 +26,7 @@ type ipcObject struct {
 }
 
 func readIPCObjects(t *task) (out []ipcObject, err error) {
-	err = runtime.OnThread(func() error {
+	err = osthread.Run(func() error {
 		if err := unix.Setns(t.pidfd, unix.CLONE_NEWIPC); err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (c *checker) checkKeys() error {
 }
 
 func keysVisibleTo(uid uint32) (table string, err error) {
-	err = runtime.OnThread(func() error {
+	err = osthread.Run(func() error {
 		if err := unix.Setfsuid(int(uid)); err != nil {
 			return err
 		}

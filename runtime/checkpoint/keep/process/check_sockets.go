@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // gone reports whether an error only says that a running process has closed the descriptor or has exited.
@@ -77,7 +79,7 @@ func (c *checker) ownedByRoot(fd int) bool {
 // checkQueue inspects the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
 // which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
-	info, err := readFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
+	info, err := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
 	if err != nil || !anyoneMaySend && info.Word("scm_fds") == "0" {
 		return err
 	}
@@ -90,7 +92,7 @@ func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) 
 				c.transient(h.task,
 					"it has not yet received a socket that was sent to it, which would get other credentials")
 			}
-			if info, _ := readFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
+			if info, _ := proc.ReadFields("/proc/self/fdinfo/" + strconv.Itoa(right)); info.Text("lock") != "" {
 				c.transient(h.task,
 					"it has not yet received a locked file that was sent to it, which would lose the lock")
 			}
@@ -134,10 +136,10 @@ func (c *checker) checkIPSockets() error {
 	extraMemory := map[string]*task{} // TCP sockets that may have MD5 keys
 	for _, t := range c.tasks {
 		for _, d := range t.descriptors {
-			if !d.isSocket() || !c.isFirstHolder(t, d) || c.unixSocketOf(d) != nil {
+			if !d.IsSocket() || !c.isFirstHolder(t, d) || c.unixSocketOf(d) != nil {
 				continue
 			}
-			err := t.withFile(d.n, func(fd int) error {
+			err := t.withFile(d.FD, func(fd int) error {
 				k, err := kindOf(fd)
 				if err == nil && k.hasQueues() {
 					err = c.checkPending(t, d, fd)
@@ -151,7 +153,7 @@ func (c *checker) checkIPSockets() error {
 					}
 				}
 				if k.isTCP() && c.checkTCP(t, fd) {
-					extraMemory[d.link] = t
+					extraMemory[d.Target] = t
 				}
 				return nil
 			})

@@ -61,13 +61,13 @@ func (t *task) hadPending(signal unix.Signal) bool {
 
 // signalUntil sends a signal and waits until all threads are in a state of /proc/PID/status.
 func (t *task) signalUntil(signal unix.Signal, state string) error {
-	tids, err := t.threadIDs()
+	tids, err := proc.Threads(t.pid)
 	if err == nil {
 		err = unix.PidfdSendSignal(t.pidfd, signal, nil, 0)
 	}
 	for end := time.Now().Add(ioTimeout); err == nil && len(tids) > 0; {
 		var status proc.Fields
-		if status, err = readFields(fmt.Sprintf("/proc/%d/status", tids[0])); status.Word("State") == state {
+		if status, err = proc.ReadStatus(tids[0]); status.Word("State") == state {
 			tids = tids[1:]
 		} else if time.Sleep(100 * time.Microsecond); time.Now().After(end) {
 			return unix.ETIMEDOUT

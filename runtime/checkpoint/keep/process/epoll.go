@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
@@ -23,7 +24,7 @@ type watch struct {
 }
 
 func (t *task) watches(epoll int) (out []watch, err error) {
-	info, err := t.fdinfo(epoll)
+	info, err := proc.ReadFDInfo(t.pid, epoll)
 	// tfd: 5 events: 19 data: 5 pos:0 ino:1a2b sdev:8
 	for _, words := range info.All("tfd") {
 		if len(words) < 7 {
@@ -53,15 +54,15 @@ func (in *inventory) socketWatches() (map[string][]watch, error) {
 	out := map[string][]watch{}
 	for _, t := range in.tasks {
 		for _, d := range t.descriptors {
-			if d.link != epollLink {
+			if d.Target != epollLink {
 				continue
 			}
-			watches, err := t.watches(d.n)
+			watches, err := t.watches(d.FD)
 			if err != nil {
 				return nil, err
 			}
 			for _, w := range watches {
-				if link := t.descriptor(w.fd).link; link == fmt.Sprintf("socket:[%d]", w.inode) {
+				if link := t.descriptor(w.fd).Target; link == fmt.Sprintf("socket:[%d]", w.inode) {
 					out[link] = append(out[link], w)
 				}
 			}
@@ -79,14 +80,14 @@ type oneShots struct {
 
 func (t *task) readOneShots() (out []oneShots, err error) {
 	for _, d := range t.descriptors {
-		if d.link != epollLink {
+		if d.Target != epollLink {
 			continue
 		}
-		watches, err := t.watches(d.n)
+		watches, err := t.watches(d.FD)
 		if err != nil {
 			return nil, err
 		}
-		o := oneShots{Epoll: d.n}
+		o := oneShots{Epoll: d.FD}
 		for _, w := range watches {
 			if w.disarmed() {
 				o.FDs = append(o.FDs, w.fd)

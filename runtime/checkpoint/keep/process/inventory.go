@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // inventory lists the processes of a container and their descriptors.
@@ -30,7 +32,7 @@ func takeInventory(c Container) (*inventory, error) {
 	in := &inventory{Container: c, byPID: map[int]*task{}, holders: map[string][]holder{}}
 	for _, pid := range c.PIDs {
 		t, err := openTask(pid)
-		if err != nil && hasExited(pid) {
+		if err != nil && proc.HasExited(pid) {
 			continue
 		}
 		if err != nil {
@@ -40,8 +42,8 @@ func takeInventory(c Container) (*inventory, error) {
 		in.tasks = append(in.tasks, t)
 		in.byPID[pid] = t
 		for _, d := range t.descriptors {
-			if d.isSocket() || d.isPipe() {
-				in.holders[d.link] = append(in.holders[d.link], holder{t, d.n})
+			if d.IsSocket() || d.IsPipe() {
+				in.holders[d.Target] = append(in.holders[d.Target], holder{t, d.FD})
 			}
 		}
 	}
@@ -73,14 +75,14 @@ func (in *inventory) init() *task {
 }
 
 // isFirstHolder reports whether a descriptor is the one under which its socket or pipe is recorded.
-func (in *inventory) isFirstHolder(t *task, d descriptor) bool {
-	all := in.holders[d.link]
-	return len(all) > 0 && all[0] == holder{t, d.n}
+func (in *inventory) isFirstHolder(t *task, d proc.Descriptor) bool {
+	all := in.holders[d.Target]
+	return len(all) > 0 && all[0] == holder{t, d.FD}
 }
 
 // unixSocketOf returns nil if the descriptor is not a unix socket.
-func (in *inventory) unixSocketOf(d descriptor) *unixSocket {
-	number, _ := strings.CutPrefix(d.link, "socket:[")
+func (in *inventory) unixSocketOf(d proc.Descriptor) *unixSocket {
+	number, _ := strings.CutPrefix(d.Target, "socket:[")
 	inode, _ := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32)
 	return in.unix[uint32(inode)]
 }

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
@@ -48,7 +49,7 @@ func parseLock(words []string) (l lockLine, ok bool) {
 }
 
 func (t *task) locksOf(fd int) (out []lockLine, err error) {
-	info, err := t.fdinfo(fd)
+	info, err := proc.ReadFDInfo(t.pid, fd)
 	for _, words := range info.All("lock") {
 		if l, ok := parseLock(words); ok {
 			l.FD = fd
@@ -61,10 +62,10 @@ func (t *task) locksOf(fd int) (out []lockLine, err error) {
 // locks returns the locks on all files that the process has open.
 func (t *task) locks() (out []lockLine, err error) {
 	for _, d := range t.descriptors {
-		if !strings.HasPrefix(d.link, "/") {
+		if !strings.HasPrefix(d.Target, "/") {
 			continue
 		}
-		some, err := t.locksOf(d.n)
+		some, err := t.locksOf(d.FD)
 		if err != nil && !os.IsNotExist(err) { // a running process may have closed it
 			return nil, err
 		}
@@ -180,7 +181,7 @@ func (c *checker) checkMappedLocks() error {
 	var suspects []lockLine
 	for line := range strings.Lines(string(table)) {
 		l, ok := parseLock(strings.Fields(line))
-		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !hasExited(l.pid)
+		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !proc.HasExited(l.pid)
 		if ok && l.Kind != "POSIX" && mapped[l.file].task != nil && !outsider {
 			suspects = append(suspects, l)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/taskinfo"
 )
 
@@ -79,7 +79,7 @@ type optionReader struct {
 
 // inNetwork runs f on a thread in the network namespace of a process.
 func inNetwork(pidfd int, f func() error) error {
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Setns(pidfd, unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("failed to enter the network namespace: %w", err)
 		}

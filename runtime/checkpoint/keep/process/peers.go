@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
@@ -275,7 +276,7 @@ func (w *peerWriter) install(s *unixSocket, old, fresh int) error {
 		if err != nil {
 			return err
 		}
-		info, err := h.fdinfo(h.fd)
+		info, err := proc.ReadFDInfo(h.pid, h.fd)
 		if err != nil {
 			return err
 		}

@@ -50,12 +50,12 @@ func (r *reader) readPending() error {
 		}
 		for _, d := range t.descriptors {
 			switch {
-			case strings.HasSuffix(d.link, "/ptmx"):
-				err = r.readTerminal(info, t, d.n, terminals, &p.pending)
-			case d.link == runtime.TUNDevice:
-				err = t.withFile(d.n, func(fd int) error {
+			case strings.HasSuffix(d.Target, "/ptmx"):
+				err = r.readTerminal(info, t, d.FD, terminals, &p.pending)
+			case d.Target == runtime.TUNDevice:
+				err = t.withFile(d.FD, func(fd int) error {
 					r.checker.datagrams += dropPackets(fd)
-					return readTunnel(r.init(), d.n, fd, &p.pending)
+					return readTunnel(r.init(), d.FD, fd, &p.pending)
 				})
 			}
 			if err != nil {
@@ -86,7 +86,7 @@ func (c *checker) checkQueued() error {
 func (c *checker) checkWriteErrors(t *task) {
 	for _, fd := range c.info.WriteErrors(t.pid) {
 		c.add(Obstacle{PID: t.pid, transient: true, Obstacle: runtime.Obstacle{
-			What: "a write to " + t.descriptor(fd).link +
+			What: "a write to " + t.descriptor(fd).Target +
 				" has failed on the disk, and it has not seen that error yet",
 			Remedy: offline,
 		}})
@@ -98,15 +98,15 @@ func (c *checker) checkWriteErrors(t *task) {
 func (c *checker) checkDirectoryWatches(t *task) {
 	for _, d := range t.descriptors {
 		var st unix.Statx_t
-		path := t.path("fd/" + strconv.Itoa(d.n))
-		if c.frozen || !strings.HasPrefix(d.link, "/") ||
+		path := t.path("fd/" + strconv.Itoa(d.FD))
+		if c.frozen || !strings.HasPrefix(d.Target, "/") ||
 			unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) != nil ||
 			st.Mode&unix.S_IFMT != unix.S_IFDIR {
 			continue
 		}
-		_ = t.withFile(d.n, func(fd int) error { // it may have closed the directory
+		_ = t.withFile(d.FD, func(fd int) error { // it may have closed the directory
 			if owner, _ := unix.FcntlInt(uintptr(fd), unix.F_GETOWN, 0); owner > 0 {
-				c.lasting(t, "it watches the directory "+d.link+" with F_NOTIFY, and that watch would be lost", offline)
+				c.lasting(t, "it watches the directory "+d.Target+" with F_NOTIFY, and that watch would be lost", offline)
 			}
 			return nil
 		})

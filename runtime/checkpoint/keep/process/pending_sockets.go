@@ -7,13 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/checkpoint/keep/tcp"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // hasQueues reports whether tcp.Inspect can read sockets of this kind.
 func (k kind) hasQueues() bool { return k.isIP() || k.family == unix.AF_PACKET }
 
 // checkPending finds what is pending on an IP or packet socket and cannot be kept. It records the rest for Capture.
-func (c *checker) checkPending(t *task, d descriptor, fd int) error {
+func (c *checker) checkPending(t *task, d proc.Descriptor, fd int) error {
 	if c.info == nil { // checkProcesses has reported that
 		return nil
 	}
@@ -30,7 +31,7 @@ func (c *checker) checkPending(t *task, d descriptor, fd int) error {
 		if c.failures == nil {
 			c.failures = map[string]tcp.Failure{}
 		}
-		c.failures[d.link] = p.Failure
+		c.failures[d.Target] = p.Failure
 	}
 	return nil
 }

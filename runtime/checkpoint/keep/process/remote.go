@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
-
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
@@ -62,8 +62,8 @@ func (rs *remotes) of(t *task) (*remote, error) {
 	}
 	r := &remote{Thread: thread, task: t}
 	// If the limit cannot be raised, a call that needs a descriptor fails.
-	if limit, err := runtime.FileLimit(t.pid); err == nil && limit.Cur < uint64(len(t.descriptors)+spareDescriptors) {
-		if runtime.SetFileLimit(t.pid, unix.Rlimit{Cur: limit.Max, Max: limit.Max}) == nil {
+	if limit, err := proc.FileLimit(t.pid); err == nil && limit.Cur < uint64(len(t.descriptors)+spareDescriptors) {
+		if setFileLimit(t.pid, unix.Rlimit{Cur: limit.Max, Max: limit.Max}) == nil {
 			r.limit = limit
 		}
 	}
@@ -145,7 +145,7 @@ func (r *remote) release() error {
 		}
 	}
 	if r.limit.Cur < r.limit.Max {
-		if err := runtime.SetFileLimit(r.task.pid, r.limit); err != nil {
+		if err := setFileLimit(r.task.pid, r.limit); err != nil {
 			return fmt.Errorf("failed to restore the limit of open files: %w", err)
 		}
 	}
@@ -284,4 +284,18 @@ func (rs *remotes) abandon() {
 			unix.Close(r.channel.ours)
 		}
 	}
+}
+
+// setFileLimit sets the RLIMIT_NOFILE of a process of a container. On a host whose root lacks CAP_SYS_RESOURCE, it acts
+// as the owner of the container's user namespace, who has every capability there.
+func setFileLimit(pid int, limit unix.Rlimit) error {
+	call := func() error { return unix.Prlimit(pid, unix.RLIMIT_NOFILE, &limit, nil) }
+	if err := call(); err != unix.EPERM {
+		return err
+	}
+	owner, err := proc.NamespaceOwner(pid)
+	if err != nil {
+		return err
+	}
+	return osthread.RunAsUser(owner, call)
 }

@@ -74,9 +74,8 @@ func settledTerminal(info *taskinfo.Reader, master int) (taskinfo.Terminal, uint
 }
 
 func (t *task) hasTerminal() bool {
-	const ttyNumber = 4
-	words := proc.Stat(t.pid)
-	return len(words) > ttyNumber && words[ttyNumber] != "0"
+	stat, _ := proc.ReadStat(t.pid) // it may have exited
+	return stat.HasTerminal
 }
 
 // apply also restores Closed, by opening the slave and closing it again.

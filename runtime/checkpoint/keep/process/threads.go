@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 type thread struct {
@@ -52,7 +54,7 @@ func slackFile(tid int) string { return fmt.Sprintf("/proc/%d/timerslack_ns", ti
 
 // capture completes a thread whose affinity was read, in a container that may use the given CPUs.
 func (t *thread) capture(allowed []int) error {
-	status, err := readFields(fmt.Sprintf("/proc/%d/status", t.host))
+	status, err := proc.ReadStatus(t.host)
 	if err != nil {
 		return err
 	}
@@ -70,7 +72,7 @@ func (t *thread) capture(allowed []int) error {
 	if priority>>ioprioClassShift != ioprioRealTime {
 		t.IOPriority = int(priority)
 	}
-	t.TimerSlack, err = readNumber(slackFile(t.host), 10)
+	t.TimerSlack, err = proc.ReadNumber(slackFile(t.host), 10)
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/ptrace"
 )
 
@@ -42,10 +43,10 @@ func attachment(fd int) *unix.Ifreq {
 // checkTunnels finds TAP devices with a filter. The kernel keeps only the address of its program.
 func (c *checker) checkTunnels(t *task) error {
 	for _, d := range t.descriptors {
-		if d.link != runtime.TUNDevice || !isTunnel(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.n))) {
+		if d.Target != runtime.TUNDevice || !isTunnel(unix.AT_FDCWD, t.path("fd/"+strconv.Itoa(d.FD))) {
 			continue
 		}
-		err := t.withFile(d.n, func(fd int) error {
+		err := t.withFile(d.FD, func(fd int) error {
 			if a := attachment(fd); a != nil && a.Uint16()&unix.IFF_NOFILTER == 0 {
 				c.lasting(t, "it has attached a packet filter to the TAP device "+a.Name(), offline)
 			}
@@ -68,7 +69,7 @@ func readTunnel(init *task, n, fd int, to *pending) error {
 	buffer, bufferErr := unix.IoctlGetUint32(fd, unix.TUNGETSNDBUF)
 	t := tunnel{FD: n, Device: a.Name(), HeaderSize: int(header), SendBuffer: int(buffer)}
 	t.Flags = a.Uint16() &^ unix.IFF_NO_PI // TUNGETIFF uses that bit for IFF_NOFILTER too
-	err := runtime.OnThread(func() error {
+	err := osthread.Run(func() error {
 		if err := unix.Setns(init.pidfd, unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -163,10 +164,10 @@ func attachTunnels(rs *remotes, t *task, tunnels []tunnel) error {
 	}
 	// An epoll entry that was added without a device waits for nothing.
 	for _, d := range t.descriptors {
-		if d.link != epollLink {
+		if d.Target != epollLink {
 			continue
 		}
-		watches, err := t.watches(d.n)
+		watches, err := t.watches(d.FD)
 		for _, w := range watches {
 			isWatched := func(tun tunnel) bool { return tun.FD == w.fd }
 			if err == nil && slices.ContainsFunc(tunnels, isWatched) && !w.belongsToAnother() {
@@ -174,7 +175,7 @@ func attachTunnels(rs *remotes, t *task, tunnels []tunnel) error {
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("failed to add a TUN device to the epoll set %d: %w", d.n, err)
+			return fmt.Errorf("failed to add a TUN device to the epoll set %d: %w", d.FD, err)
 		}
 	}
 	return nil

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
@@ -53,7 +52,7 @@ func saveFDState(pids []int, images string) error {
 
 // add adds the descriptors of a process.
 func (o *fdState) add(pid int) {
-	fds, _ := runtime.Descriptors(pid)
+	fds, _ := proc.Descriptors(pid)
 	process := -1
 	journal := isJournal(pid)
 	for _, f := range fds {

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -32,7 +32,7 @@ func RestoreLastPID(pids []int) error {
 		return fmt.Errorf("failed to set the container's last PID: %w", err)
 	}
 	defer ns.Close()
-	if err := runtime.OnThread(func() error { return setLastPID(int(ns.Fd()), last) }); err != nil {
+	if err := osthread.Run(func() error { return setLastPID(int(ns.Fd()), last) }); err != nil {
 		return fmt.Errorf("failed to set the container's last PID: %w", err)
 	}
 	return nil

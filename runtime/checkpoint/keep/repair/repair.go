@@ -118,7 +118,7 @@ type procLink struct{ link, target string }
 // add adds the descriptors, mappings, executable and directories of a process. It ignores a process that has exited.
 func (r *fileRefs) add(pid int) {
 	dir := proc.Path(pid, "")
-	fds, _ := runtime.Descriptors(pid)
+	fds, _ := proc.Descriptors(pid)
 	for _, fd := range fds {
 		r.addTarget(dir+"fd/"+strconv.Itoa(fd.FD), fd.Target)
 		if fd.Target == proc.Inotify || fd.Target == proc.Fanotify {

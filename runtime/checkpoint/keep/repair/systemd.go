@@ -4,6 +4,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
 // reexec is the signal that makes systemd re-execute itself and keep its state, as after an update.
@@ -13,7 +14,7 @@ const reexec = unix.Signal(34 + 25) // SIGRTMIN+25 in glibc
 // again.
 func ReexecSystemd(pids []int) {
 	for _, pid := range pids {
-		if runtime.ReexecutesAfterRestore(pid) {
+		if runtime.SystemdNeedsReexec(proc.SystemdVersion(pid)) {
 			_ = unix.Kill(pid, reexec) // it may have exited
 		}
 	}

@@ -190,7 +190,7 @@ func TestTimersAreRecorded(t *testing.T) {
 		t.Errorf("recorded: %s", b)
 	}
 	file := fmt.Sprintf("/proc/self/fdinfo/%d", fired)
-	if info, _ := os.ReadFile(file); proc.ReadFields(file).Int("ticks") != 1 ||
+	if info, _ := os.ReadFile(file); proc.Fields(info).Int("ticks") != 1 ||
 		strings.Contains(string(info), "it_value: (0, 0)") {
 		t.Errorf("the timer that fired is now %s", info)
 	}

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/checkpoint"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 )
 
 // stateImage has one line of JSON, followed by the data of all connections.
@@ -152,7 +152,7 @@ func (e endpoints) valid() bool {
 
 // inNamespace runs f on a thread in a network namespace.
 func inNamespace(ns *os.File, f func() error) error {
-	return runtime.OnThread(func() error {
+	return osthread.Run(func() error {
 		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("failed to enter a network namespace: %w", err)
 		}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unsafe"
@@ -142,15 +141,12 @@ func (t *tracee) wait(options int) (status unix.WaitStatus, err error) {
 // nextStop waits for the next stop, unless the thread starts to exit. The last thread of a container waits in its exit
 // until its tracer has reaped the injected child, so a blocking wait for that thread would never end.
 func (t *tracee) nextStop() (unix.WaitStatus, error) {
-	const flagsField, exiting = 6, 4 // PF_EXITING
 	for pause := 10 * time.Microsecond; ; pause = min(2*pause, 10*time.Millisecond) {
 		if status, err := t.wait(unix.WNOHANG); status != 0 || err != nil {
 			return status, err
 		}
-		if f := proc.Stat(t.tid); len(f) > flagsField {
-			if flags, _ := strconv.ParseUint(f[flagsField], 10, 64); flags&exiting != 0 {
-				return 0, errThreadExited
-			}
+		if stat, _ := proc.ReadStat(t.tid); stat.Exiting {
+			return 0, errThreadExited
 		}
 		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pause))), nil) // time.Sleep takes at least a millisecond
 	}

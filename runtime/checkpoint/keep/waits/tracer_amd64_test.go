@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -24,7 +24,7 @@ func TestAContainerCanBeKilledDuringAnInjection(t *testing.T) {
 		go func() {
 			defer close(ended)
 			for {
-				_ = runtime.OnThread(func() error { // it fails once the process is killed
+				_ = osthread.Run(func() error { // it fails once the process is killed
 					file, err := injectUserfaultfd(first.Process.Pid)
 					file.Close()
 					return err

@@ -21,7 +21,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+	"github.com/vzcluster/vzcluster/runtime/sys/socketpair"
 )
 
 // Tracer prepares running processes for write tracking, with ptrace. Waits that it interrupts continue as after a thaw.
@@ -86,7 +88,7 @@ func (t Tracer) ask(ctx context.Context, pids []int, files map[int]*os.File) err
 }
 
 func (t Tracer) startHelper(pids []int) (*net.UnixConn, error) {
-	conn, theirs, err := runtime.SocketPair(unix.SOCK_SEQPACKET)
+	conn, theirs, err := socketpair.New(unix.SOCK_SEQPACKET)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +118,7 @@ func RunHelper(pids []string) error {
 			return fmt.Errorf("invalid PID: %w", err)
 		}
 		var file *os.File
-		err = runtime.OnThread(func() (err error) { file, err = injectUserfaultfd(pid); return err })
+		err = osthread.Run(func() (err error) { file, err = injectUserfaultfd(pid); return err })
 		if err != nil {
 			err = unix.Sendmsg(helperFD, []byte(err.Error()), nil, nil, unix.MSG_NOSIGNAL)
 		} else {
@@ -145,7 +147,7 @@ func (Tracer) Settle(ctx context.Context, pids []int) bool {
 	// A cancellation does not end the work, because a wait that was interrupted and not repaired would fail with EINTR.
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTime)
 	go func() {
-		settled <- runtime.OnThread(func() error { return settle(work, busy) })
+		settled <- osthread.Run(func() error { return settle(work, busy) })
 		cancel()
 	}()
 	select {
@@ -157,9 +159,8 @@ func (Tracer) Settle(ctx context.Context, pids []int) bool {
 
 // state returns the letter of the thread's state, or "" if it has exited.
 func (t thread) state() string {
-	text := t.read("stat")
-	state, _, _ := strings.Cut(strings.TrimSpace(text[strings.LastIndexByte(text, ')')+1:]), " ")
-	return state
+	stat, _ := proc.ParseStat(t.read("stat"))
+	return stat.State
 }
 
 // holdsNoPins reports whether the thread is certainly outside any system call that fills pinned pages. Such calls run

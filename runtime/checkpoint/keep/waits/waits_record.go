@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
 	"github.com/vzcluster/vzcluster/runtime/sys/proc"
 )
 
@@ -32,9 +33,9 @@ type thread struct{ pid, tid int }
 func threads(pids []int) iter.Seq[thread] {
 	return func(yield func(thread) bool) {
 		for _, pid := range pids {
-			entries, _ := os.ReadDir(proc.Path(pid, "task")) // the process may have exited
-			for _, e := range entries {
-				if tid, err := strconv.Atoi(e.Name()); err == nil && !yield(thread{pid, tid}) {
+			tids, _ := proc.Threads(pid) // the process may have exited
+			for _, tid := range tids {
+				if !yield(thread{pid, tid}) {
 					return
 				}
 			}
@@ -146,13 +147,12 @@ type schedulerClocks map[int]time.Duration
 
 // asleep returns a lower bound of how long a thread has slept; 0 if it is unknown.
 func (c schedulerClocks) asleep(t thread) time.Duration {
-	const processorField = 36
 	ran := lastRun(t)
-	f := proc.Stat(t.tid)
-	if ran == 0 || len(f) <= processorField {
+	stat, err := proc.ReadStat(t.tid)
+	if ran == 0 || err != nil {
 		return 0
 	}
-	cpu, _ := strconv.Atoi(f[processorField])
+	cpu := stat.CPU
 	if _, known := c[cpu]; !known {
 		c[cpu] = schedulerClock(cpu)
 	}
@@ -168,7 +168,7 @@ func lastRun(t thread) time.Duration {
 
 // schedulerClock returns 0 if this process may not run on the CPU.
 func schedulerClock(cpu int) (now time.Duration) {
-	_ = runtime.OnThread(func() error {
+	_ = osthread.Run(func() error {
 		var set unix.CPUSet
 		set.Set(cpu)
 		err := unix.SchedSetaffinity(0, &set)

@@ -8,7 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/sys/osthread"
+	"github.com/vzcluster/vzcluster/runtime/sys/wait"
 )
 
 // Results with which the kernel asks itself to restart a call. If a signal handler runs first, both become EINTR.
@@ -31,8 +32,8 @@ func (w *waits) Thaw(pids []int, thaw func() error) error {
 	waiting := slices.DeleteFunc(slices.Collect(threads(pids)), func(t thread) bool { return !mayFail(t) })
 	attached := make(chan struct{})
 	thawed := make(chan struct{})
-	traced := runtime.Async(func() error {
-		return runtime.OnThread(func() error { // when this thread ends, the kernel detaches what is left
+	traced := wait.Async(func() error {
+		return osthread.Run(func() error { // when this thread ends, the kernel detaches what is left
 			waiting := slices.DeleteFunc(waiting, func(t thread) bool {
 				return unix.PtraceSeize(t.tid) != nil || unix.PtraceInterrupt(t.tid) != nil
 			})

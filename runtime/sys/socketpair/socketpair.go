@@ -1,4 +1,7 @@
-package runtime
+// Package socketpair connects this process to a child process with a pair of unix sockets.
+//
+// The one rule for callers: close the child's socket once the child has started, or a read never sees the child's exit.
+package socketpair
 
 import (
 	"net"
@@ -7,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SocketPair returns two connected unix sockets of a type: ours, and one for a child process.
-func SocketPair(kind int) (ours *net.UnixConn, theirs *os.File, err error) {
+// New returns two connected unix sockets of a type: ours, and one for a child process.
+func New(kind int) (ours *net.UnixConn, theirs *os.File, err error) {
 	fds, err := unix.Socketpair(unix.AF_LOCAL, kind|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err

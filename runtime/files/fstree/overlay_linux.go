@@ -1,4 +1,4 @@
-package runtime
+package fstree
 
 import (
 	"errors"
@@ -14,8 +14,8 @@ import (
 func DropOverlayOrigins(top string) error {
 	drop := func(path string) error {
 		for _, name := range []string{"trusted.overlay.nlink", "trusted.overlay.origin"} {
-			if err := unix.Lremovexattr(path,
-				name); err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
+			err := unix.Lremovexattr(path, name)
+			if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
 				return &os.PathError{Op: "removexattr", Path: path, Err: err}
 			}
 		}

@@ -1,4 +1,4 @@
-package runtime
+package proc
 
 import (
 	"bytes"
@@ -8,13 +8,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"testing"
 )
 
-func TestReadProc(t *testing.T) {
+func TestReadFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
-	if _, err := ReadProc(file); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := ReadFile(file); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
 	for _, repeats := range []int{0, 1, 1365, 1366, 50000} {
@@ -22,7 +21,7 @@ func TestReadProc(t *testing.T) {
 		if err := os.WriteFile(file, want, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := ReadProc(file); err != nil || !bytes.Equal(got, want) {
+		if got, err := ReadFile(file); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("read %d of %d bytes: %v", len(got), len(want), err)
 		}
 	}
@@ -67,7 +66,7 @@ func TestReadStatOfACommandWithParentheses(t *testing.T) {
 	}
 	stat, err := ReadStat(cmd.Process.Pid)
 	_, _ = cmd.Process.Kill(), cmd.Wait()
-	if err != nil || stat.State == "Z" || stat.Started == 0 || stat.Fields[1] != strconv.Itoa(os.Getpid()) {
+	if err != nil || stat.State == "Z" || stat.Started == 0 || stat.Parent != os.Getpid() {
 		t.Errorf("a running child: %+v, %v", stat, err)
 	}
 	if _, err := ReadStat(cmd.Process.Pid); !errors.Is(err, fs.ErrNotExist) {

@@ -1,4 +1,4 @@
-package runtime
+package proc
 
 import (
 	"os"
@@ -16,7 +16,7 @@ func TestSystemdLibrary(t *testing.T) {
 			t.Errorf("%q is %q, not %q", maps, got, want)
 		}
 	}
-	if ReexecutesAfterRestore(os.Getpid()) {
+	if SystemdVersion(os.Getpid()) != 0 {
 		t.Error("this test is taken for systemd")
 	}
 }

@@ -1,0 +1,88 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/sys/proc"
+)
+
+// task is a process of the container on this host.
+type task struct {
+	pid         int // in our pid namespace
+	inner       int // in the container's
+	pidfd       int
+	status      proc.Fields
+	descriptors []proc.Descriptor // sorted by number
+}
+
+func openTask(pid int) (t *task, err error) {
+	t = &task{pid: pid}
+	if t.status, err = proc.ReadStatus(pid); err != nil {
+		return nil, err
+	}
+	t.inner = t.status.InnerPID()
+	if t.descriptors, err = proc.Descriptors(pid); err != nil {
+		return nil, err
+	}
+	if t.pidfd, err = unix.PidfdOpen(pid, 0); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func (t *task) path(name string) string { return proc.Path(t.pid, name) }
+
+// withFile calls use with a copy of the process's descriptor n.
+func (t *task) withFile(n int, use func(fd int) error) error {
+	fd, err := unix.PidfdGetfd(t.pidfd, n, 0)
+	if err == nil {
+		err = use(fd)
+		unix.Close(fd)
+	}
+	if err != nil {
+		return fmt.Errorf("descriptor %d: %w", n, err)
+	}
+	return nil
+}
+
+// descriptor returns an empty target if the process does not have descriptor n.
+func (t *task) descriptor(n int) proc.Descriptor {
+	i, found := slices.BinarySearchFunc(t.descriptors, n, func(d proc.Descriptor, n int) int { return d.FD - n })
+	if !found {
+		return proc.Descriptor{FD: n}
+	}
+	return t.descriptors[i]
+}
+
+// keepNumber writes a number to a file in /proc unless it is there already.
+func keepNumber(path string, base int, want uint64) error {
+	if have, err := proc.ReadNumber(path, base); err != nil || have == want {
+		return err
+	}
+	return os.WriteFile(path, strconv.AppendUint(nil, want, 10), 0)
+}
+
+// threadsByInnerID maps the ids that the container sees to ours.
+func (t *task) threadsByInnerID() (map[int]int, error) {
+	tids, err := proc.Threads(t.pid)
+	if err != nil {
+		return nil, err
+	}
+	out := map[int]int{t.inner: t.pid}
+	for _, tid := range tids {
+		if tid == t.pid {
+			continue
+		}
+		status, err := proc.ReadStatus(tid)
+		if err != nil {
+			return nil, err
+		}
+		out[status.InnerPID()] = tid
+	}
+	return out, nil
+}

@@ -33,11 +33,13 @@ func (r HostSetRequest) ReserveOver(old cluster.Resources) (*cluster.Resources, 
 		setting.AddToSize("the reserved memory", &ram, old.RAM, r.ReserveRAMDelta),
 		setting.AddToSize("the reserved disk space", &disk, old.Disk, r.ReserveDiskDelta),
 	)
-	if err != nil || ram == nil && disk == nil {
+	noDelta := ram == nil && disk == nil
+	if err != nil || noDelta {
 		return r.Reserve, err
 	}
 	reserve := *cmp.Or(r.Reserve, &old)
-	reserve.RAM, reserve.Disk = *cmp.Or(ram, &reserve.RAM), *cmp.Or(disk, &reserve.Disk)
+	reserve.RAM = *cmp.Or(ram, &reserve.RAM)
+	reserve.Disk = *cmp.Or(disk, &reserve.Disk)
 	return &reserve, nil
 }
 

@@ -20,9 +20,11 @@ func escapeControls(s, keep string) string {
 	for s != "" {
 		r, size := utf8.DecodeRuneInString(s)
 		char := s[:size]
-		control := unicode.IsControl(r) ||
-			r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
-		if control && !strings.ContainsRune(keep, r) || r == utf8.RuneError && size == 1 {
+		changesLayout := r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+		control := unicode.IsControl(r) || changesLayout
+		unwanted := control && !strings.ContainsRune(keep, r)
+		invalid := r == utf8.RuneError && size == 1
+		if unwanted || invalid {
 			char = strings.Trim(strconv.QuoteToASCII(char), `"`)
 		}
 		b.WriteString(char)

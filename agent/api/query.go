@@ -57,8 +57,9 @@ func (info RouteInfo) CheckQuery(raw string) error {
 
 // CheckNoBody fails with CodeUsage if a request has data that its route would ignore. Length is the Content-Length.
 func (info RouteInfo) CheckNoBody(length int64) error {
-	if info.Request != nil || length <= int64(len("null\n")) || info.Access == PeersOnly ||
-		info.Access == HostCertificate {
+	empty := length <= int64(len("null\n"))
+	betweenHosts := info.Access == PeersOnly || info.Access == HostCertificate
+	if info.Request != nil || empty || betweenHosts {
 		return nil
 	}
 	return Errorf(CodeUsage, "send the request without a body", "%s takes no request body", info.Route)

@@ -22,15 +22,19 @@ var collections = sync.OnceValue(func() (paths []string) {
 
 // Creates reports whether the route creates a resource, and so answers 201.
 func (r Route) Creates() bool {
-	return r == RouteClone || r == RouteCreateMany ||
-		r.Method() == http.MethodPost && slices.Contains(collections(), r.Path())
+	if r == RouteClone || r == RouteCreateMany {
+		return true
+	}
+	return r.Method() == http.MethodPost && slices.Contains(collections(), r.Path())
 }
 
 // Success returns the status and the Location header, if any, of a response to the request for u that carries value. An
 // operation that a request has started and that has not ended gives 202.
 func (r Route) Success(u *url.URL, value any) (status int, location string) {
-	if op, ok := value.(Operation); ok && r.Method() != http.MethodGet && op.ID != "" && (!op.Final() || r.RunsTask()) {
-		return http.StatusAccepted, RouteOperation.With(op.ID).Path()
+	if op, ok := value.(Operation); ok && r.Method() != http.MethodGet && op.ID != "" {
+		if !op.Final() || r.RunsTask() {
+			return http.StatusAccepted, RouteOperation.With(op.ID).Path()
+		}
 	}
 	if !r.Creates() {
 		return http.StatusOK, ""

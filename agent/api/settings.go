@@ -121,7 +121,9 @@ func (c *Container) UnmarshalJSON(b []byte) error {
 	var j ContainerJSON
 	err := json.Unmarshal(b, &j)
 	*c = Container(j.ContainerFields)
-	c.ID, c.Name, c.Mounts = j.ID, j.Name, j.MountFields.Mounts()
+	c.ID = j.ID
+	c.Name = j.Name
+	c.Mounts = j.MountFields.Mounts()
 	return err
 }
 
@@ -160,7 +162,8 @@ func (r *CreateRequest) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	*r = CreateRequest(j.CreateFields)
-	r.Start, r.Chosen = j.State == cluster.WantRunning, patch.UsualLimits()
+	r.Start = j.State == cluster.WantRunning
+	r.Chosen = patch.UsualLimits()
 	switch r.Spec, err = patch.Apply(setting.Defaults()); {
 	case err != nil:
 		return Errorf(CodeUsage, "", "%v", err)
@@ -201,7 +204,8 @@ func (r *SetRequest) UnmarshalJSON(b []byte) error {
 	}
 	var j SetJSON
 	patch, err := fields.decode((*setting.Setting).ForSet, &j)
-	if *r = SetRequest(patch); err == nil && len(j.Delta) > 0 {
+	*r = SetRequest(patch)
+	if err == nil && len(j.Delta) > 0 {
 		patch[setting.DeltaKey] = j.Delta
 	}
 	return err
@@ -271,9 +275,11 @@ func hasKey[T any](key string) bool {
 
 // dropReadOnly turns the JSON of a Container into that of a CreateRequest.
 func dropReadOnly(o object) {
-	if desired, state := o["desired"], string(o["state"]); desired != nil && state != `"running"` &&
-		state != `"stopped"` {
-		if o["state"] = desired; string(desired) != `"running"` { // a reported state, such as migrating, is no request
+	desired := o["desired"]
+	state := string(o["state"])
+	if desired != nil && state != `"running"` && state != `"stopped"` {
+		o["state"] = desired
+		if string(desired) != `"running"` { // a reported state, such as migrating, is no request
 			delete(o, "state")
 		}
 	}

@@ -59,7 +59,11 @@ func (r *Rotation) Tick(ctx context.Context, now time.Time) (err error) {
 func (r *Rotation) waits(s *state.State, now time.Time) bool {
 	settled := now.Sub(r.Started) >= r.Timing.DeadHost/4 // a new leader first gives gossip time to see all hosts
 	return now.Sub(r.since) < phaseTimeout && slices.ContainsFunc(s.Hosts(), func(h *cluster.Host) bool {
-		return !h.Certificate.Reached(s.Trust()) && (r.Peers.Follows(h.Name) || !settled && h.State.Awake())
+		if h.Certificate.Reached(s.Trust()) {
+			return false
+		}
+		mayBeUp := !settled && h.State.Awake()
+		return r.Peers.Follows(h.Name) || mayBeUp
 	})
 }
 

@@ -29,7 +29,9 @@ func (c *Client) Events(ctx context.Context, q api.EventQuery) (events []api.Eve
 		if err != nil {
 			return nil, err
 		}
-		if events, q.After = append(events, page.Events...), page.Next; !page.More {
+		events = append(events, page.Events...)
+		q.After = page.Next
+		if !page.More {
 			return events, nil
 		}
 	}
@@ -84,7 +86,8 @@ func readEvents(stream io.Reader, idle *time.Timer, after *uint64, h EventHandle
 	for r := bufio.NewReader(stream); ; {
 		idle.Reset(3 * api.StreamHeartbeat)
 		line, err := r.ReadString('\n')
-		if idle.Stop(); err != nil {
+		idle.Stop()
+		if err != nil {
 			return nil // an incomplete message is sent again
 		}
 		if line != "\n" {

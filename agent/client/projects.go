@@ -60,7 +60,8 @@ func (c *Client) TemplatesFor(ctx context.Context, name string) ([]api.Template,
 	var usable []api.Template
 	for _, t := range all {
 		own := func(o api.Template) bool { return o.Name == t.Name && cluster.StoredProject(o.Project) == project }
-		if own(t) || cluster.StoredProject(t.Project) == "" && !slices.ContainsFunc(all, own) {
+		inherited := cluster.StoredProject(t.Project) == "" && !slices.ContainsFunc(all, own)
+		if own(t) || inherited {
 			usable = append(usable, t)
 		}
 	}

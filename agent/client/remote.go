@@ -94,13 +94,20 @@ func parseURL(address string) (*url.URL, error) {
 		text = "https://" + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||
-		u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Scheme != "https" || !namesOnlyHost(u) {
 		return nil, api.Errorf(api.CodeUsage, "use https://HOST:PORT", "invalid agent address %q", address)
 	}
 	return &url.URL{
 		Scheme: "https", Host: net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), DefaultPort)),
 	}, nil
+}
+
+// namesOnlyHost reports whether u has a host, and no user, path, query or fragment.
+func namesOnlyHost(u *url.URL) bool {
+	if u.Hostname() == "" || u.User != nil {
+		return false
+	}
+	return strings.Trim(u.Path, "/") == "" && u.RawQuery == "" && u.Fragment == ""
 }
 
 // tlsConfig replaces Go's verification with verify, which runs before the client sends any data.

@@ -124,7 +124,8 @@ func Probe(ctx context.Context, address string) (*Server, error) {
 	if s.named, err = fetchChain(ctx, u.Host, s.name); err != nil {
 		return nil, (&Client{endpoint: s.url}).transportError(ctx, err)
 	}
-	if s.pinned = s.named; clusterCA(s.named) == nil {
+	s.pinned = s.named
+	if clusterCA(s.named) == nil {
 		s.pinned, _ = fetchChain(ctx, u.Host, cluster.PinnedServerName) // a proxy may refuse that name
 	}
 	return s, nil

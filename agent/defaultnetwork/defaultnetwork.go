@@ -1,5 +1,5 @@
-// Package defaultnetwork chooses the default network of a new cluster, and how a host connects to the default network of its
-// cluster. It does no I/O.
+// Package defaultnetwork chooses the default network of a new cluster, and how a host connects to the default network
+// of its cluster. It does no I/O.
 //
 // The one rule for callers: change nothing on the host after an error, because a refusal protects its connections.
 package defaultnetwork
@@ -59,7 +59,10 @@ func (h Host) Init(req api.InitRequest) (Proposal, error) {
 	if p.Pool, err = choose(n); err != nil {
 		return Proposal{}, err
 	}
-	n.Pool, n.PoolFirst, n.PoolLast, n.Gateway = p.Pool.Prefix, p.Pool.First, p.Pool.Last, p.Pool.Gateway
+	n.Pool = p.Pool.Prefix
+	n.PoolFirst = p.Pool.First
+	n.PoolLast = p.Pool.Last
+	n.Gateway = p.Pool.Gateway
 	if err := config.CheckPool(n); err != nil {
 		return Proposal{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
@@ -158,7 +161,11 @@ func (h Host) lanPool(n config.Network) (cluster.AddressPool, error) {
 func (h Host) on(p netip.Prefix) (found runtime.Interface, subnet netip.Prefix) {
 	for _, i := range h.Interfaces {
 		for _, a := range i.Addresses {
-			if a.Overlaps(p) && (found.Name == "" || len(found.Gateways) == 0 && len(i.Gateways) > 0) {
+			if !a.Overlaps(p) {
+				continue
+			}
+			preferred := len(found.Gateways) == 0 && len(i.Gateways) > 0
+			if found.Name == "" || preferred {
 				found = i
 				subnet = a.Masked()
 			}

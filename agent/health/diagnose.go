@@ -17,9 +17,9 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 )
 
-// patience is the number of consecutive observations after which a symptom is a fault. Counting observations instead of
-// time keeps a host that was paused, or is short of CPU, from blaming itself.
-const patience = 10
+// threshold is the number of consecutive observations after which a symptom is a fault. Counting observations instead
+// of time keeps a host that was paused, or is short of CPU, from blaming itself.
+const threshold = 10
 
 // observation is what a host knows about itself at one moment.
 type observation struct {
@@ -42,7 +42,8 @@ type diagnosis struct {
 // because each change is broadcast.
 func (d *diagnosis) next(o observation) gossip.Health {
 	count := func(n *int, symptom bool) {
-		if *n++; !symptom {
+		*n++
+		if !symptom {
 			*n = 0
 		}
 	}
@@ -50,21 +51,22 @@ func (d *diagnosis) next(o observation) gossip.Health {
 	sameLeader := o.leader != "" && o.leader == d.last.leader
 	count(&d.unreachable, sameLeader && o.pingErr != nil)
 	count(&d.silent, sameLeader && o.Contact.Equal(d.last.Contact))
-	count(&d.behind, (o.leader != "" || o.leads) && o.Applied == d.last.Applied &&
-		o.Applied < max(o.Committed, o.leaderCommitted))
+	hasLeader := o.leader != "" || o.leads
+	stalled := o.Applied == d.last.Applied && o.Applied < max(o.Committed, o.leaderCommitted)
+	count(&d.behind, hasLeader && stalled)
 	count(&d.early, o.now.Before(o.validFrom))
 	count(&d.expired, o.now.After(o.validTo))
 	d.last = o
 
 	report := gossip.Health{Leads: o.leads}
-	if d.unreachable >= patience/2 { // early, so that the reports of all hosts are known before one blames itself
+	if d.unreachable >= threshold/2 { // early, so that the reports of all hosts are known before one blames itself
 		report.Unreachable = o.leader
 	}
 	switch {
-	case d.early >= patience:
+	case d.early >= threshold:
 		report.Reason = "its clock is wrong: its certificate is not valid before " +
 			o.validFrom.UTC().Format(time.RFC3339)
-	case d.expired >= patience: // a host that was off for long first renews its certificate
+	case d.expired >= threshold: // a host that was off for long first renews its certificate
 		report.Reason = "its clock is wrong, or its certificate expired on " + o.validTo.UTC().Format(time.RFC3339)
 	case o.Stalled:
 		report.Reason = "its disk is stalled: a write to the cluster state does not finish"
@@ -72,16 +74,16 @@ func (d *diagnosis) next(o observation) gossip.Health {
 		report.Reason = "its disk is full: it cannot write the cluster state"
 	case o.WriteErr != nil:
 		report.Reason = "its disk fails: it cannot write the cluster state" + errno(o.WriteErr)
-	case d.silent >= patience && o.pingErr != nil:
+	case d.silent >= threshold && o.pingErr != nil:
 		report.Reason = fmt.Sprintf("it has no connection to the leader %s%s; "+
 			"check the firewall for the agent's TCP port", o.leader, errno(o.pingErr))
-	case d.silent >= patience:
+	case d.silent >= threshold:
 		report.Reason = fmt.Sprintf(
 			"it receives nothing from the leader %s; check the firewall for the agent's TCP port", o.leader,
 		)
-	case d.behind >= patience*3/2: // after a long absence, raft waits up to 10 s before it sends entries again
+	case d.behind >= threshold*3/2: // after a long absence, raft waits up to 10 s before it sends entries again
 		report.Reason = "it does not apply the changes that the cluster has committed"
-	case d.unreachable >= patience:
+	case d.unreachable >= threshold:
 		report.Reason = fmt.Sprintf("it cannot connect to the leader %s%s; check the firewall for the agent's TCP port",
 			o.leader, errno(o.pingErr))
 		report.Outbound = true
@@ -111,9 +113,12 @@ func assess(reports map[string]gossip.Health) map[string]peer.Fault {
 	faults := map[string]peer.Fault{}
 	for host, r := range reports {
 		leader := reports[r.Unreachable]
-		excused := r.Outbound && (shunned(r.Unreachable) || leader.Reason != "" && !leader.Follows)
+		leaderStalled := leader.Reason != "" && !leader.Follows
+		leaderAtFault := shunned(r.Unreachable) || leaderStalled
+		excused := r.Outbound && leaderAtFault
+		follows := r.Reason == "" || r.Follows
 		switch {
-		case shunned(host) && (r.Reason == "" || r.Follows):
+		case shunned(host) && follows:
 			faults[host] = peer.Fault{
 				Reason: "most hosts cannot connect to it; check the firewall for the agent's TCP port",
 			}

@@ -39,28 +39,30 @@ func TestDiagnosis(t *testing.T) {
 		"full":         {func(o *observation, _ int) { o.WriteErr = syscall.ENOSPC }, "disk is full", 0},
 		"reserve low":  {func(o *observation, _ int) { o.Full = true }, "disk is full", 0},
 		"read-only":    {func(o *observation, _ int) { o.WriteErr = syscall.EROFS }, "read-only file system", 0},
-		"port blocked": {func(o *observation, _ int) { silent(o) }, "receives nothing from the leader a", patience - 1},
+		"port blocked": {
+			func(o *observation, _ int) { silent(o) }, "receives nothing from the leader a", threshold - 1,
+		},
 		"cut off": {
-			func(o *observation, _ int) { silent(o); o.pingErr = syscall.ECONNREFUSED }, "no connection", patience - 1,
+			func(o *observation, _ int) { silent(o); o.pingErr = syscall.ECONNREFUSED }, "no connection", threshold - 1,
 		},
 		"cannot call": {
-			func(o *observation, _ int) { o.pingErr = context.DeadlineExceeded }, "cannot connect", patience - 1,
+			func(o *observation, _ int) { o.pingErr = context.DeadlineExceeded }, "cannot connect", threshold - 1,
 		},
-		"not applying": {func(o *observation, _ int) { o.Committed = 8 }, "does not apply", patience},
-		"no entries":   {func(o *observation, _ int) { o.leaderCommitted = 8 }, "does not apply", patience},
+		"not applying": {func(o *observation, _ int) { o.Committed = 8 }, "does not apply", threshold},
+		"no entries":   {func(o *observation, _ int) { o.leaderCommitted = 8 }, "does not apply", threshold},
 		"leader hangs": {
-			func(o *observation, _ int) { o.leader, o.leads, o.Committed = "", true, 8 }, "does not apply", patience,
+			func(o *observation, _ int) { o.leader, o.leads, o.Committed = "", true, 8 }, "does not apply", threshold,
 		},
 		"leader idles":  {func(o *observation, _ int) { o.leader, o.leads = "", true; silent(o) }, "", 0},
 		"no leader":     {func(o *observation, _ int) { o.leader, o.Committed = "", 8; silent(o) }, "", 0},
-		"slow, but on":  {func(o *observation, i int) { o.Applied, o.Committed = uint64(i/patience), 1000 }, "", 0},
-		"new leaders":   {func(o *observation, i int) { o.leader = fmt.Sprint(i / patience); silent(o) }, "", 0},
-		"rare contacts": {func(o *observation, i int) { o.Contact = time.Unix(int64(i/patience), 0) }, "", 0},
+		"slow, but on":  {func(o *observation, i int) { o.Applied, o.Committed = uint64(i/threshold), 1000 }, "", 0},
+		"new leaders":   {func(o *observation, i int) { o.leader = fmt.Sprint(i / threshold); silent(o) }, "", 0},
+		"rare contacts": {func(o *observation, i int) { o.Contact = time.Unix(int64(i/threshold), 0) }, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var d diagnosis
 			var report gossip.Health
-			for tick := range 5 * patience {
+			for tick := range 5 * threshold {
 				o := following(tick)
 				c.change(&o, tick)
 				if report = d.next(o); report.Reason != "" && (c.want == "" || tick < c.after) {

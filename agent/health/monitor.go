@@ -35,7 +35,7 @@ type Monitor struct {
 }
 
 // skippedPings is the number of intervals without a ping after one that succeeded. Each host pings the same leader. The
-// hosts must still notice its fault within patience/2 intervals of each other, or the first one blames itself.
+// hosts must still notice its fault within threshold/2 intervals of each other, or the first one blames itself.
 const skippedPings = 2
 
 // ping is the result of a call to the leader.
@@ -56,7 +56,7 @@ func (m *Monitor) Handlers() rpc.Handlers {
 func (m *Monitor) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	interval := m.Timing.Unhealthy / patience
+	interval := m.Timing.Unhealthy / threshold
 	workers.Go(func() { wait.Every(ctx.Done(), interval, func() { m.pingLeader(ctx) }) })
 	workers.Go(func() { wait.Every(ctx.Done(), m.Timing.Unhealthy/2, m.handOver) })
 	var d diagnosis
@@ -114,7 +114,9 @@ func (m *Monitor) leader() string {
 
 func (m *Monitor) pingLeader(ctx context.Context) {
 	p := &ping{leader: m.leader()}
-	if last := m.ping.Load(); last != nil && last.leader == p.leader && last.err == nil && m.skipped < skippedPings {
+	last := m.ping.Load()
+	answered := last != nil && last.leader == p.leader && last.err == nil
+	if answered && m.skipped < skippedPings {
 		m.skipped++
 		return
 	}

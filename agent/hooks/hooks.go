@@ -60,8 +60,11 @@ func (d *Dir) find(name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot run hook %s on %s: %w", name, d.Host, err)
 	}
-	if st, ok := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || info.Mode().Perm()&0o022 != 0 ||
-		ok && st.Uid != uint32(os.Geteuid()) {
+
+	st, ok := info.Sys().(*syscall.Stat_t)
+	otherOwner := ok && st.Uid != uint32(os.Geteuid())
+	othersCanWrite := info.Mode().Perm()&0o022 != 0
+	if !info.Mode().IsRegular() || othersCanWrite || otherOwner {
 		return "", api.Errorf(api.CodeRefused, "run chown root and chmod 0755 on it",
 			"hook %s on %s must be a regular file that only root can write", path, d.Host)
 	}

@@ -36,7 +36,8 @@ func (t *TrashCollector) Tick(ctx context.Context, now time.Time) error {
 	for _, listed := range t.Store.State().Containers() {
 		s := t.Store.State() // a user may have restored it since the list was made
 		c := s.Container(listed.ID)
-		if c == nil || !s.TrashExpired(c, t.Retention) || c.Desired == cluster.WantDestroyed || c.Operation != "" {
+		expired := c != nil && s.TrashExpired(c, t.Retention)
+		if !expired || c.Desired == cluster.WantDestroyed || c.Operation != "" {
 			continue
 		}
 		if _, err := t.Store.Commit(ctx, state.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {

@@ -57,7 +57,8 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 	configured := map[raftstore.Member]bool{}
 	members := vt.Store.Raft.Members()
 	for _, r := range members {
-		if configured[r] = true; r.Voter {
+		configured[r] = true
+		if r.Voter {
 			votes[r.Name] = true
 		}
 	}
@@ -169,7 +170,8 @@ func chooseVoters(hosts []*cluster.Host, leader string, f hostFacts) []string {
 				cmp.Compare(rank(a), rank(b)),
 				a.Joined.Compare(b.Joined), strings.Compare(a.Name, b.Name))
 		})
-		out, left = append(out, next.Name), slices.DeleteFunc(left, func(h *cluster.Host) bool { return h == next })
+		out = append(out, next.Name)
+		left = slices.DeleteFunc(left, func(h *cluster.Host) bool { return h == next })
 		taken[next.Labels[zoneLabel]] = true
 	}
 	return out

@@ -16,7 +16,7 @@ import (
 // the replicated state, so the next leader continues.
 type Duty struct {
 	*Service
-	couriers         couriers
+	notifiers        notifiers
 	watch            watch
 	ticked, measured time.Time
 
@@ -27,7 +27,7 @@ type Duty struct {
 
 // NewDuty returns the duty for a new term.
 func NewDuty(s *Service) *Duty {
-	return &Duty{Service: s, disks: map[string]DiskUsage{}, couriers: couriers{
+	return &Duty{Service: s, disks: map[string]DiskUsage{}, notifiers: notifiers{
 		unit: s.Unit, log: s.Log, origin: s.origin,
 		load: func(t *cluster.NotificationTarget) cluster.DeliveryStatus { return t.Status },
 		save: func(ctx context.Context, t *cluster.NotificationTarget, status cluster.DeliveryStatus) error {
@@ -56,11 +56,11 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 	d.mu.Lock()
 	disks := maps.Clone(d.disks)
 	d.mu.Unlock()
-	found := d.watch.ripen(findProblems(observation{
+	found := d.watch.markDue(findProblems(observation{
 		state: s, alive: d.Peers.Alive, disks: disks,
 		fault: func(host string) string { return d.Peers.Fault(host).Reason },
 	}), d.Unit, now)
-	d.couriers.start(ctx, targets, func(co *courier, t *cluster.NotificationTarget) { co.step(ctx, t, found, now) })
+	d.notifiers.start(ctx, targets, func(nt *notifier, t *cluster.NotificationTarget) { nt.step(ctx, t, found, now) })
 	return nil
 }
 
@@ -74,7 +74,8 @@ func (d *Duty) measure(ctx context.Context, hosts []*cluster.Host) {
 			answered := d.Peers.Alive(h.Name) && d.Peers.Call(ctx, h.Name, api.RoutePeerDiskUsage, nil, &usage) == nil
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			if d.disks[h.Name] = usage; !answered {
+			d.disks[h.Name] = usage
+			if !answered {
 				delete(d.disks, h.Name)
 			}
 		})
@@ -83,6 +84,6 @@ func (d *Duty) measure(ctx context.Context, hosts []*cluster.Host) {
 
 // Wait blocks until the work that Tick started has ended.
 func (d *Duty) Wait() {
-	d.couriers.running.Wait()
+	d.notifiers.running.Wait()
 	d.measuring.Wait()
 }

@@ -34,10 +34,13 @@ func checkMail(s cluster.MailSettings) (*cluster.MailSettings, error) {
 	}[s.TLS]
 	port = cmp.Or(port, usual)
 	number, err := strconv.ParseUint(port, 10, 16)
+	validPort := err == nil && number != 0
+	isName := host != "" && !strings.ContainsAny(host, ":/@ \t\r\n")
+	validHost := isName || net.ParseIP(host) != nil
 	switch {
 	case !known:
 		return nil, invalid("invalid encryption %q; use starttls, tls or none", s.TLS)
-	case err != nil || number == 0 || host == "" || net.ParseIP(host) == nil && strings.ContainsAny(host, ":/@ \t\r\n"):
+	case !validPort || !validHost:
 		return nil, invalid("invalid SMTP server; use HOST or HOST:PORT") // a URL could contain a password
 	case len(s.To) == 0 || len(s.To) > maxRecipients:
 		return nil, invalid("a mail target needs from 1 to %d recipients", maxRecipients)
@@ -117,7 +120,8 @@ func dialSMTP(ctx context.Context, s *cluster.MailSettings, conf *tls.Config) (*
 		if err != nil {
 			return nil, err
 		}
-		if context.AfterFunc(ctx, func() { conn.Close() }); s.TLS == cluster.MailImplicitTLS {
+		context.AfterFunc(ctx, func() { conn.Close() })
+		if s.TLS == cluster.MailImplicitTLS {
 			return tls.Client(conn, conf), nil
 		}
 		return conn, nil

@@ -32,7 +32,7 @@ const fullPercent, freePercent = 90, 85
 type finding struct {
 	cluster.Problem
 	delay int
-	ripe  bool // the delay has passed; set by watch
+	due   bool // the delay has passed; set by watch
 }
 
 // observation is what the leader knows about the cluster.
@@ -59,7 +59,8 @@ func findProblems(o observation) []finding {
 	standbyDelay := brief
 	backupDelay := 0
 	for _, h := range o.state.Hosts() {
-		if fs.ofHost(o, h); h.State.Awake() && !o.alive(h.Name) {
+		fs.ofHost(o, h)
+		if h.State.Awake() && !o.alive(h.Name) {
 			standbyDelay = extended
 		}
 	}
@@ -106,11 +107,12 @@ func affectedBy(s *state.State, host string) string {
 	var stranded, unprotected []string
 	for _, c := range s.Containers() {
 		former, _ := c.FormerOwner()
+		hadCopy := c.HA.Replaced == host || former == host
 		switch {
 		case c.InTrash():
 		case c.Host == host:
 			stranded = append(stranded, c.Key())
-		case c.HA.Standby == host, c.AwaitsStandby() && (c.HA.Replaced == host || former == host):
+		case c.HA.Standby == host, c.AwaitsStandby() && hadCopy:
 			unprotected = append(unprotected, c.Key())
 		}
 	}
@@ -202,7 +204,8 @@ func (fs *findings) ofFailover(c *cluster.Container) {
 		fs.add(cluster.TopicFailover, keyOf(c, fmt.Sprint("failover/", c.HA.TakenOver)), 0,
 			subject(c)+" has failed over from "+e.From+" to "+e.To, detail)
 		added := &(*fs)[len(*fs)-1]
-		added.Once, added.Since = true, e.At.UTC()
+		added.Once = true
+		added.Since = e.At.UTC()
 		return
 	}
 }
@@ -245,14 +248,14 @@ func (fs *findings) ofContainer(o observation, c *cluster.Container, backupDelay
 // watch remembers since when each problem has lasted. The zero value is ready to use.
 type watch struct{ since map[string]time.Time }
 
-// ripen sets the time of each finding, and marks those that have lasted for their delay.
-func (w *watch) ripen(found []finding, unit time.Duration, now time.Time) []finding {
+// markDue sets the time of each finding, and marks those that have lasted for their delay.
+func (w *watch) markDue(found []finding, unit time.Duration, now time.Time) []finding {
 	since := map[string]time.Time{}
 	for i := range found {
 		if f := &found[i]; f.delay != uncertain {
 			since[f.Key] = cmp.Or(w.since[f.Key], now)
 			f.Since = cmp.Or(f.Since, since[f.Key].UTC().Truncate(time.Second))
-			f.ripe = now.Sub(since[f.Key]) >= time.Duration(f.delay)*unit
+			f.due = now.Sub(since[f.Key]) >= time.Duration(f.delay)*unit
 		}
 	}
 	w.since = since

@@ -23,11 +23,11 @@ import (
 // have told a target. A partition therefore sends one notification, even if some of its hosts cannot reach the target.
 type QuorumWatcher struct {
 	*Service
-	file     string
-	couriers couriers
-	watch    watch
-	asked    time.Time
-	covered  []string // the targets that another host has told about the present loss, by identity
+	file      string
+	notifiers notifiers
+	watch     watch
+	asked     time.Time
+	covered   []string // the targets that another host has told about the present loss, by identity
 
 	mu   sync.Mutex
 	told map[string]cluster.DeliveryStatus // by identity; only those with a problem
@@ -40,7 +40,7 @@ func NewQuorumWatcher(s *Service, file string) *QuorumWatcher {
 	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &w.told) != nil || w.told == nil {
 		w.told = map[string]cluster.DeliveryStatus{}
 	}
-	w.couriers = couriers{unit: s.Unit, log: s.Log, origin: s.origin, load: w.load, save: w.save}
+	w.notifiers = notifiers{unit: s.Unit, log: s.Log, origin: s.origin, load: w.load, save: w.save}
 	return w
 }
 
@@ -68,7 +68,8 @@ func (w *QuorumWatcher) load(t *cluster.NotificationTarget) cluster.DeliveryStat
 func (w *QuorumWatcher) save(_ context.Context, t *cluster.NotificationTarget, status cluster.DeliveryStatus) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.told[identity(t)] = status; len(status.Problems) == 0 {
+	w.told[identity(t)] = status
+	if len(status.Problems) == 0 {
 		delete(w.told, identity(t))
 	}
 	text, err := json.Marshal(w.told)
@@ -80,7 +81,7 @@ func (w *QuorumWatcher) save(_ context.Context, t *cluster.NotificationTarget, s
 
 // Run watches until ctx is done.
 func (w *QuorumWatcher) Run(ctx context.Context) error {
-	defer w.couriers.running.Wait()
+	defer w.notifiers.running.Wait()
 	wait.Every(ctx.Done(), w.Unit/ticksPerUnit, func() { w.tick(ctx, time.Now()) })
 	return nil
 }
@@ -95,8 +96,9 @@ func (w *QuorumWatcher) tick(ctx context.Context, now time.Time) {
 	} else {
 		w.covered = nil
 	}
-	found := w.watch.ripen(fs, w.Unit, now)
-	if len(found) > 0 && found[0].ripe && now.Sub(w.asked) >= w.Unit/2 && slices.ContainsFunc(targets, w.owes) {
+	found := w.watch.markDue(fs, w.Unit, now)
+	lossIsDue := len(found) > 0 && found[0].due
+	if lossIsDue && now.Sub(w.asked) >= w.Unit/2 && slices.ContainsFunc(targets, w.owes) {
 		w.asked = now
 		others := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return h.Name == w.Host })
 		ask, cancel := context.WithTimeout(ctx, max(w.Unit/2, 2*peer.DialTimeout))
@@ -106,25 +108,26 @@ func (w *QuorumWatcher) tick(ctx context.Context, now time.Time) {
 		w.covered = slices.Compact(told)
 	}
 	covered := w.covered
-	w.couriers.start(ctx, targets, func(co *courier, t *cluster.NotificationTarget) {
+	anotherLeads := leader != "" && leader != w.Host
+	w.notifiers.start(ctx, targets, func(nt *notifier, t *cluster.NotificationTarget) {
 		// If no host could report the loss while it lasted, only the next leader does so afterwards.
-		if slices.Contains(covered, identity(t)) || leader != "" && leader != w.Host {
-			co.status.Problems = slices.DeleteFunc(slices.Clone(co.status.Problems),
+		if slices.Contains(covered, identity(t)) || anotherLeads {
+			nt.status.Problems = slices.DeleteFunc(slices.Clone(nt.status.Problems),
 				func(p cluster.Problem) bool { return p.Unsent })
-			if len(co.status.Problems) == 0 {
-				co.waiting = nil
+			if len(nt.status.Problems) == 0 {
+				nt.waiting = nil
 				return
 			}
 		}
-		co.step(ctx, t, found, now)
+		nt.step(ctx, t, found, now)
 	})
 }
 
 // owes reports whether a target wants to hear of the loss, and no host is known to have told it.
 func (w *QuorumWatcher) owes(t *cluster.NotificationTarget) bool {
 	problems := w.load(t).Problems
-	return slices.Contains(t.Topics, cluster.TopicQuorum) && !slices.Contains(w.covered, identity(t)) &&
-		(len(problems) == 0 || problems[0].Unsent)
+	unsent := len(problems) == 0 || problems[0].Unsent
+	return slices.Contains(t.Topics, cluster.TopicQuorum) && !slices.Contains(w.covered, identity(t)) && unsent
 }
 
 // ofQuorum adds the finding of a host that knows no leader.
@@ -139,7 +142,8 @@ func (fs *findings) ofQuorum(host string, hosts []*cluster.Host, members []gossi
 			led = led || !h.State.Awake()
 		case i >= 0:
 			led = led || members[i].Meta.Health.Leads // that leader reports this host as unhealthy
-			if reached = append(reached, h.Name); h.Name < host {
+			reached = append(reached, h.Name)
+			if h.Name < host {
 				delay += 2
 			}
 		case h.State.Awake():

@@ -43,7 +43,8 @@ func newTarget(r api.NotificationTargetRequest, now time.Time) (t cluster.Notifi
 	case r.Mail != nil:
 		t.Mail, err = checkMail(*r.Mail)
 	default:
-		t.Webhook, err = r.Webhook, checkWebhook(r.Webhook)
+		t.Webhook = r.Webhook
+		err = checkWebhook(r.Webhook)
 	}
 	return t, err
 }

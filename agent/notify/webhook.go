@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"text/template"
@@ -28,12 +29,14 @@ var (
 )
 
 func checkWebhook(s *cluster.WebhookSettings) error {
-	if u, err := url.Parse(s.URL); err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+	u, err := url.Parse(s.URL)
+	if err != nil || u.Hostname() == "" || !slices.Contains([]string{"http", "https"}, u.Scheme) {
 		return invalid("invalid URL of the webhook; it must begin with https:// or http://")
 	}
 	size := len(s.URL) + len(s.Body)
 	for name, value := range s.Headers {
-		if size += len(name) + len(value); !headerName.MatchString(name) || !headerValue.MatchString(value) {
+		size += len(name) + len(value)
+		if !headerName.MatchString(name) || !headerValue.MatchString(value) {
 			return invalid("invalid header of the webhook; each must be one line of the form NAME: VALUE")
 		}
 	}

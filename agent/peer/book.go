@@ -51,7 +51,11 @@ func (b *AddressBook) Locate(name string, record *cluster.Host) Contact {
 	b.mu.Lock()
 	c, ok := b.contacts[name]
 	b.mu.Unlock()
-	if record != nil && name != b.self.Name && (!ok || c.Key != record.Key) {
+
+	if record == nil || name == b.self.Name {
+		return c
+	}
+	if !ok || c.Key != record.Key {
 		return Contact{name, record.Key, record.Address, record.Gossip}
 	}
 	return c

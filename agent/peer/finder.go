@@ -69,7 +69,8 @@ const (
 
 // Run searches until ctx is done.
 func (f *Finder) Run(ctx context.Context) error {
-	for backoff, failed := 1, false; ; backoff = min(backoff+1, maxSearchBackoff) {
+	failed := false
+	for backoff := 1; ; backoff = min(backoff+1, maxSearchBackoff) {
 		addresses := f.candidates()
 		var round errgroup.Group
 		round.SetLimit(maxGreetings)
@@ -85,7 +86,8 @@ func (f *Finder) Run(ctx context.Context) error {
 			f.peers.log.Warn("failed to save the address book", "error", err)
 		}
 		pause := time.Duration(backoff) * f.interval
-		if failed = err != nil; len(addresses) == 0 {
+		failed = err != nil
+		if len(addresses) == 0 {
 			backoff = 1
 			pause = wait.Aligned(2 * f.interval)
 		}
@@ -133,7 +135,9 @@ func (f *Finder) candidates() []string {
 			present = append(present, known)
 			continue
 		}
-		try[known], try[recorded], try[f.peers.Gossip.MetaOf(name).API] = true, true, true
+		try[known] = true
+		try[recorded] = true
+		try[f.peers.Gossip.MetaOf(name).API] = true
 	}
 	if len(present) > 0 && len(present) < len(names) {
 		try[present[rand.IntN(len(present))]] = true

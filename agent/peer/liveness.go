@@ -82,7 +82,8 @@ func (p *Client) Healthy(host string) bool { return p.Alive(host) && p.Fault(hos
 // Follows reports whether a host is alive and follows the log, so that it acts on changes and its reports are current.
 func (p *Client) Follows(host string) bool {
 	f := p.Fault(host)
-	return p.Alive(host) && (f == Fault{} || f.Follows)
+	follows := f == Fault{} || f.Follows
+	return p.Alive(host) && follows
 }
 
 // Condition returns "down", "unhealthy: REASON" or "healthy", to complete the message "HOST is ...".

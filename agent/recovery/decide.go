@@ -88,7 +88,11 @@ func newestLog(survivors []report) report {
 	}
 	best := survivors[0]
 	for _, r := range survivors[1:] {
-		if complete(r) && !complete(best) || complete(r) == complete(best) && best.Log.Last.Before(r.Log.Last) {
+		better := best.Log.Last.Before(r.Log.Last)
+		if complete(r) != complete(best) {
+			better = complete(r)
+		}
+		if better {
 			best = r
 		}
 	}
@@ -176,7 +180,8 @@ func affected(state *state.State, p api.RecoverPlan, survivors []report) []api.A
 				Outcome: "newer than the log: it is killed, and its data becomes an orphan",
 			}
 			if c := state.Container(st.Container); c != nil && st.Same(state.ContainerStamp(c)) {
-				if a.Name = c.Name; c.Host == r.Name {
+				a.Name = c.Name
+				if c.Host == r.Name {
 					continue
 				}
 				a.Outcome += "; until you adopt that, it may show as failed on " + c.Host

@@ -64,7 +64,10 @@ type Disk struct {
 
 // Create records the epoch of a host that is about to create or join a cluster.
 func Create(p Paths, e cluster.Epoch) error {
-	if err := errors.Join(os.MkdirAll(p.Identity, 0o700), os.RemoveAll(p.Mark())); err != nil {
+	if err := os.MkdirAll(p.Identity, 0o700); err != nil {
+		return fmt.Errorf("failed to record the cluster epoch: %w", err)
+	}
+	if err := os.RemoveAll(p.Mark()); err != nil {
 		return fmt.Errorf("failed to record the cluster epoch: %w", err)
 	}
 	return p.save(record{Epoch: e})

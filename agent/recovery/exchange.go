@@ -59,7 +59,8 @@ func ask(ctx context.Context, peers *peer.Client, address string, q question) (a
 		return a, err
 	}
 	a.From.Name, a.From.Key, _ = peer.Identity(conn)
-	if a.From.Address = address; a.Error != "" {
+	a.From.Address = address
+	if a.Error != "" {
 		return a, errors.New(a.Error)
 	}
 	return a, nil

@@ -37,7 +37,9 @@ func (h Host) fenceContainers(ctx context.Context) {
 	}
 	expired := map[int]time.Duration{}
 	for _, id := range ids {
-		if st, err := h.Inspector.Status(id); err != nil || st.Running && !st.Paused {
+		st, err := h.Inspector.Status(id)
+		runs := st.Running && !st.Paused
+		if err != nil || runs {
 			expired[id] = 0
 		}
 	}

@@ -74,10 +74,12 @@ func (w *Watcher) survivors(ctx context.Context) ([]report, error) {
 		self.Stamps, _ = w.Stamps() // they are only for display
 		all := append([]report{self}, slices.DeleteFunc(others, func(r report) bool { return !w.sameEpoch(r) })...)
 		led := slices.IndexFunc(all, func(r report) bool { return r.Log.Leader != "" })
-		switch elects := canElect(all); {
+		elects := canElect(all)
+		conclusive := elects || time.Now().After(end)
+		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err() // the hosts that did not answer are not lost
-		case led >= 0 && (elects || time.Now().After(end)):
+		case led >= 0 && conclusive:
 			return nil, api.Errorf(api.CodeRefused, "remove a lost host with 'vzcluster host leave HOST --force'",
 				"the cluster needs no recovery: %s sees the leader %s", all[led].Name, all[led].Log.Leader)
 		case elects:
@@ -118,7 +120,8 @@ func (w *Watcher) found(e cluster.Epoch, state *state.State, self report) error 
 	}
 	next := w.entering(e, self)
 	// After a crash, Open would discard the new directory.
-	next.Discard, next.Rewind = false, next.Discard || next.Rewind
+	next.Rewind = next.Discard || next.Rewind
+	next.Discard = false
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.next != nil {

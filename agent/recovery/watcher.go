@@ -86,7 +86,10 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 	tick := time.NewTimer(w.interval())
 	defer tick.Stop()
-	for warned, current := false, time.Now(); ctx.Err() == nil; {
+
+	warned := false
+	current := time.Now()
+	for ctx.Err() == nil {
 		if w.restartIfDue(ctx) {
 			return nil
 		}
@@ -167,7 +170,11 @@ func (w *Watcher) addresses(all bool) (list []string) {
 		}
 	}
 	for _, h := range w.Store.State().Hosts() {
-		if h.Name != w.Self.Name && (all || !w.Peers.Alive(h.Name) && h.State != cluster.HostParked) {
+		if h.Name == w.Self.Name {
+			continue
+		}
+		missing := !w.Peers.Alive(h.Name) && h.State != cluster.HostParked
+		if all || missing {
 			list = append(list, h.Address)
 		}
 	}
@@ -335,7 +342,8 @@ func (w *Watcher) answer(q question) answer {
 	w.mu.Lock()
 	w.heard[q.From.Address] = true
 	// Only the host with the longer log can detect a fork, so this host must ask too.
-	if !q.Back && own.Index != 0 && theirs.Index >= own.Index && theirs != own {
+	mayBeAhead := theirs.Index >= own.Index && theirs != own
+	if !q.Back && own.Index != 0 && mayBeAhead {
 		w.ahead = append(w.ahead, q.From.Address)
 		w.notify()
 	}
@@ -374,7 +382,9 @@ func (w *Watcher) Problem() string {
 	w.mu.Lock()
 	notice := w.notice
 	w.mu.Unlock()
-	if log.Leader != "" || notice == "" && !log.Behind() {
+
+	canLead := notice == "" && !log.Behind()
+	if log.Leader != "" || canLead {
 		return ""
 	}
 	return cmp.Or(notice,
@@ -390,7 +400,8 @@ func (w *Watcher) clearNotice(leader string) {
 	due := w.notice != "" && w.next == nil && leader != ""
 	w.mu.Unlock()
 	repaired := w.Disk.record
-	if repaired.Notice = ""; due && w.Store.Guard().Trusted() && w.Disk.save(repaired) == nil {
+	repaired.Notice = ""
+	if due && w.Store.Guard().Trusted() && w.Disk.save(repaired) == nil {
 		w.Log.Info("copied the raft log from the leader")
 		w.mu.Lock()
 		w.notice = ""

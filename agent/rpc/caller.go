@@ -24,6 +24,15 @@ func (c Caller) Sees(stored string) bool {
 	return c.Project == "" || c.Project == cluster.ProjectName(stored)
 }
 
+// Unrestricted reports whether the caller is an administrator of the whole cluster, or no user at all. It does not
+// prove that the caller is authenticated; the access of the route decides that.
+func (c Caller) Unrestricted() bool {
+	if c.Confined {
+		return false
+	}
+	return c.Role == cluster.RoleAdmin || c.User == ""
+}
+
 // ErrRevoked is the cause of a request's context once the caller's API token is no longer valid.
 var ErrRevoked = errors.New("the API token is no longer valid")
 

@@ -233,7 +233,8 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 
 // handleImport creates a container that waits for its files.
 func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (any, error) {
-	if !cluster.IsImported(req.Template) || req.Start || req.HighlyAvailable() || req.WaitForCapacity {
+	unsupported := req.Start || req.HighlyAvailable() || req.WaitForCapacity
+	if !cluster.IsImported(req.Template) || unsupported {
 		return nil, api.Errorf(api.CodeUsage, "",
 			"an import needs the template %s, %s or %s, and cannot start, have a standby or wait for capacity",
 			cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther)
@@ -363,8 +364,13 @@ func (ca *containerAPI) findTrashed(r *http.Request, nameOrID string) (*cluster.
 	var found *cluster.Container
 	project, name := cluster.SplitName(nameOrID, rpc.CallerOf(r.Context()).Project)
 	for _, c := range seenContainers(r, ca.Store.State()) {
-		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Project == project && c.Name == name) &&
-			(found == nil || c.Trashed.After(found.Trashed)) {
+		if !c.InTrash() {
+			continue
+		}
+		named := c.Project == project && c.Name == name
+		matches := named || fmt.Sprint(c.ID) == nameOrID
+		newest := found == nil || c.Trashed.After(found.Trashed)
+		if matches && newest {
 			found = c
 		}
 	}

@@ -126,7 +126,9 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 	handled = true
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			p.Out.URL.Scheme = "https"
+			p.Out.URL.Host = host
+			p.Out.Host = host
 			p.Out.Header.Set(rpc.HeaderHops, strconv.Itoa(hops+1))
 			auth.Forward(p.Out)
 			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
@@ -234,7 +236,9 @@ func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w htt
 	host := c.Host
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			p.Out.URL.Scheme = "https"
+			p.Out.URL.Host = host
+			p.Out.Host = host
 			auth.Forward(p.Out)
 			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
 			p.Out.URL.Path = route.With(c.ID).Path()

@@ -72,7 +72,8 @@ func readKey(r *http.Request) (cluster.IdempotencyKey, error) {
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	var value any
 	d := json.NewDecoder(bytes.NewReader(body))
-	if d.UseNumber(); d.Decode(&value) == nil {
+	d.UseNumber()
+	if d.Decode(&value) == nil {
 		body, _ = json.Marshal(value) // it was JSON
 	}
 	hash := func(parts ...string) string {
@@ -106,7 +107,8 @@ func (rt *retries) replay(r *http.Request, receipt *cluster.Receipt) (any, error
 	created := []api.Created{}
 	for _, id := range receipt.Containers {
 		c := s.Container(id)
-		if c == nil || !c.Created.Equal(receipt.Created) || c.InTrash() || c.Desired == cluster.WantDestroyed {
+		destroyed := c == nil || c.InTrash() || c.Desired == cluster.WantDestroyed
+		if destroyed || !c.Created.Equal(receipt.Created) {
 			return nil, api.Errorf(api.CodeConflict, "use a new key to create it again",
 				"the request with this idempotency key succeeded, but container %d has been destroyed since", id)
 		}

@@ -60,7 +60,8 @@ func (oa *operationAPI) handleOperations(r *http.Request) (any, error) {
 			return caller.Project != "" && op.Backup.Project != caller.Project
 		}
 		c := s.Container(op.Container)
-		return caller.Project != "" && !op.IsPlan() && (c == nil || !caller.Sees(c.Project))
+		seen := c != nil && caller.Sees(c.Project)
+		return caller.Project != "" && !op.IsPlan() && !seen
 	})
 	return api.ConvertAll(ops, api.NewOperation), nil
 }

@@ -23,7 +23,8 @@ import (
 
 // changeRules returns the rules of p with the changes of a request.
 func changeRules(s *state.State, p *cluster.Project, req api.QuotaRequest) (rules cluster.ProjectRules, err error) {
-	if rules = p.ProjectRules; req.Firewall != nil {
+	rules = p.ProjectRules
+	if req.Firewall != nil {
 		if rules.Firewall, err = setting.ParseFirewall(req.Firewall); err != nil {
 			return rules, cluster.Refuse(cluster.ErrInvalid, "firewall: %v", err)
 		} else if rules.Firewall.Empty() {
@@ -90,8 +91,11 @@ func (pa *projectAPI) suspend(r *http.Request, req api.SuspendRequest) (any, err
 		if c != nil && c.Held == "" {
 			return true, errors.New("the project was resumed meanwhile")
 		}
+		if c == nil || c.Waiting() {
+			return true, nil
+		}
 		idle := []cluster.ContainerState{cluster.Stopped, cluster.Suspended, cluster.Failed}
-		return c == nil || c.Waiting() || c.Desired != cluster.WantRunning && slices.Contains(idle, c.State), nil
+		return c.Desired != cluster.WantRunning && slices.Contains(idle, c.State), nil
 	})
 	if len(late) > 0 {
 		return nil, api.Errorf(api.CodeTimeout, "they stop without another command; see 'vzcluster ls'",

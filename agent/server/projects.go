@@ -61,7 +61,8 @@ func (pa *projectAPI) list(r *http.Request) (any, error) {
 func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 	name := r.PathValue("name")
 	caller := rpc.CallerOf(r.Context())
-	if p := pa.Store.State().Project(name); p != nil && (!caller.Confined || caller.Sees(name)) {
+	visible := !caller.Confined || caller.Sees(name)
+	if p := pa.Store.State().Project(name); p != nil && visible {
 		return p, nil
 	}
 	return nil, cluster.ErrNoProject(name)

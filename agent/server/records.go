@@ -50,7 +50,10 @@ func (rs records) accounts() iter.Seq2[*billing.Account, bool] {
 	return func(yield func(*billing.Account, bool) bool) {
 		for a := range rs.state.UsageAccounts(rs.caller.Project, rs.now) {
 			deleted := !a.BelongsTo(rs.state.Project(a.Project))
-			if (!deleted || !rs.caller.Confined) && !yield(a, deleted) {
+			if deleted && rs.caller.Confined {
+				continue
+			}
+			if !yield(a, deleted) {
 				return
 			}
 		}

@@ -98,8 +98,9 @@ func (ra *resourceAPI) keepLast(copies []api.TemplateCopy) {
 		if c.Kept != "" || t == nil {
 			continue
 		}
-		if deleted[c.Digest]++; deleted[c.Digest] >=
-			len(slices.DeleteFunc(slices.Clone(t.Hosts), func(h string) bool { return !ra.Peers.Alive(h) })) {
+		deleted[c.Digest]++
+		liveHosts := slices.DeleteFunc(slices.Clone(t.Hosts), func(h string) bool { return !ra.Peers.Alive(h) })
+		if deleted[c.Digest] >= len(liveHosts) {
 			copies[i].Kept = "the last copy of " + t.Name
 		}
 	}

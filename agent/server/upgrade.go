@@ -22,7 +22,9 @@ func (s *Server) explainUnknown(r *http.Request, err error) error {
 		return err
 	}
 	hint := confine.AskForUpgrade
-	if caller := rpc.CallerOf(r.Context()); !caller.Confined && (caller.Role != "" || rpc.Peer(r) != "") {
+	caller := rpc.CallerOf(r.Context())
+	authenticated := caller.Role != "" || rpc.Peer(r) != ""
+	if authenticated && !caller.Confined {
 		hint = "upgrade " + cluster.HostNames(st.HostsBelow(newest)) + " first"
 	}
 	return api.Errorf(api.CodeUpgradeRequired, "if the request uses a new feature, "+hint, "%s", rpc.ToAPI(err).Message)

@@ -25,7 +25,8 @@ func (vw *views) status(r *http.Request) api.Status {
 		Hosts:   vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
 	s.Epoch = vw.Epoch.Number
-	s.Level, s.Upgrade = vw.Store.State().Level(), vw.Store.State().DescribeUpgrade()
+	s.Level = vw.Store.State().Level()
+	s.Upgrade = vw.Store.State().DescribeUpgrade()
 	for _, a := range vw.Store.State().Allowances() {
 		if a.NearlyUsedUp() {
 			s.NearLimits = append(s.NearLimits, a.String()+". "+a.Beyond)
@@ -63,14 +64,18 @@ func (vw *views) hosts() []api.Host {
 func (vw *views) host(s *state.State, h *cluster.Host) api.Host {
 	leader, _ := vw.Store.Leader()
 	v := api.NewHost(h)
-	v.Leader, v.Alive, v.Reserved, v.Containers =
-		h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
-	v.Healthy, v.Unhealthy = vw.Peers.Healthy(h.Name), vw.Peers.Fault(h.Name).Reason
+	v.Leader = h.Name == leader
+	v.Alive = vw.Peers.Alive(h.Name)
+	v.Reserved = s.Reserved(h.Name)
+	v.Containers = s.CountOn(h.Name)
+	v.Healthy = vw.Peers.Healthy(h.Name)
+	v.Unhealthy = vw.Peers.Fault(h.Name).Reason
 	offer := s.Policy().Offer(h)
 	v.OfferedCPU = offer.MilliCPU
 	v.OfferedRAM = offer.RAM
 	v.OfferedDisk = offer.Disk
-	v.UsedCPU, v.Pressure = vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
+	v.UsedCPU = vw.Placement.Usage.CPUByHost(s)[h.Name]
+	v.Pressure = vw.Placement.Usage.Pressure(h.Name)
 	return v
 }
 
@@ -90,7 +95,8 @@ func (vw *views) containers(r *http.Request) []api.Container {
 // container returns the wire form of c. Its state is unknown while its host is down or cannot follow the log.
 func (vw *views) container(s *state.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
-	v.LastMove, v.TemplateOutdated = s.LastMove(c.ID), s.NewerTemplate(c) != nil
+	v.LastMove = s.LastMove(c.ID)
+	v.TemplateOutdated = s.NewerTemplate(c) != nil
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)
 	}

@@ -37,7 +37,8 @@ func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest
 		return nil, err
 	}
 	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
-		v.Source, v.Created = v.Name+"."+store.NewID(), time.Now().UTC()
+		v.Source = v.Name + "." + store.NewID()
+		v.Created = time.Now().UTC()
 	}
 	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, state.AddVolume{Volume: v})
 	return toWire(api.NewVolume)(created, err)

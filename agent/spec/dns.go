@@ -40,7 +40,8 @@ func ResolverFingerprint(c *cluster.Container) string {
 func resolverNICs(c *cluster.Container) []cluster.NIC {
 	isDefault := func(n cluster.NIC) bool { return n.Network == "" || n.Network == cluster.DefaultNetwork }
 	nics := c.AllNICs()
-	if len(c.NameServers) > 0 || isDefault(nics[0]) && len(c.Addresses) > 0 {
+	onDefaultNetwork := isDefault(nics[0]) && len(c.Addresses) > 0
+	if len(c.NameServers) > 0 || onDefaultNetwork {
 		return nil
 	}
 	return slices.DeleteFunc(nics, isDefault)

@@ -64,7 +64,8 @@ func gateways(s *state.State, host string, exits []runtime.Egress) (self runtime
 		if ipv6 && !slices.ContainsFunc(own, netip.Addr.Is6) {
 			own = append(own, substituteAddress(h.Name))
 		}
-		if g.Addresses = own; h.Name == host {
+		g.Addresses = own
+		if h.Name == host {
 			self = g
 		} else if g.Endpoint.IsValid() {
 			others = append(others, g)

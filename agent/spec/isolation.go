@@ -38,7 +38,10 @@ func SameNetwork(earlier, s *state.State, cfg config.Config) bool {
 		was = append(was, old)
 		is = append(is, now)
 	}
-	return len(is) == 0 || reflect.DeepEqual(isolation(earlier, cfg, was), isolation(s, cfg, is)) &&
+	if len(is) == 0 {
+		return true
+	}
+	return reflect.DeepEqual(isolation(earlier, cfg, was), isolation(s, cfg, is)) &&
 		reflect.DeepEqual(routes(earlier, cfg, was), routes(s, cfg, is))
 }
 
@@ -69,7 +72,8 @@ func isolation(s *state.State, cfg config.Config, containers []*cluster.Containe
 			if !isClosed(s.Network(n.Network)) { // a closed overlay may reuse the addresses of other machines
 				m.Addresses = addrs(n.Addresses)
 			}
-			if all = append(all, m.Addresses...); separate {
+			all = append(all, m.Addresses...)
+			if separate {
 				project := cluster.ProjectName(c.Project)
 				members[project] = append(members[project], m)
 			}
@@ -78,7 +82,8 @@ func isolation(s *state.State, cfg config.Config, containers []*cluster.Containe
 		i.Filters = append(i.Filters, portFilters(s, c, all, reserved)...)
 	}
 	if separate {
-		i.Pools, i.Groups = pools(s), groups(members, s.Policy().ProjectLinks)
+		i.Pools = pools(s)
+		i.Groups = groups(members, s.Policy().ProjectLinks)
 	}
 	return i
 }
@@ -215,11 +220,14 @@ func clientRules(f *runtime.Firewall, p cluster.PublishedPort) (rules []runtime.
 		return nil
 	}
 	for _, r := range append(slices.Clone(f.Rules), runtime.FirewallRule{Deny: f.DenyIn}) {
-		if r.Out || r.Proto != 0 && r.Proto != hostPort(p).Proto ||
-			r.Last != 0 && (p.Container < r.First || p.Container > r.Last) {
+		otherProtocol := r.Proto != 0 && r.Proto != hostPort(p).Proto
+		inRange := r.First <= p.Container && p.Container <= r.Last
+		otherPorts := r.Last != 0 && !inRange
+		if r.Out || otherProtocol || otherPorts {
 			continue
 		}
-		if rules = append(rules, runtime.FirewallRule{Peer: r.Peer, Deny: r.Deny}); !r.Peer.IsValid() {
+		rules = append(rules, runtime.FirewallRule{Peer: r.Peer, Deny: r.Deny})
+		if !r.Peer.IsValid() {
 			break
 		}
 	}

@@ -33,7 +33,8 @@ func NICs(s *state.State, c *cluster.Container) ([]runtime.NIC, error) {
 		nic.ServesDHCP = slices.Contains(c.Features, cluster.FeatureDHCPServer)
 		nic.Unfiltered = slices.Contains(c.FilterOff, n.Name)
 		for _, a := range c.Sources(n.Name) {
-			if nic.Sources = append(nic.Sources, a.Prefix); a.Claimable(network) {
+			nic.Sources = append(nic.Sources, a.Prefix)
+			if a.Claimable(network) {
 				nic.Claims = append(nic.Claims, a.Prefix)
 			}
 		}

@@ -38,13 +38,16 @@ func routes(s *state.State, cfg config.Config, containers []*cluster.Container) 
 			}
 		}
 	}
-	others, listed := map[string]netip.Addr{}, map[netip.Addr]bool{} // empty without overlays
+	// Both maps stay empty without overlays.
+	others := map[string]netip.Addr{}
+	listed := map[netip.Addr]bool{}
 	for _, h := range s.Workers() {
 		if len(r.Overlays) == 0 || h.Name == host {
 			continue
 		}
 		if at, ok := hostAddress(s, h.Name); ok {
-			if others[h.Name] = at; !listed[at] {
+			others[h.Name] = at
+			if !listed[at] {
 				r.Hosts = append(r.Hosts, at)
 				listed[at] = true
 			}
@@ -148,7 +151,8 @@ func firstOfEachVersion(all []netip.Addr) (first []netip.Addr) {
 func linkBehind(s *state.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
 	n := s.Network(c.Network)
 	h := s.Host(host)
-	if len(c.NICs) > 0 || c.DHCP || n == nil || h == nil {
+	mayHaveOtherRoutes := len(c.NICs) > 0 || c.DHCP
+	if mayHaveOtherRoutes || n == nil || h == nil {
 		return netip.Prefix{}
 	}
 	for _, pool := range n.Pools {

@@ -35,10 +35,12 @@ func (b Builder) Build(s *state.State, c *cluster.Container) (runtime.Spec, erro
 		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
 		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
 	}
-	spec.UserData, spec.MaxSavedMemory = c.UserData, s.MaxSavedMemory(c)
+	spec.UserData = c.UserData
+	spec.MaxSavedMemory = s.MaxSavedMemory(c)
 	spec.RootLogin = runtime.RootLogin(c.RootLogin)
 	app := c.Application.Over(t.Image)
-	if spec.Env = app.Environment(); len(app.Args()) > 0 {
+	spec.Env = app.Environment()
+	if len(app.Args()) > 0 {
 		spec.Systemd = false
 		spec.Application = &runtime.Application{
 			Args: app.Args(), User: app.User, Dir: app.WorkDir, StopSignal: app.Signal(),

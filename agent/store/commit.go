@@ -53,7 +53,8 @@ func (s *Store) CommitThroughAny(ctx context.Context, c state.Command) error {
 			}()
 		}
 	}
-	if _, err = s.Commit(ctx, c); errors.Is(context.Cause(ctx), committed) {
+	_, err = s.Commit(ctx, c)
+	if errors.Is(context.Cause(ctx), committed) {
 		return nil
 	}
 	return err
@@ -97,7 +98,8 @@ func (s *Store) commitOnLeader(ctx context.Context, c state.Command, remote any)
 		}
 		result = remote
 		err = s.peers.Call(ctx, leader, api.RoutePeerApply, entry, remote)
-		unknown = unknown || rpc.Retryable(err) && !errors.Is(err, peer.ErrDial)
+		mayHaveArrived := rpc.Retryable(err) && !errors.Is(err, peer.ErrDial)
+		unknown = unknown || mayHaveArrived
 		return err
 	})
 	switch {
@@ -118,8 +120,10 @@ func (s *Store) retryOnLeader(
 	err := rpc.ErrNoQuorum()
 	for {
 		leader, mine := s.Leader()
-		if mine || leader != "" && leader != s.host {
-			attempt, done := ctx, func() {}
+		anotherLeads := leader != "" && leader != s.host
+		if mine || anotherLeads {
+			attempt := ctx
+			done := func() {}
 			if !mine {
 				attempt, done = s.WhileLeads(ctx, leader)
 			}

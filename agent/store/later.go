@@ -28,7 +28,8 @@ func (s *Store) handleLastKnown(r *http.Request) (any, error) {
 	reply := lastKnownReply{}
 	reply.Term, reply.Index = s.node.Committed()
 	if h := state.Host(name); h != nil && h.Key == key {
-		reply.Member, reply.Containers = true, state.On(name)
+		reply.Member = true
+		reply.Containers = state.On(name)
 	}
 	return reply, nil
 }
@@ -51,7 +52,8 @@ func (s *Store) Later(ctx context.Context, known *state.State) ([][]*cluster.Con
 	}
 	for name, reply := range s.askLastKnown(ctx, known) {
 		switch {
-		case reply.Term < term || reply.Term == term && reply.Index <= index:
+		case reply.Term < term: // that host has not applied more than this one
+		case reply.Term == term && reply.Index <= index:
 		case !reply.Member:
 			return nil, fmt.Errorf("%s reports that this host was removed from the cluster", name)
 		default:

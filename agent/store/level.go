@@ -49,9 +49,13 @@ func (s *Store) unconfirmed(ctx context.Context, hosts []*cluster.Host, level cl
 	var calls sync.WaitGroup
 	for i, h := range hosts {
 		calls.Go(func() {
+			if h.Name == s.host || !h.State.Awake() {
+				hosts[i] = nil
+				return
+			}
 			var reply peer.PingReply
-			if h.Name == s.host || !h.State.Awake() ||
-				s.peers.Call(ctx, h.Name, api.RoutePeerPing, nil, &reply) == nil && reply.Level >= level {
+			err := s.peers.Call(ctx, h.Name, api.RoutePeerPing, nil, &reply)
+			if err == nil && reply.Level >= level {
 				hosts[i] = nil
 			}
 		})

@@ -41,8 +41,11 @@ func (l *raftLayer) Accept() (net.Conn, error) {
 // accepts also admits a newcomer while this host has no other leader, because its replica may lag behind. Otherwise a
 // host that was down while another one joined could never follow that host.
 func (l *raftLayer) accepts(name string, standing trust.Standing) bool {
+	if standing != trust.Newcomer {
+		return standing == trust.Member
+	}
 	leader, _ := l.store.Raft.Leader()
-	return standing == trust.Member || standing == trust.Newcomer && (leader == "" || leader == name)
+	return leader == "" || leader == name
 }
 
 // Dial connects to the host with the given name.

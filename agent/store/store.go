@@ -142,9 +142,11 @@ func (s *Store) AddressOf(host string) string {
 
 // MayBeMember is like IsMember, but also accepts a raft member whose record this replica has not applied yet.
 func (s *Store) MayBeMember(name, key string) bool {
-	return s.IsMember(name, key) ||
-		s.State().Host(name) == nil &&
-			slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
+	if s.IsMember(name, key) {
+		return true
+	}
+	return s.State().Host(name) == nil &&
+		slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
 }
 
 // IsMember reports whether a key is pinned for the named host. It also works while the replica replays or has lost its

@@ -40,7 +40,8 @@ type Auditor struct {
 // Observe serves a request with next, and records it. It implements auth.Observer.
 func (au *Auditor) Observe(route api.RouteInfo, w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	internal := route.Access == api.PeersOnly || route.Access == api.HostCertificate
-	if au.Forwarded(r.Context()) || internal && rpc.Peer(r) != "" {
+	betweenHosts := internal && rpc.Peer(r) != ""
+	if au.Forwarded(r.Context()) || betweenHosts {
 		next(w, r)
 		return
 	}
@@ -148,12 +149,17 @@ func (x *exchange) finish() { x.record(true) }
 func (x *exchange) record(end bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.ended || !end && (x.recorded != nil || x.request.failed()) {
+	if x.ended {
+		return
+	}
+	onlyAtEnd := x.recorded != nil || x.request.failed()
+	if onlyAtEnd && !end {
 		return
 	}
 	x.ended = end
 	e, wanted := x.request.event(x.auditor.State())
-	if !wanted || x.recorded != nil && e.Type == x.recorded.Type && e.Container == x.recorded.Container {
+	repeats := x.recorded != nil && e.Type == x.recorded.Type && e.Container == x.recorded.Container
+	if !wanted || repeats {
 		return
 	}
 	if x.recorded != nil {

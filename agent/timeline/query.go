@@ -49,7 +49,9 @@ func parseQuery(v url.Values, caller rpc.Caller, now time.Time) (q query, err er
 	}
 	if s := v.Get("before"); s != "" {
 		q.newest = true
-		if q.before, err = strconv.ParseUint(s, 10, 64); s != "end" && (err != nil || q.before == 0) {
+		q.before, err = strconv.ParseUint(s, 10, 64)
+		isID := err == nil && q.before != 0
+		if !isID && s != "end" {
 			return q, api.Errorf(api.CodeUsage, `use the id of an event, or "end"`, "invalid event ID %q", s)
 		}
 	}
@@ -120,10 +122,14 @@ func (q *query) lastPage(s *state.State) api.EventPage {
 func (q *query) matches(e api.Event) bool {
 	project, name := cluster.SplitName(q.Container, q.caller.Project)
 	named := e.Name == name && e.Project == cluster.ProjectName(project)
-	return (q.Container == "" || named || q.ctid != 0 && e.Container == q.ctid) &&
-		(q.User == "" || e.User == q.User) &&
-		(len(q.Types) == 0 || slices.ContainsFunc(q.Types, e.Type.Is)) &&
-		!e.Time.Before(q.Since)
+	numbered := q.ctid != 0 && e.Container == q.ctid
+	switch {
+	case q.Container != "" && !named && !numbered,
+		q.User != "" && e.User != q.User,
+		len(q.Types) > 0 && !slices.ContainsFunc(q.Types, e.Type.Is):
+		return false
+	}
+	return !e.Time.Before(q.Since)
 }
 
 // view returns an event as a caller may see it.
@@ -144,6 +150,7 @@ func view(e *cluster.TimelineEvent, caller rpc.Caller) (_ api.Event, visible boo
 		return out, true
 	}
 	// What others tried in vain is not the project's business.
-	attempt := !e.Confined && (e.Type == cluster.TypeRequestRefused || e.Type == cluster.TypeRequestFailed)
+	unsuccessful := e.Type == cluster.TypeRequestRefused || e.Type == cluster.TypeRequestFailed
+	attempt := !e.Confined && unsuccessful
 	return out, e.Project != "" && e.Project == caller.Project && !attempt
 }

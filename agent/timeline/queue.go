@@ -52,7 +52,8 @@ func newQueue() *queue {
 // add takes an event. A user's change or access is always recorded by itself. Other events cost their cause nothing, so
 // their repeats are counted, and their source may record only so many different ones.
 func (q *queue) add(e cluster.TimelineEvent, now time.Time) {
-	if e.User != "" && (e.Type == cluster.TypeRequestChange || e.Type == cluster.TypeRequestAccess) {
+	accepted := e.Type == cluster.TypeRequestChange || e.Type == cluster.TypeRequestAccess
+	if e.User != "" && accepted {
 		q.push(e)
 		return
 	}
@@ -159,7 +160,8 @@ func (q *queue) take(host string, now time.Time) []cluster.TimelineEvent {
 		q.waiting = nil
 	}
 	for _, e := range batch {
-		if q.counts[e.Budget()]--; q.counts[e.Budget()] == 0 {
+		q.counts[e.Budget()]--
+		if q.counts[e.Budget()] == 0 {
 			delete(q.counts, e.Budget())
 		}
 	}

@@ -87,10 +87,12 @@ func (rc *Recorder) Record(e cluster.TimelineEvent) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	before := len(rc.queue.waiting)
-	if rc.queue.add(e.Clean(), now); len(rc.queue.waiting) == before {
+	rc.queue.add(e.Clean(), now)
+	if len(rc.queue.waiting) == before {
 		return
 	}
-	if rc.dirty = true; rc.idle == nil {
+	rc.dirty = true
+	if rc.idle == nil {
 		rc.idle = make(chan struct{})
 	}
 	select {
@@ -184,7 +186,8 @@ func (rc *Recorder) commit(ctx context.Context, batch state.RecordEvents) time.D
 // save makes the file hold the events that wait, or removes it if there are none.
 func (rc *Recorder) save() {
 	rc.mu.Lock()
-	dirty, left := rc.dirty, spool{rc.batch, rc.queue.waiting} // the queue only appends
+	dirty := rc.dirty
+	left := spool{rc.batch, rc.queue.waiting} // the queue only appends
 	rc.dirty = false
 	rc.mu.Unlock()
 	if !dirty {

@@ -42,7 +42,8 @@ func newRequest(route api.RouteInfo, r *http.Request, s *state.State) request {
 	}
 	for part := range strings.SplitSeq(route.Route.Path(), "/") {
 		if name := strings.Trim(part, "{.}"); strings.HasPrefix(part, "{") {
-			if q.values[name] = r.PathValue(name); name != "action" {
+			q.values[name] = r.PathValue(name)
+			if name != "action" {
 				q.objects = append(q.objects, q.values[name])
 			}
 		}
@@ -96,7 +97,8 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	hidden := q.status == http.StatusNotFound && q.caller.Confined
 	denied := hidden ||
 		slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
-	if (q.kind == "" || q.preview()) && !denied {
+	routine := q.kind == "" || q.preview()
+	if routine && !denied {
 		return e, false
 	}
 	e = cluster.TimelineEvent{
@@ -108,13 +110,15 @@ func (q *request) event(s *state.State) (e cluster.TimelineEvent, wanted bool) {
 	notes := []string{q.parameters(fields)}
 	switch {
 	case q.failed():
-		if e.Type = cluster.TypeRequestRefused; q.status >= http.StatusInternalServerError {
+		e.Type = cluster.TypeRequestRefused
+		if q.status >= http.StatusInternalServerError {
 			e.Type = cluster.TypeRequestFailed
 		}
 		e.Outcome = cmp.Or(text(reply, "code"), string(api.CodeFailed))
 		e.Message += " (" + e.Outcome + ")"
 		// An error about invalid input quotes that input.
-		if denied || e.Outcome != string(api.CodeUsage) && !q.secret() {
+		mayQuoteSecret := e.Outcome == string(api.CodeUsage) || q.secret()
+		if denied || !mayQuoteSecret {
 			notes = append(notes, text(reply, "message"))
 		}
 		reply = nil
@@ -184,7 +188,8 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 		return
 	}
 	c := q.container
-	if (q.route.Route == api.RouteCreate || q.route.Route == api.RouteImport) && !q.failed() {
+	creates := q.route.Route == api.RouteCreate || q.route.Route == api.RouteImport
+	if creates && !q.failed() {
 		if id, ok := reply["id"].(json.Number); ok && text(reply, "name") != "" { // this replica may not have it yet
 			n, _ := id.Int64()
 			c = &cluster.Container{
@@ -204,8 +209,9 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *state.State, fields, re
 		return
 	}
 	collection, _, _ := strings.Cut(strings.TrimPrefix(q.route.Route.Path(), "/v1/"), "/")
-	if e.Confined || q.failed() || q.route.Route == api.RouteTemplateGC ||
-		!slices.Contains([]string{"containers", "batch", "trash", "volumes", "templates", "networks"}, collection) {
+	ofProject := q.route.Route != api.RouteTemplateGC &&
+		slices.Contains([]string{"containers", "batch", "trash", "volumes", "templates", "networks"}, collection)
+	if e.Confined || q.failed() || !ofProject {
 		return
 	}
 	qualifier, _, qualified := strings.Cut(q.values["name"]+q.values["ct"], "/")
@@ -237,12 +243,14 @@ func (q *request) parameters(fields map[string]any) string {
 		value := fmt.Sprint(all[name])
 		_, isText := all[name].(string)
 		_, isNumber := all[name].(json.Number)
+		isPlainText := isText && slices.Contains(plain, name)
+		printable := isNumber || isPlainText
+		secret := q.secret() || strings.EqualFold(name, "password")
 		switch {
 		case all[name] == nil, all[name] == false, value == "", value == "map[]", value == "[]":
 		case all[name] == true:
 			list = append(list, name)
-		case !q.secret() && !strings.EqualFold(name, "password") &&
-			(isNumber || isText && slices.Contains(plain, name)):
+		case printable && !secret:
 			list = append(list, name+"="+value)
 		default:
 			list = append(list, name+"=...")
@@ -254,7 +262,8 @@ func (q *request) parameters(fields map[string]any) string {
 // decodeFields returns the fields of a JSON object, or nil.
 func decodeFields(raw []byte) (fields map[string]any) {
 	d := json.NewDecoder(bytes.NewReader(raw))
-	if d.UseNumber(); d.Decode(&fields) != nil {
+	d.UseNumber()
+	if d.Decode(&fields) != nil {
 		return nil
 	}
 	return fields

@@ -72,7 +72,9 @@ func stream(st Replica, w http.ResponseWriter, r *http.Request) {
 	heartbeat := time.NewTicker(api.StreamHeartbeat)
 	defer heartbeat.Stop()
 	q.Limit = -1 // the pages of one state would each repeat the same loss
-	for seen, open := uint64(0), send([]byte(":\n\n")); open; {
+	var seen uint64
+	open := send([]byte(":\n\n"))
+	for open {
 		changed := st.Changed()
 		s := st.State()
 		if last := s.Timeline().LastID(); last != seen {
@@ -103,7 +105,8 @@ func sendPage(page api.EventPage, after uint64, send func([]byte) bool) bool {
 	for _, e := range page.Events {
 		data, _ := json.Marshal(e) // it was decoded from JSON
 		fmt.Fprintf(&b, "id: %d\ndata: %s\n\n", e.ID, data)
-		if after = e.ID; b.Len() >= chunk {
+		after = e.ID
+		if b.Len() >= chunk {
 			if !send(b.Bytes()) {
 				return false
 			}

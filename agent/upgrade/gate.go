@@ -69,7 +69,8 @@ func (g *Gate) Prepare(ctx context.Context, req api.UpgradeRequest) (reply api.U
 		}
 		return known[host]
 	})
-	if g.ready.Store(len(reply.Waiting) == 0 || req.Force); !g.Ready() {
+	g.ready.Store(len(reply.Waiting) == 0 || req.Force)
+	if !g.Ready() {
 		g.until = time.Now().Add(g.Timing.DeadHost) // the caller may be interrupted
 		return reply, nil
 	}

@@ -23,14 +23,18 @@ func obstacles(s *state.State, host string, importing func(id int) bool, down fu
 	neededForQuorum := quorumNeeds(s, host, down)
 	for _, c := range s.Containers() {
 		failover := c.HA.Failover
-		switch owns := c.Host == host; {
+		owns := c.Host == host
+		hasCopy := owns || c.HA.Standby == host
+		needsLease := c.HA.Leased() && c.Desired == cluster.WantRunning
+		affectsRenewal := owns || neededForQuorum
+		leaseAtRisk := needsLease && affectsRenewal
+		switch {
 		case owns && importing(c.ID):
 			found = append(found, "the import of "+c.Ref())
-		case failover.Pending() && failover.Blocked == "" && (owns || c.HA.Standby == host):
+		case failover.Pending() && failover.Blocked == "" && hasCopy:
 			found = append(found, "the failover of "+c.Ref())
-		// Its lease now comes from the quorum, which needs an election or an aborted failover after the restart.
-		case c.HA.Leased() && c.Desired == cluster.WantRunning && (owns || neededForQuorum) && down(c.HA.Standby) &&
-			!down(c.Host):
+			// Its lease now comes from the quorum, which needs an election or an aborted failover after the restart.
+		case leaseAtRisk && down(c.HA.Standby) && !down(c.Host):
 			found = append(found, fmt.Sprintf("a standby of %s, because %s is down", c.Ref(), c.HA.Standby))
 		}
 	}
@@ -47,7 +51,8 @@ func slowRestart(containers []*cluster.Container, host string) []string {
 	running := 0
 	for _, c := range containers {
 		if c.Host == host && c.State == cluster.Running {
-			if running++; c.HA.Leased() {
+			running++
+			if c.HA.Leased() {
 				leased = append(leased, c.Ref())
 			}
 		}
@@ -64,7 +69,9 @@ func interrupts(op *cluster.Operation, host string, down func(host string) bool)
 	case op.Final() || op.From == "":
 		return false
 	case op.Kind == cluster.OpMigrate: // it cannot end while its other host is down
-		return op.From == host && !down(op.To) || op.To == host && !down(op.From)
+		sends := op.From == host && !down(op.To)
+		receives := op.To == host && !down(op.From)
+		return sends || receives
 	case op.Status == cluster.OpCommitted: // a restore whose data is complete
 		return false
 	case op.Backup != nil && op.Backup.Target == "": // a backup file may pass through any host
@@ -84,7 +91,8 @@ func quorumNeeds(s *state.State, host string, down func(host string) bool) bool 
 		if !h.Voter {
 			continue
 		}
-		if voters++; h.Name != host && !down(h.Name) {
+		voters++
+		if h.Name != host && !down(h.Name) {
 			others++
 		}
 	}

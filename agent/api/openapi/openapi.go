@@ -130,7 +130,8 @@ func (s *schemas) responses(info api.RouteInfo) map[string]*huma.Response {
 	default:
 		add(http.StatusOK, "The result.", info.Response)
 	}
-	if operation && info.Route.Method() != http.MethodGet || info.Route.RunsTask() {
+	startsOperation := operation && info.Route.Method() != http.MethodGet
+	if startsOperation || info.Route.RunsTask() {
 		add(http.StatusAccepted, "The operation has not ended yet. Wait for it at the URL in Location.",
 			api.Operation{})
 	}
@@ -188,8 +189,7 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 		}
 		add("query", p.Name, kind)
 	}
-	if _, ofProject := info.Access.LeastRoles(); ofProject != "" || strings.Contains(info.Route.Path(), "{ct}") ||
-		strings.HasPrefix(info.Route.Path(), "/v1/networks") || strings.HasPrefix(info.Route.Path(), "/v1/volumes") {
+	if selectsProject(info) {
 		add("query", "project", huma.TypeString)
 	}
 	if info.ServedBy == api.ByLeader && info.Route.Method() == http.MethodGet {
@@ -202,4 +202,15 @@ func parameters(info api.RouteInfo) (all []*huma.Param) {
 		add("header", "Prefer", huma.TypeString, "respond-async")
 	}
 	return all
+}
+
+// selectsProject reports whether the route accepts the parameter project.
+func selectsProject(info api.RouteInfo) bool {
+	if _, ofProject := info.Access.LeastRoles(); ofProject != "" {
+		return true
+	}
+	path := info.Route.Path()
+	return strings.Contains(path, "{ct}") ||
+		strings.HasPrefix(path, "/v1/networks") ||
+		strings.HasPrefix(path, "/v1/volumes")
 }

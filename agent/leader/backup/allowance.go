@@ -47,9 +47,11 @@ func manualBackups(s *state.State, project string, stored []Entry) (count int, b
 		if e.Schedule != "" {
 			continue
 		}
-		if count, bytes = count+1, bytes+e.Bytes; !templates[e.Digest] {
+		count++
+		bytes += e.Bytes
+		if !templates[e.Digest] {
 			templates[e.Digest] = true
-			bytes = bytes + e.TemplateBytes
+			bytes += e.TemplateBytes
 		}
 	}
 	for _, op := range s.Backups().Active() {
@@ -57,7 +59,8 @@ func manualBackups(s *state.State, project string, stored []Entry) (count int, b
 		if job.Project != project || job.Schedule != "" || op.Parent != "" {
 			continue
 		}
-		if count += max(len(job.Items), 1); op.Task != nil {
+		count += max(len(job.Items), 1)
+		if op.Task != nil {
 			bytes += op.Task.Bytes
 		}
 		for _, item := range job.Items {

@@ -134,8 +134,9 @@ func visible(s *state.State, caller rpc.Caller, b cluster.Backup) bool {
 		return caller.Sees(b.Project)
 	}
 	p := s.Project(b.Project)
-	return caller.Sees(b.Project) && p != nil && p.Created.Equal(b.ProjectCreated) &&
-		(b.Project != "" || b.Cluster == s.Settings().ID)
+	sameProject := p != nil && p.Created.Equal(b.ProjectCreated)
+	ofForeignDefault := b.Project == "" && b.Cluster != s.Settings().ID
+	return caller.Sees(b.Project) && sameProject && !ofForeignDefault
 }
 
 // List returns the backups of a target, or of all targets, oldest first. A non-empty ct selects those of one name or
@@ -144,7 +145,8 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 	s := c.Store.State()
 	caller := rpc.CallerOf(ctx)
 	targets := s.Backups().Targets()
-	if target != "" || len(targets) == 0 && ct != "" {
+	lacksTarget := len(targets) == 0 && ct != ""
+	if target != "" || lacksTarget {
 		t, err := s.Backups().ChooseTarget(target)
 		if err != nil {
 			return nil, err
@@ -162,7 +164,10 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 			}
 			errs[i] = err
 			for _, b := range all {
-				if visible(s, caller, b) && (ct == "" || isOf(s, caller, b, ct)) {
+				if !visible(s, caller, b) {
+					continue
+				}
+				if ct == "" || isOf(s, caller, b, ct) {
 					lists[i] = append(lists[i], Entry{b, t})
 				}
 			}
@@ -176,10 +181,14 @@ func (c *Catalog) List(ctx context.Context, target, ct string) ([]Entry, error) 
 
 // isOf reports whether a backup has the name or CTID in ref, or is of the container that has that name now.
 func isOf(s *state.State, caller rpc.Caller, b cluster.Backup, ref string) bool {
+	if b.Kind != cluster.BackupOfContainer {
+		return false
+	}
+	if ref == strconv.Itoa(b.Container) || b.Key() == cluster.Qualify(cluster.SplitName(ref, caller.Project)) {
+		return true
+	}
 	now := s.FindIn(caller.Project, ref)
-	return b.Kind == cluster.BackupOfContainer &&
-		(ref == strconv.Itoa(b.Container) || b.Key() == cluster.Qualify(cluster.SplitName(ref, caller.Project)) ||
-			now != nil && now.ID == b.Container && now.Created.Equal(b.Created))
+	return now != nil && now.ID == b.Container && now.Created.Equal(b.Created)
 }
 
 // minPrefix is the length of the shortest prefix that selects a backup.

@@ -81,10 +81,12 @@ func (c *Controller) Create(ctx context.Context, req api.BackupRequest) (*cluste
 			containers = append(containers, ct)
 		}
 	}
-	state := req.Cluster || req.All && caller.Project == ""
+	allProjects := req.All && caller.Project == ""
+	state := req.Cluster || allProjects
 	if selects {
 		containers = s.Select(cluster.Selector{Project: caller.Project, Labels: req.Labels})
-		if len(containers) == 0 && (!state || !req.All) {
+		stateSuffices := state && req.All
+		if len(containers) == 0 && !stateSuffices {
 			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "no containers match the selection")
 		}
 	}

@@ -106,15 +106,18 @@ func finishRestore(s *state.State, op *cluster.Operation, now time.Time, hosts l
 	finish := state.FinishRestore{Operation: op.ID, At: now}
 	original := s.Container(plan.Original)
 	finish.Unreachable = original != nil && hosts.gone(original.Host)
+	mayFailOver := original != nil && original.HA.Ready && !finish.Unreachable
 	switch {
 	case plan.Swapped:
 	case hosts.gone(op.From):
 		return state.EndBackup{Operation: op.ID, Error: hostLost(op), At: now}
-	case !hosts.alive(op.From),
-		original != nil && original.HA.Ready && !finish.Unreachable && !hosts.alive(original.Host):
+	case !hosts.alive(op.From), mayFailOver && !hosts.alive(original.Host):
 		return nil
 	}
-	if next, _, refused := s.Apply(finish); next != s || refused != nil && !errors.Is(refused, cluster.ErrLocked) {
+
+	next, _, refused := s.Apply(finish)
+	fails := refused != nil && !errors.Is(refused, cluster.ErrLocked)
+	if next != s || fails {
 		return finish
 	}
 	return nil
@@ -187,10 +190,14 @@ func newQueue(s *state.State, parent *cluster.Operation, now time.Time, hosts li
 		map[int]*cluster.Operation{},
 	}
 	for _, op := range s.Backups().Active() {
-		if op.Kind != cluster.OpBackup || op.Container == 0 && op.Backup.Schedule != parent.Backup.Schedule {
+		if op.Kind != cluster.OpBackup {
 			continue
 		}
-		if q.running[op.Container] = op; op.Parent == parent.ID {
+		if op.Container == 0 && op.Backup.Schedule != parent.Backup.Schedule {
+			continue
+		}
+		q.running[op.Container] = op
+		if op.Parent == parent.ID {
 			q.load[op.From] = backupsPerHost
 		} else if op.Backup.Target == parent.Backup.Target {
 			q.load[op.From]++
@@ -206,13 +213,14 @@ func (q *queue) next(item cluster.BackupItem) (start bool, failure, note string)
 	other := q.running[item.Container]
 	schedule := q.parent.Backup.Schedule
 	var obstacle string
+	destroyed := ct == nil || ct.InTrash() || ct.Desired == cluster.WantDestroyed
 	switch {
 	case other != nil && schedule != "" && other.Backup.Schedule == schedule:
 		return false, "its backup of an earlier run is still in progress (operation " + other.ID +
 			"); stop that, or choose a longer interval", ""
 	case item.Container == 0:
 		return true, "", ""
-	case ct == nil || ct.InTrash() || ct.Desired == cluster.WantDestroyed || ct.Created.After(q.parent.Started):
+	case destroyed || ct.Created.After(q.parent.Started):
 		return false, "", "it was destroyed before its turn"
 	case ct.Waiting():
 		return false, "", "it is waiting for capacity, so it has no files"
@@ -260,7 +268,8 @@ func (d *Duty) startBackups(ctx context.Context, parent *cluster.Operation, now 
 		if errors.Is(err, cluster.ErrLocked) {
 			skip.Error = q.expire(err.Error())
 		}
-		if started++; err != nil && !temporary(err) {
+		started++
+		if err != nil && !temporary(err) {
 			skip.Error = err.Error()
 			err = nil
 		}
@@ -319,7 +328,8 @@ func (d *Duty) startRestore(ctx context.Context, parent *cluster.Operation, inde
 	} else {
 		_, m.Container.Name = cluster.SplitName(item.Name, "") // it may have been renamed since its backup
 		if item.Container != 0 {                               // the backup is of its predecessor
-			m.Container.ID, m.Container.Origin = item.Container, m.Backup.Lineage()
+			m.Container.ID = item.Container
+			m.Container.Origin = m.Backup.Lineage()
 		}
 		for {
 			changed := d.Store.Changed()
@@ -361,7 +371,8 @@ func (d *Duty) run(ctx context.Context, op *cluster.Operation) error {
 	case cluster.OpVerify:
 		var all []cluster.Backup
 		if all, err = d.Repositories.List(ctx, t); err == nil {
-			end.Result.Backups, err = len(all), d.Repositories.Verify(ctx, t, job.ReadData)
+			end.Result.Backups = len(all)
+			err = d.Repositories.Verify(ctx, t, job.ReadData)
 		}
 	case cluster.OpPrune:
 		end.Result.Backups, err = d.prune(ctx, t, job)

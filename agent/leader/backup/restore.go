@@ -78,7 +78,7 @@ func (c *Controller) restore(ctx context.Context, begin state.BeginRestore) (op 
 		o.Project = cluster.ProjectName(project)
 		o.Name = name
 	}
-	begin.Admin = !caller.Confined && (caller.Role == cluster.RoleAdmin || caller.User == "")
+	begin.Admin = caller.Unrestricted()
 	if err := cmp.Or(rpc.PolicyOf(ctx).CheckRequest(&begin), checkTrust(c.Store.State(), &begin),
 		checkSizes(&begin.Manifest)); err != nil {
 		return nil, err
@@ -161,7 +161,10 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 	}
 	usable := func(name string) bool {
 		h := s.Host(name)
-		return h != nil && !h.Witness && h.State == cluster.HostActive && c.Peers.Healthy(name)
+		if h == nil || h.Witness {
+			return false
+		}
+		return h.State == cluster.HostActive && c.Peers.Healthy(name)
 	}
 	original := begin.Original(s)
 	if original != nil && usable(original.Host) {
@@ -172,7 +175,8 @@ func (c *Controller) chooseHost(begin *state.BeginRestore) (string, error) {
 			return original.Host, nil
 		}
 	}
-	if want.Project = begin.Project(); !usable(want.Rules.Pinned) {
+	want.Project = begin.Project()
+	if !usable(want.Rules.Pinned) {
 		want.Rules.Pinned = ""
 	}
 	snapshot := c.Placement.Snapshot(want.Digest)
@@ -296,7 +300,8 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 			byName[b.Key()] = i
 		} else if _, taken := byName[b.Key()]; later && !taken { // it was renamed
 			delete(byName, items[i].Name)
-			items[i].Name, byName[b.Key()] = b.Key(), i
+			items[i].Name = b.Key()
+			byName[b.Key()] = i
 		}
 		items[i].Backup = b.ID
 		holder[i] = b
@@ -321,13 +326,14 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 			continue
 		}
 		if b := predecessorBackup(holder[i], all, m.Backup.Time); b != nil {
-			items[i].Backup, items[i].Container = b.ID, holder[i].Container
+			items[i].Backup = b.ID
+			items[i].Container = holder[i].Container
 			notes = append(notes, fmt.Sprintf("%s has no backup since it was last restored, so it gets backup %s of %s",
 				items[i].Name, b.ID, b.Time.Format("2006-01-02 15:04:05 MST")))
 		} else {
-			items[i].Status, items[i].Error =
-				cluster.OpFailed, "the target has no backup of this container; "+
-					"if 'vzcluster backup ls' shows one of that name, restore it by its ID"
+			items[i].Status = cluster.OpFailed
+			items[i].Error = "the target has no backup of this container; " +
+				"if 'vzcluster backup ls' shows one of that name, restore it by its ID"
 		}
 	}
 	return items, notes
@@ -338,8 +344,8 @@ func chooseBackups(m *cluster.Manifest, all []cluster.Backup) (items []cluster.B
 func predecessorBackup(ct cluster.Backup, all []cluster.Backup, until time.Time) (newest *cluster.Backup) {
 	for _, b := range all {
 		// A backup file can claim any lineage, so the project must match too.
-		if b.Kind != cluster.BackupOfContainer || b.Lineage() != ct.Lineage() || b.Project != ct.Project ||
-			!b.ProjectCreated.Equal(ct.ProjectCreated) {
+		sameProject := b.Project == ct.Project && b.ProjectCreated.Equal(ct.ProjectCreated)
+		if b.Kind != cluster.BackupOfContainer || b.Lineage() != ct.Lineage() || !sameProject {
 			continue
 		}
 		if b.ID == ct.RestoredFrom {

@@ -60,7 +60,9 @@ func (cc *Controller) Act(
 	}
 	ctx, cancel := context.WithTimeout(request, time.Duration(req.Wait))
 	defer cancel()
-	if action == "destroy" && !req.Now && !c.InTrash() && !c.Waiting() && cc.Trash {
+
+	trashable := cc.Trash && !c.InTrash() && !c.Waiting()
+	if action == "destroy" && !req.Now && trashable {
 		return cc.trash(ctx, c, req)
 	}
 	if action == "sleep" {
@@ -72,7 +74,9 @@ func (cc *Controller) Act(
 	if err := cc.checkAction(ctx, c, action, req); err != nil {
 		return nil, err
 	}
-	restart := action == "restart" || want == cluster.WantRunning && c.State == cluster.Failed
+
+	startsFailed := want == cluster.WantRunning && c.State == cluster.Failed
+	restart := action == "restart" || startsFailed
 	now, err := store.CommitAs[*cluster.Container](request, cc.Store, state.SetDesired{
 		ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds(),
 	})
@@ -86,12 +90,15 @@ func (cc *Controller) Act(
 func (cc *Controller) checkAction(
 	ctx context.Context, c *cluster.Container, action string, req api.ActionRequest,
 ) error {
+	unforcedStop := action == "stop" && !req.Force
+	discardsMemory := action == "restart" || unforcedStop
+	resumes := action == "resume" || action == "start"
 	switch {
-	case c.State == cluster.Suspended && (action == "restart" || action == "stop" && !req.Force):
+	case c.State == cluster.Suspended && discardsMemory:
 		return api.Errorf(api.CodeRefused,
 			fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'",
 				c.Key(), c.Key()), "%s is suspended", c.Ref())
-	case c.State == cluster.Suspended && (action == "resume" || action == "start"):
+	case c.State == cluster.Suspended && resumes:
 		return cc.checkRestore(ctx, c, "")
 	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:
 		return nil
@@ -144,7 +151,8 @@ func (cc *Controller) waitForDesired(
 	if cc.Peers.Down(ctx, now.Host) {
 		return nil, errOwnerDown(now)
 	}
-	if force && (want == cluster.WantStopped || want == cluster.WantDestroyed) {
+	stops := want == cluster.WantStopped || want == cluster.WantDestroyed
+	if force && stops {
 		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil,
 			nil); err != nil && !errors.Is(err, peer.ErrDial) {
 			return nil, fmt.Errorf("failed to kill %s: %w", now.Ref(), err)

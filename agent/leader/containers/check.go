@@ -62,7 +62,9 @@ func deferredChange(old, now *cluster.Container) runtime.Change {
 		Mounts:  Difference(spec.Mounts(now), spec.Mounts(old)),
 		Devices: Difference(now.Features.Devices(), old.Features.Devices()),
 	}
-	if was, is := spec.Limits(old), spec.Limits(now); is != was && old.State != cluster.Running {
+	was := spec.Limits(old)
+	is := spec.Limits(now)
+	if is != was && old.State != cluster.Running {
 		is.KeepDisk = is.Disk == was.Disk
 		change.Limits = &is
 	}
@@ -77,10 +79,21 @@ func needsHost(old, now *cluster.Container, change runtime.Change) bool {
 			return true
 		}
 	}
+	if len(change.Devices) > 0 {
+		return true
+	}
+	if change.Limits == nil {
+		return false
+	}
+
 	was := old.Limits
 	is := now.Limits
-	return len(change.Devices) > 0 ||
-		change.Limits != nil && (is.CPUMask != was.CPUMask && change.Limits.CPUMask != "" ||
-			is.NUMANodes != was.NUMANodes && is.NUMANodes != "" || is.IOWeight != was.IOWeight && is.IOWeight != 0 ||
-			is.RAM < was.RAM && (old.State == cluster.Suspended || old.State == cluster.Sleeping))
+	switch {
+	case is.CPUMask != was.CPUMask && change.Limits.CPUMask != "",
+		is.NUMANodes != was.NUMANodes && is.NUMANodes != "",
+		is.IOWeight != was.IOWeight && is.IOWeight != 0:
+		return true
+	}
+	hasSavedMemory := old.State == cluster.Suspended || old.State == cluster.Sleeping
+	return is.RAM < was.RAM && hasSavedMemory
 }

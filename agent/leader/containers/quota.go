@@ -43,7 +43,8 @@ func (cc *Controller) SnapshotSize(ctx context.Context, c *cluster.Container, me
 			shared += m.Size
 		}
 	}
-	if bytes += min(measured, limits) + shared; memory {
+	bytes += min(measured, limits) + shared
+	if memory {
 		bytes += c.Limits.RAM
 	}
 	return bytes

@@ -231,8 +231,10 @@ func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container)
 	if err == nil || len(set.MountAdd)+len(set.MountDel) == 0 {
 		return err
 	}
-	set.MountAdd, set.MountDel = nil, nil // a running container cannot lose a writable volume
-	delete(set.Values, "pin")             // the mounts may require it
+	// A running container cannot lose a writable volume.
+	set.MountAdd = nil
+	set.MountDel = nil
+	delete(set.Values, "pin") // the mounts may require it
 	_, rest := store.CommitAs[*cluster.Container](ctx, cc.Store, set)
 	return errors.Join(err, rest)
 }
@@ -281,7 +283,9 @@ func inverse(old, now *cluster.Container) state.SetContainer {
 		set.NICDel = append(set.NICDel, n.Name)
 	}
 	for _, n := range old.NICs {
-		n.Network, n.Addresses, n.DHCP = cluster.ExactNetwork(n.Network), orNone(n.AddressRequest()), false
+		n.Network = cluster.ExactNetwork(n.Network)
+		n.Addresses = orNone(n.AddressRequest())
+		n.DHCP = false
 		set.NICAdd = append(set.NICAdd, n)
 	}
 	return set

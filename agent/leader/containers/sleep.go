@@ -11,8 +11,9 @@ import (
 
 // sleep asks the host of c to put it to sleep, and waits until the state shows that.
 func sleep(ctx context.Context, cc *Controller, c *cluster.Container) (*cluster.Container, error) {
+	started := c.State == cluster.Running || c.State == cluster.Sleeping
 	switch {
-	case c.Desired != cluster.WantRunning || c.State != cluster.Running && c.State != cluster.Sleeping:
+	case c.Desired != cluster.WantRunning || !started:
 		return nil, api.Errorf(api.CodeConflict, "only a running container can sleep", "%s is %s", c.Ref(), c.State)
 	case cc.Peers.Down(ctx, c.Host):
 		return nil, errNoAnswer(c)
@@ -49,7 +50,10 @@ func waitForSleep(ctx context.Context, cc *Controller, c *cluster.Container, asl
 	defer cancel()
 	now, err := cc.Wait(ctx, c.ID, func(now *cluster.Container) (bool, error) {
 		done, err := Reached(cluster.WantRunning)(now)
-		return done && (err != nil || (now.State == cluster.Sleeping) == asleep), err
+		if !done || err != nil {
+			return done, err
+		}
+		return (now.State == cluster.Sleeping) == asleep, nil
 	})
 	if ctx.Err() != nil && now != nil {
 		return now, nil

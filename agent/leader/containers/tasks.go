@@ -108,7 +108,10 @@ func cloneMounts(s *state.State, old *cluster.Container, req api.CloneRequest) (
 	}
 	mounts := req.Inherited(old)
 	for _, m := range mounts {
-		if v := s.VolumeOf(old, m); v != nil && !m.Managed() && !v.MultiWriter && !m.ReadOnly {
+		if m.Managed() || m.ReadOnly {
+			continue
+		}
+		if v := s.VolumeOf(old, m); v != nil && !v.MultiWriter {
 			return nil, api.Errorf(api.CodeConflict,
 				"clone it with --volume "+v.Name+":"+m.Path+
 					":ro, with another volume, or without any: --unbind "+m.Path,

@@ -25,12 +25,13 @@ func Reached(want cluster.Desired) Condition {
 		if c == nil {
 			return true, fmt.Errorf("the container was destroyed during the request: %w", cluster.ErrNotFound)
 		}
+
+		exited := c.State == cluster.Stopped && cluster.Finished(c.State, c.Detail)
 		switch {
 		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
 			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(),
 				strings.TrimPrefix(c.Detail, peer.NotSuspended))
-		case want == cluster.WantRunning && c.State == cluster.Stopped && c.Desired != want &&
-			cluster.Finished(c.State, c.Detail):
+		case want == cluster.WantRunning && c.Desired != want && exited:
 			return true, nil
 		case c.Desired != want:
 			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s",
@@ -45,7 +46,7 @@ func Reached(want cluster.Desired) Condition {
 		// It will be restarted.
 		case c.State == cluster.Failed && want == cluster.WantRunning && cluster.Finished(c.State, c.Detail):
 			return true, nil
-		case c.DiskFailed() && c.CheckFailover() == nil && !c.HA.Stale && !c.WritesShared():
+		case c.DiskFailed() && canFailOver(c) && !c.WritesShared():
 			return true, api.Errorf(api.CodeFailed,
 				"it now fails over to "+c.HA.Standby+"; see 'vzcluster show "+c.Key()+"'", "%s has failed: %s", c.Ref(),
 				c.Detail)
@@ -55,6 +56,9 @@ func Reached(want cluster.Desired) Condition {
 		return c.State == cluster.Running || c.State == cluster.Sleeping, nil
 	}
 }
+
+// canFailOver reports whether c has a standby that may take over and is recent enough.
+func canFailOver(c *cluster.Container) bool { return c.CheckFailover() == nil && !c.HA.Stale }
 
 // Wait blocks until done holds, ctx is done or the container's host is down or cannot follow the log. It returns the
 // last record it saw.
@@ -91,7 +95,7 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 
 // errOwnerDown says what becomes of a committed request while the owner of c is down.
 func errOwnerDown(c *cluster.Container) error {
-	if c.Desired != cluster.WantRunning || c.CheckFailover() != nil || c.HA.Stale || c.HA.Failover.Blocked != "" {
+	if c.Desired != cluster.WantRunning || !canFailOver(c) || c.HA.Failover.Blocked != "" {
 		return rpc.ErrHostDown(c.Host)
 	}
 	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Key()+"'",

@@ -76,7 +76,8 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 	least := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID))
 	limit := time.Duration(req.MaxDowntimeMS) * time.Millisecond
 	if least > limit {
-		v.OK, v.Blockers = false, append(v.Blockers, api.Blocker{
+		v.OK = false
+		v.Blockers = append(v.Blockers, api.Blocker{
 			What: fmt.Sprintf("the predicted downtime is at least %s, and the limit is %s",
 				least.Round(time.Millisecond), limit),
 			Remedy: "raise the downtime limit, or migrate without one",
@@ -106,9 +107,7 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 			c.Host, c.Ref(), f.Reason)
 	}
 	c = mc.HoldSleep(ctx, c)
-	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed ||
-		c.State == cluster.Sleeping && c.Desired == cluster.WantRunning ||
-		c.State == cluster.Pending && c.Desired == cluster.WantStopped
+	inactive := isInactive(c)
 	if c.State != cluster.Running && !inactive {
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(),
 			c.State)
@@ -128,6 +127,19 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 				To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS,
 			},
 		})
+}
+
+// isInactive reports whether c is in a state in which it migrates without running processes.
+func isInactive(c *cluster.Container) bool {
+	switch {
+	case c.State == cluster.Stopped, c.State == cluster.Failed, suspended(c):
+		return true
+	case c.State == cluster.Sleeping:
+		return c.Desired == cluster.WantRunning
+	case c.State == cluster.Pending:
+		return c.Desired == cluster.WantStopped
+	}
+	return false
 }
 
 // chooseTarget validates the requested target, or asks the scheduler for one if want is empty.
@@ -206,7 +218,8 @@ func suspended(c *cluster.Container) bool {
 func (mc *Controller) Begin(
 	ctx context.Context, ct *cluster.Container, op cluster.Operation,
 ) (*cluster.Operation, error) {
-	op.Kind, op.Started = cluster.OpMigrate, time.Now().UTC()
+	op.Kind = cluster.OpMigrate
+	op.Started = time.Now().UTC()
 	op.Container = ct.ID
 	op.Generation = ct.Generation
 	op.From = ct.Host
@@ -220,7 +233,8 @@ func (mc *Controller) Begin(
 // AbortOnHost aborts the running migrations from and to a host that is down.
 func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
 	for _, op := range mc.Store.State().Operations() {
-		if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != host && op.To != host {
+		involvesHost := op.From == host || op.To == host
+		if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || !involvesHost {
 			continue
 		}
 		_, err := mc.Store.Commit(ctx,
@@ -234,7 +248,8 @@ func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
 
 // Progress fetches the progress of a migration from its source. It returns nil if none is available.
 func (mc *Controller) Progress(ctx context.Context, op *cluster.Operation) *cluster.Progress {
-	if op == nil || op.Kind != cluster.OpMigrate || op.From == "" || !mc.Peers.Alive(op.From) {
+	hasSource := op != nil && op.Kind == cluster.OpMigrate && op.From != ""
+	if !hasSource || !mc.Peers.Alive(op.From) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.QueryTimeout)

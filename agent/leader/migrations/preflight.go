@@ -84,7 +84,8 @@ func (mc *Controller) checkTarget(
 		query.Set("live", "1")
 	}
 	err := mc.Peers.Call(ctx, c.Host, api.RoutePeerSourceInfo.With(c.ID).Query(query), nil, &o)
-	if o.PostCopy = mode == cluster.ModePostCopy; err == nil {
+	o.PostCopy = mode == cluster.ModePostCopy
+	if err == nil {
 		err = mc.Peers.Call(ctx, to, api.RoutePeerCheckTarget.With(c.ID), o, &found)
 	}
 	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, runtime.ErrNotFound) ||

@@ -41,7 +41,8 @@ func (d *WakeDuty) Tick(ctx context.Context, now time.Time) error {
 	tried := map[int]time.Time{}
 	for c := range s.With(state.WaitsToWake) {
 		last, before := d.tried[c.ID]
-		if tried[c.ID] = last; c.Operation != "" {
+		tried[c.ID] = last
+		if c.Operation != "" {
 			tried[c.ID] = now // its new host gets time to wake it
 		}
 		if now.Sub(tried[c.ID]) < wakeRetry {

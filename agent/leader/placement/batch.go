@@ -194,9 +194,13 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 			}
 		}
 		if err := ps.Store.State().LostVolume(c); err != nil {
-			d.Host, d.Why = "", err.Error()
+			d.Host = ""
+			d.Why = err.Error()
 		}
-		if d.Host == "" && d.Why == c.Detail || d.Host != "" && !ps.Peers.Reachable(ctx, d.Host) {
+		if d.Host == "" && d.Why == c.Detail {
+			continue
+		}
+		if d.Host != "" && !ps.Peers.Reachable(ctx, d.Host) {
 			continue
 		}
 		_, err := ps.Store.Commit(ctx,

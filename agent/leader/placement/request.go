@@ -20,7 +20,10 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c.Template = t.Name
 	c.Digest = t.Digest
 	c.Desired = cluster.WantStopped
-	c.Name, c.Hostname, c.Addresses = "", "", nil // each container has its own
+	// Each container has its own name, hostname and addresses.
+	c.Name = ""
+	c.Hostname = ""
+	c.Addresses = nil
 	if c.Network == cluster.DefaultNetwork {
 		c.Network = ""
 	}
@@ -89,8 +92,9 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n,
 			api.MaxCreate)
 	}
-	if n > 1 && (req.ID != 0 || req.Hostname != "" ||
-		!slices.Contains([]string{"", "auto", cluster.DHCP, "none"}, req.IP())) {
+	fixedAddress := !slices.Contains([]string{"", "auto", cluster.DHCP, "none"}, req.IP())
+	fixedIdentity := req.ID != 0 || req.Hostname != "" || fixedAddress
+	if n > 1 && fixedIdentity {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
 	}
 	if n > 1 && slices.ContainsFunc(req.AllNICs(), func(o cluster.NIC) bool { return cluster.ChosenMAC(o.MAC) != "" }) {
@@ -230,7 +234,10 @@ func (o *createRequest) place(
 	for i := range o.placed {
 		item := &o.placed[i]
 		d := placer.Place(requestFor(s, &o.specs[item.Spec], item.Host))
-		item.Host, item.Standby, item.Why, item.Waits = d.Host, d.Standby, d.Why, d.Host == ""
+		item.Host = d.Host
+		item.Standby = d.Standby
+		item.Why = d.Why
+		item.Waits = d.Host == ""
 		switch {
 		case d.Host != "":
 			placer.Put(d)

@@ -30,7 +30,8 @@ func (h *UsageCache) Record(s *state.State, host string, r peer.UsageReport, now
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.uses == nil {
-		h.uses, h.pressure = map[int]cachedUsage{}, map[string]*api.Pressure{}
+		h.uses = map[int]cachedUsage{}
+		h.pressure = map[string]*api.Pressure{}
 	}
 	for id, use := range r.Uses {
 		if c := s.Container(id); c != nil && c.Host == host {

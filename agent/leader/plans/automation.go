@@ -42,7 +42,8 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	if err := au.managePower(ctx, a, now); err != nil {
 		return err
 	}
-	if !a.Rebalance && !a.Consolidate || !a.Window.Open(now) || !au.cooledDown(s, a, now) {
+	enabled := a.Rebalance || a.Consolidate
+	if !enabled || !a.Window.Open(now) || !au.cooledDown(s, a, now) {
 		au.neededSince = time.Time{}
 		au.wanted = nil
 		return nil
@@ -73,8 +74,12 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	au.neededSince = time.Time{}
-	op.ID, op.Started, op.Steps, op.Why, op.Freed, op.Kept =
-		store.NewID(), now.UTC(), plan.Moves, plan.Why, plan.Freed, plan.Kept
+	op.ID = store.NewID()
+	op.Started = now.UTC()
+	op.Steps = plan.Moves
+	op.Why = plan.Why
+	op.Freed = plan.Freed
+	op.Kept = plan.Kept
 	op.Standbys = plan.Standbys
 	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, state.BeginPlan{Operation: op})
 	return err
@@ -92,8 +97,11 @@ func pauseAfterSearch(took time.Duration) time.Duration {
 // cooledDown reports whether no plan is active and the cooldown after the last one has passed.
 func (au *Automation) cooledDown(s *state.State, a cluster.Automation, now time.Time) bool {
 	for _, op := range s.Operations() {
-		if op.IsPlan() && (op.Active() ||
-			op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond) {
+		if !op.IsPlan() {
+			continue
+		}
+		coolingDown := op.Final() && now.Sub(op.Ended) < time.Duration(a.CoolDownMS)*time.Millisecond
+		if op.Active() || coolingDown {
 			return false
 		}
 	}
@@ -143,9 +151,11 @@ func (au *Automation) consolidation(s *state.State, a cluster.Automation, now ti
 func exchangeable(snap scheduler.Snapshot, parked []string) bool {
 	for _, e := range snap.Hosts {
 		differs := func(h scheduler.HostView) bool {
-			return h.Reserved != cluster.Resources{} && (h.Capacity != e.Capacity || h.Watts != e.Watts)
+			alike := h.Capacity == e.Capacity && h.Watts == e.Watts
+			return h.Reserved != cluster.Resources{} && !alike
 		}
-		available := e.Alive && e.State == cluster.HostActive || slices.Contains(parked, e.Name)
+		active := e.Alive && e.State == cluster.HostActive
+		available := active || slices.Contains(parked, e.Name)
 		if available && e.Reserved == (cluster.Resources{}) && slices.ContainsFunc(snap.Hosts, differs) {
 			return true
 		}
@@ -160,9 +170,9 @@ const wakeBackoff = 24 * time.Hour
 // failedToFill reports whether a recent consolidation did not complete a migration to the host.
 func failedToFill(s *state.State, host string, now time.Time) bool {
 	return slices.ContainsFunc(s.Operations(), func(op *cluster.Operation) bool {
-		return op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff &&
-			slices.ContainsFunc(latestSteps(op.Steps),
-				func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
+		recent := op.Kind == cluster.OpConsolidate && op.Final() && now.Sub(op.Ended) < wakeBackoff
+		return recent && slices.ContainsFunc(latestSteps(op.Steps),
+			func(m cluster.Move) bool { return m.To == host && m.Status != cluster.StepDone })
 	})
 }
 
@@ -172,8 +182,9 @@ func (au *Automation) sparePercent(s *state.State, without, with []string) int {
 	var capacity, used cluster.Resources
 	for _, h := range s.Workers() {
 		used = used.Add(s.Reserved(h.Name))
-		active := h.State == cluster.HostActive && au.Peers.Healthy(h.Name) || slices.Contains(with, h.Name)
-		if active && !slices.Contains(without, h.Name) {
+		active := h.State == cluster.HostActive && au.Peers.Healthy(h.Name)
+		included := active || slices.Contains(with, h.Name)
+		if included && !slices.Contains(without, h.Name) {
 			capacity = capacity.Add(s.Policy().Offer(h))
 		}
 	}
@@ -212,9 +223,8 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	since := map[string]time.Time{}
 	awaited := au.awaited(s)
 	for _, host := range s.Workers() {
-		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) ||
-			s.Reserved(host.Name) != (cluster.Resources{}) ||
-			slices.Contains(awaited, host.Name) {
+		canPark := host.State == cluster.HostActive && host.Power.Method != "" && au.Peers.Follows(host.Name)
+		if !canPark || s.Reserved(host.Name) != (cluster.Resources{}) || slices.Contains(awaited, host.Name) {
 			continue
 		}
 		since[host.Name] = now
@@ -227,8 +237,11 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	for _, host := range slices.SortedStableFunc(slices.Values(s.Hosts()),
 		func(x, y *cluster.Host) int { return cmp.Compare(y.Watts, x.Watts) }) {
 		t, free := since[host.Name]
-		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, []string{host.Name},
-			nil) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
+		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond {
+			continue
+		}
+		neededAsSpare := au.sparePercent(s, []string{host.Name}, nil) < a.Spare
+		if neededAsSpare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
 		parking := state.SetHostState{

@@ -111,7 +111,8 @@ func (ex *Executor) wakeTargets(ctx context.Context, plan *cluster.Operation) (f
 				}
 			}
 			asleep[name] = asleep[name] || !h.State.Awake()
-			if asleep[name] && (!h.State.Awake() || !ex.Peers.Healthy(name)) {
+			ready := h.State.Awake() && ex.Peers.Healthy(name)
+			if asleep[name] && !ready {
 				late = append(late, name)
 			}
 		}

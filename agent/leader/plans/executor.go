@@ -123,7 +123,8 @@ func (ex *Executor) runSteps(ctx context.Context, plan *cluster.Operation) (fail
 	running := 0
 	for {
 		limits := ex.Placement.ConcurrencyLimits(plan.Steps)
-		for failed == nil && err == nil && running < max(plan.Parallel, 1) && ex.isRunning(plan.ID) {
+		stopping := failed != nil || err != nil
+		for !stopping && running < max(plan.Parallel, 1) && ex.isRunning(plan.ID) {
 			i := limits.Next(plan.Steps, started, finished)
 			if i < 0 {
 				break
@@ -240,9 +241,11 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 			op.MaxDowntimeMS = int64(ct.Rules.MaxDowntimeMS)
 		}
 		_, err := ex.Migrations.Begin(ctx, ct, op)
-		switch s := ex.Store.State(); {
+		s := ex.Store.State()
+		agentRestarts := s.Restarting(move.From) || s.Restarting(move.To)
+		switch {
 		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil,
-			err != nil && (s.Restarting(move.From) || s.Restarting(move.To)):
+			err != nil && agentRestarts:
 			return stepResult{err: errors.Join(err, ctx.Err())}
 		case err != nil:
 			return withdrawn("%v", err)
@@ -315,6 +318,7 @@ func (ex *Executor) nextStage(ctx context.Context, plan *cluster.Operation) (mor
 
 // nextDrainStage is nextStage for a drain. The standbys move last, so that the containers get the free capacity first.
 func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation) (more bool, err error) {
+	mustEmpty := !plan.Partial || plan.Leave
 	if err := ex.waitForMigrations(ctx, plan.ID, plan.Host); err != nil || !ex.isRunning(plan.ID) {
 		return false, err
 	}
@@ -328,26 +332,28 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 		if len(again.Moves) > 0 && replans(plan) < maxReplans {
 			return true, ex.extend(ctx, plan, again.Moves, nil)
 		}
-		if notes = []string{describeRemaining(plan, left, again)}; !plan.Partial || plan.Leave {
+		notes = []string{describeRemaining(plan, left, again)}
+		if mustEmpty {
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+notes[0])
 		}
 	}
 	switch stays, err := ex.waitForFloating(ctx, plan.Host); {
 	case err != nil || !ex.isRunning(plan.ID):
 		return false, err
-	case stays != "" && (!plan.Partial || plan.Leave):
+	case stays != "" && mustEmpty:
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, stays)
 	case stays != "":
 		notes = append(notes, stays)
 	}
 	said, late, err := ex.moveStandbys(ctx, plan,
 		standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
-	switch notes = append(notes, said...); {
+	notes = append(notes, said...)
+	switch {
 	case err != nil || !ex.isRunning(plan.ID):
 		return false, err
 	case late:
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, strings.Join(notes, "; "))
-	case len(ex.Store.State().StandbysOn(plan.Host)) > 0 && (!plan.Partial || plan.Leave):
+	case len(ex.Store.State().StandbysOn(plan.Host)) > 0 && mustEmpty:
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+strings.Join(notes, "; "))
 	case len(left) > 0:
 		return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))

@@ -17,7 +17,10 @@ func (ex *Executor) waitForFloating(ctx context.Context, host string) (stays str
 	var f *cluster.Floating
 	_ = ex.Store.WaitFor(limited, func(s *state.State) bool {
 		f = s.FloatingOn(host)
-		return f == nil || f.Holder == host && !slices.ContainsFunc(s.Hosts(), (*cluster.Host).TakesFloating)
+		if f == nil {
+			return true
+		}
+		return f.Holder == host && !slices.ContainsFunc(s.Hosts(), (*cluster.Host).TakesFloating)
 	})
 	if f == nil || ctx.Err() != nil {
 		return "", ctx.Err()

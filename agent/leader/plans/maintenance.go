@@ -116,8 +116,11 @@ func (ex *Executor) drainForMaintenance(
 // whose target is down, because they wait for the target and not for host.
 func (ex *Executor) waitForMigrations(ctx context.Context, plan, host string) error {
 	needs := func(op *cluster.Operation) bool {
-		return op.Kind == cluster.OpMigrate && !op.Final() &&
-			(op.To == host || op.From == host && ex.Peers.Alive(op.To))
+		if op.Kind != cluster.OpMigrate || op.Final() {
+			return false
+		}
+		outgoing := op.From == host && ex.Peers.Alive(op.To)
+		return op.To == host || outgoing
 	}
 	for ex.isRunning(plan) {
 		changed := ex.Store.Changed()

@@ -137,7 +137,8 @@ func allowOffline(snap scheduler.Snapshot) map[int]string {
 // planDrain plans a drain for the containers that are on a host now. With offline, it may restart them.
 func planDrain(snap scheduler.Snapshot, host string, offline bool) scheduler.Plan {
 	var blocked map[int]string
-	if snap.MayRestart = offline; offline {
+	snap.MayRestart = offline
+	if offline {
 		blocked = allowOffline(snap)
 	}
 	plan := scheduler.Drain(snap, host)
@@ -190,7 +191,10 @@ func (pl *Planner) replay(snap scheduler.Snapshot, steps []cluster.Move) (plan s
 func (pl *Planner) begin(
 	ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest,
 ) (*cluster.Operation, error) {
-	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
+	op.ID = store.NewID()
+	op.Started = time.Now().UTC()
+	op.Steps = plan.Moves
+	op.Status = cluster.OpDone
 	op.Why = plan.Why
 	op.Freed = plan.Freed
 	op.Kept = plan.Kept
@@ -206,15 +210,20 @@ func (pl *Planner) begin(
 	}
 	// For the syncs that an earlier drain began.
 	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0
-	waits = waits || op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil
-	if op.Kind == cluster.OpDrain && plan.Empty() && !req.DryRun && !req.Save {
+	if op.Kind == cluster.OpDrain && pl.Store.State().FloatingOn(op.Host) != nil {
+		waits = true
+	}
+	drainsNow := op.Kind == cluster.OpDrain && !req.DryRun && !req.Save
+	if drainsNow && plan.Empty() {
 		flows, err := pl.flowsOn(ctx, op.Host)
 		waits = waits || flows.Open > 0 || err != nil // the plan then reports whether they could be ended
 	}
-	if req.DryRun || plan.Empty() && !op.Leave && !waits {
+
+	nothingToDo := plan.Empty() && !op.Leave && !waits
+	if req.DryRun || nothingToDo {
 		op.ID = ""
 		op.Error = plan.Why
-		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty
+		if drainsNow { // cordon the host even if it is already empty
 			return &op, pl.Power.Cordon(ctx, op.Host)
 		}
 		return &op, nil
@@ -235,6 +244,7 @@ func (pl *Planner) begin(
 // Act applies an action to a plan: approve, reject, pause, resume or stop.
 func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operation, error) {
 	op := pl.Store.State().Operation(id)
+	answersProposal := action == "approve" || action == "reject"
 	switch {
 	case op == nil:
 		return nil, rpc.NotFound("plan", id, "vzcluster plan ls")
@@ -242,7 +252,7 @@ func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operati
 		return nil, api.Errorf(api.CodeConflict, "",
 			"operation %s is a %s; only plans such as a drain or a consolidation can be %s", id, op.Kind,
 			pastTense(action))
-	case (action == "approve" || action == "reject") && op.Status != cluster.OpProposed:
+	case answersProposal && op.Status != cluster.OpProposed:
 		return nil, api.Errorf(api.CodeConflict, "", "the %s %s is %s and is not waiting for approval", op.Kind, id,
 			op.Status)
 	case action == "resume" && op.Status == cluster.OpProposed:

@@ -25,8 +25,9 @@ func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Mov
 	for _, step := range latestSteps(plan.Steps) {
 		c := s.Container(step.Container)
 		op := s.Operation(step.Operation)
-		if step.Status != cluster.StepFailed || tries[step.Container] >= maxTries || c == nil || c.Host != step.From ||
-			op == nil || op.Refused {
+		failed := step.Status == cluster.StepFailed && op != nil && !op.Refused
+		onSource := c != nil && c.Host == step.From
+		if !failed || !onSource || tries[step.Container] >= maxTries {
 			continue
 		}
 		step.Operation = ""
@@ -75,8 +76,9 @@ func latestSteps(steps []cluster.Move) (out []cluster.Move) {
 // waitForHosts waits for down hosts, whose agents may be restarting. It stops waiting once a host has been down for
 // Timing.DeadHost, counted across calls. It also waits for a host that is being upgraded.
 func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...string) {
+	unavailable := func(host string) bool { return !ex.Peers.Follows(host) || ex.Store.State().Restarting(host) }
 	for _, host := range hosts {
-		for (!ex.Peers.Follows(host) || ex.Store.State().Restarting(host)) && ex.isRunning(plan) {
+		for unavailable(host) && ex.isRunning(plan) {
 			if ex.Peers.Follows(host) {
 				ex.downSince.Delete(host)
 			}

@@ -192,8 +192,8 @@ func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool)
 			}
 			if ended > 0 {
 				parked := *h
-				parked.Detail, h = fmt.Sprintf("%s; connections through NAT that were reset: %d", h.Detail,
-					ended), &parked
+				parked.Detail = fmt.Sprintf("%s; connections through NAT that were reset: %d", h.Detail, ended)
+				h = &parked
 			}
 		}
 		err := pc.switchPower(ctx, h, on)

@@ -138,5 +138,6 @@ func due(
 }
 
 func exists(c *cluster.Container) bool {
-	return c != nil && !c.InTrash() && c.Desired != cluster.WantDestroyed && !c.Waiting()
+	destroyed := c == nil || c.InTrash() || c.Desired == cluster.WantDestroyed
+	return !destroyed && !c.Waiting()
 }

@@ -66,7 +66,7 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 	}
 	all := s.HighlyAvailable()
 	noHost := map[int]string{}
-	d.failing.update(ctx, as, all, d.patience(), now)
+	d.failing.update(ctx, as, all, d.gracePeriod(), now)
 	for _, c := range all {
 		why, elsewhere := d.whyReplace(s, c, now)
 		if why == inTrash {
@@ -77,8 +77,10 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 		}
 		var exclude []string
 		for _, h := range s.Hosts() {
-			if c.HA.Standby != "" && d.failing.avoids(c, h.Name) ||
-				elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
+			switch {
+			case c.HA.Standby != "" && d.failing.avoids(c, h.Name),
+				elsewhere && h.Zone() == s.Host(c.Host).Zone(),
+				elsewhere && !d.settled(h.Name, true, now):
 				exclude = append(exclude, h.Name)
 			}
 		}
@@ -92,7 +94,7 @@ func (d *Duty) round(ctx context.Context, s *state.State, now time.Time) bool {
 			}
 			continue
 		}
-		if d.failing.why(c, d.patience()) != "" {
+		if d.failing.why(c, d.gracePeriod()) != "" {
 			d.failing.replaced(c, now)
 		}
 		d.assign(ctx, c, to.Host, why)
@@ -111,13 +113,13 @@ func (d *Duty) assign(ctx context.Context, c *cluster.Container, host, why strin
 	}
 }
 
-// patience is longer than an agent restart or a quick reboot takes.
-func (d *Duty) patience() time.Duration { return 2 * d.Timing.DeadHost }
+// gracePeriod is longer than an agent restart or a quick reboot takes.
+func (d *Duty) gracePeriod() time.Duration { return 2 * d.Timing.DeadHost }
 
-// settled reports whether a host has been healthy, or not, for the patience.
+// settled reports whether a host has been healthy, or not, for the grace period.
 func (d *Duty) settled(host string, healthy bool, now time.Time) bool {
 	l := d.hosts[host]
-	return l.healthy == healthy && now.Sub(l.since) >= d.patience()
+	return l.healthy == healthy && now.Sub(l.since) >= d.gracePeriod()
 }
 
 // whyReplace returns why a container needs a new standby now, or "". With otherZone, only a host in another zone than
@@ -134,8 +136,8 @@ func (d *Duty) whyReplace(s *state.State, c *cluster.Container, now time.Time) (
 		return "it had none", false
 	case d.settled(standby, false, now):
 		return standby + " is " + d.Assigner.Peers.Condition(standby), false
-	case d.failing.why(c, d.patience()) != "":
-		return "its syncs keep failing: " + d.failing.why(c, d.patience()), false
+	case d.failing.why(c, d.gracePeriod()) != "":
+		return "its syncs keep failing: " + d.failing.why(c, d.gracePeriod()), false
 	case s.Forbids(c, standby) != "":
 		return s.Forbids(c, standby), false
 	case s.Host(standby).Zone() == s.Host(c.Host).Zone():

@@ -72,8 +72,9 @@ func (as *Assigner) Unprotected(
 		touched[step.Container] = touched[step.Container] || step.Status == cluster.StepDone
 	}
 	for _, c := range as.Store.State().HighlyAvailable() {
+		affected := touched[c.ID] || slices.Contains(emptied, c.HA.Replaced)
 		switch {
-		case !c.AwaitsStandby() || !touched[c.ID] && !slices.Contains(emptied, c.HA.Replaced):
+		case !c.AwaitsStandby() || !affected:
 		case c.HA.Standby == "" && as.choose(ctx, c, "", emptied...).Host == "":
 			notes = append(notes, noStandby(c))
 		default:

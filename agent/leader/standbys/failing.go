@@ -21,15 +21,15 @@ type failedStandby struct {
 	host      string
 }
 
-// avoidFactor times the patience is how long a container avoids a host on which its syncs have failed. Without that,
-// two bad hosts would take turns.
+// avoidFactor times the grace period is how long a container avoids a host on which its syncs have failed. Without
+// that, two bad hosts would take turns.
 const avoidFactor = 20
 
-// update asks the owners of the containers whose standby is not current. Patience is how long syncs may fail.
+// update asks the owners of the containers whose standby is not current. Syncs may fail for gracePeriod.
 func (f *failures) update(
-	ctx context.Context, as *Assigner, all []*cluster.Container, patience time.Duration, now time.Time,
+	ctx context.Context, as *Assigner, all []*cluster.Container, gracePeriod time.Duration, now time.Time,
 ) {
-	if now.Sub(f.asked) < patience/10 {
+	if now.Sub(f.asked) < gracePeriod/10 {
 		return
 	}
 	owners := map[string]bool{}
@@ -38,16 +38,21 @@ func (f *failures) update(
 			owners[c.Host] = true
 		}
 	}
-	f.asked, f.reports = now, as.ask(ctx, owners)
-	maps.DeleteFunc(f.since, func(_ failedStandby, at time.Time) bool { return now.Sub(at) > avoidFactor*patience })
+	f.asked = now
+	f.reports = as.ask(ctx, owners)
+	maps.DeleteFunc(f.since, func(_ failedStandby, at time.Time) bool { return now.Sub(at) > avoidFactor*gracePeriod })
 }
 
-func behind(c *cluster.Container) bool { return c.HA.Standby != "" && (c.HA.Lagging || !c.HA.Ready) }
+func behind(c *cluster.Container) bool {
+	current := c.HA.Ready && !c.HA.Lagging
+	return c.HA.Standby != "" && !current
+}
 
-// why returns the last error of a standby whose syncs have failed for the patience, or "".
-func (f *failures) why(c *cluster.Container, patience time.Duration) string {
+// why returns the last error of a standby whose syncs have failed for the grace period, or "".
+func (f *failures) why(c *cluster.Container, gracePeriod time.Duration) string {
 	for _, r := range f.reports[c.ID] {
-		if behind(c) && r.Host == c.Host && r.Serial == c.HA.Serial && r.FailingMS >= patience.Milliseconds() {
+		ofThisStandby := r.Host == c.Host && r.Serial == c.HA.Serial
+		if behind(c) && ofThisStandby && r.FailingMS >= gracePeriod.Milliseconds() {
 			return r.Error
 		}
 	}

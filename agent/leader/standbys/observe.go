@@ -20,7 +20,8 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 	hosts := map[string]bool{}
 	for _, c := range cs {
 		if c.HA.Standby != "" {
-			hosts[c.Host], hosts[c.HA.Standby] = true, true
+			hosts[c.Host] = true
+			hosts[c.HA.Standby] = true
 		}
 	}
 	reports := as.ask(ctx, hosts)
@@ -142,10 +143,11 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 	loss := api.HostLoss{Quorum: left > voters/2, Outcomes: []api.Outcome{}}
 	for _, c := range cs {
 		o := api.Outcome{Container: c.ID, Name: c.Name, What: api.StaysDown}
+		needsLease := c.HA.Ready && c.Desired == cluster.WantRunning
 		switch {
 		case c.InTrash() || c.Desired == cluster.WantDestroyed:
 			continue
-		case c.Host != dead && c.HA.Ready && c.Desired == cluster.WantRunning && !loss.Quorum:
+		case c.Host != dead && needsLease && !loss.Quorum:
 			o.What = api.IsFenced
 			o.Host = c.Host
 			o.Why = "neither its standby's host nor a quorum could renew its lease"
@@ -166,10 +168,11 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.HA.Stale:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("its standby is more than the maximum lag of %s behind",
-				c.MaxLag())
+			o.LostMS = c.HA.LagMS
+			o.Why = fmt.Sprintf("its standby is more than the maximum lag of %s behind", c.MaxLag())
 		case c.Desired != cluster.WantRunning:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s",
+			o.LostMS = c.HA.LagMS
+			o.Why = fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s",
 				c.Desired, c.Key(), c.HA.Standby)
 		default:
 			o.What = api.FailsOver

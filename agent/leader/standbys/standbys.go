@@ -79,7 +79,10 @@ func (as *Assigner) choose(
 
 // checkOwner fails if the standby of c may be its only copy. A new standby gets its data from the owner.
 func (as *Assigner) checkOwner(ctx context.Context, c *cluster.Container) error {
-	if !c.HA.Leased() || as.Peers.Follows(c.Host) && as.Peers.Reachable(ctx, c.Host) {
+	if !c.HA.Leased() {
+		return nil
+	}
+	if as.Peers.Follows(c.Host) && as.Peers.Reachable(ctx, c.Host) {
 		return nil
 	}
 	or := "run 'vzcluster failover " + c.Name + "'"

@@ -24,8 +24,8 @@ const (
 	saltBytes, keyBytes = 16, 32
 )
 
-// hashPatience is how long a request waits for its turn to compute a hash.
-const hashPatience = 10 * time.Second
+// hashQueueTimeout is how long a request waits for its turn to compute a hash.
+const hashQueueTimeout = 10 * time.Second
 
 // The limits of a password's length, in characters.
 const minPassword, maxPassword = 12, 256
@@ -48,7 +48,7 @@ type hasher chan struct{}
 
 // hash returns the hash of a password in the PHC string format.
 func (h hasher) hash(ctx context.Context, password string, salt []byte) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, hashPatience)
+	ctx, cancel := context.WithTimeout(ctx, hashQueueTimeout)
 	defer cancel()
 	select {
 	case h <- struct{}{}:

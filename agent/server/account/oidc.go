@@ -59,8 +59,7 @@ func (o *openID) withProvider(r *http.Request, redirect string, use func(context
 		return cluster.ErrNoOIDC()
 	}
 	// The provider compares the address with those that are registered there.
-	if u, err := url.Parse(redirect); err != nil || redirect != u.Scheme+"://"+u.Host+"/" ||
-		u.Scheme != "https" && (u.Scheme != "http" || u.Hostname() != "127.0.0.1") {
+	if !validRedirect(redirect) {
 		return api.Errorf(api.CodeUsage, "use https://HOST:PORT/ or http://127.0.0.1:PORT/", "invalid redirect URI")
 	}
 	from := network(rpc.CallerOf(r.Context()).Address)
@@ -89,6 +88,16 @@ func (o *openID) withProvider(r *http.Request, redirect string, use func(context
 			"the login through the identity provider failed")
 	}
 	return nil
+}
+
+// validRedirect reports whether a redirect URI is the root of an HTTPS server, or of an HTTP server on 127.0.0.1.
+func validRedirect(redirect string) bool {
+	u, err := url.Parse(redirect)
+	if err != nil || redirect != u.Scheme+"://"+u.Host+"/" {
+		return false
+	}
+	loopback := u.Scheme == "http" && u.Hostname() == "127.0.0.1"
+	return u.Scheme == "https" || loopback
 }
 
 func (o *openID) handleStart(r *http.Request, req api.OIDCStartRequest) (any, error) {

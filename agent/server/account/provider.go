@@ -77,7 +77,8 @@ func discover(ctx context.Context, settings *cluster.OIDCProvider) (*provider, e
 		}
 		_ = p.remote.Claims(&offered) // the list is optional
 		// Some providers send groups only for this scope, and others refuse it.
-		if p.scopes = []string{"profile", "email"}; slices.Contains(offered.Scopes, "groups") {
+		p.scopes = []string{"profile", "email"}
+		if slices.Contains(offered.Scopes, "groups") {
 			p.scopes = append(p.scopes, "groups")
 		}
 	}

@@ -103,8 +103,11 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 func mayStream(route api.RouteInfo, r *http.Request) bool {
 	_, upload := route.Request.(api.MediaType)
 	_, download := route.Response.(api.MediaType)
+	if upload || download {
+		return true
+	}
 	// The table has no types for a WebSocket and for the routes between agents, whose streams use these methods.
-	return upload || download || r.Method == http.MethodGet || r.Method == http.MethodPut
+	return r.Method == http.MethodGet || r.Method == http.MethodPut
 }
 
 func refuse(w http.ResponseWriter, err error) {
@@ -135,7 +138,8 @@ func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err erro
 		return s, nil
 	}
 	name, key, certified := trust.PeerOf(*r.TLS)
-	if s.certified = certified; !certified || !m.IsMember(name, key) {
+	s.certified = certified
+	if !certified || !m.IsMember(name, key) {
 		return s, nil
 	}
 	s.host = name

@@ -8,8 +8,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// scrapePatience is how long a request for metrics waits for the leader to check its API token.
-const scrapePatience = time.Second
+// scrapeCheckTimeout is how long a request for metrics waits for the leader to check its API token.
+const scrapeCheckTimeout = time.Second
 
 // forRoute returns the membership that checks the API tokens of a route. Metrics matter most when there is no leader,
 // so their route, and no other, falls back to the replica. A revoked token can therefore read the metrics of a host
@@ -29,7 +29,7 @@ type replicaFallback struct{ Cluster }
 // ReadCredential implements Cluster.
 func (f replicaFallback) ReadCredential(ctx context.Context, id string) (cluster.Credential, error) {
 	if leader, _ := f.Leader(); leader != "" {
-		ctx, cancel := context.WithTimeout(ctx, scrapePatience)
+		ctx, cancel := context.WithTimeout(ctx, scrapeCheckTimeout)
 		defer cancel()
 		if c, err := f.Cluster.ReadCredential(ctx, id); err == nil {
 			return c, nil

@@ -28,7 +28,8 @@ type openKey struct {
 // add counts a request until done is called, which is never nil. Only the host that the user has called counts it. The
 // administrators of the cluster have no bound.
 func (o *openRequests) add(s sender, route api.RouteInfo) (done func(), err error) {
-	if s.Token == "" || s.forwarded || s.Role == cluster.RoleAdmin && !s.Confined {
+	clusterAdmin := s.Role == cluster.RoleAdmin && !s.Confined
+	if s.Token == "" || s.forwarded || clusterAdmin {
 		return func() {}, nil
 	}
 	_, upload := route.Request.(api.MediaType)
@@ -53,7 +54,8 @@ func (o *openRequests) add(s sender, route api.RouteInfo) (done func(), err erro
 	return func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if o.counts[key]--; o.counts[key] == 0 {
+		o.counts[key]--
+		if o.counts[key] == 0 {
 			delete(o.counts, key)
 		}
 	}, nil

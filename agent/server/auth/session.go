@@ -31,14 +31,15 @@ func NewLoginLink(
 	ctx context.Context, user, host string, now time.Time,
 ) (code string, add state.AddLoginLink, err error) {
 	s, _ := ctx.Value(senderKey{}).(sender)
-	if user != "" && user != s.User && (s.Confined || s.Role != cluster.RoleAdmin) {
+	forAnother := user != "" && user != s.User
+	clusterAdmin := s.Role == cluster.RoleAdmin && !s.Confined
+	if forAnother && !clusterAdmin {
 		return "", add, api.Errorf(api.CodeDenied, "leave out the user",
 			"user %s may not create a login link for another user", s.User)
 	}
 	text, link := NewToken(cmp.Or(user, s.User), now, linkLifetime)
-	link.Login = cluster.Login{
-		Until: now.Add(SessionLifetime), Parent: s.Token, Local: user == "" && (s.Token == "" || s.Local),
-	}
+	localCaller := s.Token == "" || s.Local
+	link.Login = cluster.Login{Until: now.Add(SessionLifetime), Parent: s.Token, Local: user == "" && localCaller}
 	if s.Token == "" {
 		link.Login.Host = host
 	}
@@ -59,8 +60,11 @@ func OpenSession(s *state.State, code string, now time.Time) (token string, open
 func findLink(s *state.State, code string, now time.Time) (id string, ok bool) {
 	rest, prefixed := strings.CutPrefix(code, codePrefix)
 	id, secret, ok := parseToken(api.APITokenPrefix + rest)
+	if !prefixed || !ok {
+		return id, false
+	}
 	link := s.LoginLink(id)
-	return id, prefixed && ok && matches(link, secret) && link.Token.Expires.After(now)
+	return id, matches(link, secret) && link.Token.Expires.After(now)
 }
 
 // SessionID returns the ID of the caller's session, or "" if the caller has logged in by other means.

@@ -50,7 +50,8 @@ func (g *strangerGate) admit(s sender, w http.ResponseWriter, r *http.Request, n
 		g.large = rate.NewLimiter(largeBodiesPerSecond,
 			largeBodiesPerSecond)
 	})
-	if (r.ContentLength < 0 || r.ContentLength > maxStrangerBody) && !g.large.Allow() {
+	mayBeLarge := r.ContentLength < 0 || r.ContentLength > maxStrangerBody
+	if mayBeLarge && !g.large.Allow() {
 		panic(http.ErrAbortHandler) // closes the connection at once
 	}
 	w.Header().Set("Connection", "close")
@@ -65,7 +66,8 @@ func (g *strangerGate) serve(w http.ResponseWriter, r *http.Request, next http.H
 			"failed to read the request, which may have %d bytes without an API token: %v", maxStrangerBody, err))
 		return
 	}
-	if r.Body = http.NoBody; len(body) > 0 {
+	r.Body = http.NoBody
+	if len(body) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
 	if r.Method != http.MethodGet {

@@ -45,7 +45,8 @@ func parseToken(text string) (id, secret string, ok bool) {
 	rest, prefixed := strings.CutPrefix(text, api.APITokenPrefix)
 	id, secret, _ = strings.Cut(rest, "_")
 	_, err := hex.DecodeString(id)
-	return id, secret, prefixed && err == nil && len(id) == 2*idBytes && len(secret) == 2*secretBytes
+	validID := err == nil && len(id) == 2*idBytes
+	return id, secret, prefixed && validID && len(secret) == 2*secretBytes
 }
 
 func matches(c cluster.Credential, secret string) bool {
@@ -90,7 +91,10 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 		User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project,
 		Confined: c.User.Project != "",
 	}
-	s.Token, s.Expires, s.Session, s.Local = id, c.Token.Expires, c.Token.IsLogin(), c.Token.Login.Local
+	s.Token = id
+	s.Expires = c.Token.Expires
+	s.Session = c.Token.IsLogin()
+	s.Local = c.Token.Login.Local
 	return nil
 }
 
@@ -101,8 +105,14 @@ func errNoLeader() error {
 
 // grants reports whether c still gives the caller the rights that the request began with.
 func (o origin) grants(c cluster.Credential) bool {
-	return c.Token.ID == o.Token && c.Suspension == nil && c.User.Role.Includes(o.Role) &&
-		(c.User.Project == "" || o.Confined && c.User.Project == o.Project)
+	if c.Token.ID != o.Token || c.Suspension != nil {
+		return false
+	}
+	if !c.User.Role.Includes(o.Role) {
+		return false
+	}
+	sameProject := o.Confined && c.User.Project == o.Project
+	return c.User.Project == "" || sameProject
 }
 
 const (
@@ -120,12 +130,15 @@ func (m *membership) whileValid(s sender, w http.ResponseWriter, r *http.Request
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if m.waitInvalid(ctx, s.origin); ctx.Err() != nil {
+		m.waitInvalid(ctx, s.origin)
+		if ctx.Err() != nil {
 			return
 		}
 		cancel(rpc.ErrRevoked)
 		conn := http.NewResponseController(w)
-		_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now()) // a handler may be blocked in either
+		// A handler may be blocked in a read or in a write.
+		_ = conn.SetReadDeadline(time.Now())
+		_ = conn.SetWriteDeadline(time.Now())
 	}()
 	defer func() {
 		cancel(nil)

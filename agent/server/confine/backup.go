@@ -35,15 +35,16 @@ func (p *policy) checkRestore(begin *state.BeginRestore) error {
 	}
 	settings := c.Spec
 	settings.FilterExceptions = base.FilterExceptions // the state ignores those of the backup
+	withoutScripts := begin.Options.NoScripts || len(c.Scripts) == 0
 	var err error
 	switch {
 	case begin.Operation.Backup.Target != "" && reachesHost(c): // the caller could not read its files before
 		err = p.checkEnter(c)
 	case len(begin.HostMounts()) > 0:
 		err = p.deny("mount a directory of a host (--unbind leaves it out)")
-	case len(c.Scripts) > 0 && !begin.Options.NoScripts && !maps.Equal(c.Scripts, base.Scripts):
+	case !withoutScripts && !maps.Equal(c.Scripts, base.Scripts):
 		err = p.deny("set action scripts (--no-scripts leaves them out)")
-	case len(base.Scripts) > 0 && !base.InTrash() && (begin.Options.NoScripts || len(c.Scripts) == 0):
+	case withoutScripts && len(base.Scripts) > 0 && !base.InTrash():
 		err = p.deny("remove the action scripts of " + base.Ref())
 	case base.Disabled:
 		err = p.deny("replace " + base.Ref() + ", which is disabled")
@@ -113,7 +114,8 @@ func (p *policy) checkExport(c *cluster.Container) error {
 
 // filterJob removes what describes the hosts and the targets from an operation on backups.
 func (p *policy) filterJob(op api.Operation) api.Operation {
-	job, text := *op.Backup, func(s string) string { return p.filterText(p.hideTargets(s)) }
+	job := *op.Backup
+	text := func(s string) string { return p.filterText(p.hideTargets(s)) }
 	job.Serial = 0
 	job.Notes = each(job.Notes, text)
 	job.Items = each(job.Items, func(item cluster.BackupItem) cluster.BackupItem {

@@ -31,7 +31,7 @@ type policy struct {
 func Wrap(route api.Route, state func() *state.State, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := &policy{state: state, caller: rpc.CallerOf(r.Context())}
-		if !p.caller.Confined && (p.caller.Role == cluster.RoleAdmin || p.caller.User == "") {
+		if p.caller.Unrestricted() {
 			next(w, r)
 			return
 		}
@@ -79,8 +79,9 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 		}
 		return p.checkExport(c)
 	case api.RouteTemplateDelete:
-		if t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project),
-			r.PathValue("name")); p.caller.Confined && t != nil && t.Project == "" && !p.caller.Sees("") {
+		t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project), r.PathValue("name"))
+		ofDefaultProject := t != nil && t.Project == ""
+		if p.caller.Confined && ofDefaultProject && !p.caller.Sees("") {
 			return p.deny("delete template " + t.Name + ", which belongs to the project default")
 		}
 		if key, err := p.caller.Key("template", r.PathValue("name")); err == nil {
@@ -93,8 +94,13 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 		}
 	case api.RoutePlanAction:
 		op := p.state().Operation(r.PathValue("id"))
+		if op == nil {
+			return nil
+		}
 		action := r.PathValue("action")
-		if op != nil && (op.Leave || op.Park || op.Maintenance != nil) && (action == "approve" || action == "resume") {
+		runs := action == "approve" || action == "resume"
+		changesHosts := op.Leave || op.Park || op.Maintenance != nil
+		if runs && changesHosts {
 			return p.deny("run a plan that removes, powers off or maintains hosts")
 		}
 	}
@@ -121,8 +127,12 @@ func (p *policy) checkKeepsInit(change state.Command) error {
 		if !reachesHost(c) {
 			continue
 		}
-		if old, now := before.TemplateOf(c, c.Digest), after.TemplateOf(c, c.Digest); old != nil && now != nil &&
-			(!slices.Equal(old.Init, now.Init) || !old.Image.Equal(now.Image)) {
+		old := before.TemplateOf(c, c.Digest)
+		now := after.TemplateOf(c, c.Digest)
+		if old == nil || now == nil {
+			continue
+		}
+		if !slices.Equal(old.Init, now.Init) || !old.Image.Equal(now.Image) {
 			return p.deny("change the init command of " + c.Ref() + ", which has a directory or device of its host")
 		}
 	}

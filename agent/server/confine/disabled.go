@@ -21,7 +21,10 @@ func (p *policy) checkDisabled(route api.Route) error {
 	if route == api.RouteTrashRestore {
 		_, name := cluster.SplitName(p.ref, p.caller.Project)
 		for _, c := range s.Containers() {
-			if c.InTrash() && p.caller.Sees(c.Project) && (c.Name == name || isCTID(p.ref, c.ID)) {
+			if !c.InTrash() || !p.caller.Sees(c.Project) {
+				continue
+			}
+			if c.Name == name || isCTID(p.ref, c.ID) {
 				targets = append(targets, c)
 			}
 		}
@@ -79,8 +82,9 @@ func (p *policy) checkReinstall(template string) error {
 // checkRestoredFiles applies checkNoneDisabled to every restore, except that of an existing container from one of its
 // own backups in a target.
 func (p *policy) checkRestoredFiles(begin *state.BeginRestore, original *cluster.Container) error {
-	if begin.Operation.Backup.Target != "" && original != nil && !original.InTrash() &&
-		original.Lineage() == begin.Manifest.Container.Lineage() {
+	fromTarget := begin.Operation.Backup.Target != ""
+	exists := original != nil && !original.InTrash()
+	if fromTarget && exists && original.Lineage() == begin.Manifest.Container.Lineage() {
 		return nil
 	}
 	return p.checkNoneDisabled("restore from a file, or as a new container,")

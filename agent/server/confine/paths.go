@@ -26,7 +26,8 @@ func hidePaths(text string, mounts []cluster.Mount) string {
 		mounted := func(m cluster.Mount) bool {
 			return m.Source != "" && isHostMount(m) && strings.HasPrefix(path+"/", m.Source+"/")
 		}
-		if agentPath.MatchString(path) && !strings.HasPrefix(path, "/v1/") || slices.ContainsFunc(mounts, mounted) {
+		ofAgent := agentPath.MatchString(path) && !strings.HasPrefix(path, "/v1/")
+		if ofAgent || slices.ContainsFunc(mounts, mounted) {
 			return found[:start] + hiddenPath
 		}
 		return found

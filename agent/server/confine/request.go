@@ -74,7 +74,8 @@ func (p *policy) CheckRequest(body any) error {
 
 func (p *policy) checkCreate(req api.CreateRequest) error {
 	spec := req.Spec
-	if req.Spec = (cluster.Spec{}); spec.Limits == (cluster.Limits{}) { // an empty body, which the handler refuses
+	req.Spec = cluster.Spec{}
+	if spec.Limits == (cluster.Limits{}) { // an empty body, which the handler refuses
 		spec.Limits = setting.Defaults().Limits
 	}
 	project, _, err := p.caller.NewName(req.Project, spec.Name)
@@ -141,7 +142,8 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 		return err
 	}
 	for _, m := range req.Inherited(c) {
-		if p.caller.Confined && m.Managed() && !m.ReadOnly && m.Size == 0 {
+		copied := m.Managed() && !m.ReadOnly
+		if p.caller.Confined && copied && m.Size == 0 {
 			return p.deny("copy volume " + m.Volume + ", which has no size limit; leave it out with --unbind " + m.Path)
 		}
 	}

@@ -57,7 +57,8 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		}), nil
 	case []api.BackupSchedule:
 		return each(v, func(s api.BackupSchedule) api.BackupSchedule {
-			if s.Operation = ""; s.Error != "" { // it may name the containers of other projects
+			s.Operation = ""
+			if s.Error != "" { // it may name the containers of other projects
 				s.Error = "a backup of the last run failed; 'vzcluster show' has the result for each container"
 			}
 			return s
@@ -119,7 +120,8 @@ func (p *policy) filterError(err error) error {
 	if e.Code == api.CodeUpgradeRequired && !strings.HasSuffix(e.Hint, AskForUpgrade) {
 		return api.Errorf(e.Code, AskForUpgrade, "the request needs a newer version of vzcluster")
 	}
-	e.Message, e.Hint = p.filterText(hidePaths(p.hideTargets(e.Message), p.mountsOf(p.id))), p.filterText(e.Hint)
+	e.Message = p.filterText(hidePaths(p.hideTargets(e.Message), p.mountsOf(p.id)))
+	e.Hint = p.filterText(e.Hint)
 	return &e
 }
 
@@ -166,18 +168,21 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	c.AdoptedFrom = ""
 	c.HA.Warning = ""
 	c.HA.Error = ""
-	c.HA.OldCopy, c.HA.Failover.Blocked = "", p.filterText(c.HA.Failover.Blocked)
+	c.HA.OldCopy = ""
+	c.HA.Failover.Blocked = p.filterText(c.HA.Failover.Blocked)
 	if c.Detail = p.filterText(hidePaths(c.Detail, c.Mounts)); c.Waiting() && c.Detail != "" {
 		c.Detail = NoCapacity
 	}
-	c.Notes, c.Backup.Error = each(c.Notes, p.filterText), p.filterText(p.hideTargets(c.Backup.Error))
+	c.Notes = each(c.Notes, p.filterText)
+	c.Backup.Error = p.filterText(p.hideTargets(c.Backup.Error))
 	c.History = each(c.History, func(e cluster.Event) cluster.Event {
 		e.Why = ""
 		e.Operation = ""
 		return e
 	})
 	c.Mounts = each(c.Mounts, func(m cluster.Mount) cluster.Mount {
-		if m.Device = 0; isHostMount(m) {
+		m.Device = 0
+		if isHostMount(m) {
 			m.Source = hiddenPath
 		}
 		return m
@@ -189,7 +194,8 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 const hiddenPath = "/(hidden)"
 
 func filterCreated(c api.Created) api.Created {
-	if c.Why = ""; c.Host == "" {
+	c.Why = ""
+	if c.Host == "" {
 		c.Why = NoCapacity
 	}
 	return c
@@ -206,7 +212,10 @@ func (p *policy) filterTemplate(t api.Template) api.Template {
 }
 
 func filterVolume(v api.Volume) api.Volume {
-	if v.Device, v.AdoptedFrom, v.StaleWriter = 0, "", (cluster.StaleWriter{}); !v.Managed() {
+	v.Device = 0
+	v.AdoptedFrom = ""
+	v.StaleWriter = cluster.StaleWriter{}
+	if !v.Managed() {
 		v.Source = hiddenPath
 	}
 	return v
@@ -232,7 +241,11 @@ func (p *policy) ownsOperation(op api.Operation) bool {
 		return op.Backup.Project == p.caller.Project && project != nil && !op.Started.Before(project.Created)
 	}
 	c := p.state().Container(op.Container)
-	return !op.IsPlan() && c != nil && p.caller.Sees(c.Project) && (!op.Final() || !op.Started.Before(c.Created))
+	if op.IsPlan() || c == nil {
+		return false
+	}
+	ofEarlierContainer := op.Final() && op.Started.Before(c.Created)
+	return p.caller.Sees(c.Project) && !ofEarlierContainer
 }
 
 func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
@@ -241,12 +254,14 @@ func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
 }
 
 func (p *policy) filterOperation(op api.Operation) api.Operation {
-	if op.Why, op.Parent = "", ""; op.Backup != nil {
+	op.Why = ""
+	op.Parent = ""
+	if op.Backup != nil {
 		op = p.filterJob(op)
 		op.Error = p.hideTargets(op.Error)
 	}
-	if op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container))); op.Kind == cluster.OpMigrate &&
-		op.Error != "" {
+	op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container)))
+	if op.Kind == cluster.OpMigrate && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}
 	return op

@@ -57,7 +57,9 @@ func (p *policy) checkCeiling(s *setting.Setting, old, now any) error {
 	if c.Name == "" || !p.caller.Confined || p.rules().Maxima[s.Key] != nil {
 		return nil
 	}
-	switch is, most := reflect.ValueOf(now).Int(), max(reflect.ValueOf(old).Int(), c.Most); {
+	is := reflect.ValueOf(now).Int()
+	most := max(reflect.ValueOf(old).Int(), c.Most)
+	switch {
 	case is == 0 && c.Required:
 		return p.deny("have a container without a " + c.Name)
 	case is > most && most > 0:

@@ -14,20 +14,20 @@ import (
 
 const unit = 30 * time.Second
 
-// bench drives a courier with a clock of its own.
+// bench drives a notifier with a clock of its own.
 type bench struct {
-	t       *testing.T
-	now     time.Time
-	target  cluster.NotificationTarget
-	courier *courier
-	watch   watch
-	broken  bool
-	tries   int
-	sent    []message
+	t        *testing.T
+	now      time.Time
+	target   cluster.NotificationTarget
+	notifier *notifier
+	watch    watch
+	broken   bool
+	tries    int
+	sent     []message
 }
 
 func newBench(t *testing.T) *bench {
-	b := &bench{t: t, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), courier: &courier{}}
+	b := &bench{t: t, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), notifier: &notifier{}}
 	b.target = cluster.NotificationTarget{Topics: cluster.DefaultTopics(), Created: b.now, Updated: b.now}
 	b.elect()
 	return b
@@ -35,8 +35,8 @@ func newBench(t *testing.T) *bench {
 
 // elect starts again with nothing but the stored status.
 func (b *bench) elect() {
-	b.courier, b.watch = newCourier(unit, b.courier.status), watch{}
-	b.courier.send = func(_ context.Context, _ *cluster.NotificationTarget, c change) (bool, error) {
+	b.notifier, b.watch = newNotifier(unit, b.notifier.status), watch{}
+	b.notifier.send = func(_ context.Context, _ *cluster.NotificationTarget, c change) (bool, error) {
 		if b.tries++; b.broken {
 			return false, errors.New("refused")
 		}
@@ -47,7 +47,7 @@ func (b *bench) elect() {
 
 func (b *bench) run(d time.Duration, found ...finding) {
 	for end := b.now.Add(d); b.now.Before(end); b.now = b.now.Add(time.Second) {
-		b.courier.step(b.t.Context(), &b.target, b.watch.ripen(slices.Clone(found), unit, b.now), b.now)
+		b.notifier.step(b.t.Context(), &b.target, b.watch.markDue(slices.Clone(found), unit, b.now), b.now)
 	}
 }
 
@@ -89,8 +89,8 @@ func TestDeadHostWithFailoversIsOneNotification(t *testing.T) {
 	b.run(time.Hour, found[1:]...)
 	b.want("Resolved: down")
 	b.run(time.Hour)
-	if b.want(); len(b.courier.status.Problems) > 0 {
-		t.Errorf("the status keeps %+v", b.courier.status.Problems)
+	if b.want(); len(b.notifier.status.Problems) > 0 {
+		t.Errorf("the status keeps %+v", b.notifier.status.Problems)
 	}
 }
 
@@ -120,16 +120,16 @@ func TestFailedDeliveryLosesNothing(t *testing.T) {
 	b.broken = true
 	b.run(time.Hour, problem(cluster.TopicHost, "down", 0), failover("moved"))
 	b.run(time.Minute, problem(cluster.TopicHost, "between two attempts", 0))
-	if b.run(time.Minute); b.tries < 12 || b.tries > 20 || b.courier.status.Error != "refused" {
-		t.Errorf("after %d attempts, the status is %+v", b.tries, b.courier.status)
+	if b.run(time.Minute); b.tries < 12 || b.tries > 20 || b.notifier.status.Error != "refused" {
+		t.Errorf("after %d attempts, the status is %+v", b.tries, b.notifier.status)
 	}
 	b.elect()
 	b.broken = false
 	b.run(time.Hour)
 	m := b.want("moved (and 2 more)")[0]
 	if len(m.Resolved) != 2 || !strings.Contains(m.Text, "before it could be reported") ||
-		b.courier.status.Error != "" {
-		t.Errorf("got %+v, and the status %+v", m, b.courier.status)
+		b.notifier.status.Error != "" {
+		t.Errorf("got %+v, and the status %+v", m, b.notifier.status)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestDeferredRecipientIsTriedAgainAlone(t *testing.T) {
 		b := newBench(t)
 		b.target.Mail = &cluster.MailSettings{To: []string{"ops", "grey"}}
 		var got []string
-		b.courier.send = func(_ context.Context, t *cluster.NotificationTarget, _ change) (bool, error) {
+		b.notifier.send = func(_ context.Context, t *cluster.NotificationTarget, _ change) (bool, error) {
 			switch b.tries++; {
 			case b.tries > refusals:
 				got = append(got, t.Mail.To...)
@@ -150,8 +150,8 @@ func TestDeferredRecipientIsTriedAgainAlone(t *testing.T) {
 			return true, deferral{errors.New("try later"), []string{"grey"}}
 		}
 		b.run(3*time.Hour, problem(cluster.TopicHost, "down", 0))
-		if strings.Join(got, " ") != want || b.tries > 20 || (b.courier.status.Error == "") != (refusals == 3) {
-			t.Errorf("after %d attempts, %q have the mail, and the status is %+v", b.tries, got, b.courier.status)
+		if strings.Join(got, " ") != want || b.tries > 20 || (b.notifier.status.Error == "") != (refusals == 3) {
+			t.Errorf("after %d attempts, %q have the mail, and the status is %+v", b.tries, got, b.notifier.status)
 		}
 	}
 }

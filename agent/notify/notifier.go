@@ -17,10 +17,10 @@ import (
 
 // The pace of notifications. Times are multiples of config.Timing.Notify.
 const (
-	longestWait = 4  // for the problems to stop changing
-	interval    = 10 // between notifications once the burst is used, and the longest time between two attempts
-	burst       = 5
-	patience    = 120 // for a recipient that the mail server defers while it accepts others
+	longestWait     = 4  // for the problems to stop changing
+	interval        = 10 // between notifications once the burst is used, and the longest time between two attempts
+	burst           = 5
+	longestDeferral = 120 // for a recipient that the mail server defers while it accepts others
 )
 
 // change is the difference between the current problems and those that a target knows.
@@ -46,7 +46,7 @@ func compare(t *cluster.NotificationTarget, before []cluster.Problem, found []fi
 		case had:
 			f.Since = old.Since
 			c.begun = append(c.begun, f.Problem)
-		case f.ripe && !(f.Once && f.Since.Before(t.Created)):
+		case f.due && !(f.Once && f.Since.Before(t.Created)):
 			c.begun = append(c.begun, f.Problem)
 		}
 	}
@@ -90,8 +90,8 @@ func (c change) after(delivered bool) []cluster.Problem {
 	return list
 }
 
-// courier decides when one target is told what.
-type courier struct {
+// notifier decides when one target is told what.
+type notifier struct {
 	unit   time.Duration
 	status cluster.DeliveryStatus
 	// send reports whether the target has the notification. It may return an error even then.
@@ -106,85 +106,92 @@ type courier struct {
 	limiter        *rate.Limiter
 }
 
-func newCourier(unit time.Duration, status cluster.DeliveryStatus) *courier {
-	return &courier{
+func newNotifier(unit time.Duration, status cluster.DeliveryStatus) *notifier {
+	return &notifier{
 		unit: unit, status: status, backoff: wait.Backoff{First: unit / 2, Max: interval * unit},
 		limiter: rate.NewLimiter(rate.Every(interval*unit), burst),
 	}
 }
 
 // step sends a notification if one is due, and updates the status.
-func (co *courier) step(ctx context.Context, t *cluster.NotificationTarget, found []finding, now time.Time) {
-	if !co.updated.Equal(t.Updated) {
-		if !co.updated.IsZero() {
-			co.status.Error = ""
+func (nt *notifier) step(ctx context.Context, t *cluster.NotificationTarget, found []finding, now time.Time) {
+	if !nt.updated.Equal(t.Updated) {
+		if !nt.updated.IsZero() {
+			nt.status.Error = ""
 		}
-		co.updated = t.Updated
-		co.retry = time.Time{}
-		co.deferred = nil
-		co.backoff.Reset()
+		nt.updated = t.Updated
+		nt.retry = time.Time{}
+		nt.deferred = nil
+		nt.backoff.Reset()
 	}
-	c := compare(t, co.status.Problems, found)
-	if keys := c.keys(); !slices.Equal(keys, co.waiting) {
-		if len(co.waiting) == 0 {
-			co.first = now
+	c := compare(t, nt.status.Problems, found)
+	if keys := c.keys(); !slices.Equal(keys, nt.waiting) {
+		if len(nt.waiting) == 0 {
+			nt.first = now
 		}
-		if co.deferred != nil { // they must not delay the news for the others
-			co.retry = time.Time{}
+		if nt.deferred != nil { // they must not delay the news for the others
+			nt.retry = time.Time{}
 		}
-		co.waiting = keys
-		co.changed = now
-		co.deferred = nil
+		nt.waiting = keys
+		nt.changed = now
+		nt.deferred = nil
 	}
-	if len(co.waiting) == 0 {
-		co.status.Problems = c.known
+	if len(nt.waiting) == 0 {
+		nt.status.Problems = c.known
 		return
 	}
-	if now.Sub(co.changed) < co.unit && now.Sub(co.first) < longestWait*co.unit {
+	if now.Sub(nt.changed) < nt.unit && now.Sub(nt.first) < longestWait*nt.unit {
 		return
 	}
 	// No other notifications may delay that of a lost host. A host that comes and goes is still limited, because the
 	// end of its problem is.
 	urgent := slices.ContainsFunc(c.begun, func(p cluster.Problem) bool { return p.Topic == cluster.TopicHost })
-	if now.Before(co.retry) || !urgent && co.limiter.TokensAt(now) < 1 {
-		if !slices.Equal(keysOf(c.after(false)), keysOf(co.status.Problems)) { // a new text is not worth a commit
-			co.status.Problems = c.after(false)
+	limited := !urgent && nt.limiter.TokensAt(now) < 1
+	if now.Before(nt.retry) || limited {
+		if !slices.Equal(keysOf(c.after(false)), keysOf(nt.status.Problems)) { // a new text is not worth a commit
+			nt.status.Problems = c.after(false)
 		}
 		return
 	}
-	delivered, err := co.attempt(ctx, *t, c, now)
-	if co.status.Problems, co.status.Error = c.after(delivered), ""; err != nil {
-		co.status.Error = err.Error()
+	delivered, err := nt.attempt(ctx, *t, c, now)
+	nt.status.Problems = c.after(delivered)
+	nt.status.Error = ""
+	if err != nil {
+		nt.status.Error = err.Error()
 	}
 	if !delivered {
-		co.retry = now.Add(co.backoff.Next())
+		nt.retry = now.Add(nt.backoff.Next())
 		return
 	}
-	co.backoff.Reset()
-	co.waiting, co.deferred, co.status.Delivered = nil, nil, now.UTC()
+	nt.backoff.Reset()
+	nt.waiting = nil
+	nt.deferred = nil
+	nt.status.Delivered = now.UTC()
 }
 
 // attempt sends a change to the recipients that lack it, and reports whether it needs no further attempt.
-func (co *courier) attempt(ctx context.Context, t cluster.NotificationTarget, c change, now time.Time) (bool, error) {
-	if co.deferred != nil {
+func (nt *notifier) attempt(ctx context.Context, t cluster.NotificationTarget, c change, now time.Time) (bool, error) {
+	if nt.deferred != nil {
 		t.Mail = new(*t.Mail)
-		t.Mail.To = co.deferred
+		t.Mail.To = nt.deferred
 	}
-	delivered, err := co.send(ctx, &t, c)
-	if delivered && co.deferred == nil {
-		co.limiter.AllowN(now, 1)
+	delivered, err := nt.send(ctx, &t, c)
+	if delivered && nt.deferred == nil {
+		nt.limiter.AllowN(now, 1)
 	}
 	if d, ok := errors.AsType[deferral](err); ok {
-		co.deferred = d.to
+		nt.deferred = d.to
 		delivered = false
 	}
-	return delivered || co.deferred != nil && now.Sub(co.first) >= patience*co.unit, err
+	deferredTooLong := nt.deferred != nil && now.Sub(nt.first) >= longestDeferral*nt.unit
+	return delivered || deferredTooLong, err
 }
 
 func keysOf(problems []cluster.Problem) []string { return change{begun: problems}.keys() }
 
-// couriers runs one courier for each target, so that a slow target delays no other. Its methods are for one goroutine.
-type couriers struct {
+// notifiers runs one notifier for each target, so that a slow target delays no other. Its methods are for one
+// goroutine.
+type notifiers struct {
 	unit   time.Duration
 	log    *slog.Logger
 	origin func() origin
@@ -196,7 +203,7 @@ type couriers struct {
 }
 
 type runner struct {
-	*courier
+	*notifier
 	busy  atomic.Bool
 	saved cluster.DeliveryStatus
 }
@@ -208,37 +215,39 @@ func identity(t *cluster.NotificationTarget) string {
 
 // start calls step for each target whose previous step has ended, and saves the new status. It does not block. The
 // status in memory decides, so a failure to save repeats no notification.
-func (cs *couriers) start(
-	ctx context.Context, targets []*cluster.NotificationTarget, step func(*courier, *cluster.NotificationTarget),
+func (ns *notifiers) start(
+	ctx context.Context, targets []*cluster.NotificationTarget, step func(*notifier, *cluster.NotificationTarget),
 ) {
 	current := map[string]*runner{}
 	for _, t := range targets {
-		r := cs.byTarget[identity(t)]
+		r := ns.byTarget[identity(t)]
 		if r == nil {
-			r = &runner{saved: cs.load(t)}
-			r.courier = newCourier(cs.unit, r.saved)
-			r.send = cs.send
+			r = &runner{saved: ns.load(t)}
+			r.notifier = newNotifier(ns.unit, r.saved)
+			r.send = ns.send
 		}
-		if current[identity(t)] = r; r.busy.Swap(true) {
+		current[identity(t)] = r
+		if r.busy.Swap(true) {
 			continue
 		}
-		cs.running.Go(func() {
+		ns.running.Go(func() {
 			defer r.busy.Store(false)
-			if step(r.courier, t); !r.status.Equal(r.saved) && cs.save(ctx, t, r.status) == nil {
+			step(r.notifier, t)
+			if !r.status.Equal(r.saved) && ns.save(ctx, t, r.status) == nil {
 				r.saved = r.status
 			}
 		})
 	}
-	cs.byTarget = current
+	ns.byTarget = current
 }
 
-func (cs *couriers) send(ctx context.Context, t *cluster.NotificationTarget, c change) (bool, error) {
-	m := newMessage(cs.origin(), c, time.Now())
+func (ns *notifiers) send(ctx context.Context, t *cluster.NotificationTarget, c change) (bool, error) {
+	m := newMessage(ns.origin(), c, time.Now())
 	delivered, err := deliver(ctx, t, m)
 	if err == nil {
-		cs.log.Info("sent a notification", "target", t.Name, "subject", m.Subject)
+		ns.log.Info("sent a notification", "target", t.Name, "subject", m.Subject)
 	} else if ctx.Err() == nil {
-		cs.log.Warn("failed to send a notification", "target", t.Name, "subject", m.Subject, "error", err)
+		ns.log.Warn("failed to send a notification", "target", t.Name, "subject", m.Subject, "error", err)
 	}
 	return delivered, err
 }

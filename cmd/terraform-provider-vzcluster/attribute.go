@@ -223,8 +223,10 @@ func (a attribute) satisfied(has, wanted []string) bool {
 
 // plan returns the planned value for an existing resource. Terraform sees no change if that is the prior value.
 func (a attribute) plan(config, prior tftypes.Value) tftypes.Value {
-	if config.IsNull() && a.mode >= chosen ||
-		config.IsFullyKnown() && !prior.IsNull() && a.satisfied(wordsOf(prior), a.words(config)) {
+	if config.IsNull() && a.mode >= chosen {
+		return prior
+	}
+	if config.IsFullyKnown() && !prior.IsNull() && a.satisfied(wordsOf(prior), a.words(config)) {
 		return prior
 	}
 	return config

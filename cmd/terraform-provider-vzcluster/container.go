@@ -146,11 +146,15 @@ func containerObject(ct api.Container) object {
 // getContainer returns a container outside the trash, or errGone.
 func getContainer(s step, ref string) (api.Container, error) {
 	ct, err := s.cl.Container(s, ref)
-	if err != nil && api.CodeOf(err) == api.CodeNotFound ||
-		err == nil && (!ct.Trashed.IsZero() || ct.Desired == cluster.WantDestroyed) {
+	switch {
+	case err != nil && api.CodeOf(err) == api.CodeNotFound:
+		return ct, errGone
+	case err != nil:
+		return ct, err
+	case !ct.Trashed.IsZero() || ct.Desired == cluster.WantDestroyed:
 		return ct, errGone
 	}
-	return ct, err
+	return ct, nil
 }
 
 // ownContainer returns the container that has the id in o. It fails with errGone if another one has taken the CTID.
@@ -241,9 +245,11 @@ func updateContainer(s step, o, changes object) error {
 		})
 	}
 	stop := changes.text("state") == "stopped"
-	restart := running && !stop && o.on("restart_on_change") && slices.ContainsFunc(setting.All(),
+	mayRestart := running && !stop && o.on("restart_on_change")
+	restart := mayRestart && slices.ContainsFunc(setting.All(),
 		func(s *setting.Setting) bool { return s.Effect == setting.AtNextStart && patch[s.Key] != nil })
-	if restart || stop && ct.Desired != cluster.WantStopped { // first, because a running container keeps its volumes
+	needsStop := stop && ct.Desired != cluster.WantStopped
+	if restart || needsStop { // first, because a running container keeps its volumes
 		if err := act("stop"); err != nil {
 			return err
 		}
@@ -253,13 +259,20 @@ func updateContainer(s step, o, changes object) error {
 		now, err = s.cl.Set(s, id, api.SetRequest(patch))
 		s.warn(ct.Ref(), now.Notes...)
 	}
-	if restart || err == nil && changes.text("state") == "running" && (!running || ct.State == cluster.Failed) {
+
+	down := !running || ct.State == cluster.Failed
+	needsStart := err == nil && changes.text("state") == "running" && down
+	if restart || needsStart {
 		err = errors.Join(err, act("start")) // a refused change must not leave it stopped
 	}
-	if access := rootAccess(changes); err == nil && (len(access.SSHKeys) > 0 || access.Password != "") {
-		err = s.cl.Customize(s, id, api.CustomizeRequest{RootAccess: access})
+	if err != nil {
+		return err
 	}
-	return err
+
+	if access := rootAccess(changes); len(access.SSHKeys) > 0 || access.Password != "" {
+		return s.cl.Customize(s, id, api.CustomizeRequest{RootAccess: access})
+	}
+	return nil
 }
 
 func rootAccess(o object) api.RootAccess {

@@ -72,7 +72,7 @@ func connect(config object, getenv func(string) string) (*client.Client, error) 
 	name := config.text("context")
 	endpoint := config.text("endpoint")
 	switch {
-	case name == "" && config.has("context") || endpoint == "" && config.has("endpoint"):
+	case name == "" && config.has("context"), endpoint == "" && config.has("endpoint"):
 		return nil, errors.New("context and endpoint must not be empty") // the default may be another cluster
 	case name != "" && endpoint+config.text("token")+config.text("ca") != "":
 		return nil, errors.New("context cannot be combined with endpoint, token or ca")

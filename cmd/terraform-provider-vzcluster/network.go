@@ -34,7 +34,8 @@ func networkKind() kind {
 			fixed("last"+suffix, asText, chosen, "the last "+family+" address that containers may use"),
 			fixed("gateway"+suffix, asText, chosen, "the "+family+" gateway of containers"),
 		} {
-			a.partOf, a.accepts = "pool"+suffix, sameAddresses // a network can get a pool that it lacks
+			a.partOf = "pool" + suffix // a network can get a pool that it lacks
+			a.accepts = sameAddresses
 			attributes = append(attributes, a)
 		}
 	}
@@ -83,8 +84,10 @@ func poolOf(o object, suffix string) cluster.AddressPool {
 func checkNetwork(o object) error {
 	for suffix, family := range families {
 		p := poolOf(o, suffix)
-		if _, err := netip.ParsePrefix(p.Prefix); p != (cluster.AddressPool{}) &&
-			(err != nil || suffixOf(p.Prefix) != suffix) {
+		if p == (cluster.AddressPool{}) {
+			continue
+		}
+		if _, err := netip.ParsePrefix(p.Prefix); err != nil || suffixOf(p.Prefix) != suffix {
 			return fmt.Errorf("invalid pool%s %q; use an %s prefix in CIDR notation", suffix, p.Prefix, family)
 		}
 	}
@@ -148,8 +151,10 @@ func networkObject(n api.Network) object {
 				p = pool
 			}
 		}
-		o["pool"+suffix], o["gateway"+suffix] = []string{p.Prefix}, []string{p.Gateway}
-		o["first"+suffix], o["last"+suffix] = []string{p.First}, []string{p.Last}
+		o["pool"+suffix] = []string{p.Prefix}
+		o["gateway"+suffix] = []string{p.Gateway}
+		o["first"+suffix] = []string{p.First}
+		o["last"+suffix] = []string{p.Last}
 	}
 	return o
 }

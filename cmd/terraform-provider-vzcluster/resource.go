@@ -106,10 +106,11 @@ func (k kind) plan(config, prior values) (planned values, replacing []string) {
 	changed := func(key string) bool { return prior != nil && !planned[key].Equal(prior[key]) }
 	had := prior.object()
 	for _, a := range k.attributes {
-		if v := planned[a.Key]; changed(a.Key) && a.Effect == setting.AtCreation &&
-			(a.partOf == "" || had.text(a.partOf) != "") &&
-			(!v.IsFullyKnown() || !a.satisfied(a.words(prior[a.Key]), a.words(v))) {
-			replacing = append(replacing, a.Key)
+		existed := a.partOf == "" || had.text(a.partOf) != ""
+		if changed(a.Key) && a.Effect == setting.AtCreation && existed {
+			if v := planned[a.Key]; !v.IsFullyKnown() || !a.satisfied(a.words(prior[a.Key]), a.words(v)) {
+				replacing = append(replacing, a.Key)
+			}
 		}
 		if slices.ContainsFunc(a.follows, changed) {
 			planned[a.Key] = a.unknown()
@@ -124,7 +125,11 @@ func (k kind) changes(prior, planned values) object {
 	for _, a := range k.attributes {
 		was := prior[a.Key]
 		v := planned[a.Key]
-		if v.IsFullyKnown() && !(was.IsNull() && v.IsNull()) && (was.IsNull() || !v.Equal(was)) {
+		staysNull := was.IsNull() && v.IsNull()
+		if !v.IsFullyKnown() || staysNull {
+			continue
+		}
+		if was.IsNull() || !v.Equal(was) {
 			changes[a.Key] = a.words(v)
 		}
 	}
@@ -161,8 +166,10 @@ func (r *clusterResource) ValidateConfig(
 			continue
 		}
 		_, err := parse.One(a.Setting, o[a.Key])
-		if text := o.text(a.Key); slices.Contains([]string{"name", "project", "template", "network"}, a.Key) &&
-			(text == "" || strings.Contains(text, "/")) {
+		text := o.text(a.Key)
+		takesName := slices.Contains([]string{"name", "project", "template", "network"}, a.Key)
+		isPlainName := text != "" && !strings.Contains(text, "/")
+		if takesName && !isPlainName {
 			// The cluster would report another name, so that every plan would replace the resource.
 			err = fmt.Errorf("invalid %s %q; give a name without a project", a.Key, text)
 		}
@@ -197,8 +204,10 @@ func (r *clusterResource) ModifyPlan(
 	}
 	for _, a := range r.attributes {
 		v := planned[a.Key]
-		if a.onlyAdd != "" && len(replacing) == 0 && v.IsFullyKnown() &&
-			slices.ContainsFunc(had[a.Key], func(word string) bool { return !slices.Contains(a.words(v), word) }) {
+		if a.onlyAdd == "" || len(replacing) > 0 || !v.IsFullyKnown() {
+			continue
+		}
+		if slices.ContainsFunc(had[a.Key], func(word string) bool { return !slices.Contains(a.words(v), word) }) {
 			resp.Diagnostics.AddAttributeWarning(path.Root(a.Key), "The removal has no effect", a.onlyAdd)
 		}
 	}

@@ -96,14 +96,21 @@ func satisfies(has, wanted setting.Patch) bool {
 	if ip, ok := wanted["ip"].(string); ok {
 		return addressesMatch(strings.Split(setting.Get[string](has, "ip"), ","), strings.Split(ip, ","))
 	}
-	if a, b := setting.Get[[]cluster.NIC](has, "nic"), setting.Get[[]cluster.NIC](wanted, "nic"); len(a) == 1 &&
-		len(b) == 1 {
-		a := a[0]
-		b := b[0]
-		return a.Name == b.Name && a.Network == cmp.Or(b.Network, cluster.DefaultNetwork) && a.MAC == b.MAC &&
-			(len(b.Addresses) == 0 || addressesMatch(a.Addresses, b.Addresses))
+	hasNICs := setting.Get[[]cluster.NIC](has, "nic")
+	wantedNICs := setting.Get[[]cluster.NIC](wanted, "nic")
+	if len(hasNICs) == 1 && len(wantedNICs) == 1 {
+		return nicMatches(hasNICs[0], wantedNICs[0])
 	}
 	return reflect.DeepEqual(has, wanted)
+}
+
+// nicMatches reports whether the current NIC meets the request.
+func nicMatches(has, wanted cluster.NIC) bool {
+	network := cmp.Or(wanted.Network, cluster.DefaultNetwork)
+	if has.Name != wanted.Name || has.Network != network || has.MAC != wanted.MAC {
+		return false
+	}
+	return len(wanted.Addresses) == 0 || addressesMatch(has.Addresses, wanted.Addresses)
 }
 
 // addressesMatch reports whether the current addresses meet the request. "auto" accepts existing addresses.
@@ -122,8 +129,12 @@ func addressesMatch(has, wanted []string) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(named, func(a netip.Addr) bool { return !slices.Contains(have, a) }) &&
-		(chosen || len(have) == len(named))
+	for _, a := range named {
+		if !slices.Contains(have, a) {
+			return false
+		}
+	}
+	return chosen || len(have) == len(named)
 }
 
 // parseAddresses returns the values that are addresses and skips keywords.

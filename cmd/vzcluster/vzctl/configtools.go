@@ -31,7 +31,8 @@ func vzsplit(ctx context.Context, t *tool, args []string) error {
 		{name: "s", value: true, set: func(v string) (err error) { swap, err = parseSize(v, 1<<10); return err }},
 		stringOption("f", &name), stringOption("host", &host),
 	})
-	if err != nil || count == 0 || len(rest) > 0 || strings.Contains(name, "/") {
+	valid := count != 0 && len(rest) == 0 && !strings.Contains(name, "/")
+	if err != nil || !valid {
 		return usageError(err, "vzsplit -n <containers> [-f <sample name>] [-s <total swap, KiB>]\n   [--host <name>]")
 	}
 	h, err := t.smallestHost(ctx, host)
@@ -74,7 +75,9 @@ func vzcfgscale(_ context.Context, t *tool, args []string) error {
 	options := []option{stringOption("o", &to)}
 	for _, group := range []string{"a", "c", "d", "u"} {
 		options = append(options, option{name: group, value: true, set: func(v string) (err error) {
-			if by[group], err = strconv.ParseFloat(v, 64); err != nil || !(by[group] > 0 && by[group] <= 1000) {
+			by[group], err = strconv.ParseFloat(v, 64)
+			inRange := by[group] > 0 && by[group] <= 1000 // false for NaN
+			if err != nil || !inRange {
 				return fmt.Errorf("the factor must be above 0 and at most 1000, not %s", v)
 			}
 			return nil

@@ -33,7 +33,8 @@ func features(p *params, v string) error {
 // devnodes parses a device such as net/tun:rw. The mode none removes the device.
 func devnodes(p *params, v string) error {
 	name, mode, ok := strings.Cut(v, ":")
-	if !ok || name == "" || mode != "none" && strings.Trim(mode, "rwq") != "" {
+	validMode := mode == "none" || strings.Trim(mode, "rwq") == ""
+	if !ok || name == "" || !validMode {
 		return fmt.Errorf("%s must have the form DEVICE:MODE, such as net/tun:rw", v)
 	}
 	feature := "/dev/" + name

@@ -36,7 +36,9 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 		if err != nil {
 			return err
 		}
-		from.template, from.ipAdd = "", nil // a sample must not change these, or the hostname
+		// A sample must not change these, or the hostname.
+		from.template = ""
+		from.ipAdd = nil
 		delete(from.set, "hostname")
 		from.overlay(p)
 		p = from
@@ -73,7 +75,8 @@ func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) 
 		}
 	}
 	for key, words := range map[string][]string{"ip_add": p.ipAdd, "ip_del": ipDel, "nic_del": nicDel} {
-		if _ = p.put(key, words); len(words) == 0 {
+		_ = p.put(key, words)
+		if len(words) == 0 {
 			delete(p.set, key)
 		}
 	}

@@ -161,7 +161,8 @@ func (t *tool) migrate(ctx context.Context, c api.Container, r api.MigrateReques
 	case op.Status != cluster.OpDone:
 		return fail(migrateCopy, "Can't migrate CT %d, it stays on %s: %s", c.ID, op.From, op.Error)
 	}
-	if op.Result != nil && (m.times || m.verbose) {
+	wantsTimes := m.times || m.verbose
+	if op.Result != nil && wantsTimes {
 		for _, p := range op.Result.Phases {
 			t.printf("%25s %7.2f", p.Name+" time:", p.MS/1000)
 		}

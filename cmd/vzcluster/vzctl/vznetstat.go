@@ -21,7 +21,8 @@ func vznetstat(ctx context.Context, t *tool, args []string) error {
 	options := []option{
 		stringOption("veid", &ct), stringOption("class", &class), flag("help", &help), flag("4", &v4), flag("6", &v6),
 	}
-	options[0].short, options[1].short = 'v', 'c'
+	options[0].short = 'v'
+	options[1].short = 'c'
 	rest, err := parse(args, options)
 	switch {
 	case err != nil:

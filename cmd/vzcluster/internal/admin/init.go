@@ -62,8 +62,11 @@ func initCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 			return err
 		}
 	}
-	req.NAT, req.Pool, req.PoolFirst, req.PoolLast, req.Gateway =
-		p.NAT, p.Pool.Prefix, p.Pool.First, p.Pool.Last, p.Pool.Gateway
+	req.NAT = p.NAT
+	req.Pool = p.Pool.Prefix
+	req.PoolFirst = p.Pool.First
+	req.PoolLast = p.Pool.Last
+	req.Gateway = p.Pool.Gateway
 	st, err := cl.Init(ctx, req)
 	if err != nil {
 		return err

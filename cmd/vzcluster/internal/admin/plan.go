@@ -123,7 +123,8 @@ Example:
 					cl: cl, name: "maintenance", emptyText: "there is nothing to maintain",
 					start: func(dry bool) (api.Operation, error) {
 						r := planRequest(c, dry)
-						r.Hosts, r.Hook = c.Args().Slice(), c.String("hook")
+						r.Hosts = c.Args().Slice()
+						r.Hook = c.String("hook")
 						return cl.Maintain(ctx, r)
 					},
 				})
@@ -159,7 +160,9 @@ later with --plan. To interrupt it, use 'vzcluster operation stop'.`,
 					cl: cl, name: "consolidation", emptyText: "no host can be freed",
 					start: func(dry bool) (api.Operation, error) {
 						r := planRequest(c, dry)
-						r.Max, r.Steps, r.Park = limit, steps, c.Bool("park")
+						r.Max = limit
+						r.Steps = steps
+						r.Park = c.Bool("park")
 						return cl.Consolidate(ctx, r)
 					},
 				})

@@ -79,7 +79,8 @@ func runPlan(ctx context.Context, e *command.Env, c *cli.Context, p planRun) err
 	if refused != nil {
 		return refused
 	}
-	if c.Bool("save") && (!plan.Empty() || p.question != "") {
+	hasEffect := !plan.Empty() || p.question != ""
+	if c.Bool("save") && hasEffect {
 		op, err := p.start(false)
 		if err != nil {
 			return err
@@ -133,12 +134,13 @@ func showPlan(e *command.Env, c *cli.Context, op api.Operation, p planRun, refus
 			e.Progressf("%s", strings.TrimSpace(view.Skipped(op)))
 		}
 	}
+	errorIsNote := c.Bool("dry-run") || op.Status == cluster.OpDone
 	switch {
 	case op.Empty() && refused != nil && command.HumanOutput(c):
 		return nil
 	case op.Empty():
 		v.Text = cmp.Or(op.Error, p.emptyText) + "\n"
-	case (c.Bool("dry-run") || op.Status == cluster.OpDone) && refused == nil && op.Error != "":
+	case errorIsNote && refused == nil && op.Error != "":
 		e.Progressf("%s", op.Error)
 	}
 	return e.Show(c, op, v)

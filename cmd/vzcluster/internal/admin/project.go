@@ -170,7 +170,8 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err != nil {
 		return err
 	}
-	row, unlimited := projectsView(p).Rows[0], func(n int64) string {
+	row := projectsView(p).Rows[0]
+	unlimited := func(n int64) string {
 		if n == 0 {
 			return ""
 		}

@@ -149,7 +149,10 @@ func waitForStatus(ctx context.Context, cl *client.Client, otherwise string, don
 	ctx, cancel := context.WithTimeout(ctx, recoverWait)
 	defer cancel()
 	for {
-		if st, err := cl.Status(ctx); err == nil && (!st.Joined || st.Leader != "" && !st.Stale) && done(st) {
+		st, err := cl.Status(ctx)
+		hasLeader := st.Leader != "" && !st.Stale
+		settled := !st.Joined || hasLeader
+		if err == nil && settled && done(st) {
 			return nil
 		}
 		if wait.Sleep(ctx, 100*time.Millisecond) != nil {

@@ -50,8 +50,9 @@ func export(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 		return write(e.Stdout)
 	}
 	info, err := os.Stat(name)
+	isDir := err == nil && info.IsDir()
 	switch {
-	case err == nil && info.IsDir() || name == "" || os.IsPathSeparator(name[len(name)-1]):
+	case isDir || name == "" || os.IsPathSeparator(name[len(name)-1]):
 		return command.Usagef(c, "%q is not the name of a file; use for example %s", name,
 			filepath.Join(name, filepath.Base(ct)+".vzbackup"))
 	case err == nil && !info.Mode().IsRegular():

@@ -60,7 +60,11 @@ func restoreOptions(c *cli.Context) cluster.RestoreOptions {
 // checkNotEmpty refuses an empty value, as from an unset shell variable. Ignoring it would restore in place.
 func checkNotEmpty(c *cli.Context, names ...string) error {
 	for _, name := range names {
-		if c.IsSet(name) && (c.String(name) == "" || name == "name" && strings.HasSuffix(c.String(name), "/")) {
+		if !c.IsSet(name) {
+			continue
+		}
+		onlyProject := name == "name" && strings.HasSuffix(c.String(name), "/")
+		if c.String(name) == "" || onlyProject {
 			return command.Usagef(c, "--%s needs a value", name)
 		}
 	}
@@ -99,16 +103,19 @@ Examples:
 }
 
 func checkRestoreFlags(c *cli.Context) error {
+	needsID := c.Args().Present() || !c.Bool("cluster")
 	switch {
-	case c.Args().First() == "" && (c.Args().Present() || !c.Bool("cluster")):
+	case needsID && c.Args().First() == "":
 		return command.Usagef(c, "no backup given; 'vzcluster backup ls' shows the IDs")
 	case c.IsSet("to") && !c.IsSet("path"):
 		return command.Usagef(c, "--to needs --path; use --name or --host for a whole container")
 	case c.IsSet("path") && c.Bool("cluster"):
 		return command.Usagef(c, "--path cannot be combined with --cluster")
 	}
+
+	wholeContainer := !c.IsSet("path") && !c.Bool("cluster")
 	for _, f := range containerFlags() {
-		if name := f.Names()[0]; c.IsSet(name) && (c.IsSet("path") || c.Bool("cluster")) {
+		if name := f.Names()[0]; c.IsSet(name) && !wholeContainer {
 			return command.Usagef(c,
 				"--%s applies to one whole container, so it cannot be combined with --path or --cluster", name)
 		}
@@ -157,8 +164,10 @@ func confirmReplace(
 	ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, b api.Backup, name string,
 ) (bool, error) {
 	ct, err := cl.Container(ctx, name)
-	if failure := (*api.Error)(nil); errors.As(err, &failure) && failure.Code == api.CodeNotFound ||
-		err == nil && ct.InTrash() {
+	var failure *api.Error
+	notFound := errors.As(err, &failure) && failure.Code == api.CodeNotFound
+	trashed := err == nil && ct.InTrash()
+	if notFound || trashed {
 		return false, nil
 	}
 	if err != nil {
@@ -228,13 +237,14 @@ func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, id int
 	const interval, limit = 200 * time.Millisecond, 5 * time.Minute
 	for waited := time.Duration(0); ; waited += interval {
 		ct, err := cl.Container(ctx, strconv.Itoa(id))
+		beforeStart := ct.State == cluster.Stopped || ct.State == cluster.Starting
 		switch {
 		case err != nil:
 			return err
 		case ct.State == cluster.Failed || ct.State == cluster.Pending || waited > limit:
 			return api.Errorf(api.CodeFailed, "see 'vzcluster show "+ct.Key()+"'",
 				"%s was restored, but has not started: %s", ct.Name, cmp.Or(ct.Detail, string(ct.State)))
-		case ct.Desired != cluster.WantRunning || ct.State != cluster.Stopped && ct.State != cluster.Starting:
+		case ct.Desired != cluster.WantRunning || !beforeStart:
 			return nil
 		}
 		if err := e.Sleep(ctx, interval); err != nil {

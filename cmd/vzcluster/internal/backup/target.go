@@ -137,8 +137,8 @@ func targetRequest(ctx context.Context, e *command.Env, c *cli.Context) (r api.B
 		}
 	}
 	if strings.HasPrefix(r.URL, "s3:") {
-		r.AccessKey, r.SecretKey =
-			cmp.Or(r.AccessKey, e.Getenv("AWS_ACCESS_KEY_ID")), cmp.Or(r.SecretKey, e.Getenv("AWS_SECRET_ACCESS_KEY"))
+		r.AccessKey = cmp.Or(r.AccessKey, e.Getenv("AWS_ACCESS_KEY_ID"))
+		r.SecretKey = cmp.Or(r.SecretKey, e.Getenv("AWS_SECRET_ACCESS_KEY"))
 		r.Region = cmp.Or(r.Region, e.Getenv("AWS_REGION"), e.Getenv("AWS_DEFAULT_REGION"))
 	}
 	return r, nil

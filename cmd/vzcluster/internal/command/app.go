@@ -102,7 +102,10 @@ func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) i
 }
 
 func (e *Env) execute(ctx context.Context, app *cli.App, args []string) error {
-	if p := newPermuter(app, args[1:]); p.parse() == nil && (p.help || p.command == nil) {
+	p := newPermuter(app, args[1:])
+	parsed := p.parse() == nil
+	wantsHelp := p.help || p.command == nil
+	if parsed && wantsHelp {
 		return e.printHelp(p)
 	}
 	args, err := Permute(app, args)

@@ -84,8 +84,10 @@ func (p *permuter) expect(last string) expectation {
 				return expectValue(f)
 			}
 		}
-		if p.rest[0] == "--" || p.next() != nil ||
-			len(p.args) >= passThroughAfter(p.path) && passThroughAfter(p.path) > 0 {
+		if p.rest[0] == "--" || p.next() != nil {
+			return expectation{}
+		}
+		if own := passThroughAfter(p.path); own > 0 && len(p.args) >= own {
 			return expectation{}
 		}
 	}
@@ -156,22 +158,25 @@ func (p *permuter) expectArgument(last string) expectation {
 	placeholder := strings.Trim(usage[n], "[].")
 	topic := p.words[0]
 	creates := slices.Contains([]string{"create", "import", "build"}, p.command.Name)
+	removesByName := placeholder == "NAME" && p.command.Name == "rm"
+	addsByName := placeholder == "NAME" && p.command.Name == "add"
+	namesObject := isOneOf("NAME|ID", placeholder) && len(p.words) > 1
+	objectExists := !creates || len(p.words) > 2
 	switch {
-	case topic == "backup" && placeholder == "NAME" && p.command.Name == "rm":
+	case topic == "backup" && removesByName:
 		return expectation{kind: strings.ToUpper(p.words[1])} // a target or a schedule
-	case topic == "snapshot" && placeholder == "NAME" && len(p.words) > 2 && p.command.Name == "rm":
+	case topic == "snapshot" && removesByName && len(p.words) > 2:
 		return expectation{kind: "SNAPSHOT-SCHEDULE"}
-	case placeholder == "NAME" && (topic == "backup" || p.command.Name == "add" &&
-		(topic == "snapshot" || topic == "notify")):
+	case topic == "backup" && placeholder == "NAME", isOneOf("snapshot|notify", topic) && addsByName:
 		return expectation{}
 	case strings.Contains(placeholder, "|") && placeholder == strings.ToLower(placeholder):
 		return expectation{choices: strings.Split(placeholder, "|")}
 	case strings.HasPrefix(placeholder, "CT[,"):
 		return expectation{kind: "CT", prefix: last[:strings.LastIndex(last, ",")+1]}
-	case placeholder == "CT" && (topic == "trash" || topic == "undelete"):
+	case placeholder == "CT" && isOneOf("trash|undelete", topic):
 		return expectation{kind: "TRASH"}
-	case (placeholder == "NAME" || placeholder == "ID") && len(p.words) > 1 && (!creates || len(p.words) > 2):
-		if placeholder == "ID" && (topic == "user" || topic == "account") { // the ID of an API token
+	case namesObject && objectExists:
+		if placeholder == "ID" && isOneOf("user|account", topic) { // the ID of an API token
 			return expectation{}
 		}
 		return expectation{kind: strings.ToUpper(topic)} // as in "volume rm NAME"

@@ -16,7 +16,8 @@ func (e *Env) Contexts() contexts.Store { return contexts.Store{Getenv: e.Getenv
 
 // Client returns a client of the agent that the user chose.
 func (e *Env) Client(c *cli.Context) (*client.Client, error) {
-	name, endpoint := c.String("context"), c.String("H") // not "host", which may be a flag of the command
+	name := c.String("context")
+	endpoint := c.String("H") // not "host", which may be a flag of the command
 	switch {
 	case name == "" && c.IsSet("context"): // an unset variable in a script must not select another cluster
 		return nil, Usagef(c, "--context must not be empty")
@@ -40,7 +41,8 @@ func WithHostClient(least, most int, do Action) cli.ActionFunc {
 		}
 		name := c.String("context")
 		endpoint := c.String("H")
-		remote := name != contexts.Local && (name != "" || strings.HasPrefix(endpoint, "https://"))
+		namesCluster := name != "" || strings.HasPrefix(endpoint, "https://")
+		remote := namesCluster && name != contexts.Local
 		if name == "" && endpoint == "" {
 			if _, err := os.Stat(strings.TrimPrefix(contexts.Socket, "unix://")); os.IsNotExist(err) {
 				f, _ := c.App.Metadata[envKey].(*Env).Contexts().Load()

@@ -152,8 +152,10 @@ func (p *permuter) next() error {
 
 // flagsFollow reports whether flags stand between the container and the command of exec, as in "exec web -it -- sh".
 func (p *permuter) flagsFollow() bool {
-	return p.path == "vzcluster exec" && !p.has("selector") && !p.has("all") && slices.Index(p.rest, "--") > 0 &&
-		strings.HasPrefix(p.rest[0], "-")
+	if p.path != "vzcluster exec" || p.has("selector") || p.has("all") {
+		return false
+	}
+	return slices.Index(p.rest, "--") > 0 && strings.HasPrefix(p.rest[0], "-")
 }
 
 func (p *permuter) lookUp(word string) *cli.Command {
@@ -214,8 +216,9 @@ func (p *permuter) findNested(word string) string {
 // flag parses --name, --name=value, -n value, -nvalue or combined short flags.
 func (p *permuter) flag(word string) error {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	if hostname, _ := p.find("hostname"); name == "h" && hostname != nil &&
-		(hasValue || len(p.rest) > 0 && !strings.HasPrefix(p.rest[0], "-")) {
+	valueFollows := len(p.rest) > 0 && !strings.HasPrefix(p.rest[0], "-")
+	valueGiven := hasValue || valueFollows
+	if hostname, _ := p.find("hostname"); name == "h" && hostname != nil && valueGiven {
 		// It does in Docker.
 		return api.Errorf(api.CodeUsage, "use --hostname NAME, or --help for the help", "flag -h takes no value")
 	}
@@ -223,7 +226,7 @@ func (p *permuter) flag(word string) error {
 		p.help = true
 		return nil
 	}
-	if (name == "all" || name == "a") && p.help {
+	if p.help && isOneOf("all|a", name) {
 		p.helpAll = true
 		return nil
 	}

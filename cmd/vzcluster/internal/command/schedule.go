@@ -15,7 +15,8 @@ func IdleSchedules(ctx context.Context, cl *client.Client) func(api.Schedule) bo
 	containers, err := cl.Containers(ctx)
 	return func(s api.Schedule) bool {
 		selector := cluster.Selector{Project: s.Project, Labels: s.Labels}
-		complete := err == nil && (cl.SelectedProject() == "" || cl.SelectedProject() == s.Project)
+		coversProject := cl.SelectedProject() == "" || cl.SelectedProject() == s.Project
+		complete := err == nil && coversProject
 		return complete && !slices.ContainsFunc(containers, func(c api.Container) bool {
 			return selector.Matches(&cluster.Container{
 				Project: cluster.StoredProject(c.Project), Spec: cluster.Spec{Labels: c.Labels},

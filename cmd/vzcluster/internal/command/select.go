@@ -31,10 +31,11 @@ func SelectArgs(ctx context.Context, c *cli.Context, cl *client.Client) ([]strin
 
 func Select(ctx context.Context, c *cli.Context, cl *client.Client, names []string) ([]string, error) {
 	labels := c.StringSlice("selector")
+	selects := len(labels) > 0 || c.Bool("all")
 	switch {
-	case len(names) > 0 && (len(labels) > 0 || c.Bool("all")):
+	case len(names) > 0 && selects:
 		return nil, Usagef(c, "container names cannot be combined with --selector or --all")
-	case len(names) == 0 && len(labels) == 0 && !c.Bool("all"):
+	case len(names) == 0 && !selects:
 		return nil, Usagef(c, "no container given; name one or use --selector or --all")
 	case len(names) == 1:
 		return names, nil
@@ -61,7 +62,9 @@ func Select(ctx context.Context, c *cli.Context, cl *client.Client, names []stri
 func MatchLabels(ct api.Container, labels []string) bool {
 	for _, l := range labels {
 		k, v, valued := strings.Cut(l, "=")
-		if got, ok := ct.Labels[k]; !ok || valued && got != v {
+		got, ok := ct.Labels[k]
+		differs := valued && got != v
+		if !ok || differs {
 			return false
 		}
 	}

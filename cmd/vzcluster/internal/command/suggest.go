@@ -17,7 +17,8 @@ func isDisruptive(name string) bool {
 // word, and a disruptive one only for a slip of a single key.
 func Suggest(word string, names []string) string {
 	for _, f := range foreignFlags() {
-		if f.commands == "" && len(word) > 1 && isOneOf(f.typed, word) && slices.Contains(names, f.means) {
+		applies := f.commands == "" && len(word) > 1 && isOneOf(f.typed, word)
+		if applies && slices.Contains(names, f.means) {
 			return f.means
 		}
 	}
@@ -56,7 +57,10 @@ func startsAlike(a, b string) bool {
 			return false
 		}
 	}
-	return a[0] == b[0] || len(a) == len(b) && a[0] == b[1] && a[1] == b[0]
+	if a[0] == b[0] {
+		return true
+	}
+	return len(a) == len(b) && a[0] == b[1] && a[1] == b[0]
 }
 
 // isSlip reports whether word is name with one mistake that does not look like another word. In a short name, that
@@ -66,7 +70,8 @@ func isSlip(word, name string) bool {
 		return false
 	}
 	swapped := slices.Equal(slices.Sorted(slices.Values([]byte(word))), slices.Sorted(slices.Values([]byte(name))))
-	return swapped || len(name) >= 6 || len(name) > 3 && len(word) < len(name)
+	lacksLetter := len(name) > 3 && len(word) < len(name)
+	return swapped || len(name) >= 6 || lacksLetter
 }
 
 // editDistance returns how many letters must be inserted, removed, replaced or swapped to turn a into b.
@@ -82,7 +87,8 @@ func editDistance(a, b string) int {
 				d[i][j] = d[i-1][j-1]
 			default:
 				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
-				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				canSwap := i > 1 && j > 1
+				if canSwap && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
 					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
 				}
 			}

@@ -19,7 +19,9 @@ func (p *permuter) translate(typed string) (bool, error) {
 	switch {
 	case n == 0 && !own:
 		return p.translateVerb(typed)
-	case n == 0 || own && len(p.lookUp(typed).Subcommands) > 0: // its subcommand is translated next
+	case n == 0:
+		return false, nil
+	case own && len(p.lookUp(typed).Subcommands) > 0: // its subcommand is translated next
 		return false, nil
 	}
 	more := n - len(p.words) - 1
@@ -100,8 +102,9 @@ func (p *permuter) dropKinds() {
 		return
 	}
 	usage := strings.Fields(p.command.ArgsUsage)
+	repeats := len(usage) == 1 && strings.Contains(usage[0], "...")
 	for i := range p.args {
-		if i >= len(usage) && (len(usage) != 1 || !strings.Contains(usage[0], "...")) {
+		if i >= len(usage) && !repeats {
 			return
 		}
 		switch strings.Trim(usage[min(i, len(usage)-1)], "[].") {
@@ -123,8 +126,8 @@ func cutKind(arg, kinds string) (string, bool) {
 
 // isFile reports whether an argument looks like a manifest or a directory of them.
 func isFile(arg string) bool {
-	return isOneOf(".yaml|.yml|.json", path.Ext(arg)) || arg == "-" || strings.HasSuffix(arg, "/") ||
-		strings.IndexAny(arg, "./") == 0
+	isPath := strings.HasSuffix(arg, "/") || strings.IndexAny(arg, "./") == 0
+	return isOneOf(".yaml|.yml|.json", path.Ext(arg)) || arg == "-" || isPath
 }
 
 // findForeign returns the entry for a flag that the command does not have.
@@ -134,8 +137,10 @@ func (p *permuter) findForeign(name string) (foreignFlag, bool) {
 			continue
 		}
 		own, _, _ := strings.Cut(f.means, "=")
-		if target, _ := p.find(own); f.commands == "" && target != nil ||
-			f.commands != "" && isOneOf(f.commands, strings.Join(p.words, " ")) {
+		if target, _ := p.find(own); f.commands == "" && target != nil {
+			return f, true
+		}
+		if f.commands != "" && isOneOf(f.commands, strings.Join(p.words, " ")) {
 			return f, true
 		}
 	}
@@ -144,10 +149,11 @@ func (p *permuter) findForeign(name string) (foreignFlag, bool) {
 
 // takeForeign is like take for a flag of another tool.
 func (p *permuter) takeForeign(f foreignFlag, typed, value string, hasValue bool) (err error) {
+	switchedOn := !hasValue || value == "true"
 	switch {
 	case f.advice != "":
 		return api.Errorf(api.CodeUsage, f.advice, "'%s' has no flag %s", p.path, typed)
-	case f.means == ignored && (!hasValue || value == "true"):
+	case f.means == ignored && switchedOn:
 		return nil
 	case f.means == ignored:
 		return p.usagef("flag %s takes no value", typed)
@@ -174,7 +180,7 @@ func (p *permuter) translateValue(name, value string) (string, string) {
 	switch bind, _ := p.find("bind"); {
 	case name == "volume" && strings.HasPrefix(value, "/") && bind != nil:
 		return "bind", value
-	case name == "dry-run" && (value == "client" || value == "server"):
+	case name == "dry-run" && isOneOf("client|server", value):
 		return name, "true"
 	}
 	return name, value

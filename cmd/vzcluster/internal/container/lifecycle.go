@@ -115,8 +115,13 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 	for {
 		var output strings.Builder
 		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &output, Stderr: io.Discard})
-		switch state := strings.TrimSpace(output.String()); {
-		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
+		state := strings.TrimSpace(output.String())
+		booted := state == "running"
+		if !t.Systemd {
+			booted = state != "starting"
+		}
+		switch {
+		case err == nil && booted:
 			return nil
 		case err == nil && state == "degraded":
 			e.Progressf("%s has booted, but some services failed; "+

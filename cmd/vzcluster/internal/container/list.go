@@ -82,15 +82,17 @@ func fetchListed(ctx context.Context, c *cli.Context, cl *client.Client) ([]api.
 		return cs, err
 	}
 	cs, err := cl.Containers(ctx)
-	if err == nil && c.IsSet("on") &&
-		(host == "" || !slices.ContainsFunc(cs, func(ct api.Container) bool { return ct.Host == host })) {
+	hostKnown := host != "" && slices.ContainsFunc(cs, func(ct api.Container) bool { return ct.Host == host })
+	if err == nil && c.IsSet("on") && !hostKnown {
 		_, err = command.FindHost(ctx, cl, host)
 	}
 	if err == nil && len(names) > 0 {
 		cs, err = command.Pick(cl, cs, names)
 	}
-	return slices.DeleteFunc(cs,
-		func(ct api.Container) bool { return !command.MatchLabels(ct, labels) || host != "" && ct.Host != host }), err
+	return slices.DeleteFunc(cs, func(ct api.Container) bool {
+		elsewhere := host != "" && ct.Host != host
+		return elsewhere || !command.MatchLabels(ct, labels)
+	}), err
 }
 
 func showCommand() *cli.Command {

@@ -99,14 +99,20 @@ func runMigration(
 	if err == nil {
 		op, err = operation.FollowMigration(ctx, e, c, cl, ct, op)
 	}
-	if err == nil && op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
+	if err != nil {
+		return op, err
+	}
+
+	if op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
 		e.Progressf("live migration of %s failed; restarting it on %s instead: %s", ct, op.To, op.Error)
 		r.Mode = cluster.ModeNearLive
 		r.To = op.To
 		return runMigration(ctx, e, c, cl, ct, r)
 	}
-	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.LeaderChoosesMode() || r.MaxDowntimeMS == 0 {
-		return op, err
+
+	preCopyRefused := op.Refused && op.Mode == cluster.ModeLive
+	if !preCopyRefused || !r.LeaderChoosesMode() || r.MaxDowntimeMS == 0 {
+		return op, nil
 	}
 	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
 		return op, nil

@@ -117,7 +117,8 @@ func importScripts(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	for _, when := range cluster.ScriptEvents() {
 		name := filepath.Join(dir, fmt.Sprintf("%d.%s", ct.ID, when))
 		text, err := os.ReadFile(name)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {
+		empty := err == nil && len(text) == 0
+		if errors.Is(err, fs.ErrNotExist) || empty {
 			continue
 		}
 		if err != nil {

@@ -88,14 +88,16 @@ func agentCommand() *cli.Command {
 					}(cfg)
 				}
 				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"), notifier)
-				if stop(nil); errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
+				stop(nil)
+				if errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
 					cfg.Log.Logger().Warn("restarted the agent because this host's address changed", "was",
 						cfg.Advertise)
 					if cfg, err = agentConfig(c); err == nil {
 						continue
 					}
 				}
-				if !errors.Is(err, agent.ErrLeft) && !errors.Is(err, agent.ErrRestart) || c.Context.Err() != nil {
+				startsAgain := errors.Is(err, agent.ErrLeft) || errors.Is(err, agent.ErrRestart)
+				if !startsAgain || c.Context.Err() != nil {
 					return err
 				}
 			}
@@ -271,11 +273,15 @@ func hostDeps(
 	tracer := newTracer(log)
 	copies := runtime.Layers(layers)
 	if injector != nil {
-		c.Roots, c.Network = injector.Roots(c.Roots), injector.Network(c.Network)
-		c.Cgroups, c.OCI = injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
-		c.Checkpoints, copies = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}, injector.Layers(layers)
+		c.Roots = injector.Roots(c.Roots)
+		c.Network = injector.Network(c.Network)
+		c.Cgroups = injector.Cgroups(c.Cgroups)
+		c.OCI = injector.OCI(c.OCI)
+		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}
+		copies = injector.Layers(layers)
 		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
-		deps.Raft.Failpoint, tracer.Failpoint = injector.At, injector.At
+		deps.Raft.Failpoint = injector.At
+		tracer.Failpoint = injector.At
 		deps.Images = faultyTemplates{images, injector}
 	}
 	e := engine.New(c)
@@ -321,12 +327,15 @@ func (t faultyTemplates) FetchBundle(ctx context.Context, digest, bundle string,
 func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	tick := time.NewTicker(10 * time.Minute)
 	defer tick.Stop()
-	var err, previous error
+	var previous error
 	for {
-		if err, previous = storage.RenewReservations(dir), err; err != nil && previous == nil {
+		err := storage.RenewReservations(dir)
+		if err != nil && previous == nil {
 			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up",
 				"error", err)
 		}
+		previous = err
+
 		select {
 		case <-ctx.Done():
 			return

@@ -38,7 +38,10 @@ func newProcFS(cfg config.Config, e *engine.Inspector, log *slog.Logger) *procvi
 			}
 			// outside the agent's cgroup, which systemd kills with the agent
 			path := "/" + cfg.Runtime.CgroupParent + "/figures"
-			return errors.Join(tree.Create(path), tree.Add(path, pid))
+			if err := tree.Create(path); err != nil {
+				return err
+			}
+			return tree.Add(path, pid)
 		},
 		Processes: e.AllPIDs,
 	}

@@ -91,8 +91,9 @@ func prepareRestart(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 			tell("warning: " + reply.Warning)
 		}
 		waiting := strings.Join(reply.Waiting, "; ")
+		ignoresError := c.Bool("force") && api.CodeOf(err) != api.CodeRefused && ctx.Err() == nil
 		switch {
-		case err != nil && (!c.Bool("force") || api.CodeOf(err) == api.CodeRefused || ctx.Err() != nil):
+		case err != nil && !ignoresError:
 			return err
 		case err != nil:
 			tell("warning: " + err.Error())

@@ -65,9 +65,11 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	}
 	r.Chosen = Chosen(c)
 	word := c.Args().First()
-	if _, err := strconv.Atoi(word); err != nil && r.Template == "" &&
-		(isImage(word) || r.Name != "" && word != r.Name) {
-		r.Template, word = word, "" // as in 'docker run --name NAME IMAGE'
+	namedByFlag := r.Name != "" && word != r.Name
+	mayBeTemplate := isImage(word) || namedByFlag
+	if _, err := strconv.Atoi(word); err != nil && r.Template == "" && mayBeTemplate {
+		r.Template = word // as in 'docker run --name NAME IMAGE'
+		word = ""
 	}
 	r.Template = TemplateName(r.Template)
 	if r.ID, r.Name, err = IDOrName(c, word); err != nil {
@@ -105,7 +107,8 @@ func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name
 	}
 	usual := setting.DefaultTemplate
 	if c.IsSet("user-data") {
-		usual, ts = cloudTemplate, slices.DeleteFunc(ts, func(t api.Template) bool { return !t.CloudInit })
+		usual = cloudTemplate
+		ts = slices.DeleteFunc(ts, func(t api.Template) bool { return !t.CloudInit })
 	}
 	switch {
 	case len(ts) == 1:

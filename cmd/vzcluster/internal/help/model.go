@@ -195,7 +195,8 @@ var continuation = regexp.MustCompile(` *\\\n\s*|\n {10,}`)
 
 // parseDescription splits a command's description into blocks and examples.
 func parseDescription(text string) (blocks []Block, examples []string) {
-	inExamples, open := false, false // open: the last block can take the next line
+	inExamples := false
+	open := false // the last block can take the next line
 	for line := range strings.SplitSeq(continuation.ReplaceAllString(text, " "), "\n") {
 		trimmed := strings.TrimSpace(line)
 		indented := strings.HasPrefix(line, " ")

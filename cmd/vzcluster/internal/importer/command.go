@@ -121,8 +121,10 @@ func applyFlags(c *cli.Context, r *api.CreateRequest) error {
 	if err != nil {
 		return err
 	}
-	r.ID, r.Name, r.Hostname, r.Host =
-		id, cmp.Or(name, r.Name), cmp.Or(c.String("hostname"), r.Hostname), c.String("host")
+	r.ID = id
+	r.Name = cmp.Or(name, r.Name)
+	r.Hostname = cmp.Or(c.String("hostname"), r.Hostname)
+	r.Host = c.String("host")
 	if c.String("mac") == "auto" {
 		r.Spec = r.WithoutMACs()
 	}

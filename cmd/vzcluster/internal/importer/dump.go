@@ -101,7 +101,9 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 		d.omitted[entry] = true
 		return nil
 	case strings.HasPrefix(name, "dev/"), h.Typeflag == tar.TypeLink && d.omitted[path.Clean(h.Linkname)]:
-		if d.omitted[entry] = true; h.Typeflag == tar.TypeLink && !strings.HasPrefix(name, "dev/") || h.Size > 0 {
+		d.omitted[entry] = true
+		linkOutsideDev := h.Typeflag == tar.TypeLink && !strings.HasPrefix(name, "dev/")
+		if linkOutsideDev || h.Size > 0 {
 			d.lose("files in /dev, which holds only devices", name)
 		}
 		return nil
@@ -118,7 +120,8 @@ func (d *dump) visit(entry string, h *tar.Header, in *tarfile.Reader) (err error
 	}
 	d.checkACLs(name, h)
 	size, err := in.CountData()
-	if d.entries++; h.Typeflag == tar.TypeDir {
+	d.entries++
+	if h.Typeflag == tar.TypeDir {
 		size = 4096
 	}
 	for _, value := range tarfile.HeaderXattrs(h) {
@@ -161,7 +164,8 @@ func (d *dump) checkACLs(name string, h *tar.Header) {
 
 // lose records that a file is an example of something that is not imported.
 func (d *dump) lose(what, name string) {
-	if d.counts[what]++; d.counts[what] <= 3 {
+	d.counts[what]++
+	if d.counts[what] <= 3 {
 		d.lost[what] = append(d.lost[what], "/"+name)
 	}
 }

@@ -170,13 +170,16 @@ func (p *plan) create(ctx context.Context, cl *client.Client) (api.Container, er
 		case refusal.Code == api.CodeConflict && strings.Contains(refusal.Message, "the MAC address "):
 			refusal.Hint = "to import a copy, use --mac auto"
 			return ct, refusal
-		case refusal.Code == api.CodeDenied &&
-			(p.dropRefusedFeature(refusal.Message) || p.dropRefusedSetting(refusal.Message) ||
-				p.dropRefusedMAC(refusal.Message)):
+		case refusal.Code == api.CodeDenied && p.dropRefused(refusal.Message):
 		case p.ExactAddresses || !p.replaceRefusedAddress(refusal.Message):
 			return ct, err
 		}
 	}
+}
+
+// dropRefused gives up the feature, setting or MAC address that a refusal names, and reports whether there was one.
+func (p *plan) dropRefused(refusal string) bool {
+	return p.dropRefusedFeature(refusal) || p.dropRefusedSetting(refusal) || p.dropRefusedMAC(refusal)
 }
 
 // dropRefusedFeature turns off the old feature that a refusal names, and reports whether there was one.

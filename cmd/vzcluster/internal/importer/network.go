@@ -53,7 +53,8 @@ func (n nic) network(all []api.Network) (api.Network, bool) {
 		},
 		func(w api.Network) bool { return n.vlan != 0 && w.VLAN == n.vlan },
 		func(w api.Network) bool {
-			return n.vlan == 0 && n.link != "" && (w.Name == n.link || w.Bridge == n.link)
+			sameName := w.Name == n.link || w.Bridge == n.link
+			return n.vlan == 0 && n.link != "" && sameName
 		},
 	} {
 		if i := slices.IndexFunc(all, fits); i >= 0 {
@@ -67,13 +68,15 @@ func (n nic) network(all []api.Network) (api.Network, bool) {
 // that is not empty. It returns the notes about the addresses of eth0. With exact, it keeps all of those.
 func (s *settings) connect(all []api.Network, chosen string, exact bool) (notes []string) {
 	r := &s.request
-	if r.Network = chosen; len(s.nics) == 0 {
+	r.Network = chosen
+	if len(s.nics) == 0 {
 		r.Addresses = []string{"none"}
 		return []string{"it had no network interface, so it gets no address; add one with 'vzcluster set --ip auto'"}
 	}
 	for i, n := range s.nics {
 		w, found := n.network(all)
-		if i > 0 && (!found || n.name == "eth0") {
+		usableAsExtra := found && n.name != "eth0"
+		if i > 0 && !usableAsExtra {
 			s.unmapped(strings.TrimSpace("the interface "+n.name+" "+strings.Join(n.addresses, " ")),
 				"no network of the cluster matches it; add it with 'vzcluster set --nic-add'")
 			continue
@@ -144,7 +147,8 @@ func (n nic) request(w api.Network, exact bool) (addresses, notes []string) {
 	}
 	isIPv4 := func(a string) bool { return !strings.Contains(a, ":") }
 	hasPool := slices.ContainsFunc(w.Pools, func(p cluster.AddressPool) bool { return isIPv4(p.Prefix) })
-	if needsIPv4 && hasPool && len(addresses) > 0 && !slices.ContainsFunc(addresses, isIPv4) {
+	onlyIPv6 := len(addresses) > 0 && !slices.ContainsFunc(addresses, isIPv4)
+	if needsIPv4 && hasPool && onlyIPv6 {
 		addresses = append([]string{"auto4"}, addresses...)
 	}
 	return addresses, notes
@@ -162,7 +166,8 @@ func (s *settings) replaceRefusedAddress(refusal string) (found bool) {
 		}
 		why, _, _ := strings.Cut(refusal, ";")
 		s.unmapped("the address "+addresses[i], why+", so the container gets a new one")
-		if found = true; strings.Contains(addresses[i], ":") {
+		found = true
+		if strings.Contains(addresses[i], ":") {
 			addresses[i] = "auto6"
 		} else {
 			addresses[i] = "auto4"
@@ -181,7 +186,8 @@ func (s *settings) replaceRefusedAddress(refusal string) (found bool) {
 func (p *plan) dropRefusedMAC(refusal string) bool {
 	r := &p.request
 	for i, n := range r.AllNICs() {
-		if n.MAC == "" || i == 0 && n.MAC != p.old.MAC || !strings.Contains(refusal, "choose a MAC address") {
+		chosenByUser := i == 0 && n.MAC != p.old.MAC
+		if n.MAC == "" || chosenByUser || !strings.Contains(refusal, "choose a MAC address") {
 			continue
 		}
 		p.unmapped("the MAC address "+n.MAC+" of "+n.Name,

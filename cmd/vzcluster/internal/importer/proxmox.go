@@ -120,7 +120,8 @@ func (s *settings) setProxmox(key, value string) error {
 			return nil
 		})
 	case "nameserver":
-		if r.NameServers = words[:min(len(words), 3)]; len(words) > 3 {
+		r.NameServers = words[:min(len(words), 3)]
+		if len(words) > 3 {
 			return errors.New("only the first three are used")
 		}
 	case "searchdomain":
@@ -214,7 +215,9 @@ func (s *settings) addProxmoxNIC(name string, all map[string]string) {
 		case "gw", "gw6":
 			n.gateways = append(n.gateways, value)
 		case "ip", "ip6":
-			n.dhcp = n.dhcp || key == "ip" && value == "dhcp"
+			if key == "ip" && value == "dhcp" {
+				n.dhcp = true
+			}
 			if !slices.Contains([]string{"dhcp", "auto", "manual"}, value) {
 				return n.addAddress(value)
 			}

@@ -81,7 +81,8 @@ func (s *settings) setName(old string) {
 	if cluster.CheckName("container", name) != nil {
 		name = ""
 	}
-	if s.request.Name = name; name != old {
+	s.request.Name = name
+	if name != old {
 		s.unmapped("the name "+old, "it is not valid here, so the name is "+cmp.Or(name, "made from the CTID"))
 	}
 }
@@ -139,7 +140,8 @@ func onBoot(starts bool) cluster.OnBoot {
 // scaled parses a number that is not negative, and stores its product with unit.
 func scaled[T ~int64 | ~int](text string, unit float64, to *T) error {
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil || !(f >= 0 && f*unit < 1<<60) {
+	inRange := f >= 0 && f*unit < 1<<60 // false for NaN
+	if err != nil || !inRange {
 		return errors.New("it is not a valid number")
 	}
 	*to = T(math.Round(f * unit))
@@ -154,7 +156,8 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	usual := setting.Defaults().Limits
 	need := max(d.bytes+d.bytes/8+(64<<20), d.entries*perInode*9/8)
 	ample := max(usual.Disk, (need+need/2+gib-1)/gib*gib)
-	if mayGrow && l.Disk > 0 && l.Disk < need && !chosen("disk") {
+	tooSmall := l.Disk > 0 && l.Disk < need
+	if mayGrow && tooSmall && !chosen("disk") {
 		s.unmapped("the disk size "+cluster.Bytes(l.Disk),
 			"it is too small for the files, so the size is "+cluster.Bytes(ample))
 		l.Disk = ample
@@ -163,7 +166,8 @@ func (s *settings) completeLimits(d *dump, mayGrow bool, chosen func(flag string
 	kept := setting.Patch(cluster.ValuesOf(*l))
 	kept["disk"] = cmp.Or(l.Disk, ample)
 	for _, key := range kept.UsualLimits() {
-		if key == "ram" || key == "cpus" || key == "disk" || key == "pids" {
+		switch key {
+		case "ram", "cpus", "disk", "pids":
 			s.request.Chosen = append(s.request.Chosen, key)
 		}
 	}

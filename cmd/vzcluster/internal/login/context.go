@@ -93,7 +93,8 @@ func endSession(ctx context.Context, c contexts.Context) error {
 
 func use(e *command.Env, c *cli.Context) error {
 	err := e.Contexts().Update(func(f *contexts.File) (err error) {
-		if f.Current = ""; c.Args().First() != contexts.Local {
+		f.Current = ""
+		if c.Args().First() != contexts.Local {
 			f.Current = c.Args().First()
 			_, err = f.Get(f.Current)
 		}

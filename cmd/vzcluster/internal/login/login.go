@@ -50,7 +50,13 @@ standard input. An empty token keeps the one that the context has.`,
 }
 
 func login(e *command.Env, c *cli.Context) error {
-	if c.IsSet("user") && c.Bool("oidc") || c.IsSet("token") && (c.IsSet("user") || c.Bool("oidc")) {
+	methods := 0
+	for _, given := range []bool{c.IsSet("user"), c.Bool("oidc"), c.IsSet("token")} {
+		if given {
+			methods++
+		}
+	}
+	if methods > 1 {
 		return command.Usagef(c, "use only one of --user, --oidc and --token")
 	}
 	url, err := client.NormalizeURL(c.Args().First())

@@ -36,8 +36,8 @@ func withPassword(ctx context.Context, e *command.Env, cl *client.Client, user, 
 	return cl.LogIn(ctx, req)
 }
 
-// browserPatience is how long a login waits for the user to finish in the browser.
-const browserPatience = 5 * time.Minute
+// browserTimeout is how long a login waits for the user to finish in the browser.
+const browserTimeout = 5 * time.Minute
 
 // withBrowser logs in through the identity provider, which sends the browser back to a port of this machine.
 func withBrowser(ctx context.Context, e *command.Env, cl *client.Client, port int) (api.Session, error) {
@@ -69,7 +69,8 @@ func withBrowser(ctx context.Context, e *command.Env, cl *client.Client, port in
 	defer func() {
 		finish, cancel := context.WithTimeout(ctx, time.Second) // lets the browser get its page
 		defer cancel()
-		_, _ = server.Shutdown(finish), server.Close()
+		_ = server.Shutdown(finish)
+		_ = server.Close()
 	}()
 	e.Progressf("Open this address in a browser on this machine:\n%s", start.URL)
 	select {
@@ -81,9 +82,9 @@ func withBrowser(ctx context.Context, e *command.Env, cl *client.Client, port in
 		return cl.FinishOIDCLogin(ctx, api.OIDCLogin{
 			OIDCStartRequest: req, Verifier: start.Verifier, State: answer.Get("state"), Code: answer.Get("code"),
 		})
-	case <-time.After(browserPatience):
+	case <-time.After(browserTimeout):
 		return api.Session{}, api.Errorf(api.CodeTimeout, "check that the identity provider knows the redirect URI "+
-			req.RedirectURI, "the browser did not return within %s", browserPatience)
+			req.RedirectURI, "the browser did not return within %s", browserTimeout)
 	case <-ctx.Done():
 		return api.Session{}, ctx.Err()
 	}

@@ -157,8 +157,8 @@ func (d document) changes(e *command.Env, old *api.Container, r api.ActionReques
 	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
 	}
-	if old != nil && d.userData != "" && old.UserDataDigest != api.HiddenDigest &&
-		old.UserDataDigest != cluster.UserDataDigest(d.userData) {
+	digestKnown := old != nil && old.UserDataDigest != api.HiddenDigest
+	if digestKnown && d.userData != "" && old.UserDataDigest != cluster.UserDataDigest(d.userData) {
 		return nil, errors.New("user-data: " +
 			"it differs from what the container was created with, and cloud-init runs it only once; " +
 			"destroy the container first, or remove the key")
@@ -266,7 +266,8 @@ func diffSettings(has, wanted map[string][]string) (patch setting.Patch, said []
 // stateAction returns the action that reaches the requested state, or "" if none is needed.
 func (d document) stateAction(old *api.Container) string {
 	switch {
-	case d.state == "running" && (old.Desired != cluster.WantRunning || old.State == cluster.Failed):
+	case d.state == "running" && old.Desired != cluster.WantRunning,
+		d.state == "running" && old.State == cluster.Failed:
 		return "start"
 	case d.state == "stopped" && old.Desired != cluster.WantStopped:
 		return "stop"

@@ -195,7 +195,8 @@ func newDocument(says map[string]yamlValues) (document, error) {
 		if says[spelled] == nil && setting.Find(key).Kind.List {
 			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
 		}
-		if d.settings[key] = says[spelled]; key == "template" {
+		d.settings[key] = says[spelled]
+		if key == "template" {
 			d.settings[key] = view.Strings(says[spelled], flags.TemplateName)
 		}
 	}

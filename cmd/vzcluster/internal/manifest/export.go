@@ -66,7 +66,8 @@ Example:
 					all = append(all, same)
 					v.Names = append(v.Names, name)
 				}
-				if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
+				v.Text = strings.Join(documents, "---\n")
+				if c.String("output") == "yaml" {
 					return e.PrintVerbatim(v.Text)
 				}
 				v.Verbatim = true
@@ -88,7 +89,8 @@ func exportDocument(ct api.Container, p api.Project) yaml.MapSlice {
 	}
 	fresh := view.Settings(setting.Defaults())
 	has := view.Settings(ct.Spec)
-	fresh["hostname"], fresh["ip"] = []string{ct.Name}, []string{"auto"}
+	fresh["hostname"] = []string{ct.Name}
+	fresh["ip"] = []string{"auto"}
 	for _, key := range slices.Sorted(maps.Keys(has)) {
 		limit := setting.Find(key).Key
 		if !slices.Equal(has[key], fresh[key]) || p.Defaults[limit]+p.Maxima[limit] != "" {

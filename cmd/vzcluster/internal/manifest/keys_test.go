@@ -206,7 +206,8 @@ func TestFixtureExport(t *testing.T) {
 
 func TestNewerFormatIsRefused(t *testing.T) {
 	f := newAgent(t, nil)
-	text := fmt.Sprintf("name: db\nformat: 1\n---\nname: web\ncolor: red\nformat: %d\n", formatversion.Manifest.Newest()+1)
+	text := fmt.Sprintf("name: db\nformat: 1\n---\nname: web\ncolor: red\nformat: %d\n",
+		formatversion.Manifest.Newest()+1)
 	if r := f.RunWith(nil, text, "apply", "-f", "-"); r.Code == 0 || len(f.Requests) > 0 ||
 		!strings.Contains(r.Stderr, "document 2: it has format version") {
 		t.Errorf("%+v after %v", r, f.Requests)

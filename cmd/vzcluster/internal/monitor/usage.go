@@ -45,7 +45,9 @@ Example:
 				if err != nil {
 					return err
 				}
-				switch asCSV, totals := c.String("output") == "csv", c.Bool("totals"); {
+				asCSV := c.String("output") == "csv"
+				totals := c.Bool("totals")
+				switch {
 				case asCSV && totals:
 					return writeCSV(e.Stdout, report.Month, report.Projects)
 				case asCSV:

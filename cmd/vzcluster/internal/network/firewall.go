@@ -102,7 +102,9 @@ func addRule(action string) command.Action {
 		if err != nil {
 			return command.Usagef(c, "%v", err)
 		}
-		r.Action, r.Out, r.Peer = action, c.Bool("out"), c.String("peer")
+		r.Action = action
+		r.Out = c.Bool("out")
+		r.Peer = c.String("peer")
 		if r.Peer != "" {
 			if _, err := netip.ParsePrefix(r.Peer); err != nil {
 				return command.Usagef(c,

@@ -109,8 +109,8 @@ func showNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	}
 	name := c.Args().First()
 	for _, n := range ns {
-		if slices.Contains(cl.Refs(0, n.Project, n.Name)[1:], name) ||
-			n.Name == name && name == cluster.DefaultNetwork {
+		isDefault := n.Name == name && name == cluster.DefaultNetwork
+		if slices.Contains(cl.Refs(0, n.Project, n.Name)[1:], name) || isDefault {
 			return e.Show(c, n, networkView([]api.Network{n}).AsFields())
 		}
 	}

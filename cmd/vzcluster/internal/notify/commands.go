@@ -104,8 +104,9 @@ func request(ctx context.Context, e *command.Env, c *cli.Context) (r api.Notific
 	}
 	webhook := cluster.WebhookSettings{Headers: map[string]string{}}
 	headers := ""
+	hasMailFlags := c.IsSet("smtp") && c.IsSet("from") && c.IsSet("to")
 	switch {
-	case c.IsSet("smtp") && c.IsSet("from") && c.IsSet("to") && !anySet("url-file header-file body-file"):
+	case hasMailFlags && !anySet("url-file header-file body-file"):
 		r.Mail = &mail
 	case c.IsSet("url-file") && !anySet("smtp from to tls smtp-user password-file"):
 		r.Webhook = &webhook

@@ -27,7 +27,8 @@ func FollowBackup(
 		}
 		items := op.Backup.Items
 		for i, item := range items {
-			if !ended[i] && (item.Status == cluster.OpDone || item.Status == cluster.OpFailed) {
+			final := item.Status == cluster.OpDone || item.Status == cluster.OpFailed
+			if final && !ended[i] {
 				ended[i] = true
 				line.clear()
 				e.Progressf("[%d/%d] %s: %s", len(ended), len(items), view.BackupSubject(item.Name), item.Status)
@@ -57,7 +58,8 @@ func NewMeter(e *command.Env, c *cli.Context, label string, total int64) *Meter 
 func (m *Meter) Write(p []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.stage.Bytes += int64(len(p)); m.line.live {
+	m.stage.Bytes += int64(len(p))
+	if m.line.live {
 		m.line.rewrite(view.Stage(m.stage))
 	}
 	return len(p), nil

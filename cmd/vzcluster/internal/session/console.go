@@ -61,8 +61,11 @@ func Console(ctx context.Context, e *command.Env, cl *client.Client, ct string) 
 func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, ct string) error {
 	for told := false; ; told = true {
 		c, err := cl.Container(ctx, ct)
-		if err != nil || c.State == cluster.Running || c.State == cluster.Migrating || c.State == cluster.Sleeping {
+		if err != nil {
 			return err
+		}
+		if c.State == cluster.Running || c.State == cluster.Migrating || c.State == cluster.Sleeping {
+			return nil
 		}
 		if !told {
 			fmt.Fprintf(e.Stderr, "%s is %s; waiting for it to start", c.Name, c.State)

@@ -67,7 +67,8 @@ func splitContainerPath(arg string) (ct, path string, is bool) {
 	project, name, slash := strings.Cut(ct, "/")
 	qualified := cluster.CheckName("project", project) == nil && cluster.CheckName("container", name) == nil &&
 		strings.HasPrefix(path, "/")
-	if !is || ct == "" || slash && !qualified {
+	local := slash && !qualified
+	if !is || ct == "" || local {
 		return "", "", false
 	}
 	if !strings.HasPrefix(path, "/") {

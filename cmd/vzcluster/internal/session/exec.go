@@ -104,7 +104,11 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	}
 	// A pager at the end of a pipe needs the keyboard. But a shell without input would exit silently, and the user's
 	// next line would run on this machine.
-	code, err := Run(ctx, e, cl, ct, x, c.Bool("interactive") || keyboard && (screen || isBareShell(x.Args)))
+	interactive := c.Bool("interactive")
+	if keyboard && !interactive {
+		interactive = screen || isBareShell(x.Args)
+	}
+	code, err := Run(ctx, e, cl, ct, x, interactive)
 	if err == nil && code != 0 {
 		err = command.ExitCode(code)
 	}

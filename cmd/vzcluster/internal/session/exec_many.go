@@ -32,7 +32,8 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 			code, err := cl.Exec(ctx, name, x, client.Streams{Stdout: out, Stderr: errs})
 			out.flush()
 			errs.flush()
-			if codes[i] = code; err != nil {
+			codes[i] = code
+			if err != nil {
 				codes[i] = api.CodeOf(err).Exit()
 				writing.Lock()
 				defer writing.Unlock()

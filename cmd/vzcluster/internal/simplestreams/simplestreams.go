@@ -152,17 +152,20 @@ func (s Server) Download(ctx context.Context, f File, w io.Writer) error {
 		}
 		sum := sha256.New()
 		n, err := io.Copy(io.MultiWriter(w, sum), io.LimitReader(body, f.Size+1))
-		if err == nil && (n != f.Size || !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), f.SHA256)) {
+		if err != nil {
+			return err
+		}
+		if n != f.Size || !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), f.SHA256) {
 			return errors.New("its size or SHA-256 checksum differs from the index; try again later")
 		}
-		return err
+		return nil
 	})
 }
 
 // get calls read with the content of a file of the server.
 func (s Server) get(ctx context.Context, path string, read func(io.Reader) error) error {
 	base, err := url.Parse(string(s))
-	if err != nil || base.Host == "" || base.Scheme != "https" && base.Scheme != "http" {
+	if err != nil || base.Host == "" || !slices.Contains([]string{"https", "http"}, base.Scheme) {
 		return fmt.Errorf("the image server must be a URL such as %s", DefaultServer)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -176,7 +179,8 @@ func (s Server) get(ctx context.Context, path string, read func(io.Reader) error
 	res, err := (&http.Client{CheckRedirect: checkRedirect}).Do(req)
 	if err == nil {
 		defer res.Body.Close()
-		if err = errors.New(res.Status); res.StatusCode == http.StatusOK {
+		err = errors.New(res.Status)
+		if res.StatusCode == http.StatusOK {
 			err = read(watched{res.Body, stall})
 		}
 	}

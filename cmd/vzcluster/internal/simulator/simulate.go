@@ -81,13 +81,14 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 		Plan: c.String("plan"), Policy: cluster.Placement(c.String("policy")), Seed: c.Uint64("seed"),
 		MaxMoves: c.Int("max-moves"), MovesPerArrival: c.Float64("moves-per-arrival"),
 	}
+	finite := !math.IsNaN(o.MovesPerArrival) && !math.IsInf(o.MovesPerArrival, 0)
 	switch {
 	case !slices.Contains(simulate.Plans(), o.Plan):
 		return nil, command.Usagef(c, "--plan: invalid plan %q; use one of: %s", o.Plan,
 			strings.Join(simulate.Plans(), ", "))
 	case !slices.Contains(cluster.Placements(), o.Policy):
 		return nil, command.Usagef(c, "--policy: invalid policy %q; use spread, pack or balanced", o.Policy)
-	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || math.IsNaN(o.MovesPerArrival) || math.IsInf(o.MovesPerArrival, 0):
+	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || !finite:
 		return nil, command.Usagef(c, "--max-moves and --moves-per-arrival must be finite and not negative")
 	}
 	hosts, err := readFile(c.String("hosts"), simulate.ReadHosts)

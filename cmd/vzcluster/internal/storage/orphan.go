@@ -148,7 +148,8 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 		if o.ID == word {
 			return o, nil
 		}
-		if o.Name == word || o.Key() == word || !o.IsVolume() && strconv.Itoa(o.Record.Container) == word {
+		hadCTID := !o.IsVolume() && strconv.Itoa(o.Record.Container) == word
+		if o.Name == word || o.Key() == word || hadCTID {
 			found = append(found, o)
 		}
 	}

@@ -127,7 +127,8 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		return err // fail now, not after minutes of building
 	}
 	options := buildOptions(e)
-	options.Include, options.Fresh = include, c.Bool("fresh")
+	options.Include = include
+	options.Fresh = c.Bool("fresh")
 	file, err := template.Build(ctx, recipe, options)
 	if err != nil {
 		return err
@@ -146,10 +147,12 @@ func buildOptions(e *command.Env) template.BuildOptions {
 func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	path := c.Args().Get(c.NArg() - 1)
 	s := templateSource{name: c.Args().First(), path: path}
-	if s.options.FilesOnly = c.Bool("files-only"); c.NArg() == 3 {
+	s.options.FilesOnly = c.Bool("files-only")
+	if c.NArg() == 3 {
 		s.options.Metadata = c.Args().Get(1)
 	}
-	if path == "-" && (s.options.FilesOnly || c.NArg() == 3) {
+	needsFile := s.options.FilesOnly || c.NArg() == 3
+	if path == "-" && needsFile {
 		return command.Usagef(c, "a split image or a dump must be a file, not standard input")
 	}
 	if c.IsSet("keyring") || c.IsSet("signature") {

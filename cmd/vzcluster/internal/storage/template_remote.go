@@ -36,7 +36,8 @@ func imageServer(e *command.Env) simplestreams.Server {
 // reference means that of this machine.
 func references(i simplestreams.Image) (all []string) {
 	for _, alias := range i.Aliases {
-		if all = append(all, alias+"/"+i.Architecture); i.Architecture == runtime.GOARCH {
+		all = append(all, alias+"/"+i.Architecture)
+		if i.Architecture == runtime.GOARCH {
 			all = append(all, alias)
 		}
 	}
@@ -50,8 +51,9 @@ func listRemote(e *command.Env, c *cli.Context) error {
 	}
 	filter := strings.ToLower(strings.TrimPrefix(c.Args().First(), remotePrefix))
 	images = slices.DeleteFunc(images, func(i simplestreams.Image) bool {
-		return !strings.Contains(strings.ToLower(strings.Join(references(i), " ")), filter) ||
-			i.Architecture != runtime.GOARCH && !strings.HasSuffix(filter, i.Architecture)
+		matches := strings.Contains(strings.ToLower(strings.Join(references(i), " ")), filter)
+		wantedArchitecture := i.Architecture == runtime.GOARCH || strings.HasSuffix(filter, i.Architecture)
+		return !matches || !wantedArchitecture
 	})
 	v := view.View{Header: []string{"NAME", "DESCRIPTION", "SIZE", "VERSION", "ALIASES"}, WideColumns: 1}
 	for _, i := range images {

@@ -86,7 +86,8 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		Name: c.Args().First(), Source: setting.CleanPath(c.Args().Get(1)), Host: c.String("on"),
 		MultiWriter: c.Bool("many"),
 	}
-	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
+	hasLocation := v.Host != "" || c.Bool("shared")
+	if v.Source == "" && hasLocation {
 		return command.Usagef(c,
 			"--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}

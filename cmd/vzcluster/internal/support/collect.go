@@ -40,7 +40,9 @@ func (co *collector) run(ctx context.Context) (answered bool) {
 	}
 	co.stale = status.Stale
 	hosts := status.Hosts
-	status.Hosts, status.Containers = nil, nil // they have files of their own
+	// The hosts and the containers have files of their own.
+	status.Hosts = nil
+	status.Containers = nil
 	co.bundle.addJSON("status.json", status)
 	switch {
 	case !status.Joined || status.Fenced:
@@ -147,7 +149,11 @@ func (co *collector) criuLog(ctx context.Context, name string, op api.Operation)
 // failedMigrations returns the latest migrations that may have left a log of CRIU.
 func failedMigrations(all []api.Operation) []api.Operation {
 	all = slices.DeleteFunc(all, func(op api.Operation) bool {
-		return op.Kind != cluster.OpMigrate || !op.Final() || op.Refused || op.Status == cluster.OpDone && !op.Restarted
+		if op.Kind != cluster.OpMigrate || !op.Final() {
+			return true
+		}
+		succeeded := op.Status == cluster.OpDone && !op.Restarted
+		return op.Refused || succeeded
 	})
 	slices.SortFunc(all, func(a, b api.Operation) int { return b.Started.Compare(a.Started) })
 	return all[:min(len(all), maxCRIULogs)]

@@ -117,10 +117,11 @@ func BackupResult(op api.Operation) View {
 	say := func(names []string, format string, args ...any) View {
 		return View{Names: names, Prose: fmt.Sprintf(format, args...) + "\n"}
 	}
+	isExport := op.Kind == cluster.OpBackup && job.Target == ""
 	switch {
 	case len(job.Items) > 0:
 		return backupItems(op)
-	case op.Status != cluster.OpDone || op.Kind == cluster.OpBackup && job.Target == "":
+	case op.Status != cluster.OpDone || isExport:
 		return View{}
 	case op.Kind == cluster.OpBackup && op.Container == 0:
 		return say([]string{job.ID}, "backed up the cluster's state to %s as %s", job.Target, shortID(job.ID))

@@ -149,8 +149,9 @@ func hostState(h api.Host) string {
 }
 
 func role(h api.Host) string {
+	votes := h.Leader || h.Voter
 	switch {
-	case h.Witness && (h.Leader || h.Voter):
+	case h.Witness && votes:
 		return role(api.Host{Leader: h.Leader, Voter: h.Voter}) + ",witness"
 	case h.Witness:
 		return "witness"

@@ -115,7 +115,8 @@ func (v View) fit(columns []column, width int) []column {
 		for ; excess > 0; excess-- {
 			widest := -1
 			for i, c := range columns {
-				if c.width > floor(c) && (widest < 0 || c.width > columns[widest].width) {
+				wider := widest < 0 || c.width > columns[widest].width
+				if c.width > floor(c) && wider {
 					widest = i
 				}
 			}
@@ -194,7 +195,8 @@ func wrap(text string, width int) (lines []string) {
 func words(text string) (out []string) {
 	start := 0
 	for i := 1; i < len(text); i++ {
-		if (text[i-1] == ' ' || text[i-1] == ',') && text[i] != ' ' {
+		afterSeparator := text[i-1] == ' ' || text[i-1] == ','
+		if afterSeparator && text[i] != ' ' {
 			out = append(out, text[start:i])
 			start = i
 		}

@@ -51,7 +51,8 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 		for key, values := range Settings(ct.Spec) {
 			m[key] = strings.Join(values, ", ")
 		}
-		m["entrypoint"], m["command"] = commandLine(ct.Entrypoint), commandLine(ct.Command)
+		m["entrypoint"] = commandLine(ct.Entrypoint)
+		m["command"] = commandLine(ct.Command)
 		delete(m, "env")
 		delete(m, "labels")
 		for key, value := range ct.Labels {
@@ -62,7 +63,8 @@ func ContainerChanges(subject string, before, after api.Container, done ...strin
 	var atNextStart []string
 	if after.State != cluster.Stopped && after.State != cluster.Failed {
 		for _, s := range setting.All() {
-			if s.Effect == setting.AtNextStart && (s.Key != "feature" || after.Features.NeedRestart(before.Features)) {
+			appliedAtOnce := s.Key == "feature" && !after.Features.NeedRestart(before.Features)
+			if s.Effect == setting.AtNextStart && !appliedAtOnce {
 				atNextStart = append(atNextStart, s.Name())
 			}
 		}
